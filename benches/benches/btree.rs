@@ -66,7 +66,7 @@ fn each_case(
 
 fn checkpoint(tree: &mut Tree) {
     if let Some(frozen) = tree.checkpoint(b"note").expect("a frozen state") {
-        tree.checkpointed(frozen.write().expect("a written checkpoint"));
+        tree.finish_checkpoint(frozen.write().expect("a written checkpoint"));
     }
 }
 
@@ -107,7 +107,7 @@ fn get_some(reader: &Reader, seed: u64, count: u64) {
     let mut state = seed + 1;
     for _ in 0..count {
         let key = Key::new(next_random(&mut state) % POPULATION + 1, 0, 0);
-        let record = pin.get(key).expect("a readable tree").expect("a record");
+        let record = pin.record(key).expect("a readable tree").expect("a record");
         black_box(record.value().expect("a value")[VALUE.len() - 1]);
     }
 }
@@ -172,7 +172,7 @@ fn sweep(c: &mut Criterion) {
                     let keep = &mut |key: Key, _: &[u8]| key.main.is_multiple_of(10);
                     let swept = sweep.run(keep).expect("swept leaves");
                     next = swept.next();
-                    tree.adopt(swept).expect("adopted leaves");
+                    tree.apply_sweep(swept).expect("adopted leaves");
                 }
                 checkpoint(&mut tree);
                 (dir, tree)

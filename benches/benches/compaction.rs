@@ -44,8 +44,8 @@ impl Filled {
         store.compact(store.revision().0).expect("storage").expect("a new revision");
         store.publish();
         while store.is_compacting() {
-            while let Some(job) = store.sweep() {
-                store.swept(job.run().expect("storage")).expect("storage");
+            while let Some(job) = store.plan_sweep() {
+                store.apply_sweep(job.run().expect("storage")).expect("storage");
             }
             checkpoint(store);
         }

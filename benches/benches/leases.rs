@@ -111,7 +111,7 @@ fn records(c: &mut Criterion) {
     let path = dir.path().join("tree");
     let mut store = a_million_records(&path);
     let frozen = store.checkpoint(b"note").expect("a frozen state").expect("something new");
-    store.checkpointed(frozen.write().expect("a written checkpoint"));
+    store.finish_checkpoint(frozen.write().expect("a written checkpoint"));
     let mut group = c.benchmark_group("leases/in the store");
     let mut n = 0;
     for keys in [0, 1, 10] {

@@ -33,7 +33,7 @@ pub(crate) fn put(store: &mut Store, put: &Put) {
 
 pub(crate) fn checkpoint(store: &mut Store) {
     if let Some(frozen) = store.checkpoint(b"note").expect("a frozen state") {
-        store.checkpointed(frozen.write().expect("a written checkpoint"));
+        store.finish_checkpoint(frozen.write().expect("a written checkpoint"));
     }
 }
 

@@ -6,8 +6,8 @@ use std::hint::black_box;
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion};
 use revd_raft::{
-    Body, Config, Configuration, Entry, EntryKind, HardState, Index, Input, Message, NodeId,
-    Output, Position, Raft, Restart, Role, Term,
+    Config, Configuration, Entry, EntryKind, HardState, Index, InitialState, NodeId, Position,
+    Raft, RaftInput, RaftMessage, RaftOutput, Role, Rpc, Term,
 };
 
 use crate::Bench;
@@ -29,26 +29,26 @@ fn member(id: NodeId) -> Raft {
     let mut config = Config::new(id);
     config.tail_bytes = KEPT * (Entry::OVERHEAD + PAYLOAD.len());
     let members = Configuration::new((1..=MEMBERS as u64).map(NodeId), []).expect("three voters");
-    let restart = Restart::new(&config, HardState::default(), Position::default(), members);
+    let restart = InitialState::new(&config, HardState::default(), Position::default(), members);
     Raft::new(config, restart, id.0).expect("a member")
 }
 
 /// Three members. The memory of their outputs is reused.
 struct Trio {
     rafts: Vec<Raft>,
-    outputs: Vec<Output>,
+    outputs: Vec<RaftOutput>,
 }
 
 impl Trio {
     fn new() -> Trio {
         let ids = (1..=MEMBERS as u64).map(NodeId);
-        Trio { rafts: ids.map(member).collect(), outputs: vec![Output::default(); MEMBERS] }
+        Trio { rafts: ids.map(member).collect(), outputs: vec![RaftOutput::default(); MEMBERS] }
     }
 
     /// Three members, of which the first is the leader.
     fn led() -> Trio {
         let mut trio = Trio::new();
-        trio.rafts[0].step(Input::Campaign).expect("a campaign");
+        trio.rafts[0].handle(RaftInput::Campaign).expect("a campaign");
         trio.settle();
         assert_eq!(trio.rafts[0].status().role, Role::Leader);
         trio
@@ -56,11 +56,11 @@ impl Trio {
 
     fn turn(&mut self, at: usize) -> bool {
         let (raft, output) = (&mut self.rafts[at], &mut self.outputs[at]);
-        raft.take_into(output);
+        raft.take_output_into(output);
         persist_and_apply(raft, output);
         for message in &mut output.messages {
             let to = message.to.0 as usize - 1;
-            self.rafts[to].receive(message).expect("a message");
+            self.rafts[to].handle_message(message).expect("a message");
         }
         !output.is_empty()
     }
@@ -73,7 +73,7 @@ impl Trio {
     fn elect(&mut self) -> u32 {
         for ticks in 1.. {
             for raft in &mut self.rafts {
-                raft.step(Input::Tick).expect("a tick");
+                raft.handle(RaftInput::Tick).expect("a tick");
             }
             self.settle();
             let known = self.rafts[0].status().leader;
@@ -85,12 +85,12 @@ impl Trio {
     }
 }
 
-fn persist_and_apply(raft: &mut Raft, output: &Output) {
+fn persist_and_apply(raft: &mut Raft, output: &RaftOutput) {
     if let Some(persist) = &output.persist {
-        raft.step(Input::Persisted(persist.number)).expect("a valid input");
+        raft.handle(RaftInput::Persisted(persist.number)).expect("a valid input");
     }
     if let Some(last) = output.committed.last() {
-        raft.step(Input::Applied(last.index)).expect("a valid input");
+        raft.handle(RaftInput::Applied(last.index)).expect("a valid input");
     }
 }
 
@@ -117,7 +117,7 @@ fn election(c: &mut Criterion) {
 }
 
 /// An append message from the leader of term 1, with entries that follow `last`.
-fn append(last: Index, entries: u64) -> Message {
+fn append(last: Index, entries: u64) -> RaftMessage {
     let entry = |offset| Entry {
         term: Term(1),
         index: Index(last.0 + 1 + offset),
@@ -125,12 +125,12 @@ fn append(last: Index, entries: u64) -> Message {
         data: PAYLOAD,
     };
     let term = if last == Index(0) { Term(0) } else { Term(1) };
-    let body = Body::Append {
+    let body = Rpc::Append {
         previous: Position::new(last, term),
         entries: (0..entries).map(entry).collect(),
         commit: last,
     };
-    Message { from: NodeId(1), to: NodeId(2), term: Term(1), body }
+    RaftMessage { from: NodeId(1), to: NodeId(2), term: Term(1), body }
 }
 
 /// The work of a follower for one append, including its response.
@@ -139,15 +139,16 @@ fn appends(c: &mut Criterion) {
     let mut group = WriteGroup::new(c, "raft/append at a follower", Durability::Never, description);
     for entries in [1, 16, 256, 1024] {
         let case = format!("{entries} x {ENTRY_BYTES} B");
-        let (mut output, mut last, create) = (Output::default(), Index(0), || member(NodeId(2)));
+        let (mut output, mut last, create) =
+            (RaftOutput::default(), Index(0), || member(NodeId(2)));
         group.bench(&case, entries, ENTRY_BYTES, create, |follower, batches| {
             let receive = |_| {
                 let mut message = append(last, entries);
                 last.0 += entries;
                 timed(1, || {
-                    follower.receive(&mut message).expect("consecutive entries");
+                    follower.handle_message(&mut message).expect("consecutive entries");
                     for _ in 0..2 {
-                        follower.take_into(&mut output);
+                        follower.take_output_into(&mut output);
                         persist_and_apply(follower, &output);
                     }
                 })

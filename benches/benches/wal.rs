@@ -30,8 +30,8 @@ fn open(dir: &Path) -> Wal {
 
 /// The background work of a server: prepares space, and releases old segments.
 fn keep_up(wal: &Wal) {
-    while wal.upkeep().expect("preallocation") {}
-    wal.release_prefix(wal.bounds().1).expect("old segments are released");
+    while wal.maintain().expect("preallocation") {}
+    wal.release_segments_before(wal.bounds().1).expect("old segments are released");
 }
 
 /// A WAL in its steady state, in which it reuses released segments instead of filling new ones.

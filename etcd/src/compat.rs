@@ -1,5 +1,7 @@
 //! Former names of public items, kept so that existing code compiles.
 
+#![allow(deprecated)]
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -35,4 +37,19 @@ pub fn take_over(
 #[deprecated(note = "renamed to `has_changed_since_import`")]
 pub fn has_gone_on(disk: &Arc<dyn Disk>, from: &Directory, dir: &Path) -> Result<bool, Error> {
     crate::has_changed_since_import(disk, from, dir)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `visit_log`")]
+pub fn read_log(
+    disk: &Arc<dyn Disk>,
+    from: &Directory,
+    visit: &mut dyn FnMut(revd_raft::Position, Option<revd_replica::Command>),
+) -> Result<(), Error> {
+    crate::visit_log(disk, from, &mut |at, command| visit(at, command.map(Into::into)))
+}
+
+pub(crate) mod follow {
+    #[deprecated(note = "renamed to `Replicator`")]
+    pub type Follower = crate::follow::Replicator;
 }

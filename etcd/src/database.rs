@@ -10,7 +10,7 @@ use revd_api::etcdserverpb::AlarmMember;
 use revd_api::mvccpb::KeyValue;
 use revd_bolt::{Database, Record};
 use revd_disk::{Disk, Open};
-use revd_mvcc::{Change, Compactions, Fill, Lease, LeaseId};
+use revd_mvcc::{BulkLoader, Change, CompactionProgress, Lease, LeaseId};
 use revd_replica::auth::Accounts;
 use revd_replica::command::{Alarm, AlarmType};
 use revd_replica::maintenance::backup::LeaseRow;
@@ -43,7 +43,7 @@ pub(crate) struct Meta {
     /// Whether the member list in the database is authoritative, as it is from etcd 3.6 on.
     pub(crate) has_members: bool,
     pub(crate) version: Version,
-    pub(crate) compactions: Compactions,
+    pub(crate) compactions: CompactionProgress,
 }
 
 impl EtcdDatabase {
@@ -203,9 +203,9 @@ impl EtcdDatabase {
     pub(crate) fn copy(
         &self,
         bump: Option<u64>,
-        keys: &mut Fill,
+        keys: &mut BulkLoader,
         progress: &mut dyn FnMut(Progress),
-    ) -> Result<Compactions, Error> {
+    ) -> Result<CompactionProgress, Error> {
         for (id, lease) in self.leases()? {
             keys.lease(id, lease)?;
         }

@@ -12,8 +12,9 @@ use revd_api::authpb::UserAddOptions;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::request_op::Request as Operation;
 use revd_replica::auth::{Change, PasswordHash, Secret};
+use revd_replica::command::convert;
 use revd_replica::command::{AlarmAction, AlarmType};
-use revd_replica::{Author, Caller, Command, Member, Membership, convert};
+use revd_replica::{Author, Caller, Member, Membership, RaftCommand};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -164,13 +165,8 @@ struct ConfChange {
     context: Bytes,
 }
 
-/// A command that changes nothing, for an entry that must still occupy its log index.
-pub(crate) const fn noop() -> Command {
-    Command::LeaseCheckpoint { remaining: Vec::new(), term: 0 }
-}
-
 /// Translates an entry that changes the membership or a member's attributes; `None` for others.
-pub(crate) fn membership_command(entry: &Entry) -> Result<Option<Command>, Error> {
+pub(crate) fn membership_command(entry: &Entry) -> Result<Option<RaftCommand>, Error> {
     let unknown = |what: String| Error::Entry { index: entry.index, what };
     let unreadable = |error: prost::DecodeError| unknown(error.to_string());
     if entry.kind == Entry::CONF_CHANGE {
@@ -183,7 +179,7 @@ pub(crate) fn membership_command(entry: &Entry) -> Result<Option<Command>, Error
     let request = AttributesRequest::decode(entry.data.clone()).map_err(unreadable)?;
     Ok(request.attributes.map(|Attributes { member, attributes }| {
         let NameAndUrls { name, client_urls } = attributes.unwrap_or_default();
-        Command::Attributes { member, name, client_urls }
+        RaftCommand::Attributes { member, name, client_urls }
     }))
 }
 
@@ -198,7 +194,7 @@ pub(crate) fn cluster_version(entry: &Entry) -> Option<Version> {
 
 /// Translates an entry into its command and author. With `skips_ranges`, a Txn's range operations
 /// are dropped, except those in nested transactions.
-pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(Command, Author), Error> {
+pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(RaftCommand, Author), Error> {
     let unknown = |what: String| Error::Entry { index: entry.index, what };
     let unreadable = |error: prost::DecodeError| unknown(error.to_string());
     let internal = Author::from(&Caller::Internal);
@@ -209,7 +205,7 @@ pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(Command, A
         return Err(unknown(format!("it has the unsupported type {}", entry.kind)));
     }
     if entry.data.is_empty() || v2::Request::of(entry).is_some() {
-        return Ok((noop(), internal));
+        return Ok((RaftCommand::Noop, internal));
     }
     let mut request = Request::decode(entry.data.clone()).map_err(unreadable)?;
     if let Some(txn) = request.txn.as_mut().filter(|_| skips_ranges) {
@@ -228,42 +224,42 @@ pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(Command, A
     // at apply time.
     let is_authorized_at_apply = !matches!(
         command,
-        Command::Compact { .. } | Command::LeaseGrant { .. } | Command::Alarm { .. }
+        RaftCommand::Compact { .. } | RaftCommand::LeaseGrant { .. } | RaftCommand::Alarm { .. }
     );
     Ok((command, if is_authorized_at_apply { author } else { internal }))
 }
 
 /// etcd up to 3.5 sets member attributes through the v2 API.
-fn attributes_in_v2(request: &v2::Request) -> Option<Command> {
+fn attributes_in_v2(request: &v2::Request) -> Option<RaftCommand> {
     let path = std::str::from_utf8(&request.path).ok()?;
     let member = path.strip_prefix("/0/members/")?.strip_suffix("/attributes")?;
     let member = u64::from_str_radix(member, 16).ok()?;
     let value: Value = serde_json::from_slice(&request.value).ok()?;
     let Member { name, client_urls, .. } = members::read(&value);
-    Some(Command::Attributes { member, name, client_urls })
+    Some(RaftCommand::Attributes { member, name, client_urls })
 }
 
-fn conf_change(change: &ConfChange) -> Result<Command, String> {
+fn conf_change(change: &ConfChange) -> Result<RaftCommand, String> {
     let context = if change.context.is_empty() { &b"{}"[..] } else { &change.context };
     let context: Value = serde_json::from_slice(context).map_err(|error| error.to_string())?;
     let member = Member { id: change.member, ..members::read(&context) };
     Ok(match change.kind {
         0 if context["isPromote"] == true => {
-            Command::Membership(Membership::Promote(change.member))
+            RaftCommand::Membership(Membership::Promote(change.member))
         }
-        0 | 3 => Command::Membership(Membership::Add(member)),
-        1 => Command::Membership(Membership::Remove(change.member)),
-        2 => Command::MemberUpdate { member: change.member, peer_urls: member.peer_urls },
+        0 | 3 => RaftCommand::Membership(Membership::Add(member)),
+        1 => RaftCommand::Membership(Membership::Remove(change.member)),
+        2 => RaftCommand::MemberUpdate { member: change.member, peer_urls: member.peer_urls },
         kind => return Err(format!("it has the unknown configuration change type {kind}")),
     })
 }
 
-fn command(request: Request, entry: &Entry) -> Result<Command, String> {
+fn command(request: Request, entry: &Entry) -> Result<RaftCommand, String> {
     if let Some(change) = keys_or_leases(&request, entry)? {
         return Ok(change);
     }
     if let Some(change) = accounts(&request, entry)? {
-        return Ok(Command::Auth(change));
+        return Ok(RaftCommand::Auth(change));
     }
     let changes_nothing = [
         request.range,
@@ -278,33 +274,33 @@ fn command(request: Request, entry: &Entry) -> Result<Command, String> {
         request.downgrade_test,
     ];
     match changes_nothing.iter().any(Option::is_some) {
-        true => Ok(noop()),
+        true => Ok(RaftCommand::Noop),
         false => Err("it has a request that this version of revd does not support".to_owned()),
     }
 }
 
-fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<Command>, String> {
+fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<RaftCommand>, String> {
     Ok(Some(if let Some(put) = &request.put {
         let put = convert::put(put.clone());
         put.check().map_err(|error| error.to_string())?;
-        Command::Put(put)
+        RaftCommand::Put(put)
     } else if let Some(delete) = &request.delete_range {
         let delete = convert::delete_range(delete.clone());
         delete.check().map_err(|error| error.to_string())?;
-        Command::DeleteRange(delete)
+        RaftCommand::DeleteRange(delete)
     } else if let Some(txn) = &request.txn {
         let txn = convert::txn(txn.clone());
         txn.check(usize::MAX).map_err(|error| error.to_string())?;
-        Command::Txn(txn)
+        RaftCommand::Txn(txn)
     } else if let Some(pb::CompactionRequest { revision, physical }) = request.compaction {
-        Command::Compact { revision, physical }
+        RaftCommand::Compact { revision, physical }
     } else if let Some(pb::LeaseGrantRequest { id, ttl }) = request.lease_grant {
-        Command::LeaseGrant { id, ttl: ttl.max(TTL_SECONDS_MIN) }
+        RaftCommand::LeaseGrant { id, ttl: ttl.max(TTL_SECONDS_MIN) }
     } else if let Some(pb::LeaseRevokeRequest { id }) = request.lease_revoke {
-        Command::LeaseRevoke { id }
+        RaftCommand::LeaseRevoke { id }
     } else if let Some(LeaseCheckpoint { checkpoints }) = &request.lease_checkpoint {
         let remaining = checkpoints.iter().map(|lease| (lease.id, lease.remaining)).collect();
-        Command::LeaseCheckpoint { remaining, term: entry.term }
+        RaftCommand::LeaseCheckpoint { remaining, term: entry.term }
     } else if let Some(pb::AlarmRequest { action, member_id, alarm }) = request.alarm {
         let action = match action {
             0 => AlarmAction::Get,
@@ -313,7 +309,7 @@ fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<Command>, S
             _ => return Err(format!("it has the unknown alarm action {action}")),
         };
         let alarm = AlarmType::from_number(alarm).ok_or(format!("unknown alarm type {alarm}"))?;
-        Command::Alarm { action, member: member_id, alarm }
+        RaftCommand::Alarm { action, member: member_id, alarm }
     } else {
         return Ok(None);
     }))

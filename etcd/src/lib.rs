@@ -25,6 +25,7 @@
 //! be applied before the first election. Otherwise the election could need the vote of a member
 //! that was already removed, and that will never vote again.
 
+#[doc(hidden)]
 mod compat;
 mod database;
 mod entry;
@@ -44,7 +45,7 @@ use revd_disk::{Access, Disk, Open};
 use revd_raft::{HardState, Index, Position, Term};
 use revd_replica::command::AlarmType;
 use revd_replica::v2::V2Import;
-use revd_replica::{Beginning, Command, Identity, Member, NewMember};
+use revd_replica::{Beginning, Identity, Member, NewMember, RaftCommand};
 
 #[doc(hidden)]
 pub use compat::*;
@@ -269,7 +270,7 @@ fn import_member(
     let mut copy = member.log(beginning)?;
     summary.read(&wal, index + 1..=last, &mut |entry| {
         let (command, author) = replay.translate(entry)?;
-        Ok(copy.push(entry.position(), &command, &author)?)
+        Ok(copy.append(entry.position(), &command, &author)?)
     })?;
     progress(Progress::Entries(last - index));
     let committed = summary.last_committed_change();
@@ -325,10 +326,10 @@ pub fn restore(
 ///
 /// # Errors
 /// [`Error`]
-pub fn read_log(
+pub fn visit_log(
     disk: &Arc<dyn Disk>,
     from: &Directory,
-    visit: &mut dyn FnMut(Position, Option<Command>),
+    visit: &mut dyn FnMut(Position, Option<RaftCommand>),
 ) -> Result<(), Error> {
     let wal = Wal::find(Arc::clone(disk), &from.wal)?;
     WalSummary::of(&wal)?.read(&wal, 1..=INDEX_MAX, &mut |entry| {

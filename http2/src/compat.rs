@@ -1,5 +1,6 @@
 //! Aliases that keep the names of earlier releases compiling.
 
+pub use crate::StreamIdHasher as Spread;
 use crate::{Connection, Field, Head};
 
 impl<H: Head> Connection<H> {

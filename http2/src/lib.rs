@@ -62,12 +62,12 @@ mod output;
 mod request;
 mod stream;
 
+#[doc(hidden)]
+pub use compat::Spread;
 pub use connection::{Connection, Event, PREFACE};
 pub use error::{Code, Fatal};
 pub use fields::{Field, Fields};
 pub use keepalive::{Keepalive, PingPolicy};
 pub use limits::Limits;
-#[doc(hidden)]
-pub use map::StreamIdHasher as Spread;
 pub use map::{CallMap, StreamIdHasher, forget_call};
 pub use request::Head;

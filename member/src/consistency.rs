@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use revd_replica::maintenance::corruption_check::{HashAt, Judgement, judge};
-use revd_replica::{Alarm, AlarmAction, AlarmType, Command, Fatal};
+use revd_replica::{Alarm, AlarmAction, AlarmType, Fatal, RaftCommand};
 
 use crate::handle::Handle;
 use crate::names;
@@ -29,9 +29,9 @@ const NO_MEMBER_ID: u64 = 0;
 
 /// Runs the check until the member fails or is removed. Spawn it as a task, and cancel the task at
 /// shutdown. The first check runs within 3 s. Returns immediately if
-/// [`Options::comparison_interval`](crate::Options::comparison_interval) is zero.
+/// [`MemberConfig::comparison_interval`](crate::MemberConfig::comparison_interval) is zero.
 pub async fn compare(handle: Handle) {
-    let interval = handle.options().comparison_interval;
+    let interval = handle.member_config().consistency_check_interval;
     if interval.is_zero() {
         return;
     }
@@ -72,7 +72,8 @@ async fn compare_once(handle: &Handle) -> Judgement {
     let (me, members) = (handle.status().member_id, handle.members());
     let mut requests = tokio::task::JoinSet::new();
     for member in members.iter().filter(|member| member.id != me) {
-        let (calls, urls, id) = (handle.calls().clone(), handle.routes().to(member.id), member.id);
+        let (calls, urls, id) =
+            (handle.peer_client().clone(), handle.routes().to(member.id), member.id);
         requests.spawn(async move {
             let response = tokio::time::timeout(RPC_TIMEOUT, calls.hashes(&urls)).await;
             Some((id, response.ok()?.ok()?))
@@ -109,8 +110,8 @@ async fn raise_corrupt_alarm(handle: &Handle, index: u64, hashes: &[(u64, u64)])
         "members have diverged, and no majority agrees"
     );
     let Alarm { member, alarm } = alarm;
-    let raise = Command::Alarm { action: AlarmAction::Activate, member, alarm };
-    if let Err(error) = handle.propose(raise).await {
+    let raise = RaftCommand::Alarm { action: AlarmAction::Activate, member, alarm };
+    if let Err(error) = handle.execute(raise).await {
         tracing::warn!(
             error = ?error,
             "failed to raise the CORRUPT alarm; retrying after the next consistency check"

@@ -7,8 +7,8 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | start and stop a member | [`start`], [`Options`], [`Bootstrap`], [`Driver`], [`Ended`] |
-//! | write | [`Handle::propose`] |
+//! | start and stop a member | [`Driver::start`], [`MemberConfig`], [`Bootstrap`], [`Ended`] |
+//! | write | [`Handle::execute`] |
 //! | read and watch | [`Handle::ensure_linearizable`], [`Handle::view`], [`Handle::hub`] |
 //! | renew leases | [`Handle::keep_alive`], [`Handle::time_to_live`] |
 //! | serve peers | [`Port::handle_request`], called from your HTTP/1.1 listener |
@@ -28,7 +28,7 @@
 // - `membership`, `backup`
 // - `handle`
 // - `peer`
-// - `metric`, `options`
+// - `metric`, `config`
 // - all others
 
 pub mod auto_compaction;
@@ -54,27 +54,25 @@ pub mod peer_rpc;
 pub mod port;
 
 mod background;
+#[doc(hidden)]
 mod compat;
+mod config;
 mod error;
 mod handle;
-mod options;
 mod outage;
 mod poller;
 mod progress;
 
+pub use config::{DEFAULT_QUOTA, MemberConfig};
 #[doc(inline)]
-pub use driver::{Bootstrap, Driver, DriverError, Ended, start};
+pub use driver::{Bootstrap, Driver, DriverError, Ended};
 pub use error::CallError;
 pub use handle::{Handle, Leader, Sizes, Status};
-pub use options::{DEFAULT_QUOTA, Options};
 #[doc(inline)]
 pub use port::Port;
 
 #[doc(hidden)]
-pub use compat::{comparing, questions, trail};
-#[doc(hidden)]
-#[expect(deprecated, reason = "re-exports a deprecated name for compatibility")]
-pub use driver::Birth;
+pub use compat::*;
 #[doc(hidden)]
 pub use revd_net::{connection, fields, tls, url};
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use revd_net::url::Url;
 use revd_replica::auth::Refused;
-use revd_replica::{Caller, Command, Member, Membership, Rejected};
+use revd_replica::{Caller, Member, Membership, RaftCommand, Rejected};
 
 use crate::error::CallError;
 use crate::handle::{Handle, Leader};
@@ -55,7 +55,7 @@ fn count_voters_except(handle: &Handle, id: u64) -> (usize, usize) {
 /// Rejects an addition that would endanger the quorum: a voter if too few voters have started, and
 /// any member if too few voters are connected. A single-member cluster may always grow.
 fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
-    if !handle.options().strict_reconfig_check {
+    if !handle.member_config().strict_reconfig_check {
         return Ok(());
     }
     let (voters, started) = count_voters_except(handle, 0);
@@ -72,7 +72,7 @@ fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
 /// is connected and too few others have been connected for long enough.
 fn check_removal(handle: &Handle, id: u64) -> Result<(), CallError> {
     let is_learner = handle.members().iter().any(|member| member.id == id && member.is_learner);
-    if is_learner || !handle.options().strict_reconfig_check {
+    if is_learner || !handle.member_config().strict_reconfig_check {
         return Ok(());
     }
     let (remaining, started) = count_voters_except(handle, id);
@@ -126,7 +126,7 @@ async fn forward_to_leader(
     change: &Membership,
     caller: &Caller,
 ) -> Result<Vec<Member>, CallError> {
-    let request = handle.calls().change(urls, change, caller);
+    let request = handle.peer_client().change(urls, change, caller);
     let members = match tokio::time::timeout(handle.request_timeout(), request).await {
         Ok(response) => response?,
         Err(_) => return Err(CallError::Timeout),
@@ -178,13 +178,13 @@ pub async fn change_here(
         }
         _ => {}
     }
-    handle.propose_for(caller, Command::Membership(change.clone())).await.map(drop)
+    handle.execute_as(caller, RaftCommand::Membership(change.clone())).await.map(drop)
 }
 
 /// As in etcd, only the leader counts promotions, regardless of which member the client called.
 fn count_promotion(handle: &Handle, outcome: &Result<(), CallError>) {
     match outcome {
-        Ok(()) => handle.meters().promotions.add(1),
+        Ok(()) => handle.counters().promotions.add(1),
         Err(CallError::NotLeader) => {}
         Err(_) if !matches!(handle.leader(), Some(Leader::Here)) => {}
         Err(error) => handle.promotion_failures().count(error),
@@ -204,8 +204,8 @@ async fn promote(handle: &Handle, id: u64, caller: &Caller) -> Result<(), CallEr
     loop {
         let outcome = match check_promotion(handle, id).await {
             Ok(()) => {
-                let change = Command::Membership(Membership::Promote(id));
-                handle.propose_for(caller, change).await.map(drop)
+                let change = RaftCommand::Membership(Membership::Promote(id));
+                handle.execute_as(caller, change).await.map(drop)
             }
             rejected => rejected,
         };
@@ -242,7 +242,7 @@ async fn check_promotion(handle: &Handle, id: u64) -> Result<(), CallError> {
     }
     // The learner has caught up, so it has started.
     let (voters, started) = count_voters_except(handle, id);
-    if handle.options().strict_reconfig_check && started + 1 < quorum(voters + 1) {
+    if handle.member_config().strict_reconfig_check && started + 1 < quorum(voters + 1) {
         return Err(CallError::NotEnoughStarted);
     }
     Ok(())

@@ -11,9 +11,12 @@ pub(crate) mod storage;
 
 #[doc(hidden)]
 pub use counters::{BOUNDS, Counter, Held, Meters};
-pub use durations::{Durations, Operation};
+pub use durations::{Durations, RequestType};
 pub use histogram::Histogram;
 pub(crate) use promotions::PromotionFailures;
+
+#[doc(hidden)]
+pub use crate::compat::metric::*;
 
 /// A metric without labels.
 #[derive(Clone, Debug, PartialEq)]

@@ -28,8 +28,8 @@ impl Port {
     #[must_use]
     pub fn new(handle: Handle) -> Self {
         let listener = handle.clone();
-        let arrivals = Arrivals::new(
-            Arc::new(move |event| listener.peer_event(event)),
+        let arrivals = Arrivals::with_handler(
+            Arc::new(move |event| listener.on_peer_event(event)),
             handle.connected_peers().clone(),
             handle.snapshot_receiver().clone(),
             handle.peer_traffic().clone(),

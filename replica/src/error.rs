@@ -115,7 +115,7 @@ impl OpenError {
     #[must_use]
     pub fn lost(&self) -> Option<Lost> {
         match self {
-            Self::KeySpace(error) if error.is_damage() => Some(Lost::Tree),
+            Self::KeySpace(error) if error.is_corruption() => Some(Lost::Tree),
             Self::KeySpace(revd_mvcc::OpenError::Rebuild(fatal)) | Self::KeySpaceUse(fatal)
                 if fatal.is_unreadable() =>
             {
@@ -182,7 +182,7 @@ impl Fatal {
             {
                 Some(Lost::Tree)
             }
-            Self::Reopen(error) if error.is_damage() => Some(Lost::Tree),
+            Self::Reopen(error) if error.is_corruption() => Some(Lost::Tree),
             Self::Differs(_) => Some(Lost::Tree),
             Self::Log(revd_wal::Error::Corrupt(_)) | Self::OldCopy(_) => Some(Lost::Log),
             _ => None,

@@ -82,7 +82,7 @@ pub enum TreeDone {
     /// The checkpoint is durable.
     Checkpointed {
         /// The tree's completion token, which must be passed back to it.
-        written: mvcc::Written,
+        written: mvcc::CheckpointResult,
         /// The last entry included in the checkpoint.
         applied: Index,
     },
@@ -90,7 +90,7 @@ pub enum TreeDone {
     /// one first.
     Unwritten(Fatal),
     /// A step of the sweep has rewritten its leaves.
-    Swept(mvcc::SweepDone),
+    Swept(mvcc::SweepJobResult),
     /// A part of the tree was read and is intact.
     Scrubbed(Scrubbed),
 }
@@ -101,7 +101,7 @@ pub struct Scrubbed {
     /// The number of bytes read.
     pub bytes: u64,
     /// Where the next step starts; `None` after the last step.
-    pub(crate) next: Option<mvcc::ScrubAt>,
+    pub(crate) next: Option<mvcc::ScrubPosition>,
     pub(crate) in_flight: Arc<()>,
 }
 
@@ -167,7 +167,7 @@ impl Job {
             Self::Release(job) => {
                 // On a full disk the entries are still released; `Job::LogUpkeep` deletes their
                 // files later.
-                unless_full(job.log.wal().release_prefix(job.before.0))?;
+                unless_full(job.log.wal().release_segments_before(job.before.0))?;
                 Ok(JobDone::Log(LogDone::Released))
             }
             Self::LogUpkeep(job) => job.run().map(JobDone::Log),
@@ -181,7 +181,7 @@ impl Job {
             }
             Self::Sweep(job) => Ok(JobDone::Tree(TreeDone::Swept(job.run()?))),
             Self::Scrub(ScrubJob { scrub, in_flight }) => {
-                let mvcc::Scrubbed { next, bytes } = scrub.run()?;
+                let mvcc::ScrubProgress { next, bytes } = scrub.run()?;
                 Ok(JobDone::Tree(TreeDone::Scrubbed(Scrubbed { bytes, next, in_flight })))
             }
             Self::Install(job) => Ok(JobDone::Installed(Box::new(job.run()?))),
@@ -224,7 +224,7 @@ impl LogUpkeepJob {
         if self.trims_spares {
             unless_full(self.log.wal().trim_spares())?;
         }
-        Ok(LogDone::Upkeep(match unless_full(self.log.wal().upkeep())? {
+        Ok(LogDone::Upkeep(match unless_full(self.log.wal().maintain())? {
             Some(true) => Prepared::More,
             Some(false) => Prepared::All,
             None => Prepared::Full,

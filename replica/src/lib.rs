@@ -35,9 +35,9 @@
 //! | to | use |
 //! |---|---|
 //! | open or bootstrap a member | [`recover::open`], [`Settings`], [`Opened`] |
-//! | build a proposal | [`Command`], [`entry::encode`] |
-//! | run Raft | [`Consensus`], [`Output`] |
-//! | apply committed entries | [`Machine`], [`Application`] |
+//! | build a proposal | [`RaftCommand`], [`RaftCommand::encode`] |
+//! | run Raft | [`Consensus`], [`ConsensusOutput`] |
+//! | apply committed entries | [`Machine`], [`ApplyResult`] |
 //! | run blocking work | [`Job`], [`JobDone`] |
 //! | track waiting writes, linearizable reads and renewals | [`Proposals`], [`Reads`], [`Leases`] |
 //! | expire leases | [`Leases`], or [`Lessor`] directly |
@@ -88,21 +88,22 @@ pub mod error;
 pub mod job;
 mod planted;
 
+#[doc(hidden)]
 mod compat;
 
 // The supported API.
 #[doc(inline)]
 pub use self::{
     command::caller::Caller,
-    command::entry::{self, Author, Decoded, EntryError},
+    command::entry::{self, Author, DecodedEntry, EntryError},
     command::{
-        Alarm, AlarmAction, AlarmType, Answer, Applied, Command, CommandKind, Membership, Rejected,
-        RequestId,
+        Alarm, AlarmAction, AlarmType, Applied, CommandResponse, CommandType, Membership,
+        RaftCommand, Rejected, RequestId,
     },
-    consensus::proposals::{LostProposal, Proposals},
+    consensus::proposals::{LostEntry, Proposals},
     consensus::reads::Reads,
     consensus::single_member::SingleMemberReads,
-    consensus::{Committed, Consensus, Output, Retention},
+    consensus::{Committed, Consensus, ConsensusOutput, Retention},
     error::{Fatal, OpenError},
     job::{Job, JobDone, LogDone, Prepared, TreeDone},
     lease::leader::{Leases, NotLeader, Renewed},
@@ -114,7 +115,7 @@ pub use self::{
     snapshot::{Incoming, Installation, Installed, Outgoing, ReceiveError, Received, TreeFile},
     state::apply::Demand,
     state::checkpoint_meta::CheckpointMeta,
-    state::machine::{Application, Applications, LeaseChange, Machine, Reconfigured},
+    state::machine::{Applications, ApplyResult, LeaseChange, Machine, Reconfigured},
     state::members::{Member, Members},
     state::prefetch::PrefetchJob,
     state::responses::BatchReads,
@@ -132,7 +133,6 @@ pub use self::{
     migration::state::{MigrationPhase, MigrationState},
     migration::step::Follow,
     recovery::import::{Beginning, NewMember},
-    state::apply::cost,
 };
 
 #[cfg(feature = "planted-bugs")]

@@ -62,6 +62,7 @@ mod archive;
 mod auth;
 #[doc(hidden)]
 pub mod bootstrap;
+#[doc(hidden)]
 mod compat;
 pub mod config;
 #[cfg(feature = "console")]

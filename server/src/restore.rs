@@ -25,7 +25,7 @@ pub(crate) use self::archive::restore_plan;
 pub use self::archive::{archive_to_snapshot, restore_archive};
 pub use crate::archive::Restored;
 use crate::bootstrap::{self, DataDir, DirectoryError, Layout};
-pub use crate::bootstrap::{DowngradeError, PREVIOUS_RELEASE};
+pub use crate::bootstrap::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
 use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
 use crate::limits::REVISION_BUMP_MAX;
@@ -177,7 +177,7 @@ pub fn revert_to_etcd(config: &Config) -> Result<Option<PathBuf>, DirectoryError
 }
 
 /// Moves the files of the stopped member in the data directory of `config` to where
-/// [`PREVIOUS_RELEASE`] expects them. Starting this release moves them back.
+/// [`DOWNGRADE_RELEASE`] expects them. Starting this release moves them back.
 ///
 /// # Errors
 /// [`DowngradeError`]. No file is lost, and this release can still start.

@@ -1,6 +1,6 @@
 //! Creates a member of a new cluster from a state in the archive.
 
-use revd_mvcc::{Compactions, Lease, LeaseId};
+use revd_mvcc::{CompactionProgress, Lease, LeaseId};
 use revd_raft::{HardState, Index, Term};
 use revd_replica::{Beginning, Member, NewMember};
 
@@ -48,7 +48,7 @@ impl Timeline {
             applied: revd_raft::Position { index: Index(1), term: Term(1) },
             members: founders,
             accounts: tables.accounts(),
-            compactions: Compactions { scheduled: Some(revision), finished: Some(revision) },
+            compactions: CompactionProgress { scheduled: Some(revision), finished: Some(revision) },
             ..Beginning::default()
         };
         member.log(beginning)?.finish(HardState::default())?;

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use revd_archive::{Archive, Archiver, Cluster, Error, Event, Keys, Now, Options, Store};
 use revd_archive::{Target, Timeline};
-use revd_raft::{Config, Input, NodeId};
+use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::journal::Journal;
-use revd_replica::{Author, Command, Decoded, Identity, JobDone, Opened, RequestId};
-use revd_replica::{Retention, Settings, entry, recover};
+use revd_replica::{Author, DecodedEntry, Identity, JobDone, Opened, RaftCommand, RequestId};
+use revd_replica::{Retention, Settings, recover};
 
 pub(crate) const START_MS: u64 = 1_800_000_000_000;
 
@@ -111,7 +111,7 @@ impl Member {
         });
         let journal = opened.machine.enable_journal().unwrap();
         let archiver = Archiver::new(archive.clone(), journal.clone(), options);
-        opened.consensus.step(Input::Campaign).unwrap();
+        opened.consensus.handle(RaftInput::Campaign).unwrap();
         let mut member = Self { opened, store, archive, archiver, journal, clock: Clock(0) };
         member.drive();
         member
@@ -128,14 +128,17 @@ impl Member {
         let Opened { consensus, machine, .. } = &mut self.opened;
         machine.set_journal_time(|| START_MS + self.clock.0);
         loop {
-            let output = consensus.take();
+            let output = consensus.take_output();
             if output.persist.is_none() && output.committed.is_empty() {
                 break;
             }
             if let Some(persist) = output.persist {
                 consensus.done(persist.run().unwrap()).unwrap();
             }
-            let application = machine.apply(output.committed).unwrap();
+            let application = machine
+                .apply_entries(output.committed, &|_| true)
+                .and_then(revd_replica::ApplyResult::complete)
+                .unwrap();
             consensus.applied(machine.applied().index, application.reconfigured).unwrap();
         }
         let durable = consensus.status().persisted;
@@ -147,16 +150,16 @@ impl Member {
         }
     }
 
-    pub(crate) fn apply(&mut self, command: Command) {
+    pub(crate) fn apply(&mut self, command: RaftCommand) {
         let (author, request) = (Author::default(), RequestId(1));
-        let bytes = entry::encode(&command, request, &author);
-        self.opened.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let bytes = command.encode(request, &author);
+        self.opened.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         self.drive();
     }
 
     pub(crate) fn put(&mut self, key: &'static str, value: &str, lease: i64) {
         let (key, value) = (key.into(), value.to_owned().into());
-        self.apply(Command::Put(revd_mvcc::Put { key, value, lease, ..Default::default() }));
+        self.apply(RaftCommand::Put(revd_mvcc::Put { key, value, lease, ..Default::default() }));
     }
 
     /// Runs the archiver once per second.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use revd_archive::{Event, Keys, Options, Target};
-use revd_replica::Command;
+use revd_replica::RaftCommand;
 
 use crate::member::{Member, START_MS, state, timeline};
 
@@ -49,7 +49,7 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         member.pass(1);
         (0..100).for_each(|_| member.put("a", &"x".repeat(20_000), 0));
         (0..20).for_each(|_| member.put("b", &"x".repeat(2_000), 0));
-        member.apply(Command::Compact { revision: 121, physical: true });
+        member.apply(RaftCommand::Compact { revision: 121, physical: true });
         let machine = &mut member.opened.machine;
         assert!(!machine.is_compacting() && machine.store().bytes_in_use() > 2_000_000);
         assert_eq!(machine.limit_journal(Some(quota), false).is_some(), has_gap);

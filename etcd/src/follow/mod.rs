@@ -31,6 +31,9 @@ pub use accounts::{account_difference, account_steps};
 pub use batches::BATCH_BYTES;
 pub use snapshot::Snapshot;
 
+#[doc(hidden)]
+pub use crate::compat::follow::*;
+
 /// The next action that a [`Replicator`] needs from its caller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Next {
@@ -59,11 +62,6 @@ pub struct Replicator {
     is_complete: bool,
     bumped: Option<i64>,
 }
-
-/// The former name of [`Replicator`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Replicator`")]
-pub type Follower = Replicator;
 
 impl Replicator {
     /// Resumes from `local`, this cluster's published state.

@@ -59,7 +59,7 @@ impl Snapshot {
         let mut range = Range { key: from, range_end, keys_only: true, ..Range::default() };
         let mut lost = Vec::new();
         loop {
-            let piece = local.piece(&range, READ_BYTES, false)?;
+            let piece = local.range_chunk(&range, READ_BYTES, false)?;
             let records = RangeResponse::decode(piece.kvs).and_then(|piece| piece.kvs.decode());
             let keys = records
                 .expect("the store returns valid protobuf key-value records")

@@ -13,11 +13,11 @@ use revd_etcd::follow::{Next, Replicator, Snapshot, account_steps};
 use revd_mvcc::{
     DeleteRange, LeaseId, Op, Put, Range, Txn, View, Watch, WatchOptions, WatchStream,
 };
-use revd_raft::{Config, Input, NodeId};
+use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::auth::{Change, PasswordHash};
 use revd_replica::{
-    Answer, Author, Caller, Command, Decoded, Follow, Identity, JobDone, Member, Rejected,
-    RequestId, Retention, Settings, entry, recover,
+    Author, Caller, CommandResponse, DecodedEntry, Follow, Identity, JobDone, Member, RaftCommand,
+    Rejected, RequestId, Retention, Settings, recover,
 };
 use revd_sim::Chance;
 
@@ -45,7 +45,7 @@ impl Cluster {
         };
         let member = recover::open(Arc::clone(&disk), Path::new("data"), settings).unwrap();
         let mut cluster = Self { disk, member, requests: 0 };
-        cluster.member.consensus.step(Input::Campaign).unwrap();
+        cluster.member.consensus.handle(RaftInput::Campaign).unwrap();
         cluster.run_until_idle();
         cluster
     }
@@ -54,28 +54,32 @@ impl Cluster {
         self.member.machine.view()
     }
 
-    fn execute(&mut self, command: Command) -> Result<Answer, Rejected> {
+    fn execute(&mut self, command: RaftCommand) -> Result<CommandResponse, Rejected> {
         self.requests += 1;
         let (request, author) = (RequestId(self.requests), Author::from(&Caller::Internal));
-        let bytes = entry::encode(&command, request, &author);
-        let decoded = Decoded { request, author, command };
-        self.member.consensus.propose(bytes, decoded).unwrap();
+        let bytes = command.encode(request, &author);
+        let decoded = DecodedEntry { request, author, command };
+        self.member.consensus.submit(bytes, decoded).unwrap();
         self.run_until_idle().pop().expect("the command has a response")
     }
 
-    fn run_until_idle(&mut self) -> Vec<Result<Answer, Rejected>> {
+    fn run_until_idle(&mut self) -> Vec<Result<CommandResponse, Rejected>> {
         let recover::Opened { consensus, machine, .. } = &mut self.member;
         let mut responses = Vec::new();
         loop {
-            let output = consensus.take();
+            let output = consensus.take_output();
             let idle = output.persist.is_none() && output.committed.is_empty();
             if let Some(persist) = output.persist {
                 consensus.done(persist.run().unwrap()).unwrap();
             }
             if !output.committed.is_empty() {
-                let application = machine.apply(output.committed).unwrap();
+                let application = machine
+                    .apply_entries(output.committed, &|_| true)
+                    .and_then(revd_replica::ApplyResult::complete)
+                    .unwrap();
                 consensus.applied(machine.applied().index, application.reconfigured).unwrap();
-                responses.extend(application.answers.into_iter().map(|(_, a)| a.map(|a| a.answer)));
+                responses
+                    .extend(application.responses.into_iter().map(|(_, a)| a.map(|a| a.answer)));
             }
             if idle {
                 return responses;
@@ -137,7 +141,7 @@ fn response(stream: &WatchStream) -> Option<WatchResponse> {
 }
 
 /// A random change of the source.
-fn step(rng: &mut Chance) -> Command {
+fn step(rng: &mut Chance) -> RaftCommand {
     let key = |rng: &mut Chance| Bytes::from(format!("key {:02}", rng.below(30)));
     let put = |rng: &mut Chance| {
         let len = match rng.below(60) {
@@ -151,19 +155,19 @@ fn step(rng: &mut Chance) -> Command {
     let (from, range_end) = (key(rng), key(rng));
     let delete = DeleteRange { key: from, range_end, prev_kv: false };
     match rng.below(20) {
-        0..10 => Command::Put(put(rng)),
-        10..12 => Command::DeleteRange(delete),
+        0..10 => RaftCommand::Put(put(rng)),
+        10..12 => RaftCommand::DeleteRange(delete),
         12..15 => {
             let mut success = vec![Op::DeleteRange(delete)];
             success.extend((0..rng.below(9)).map(|_| Op::Put(put(rng))));
-            Command::Txn(Txn { success, ..Txn::default() })
+            RaftCommand::Txn(Txn { success, ..Txn::default() })
         }
-        15..18 => Command::LeaseGrant { id: rng.pick(&[1, 2, -3]), ttl: rng.pick(&[5, 60]) },
-        18 => Command::LeaseRevoke { id: rng.pick(&[1, 2, -3]) },
+        15..18 => RaftCommand::LeaseGrant { id: rng.pick(&[1, 2, -3]), ttl: rng.pick(&[5, 60]) },
+        18 => RaftCommand::LeaseRevoke { id: rng.pick(&[1, 2, -3]) },
         _ => {
             let name = format!("user {}", rng.below(3));
             let (hash, no_password) = (PasswordHash("hash".to_owned()), rng.permille(300));
-            Command::Auth(match rng.permille(500) {
+            RaftCommand::Auth(match rng.permille(500) {
                 true => Change::AddUser { name, hash, no_password },
                 false => Change::DeleteUser { name },
             })
@@ -181,7 +185,7 @@ struct Pair {
 impl Pair {
     fn propose(&mut self, step: Follow) {
         self.parts += u64::from(matches!(&step, Follow::Batch(batch) if batch.is_part));
-        let done = self.copy.execute(Command::Follow(Box::new(step.clone())));
+        let done = self.copy.execute(RaftCommand::Migration(Box::new(step.clone())));
         assert!(done.is_ok(), "{done:?} at {}: {step:?}", self.copy.view().revision());
     }
 
@@ -280,7 +284,7 @@ fn live_migration_reproduces_the_history_of_the_source() {
         let rng = &mut Chance::new(seed);
         let mut pair = Pair { source: Cluster::new(), copy: Cluster::new(), parts: 0 };
         pair.propose(Follow::Begin { source: "source".to_owned() });
-        let put = Command::Put(Put { key: "key".into(), ..Put::default() });
+        let put = RaftCommand::Put(Put { key: "key".into(), ..Put::default() });
         assert_eq!(pair.copy.execute(put).unwrap_err(), Rejected::Following);
         (0..rng.below(60)).for_each(|_| drop(pair.source.execute(step(rng))));
         let mut replicator = pair.load();
@@ -291,7 +295,7 @@ fn live_migration_reproduces_the_history_of_the_source() {
             }
             if rng.permille(300) {
                 let revision = pair.source.view().revision().0 - rng.below(9) as i64;
-                drop(pair.source.execute(Command::Compact { revision, physical: false }));
+                drop(pair.source.execute(RaftCommand::Compact { revision, physical: false }));
                 pair.source.sweep();
             }
             if rng.permille(300) {
@@ -315,9 +319,9 @@ fn live_migration_reproduces_the_history_of_the_source() {
         pair.end(&mut replicator);
         pair.assert_same();
         let late = Follow::Batch(revd_replica::migration::step::Batch::default());
-        let late = pair.copy.execute(Command::Follow(Box::new(late)));
+        let late = pair.copy.execute(RaftCommand::Migration(Box::new(late)));
         assert_eq!(late.unwrap_err(), Rejected::NotFollowing);
-        let put = Command::Put(Put { key: "key".into(), ..Put::default() });
+        let put = RaftCommand::Put(Put { key: "key".into(), ..Put::default() });
         pair.copy.execute(put).unwrap();
         parts += pair.parts;
     }

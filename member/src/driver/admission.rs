@@ -19,7 +19,9 @@ use std::time::{Duration, Instant};
 use revd_disk::Disk;
 use revd_raft::Role;
 use revd_replica::job::PersistJob;
-use revd_replica::{Alarm, AlarmAction, AlarmType, Command, Demand, Fatal, SpaceAlarm, Verdict};
+use revd_replica::{
+    Alarm, AlarmAction, AlarmType, Demand, Fatal, RaftCommand, SpaceAlarm, Verdict,
+};
 
 use super::core::Core;
 use super::jobs;
@@ -80,7 +82,7 @@ impl Core {
         }
         let mut sum = self.admission.admitted;
         sum.add(demand);
-        let quota = self.shared.options.quota();
+        let quota = self.config.quota();
         let used = self.machine.store().bytes_in_use().saturating_add(sum.cost);
         let shortage = if self.admission.retry_at.is_some() {
             None
@@ -101,7 +103,7 @@ impl Core {
     /// Raises the alarm if puts of `put_bytes` were applied although they did not fit beside the
     /// `used` bytes. The member that admitted them may have a higher quota than this one.
     pub(super) fn check_applied_puts(&mut self, used: u64, put_bytes: u64) {
-        if put_bytes == 0 || self.shared.options.quota().is_none_or(|max| used + put_bytes < max) {
+        if put_bytes == 0 || self.config.quota().is_none_or(|max| used + put_bytes < max) {
             return;
         }
         // A running compaction, or later entries of a replay, may free the space again.
@@ -233,28 +235,28 @@ impl Core {
             self.process_ready(now)?;
         }
         let is_ample = is_raised && self.has_ample_space()?;
-        let options = &self.shared.options;
+        let config = &self.config;
         let action = match self.admission.alarm.look(at, is_raised, is_ample) {
             Verdict::Nothing => return Ok(()),
             Verdict::Raise => {
                 let in_use = self.machine.store().bytes_in_use();
-                logging::raising_space_alarm(&self.admission.shortage, options, in_use);
+                logging::raising_space_alarm(&self.admission.shortage, config, in_use);
                 AlarmAction::Activate
             }
             Verdict::Clear => {
-                logging::clearing_space_alarm(options);
+                logging::clearing_space_alarm(config);
                 AlarmAction::Deactivate
             }
         };
         let Alarm { member, alarm } = self.space_alarm();
-        self.propose_internal(Command::Alarm { action, member, alarm });
+        self.propose_internal(RaftCommand::Alarm { action, member, alarm });
         self.process_ready(now)
     }
 
     fn retry_stalled_writes(&mut self, now: Instant) -> Result<(), Fatal> {
         self.admission.retry_at = None;
         self.drop_cancelled_calls(now);
-        self.machine.look_for_room();
+        self.machine.recheck_space();
         self.consensus.prepare();
         if !self.admission.unwritten.is_empty() {
             // Free WAL space: drop the entries retained for followers, and write another checkpoint
@@ -294,14 +296,14 @@ impl Core {
         for Alarm { member, alarm } in self.machine.alarms().filter(is_orphaned).collect::<Vec<_>>()
         {
             let action = AlarmAction::Deactivate;
-            self.propose_internal(Command::Alarm { action, member, alarm });
+            self.propose_internal(RaftCommand::Alarm { action, member, alarm });
         }
     }
 
     fn has_ample_space(&mut self) -> Result<bool, Fatal> {
         self.consensus.prepare();
         let has_wal_space = self.admission.retry_at.is_none() && self.consensus.has_space(0);
-        Ok(has_wal_space && self.machine.has_ample_space(self.shared.options.quota())?)
+        Ok(has_wal_space && self.machine.has_ample_space(self.config.quota())?)
     }
 
     fn space_alarm(&self) -> Alarm {

@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-/// The bytes of the WAL to replay that make a checkpoint due. `Options::checkpoint_entries` limits
-/// the number of entries.
+/// The bytes of the WAL to replay that make a checkpoint due. `MemberConfig::checkpoint_entries`
+/// limits the number of entries.
 const REPLAY_BYTES_MAX: usize = 16 << 20;
 
 /// The bytes that the tree holds only in memory that make a checkpoint due.

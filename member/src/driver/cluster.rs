@@ -7,13 +7,12 @@
 //! may count votes by the old set of voters, and so need the vote of a removed member. A removed
 //! member therefore keeps running until it learns that the seal is committed, but for at most 10 s.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use revd_raft::{Input, NodeId, Refused, Role};
+use revd_raft::{NodeId, RaftError, RaftInput, Role};
 
 use revd_replica::{
-    Application, Applied, Command, Demand, Fatal, Membership, Reconfigured, Rejected,
+    Applied, ApplyResult, Demand, Fatal, Membership, RaftCommand, Reconfigured, Rejected,
     reads::ASK_AGAIN,
 };
 
@@ -21,7 +20,7 @@ use super::core::{Core, respond, to_call_error};
 use super::logging;
 use crate::error::CallError;
 use crate::handle::{PendingCall, Proposal, Responder, WAITING_BOUND};
-use crate::peer::Event;
+use crate::peer::PeerEvent;
 
 /// How often pending calls are scanned for cancelled ones.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,31 +55,34 @@ impl Core {
     ///
     /// # Errors
     /// [`Fatal`] if a message shows that this member has lost state that it had acknowledged.
-    pub(super) fn on_peer_event(&mut self, event: Event, now: Instant) -> Result<(), Fatal> {
-        if let Event::Message(message) = &event {
+    pub(super) fn on_peer_event(&mut self, event: PeerEvent, now: Instant) -> Result<(), Fatal> {
+        if let PeerEvent::Message(message) = &event {
             self.shared.statistics.received(message);
             self.observe_message(message, now);
         }
         match event {
-            Event::Message(message) => match self.consensus.step(Input::Message(message)) {
-                Err(Refused::Forgotten { last, acknowledged })
-                    if self.shared.recovers_old_copy.load(Relaxed) =>
+            PeerEvent::Message(message) => match self.consensus.handle(RaftInput::Message(message))
+            {
+                Err(RaftError::Forgotten { last, acknowledged })
+                    if self.config.recover_lost_entries =>
                 {
                     let why = format!("its log ends at {last}, but it acknowledged {acknowledged}");
                     return Err(Fatal::OldCopy(why));
                 }
-                Err(lost @ Refused::Forgotten { .. }) => {
+                Err(lost @ RaftError::Forgotten { .. }) => {
                     return Err(Fatal::Consensus(lost.to_string()));
                 }
                 Err(error) => tracing::debug!(error = %error, "Raft rejected a message"),
                 Ok(()) => {}
             },
-            Event::Unreachable(id) => self.input(Input::Unreachable(id)),
-            Event::Gone(id) => self.on_peer_disconnected(id),
-            Event::Snapshot { received, message } => self.on_snapshot_received(*received, message),
-            Event::SnapshotSent { to, outcome } => self.snapshot_sent(to, outcome),
-            Event::Met { id, urls } => self.peers.meet(id.0, urls, self.machine.members()),
-            Event::Removed => {
+            PeerEvent::Unreachable(id) => self.input(RaftInput::Unreachable(id)),
+            PeerEvent::Gone(id) => self.on_peer_disconnected(id),
+            PeerEvent::Snapshot { received, message } => {
+                self.on_snapshot_received(*received, message)
+            }
+            PeerEvent::SnapshotSent { to, outcome } => self.snapshot_sent(to, outcome),
+            PeerEvent::Met { id, urls } => self.peers.meet(id.0, urls, self.machine.members()),
+            PeerEvent::Removed => {
                 self.stop_at.get_or_insert(now);
             }
         }
@@ -93,7 +95,7 @@ impl Core {
             respond(responder, Err(CallError::TransferTimeout));
         }
         let is_leader = self.role.leader == Some(id);
-        self.input(if is_leader { Input::LeaderLost(id) } else { Input::Unreachable(id) });
+        self.input(if is_leader { RaftInput::LeaderLost(id) } else { RaftInput::Unreachable(id) });
     }
 
     /// Returns the connected voter that is best suited to become the leader.
@@ -113,25 +115,24 @@ impl Core {
             return Ok(());
         }
         let Proposal { entry, decoded, responder, memory } = proposal;
-        if let Command::Membership(change) = &decoded.command
+        if let RaftCommand::Membership(change) = &decoded.command
             && let Err(error) = self.check_change(change)
         {
             respond(responder, Err(error));
             return Ok(());
         }
-        let demand = Demand::of(&decoded.command);
+        let demand = decoded.command.demand();
         if !self.admit(demand)? {
             respond(responder, Err(CallError::Rejected(Rejected::NoSpace)));
             return Ok(());
         }
-        let is_change = matches!(decoded.command, Command::Membership(_));
+        let is_change = matches!(decoded.command, RaftCommand::Membership(_));
         let retry = is_change.then(|| (entry.clone(), decoded.clone()));
-        let (proposals, entry) = (&mut self.pending.proposals, (entry, decoded));
         let is_in_log = self.consensus.status().role == Role::Leader;
         let call = PendingCall { responder, demand, memory, is_in_log };
-        match (proposals.propose(&mut self.consensus, entry, call), retry) {
+        match (self.pending.proposals.submit(&mut self.consensus, entry, decoded, call), retry) {
             (Ok(()), _) => {}
-            (Err((Refused::ConfigurationPending { .. }, call)), Some((entry, decoded))) => {
+            (Err((RaftError::ConfigurationPending { .. }, call)), Some((entry, decoded))) => {
                 self.queue_proposal(Proposal {
                     entry,
                     decoded,
@@ -162,7 +163,7 @@ impl Core {
             Membership::Add(member)
                 if member.is_learner
                     && !members.others_have(member.id, &member.peer_urls)
-                    && learners >= self.shared.options.max_learners as usize =>
+                    && learners >= self.config.max_learners as usize =>
             {
                 Err(CallError::TooManyLearners)
             }
@@ -222,7 +223,7 @@ impl Core {
         if self.role.role != Role::Leader {
             return;
         }
-        let interval = Duration::from_millis(u64::from(self.shared.options.heartbeat_interval));
+        let interval = Duration::from_millis(u64::from(self.config.heartbeat_interval));
         let expected = 2 * interval;
         let exceeded = now.saturating_duration_since(tick).saturating_sub(expected);
         if !exceeded.is_zero() {
@@ -239,9 +240,9 @@ impl Core {
         if self.role.leader == Some(to) {
             return respond(responder, Ok(()));
         }
-        match self.consensus.step(Input::Transfer(to)) {
+        match self.consensus.handle(RaftInput::Transfer(to)) {
             Ok(()) => self.pending.transfers.push((to, responder)),
-            Err(Refused::NotVoter { .. }) => respond(responder, Err(CallError::BadTransferee)),
+            Err(RaftError::NotVoter { .. }) => respond(responder, Err(CallError::BadTransferee)),
             Err(error) => respond(responder, Err(to_call_error(&error))),
         }
     }
@@ -257,13 +258,13 @@ impl Core {
     /// Transfers leadership if this member's disk has been persistently slower than those of its
     /// peers.
     pub(super) fn transfer_if_disk_is_slow(&mut self, now: Instant) {
-        if !self.shared.options.hand_over_if_slow {
+        if !self.config.transfer_leadership_if_slow {
             return;
         }
         let (at, status) = (self.clock.at(now), self.consensus.status());
         if let Some(slow) = self.maintenance.slow_disk.look(at, &status, self.successor()) {
             logging::slow_disk(status.id.0, &slow);
-            self.input(Input::Transfer(slow.to));
+            self.input(RaftInput::Transfer(slow.to));
         }
     }
 
@@ -285,7 +286,7 @@ impl Core {
     /// changed the voters, it needs a seal of its own.
     pub(super) fn reconfigured(
         &mut self,
-        application: &mut Application,
+        application: &mut ApplyResult,
         now: Instant,
     ) -> Option<DeferredResponse> {
         let before = self.consensus.configuration();
@@ -301,8 +302,8 @@ impl Core {
         // A removed follower never learns of the seal.
         let learns_of_seal = self.role.role == Role::Leader
             || !self.machine.members().was_removed(self.consensus.status().id.0);
-        let is_deferred = awaits_seal && learns_of_seal && application.is_change_answered;
-        let response = if is_deferred { application.answers.pop() } else { None };
+        let is_deferred = awaits_seal && learns_of_seal && application.change_has_response;
+        let response = if is_deferred { application.responses.pop() } else { None };
         // Remove the call from the pending proposals, or a leader change would propose it again.
         let deferred = response.and_then(|(id, result)| {
             self.pending.proposals.applied(id).map(|call| DeferredResponse { call, result })
@@ -342,7 +343,7 @@ impl Core {
     /// Responds with whether a learner has caught up.
     pub(super) fn check_promotion(&self, id: NodeId, responder: Responder<()>) {
         let outcome = match self.consensus.check_promotion(id) {
-            Err(Refused::NotLeader { .. }) => Err(CallError::NotLeader),
+            Err(RaftError::NotLeader { .. }) => Err(CallError::NotLeader),
             outcome => outcome.map_err(|error| to_call_error(&error)),
         };
         respond(responder, outcome);
@@ -366,7 +367,7 @@ impl Core {
         // Raft allows one change at a time. The next learner is promoted at the next check.
         if let Some(id) = ready.first() {
             logging::promoting(id.0);
-            self.propose_internal(Command::Membership(Membership::Promote(id.0)));
+            self.propose_internal(RaftCommand::Membership(Membership::Promote(id.0)));
         }
     }
 

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use revd_mvcc::SweepDone;
+use revd_mvcc::SweepJobResult;
 use revd_replica::{Fatal, TreeDone};
 
 use super::core::{Core, respond};
@@ -65,7 +65,7 @@ impl Core {
         if !self.machine.is_compacting() || self.machine.is_sweeping() {
             return None;
         }
-        let (store, quota) = (self.machine.store(), self.shared.options.quota());
+        let (store, quota) = (self.machine.store(), self.config.quota());
         let is_short = quota.is_some_and(|quota| store.bytes_in_use() > quota / 4 * 3)
             || self.shared.is_disk_full.load(Relaxed);
         let end = |(since, pause)| since + shorten(pause, store.unfinished_compactions(), is_short);
@@ -74,7 +74,7 @@ impl Core {
 
     pub(super) fn start_sweep(&mut self, now: Instant) -> Result<(), Fatal> {
         let store = self.machine.store();
-        let backlog = store.compacted().max(0) - store.finished().max(0);
+        let backlog = store.compacted().max(0) - store.finished_compaction().max(0);
         self.shared.storage_meters.compaction_backlog.set(backlog.max(0) as u64);
         if !self.machine.is_compacting() {
             (self.sweeps.since, self.sweeps.pause, self.sweeps.retry_at) = (None, None, None);
@@ -99,7 +99,7 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn on_swept(&mut self, done: SweepDone, now: Instant) -> Result<(), Fatal> {
+    pub(super) fn on_swept(&mut self, done: SweepJobResult, now: Instant) -> Result<(), Fatal> {
         self.shared.meters.compacted_records.add(done.removed());
         self.shared.storage_meters.compaction_read.add(done.bytes_read());
         if let Some((_, progress)) = &mut self.sweeps.since
@@ -108,13 +108,12 @@ impl Core {
             tracing::info!("read-bytes" = bytes, "still compacting");
         }
         let has_read = done.bytes_read() > 0;
-        let (start, finished) = (Instant::now(), self.machine.store().finished());
+        let (start, finished) = (Instant::now(), self.machine.store().finished_compaction());
         self.machine.done(TreeDone::Swept(done))?;
         let (planned_at, planning) = self.sweeps.step.take().expect("a step was running");
         let core_time = planning + start.elapsed();
         self.shared.meters.sweep_pause.record(core_time);
-        let configured =
-            if has_read { self.shared.options.compaction_pause } else { Duration::ZERO };
+        let configured = if has_read { self.config.compaction_pause } else { Duration::ZERO };
         let pause = pause_after(planned_at.elapsed(), core_time, configured);
         self.sweeps.pause = Some((Instant::now(), pause));
         self.sweeps.checkpoints_left = CHECKPOINTS_UNTIL_FREE;
@@ -123,7 +122,7 @@ impl Core {
             self.checkpoints.reclaim(now);
         }
         if let Some((since, _)) =
-            self.sweeps.since.take_if(|_| self.machine.store().finished() > finished)
+            self.sweeps.since.take_if(|_| self.machine.store().finished_compaction() > finished)
         {
             self.report_compaction(since.elapsed());
         }
@@ -136,7 +135,7 @@ impl Core {
         let in_use = self.shared.db_in_use.load(Relaxed);
         self.shared.meters.compaction.record(took);
         self.shared.meters.compacted();
-        logging::compacted(self.machine.store().finished(), took, size, in_use);
+        logging::compacted(self.machine.store().finished_compaction(), took, size, in_use);
     }
 
     pub(super) fn await_compaction(&mut self, responder: Responder<()>) {
@@ -147,7 +146,10 @@ impl Core {
 
     /// Returns whether a call waits for nothing but checkpoints.
     pub(super) fn is_checkpoint_awaited(&self) -> bool {
-        self.sweeps.waiters.first().is_some_and(|it| it.floor <= self.machine.store().finished())
+        self.sweeps
+            .waiters
+            .first()
+            .is_some_and(|it| it.floor <= self.machine.store().finished_compaction())
     }
 
     /// Called when a checkpoint starts, or has nothing to write. Calls wait for a fixed number of
@@ -157,7 +159,7 @@ impl Core {
             self.sweeps.checkpoints_left -= 1;
             self.checkpoints.make_prompt(now);
         }
-        let finished = self.machine.store().finished();
+        let finished = self.machine.store().finished_compaction();
         let is_done = |waiter: &mut Waiter| {
             waiter.checkpoints += u32::from(waiter.floor <= finished);
             waiter.checkpoints > if has_started { CHECKPOINTS_UNTIL_FREE } else { 0 }

@@ -13,14 +13,13 @@ use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::{Duration, Instant};
 
 use revd_mvcc::DeferredReads;
-use revd_raft::{ChangeError, Input, NodeId, ReadId, Refused, Role, RoleChange, Term};
+use revd_raft::{ChangeError, NodeId, RaftError, RaftInput, ReadId, Role, RoleChange, Term};
 use revd_replica::consensus::deferral::Deferral;
 use revd_replica::consensus::failover::Detector;
 use revd_replica::v2::Expiry;
 use revd_replica::{
-    Application, Applied, BatchReads, Command, Committed, Consensus, Fatal, Job, JobDone,
-    LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId,
-    SingleMemberReads,
+    Applied, ApplyResult, Committed, Consensus, Fatal, Job, JobDone, LostEntry, Machine, NotLeader,
+    Proposals, RaftCommand, Reads, Received, Rejected, RequestId, SingleMemberReads,
 };
 
 use super::admission::{Admission, Shortage};
@@ -58,6 +57,7 @@ const LINGER_MAX: Duration = Duration::from_millis(1);
 
 /// The state that the core thread owns.
 pub(super) struct Core {
+    pub(super) config: crate::MemberConfig,
     pub(super) shared: Arc<Shared>,
     pub(super) consensus: Consensus,
     pub(super) machine: Machine,
@@ -214,7 +214,7 @@ impl Core {
         }
         // A pause of the process counts as this many ticks at most. The next heartbeat normally
         // arrives before they are over.
-        let heartbeat = self.shared.options.heartbeat_interval / TICK.as_millis() as u32;
+        let heartbeat = self.config.heartbeat_interval / TICK.as_millis() as u32;
         self.consensus.ticks_until_due().min(heartbeat + heartbeat / 2).max(1)
     }
 
@@ -225,7 +225,7 @@ impl Core {
             if now >= due + TICK {
                 self.shared.leases.lock().ticks_dropped();
             }
-            (0..ticks).for_each(|_| self.input(Input::Tick));
+            (0..ticks).for_each(|_| self.input(RaftInput::Tick));
             self.report_quorum(now);
             self.advance_first_election(now);
             self.transfer_if_disk_is_slow(now);
@@ -235,8 +235,8 @@ impl Core {
         }
     }
 
-    pub(super) fn input(&mut self, input: Input) {
-        if let Err(error) = self.consensus.step(input) {
+    pub(super) fn input(&mut self, input: RaftInput) {
+        if let Err(error) = self.consensus.handle(input) {
             tracing::debug!(error = %error, "Raft rejected an input");
         }
     }
@@ -297,6 +297,7 @@ impl Core {
                 self.machine.prefetched(done);
                 self.apply(Vec::new(), now)?;
             }
+            Request::Configure(change) => change(&mut self.config),
             Request::Timer => {}
             Request::Stop => return Ok(true),
         }
@@ -330,7 +331,7 @@ impl Core {
         self.request_read_index(now);
         let mut role_changed = false;
         loop {
-            let output = self.deferral.take(&mut self.consensus, self.clock.at(now));
+            let output = self.deferral.take_output(&mut self.consensus, self.clock.at(now));
             // Readers check this flag without involving the core thread, so it must be updated
             // before any message is sent. See [`revd_replica::consensus::single_member`].
             let is_single_member = self.single_member.look(&self.consensus, self.machine.applied());
@@ -360,7 +361,7 @@ impl Core {
                 self.jobs.start(job);
             }
             self.shared.statistics.sent(&output.messages);
-            self.peers.send(output.messages);
+            self.peers.send_all(output.messages);
             self.send_snapshots(&output.snapshots)?;
             if let Some(install) = output.install {
                 self.install(install.position);
@@ -400,7 +401,7 @@ impl Core {
         self.machine.set_journal_time(super::unix_milliseconds);
         let proposals = &self.pending.proposals;
         let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.responder.is_closed());
-        let (mut application, reads) = self.machine.apply_deferred(committed, &is_awaited)?;
+        let mut application = self.machine.apply_entries(committed, &is_awaited)?;
         if let Some(job) = self.machine.prefetch() {
             self.shared.storage_meters.cold_applies.add(1);
             self.jobs.prefetch(job);
@@ -409,18 +410,18 @@ impl Core {
         self.check_applied_puts(used, self.machine.counted().put_bytes - put);
         let stalled_by = application.stalled_by.take();
         let applied = self.machine.applied().index;
-        let (took, limit) = (begun.elapsed(), self.shared.options.warning_apply);
+        let (took, limit) = (begun.elapsed(), self.config.slow_apply_threshold);
         if logging::applied(took, limit, applied.0 - before, applied.0) {
             self.shared.meters.slow_applies.add(1);
         }
-        self.shared.durations.applied(&application.commands, took);
+        self.shared.durations.applied(application.commands(), took);
         self.shared.meters.applied(&application);
         self.traces.applied(&application, begun, took);
         let sealed = self.reconfigured(&mut application, now);
         self.consensus.applied(applied, application.reconfigured.take())?;
         // Publish before responding, so that a caller sees its write reflected in the status.
         self.publish_status();
-        self.applied(application, reads, now)?;
+        self.applied(application, now)?;
         if let Some(deferred) = sealed {
             self.respond_deferred(deferred);
         }
@@ -434,13 +435,8 @@ impl Core {
     ///
     /// # Errors
     /// [`Fatal`] if the member must stop.
-    fn applied(
-        &mut self,
-        application: Application,
-        reads: BatchReads,
-        now: Instant,
-    ) -> Result<(), Fatal> {
-        let begun = application.term_begun;
+    fn applied(&mut self, application: ApplyResult, now: Instant) -> Result<(), Fatal> {
+        let (begun, reads) = (application.term_begun, application.reads);
         self.shared.leases.lock().applied(
             &mut self.consensus,
             application.leases,
@@ -448,14 +444,14 @@ impl Core {
             self.role,
             self.clock.at(now),
         );
-        if application.facts_changed {
+        if application.cluster_changed {
             self.members_changed(now);
         }
-        if application.facts_changed || begun.is_some() {
+        if application.cluster_changed || begun.is_some() {
             self.clear_alarms_of_removed();
         }
         let mut reads = reads.into_iter().peekable();
-        for (id, result) in application.answers {
+        for (id, result) in application.responses {
             let reads = reads.next_if(|(request, _)| *request == id).map(|(_, reads)| reads);
             self.respond_to_proposal(id, result, reads, now);
         }
@@ -464,8 +460,8 @@ impl Core {
 
     /// Retries the proposals that were lost in the leader change to `term`.
     fn propose_lost(&mut self, term: Term) -> Result<(), Fatal> {
-        let lost: Vec<_> = self.pending.proposals.lost(term).collect();
-        for LostProposal { entry, decoded, call } in lost {
+        let lost: Vec<_> = self.pending.proposals.take_lost(term).collect();
+        for LostEntry { entry, decoded, call, .. } in lost {
             let PendingCall { responder, demand, memory, .. } = call;
             self.release_demand(demand);
             if !responder.is_closed() {
@@ -522,8 +518,8 @@ impl Core {
 
     /// Proposes a command on the member's own behalf, with no call waiting for it. If it is
     /// rejected or lost, the component that issued it is responsible for retrying.
-    pub(super) fn propose_internal(&mut self, command: Command) {
-        if let Err(error) = self.consensus.propose_own(command) {
+    pub(super) fn propose_internal(&mut self, command: RaftCommand) {
+        if let Err(error) = self.consensus.submit_internal(command) {
             tracing::debug!(error = %error, "Raft rejected an internal proposal");
         }
     }
@@ -643,21 +639,21 @@ pub(super) fn respond<T>(responder: Responder<T>, result: Result<T, CallError>) 
     let _ = responder.send(result);
 }
 
-pub(super) fn to_call_error(error: &Refused) -> CallError {
+pub(super) fn to_call_error(error: &RaftError) -> CallError {
     match error {
-        Refused::Transferring { .. } => CallError::Dropped,
-        Refused::NotCaughtUp { .. } => CallError::NotCaughtUp,
-        Refused::NoQuorumLeft { .. } => CallError::Unhealthy,
+        RaftError::Transferring { .. } => CallError::Dropped,
+        RaftError::NotCaughtUp { .. } => CallError::NotCaughtUp,
+        RaftError::NoQuorumLeft { .. } => CallError::Unhealthy,
         // The state machine would reject these changes with the same errors.
-        Refused::Change(ChangeError::NoMember { .. }) => {
+        RaftError::Change(ChangeError::NoMember { .. }) => {
             CallError::Rejected(Rejected::MemberNotFound)
         }
-        Refused::Change(ChangeError::NoVoter) => CallError::Rejected(Rejected::LastVoter),
-        Refused::Change(ChangeError::Repeated { .. }) => {
+        RaftError::Change(ChangeError::NoVoter) => CallError::Rejected(Rejected::LastVoter),
+        RaftError::Change(ChangeError::Repeated { .. }) => {
             CallError::Rejected(Rejected::MemberExists)
         }
-        Refused::Full { .. } | Refused::TooManyReads { .. } => CallError::TooManyRequests,
-        Refused::NotLeader { .. } | Refused::NoLeader => CallError::NoLeader,
+        RaftError::Full { .. } | RaftError::TooManyReads { .. } => CallError::TooManyRequests,
+        RaftError::NotLeader { .. } | RaftError::NoLeader => CallError::NoLeader,
         _ => CallError::LeaderChanged,
     }
 }

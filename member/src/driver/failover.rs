@@ -1,15 +1,14 @@
 //! Runs fast failover ([`revd_replica::consensus::failover`]): pulses on the leader, the failure
 //! detector on followers, and their log lines and metrics.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use revd_raft::{Message, Role};
+use revd_raft::{RaftMessage, Role};
 use revd_replica::consensus::failover;
 
 use super::core::Core;
+use crate::config::MemberConfig;
 use crate::handle::Handle;
-use crate::options::Options;
 use crate::peer::Pulse;
 
 /// With fewer voters, no leader can be elected without the current one.
@@ -19,12 +18,6 @@ const VOTERS_MIN: usize = 3;
 const BUSY_TIME_MAX: Duration = Duration::from_millis(500);
 
 impl Handle {
-    /// Lets the cluster replace a frozen or partitioned leader before the election timeout. That
-    /// happens only if the leader and a majority of the voters besides it have called this.
-    pub fn enable_fast_failover(&self) {
-        self.shared.has_fast_failover.store(true, Relaxed);
-    }
-
     /// Returns the silence after which this member suspects a leader. It is the election timeout
     /// while fast failover is not in effect.
     #[must_use]
@@ -33,14 +26,13 @@ impl Handle {
     }
 }
 
-pub(super) fn options(options: &Options) -> failover::Options {
-    failover::Options::new(super::nanoseconds(options.election_timeout.into()))
+pub(super) fn options(config: &MemberConfig) -> failover::Options {
+    failover::Options::new(super::nanoseconds(config.election_timeout.into()))
 }
 
 impl Core {
     fn has_fast_failover(&self) -> bool {
-        self.shared.has_fast_failover.load(Relaxed)
-            && self.consensus.configuration().voters().len() >= VOTERS_MIN
+        self.config.fast_failover && self.consensus.configuration().voters().len() >= VOTERS_MIN
     }
 
     pub(super) fn failover_deadline(&self) -> Option<Instant> {
@@ -49,9 +41,9 @@ impl Core {
     }
 
     /// Reports a message to the failure detector, before Raft gets it.
-    pub(super) fn observe_message(&mut self, message: &Message, now: Instant) {
+    pub(super) fn observe_message(&mut self, message: &RaftMessage, now: Instant) {
         let (term, at) = (self.consensus.status().term, self.clock.at(now));
-        let Some(silence) = self.detector.received(message, term, at) else { return };
+        let Some(silence) = self.detector.observe(message, term, at) else { return };
         self.shared.needless_elections.add(1);
         tracing::warn!(
             "former-leader-member-id" = %format_args!("{:x}", message.from.0),
@@ -84,8 +76,8 @@ impl Core {
 
     /// Updates the pulses and the reported threshold.
     pub(super) fn publish_failover(&mut self) {
-        let (settings, is_enabled) = (options(&self.shared.options), self.has_fast_failover());
-        let heartbeat = Duration::from_millis(self.shared.options.heartbeat_interval.into());
+        let (settings, is_enabled) = (options(&self.config), self.has_fast_failover());
+        let heartbeat = Duration::from_millis(self.config.heartbeat_interval.into());
         self.peers.set_pulse((is_enabled && self.role.role == Role::Leader).then(|| Pulse {
             term: self.role.term,
             minimum: self.detector.minimum(),

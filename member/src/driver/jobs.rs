@@ -44,7 +44,7 @@ impl Jobs {
             for job in prefetches {
                 let start = Instant::now();
                 let done = job.run();
-                logging::prefetched(start.elapsed(), core.options.warning_apply);
+                logging::prefetched(start.elapsed(), core.config.slow_apply_threshold);
                 // Fails only after the member has stopped.
                 let _ = core.inbox.push_urgent(Request::Prefetched(done));
             }

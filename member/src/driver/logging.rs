@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use revd_mvcc::Revision;
 use revd_net::fields::{causes, list, took};
-use revd_raft::{Index, Position, Refused, Role, RoleChange};
+use revd_raft::{Index, Position, RaftError, Role, RoleChange};
 use revd_replica::consensus::slow_disk::Slow;
 use revd_replica::recovery::force_new_cluster::Survival;
-use revd_replica::{Fatal, Identity, Lost, Member, Members, Report, refill};
+use revd_replica::recovery::from_peers;
+use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
 
 use super::admission::Shortage;
+use crate::config::MemberConfig;
 use crate::names;
-use crate::options::Options;
 
 /// A WAL sync that takes this long is logged as a warning.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Logs the outcome of opening and recovering the member's files.
-pub(super) fn opened(options: &Options, tree: &Path, report: &Report, elapsed: Duration) {
+pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapsed: Duration) {
     tracing::info!(path = %tree.display(), took = took(elapsed), "opened backend db");
     if report.fell_back {
         tracing::warn!(
@@ -38,7 +39,7 @@ pub(super) fn opened(options: &Options, tree: &Path, report: &Report, elapsed: D
     if let Some(damage) = &report.damage {
         tracing::error!(
             error = damage,
-            aside = refill::DAMAGED,
+            aside = from_peers::DAMAGED,
             "the WAL is corrupt; its files were moved aside"
         );
     }
@@ -48,7 +49,7 @@ pub(super) fn opened(options: &Options, tree: &Path, report: &Report, elapsed: D
              acknowledge entries or serve clients"
         );
     }
-    quota(options);
+    quota(config);
     let Identity { cluster, member } = report.identity;
     let message = if report.is_new { "starting local member" } else { "restarting local member" };
     tracing::info!(
@@ -69,7 +70,7 @@ pub(super) fn lost(lost: Lost, fatal: &Fatal) {
     tracing::error!(
         error = causes(fatal),
         lost = what,
-        aside = refill::DAMAGED,
+        aside = from_peers::DAMAGED,
         "this member has lost data; restarting to recover from its peers"
     );
 }
@@ -98,9 +99,9 @@ pub(super) fn surviving_revision(revision: Revision) {
     );
 }
 
-fn quota(options: &Options) {
+fn quota(config: &MemberConfig) {
     let name = "v3-applier";
-    match options.quota_backend_bytes {
+    match config.quota_backend_bytes {
         0 => tracing::info!(
             "quota-name" = name,
             "quota-size-bytes" = 2_i64 << 30,
@@ -395,10 +396,10 @@ const AT_SIZE_LIMIT: &str =
 const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, LimitAS)";
 
 /// The member proposes to raise its NOSPACE alarm.
-pub(super) fn raising_space_alarm(shortage: &Shortage, options: &Options, in_use: u64) {
+pub(super) fn raising_space_alarm(shortage: &Shortage, config: &MemberConfig, in_use: u64) {
     match shortage {
         Shortage::Quota => tracing::warn!(
-            "quota-size-bytes" = options.quota().unwrap_or(0),
+            "quota-size-bytes" = config.quota().unwrap_or(0),
             "db-size-in-use-bytes" = in_use,
             "message exceeded backend quota; raising alarm"
         ),
@@ -417,8 +418,8 @@ pub(super) fn raising_space_alarm(shortage: &Shortage, options: &Options, in_use
 }
 
 /// The member proposes to clear its NOSPACE alarm.
-pub(super) fn clearing_space_alarm(options: &Options) {
-    let quota = options.quota().unwrap_or(0);
+pub(super) fn clearing_space_alarm(config: &MemberConfig) {
+    let quota = config.quota().unwrap_or(0);
     tracing::info!("quota-size-bytes" = quota, "space is available again; clearing alarm");
 }
 
@@ -439,30 +440,30 @@ pub(super) fn scrubbed() {
 }
 
 /// An automatic compaction is being proposed.
-pub(super) fn auto_compaction_starts(options: &Options, revision: i64) {
-    let mode = options.auto_compaction.mode.as_str();
+pub(super) fn auto_compaction_starts(config: &MemberConfig, revision: i64) {
+    let mode = config.auto_compaction.mode.as_str();
     tracing::info!(
         revision,
-        "compact-period" = options.auto_compaction.retention,
+        "compact-period" = config.auto_compaction.retention,
         "starting auto {mode} compaction"
     );
 }
 
 /// An automatic compaction could not be proposed.
-pub(super) fn auto_compaction_failed(options: &Options, revision: i64, error: &Refused) {
-    let mode = options.auto_compaction.mode.as_str();
+pub(super) fn auto_compaction_failed(config: &MemberConfig, revision: i64, error: &RaftError) {
+    let mode = config.auto_compaction.mode.as_str();
     tracing::warn!(
         revision,
-        "compact-period" = options.auto_compaction.retention,
+        "compact-period" = config.auto_compaction.retention,
         error = %error,
         "failed auto {mode} compaction"
     );
 }
 
 /// An automatic compaction was applied or rejected.
-pub(super) fn auto_compaction_done(options: &Options, is_compacted: bool, elapsed: Duration) {
-    let mode = options.auto_compaction.mode.as_str();
-    let retention = &options.auto_compaction.retention;
+pub(super) fn auto_compaction_done(config: &MemberConfig, is_compacted: bool, elapsed: Duration) {
+    let mode = config.auto_compaction.mode.as_str();
+    let retention = &config.auto_compaction.retention;
     if is_compacted {
         tracing::info!(
             "compact-period" = retention,

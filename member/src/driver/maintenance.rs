@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use revd_raft::{Index, Role};
+use revd_replica::consensus::slow_disk;
 use revd_replica::{
-    Application, Applied, Author, AutoCompaction, Caller, Command, CommandKind, Decoded, Fatal,
-    Job, Rejected, RequestId, SlowDisk, TreeDone, entry, slow_disk,
+    Applied, ApplyResult, Author, AutoCompaction, Caller, CommandType, DecodedEntry, Fatal, Job,
+    RaftCommand, Rejected, RequestId, SlowDisk, TreeDone,
 };
 
 use super::checkpoints::CheckpointSchedule;
@@ -71,16 +72,18 @@ impl Core {
     /// Schedules the maintenance that follows from applying entries of this many bytes.
     pub(super) fn schedule_after_apply(
         &mut self,
-        applied: &Application,
+        applied: &ApplyResult,
         bytes: usize,
         now: Instant,
     ) {
         // Startup reads members, users and the like before it replays the WAL, and a replay cannot
         // recover the times that the journal records.
-        let is_applied = |kind: CommandKind| applied.commands[kind as usize][1] > 0;
-        if applied.facts_changed
+        let is_applied = |kind: CommandType| applied.commands()[kind as usize][1] > 0;
+        if applied.cluster_changed
             || applied.reconfigured.is_some()
-            || [CommandKind::Auth, CommandKind::Follow].into_iter().any(is_applied)
+            || [CommandType::Auth, CommandType::Migration, CommandType::MigrationState]
+                .into_iter()
+                .any(is_applied)
             || self.shared.journal.get().is_some()
         {
             self.checkpoints.make_prompt(now);
@@ -107,7 +110,7 @@ impl Core {
         self.checkpoints.set_dirty_bytes(self.machine.store().dirty_bytes());
         let ahead = self.machine.applied().index.0 - self.machine.checkpointed().0;
         let is_due = self.checkpoints.due().is_some_and(|at| at <= now)
-            || ahead >= u64::from(self.shared.options.checkpoint_entries.max(1))
+            || ahead >= u64::from(self.config.checkpoint_entries.max(1))
             || self.is_checkpoint_awaited();
         self.deferral.set_checkpoint_due(is_due, &self.consensus.status(), self.clock.at(now));
         // A checkpoint that cannot start yet stays due.
@@ -160,7 +163,7 @@ impl Core {
         }
         self.maintenance.journal_at = self.shared.journal.get().map(|_| now + JOURNAL_INTERVAL);
         let is_disk_full = self.shared.is_disk_full.load(Relaxed);
-        if let Some(limit) = self.machine.limit_journal(self.shared.options.quota(), is_disk_full) {
+        if let Some(limit) = self.machine.limit_journal(self.config.quota(), is_disk_full) {
             tracing::warn!(
                 limit,
                 revision = self.machine.store().revision().0,
@@ -236,15 +239,15 @@ impl Core {
             auto.done(at, false);
         }
         let Some(revision) = auto.due(at, current, is_leader) else { return };
-        logging::auto_compaction_starts(&self.shared.options, revision);
-        let command = Command::Compact { revision, physical: false };
+        logging::auto_compaction_starts(&self.config, revision);
+        let command = RaftCommand::Compact { revision, physical: false };
         let author = Author::from(&Caller::Internal);
         let request = self.shared.next_request_id();
-        let bytes = entry::encode(&command, request, &author);
-        match self.consensus.propose(bytes, Decoded { request, author, command }) {
+        let bytes = command.encode(request, &author);
+        match self.consensus.submit(bytes, DecodedEntry { request, author, command }) {
             Ok(()) => self.maintenance.pending_compaction = Some((request, now)),
             Err(error) => {
-                logging::auto_compaction_failed(&self.shared.options, revision, &error);
+                logging::auto_compaction_failed(&self.config, revision, &error);
                 auto.done(at, false);
             }
         }
@@ -269,7 +272,7 @@ impl Core {
             Ok(_) => true,
             Err(rejected) => *rejected == compacted,
         };
-        logging::auto_compaction_done(&self.shared.options, is_compacted, since.elapsed());
+        logging::auto_compaction_done(&self.config, is_compacted, since.elapsed());
         let at = self.clock.at(now);
         if let Some(auto) = &mut self.maintenance.auto {
             auto.done(at, is_compacted);

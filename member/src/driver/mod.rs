@@ -39,14 +39,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use revd_disk::Disk;
 use revd_net::fields::causes;
-use revd_raft::{Input, NodeId, RoleChange};
+use revd_raft::{NodeId, RaftInput, RoleChange};
 use revd_replica::consensus::deferral::Deferral;
 use revd_replica::consensus::failover::Detector;
 use revd_replica::raft_log::commit::CommitFile;
+use revd_replica::recovery::force_new_cluster;
 use revd_replica::v2::Expiry;
 use revd_replica::{
     AutoCompaction, Fatal, Identity, Leases, Member, Now, OpenError, Reads, Report, Retention,
-    Settings, SingleMemberReads, lessor, recover, survivor,
+    Settings, SingleMemberReads, lessor, recover,
 };
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
@@ -64,10 +65,13 @@ use self::core::{Core, PendingRequests};
 use self::maintenance::Maintenance;
 use self::ticks::{TICK, Ticks};
 use self::traces::ProposalTraces;
-use crate::handle::{Clock, Request, Shared};
-use crate::options::Options;
+use crate::config::MemberConfig;
+use crate::handle::{Request, Shared};
 use crate::peer::{Incarnations, Origin, PeerServices, Peers};
 use crate::port::Port;
+
+#[doc(hidden)]
+pub use crate::compat::driver::*;
 
 /// A received snapshot is written and synced in steps of this size, so that the WAL and other users
 /// of the disk wait for at most one step.
@@ -111,11 +115,6 @@ pub struct Bootstrap {
     pub generation: u64,
 }
 
-/// The former name of [`Bootstrap`].
-#[deprecated(note = "renamed to `Bootstrap`")]
-#[doc(hidden)]
-pub type Birth = Bootstrap;
-
 impl Default for Bootstrap {
     /// Suitable only for a restart, where the data directory provides the identity.
     fn default() -> Self {
@@ -124,101 +123,85 @@ impl Default for Bootstrap {
     }
 }
 
-/// Opens or creates the member in `dir` and starts its threads. Blocks while it opens the files.
-///
-/// `bootstrap` initializes an empty directory; a member that already exists keeps its identity. The
-/// peer transport runs on the current tokio runtime, and Raft runs on dedicated threads.
-///
-/// # Errors
-/// [`DriverError`] if the files cannot be opened or a thread cannot be spawned. Nothing is left
-/// running.
-///
-/// # Panics
-/// If it is called outside a tokio runtime.
-pub fn start(
-    options: impl Into<Options>,
-    disk: Arc<dyn Disk>,
-    dir: &Path,
-    bootstrap: Bootstrap,
-) -> Result<(Handle, Driver, Report), DriverError> {
-    start_with(options.into(), false, disk, dir, bootstrap)
-}
-
-/// Like [`start`]. With `has_journal`, the member keeps its changes for an archiver, which reads
-/// them from [`Handle::journal`].
-///
-/// # Errors
-/// As [`start`].
-#[doc(hidden)]
-pub fn start_with(
-    options: Options,
-    has_journal: bool,
-    disk: Arc<dyn Disk>,
-    dir: &Path,
-    bootstrap: Bootstrap,
-) -> Result<(Handle, Driver, Report), DriverError> {
-    let opening = Instant::now();
-    let Bootstrap { identity, founders, met, generation } = bootstrap;
-    let settings = settings(&options, identity, founders);
-    let is_forced =
-        options.force_new_cluster && force_new_cluster(&options, &disk, dir, &settings)?;
-    let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
-    let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
-    let admission = Admission::new(&*disk, dir);
-    let root = disk.absolute(dir).map_err(OpenError::from)?;
-    let opened = recover::open(Arc::clone(&disk), dir, settings)?;
-    let (report, machine) = (opened.report, opened.machine);
-    logging::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
-    if is_forced {
-        logging::surviving_revision(machine.store().revision());
+impl Driver {
+    /// Opens or creates the member in `dir` and starts its threads. Blocks while it opens files.
+    ///
+    /// `bootstrap` initializes an empty directory; an existing member keeps its identity. The peer
+    /// transport runs on the current tokio runtime, and Raft runs on dedicated threads.
+    ///
+    /// # Errors
+    /// [`DriverError`] if the files cannot be opened or a thread cannot be spawned. Nothing is left
+    /// running.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn start(
+        config: MemberConfig,
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        bootstrap: Bootstrap,
+    ) -> Result<(Handle, Driver, Report), DriverError> {
+        let opening = Instant::now();
+        let Bootstrap { identity, founders, met, generation } = bootstrap;
+        let settings = settings(&config, identity, founders);
+        let is_forced =
+            config.force_new_cluster && force_new_cluster(&config, &disk, dir, &settings)?;
+        let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
+        let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
+        let admission = Admission::new(&*disk, dir);
+        let root = disk.absolute(dir).map_err(OpenError::from)?;
+        let opened = recover::open(Arc::clone(&disk), dir, settings)?;
+        let (report, machine) = (opened.report, opened.machine);
+        logging::opened(&config, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
+        if is_forced {
+            logging::surviving_revision(machine.store().revision());
+        }
+        logging::starting(report.identity, &config.version, machine.members().version());
+        let now = Instant::now();
+        let leases = Leases::new(lessor_options(&config), opened.leases);
+        let first_request = first_request_id(report.identity.member, unix_milliseconds());
+        let shared = Arc::new(Shared::new(&config, &machine, now, leases, first_request)?);
+        let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
+        let auto = config.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
+        let commit_file = CommitFile::new(disk, &root, report.identity);
+        let mut core = Core {
+            shared: Arc::clone(&shared),
+            consensus: opened.consensus,
+            machine,
+            reads: Reads::default(),
+            single_member: SingleMemberReads::default(),
+            jobs: jobs::Jobs::new(&shared)?,
+            commit_writer: CommitWriter::start(commit_file, &shared)?,
+            peers: peers(report.identity, met, generation, &shared),
+            clock: shared.clock,
+            pending: PendingRequests::default(),
+            role: RoleChange::default(),
+            leaderless: None,
+            ticks: Ticks::new(now),
+            deferral: Deferral::default(),
+            detector: Detector::new(failover::options(&config), Now(0)),
+            next_write: Arc::default(),
+            checkpoints: CheckpointSchedule::new(now),
+            admission,
+            maintenance: Maintenance::new(auto, now),
+            sweeps: compaction::Sweeps::default(),
+            unsealed,
+            promote_at: shared.config.promote_learners.then_some(now),
+            own_urls_at: Some(now + own_urls::CHECK_INTERVAL),
+            stop_at: None,
+            received_snapshot: None,
+            outgoing_snapshots: Vec::new(),
+            commit_probe: snapshot::CommitProbe::default(),
+            traces: ProposalTraces::default(),
+            expiry: Expiry::default(),
+            config,
+        };
+        shared.routes.set_origin(origin);
+        *shared.routes.incarnations.lock() = incarnations;
+        core.start_journal(core.config.journal).map_err(OpenError::from)?;
+        core.initialize(&report, now)?;
+        Ok((Handle { shared }, spawn(core)?, report))
     }
-    logging::starting(report.identity, &options.version, machine.members().version());
-    let now = Instant::now();
-    let shared = Arc::new(Shared::new(
-        options.clone(),
-        &machine,
-        (Clock::new(now), Leases::new(lessor_options(&options), opened.leases)),
-        first_request_id(report.identity.member, unix_milliseconds()),
-        Runtime::current(),
-    )?);
-    let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
-    let auto = options.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
-    let mut core = Core {
-        shared: Arc::clone(&shared),
-        consensus: opened.consensus,
-        machine,
-        reads: Reads::default(),
-        single_member: SingleMemberReads::default(),
-        jobs: jobs::Jobs::new(&shared)?,
-        commit_writer: CommitWriter::start(CommitFile::new(disk, &root, report.identity), &shared)?,
-        peers: peers(report.identity, (met, generation), Handle { shared: Arc::clone(&shared) }),
-        clock: shared.clock,
-        pending: PendingRequests::default(),
-        role: RoleChange::default(),
-        leaderless: None,
-        ticks: Ticks::new(now),
-        deferral: Deferral::default(),
-        detector: Detector::new(failover::options(&options), Now(0)),
-        next_write: Arc::default(),
-        checkpoints: CheckpointSchedule::new(now),
-        admission,
-        maintenance: Maintenance::new(auto, now),
-        sweeps: compaction::Sweeps::default(),
-        unsealed,
-        promote_at: shared.options.promote_learners.then_some(now),
-        own_urls_at: Some(now + own_urls::CHECK_INTERVAL),
-        stop_at: None,
-        received_snapshot: None,
-        outgoing_snapshots: Vec::new(),
-        commit_probe: snapshot::CommitProbe::default(),
-        traces: ProposalTraces::default(),
-        expiry: Expiry::default(),
-    };
-    shared.routes.set_origin(origin);
-    *shared.routes.incarnations.lock() = incarnations;
-    core.start_journal(has_journal).map_err(OpenError::from)?;
-    core.initialize(&report, now)?;
-    Ok((Handle { shared }, spawn(core)?, report))
 }
 
 fn spawn(core: Core) -> std::io::Result<Driver> {
@@ -249,7 +232,7 @@ impl Core {
     /// The only member of a cluster need not wait for an election timeout.
     fn campaign_if_single_member(&mut self) -> std::io::Result<()> {
         if self.consensus.is_lone() {
-            self.consensus.step(Input::Campaign).map_err(|error| {
+            self.consensus.handle(RaftInput::Campaign).map_err(|error| {
                 std::io::Error::other(format!("the member cannot start an election: {error}"))
             })?;
         }
@@ -270,18 +253,20 @@ fn initial_status(report: &Report) -> Status {
 }
 
 /// Creates the peer transport, which delivers its events to the inbox.
-fn peers(identity: Identity, met: (Vec<Member>, u64), handle: Handle) -> Peers {
-    met.0.iter().for_each(crate::names::record_member);
-    let urls = handle.options().peer_urls.clone();
+fn peers(identity: Identity, met: Vec<Member>, generation: u64, shared: &Arc<Shared>) -> Peers {
+    let handle = Handle { shared: Arc::clone(shared) };
+    met.iter().for_each(crate::names::record_member);
+    let urls = handle.member_config().peer_urls.clone();
     let (traffic, routes) = (handle.peer_traffic().clone(), handle.routes().clone());
     let services = PeerServices {
         handler: Port::new(handle.clone()).into_handler(),
-        client: handle.calls().clone(),
+        client: handle.peer_client().clone(),
         connected: handle.connected_peers().clone(),
     };
-    let listener = Arc::new(move |event| handle.peer_event(event));
-    let runtime = Runtime::current();
-    Peers::new(identity, urls, met, runtime, (listener, traffic)).with_services(routes, services)
+    let listener = Arc::new(move |event| handle.on_peer_event(event));
+    Peers::with_handler(listener, identity, urls, Runtime::current(), traffic)
+        .joining(met, generation)
+        .with_services(routes, services)
 }
 
 impl Core {
@@ -357,7 +342,7 @@ impl Drop for Driver {
 /// Removes all other members from the cluster before startup (`--force-new-cluster`).
 /// Returns whether this start has changed the membership.
 fn force_new_cluster(
-    options: &Options,
+    config: &MemberConfig,
     disk: &Arc<dyn Disk>,
     dir: &Path,
     settings: &Settings,
@@ -371,31 +356,31 @@ fn force_new_cluster(
         return Ok(false);
     }
     let forced_new_cluster =
-        survivor::survive(Arc::clone(disk), dir, settings, &options.peer_urls)?;
+        force_new_cluster::survive(Arc::clone(disk), dir, settings, &config.peer_urls)?;
     logging::forced_new_cluster(forced_new_cluster.as_ref());
     Ok(forced_new_cluster.is_some())
 }
 
-fn lessor_options(options: &Options) -> lessor::Options {
+fn lessor_options(config: &MemberConfig) -> lessor::Options {
     lessor::Options {
-        election_timeout: nanoseconds(u64::from(options.election_timeout)),
-        longest_gap: nanoseconds(3 * u64::from(options.heartbeat_interval)),
-        retry: options.request_timeout().as_nanos() as u64,
-        checkpoint_interval: options.lease_checkpoint.then_some(lessor::CHECKPOINT_INTERVAL),
+        election_timeout: nanoseconds(u64::from(config.election_timeout)),
+        longest_gap: nanoseconds(3 * u64::from(config.heartbeat_interval)),
+        retry: config.request_timeout().as_nanos() as u64,
+        checkpoint_interval: config.lease_checkpoint.then_some(lessor::CHECKPOINT_INTERVAL),
     }
 }
 
-fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Settings {
+fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) -> Settings {
     let mut raft = revd_raft::Config::new(NodeId(identity.member));
     let tick = TICK.as_millis() as u32;
     // etcd counts the election timeout in heartbeat ticks, and part of the first tick has already
     // passed when it starts counting. With a 1 s timeout, it therefore waits 0.9 to 1.9 s. Subtract
     // one heartbeat interval so that revd fails over no more slowly.
-    let election = options.election_timeout.saturating_sub(options.heartbeat_interval);
+    let election = config.election_timeout.saturating_sub(config.heartbeat_interval);
     raft.election_ticks = (election / tick).max(2);
-    raft.heartbeat_ticks = (options.heartbeat_interval / tick).max(1);
-    raft.check_changes = options.strict_reconfig_check;
-    raft.pre_vote = options.pre_vote;
+    raft.heartbeat_ticks = (config.heartbeat_interval / tick).max(1);
+    raft.check_changes = config.strict_reconfig_check;
+    raft.pre_vote = config.pre_vote;
     raft.short_reads = true;
     raft.idle_tail_bytes = IDLE_LOG_CACHE_BYTES;
     let seed =
@@ -403,15 +388,15 @@ fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Set
             ^ identity.member;
     let mut log = revd_replica::raft_log::store::wal_options();
     log.salt_seed = seed;
-    if options.without_sync {
+    if config.no_sync {
         log.fill_ahead_bytes = 0;
     }
     let mut store = revd_mvcc::Options::new(identity.owner());
     store.import_bytes = IMPORT_STEP_BYTES;
     store.open_progress = |records, total| tracing::info!(records, total, "building the key index");
-    if options.compaction_batch > 0 {
-        store.sweep_revisions = u64::from(options.compaction_batch);
-        store.sweep_keys = store.sweep_keys.min(options.compaction_batch as usize);
+    if config.compaction_batch > 0 {
+        store.sweep_revisions = u64::from(config.compaction_batch);
+        store.sweep_keys = store.sweep_keys.min(config.compaction_batch as usize);
     }
     Settings {
         identity,
@@ -420,7 +405,7 @@ fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Set
         log,
         store,
         retention: Retention {
-            entries: u64::from(options.catch_up_entries),
+            entries: u64::from(config.catch_up_entries),
             ..Retention::default()
         },
         seed,
@@ -449,9 +434,9 @@ mod tests {
     #[test]
     fn the_pre_vote_can_be_turned_off() {
         for pre_vote in [true, false] {
-            let options = Options { pre_vote, ..Options::default() };
+            let config = MemberConfig { pre_vote, ..MemberConfig::default() };
             let identity = Identity { cluster: 1, member: 2 };
-            assert_eq!(settings(&options, identity, Vec::new()).raft.pre_vote, pre_vote);
+            assert_eq!(settings(&config, identity, Vec::new()).raft.pre_vote, pre_vote);
         }
     }
 

@@ -15,7 +15,7 @@
 
 use std::time::{Duration, Instant};
 
-use revd_replica::Command;
+use revd_replica::RaftCommand;
 
 use super::core::Core;
 use super::logging;
@@ -34,7 +34,7 @@ impl Core {
         let (id, members) = (self.consensus.status().id.0, self.machine.members());
         // A member that has just joined may not be in its own member list yet.
         let Some(own) = members.get(id) else { return };
-        let (registered, configured) = (&own.peer_urls, &self.shared.options.peer_urls);
+        let (registered, configured) = (&own.peer_urls, &self.config.peer_urls);
         let dialled = self.shared.routes.dialled_at();
         if configured.iter().all(|url| registered.contains(url)) {
             self.own_urls_at = None;
@@ -48,7 +48,7 @@ impl Core {
             logging::updating_urls(id, registered, configured);
             // If the proposal is lost, the next check repeats it.
             let peer_urls = configured.clone();
-            self.propose_internal(Command::MemberUpdate { member: id, peer_urls });
+            self.propose_internal(RaftCommand::MemberUpdate { member: id, peer_urls });
         }
     }
 }

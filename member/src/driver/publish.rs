@@ -1,6 +1,6 @@
 //! Announces a member's name and client URLs to its cluster through Raft, at startup.
 
-use revd_replica::{Command, Identity};
+use revd_replica::{Identity, RaftCommand};
 
 use super::logging;
 use crate::error::CallError;
@@ -14,16 +14,19 @@ impl Handle {
     /// [`CallError`] if an entry could not be applied in time.
     pub async fn publish(&self, version: &str) -> Result<(), CallError> {
         let member = self.status().member_id;
-        let name = self.shared.options.name.clone();
-        let client_urls = self.shared.options.client_urls.clone();
+        let name = self.member_config().name.clone();
+        let client_urls = self.member_config().client_urls.clone();
         let status = self.status();
         let identity = Identity { cluster: status.cluster_id, member };
-        let attributes =
-            Command::Attributes { member, name: name.clone(), client_urls: client_urls.clone() };
-        self.propose(attributes).await?;
+        let attributes = RaftCommand::Attributes {
+            member,
+            name: name.clone(),
+            client_urls: client_urls.clone(),
+        };
+        self.execute(attributes).await?;
         logging::published(identity, &name, &client_urls, self.request_timeout());
         if self.cluster_version().is_none() {
-            self.propose(Command::ClusterVersion(version.to_owned())).await?;
+            self.execute(RaftCommand::ClusterVersion(version.to_owned())).await?;
             logging::cluster_version(identity, version);
         }
         Ok(())

@@ -4,7 +4,9 @@
 
 use std::time::Instant;
 
-use revd_raft::{Index, Input, Message, NodeId, Position, SnapshotOutcome, SnapshotRequest};
+use revd_raft::{
+    Index, NodeId, Position, RaftInput, RaftMessage, SnapshotOutcome, SnapshotRequest,
+};
 use revd_replica::{Fatal, Incoming, Installation, Installed, Received};
 
 use super::core::{Core, respond};
@@ -67,10 +69,10 @@ impl Core {
     }
 
     /// Passes a received snapshot to Raft, which decides whether and when to install it.
-    pub(super) fn on_snapshot_received(&mut self, received: Received, message: Message) {
+    pub(super) fn on_snapshot_received(&mut self, received: Received, message: RaftMessage) {
         let position = received.position();
         self.received_snapshot = Some(received);
-        self.input(Input::Message(message));
+        self.input(RaftInput::Message(message));
         if self.consensus.status().installing != Some(position) {
             tracing::info!(
                 "incoming-snapshot-index" = position.index.0,
@@ -100,7 +102,7 @@ impl Core {
                 self.machine.install(received, self.consensus.log());
                 self.shared.meters.installations.set(1);
             }
-            None => self.input(Input::InstallFailed(position)),
+            None => self.input(RaftInput::InstallFailed(position)),
         }
     }
 

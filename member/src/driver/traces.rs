@@ -6,7 +6,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use revd_raft::Index;
-use revd_replica::{Application, RequestId};
+use revd_replica::{ApplyResult, RequestId};
 
 use crate::trace::RequestTrace;
 
@@ -57,11 +57,11 @@ impl ProposalTraces {
 
     /// Records the `consensus` and `apply` stages for a batch whose apply started at `begun` and
     /// lasted `took`.
-    pub(super) fn applied(&mut self, application: &Application, begun: Instant, took: Duration) {
+    pub(super) fn applied(&mut self, application: &ApplyResult, begun: Instant, took: Duration) {
         if self.in_flight.is_empty() {
             return;
         }
-        for (request, _) in &application.answers {
+        for (request, _) in &application.responses {
             if let Some((trace, since)) = self.in_flight.remove(request) {
                 trace.passed("consensus", since, begun.max(since));
                 trace.passed("apply", begun, begun + took);
@@ -89,8 +89,9 @@ mod tests {
         traces.written(|| Index(6), ms(1));
         assert_eq!(trace.stages(), []);
         traces.written(|| Index(7), ms(1));
-        let answers = vec![(RequestId(1), Err(revd_replica::Rejected::NoSpace))];
-        let application = Application { answers, ..Application::default() };
+        let responses = vec![(RequestId(1), Err(revd_replica::Rejected::NoSpace))];
+        let mut application = ApplyResult::default();
+        application.responses = responses;
         traces.applied(&application, now + ms(5), ms(2));
         let stages = trace.stages();
         let names: Vec<&str> = stages.iter().map(|stage| stage.name).collect();

@@ -19,7 +19,7 @@ impl Core {
     /// Proposes the deletion of expired v2 nodes, if there are any.
     pub(super) fn expire_v2(&mut self) {
         if self.expires_v2_nodes()
-            && let Some(command) = self.expiry.due(self.machine.v2(), moment())
+            && let Some(command) = self.expiry.poll(self.machine.v2(), moment())
         {
             self.propose_internal(command);
         }

@@ -62,7 +62,7 @@ fn read<T>(rows: &[Gauge<T>], from: &T) -> impl Iterator<Item = Metric> {
 impl Handle {
     /// Returns the member's counters.
     #[doc(hidden)]
-    pub fn meters(&self) -> &Meters {
+    pub fn counters(&self) -> &Meters {
         &self.shared.meters
     }
 
@@ -78,13 +78,13 @@ impl Handle {
     /// Returns all metrics that have no labels.
     #[must_use]
     pub fn metrics(&self) -> Vec<Metric> {
-        let mut all = Meters::metrics(self.meters());
+        let mut all = Meters::metrics(self.counters());
         all.extend(read(GAUGES, self));
         all.extend(self.shared.storage_meters.metrics(self.view().cold_reads()));
         all.push(Metric {
             name: "etcd_disk_wal_write_duration_seconds",
             help: "Same as etcd_disk_wal_fsync_duration_seconds: WAL writes are synchronous.",
-            value: self.meters().wal_sync.value(1e9),
+            value: self.counters().wal_sync.value(1e9),
         });
         all.push(Metric {
             name: "revd_failover_suspicions_total",
@@ -112,7 +112,7 @@ impl Handle {
         let mut all = self.durations().families();
         all.extend(self.peer_traffic().families());
         all.extend([self.promotion_failures().family(), self.member_versions()]);
-        all.push(self.shared.storage_meters.family(&self.meters().wal_bytes));
+        all.push(self.shared.storage_meters.family(&self.counters().wal_bytes));
         all
     }
 

@@ -36,8 +36,8 @@ pub(crate) use shared::Shared;
 pub use statistics::Statistics;
 pub use storage::Sizes;
 
+use crate::config::MemberConfig;
 use crate::error::CallError;
-use crate::options::Options;
 use request::ResponseReceiver;
 use timeout::timeout;
 
@@ -61,15 +61,9 @@ impl Handle {
         let _ = self.shared.inbox.push_urgent(Request::Failed(fatal));
     }
 
-    /// Returns the member's configuration.
-    pub fn options(&self) -> &Options {
-        &self.shared.options
-    }
-
-    /// The old name of [`Handle::options`].
-    #[doc(hidden)]
-    pub fn config(&self) -> &Options {
-        self.options()
+    /// Returns the configuration with which the member was started.
+    pub fn member_config(&self) -> &MemberConfig {
+        &self.shared.config
     }
 
     /// Returns why the member stopped, or `None` if it is running or the application stopped it.
@@ -84,7 +78,7 @@ impl Handle {
 
     /// Returns the request timeout: 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
-        self.shared.options.request_timeout()
+        self.shared.config.request_timeout()
     }
 
     async fn call<T>(&self, request: impl FnOnce(Responder<T>) -> Request) -> Result<T, CallError> {

@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use revd_mvcc::DeferredReads;
-use revd_replica::{Applied, Author, Caller, Command, Decoded, RequestId, entry};
+use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, RequestId, entry};
 
 use super::request::{Response, ResponseReceiver};
 use super::{Handle, Proposal, Request};
 use crate::error::CallError;
 use crate::memory::MemoryGuard;
-use crate::metric::{Held, Operation};
+use crate::metric::{Held, RequestType};
 use crate::trace::RequestTrace;
 
 impl Handle {
@@ -17,25 +17,25 @@ impl Handle {
     ///
     /// # Errors
     /// [`CallError`]. After a timeout or a shutdown, the command may still be applied.
-    pub async fn propose(&self, command: Command) -> Result<Applied, CallError> {
-        self.propose_for(&Caller::Internal, command).await
+    pub async fn execute(&self, command: RaftCommand) -> Result<Applied, CallError> {
+        self.execute_as(&Caller::Internal, command).await
     }
 
-    /// Like [`Handle::propose`], but on behalf of `caller`, whose permissions are checked at apply
+    /// Like [`Handle::execute`], but on behalf of `caller`, whose permissions are checked at apply
     /// time. The command is submitted before the future is first polled, and the future does not
     /// retain it.
     ///
     /// The future loads all ranges and previous key-value pairs of the response into memory. For
-    /// client requests, use [`Handle::propose_deferred`].
+    /// client requests, use [`Handle::submit`].
     ///
     /// # Errors
-    /// The same as [`Handle::propose`].
-    pub fn propose_for<'a>(
+    /// The same as [`Handle::execute`].
+    pub fn execute_as<'a>(
         &'a self,
         caller: &Caller,
-        command: Command,
+        command: RaftCommand,
     ) -> impl Future<Output = Result<Applied, CallError>> + Send + use<'a> {
-        let proposed = self.propose_deferred(caller, command);
+        let proposed = self.submit(caller, command);
         async move {
             let (mut applied, reads) = proposed.await?;
             if let Some(reads) = reads
@@ -48,19 +48,19 @@ impl Handle {
         }
     }
 
-    /// Like [`Handle::propose_for`], but leaves ranges and previous key-value pairs out of the
+    /// Like [`Handle::execute_as`], but leaves ranges and previous key-value pairs out of the
     /// response. If the command requests any, it also returns the deferred reads that produce them.
     ///
     /// # Errors
-    /// The same as [`Handle::propose`].
-    pub fn propose_deferred<'a>(
+    /// The same as [`Handle::execute`].
+    pub fn submit<'a>(
         &'a self,
         caller: &Caller,
-        command: Command,
+        command: RaftCommand,
     ) -> impl Future<Output = Result<(Applied, Option<DeferredReads>), CallError>> + Send + use<'a>
     {
-        let (start, operation) = (Instant::now(), Operation::Command(command.kind()));
-        let sent = self.submit(caller, command);
+        let (start, operation) = (Instant::now(), RequestType::Command(command.kind()));
+        let sent = self.enqueue(caller, command);
         async move {
             let result = match sent {
                 Ok((response, pending)) => {
@@ -70,30 +70,32 @@ impl Handle {
                 }
                 Err(error) => Err(error),
             };
-            self.shared.durations.requested(operation, result.is_ok(), start.elapsed());
+            self.shared.durations.record_request(operation, result.is_ok(), start.elapsed());
             result
         }
     }
 
     /// Encodes a command and queues it for the core thread. It counts as pending until the returned
     /// guard is dropped.
-    fn submit(
+    fn enqueue(
         &self,
         caller: &Caller,
-        command: Command,
+        command: RaftCommand,
     ) -> Result<(ResponseReceiver<Response>, Held<'_>), CallError> {
         self.check_leader_seen()?;
         let author = Author::from(caller);
         let request = self.next_request_id();
-        let entry = entry::encode(&command, request, &author);
+        let entry = command.encode(request, &author);
         let payload = entry.len() - entry::envelope_len(&author);
         // A live migration must replicate whatever the source cluster accepted, regardless of size.
-        let is_too_large = !matches!(command, Command::Follow(_))
-            && etcd_request_size(request, payload) > self.shared.options.max_request_bytes as usize;
-        if is_too_large || !entry::can_be_stored(&command, &entry) {
+        let is_too_large =
+            !matches!(command, RaftCommand::Migration(_) | RaftCommand::MigrationState(_))
+                && etcd_request_size(request, payload)
+                    > self.shared.config.max_request_bytes as usize;
+        if is_too_large || !command.can_be_stored(&entry) {
             return Err(CallError::TooLarge);
         }
-        let decoded = Decoded { request, author, command };
+        let decoded = DecodedEntry { request, author, command };
         let pending = self.shared.pending_proposals.hold();
         if let Some(trace) = RequestTrace::current() {
             // If the inbox is full, the proposal is rejected as well.

@@ -43,7 +43,7 @@ impl Handle {
     }
 
     /// Returns the published RBAC state (users, roles and permissions), for authorizing reads.
-    pub fn rights(&self) -> &PublishedPermissions {
+    pub fn permissions(&self) -> &PublishedPermissions {
         &self.shared.permissions
     }
 

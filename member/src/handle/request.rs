@@ -7,12 +7,12 @@ use revd_mvcc::DeferredReads;
 use revd_raft::NodeId;
 use revd_replica::job::PersistJob;
 use revd_replica::maintenance::corruption_check::HashAt;
-use revd_replica::{Applied, Decoded, Demand, Fatal, JobDone, LogDone, RequestId};
+use revd_replica::{Applied, DecodedEntry, Demand, Fatal, JobDone, LogDone, RequestId};
 use tokio::sync::oneshot;
 
 use crate::error::CallError;
 use crate::memory::MemoryGuard;
-use crate::peer::Event;
+use crate::peer::PeerEvent;
 use crate::trace::RequestTrace;
 
 /// A request to the core thread.
@@ -22,7 +22,7 @@ pub(crate) enum Request {
     /// Propose a command.
     Propose(Proposal),
     /// Handle an event from the peer transport.
-    Peer(Event),
+    Peer(PeerEvent),
     /// Check whether a learner has caught up.
     CheckPromotion { id: NodeId, responder: Responder<()> },
     /// Transfer leadership to the given member.
@@ -54,7 +54,9 @@ pub(crate) enum Request {
     /// The job thread finished a job.
     JobDone(Result<JobDone, Fatal>),
     /// The pages that the next committed entry reads are loaded.
-    Prefetched(Option<revd_mvcc::Prefetched>),
+    Prefetched(Option<revd_mvcc::PrefetchResult>),
+    /// Change the core thread's configuration.
+    Configure(fn(&mut crate::MemberConfig)),
     /// Write a final checkpoint and stop.
     Stop,
     /// The timer has fired.
@@ -64,7 +66,7 @@ pub(crate) enum Request {
 /// A command to propose, in both encoded and decoded form.
 pub(crate) struct Proposal {
     pub(crate) entry: Bytes,
-    pub(crate) decoded: Decoded,
+    pub(crate) decoded: DecodedEntry,
     pub(crate) responder: Responder<Response>,
     /// The client's memory reservation for the command.
     pub(crate) memory: Option<MemoryGuard>,

@@ -10,10 +10,10 @@ use revd_replica::{Alarm, Leases, Machine, Member, PublishedPermissions, Request
 use tokio::runtime::Handle as Runtime;
 
 use super::{Clock, Inbox, Request, Responder, Statistics, Status, WAITING_BOUND};
+use crate::config::MemberConfig;
 use crate::metric::storage::StorageMeters;
 use crate::metric::{Counter, Durations, Meters, PromotionFailures};
-use crate::options::Options;
-use crate::peer::client::Calls;
+use crate::peer::client::PeerClient;
 use crate::peer::{ConnectedPeers, Routes, SnapshotReceiver, Traffic};
 use crate::poller::Poller;
 
@@ -24,7 +24,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     /// The core thread expires leases, but any thread may renew them.
     pub(crate) leases: Mutex<Leases<Responder<Option<i64>>>>,
-    pub(crate) options: Options,
+    pub(crate) config: MemberConfig,
     pub(crate) view: View,
     pub(crate) hub: Hub,
     pub(crate) permissions: PublishedPermissions,
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) promotion_failures: PromotionFailures,
     pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(crate) routes: Routes,
-    pub(crate) rpc_client: Calls,
+    pub(crate) rpc_client: PeerClient,
     pub(crate) pending_proposals: Counter,
     pub(crate) db_size: AtomicI64,
     pub(crate) db_in_use: AtomicI64,
@@ -54,12 +54,9 @@ pub(crate) struct Shared {
     pub(crate) opened_at: Instant,
     /// A leader has been known at some time since the member started.
     pub(crate) has_had_leader: AtomicBool,
-    /// See [`Handle::advance_first_election`](super::Handle::advance_first_election).
-    pub(crate) fast_forward_election: AtomicBool,
-    /// See [`Handle::recover_if_old_copy`](super::Handle::recover_if_old_copy).
-    pub(crate) recovers_old_copy: AtomicBool,
-    /// See [`Handle::enable_fast_failover`](super::Handle::enable_fast_failover).
+    /// Whether the core thread runs fast failover, for a metric.
     pub(crate) has_fast_failover: AtomicBool,
+    pub(crate) compat: crate::compat::OptionsCache,
     pub(crate) journal: std::sync::OnceLock<revd_replica::journal::Journal>,
     /// In nanoseconds; see [`Handle::failover_threshold`](super::Handle::failover_threshold).
     pub(crate) failover_threshold: Counter,
@@ -94,20 +91,20 @@ pub(crate) struct ClusterState {
 
 impl Shared {
     pub(crate) fn new(
-        options: Options,
+        config: &MemberConfig,
         machine: &Machine,
-        (clock, leases): (Clock, Leases<Responder<Option<i64>>>),
+        now: Instant,
+        leases: Leases<Responder<Option<i64>>>,
         first_request: u64,
-        runtime: Runtime,
     ) -> std::io::Result<Self> {
         let poller = Arc::new(Poller::new()?);
-        let routes = Routes::new(options.dialler.clone());
+        let routes = Routes::new(config.dialler.clone());
         Ok(Self {
             poller: Arc::clone(&poller),
             inbox: Inbox::new(WAITING_BOUND, move || poller.notify()),
-            clock,
+            clock: Clock::new(now),
             leases: Mutex::new(leases),
-            options,
+            config: config.clone(),
             view: machine.view(),
             hub: machine.hub(),
             permissions: machine.permissions(),
@@ -121,7 +118,7 @@ impl Shared {
             peer_traffic: Traffic::default(),
             promotion_failures: PromotionFailures::default(),
             snapshot_receiver: SnapshotReceiver::new(machine.file().clone()),
-            rpc_client: Calls::new(runtime).with_routes(routes.clone()),
+            rpc_client: PeerClient::new(Runtime::current()).with_routes(routes.clone()),
             routes,
             pending_proposals: Counter::default(),
             db_size: AtomicI64::new(0),
@@ -131,9 +128,8 @@ impl Shared {
             is_disk_full: AtomicBool::new(false),
             opened_at: Instant::now(),
             has_had_leader: AtomicBool::new(false),
-            fast_forward_election: AtomicBool::new(false),
-            recovers_old_copy: AtomicBool::new(false),
-            has_fast_failover: AtomicBool::new(false),
+            has_fast_failover: AtomicBool::new(config.fast_failover),
+            compat: Default::default(),
             journal: std::sync::OnceLock::new(),
             failover_threshold: Counter::default(),
             leader_suspicions: Counter::default(),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use revd_raft::{Body, Message};
+use revd_raft::{RaftMessage, Rpc};
 use revd_replica::v2::Moment;
 
 use super::{Handle, moment};
@@ -19,11 +19,11 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    pub(crate) fn received(&self, message: &Message) {
+    pub(crate) fn received(&self, message: &RaftMessage) {
         self.appends_received.add(u64::from(is_append(message)));
     }
 
-    pub(crate) fn sent(&self, messages: &[Message]) {
+    pub(crate) fn sent(&self, messages: &[RaftMessage]) {
         if !messages.is_empty() {
             let appends = messages.iter().filter(|message| is_append(message));
             self.appends_sent.add(appends.count() as u64);
@@ -41,8 +41,8 @@ impl Statistics {
     }
 }
 
-const fn is_append(message: &Message) -> bool {
-    matches!(message.body, Body::Append { .. })
+const fn is_append(message: &RaftMessage) -> bool {
+    matches!(message.body, Rpc::Append { .. })
 }
 
 impl Handle {

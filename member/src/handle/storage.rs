@@ -39,7 +39,7 @@ impl Handle {
     /// Returns the storage quota in bytes, or `None` if it is disabled.
     pub fn quota(&self) -> Option<i64> {
         // The option is an `i64`, so the conversion cannot fail.
-        self.shared.options.quota().map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
+        self.shared.config.quota().map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
     }
 
     /// Returns whether a write that needs `cost` bytes appears to fit within the quota and on the
@@ -49,7 +49,7 @@ impl Handle {
     /// the whole cluster.
     pub fn has_space(&self, cost: i64) -> bool {
         let used = self.shared.bytes_in_use.load(Relaxed).saturating_add(cost.unsigned_abs());
-        let is_within_quota = self.shared.options.quota().is_none_or(|quota| used < quota);
+        let is_within_quota = self.shared.config.quota().is_none_or(|quota| used < quota);
         if cost == 0 || (is_within_quota && !self.shared.is_disk_full.load(Relaxed)) {
             return true;
         }

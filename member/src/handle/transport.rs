@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use revd_raft::Message;
+use revd_raft::RaftMessage;
 
 use super::{Handle, Inbox, PushError, Request};
-use crate::peer::client::Calls;
-use crate::peer::{ConnectedPeers, Event, Polling, Routes, SnapshotReceiver, Traffic};
+use crate::peer::client::PeerClient;
+use crate::peer::{ConnectedPeers, PeerEvent, Polling, Routes, SnapshotReceiver, Traffic};
 
 impl Handle {
     /// Passes a peer transport event to the core thread. Returns false if the stream should be
     /// closed. If the inbox is full, a Raft message is dropped, as the network might have dropped
     /// it.
-    #[doc(hidden)]
-    pub fn peer_event(&self, event: Event) -> bool {
+    pub(crate) fn on_peer_event(&self, event: PeerEvent) -> bool {
         match event {
-            Event::Message(message) => self.queue_message(message, Inbox::push),
+            PeerEvent::Message(message) => self.queue_message(message, Inbox::push),
             // These events must not be lost. Each stream sends one when it opens and one when it
             // closes.
             _ => self.shared.inbox.push_urgent(Request::Peer(event)).is_ok(),
@@ -31,25 +30,18 @@ impl Handle {
 
     fn queue_message(
         &self,
-        message: Message,
+        message: RaftMessage,
         push: fn(&Inbox<Request>, Request) -> Result<(), PushError>,
     ) -> bool {
         // A removed member reconnects, and the handshake then tells it of its removal.
         !self.was_removed(message.from.0)
-            && push(&self.shared.inbox, Request::Peer(Event::Message(message)))
+            && push(&self.shared.inbox, Request::Peer(PeerEvent::Message(message)))
                 != Err(PushError::Closed)
-    }
-
-    /// Makes the member recover from its peers, instead of stopping, if the leader knows of
-    /// acknowledgements that its log lacks. Call it before serving the peer port.
-    #[doc(hidden)] // Public for `revd_server`.
-    pub fn recover_if_old_copy(&self) {
-        self.shared.recovers_old_copy.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Returns the client for peer RPCs.
     #[doc(hidden)]
-    pub fn calls(&self) -> &Calls {
+    pub fn peer_client(&self) -> &PeerClient {
         &self.shared.rpc_client
     }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use revd_replica::{Application, Applications, CommandKind, LeaseChange};
+use revd_replica::{Applications, ApplyResult, CommandType, LeaseChange};
 
 use super::{Histogram, Metric, Value};
 
@@ -152,7 +152,7 @@ meters! {
 
 impl Meters {
     /// Updates the counters for a batch of applied commands.
-    pub(crate) fn applied(&self, applied: &Application) {
+    pub(crate) fn applied(&self, applied: &ApplyResult) {
         for change in &applied.leases {
             match change {
                 LeaseChange::Granted { ttl, .. } => {
@@ -163,10 +163,10 @@ impl Meters {
                 LeaseChange::Checkpointed { .. } | LeaseChange::Stopped | LeaseChange::Resumed => {}
             }
         }
-        let [_, expired] = applied.commands[CommandKind::LeaseExpire as usize];
+        let [_, expired] = applied.commands()[CommandType::LeaseExpire as usize];
         self.leases_expired.add(expired);
         // The gRPC services count the read-only transactions.
-        self.txns.add(applied.commands[CommandKind::Txn as usize].iter().sum());
+        self.txns.add(applied.commands()[CommandType::Txn as usize].iter().sum());
     }
 
     /// Copies the totals that the state machine maintains.

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use revd_replica::CommandKind;
+use revd_replica::CommandType;
 
 use super::{Family, Histogram, Value};
 
 /// One operation per command kind, plus the two kinds of reads.
-const OPERATION_COUNT: usize = CommandKind::COUNT + 2;
+const OPERATION_COUNT: usize = CommandType::COUNT + 2;
 
 /// The label value of each operation, using etcd's name where etcd has the operation. Commands come
-/// first, in the order of [`CommandKind`].
+/// first, in the order of [`CommandType`].
 const NAMES: [&str; OPERATION_COUNT] = [
     "Put",
     "DeleteRange",
@@ -28,27 +28,32 @@ const NAMES: [&str; OPERATION_COUNT] = [
     "Auth",
     "V2",
     "Follow",
+    "MigrationState",
+    "TokenKey",
+    "Downgrade",
+    "Noop",
     "Range",
     "ReadonlyTxn",
 ];
 
 /// The kind of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+#[non_exhaustive]
+pub enum RequestType {
     /// A write, which goes through the Raft log.
-    Command(CommandKind),
+    Command(CommandType),
     /// A range read.
     Range,
     /// A read-only transaction.
     ReadOnlyTxn,
 }
 
-impl Operation {
+impl RequestType {
     const fn row(self) -> usize {
         match self {
             Self::Command(kind) => kind as usize,
-            Self::Range => CommandKind::COUNT,
-            Self::ReadOnlyTxn => CommandKind::COUNT + 1,
+            Self::Range => CommandType::COUNT,
+            Self::ReadOnlyTxn => CommandType::COUNT + 1,
         }
     }
 }
@@ -60,14 +65,18 @@ type Outcomes<const FIRST: u64, const BOUNDS: usize> = [Histogram<FIRST, BOUNDS>
 #[derive(Debug, Default)]
 pub struct Durations {
     requests: [Outcomes<1_000_000, 14>; OPERATION_COUNT],
-    applies: [Outcomes<100_000, 20>; CommandKind::COUNT],
+    applies: [Outcomes<100_000, 20>; CommandType::COUNT],
     ranges: Outcomes<100_000, 20>,
 }
 
 impl Durations {
     /// Records the total latency of a request, including all waiting.
-    pub fn requested(&self, operation: Operation, success: bool, took: Duration) {
-        self.requests[operation.row()][usize::from(success)].record(took);
+    pub fn record_request(&self, operation: RequestType, success: bool, took: Duration) {
+        self.record_row(operation.row(), success, took);
+    }
+
+    pub(crate) fn record_row(&self, row: usize, success: bool, took: Duration) {
+        self.requests[row][usize::from(success)].record(took);
     }
 
     /// Records the time spent reading a range, excluding any waiting before the read.
@@ -77,7 +86,7 @@ impl Durations {
 
     /// Records the time spent applying a batch of commands. They become visible together, so each
     /// is charged an equal share.
-    pub(crate) fn applied(&self, commands: &[[u64; 2]; CommandKind::COUNT], took: Duration) {
+    pub(crate) fn applied(&self, commands: &[[u64; 2]], took: Duration) {
         let total = commands.iter().flatten().sum::<u64>();
         let Some(share) = (took.as_nanos() as u64).checked_div(total) else { return };
         for (histograms, counts) in self.applies.iter().zip(commands) {
@@ -132,12 +141,12 @@ mod tests {
     #[test]
     fn commands_of_a_batch_share_its_time() {
         let durations = Durations::default();
-        let mut commands = [[0; 2]; CommandKind::COUNT];
+        let mut commands = [[0; 2]; CommandType::COUNT];
         durations.applied(&commands, Duration::from_secs(1));
-        commands[CommandKind::Put as usize] = [1, 2];
-        commands[CommandKind::Compact as usize] = [0, 1];
+        commands[CommandType::Put as usize] = [1, 2];
+        commands[CommandType::Compact as usize] = [0, 1];
         durations.applied(&commands, Duration::from_millis(4));
-        durations.requested(Operation::Range, true, Duration::from_millis(3));
+        durations.record_request(RequestType::Range, true, Duration::from_millis(3));
         let families = durations.families();
         let sums = |family: &Family| -> Vec<(String, u64, f64)> {
             let row = |(labels, value): &(String, Value)| {

@@ -29,11 +29,6 @@ impl<const FIRST: u64, const BOUNDS: usize> Histogram<FIRST, BOUNDS> {
         self.add(took.as_nanos() as u64, 1);
     }
 
-    /// The old name of [`Histogram::record`].
-    pub fn observe(&self, took: Duration) {
-        self.record(took);
-    }
-
     /// Records `amount` `times` times. `amount` has the same unit as `FIRST`, normally nanoseconds.
     pub(crate) fn add(&self, amount: u64, times: u64) {
         // The bucket index: how many times the first bound must be doubled to reach the amount.

@@ -7,8 +7,7 @@
 //! | 8 | … | the message |
 
 use bytes::{Buf, Bytes, BytesMut};
-use revd_raft::Message;
-use revd_replica::consensus::wire;
+use revd_raft::RaftMessage;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 const HEADER_BYTES: usize = 8;
@@ -41,14 +40,14 @@ pub(super) enum FrameError {
     Checksum,
     /// The frame does not contain a valid message.
     #[error(transparent)]
-    Message(#[from] wire::WireError),
+    Message(#[from] revd_raft::FormatError),
 }
 
 /// Appends a message to `out` as one frame.
-pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
+pub(super) fn encode(message: &RaftMessage, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
-    wire::encode(message, out);
+    message.encode_into(out);
     let length = out.len() - start - HEADER_BYTES;
     let sum = crc32c::crc32c(&out[start + HEADER_BYTES..]);
     let length = u32::try_from(length).expect("a Raft message is smaller than 4 GiB");
@@ -73,7 +72,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     ///
     /// # Errors
     /// [`FrameError`], after which the stream must be closed.
-    pub(super) async fn next(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
+    pub(super) async fn next(&mut self) -> Result<Option<(RaftMessage, usize)>, FrameError> {
         loop {
             if let Some(next) = self.frames.next()? {
                 return Ok(Some(next));
@@ -101,10 +100,10 @@ impl FrameBuffer {
     }
 
     /// Returns the next message and the size of its frame, if it is completely buffered.
-    pub(super) fn next(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
+    pub(super) fn next(&mut self) -> Result<Option<(RaftMessage, usize)>, FrameError> {
         let Some(frame) = self.complete_frame()? else { return Ok(None) };
         let bytes = HEADER_BYTES + frame.len();
-        Ok(Some((wire::decode(frame)?, bytes)))
+        Ok(Some((RaftMessage::decode(frame)?, bytes)))
     }
 
     /// Checks that the stream has ended between two frames.
@@ -135,9 +134,9 @@ impl FrameBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use revd_raft::{Body, Entry, EntryKind, Index, NodeId, Position, Term};
+    use revd_raft::{Entry, EntryKind, Index, NodeId, Position, Rpc, Term};
 
-    fn append(index: u64, length: usize) -> Message {
+    fn append(index: u64, length: usize) -> RaftMessage {
         let position = |index| Position::new(Index(index), Term(1));
         let entry = Entry {
             term: Term(1),
@@ -146,11 +145,11 @@ mod tests {
             data: vec![7; length].into(),
         };
         let body =
-            Body::Append { previous: position(index - 1), entries: vec![entry], commit: Index(0) };
-        Message { from: NodeId(1), to: NodeId(2), term: Term(1), body }
+            Rpc::Append { previous: position(index - 1), entries: vec![entry], commit: Index(0) };
+        RaftMessage { from: NodeId(1), to: NodeId(2), term: Term(1), body }
     }
 
-    async fn read(bytes: &[u8]) -> (Vec<Message>, Result<(), FrameError>) {
+    async fn read(bytes: &[u8]) -> (Vec<RaftMessage>, Result<(), FrameError>) {
         let mut frames = FrameReader::new(bytes);
         let mut messages = Vec::new();
         loop {
@@ -164,7 +163,7 @@ mod tests {
 
     #[tokio::test]
     async fn frames_round_trip() {
-        let sent: Vec<Message> = (1..50).map(|n| append(n, n as usize * 1000)).collect();
+        let sent: Vec<RaftMessage> = (1..50).map(|n| append(n, n as usize * 1000)).collect();
         let mut bytes = Vec::new();
         sent.iter().for_each(|message| encode(message, &mut bytes));
         let (messages, end) = read(&bytes).await;

@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use http::HeaderMap;
-use revd_raft::Message;
+use revd_raft::RaftMessage;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::frame::FrameReader;
@@ -33,7 +33,7 @@ impl AsyncRead for ShortReads<'_> {
 /// Decodes a stream that arrives `step` bytes at a time. Returns its messages, and the error that
 /// ended it.
 #[must_use]
-pub fn messages(stream: &[u8], step: usize) -> (Vec<Message>, Option<String>) {
+pub fn messages(stream: &[u8], step: usize) -> (Vec<RaftMessage>, Option<String>) {
     let (mut frames, mut messages) =
         (FrameReader::new(ShortReads { rest: stream, step }), Vec::new());
     loop {

@@ -10,7 +10,7 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
-use revd_raft::{Message, NodeId};
+use revd_raft::{NodeId, RaftMessage};
 
 use super::frame::{FrameError, FrameReader};
 use super::handshake::{ClusterView, Handshake, StreamKind, dialled, write_upgrade};
@@ -18,7 +18,7 @@ use super::outgoing::into_connection;
 use super::polled::{self, Polling};
 use super::routes::Routes;
 use super::traffic::Traffic;
-use super::{Event, Listener, Origin, SnapshotReceiver, logging};
+use super::{EventHandler, Origin, PeerEvent, SnapshotReceiver, logging};
 
 /// The HTTP path of the stream handshake.
 pub const PATH: &str = "/revd/stream";
@@ -61,7 +61,7 @@ impl ConnectedPeers {
 /// The destinations for everything that arrives on incoming streams.
 #[derive(Clone)]
 pub struct Arrivals {
-    listener: Listener,
+    listener: EventHandler,
     connected_peers: ConnectedPeers,
     snapshot_receiver: SnapshotReceiver,
     traffic: Traffic,
@@ -80,8 +80,8 @@ impl Arrivals {
     /// Sends events to `listener` and snapshots to `snapshot_receiver`, and keeps `connected_peers`
     /// and `traffic` up to date.
     #[must_use]
-    pub fn new(
-        listener: Listener,
+    pub(crate) fn with_handler(
+        listener: EventHandler,
         connected_peers: ConnectedPeers,
         snapshot_receiver: SnapshotReceiver,
         traffic: Traffic,
@@ -116,7 +116,7 @@ impl Drop for StreamGuard {
     fn drop(&mut self) {
         if self.arrivals.connected_peers.stream_closed(self.from) {
             self.arrivals.traffic.of(self.from).disconnected();
-            (self.arrivals.listener)(Event::Gone(NodeId(self.from)));
+            (self.arrivals.listener)(PeerEvent::Gone(NodeId(self.from)));
         }
     }
 }
@@ -155,7 +155,7 @@ pub fn accept(
         return status(StatusCode::CONFLICT);
     }
     drop(incarnations);
-    let met = Event::Met { id: NodeId(handshake.from), urls: handshake.urls.clone() };
+    let met = PeerEvent::Met { id: NodeId(handshake.from), urls: handshake.urls.clone() };
     (arrivals.listener)(met);
     let at = dialled(request.headers());
     arrivals.routes.on_handshake(handshake.from, handshake.configured.clone(), at);
@@ -217,7 +217,7 @@ async fn read(
     let stats = arrivals.traffic.of(from);
     // A message whose sender or recipient does not match the handshake is ignored, but the stream
     // stays open.
-    let admit = move |message: &Message, bytes| {
+    let admit = move |message: &RaftMessage, bytes| {
         stats.received(bytes);
         message.from.0 == from && message.to.0 == to
     };
@@ -234,7 +234,7 @@ async fn read(
     }
     let mut frames = FrameReader::new(TokioIo::new(upgraded));
     while let Some((message, bytes)) = frames.next().await? {
-        if admit(&message, bytes) && !(arrivals.listener)(Event::Message(message)) {
+        if admit(&message, bytes) && !(arrivals.listener)(PeerEvent::Message(message)) {
             break;
         }
     }

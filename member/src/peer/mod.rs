@@ -11,7 +11,7 @@
 //!
 //! A stream starts as an HTTP/1.1 upgrade on the peer port (`handshake`). It then carries
 //! checksummed frames (`frame`), each with one message in the encoding of
-//! [`revd_replica::consensus::wire`]. A message is dropped if its queue is full or its stream is
+//! [`RaftMessage::encode`]. A message is dropped if its queue is full or its stream is
 //! broken. Raft is then told that the peer is unreachable, and retransmits as needed. A broken
 //! stream reconnects with exponential backoff.
 //!
@@ -53,7 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use revd_raft::{Body, Message, NodeId, SnapshotOutcome};
+use revd_raft::{NodeId, RaftMessage, Rpc, SnapshotOutcome};
 use revd_replica::{Identity, Member, Members, Outgoing, Received};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
@@ -72,30 +72,20 @@ pub(crate) use routes::Routes;
 pub use snapshot_receiver::SnapshotReceiver;
 pub use traffic::{LinkCounts, Traffic};
 
-use client::Calls;
+use client::PeerClient;
 use outgoing::{Stream, Target};
 use pulse::Pulses;
 use snapshot_sender::SnapshotTask;
 use throttle::CommitLatency;
 
 #[doc(hidden)]
-pub use incoming::ConnectedPeers as Presence;
-
-/// The former name of [`ClusterView`].
-#[deprecated(note = "renamed to `ClusterView`")]
-#[doc(hidden)]
-pub type Acquaintance<'a> = ClusterView<'a>;
-
-/// The former name of [`SnapshotReceiver`].
-#[deprecated(note = "renamed to `SnapshotReceiver`")]
-#[doc(hidden)]
-pub type Reception = SnapshotReceiver;
+pub use crate::compat::peer::*;
 
 /// An event that the transport reports to the core thread.
 #[derive(Debug)]
-pub enum Event {
+pub(crate) enum PeerEvent {
     /// A Raft message has arrived.
-    Message(Message),
+    Message(RaftMessage),
     /// A message to the given peer was lost.
     Unreachable(NodeId),
     /// The last stream from the given peer has closed.
@@ -105,7 +95,7 @@ pub enum Event {
         /// The snapshot.
         received: Box<Received>,
         /// The message to pass to Raft on behalf of the leader that sent the snapshot.
-        message: Message,
+        message: RaftMessage,
     },
     /// An outgoing snapshot was delivered, or has failed.
     SnapshotSent {
@@ -126,7 +116,7 @@ pub enum Event {
 }
 
 /// The callback for events. It returns false if the stream should be closed.
-pub type Listener = Arc<dyn Fn(Event) -> bool + Send + Sync>;
+pub(crate) type EventHandler = Arc<dyn Fn(PeerEvent) -> bool + Send + Sync>;
 
 /// The maximum number of tracked peers that are not yet in this member's member list.
 const DISCOVERED_MAX: usize = 64;
@@ -135,7 +125,7 @@ const DISCOVERED_MAX: usize = 64;
 pub(crate) struct PeerServices {
     /// Serves the requests that arrive on reverse connections.
     pub(crate) handler: RequestHandler,
-    pub(crate) client: Calls,
+    pub(crate) client: PeerClient,
     pub(crate) connected: ConnectedPeers,
 }
 
@@ -143,7 +133,7 @@ pub(crate) struct PeerServices {
 pub struct Peers {
     identity: Identity,
     runtime: Runtime,
-    listener: Listener,
+    listener: EventHandler,
     /// This member's configured peer URLs.
     urls: Vec<String>,
     /// The highest cluster generation that this member has seen.
@@ -173,19 +163,15 @@ struct Peer {
 impl Peers {
     /// Creates the transport without any streams. [`Peers::set`] opens them.
     ///
-    /// `urls` are this member's peer URLs. `discovered` and `generation` describe the cluster that
-    /// it is joining, until its own member list is up to date. The streams run on `runtime`, report
-    /// to `listener` and are counted in `traffic`.
-    #[must_use]
-    pub fn new(
+    /// `urls` are this member's peer URLs. The streams run on `runtime`, report to `listener` and
+    /// are counted in `traffic`.
+    pub(crate) fn with_handler(
+        listener: EventHandler,
         identity: Identity,
         urls: Vec<String>,
-        (discovered, generation): (Vec<Member>, u64),
         runtime: Runtime,
-        (listener, traffic): (Listener, Traffic),
+        traffic: Traffic,
     ) -> Self {
-        let discovered =
-            discovered.into_iter().map(|member| (member.id, member.peer_urls)).collect();
         let (to, routes) = (BTreeMap::new(), Routes::default());
         routes.set_own_urls(&urls);
         let (services, commit_latency) = (None, Arc::default());
@@ -194,8 +180,8 @@ impl Peers {
             runtime,
             listener,
             urls,
-            generation,
-            discovered,
+            generation: 0,
+            discovered: BTreeMap::new(),
             to,
             traffic,
             routes,
@@ -203,6 +189,12 @@ impl Peers {
             commit_latency,
             pulses: None,
         }
+    }
+
+    /// Describes the cluster that this member is joining, until its own member list is up to date.
+    pub(crate) fn joining(self, members: Vec<Member>, generation: u64) -> Self {
+        let discovered = members.into_iter().map(|member| (member.id, member.peer_urls)).collect();
+        Self { discovered, generation, ..self }
     }
 
     /// Shares the member's routes, and enables reverse connections and probes.
@@ -292,13 +284,13 @@ impl Peers {
         Target { handshake, routes: self.routes.clone() }
     }
 
-    /// Sends a snapshot on its own connection. [`Event::SnapshotSent`] always reports the outcome,
+    /// Sends a snapshot on its own connection. An event always reports the outcome,
     /// even if the recipient is no longer a member.
     pub fn send_snapshot(&mut self, outgoing: Outgoing) {
         let to = outgoing.to();
         let target = self.target(to.0, StreamKind::Snapshot);
         let Some(peer) = self.to.get_mut(&to.0) else {
-            (self.listener)(Event::SnapshotSent { to, outcome: SnapshotOutcome::Failed });
+            (self.listener)(PeerEvent::SnapshotSent { to, outcome: SnapshotOutcome::Failed });
             return;
         };
         let listener = self.traffic.of(to.0).track_outgoing_snapshot(Arc::clone(&self.listener));
@@ -328,7 +320,7 @@ impl Peers {
     }
 
     /// Sends Raft messages without blocking.
-    pub fn send(&mut self, messages: Vec<Message>) {
+    pub(crate) fn send_all(&mut self, messages: Vec<RaftMessage>) {
         if messages.is_empty() {
             return;
         }
@@ -336,11 +328,11 @@ impl Peers {
             let to = message.to;
             // Drop messages to unknown or removed members.
             let Some(peer) = self.to.get_mut(&to.0) else { continue };
-            if let (Body::Heartbeat { .. }, Some(pulses)) = (&message.body, &self.pulses) {
+            if let (Rpc::Heartbeat { .. }, Some(pulses)) = (&message.body, &self.pulses) {
                 pulses.on_heartbeat();
             }
             let is_queued = match message.body {
-                Body::Append { .. } => peer.append.send(message),
+                Rpc::Append { .. } => peer.append.send(message),
                 _ => peer.rest.lock().send(message),
             };
             if !is_queued {
@@ -356,6 +348,6 @@ impl Peers {
     /// Counts a dropped message, and reports the peer as unreachable.
     fn on_message_dropped(&self, to: NodeId) {
         self.traffic.of(to.0).record_send_failure();
-        (self.listener)(Event::Unreachable(to));
+        (self.listener)(PeerEvent::Unreachable(to));
     }
 }

@@ -22,7 +22,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
 use revd_net::connection::Direct;
-use revd_raft::{Body, Message, NodeId, Proposal};
+use revd_raft::{NodeId, RaftMessage, Rpc};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ use tokio::sync::mpsc;
 use super::handshake::{Handshake, StreamKind, write_dialled};
 use super::routes::Routes;
 use super::traffic::PeerStats;
-use super::{Event, Listener, Origin, frame, incoming, logging};
+use super::{EventHandler, Origin, PeerEvent, frame, incoming, logging};
 
 /// The timeout for connecting, and for the handshake. [`WRITE_TIMEOUT`] closes a connection that
 /// accepts or acknowledges no bytes for that long. The values are etcd's dial timeout and its
@@ -68,7 +68,7 @@ pub(super) struct Stream {
 
 /// An item in the queue.
 enum Item {
-    Message(Message),
+    Message(RaftMessage),
     /// The unwritten remainder of a direct write, which is valid only for the same socket.
     Remainder(Arc<Direct>, Vec<u8>),
 }
@@ -138,7 +138,7 @@ impl Stream {
         runtime: &Runtime,
         target: Target,
         capacity: usize,
-        listener: Listener,
+        listener: EventHandler,
         stats: Arc<PeerStats>,
     ) -> Self {
         let (queue, items) = mpsc::channel(capacity);
@@ -151,7 +151,7 @@ impl Stream {
 
     /// Queues a message, or buffers it until [`Stream::flush`]. Returns false if the queue is full
     /// and a message was dropped.
-    pub(super) fn send(&mut self, message: Message) -> bool {
+    pub(super) fn send(&mut self, message: RaftMessage) -> bool {
         if let Some(socket) = self.direct_socket(&message) {
             let before = self.bytes.len();
             frame::encode(&message, &mut self.bytes);
@@ -183,22 +183,18 @@ impl Stream {
     }
 
     /// Returns the socket if this message may bypass the queue.
-    fn direct_socket(&self, message: &Message) -> Option<Arc<Direct>> {
+    fn direct_socket(&self, message: &RaftMessage) -> Option<Arc<Direct>> {
         let bytes: usize = match &message.body {
-            Body::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
-            Body::Propose { proposals } => proposals.iter().map(length).sum(),
+            Rpc::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
+            Rpc::Propose { proposals } => {
+                proposals.iter().map(|proposal| proposal.data().len()).sum()
+            }
             _ => 0,
         };
         if bytes > DIRECT_BYTES_MAX || self.shared.queued.load(Acquire) > 0 {
             return None;
         }
         self.shared.socket.lock().clone()
-    }
-}
-
-const fn length(proposal: &Proposal) -> usize {
-    match proposal {
-        Proposal::Normal(data) | Proposal::Configuration { data, .. } => data.len(),
     }
 }
 
@@ -209,7 +205,7 @@ struct Queue {
 }
 
 /// Keeps the stream connected until its sending half is dropped.
-async fn run(target: Target, mut queue: Queue, listener: Listener) {
+async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
     let (to, kind) = (target.handshake.to, target.handshake.kind);
     let mut backoff = target.routes.backoff(to);
     let mut outage = None;
@@ -234,14 +230,14 @@ async fn run(target: Target, mut queue: Queue, listener: Listener) {
                     }
                 }
                 Err(DialError::Rejected(StatusCode::GONE)) => {
-                    listener(Event::Removed);
+                    listener(PeerEvent::Removed);
                     return;
                 }
                 Err(error) => (error.to_string(), error.may_be_restart()),
             };
         logging::outgoing_failed((to, kind), &error, may_be_restart, &mut outage);
         queue.shared.stats.record_send_failure();
-        if !listener(Event::Unreachable(NodeId(to))) {
+        if !listener(PeerEvent::Unreachable(NodeId(to))) {
             return;
         }
         backoff.wait().await;
@@ -397,14 +393,14 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn append(index: u64, length: usize) -> Message {
+    fn append(index: u64, length: usize) -> RaftMessage {
         let position = |index| Position::new(Index(index), Term(1));
         let data = vec![index as u8; length].into();
         let kind = EntryKind::Normal;
         let entry = Entry { term: Term(1), index: Index(index), kind, data };
         let previous = position(index - 1);
-        let body = Body::Append { previous, entries: vec![entry], commit: Index(0) };
-        Message { from: NodeId(1), to: NodeId(2), term: Term(1), body }
+        let body = Rpc::Append { previous, entries: vec![entry], commit: Index(0) };
+        RaftMessage { from: NodeId(1), to: NodeId(2), term: Term(1), body }
     }
 
     /// Accepts the next connection and completes its handshake.
@@ -460,7 +456,7 @@ mod tests {
         connected(&stream).await;
         // Send more than the socket buffers while the peer is not reading. Small and large entries
         // are mixed, so that both direct and queued writes occur.
-        let sent: Vec<Message> = (1..=900)
+        let sent: Vec<RaftMessage> = (1..=900)
             .map(|n| append(n, if n % 7 == 0 { 3 * DIRECT_BYTES_MAX } else { 900 }))
             .collect();
         sent.iter().for_each(|message| assert!(stream.send(message.clone()) && stream.flush()));

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use revd_net::connection::Detached;
-use revd_raft::Message;
+use revd_raft::RaftMessage;
 use tokio::sync::oneshot;
 
 use super::frame::{FrameBuffer, FrameError, READ_BUFFER_BYTES};
@@ -20,7 +20,7 @@ const BYTES_PER_EVENT_MAX: usize = 1 << 20;
 pub(crate) struct Polling {
     pub(crate) poller: Arc<Poller>,
     /// Takes a message, on a thread of the event loop. Returns false to close the stream.
-    pub(crate) deliver: Arc<dyn Fn(Message) -> bool + Send + Sync>,
+    pub(crate) deliver: Arc<dyn Fn(RaftMessage) -> bool + Send + Sync>,
 }
 
 struct PolledStream<F> {
@@ -37,7 +37,7 @@ struct PolledStream<F> {
 pub(super) async fn read(
     poller: &Poller,
     connection: Detached,
-    on_frame: impl Fn(Message, usize) -> bool + Send + 'static,
+    on_frame: impl Fn(RaftMessage, usize) -> bool + Send + 'static,
 ) -> Result<(), FrameError> {
     let (sender, ended) = oneshot::channel();
     let (chunk, frames) = (vec![0; READ_BUFFER_BYTES], FrameBuffer::default());
@@ -46,7 +46,7 @@ pub(super) async fn read(
     ended.await.unwrap_or(Ok(()))
 }
 
-impl<F: Fn(Message, usize) -> bool> PolledStream<F> {
+impl<F: Fn(RaftMessage, usize) -> bool> PolledStream<F> {
     /// Returns whether more bytes may be available, or `None` if the stream is to be closed.
     fn read_available(&mut self, is_closed: bool) -> Result<Option<bool>, FrameError> {
         let mut total = 0;
@@ -71,7 +71,7 @@ impl<F: Fn(Message, usize) -> bool> PolledStream<F> {
     }
 }
 
-impl<F: Fn(Message, usize) -> bool + Send> Source for PolledStream<F> {
+impl<F: Fn(RaftMessage, usize) -> bool + Send> Source for PolledStream<F> {
     fn read(&mut self, is_closed: bool) -> bool {
         let Some(ended) = self.ended.take() else { return false };
         match self.read_available(is_closed) {
@@ -103,15 +103,16 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     use revd_net::connection::{Accepted, Connection};
-    use revd_raft::{Body, NodeId, Proposal, Term};
+    use revd_raft::{ForwardedProposal, NodeId, Rpc, Term};
 
     use super::*;
     use crate::peer::frame;
 
     #[tokio::test]
     async fn buffered_bytes_and_the_end_of_a_stream_need_no_further_event() {
-        let body = Body::Propose { proposals: vec![Proposal::Normal(vec![7; 1 << 19].into())] };
-        let message = Message { from: NodeId(1), to: NodeId(2), term: Term(1), body };
+        let body =
+            Rpc::Propose { proposals: vec![ForwardedProposal::Normal(vec![7; 1 << 19].into())] };
+        let message = RaftMessage { from: NodeId(1), to: NodeId(2), term: Term(1), body };
         let mut buffered = Vec::new();
         (0..3).for_each(|_| frame::encode(&message, &mut buffered));
         let (socket, mut remote) = UnixStream::pair().unwrap();

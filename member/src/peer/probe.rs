@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ConnectedPeers;
-use super::client::Calls;
+use super::client::PeerClient;
 use super::logging;
 use super::routes::Routes;
 use super::traffic::PeerStats;
@@ -19,7 +19,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn run(
     id: u64,
     routes: Routes,
-    rpc_client: Calls,
+    rpc_client: PeerClient,
     connected: ConnectedPeers,
     stats: Arc<PeerStats>,
 ) {

@@ -7,8 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use revd_raft::{Message, NodeId, Term};
-use revd_replica::consensus::failover;
+use revd_raft::{NodeId, RaftMessage, Term};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -22,7 +21,7 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pulse {
     pub(crate) term: Term,
-    /// See [`failover::pulse`].
+    /// See [`revd_raft::Rpc::Pulse`].
     pub(crate) minimum: u64,
     pub(crate) interval: Duration,
     /// For how long after a heartbeat pulses continue.
@@ -46,9 +45,10 @@ impl Pulses {
         let send = move || {
             for (to, stream) in &streams {
                 let Some(stream) = stream.upgrade() else { continue };
-                let (mut stream, body) = (stream.lock(), failover::pulse(pulse.minimum));
+                let (mut stream, body) =
+                    (stream.lock(), revd_raft::Rpc::Pulse { silence_ns_min: pulse.minimum });
                 // Raft need not know of a lost pulse.
-                stream.send(Message { from, to: *to, term: pulse.term, body });
+                stream.send(RaftMessage { from, to: *to, term: pulse.term, body });
                 stream.flush();
             }
         };

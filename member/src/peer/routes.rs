@@ -176,7 +176,7 @@ impl Routes {
     }
 
     /// Returns the URLs to dial: the registered ones, the configured ones and, if this member has
-    /// TLS options, the `https` variants of the registered ones. There is no fallback from `https`
+    /// TLS config, the `https` variants of the registered ones. There is no fallback from `https`
     /// to `http`, because that would allow a downgrade attack.
     fn urls(&self, id: u64) -> Vec<String> {
         let all = self.peers.lock();

@@ -15,7 +15,7 @@ use revd_replica::{Incoming, ReceiveError, Received, TreeFile};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::handshake::Handshake;
-use super::{Event, Listener};
+use super::{EventHandler, PeerEvent};
 use crate::background;
 use crate::metric::Counter;
 use crate::progress::Progress;
@@ -85,7 +85,7 @@ impl SnapshotReceiver {
     pub(super) async fn receive(
         self,
         handshake: Handshake,
-        listener: Listener,
+        listener: EventHandler,
         upgrade: OnUpgrade,
         stopping: impl Future<Output = ()>,
     ) {
@@ -111,7 +111,7 @@ impl SnapshotReceiver {
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         handshake: Handshake,
-        listener: &Listener,
+        listener: &EventHandler,
     ) -> Result<(), TransferError> {
         let term = Term(with_timeout(stream.read_u64_le()).await?);
         let partial = self.partial.lock().incoming.take();
@@ -147,12 +147,12 @@ impl SnapshotReceiver {
         received: Received,
         handshake: Handshake,
         term: Term,
-        listener: &Listener,
+        listener: &EventHandler,
     ) {
-        let message = received.message(NodeId(handshake.from), NodeId(handshake.to), term);
+        let message = received.raft_message(NodeId(handshake.from), NodeId(handshake.to), term);
         let received = Box::new(received);
         // If the member has stopped, the leader sends the snapshot again after the restart.
-        let _ = listener(Event::Snapshot { received, message });
+        let _ = listener(PeerEvent::Snapshot { received, message });
     }
 
     /// Receives all remaining chunks. If the connection breaks or a chunk is corrupt, retains the

@@ -34,7 +34,7 @@ use tokio::task::AbortHandle;
 
 use super::outgoing::{DialError, Target, connect};
 use super::throttle::{CommitLatency, Throttle};
-use super::{Event, Listener};
+use super::{EventHandler, PeerEvent};
 use crate::background;
 use crate::progress::Progress;
 
@@ -68,7 +68,7 @@ impl Drop for SnapshotTask {
 
 /// Reports the outcome to the core thread when it is dropped, including on cancellation.
 struct OutcomeGuard {
-    listener: Listener,
+    listener: EventHandler,
     to: NodeId,
     outcome: SnapshotOutcome,
 }
@@ -76,7 +76,7 @@ struct OutcomeGuard {
 impl Drop for OutcomeGuard {
     fn drop(&mut self) {
         // The core thread may have exited.
-        let _ = (self.listener)(Event::SnapshotSent { to: self.to, outcome: self.outcome });
+        let _ = (self.listener)(PeerEvent::SnapshotSent { to: self.to, outcome: self.outcome });
     }
 }
 
@@ -110,7 +110,7 @@ pub(super) fn start(
     runtime: &tokio::runtime::Handle,
     target: Target,
     outgoing: Outgoing,
-    (listener, commit_latency): (Listener, Arc<CommitLatency>),
+    (listener, commit_latency): (EventHandler, Arc<CommitLatency>),
 ) -> SnapshotTask {
     let guard = OutcomeGuard { listener, to: outgoing.to(), outcome: SnapshotOutcome::Failed };
     let transfer = Transfer::new(outgoing, Throttle::new(commit_latency));
@@ -248,9 +248,10 @@ mod tests {
 
     use revd_disk::Sim;
     use revd_mvcc::Put;
-    use revd_raft::{Config, Index, Input, Message, SnapshotRequest, Term};
+    use revd_raft::{Config, Index, RaftInput, RaftMessage, SnapshotRequest, Term};
     use revd_replica::{
-        Author, Command, Decoded, Identity, Member, RequestId, Retention, Settings, entry, recover,
+        Author, DecodedEntry, Identity, Member, RaftCommand, RequestId, Retention, Settings,
+        recover,
     };
     use tokio::io::{DuplexStream, duplex};
 
@@ -278,7 +279,7 @@ mod tests {
     /// Returns a single-member leader with data to send.
     fn leader() -> recover::Opened {
         let mut opened = open(1, &[1]);
-        opened.consensus.step(Input::Campaign).unwrap();
+        opened.consensus.handle(RaftInput::Campaign).unwrap();
         process_ready(&mut opened);
         (0..40).for_each(|n| put(&mut opened, n));
         opened
@@ -287,20 +288,20 @@ mod tests {
     fn put(opened: &mut recover::Opened, n: u64) {
         let value = vec![b'v'; 50_000].into();
         let put = Put { key: format!("k{n}").into(), value, ..Put::default() };
-        let (request, command, author) = (RequestId(0), Command::Put(put), Author::default());
-        let bytes = entry::encode(&command, request, &author);
-        opened.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let (request, command, author) = (RequestId(0), RaftCommand::Put(put), Author::default());
+        let bytes = command.encode(request, &author);
+        opened.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         process_ready(opened);
     }
 
     fn process_ready(opened: &mut recover::Opened) {
         loop {
-            let output = opened.consensus.take();
+            let output = opened.consensus.take_output();
             let idle = output.persist.is_none() && output.committed.is_empty();
             if let Some(persist) = output.persist {
                 opened.consensus.done(persist.run().unwrap()).unwrap();
             }
-            let application = opened.machine.apply(output.committed).unwrap();
+            let application = opened.machine.apply_entries(output.committed, &|_| true).unwrap();
             let applied = opened.machine.applied().index;
             opened.consensus.applied(applied, application.reconfigured).unwrap();
             if idle {
@@ -318,7 +319,7 @@ mod tests {
 
     struct Receiver {
         snapshot_receiver: SnapshotReceiver,
-        events: Arc<Mutex<Vec<Event>>>,
+        events: Arc<Mutex<Vec<PeerEvent>>>,
     }
 
     impl Receiver {
@@ -342,7 +343,7 @@ mod tests {
                 generation: 0,
             };
             let task = tokio::spawn(async move {
-                let listener: Listener = Arc::new(move |event| {
+                let listener: EventHandler = Arc::new(move |event| {
                     events.lock().push(event);
                     true
                 });
@@ -351,11 +352,11 @@ mod tests {
             (near, task)
         }
 
-        fn message(&self) -> Message {
+        fn message(&self) -> RaftMessage {
             let mut events = self.events.lock();
             assert_eq!(events.len(), 1, "exactly one event is reported");
             match events.remove(0) {
-                Event::Snapshot { message, .. } => message,
+                PeerEvent::Snapshot { message, .. } => message,
                 other => panic!("{other:?}"),
             }
         }

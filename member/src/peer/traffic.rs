@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use revd_raft::SnapshotOutcome;
 
 use super::latency::Latency;
-use super::{Event, Listener};
+use super::{EventHandler, PeerEvent};
 use crate::metric::{Family, Histogram, Value};
 
 /// The maximum number of tracked peers. Member IDs are never reused, so a long-running process may
@@ -161,11 +161,11 @@ impl PeerStats {
     }
 
     /// Counts the start of an outgoing snapshot, and wraps `listener` to count its outcome.
-    pub(super) fn track_outgoing_snapshot(self: Arc<Self>, listener: Listener) -> Listener {
+    pub(super) fn track_outgoing_snapshot(self: Arc<Self>, listener: EventHandler) -> EventHandler {
         self.snapshots_started.fetch_add(1, Relaxed);
         let start = Instant::now();
         Arc::new(move |event| {
-            if let Event::SnapshotSent { outcome, .. } = &event {
+            if let PeerEvent::SnapshotSent { outcome, .. } = &event {
                 if let SnapshotOutcome::Delivered(_) = outcome {
                     self.send_durations.record(start.elapsed());
                     self.snapshots_sent.fetch_add(1, Relaxed);
@@ -181,15 +181,15 @@ impl PeerStats {
     /// is dropped before the listener has seen it.
     pub(super) fn track_incoming_snapshot(
         self: Arc<Self>,
-        listener: Listener,
-    ) -> (IncomingSnapshotGuard, Listener) {
+        listener: EventHandler,
+    ) -> (IncomingSnapshotGuard, EventHandler) {
         let guard = IncomingSnapshotGuard {
             stats: Arc::clone(&self),
             before: self.counts().snapshots_received,
         };
         let start = Instant::now();
-        let counted: Listener = Arc::new(move |event| {
-            if let Event::Snapshot { .. } = &event {
+        let counted: EventHandler = Arc::new(move |event| {
+            if let PeerEvent::Snapshot { .. } = &event {
                 self.receive_durations.record(start.elapsed());
                 self.snapshots_received.fetch_add(1, Relaxed);
             }
@@ -239,8 +239,8 @@ mod tests {
         let traffic = Traffic::default();
         let listener = traffic.of(7).track_outgoing_snapshot(Arc::new(|_| true));
         assert_eq!(traffic.counts(7).snapshots_under_way, 1);
-        listener(Event::Unreachable(NodeId(7)));
-        listener(Event::SnapshotSent { to: NodeId(7), outcome: SnapshotOutcome::Failed });
+        listener(PeerEvent::Unreachable(NodeId(7)));
+        listener(PeerEvent::SnapshotSent { to: NodeId(7), outcome: SnapshotOutcome::Failed });
         let expected = LinkCounts { snapshots_not_sent: 1, ..LinkCounts::default() };
         assert_eq!(traffic.counts(7), expected);
         let (guard, _) = traffic.of(8).track_incoming_snapshot(Arc::new(|_| true));

@@ -117,11 +117,11 @@ where
     let (path, caller) = (head.uri.path(), read_caller(&head.headers));
     if let Some(path) = path.strip_prefix(confirm::PREFIX) {
         let request = ForwardedChange { path: path.to_owned(), body, caller };
-        return confirm::respond(&handle.calls().forwarding, &request);
+        return confirm::respond(&handle.peer_client().forwarding, &request);
     }
     // During a live migration, the source cluster's users apply, and they may not have been copied
     // yet.
-    let is_protected = handle.rights().is_enabled()
+    let is_protected = handle.permissions().is_enabled()
         || handle.is_following()
         || head.extensions.get::<NeedsConfirmation>().is_some();
     let request = ForwardedChange { path: path.to_owned(), body, caller };

@@ -53,7 +53,7 @@ pub(super) async fn request(handle: &Handle, change: &ForwardedChange) -> Confir
     // A release that cannot confirm a transfer cannot forward one either.
     let trusts_older = !change.path.starts_with(TRANSFER);
     for member in handle.members().iter().filter(|member| member.id != own) {
-        let (calls, urls) = (handle.calls().clone(), handle.routes().to(member.id));
+        let (calls, urls) = (handle.peer_client().clone(), handle.routes().to(member.id));
         let (path, headers) = (format!("{PREFIX}{}", change.path), write_caller(&change.caller));
         // An unrelated HTTP server may be listening at the URL of a member that has never started.
         let (id, has_started, body) = (member.id, !member.name.is_empty(), change.body.clone());

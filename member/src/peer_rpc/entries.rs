@@ -11,22 +11,25 @@
 //! - `migration_state` means that the member applies entries that record the progress of a live
 //!   migration from etcd, a [`revd_replica::MigrationState`].
 //!
-//! While a downgrade is enabled, a member responds as the previous release does.
+//! While a downgrade is enabled, a member responds as release 0.1.1 does.
 
 use std::time::Duration;
 
 use http::{Method, Request};
-use revd_replica::entry::Kind;
+use revd_replica::entry::Tag;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::reply::{self, Reply};
 use crate::handle::Handle;
 
+#[doc(hidden)]
+pub use crate::compat::entries::*;
+
 const ENTRIES: &str = "/revd/entries";
 
 /// The newest entry kind of the releases that predate this RPC.
-const NEWEST_KIND_DEFAULT: u64 = Kind::Survive as u64;
+const NEWEST_KIND_DEFAULT: u64 = Tag::ForceNewCluster as u64;
 
 /// How long to wait for each peer's response.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,9 +62,13 @@ pub enum Unready {
 ///
 /// # Errors
 /// [`Unready`] names a member that cannot, or that did not respond.
-pub async fn check(handle: &Handle, kind: Kind) -> Result<(), Unready> {
+pub async fn check_tag(handle: &Handle, tag: Tag) -> Result<(), Unready> {
+    check_tag_number(handle, tag as u8).await
+}
+
+pub(crate) async fn check_tag_number(handle: &Handle, tag: u8) -> Result<(), Unready> {
     check_all(handle, move |support| {
-        support["newest"].as_u64().unwrap_or(NEWEST_KIND_DEFAULT) >= kind as u64
+        support["newest"].as_u64().unwrap_or(NEWEST_KIND_DEFAULT) >= u64::from(tag)
     })
     .await
 }
@@ -69,7 +76,7 @@ pub async fn check(handle: &Handle, kind: Kind) -> Result<(), Unready> {
 /// Checks that all members support token keys.
 ///
 /// # Errors
-/// The same as [`check`].
+/// The same as [`check_tag`].
 pub async fn check_token_keys(handle: &Handle) -> Result<(), Unready> {
     check_all(handle, |support| support["token_keys"] == true).await
 }
@@ -77,7 +84,7 @@ pub async fn check_token_keys(handle: &Handle) -> Result<(), Unready> {
 /// Checks that all members apply a [`revd_replica::MigrationState`].
 ///
 /// # Errors
-/// The same as [`check`].
+/// The same as [`check_tag`].
 pub async fn check_migration_state(handle: &Handle) -> Result<(), Unready> {
     check_all(handle, |support| support["migration_state"] == true).await
 }
@@ -93,7 +100,8 @@ async fn check_all(
         return Err(Unready::Earlier(me));
     }
     for member in handle.members().iter().filter(|member| member.id != me) {
-        let (calls, urls, id) = (handle.calls().clone(), handle.routes().to(member.id), member.id);
+        let (calls, urls, id) =
+            (handle.peer_client().clone(), handle.routes().to(member.id), member.id);
         requests.spawn(async move {
             let response = tokio::time::timeout(RPC_TIMEOUT, calls.post_json(&urls, ENTRIES)).await;
             match response.map(|response| response.map(Option::unwrap_or_default)) {
@@ -113,9 +121,9 @@ async fn check_all(
 /// What this member supports.
 fn support(handle: &Handle) -> Value {
     match handle.downgrade_target() {
-        Some(_) => json!({ "newest": Kind::Follow as u8 }),
+        Some(_) => json!({ "newest": Tag::Migration as u8 }),
         None => {
-            json!({ "newest": Kind::NEWEST as u8, "token_keys": true, "migration_state": true })
+            json!({ "newest": Tag::NEWEST as u8, "token_keys": true, "migration_state": true })
         }
     }
 }

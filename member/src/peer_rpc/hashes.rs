@@ -8,12 +8,12 @@ use revd_replica::state::hash::ALGORITHM;
 use serde_json::{Value, json};
 
 use super::reply::{self, Reply};
-use super::{Calls, PeerRpcError};
+use super::{PeerClient, PeerRpcError};
 use crate::handle::Handle;
 
 const HASHES: &str = "/revd/hashes";
 
-impl Calls {
+impl PeerClient {
     /// Fetches a peer's state hashes, sorted by index. The list is empty if the peer uses a
     /// different hash algorithm.
     ///

@@ -16,7 +16,10 @@ use crate::peer::{GENERATION, Origin};
 
 pub use crate::peer::client::member_json::read_list;
 
-pub(super) const PATH: &str = "/members";
+#[doc(hidden)]
+pub use crate::compat::members::*;
+
+pub(crate) const PATH: &str = "/members";
 
 /// The header with the cluster ID, in hex.
 const CLUSTER_ID: &str = "x-etcd-cluster-id";
@@ -31,11 +34,6 @@ pub struct MemberList {
     /// The members.
     pub members: Vec<Member>,
 }
-
-/// The former name of [`MemberList`].
-#[deprecated(note = "renamed to `MemberList`")]
-#[doc(hidden)]
-pub type Roll = MemberList;
 
 /// Fetches the member list from a peer URL, without TLS.
 ///
@@ -100,7 +98,7 @@ fn write_member_list(list: &MemberList) -> Reply {
     reply
 }
 
-pub(super) fn read_member_list(response: &Response<Bytes>) -> Option<MemberList> {
+pub(crate) fn read_member_list(response: &Response<Bytes>) -> Option<MemberList> {
     let text = |name| response.headers().get(name)?.to_str().ok();
     let cluster = u64::from_str_radix(text(CLUSTER_ID)?, 16).ok()?;
     let generation = text(GENERATION)?.parse().ok()?;

@@ -15,15 +15,13 @@
 //! | `GET /members` | any member | [`members`] |
 //! | `GET /version` | any member | [`version`] |
 //!
-//! An RPC is an HTTP/1.1 request to the peer port, sent by [`Calls`]. Consecutive releases must
-//! interoperate, so paths, fields and error codes never change their meaning, and a missing field
-//! implies the behaviour from before that field was added.
+//! An RPC is an HTTP/1.1 request to the peer port, sent by [`PeerClient`]. Consecutive releases
+//! must interoperate, so paths, fields and error codes never change their meaning, and a missing
+//! field implies the behaviour from before that field was added.
 
 pub mod change;
 mod confirm;
 pub mod entries;
-#[doc(hidden)]
-pub mod first_release;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -43,7 +41,10 @@ use hyper::body::Body;
 use crate::handle::Handle;
 use reply::Reply;
 
-pub use crate::peer::client::{Calls, PeerRpcError};
+pub use crate::peer::client::{PeerClient, PeerRpcError};
+
+#[doc(hidden)]
+pub use crate::compat::peer_rpc::*;
 
 /// Routes a peer RPC to its handler, and returns the response.
 pub async fn answer<B: Body>(handle: &Handle, request: Request<B>) -> Reply

@@ -16,7 +16,7 @@ const PATH: &str = "/revd/report";
 /// The member owns the function, so it must not hold a [`Handle`], which would form a reference
 /// cycle.
 pub fn serve(handle: &Handle, report: impl Fn() -> Option<Value> + Send + Sync + 'static) {
-    handle.calls().report.get_or_init(|| Box::new(report));
+    handle.peer_client().report.get_or_init(|| Box::new(report));
 }
 
 /// Fetches a peer's report. Returns `None` if it has none.
@@ -24,7 +24,7 @@ pub fn serve(handle: &Handle, report: impl Fn() -> Option<Value> + Send + Sync +
 /// # Errors
 /// [`PeerRpcError`] if the request fails.
 pub async fn request(handle: &Handle, member: u64) -> Result<Option<Value>, PeerRpcError> {
-    handle.calls().post_json(&handle.routes().to(member), PATH).await
+    handle.peer_client().post_json(&handle.routes().to(member), PATH).await
 }
 
 /// Handles the RPC. Returns `None` if the request is for a different one, or if there is no report.
@@ -32,5 +32,5 @@ pub(super) fn respond<B>(handle: &Handle, request: &Request<B>) -> Option<Reply>
     if request.uri().path() != PATH || request.method() != Method::POST {
         return None;
     }
-    Some(reply::json(handle.calls().report.get()?()?.to_string()))
+    Some(reply::json(handle.peer_client().report.get()?()?.to_string()))
 }

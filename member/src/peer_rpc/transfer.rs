@@ -40,7 +40,7 @@ async fn forward(
     urls: &[String],
     request: &ForwardedChange,
 ) -> Result<bool, CallError> {
-    let response = handle.calls().forward(urls, request);
+    let response = handle.peer_client().forward(urls, request);
     let response = tokio::time::timeout(handle.request_timeout(), response).await;
     let response = response.map_err(|_| CallError::TransferTimeout)??;
     match response.status() {
@@ -57,7 +57,7 @@ pub(super) async fn apply_forwarded(
     caller: &Caller,
 ) -> Result<(), CallError> {
     let transfer = async {
-        let allowed = handle.rights().auth().check_admin(caller);
+        let allowed = handle.permissions().auth().check_admin(caller);
         allowed.map_err(|why| CallError::Rejected(Rejected::Auth(why)))?;
         transfer_here(handle, to).await
     };

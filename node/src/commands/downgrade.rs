@@ -1,10 +1,10 @@
-//! `revd downgrade`: prepares the data directory of a stopped member for the previous release.
+//! `revd downgrade`: prepares the data directory of a stopped member for an earlier release.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Arg, Command};
-use revd_server::restore::{self, PREVIOUS_RELEASE};
+use revd_server::restore::{self, DOWNGRADE_RELEASE};
 
 use super::process;
 
@@ -18,7 +18,7 @@ log in again. If members then reject each other's tokens, run 'revctl auth disab
 pub(super) fn command() -> Command {
     let directory = |name: &'static str| Arg::new(name).long(name).value_name("DIR");
     Command::new("downgrade")
-        .about(format!("Prepare a stopped member's data directory for revd {PREVIOUS_RELEASE}"))
+        .about(format!("Prepare a stopped member's data directory for revd {DOWNGRADE_RELEASE}"))
         .override_usage("revd downgrade --data-dir <DIR> [--wal-dir <DIR>]")
         .arg(directory("data-dir").help("The data directory of the stopped member."))
         .arg(directory("wal-dir").help("The WAL directory, if the member runs with --wal-dir."))
@@ -34,7 +34,7 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
     process::with_config(arguments, process::environment(), |config| {
         match restore::downgrade(config) {
             Ok(features) => process::print(&format!(
-                "{} is ready for revd {PREVIOUS_RELEASE}.\n{}",
+                "{} is ready for revd {DOWNGRADE_RELEASE}.\n{}",
                 config.data_dir.display(),
                 if features.token_keys { TOKEN_KEYS } else { "" }
             )),

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::compare;
 use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text, wait_until};
-use crate::support::etcds::{Release, last_release};
+use crate::support::etcds::{Release, release_0_1_1};
 use crate::terminal::{CTRL_C, Terminal};
 
 fn words(line: &str) -> Vec<&str> {
@@ -183,7 +183,7 @@ fn stopped_directories_are_read_with_their_wal_and_left_unchanged() {
 
 #[requires(newest_etcd, last_release)]
 #[test]
-fn directories_of_the_last_release_are_read() {
+fn directories_of_release_0_1_1_are_read() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     cluster.kill_member(0);
     let (url, peer) = (&cluster.endpoints[0], cluster.plan.ports[0].1);
@@ -191,7 +191,7 @@ fn directories_of_the_last_release_are_read() {
         "--data-dir old --listen-client-urls {url} --advertise-client-urls {url} \
          --listen-peer-urls http://127.0.0.1:{peer}"
     );
-    let old = cluster.command(last_release()).args(words(&flags)).stderr(Stdio::null()).spawn();
+    let old = cluster.command(release_0_1_1()).args(words(&flags)).stderr(Stdio::null()).spawn();
     cluster.members[0] = Some(old.unwrap());
     cluster.wait_for_member(0);
     write_history(&cluster);

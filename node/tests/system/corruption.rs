@@ -236,7 +236,7 @@ async fn a_diverged_member_detects_it_and_recovers_from_peers() {
     let (mut store, _) = Store::open(disk, &data.join("tree"), options).expect("the tree");
     let wrong = Put { key: "key 1".into(), value: "wrong".into(), ..Put::default() };
     store.put(&wrong).expect("storage").expect("a put");
-    let note = store.note().to_vec();
+    let note = store.checkpoint_metadata().to_vec();
     let checkpoint = store.checkpoint(&note).expect("storage").expect("there is something new");
     checkpoint.write().map(drop).expect("storage");
     drop(store);

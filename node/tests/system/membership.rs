@@ -75,7 +75,7 @@ async fn each_member_is_replaced_in_turn_under_load() {
 }
 
 #[tokio::test]
-async fn rule_9_12_a_learner_is_promoted_as_soon_as_it_is_ready() {
+async fn a_learner_is_promoted_as_soon_as_it_is_ready() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let leader = cluster.leader().await;
@@ -173,7 +173,7 @@ async fn a_leader_promotes_learners_automatically_if_enabled() {
 }
 
 #[tokio::test]
-async fn rule_9_18_the_leader_is_removed_and_another_takes_over() {
+async fn the_leader_is_removed_and_another_takes_over() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
@@ -205,7 +205,7 @@ async fn removing_a_member_clears_its_alarm() {
 }
 
 #[tokio::test]
-async fn rule_9_17_a_removed_member_that_restarts_learns_it_and_exits() {
+async fn a_removed_member_that_restarts_learns_it_and_exits() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let leader = cluster.leader().await;
@@ -277,7 +277,7 @@ async fn common_join_mistakes_each_have_a_specific_error() {
 }
 
 #[tokio::test]
-async fn rule_10_26_force_new_cluster_keeps_the_survivor_and_removes_the_others() {
+async fn force_new_cluster_keeps_the_survivor_and_removes_the_others() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
     for n in 0..3 {
         put_with_retry(&mut cluster.kv(n).await, &format!("k{n}"), "v").await;

@@ -52,7 +52,6 @@ pub(crate) use payload::Payload;
 pub use published::{Pass, PublishedPermissions};
 pub(crate) use rows::without_secret;
 pub use rows::{AUTH, Accounts};
-pub(crate) use token_keys::KEY_CHANGE_TERM;
 pub use token_keys::{KeyChange, TokenKey, TokenKeys};
 
 /// Persistent collections: cloning takes constant time, and changing a clone logarithmic time.

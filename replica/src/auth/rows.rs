@@ -24,7 +24,7 @@ use std::sync::Arc;
 use prost::Message;
 use prost::encoding::encoded_len_varint;
 use revd_api::authpb;
-use revd_btree::{Growth, Key, Table};
+use revd_btree::{Key, SpaceEstimate, Table};
 use revd_mvcc::{Fatal, Store};
 
 use super::change::{Change, Refused};
@@ -73,7 +73,7 @@ impl Unsaved {
         let (bytes, records) = (self.bytes + len, self.rows.size() as u64 + 1);
         let can_wait = len > WRITE_THROUGH_BYTES_MAX
             && bytes <= UNSAVED_BYTES_MAX
-            && store.has_space(Growth { records, bytes: bytes as u64, long: records })?;
+            && store.has_space(SpaceEstimate { records, bytes: bytes as u64, long: records })?;
         if can_wait {
             self.rows.insert_mut(number, (touched.clone(), len));
             self.bytes = bytes;
@@ -236,7 +236,7 @@ impl Auth {
     /// A storage error, or a row that cannot be decoded.
     pub fn load(store: &Store) -> Result<Self, Fatal> {
         let mut rows = Vec::new();
-        store.scan(AUTH, Key::MIN, &mut |key, value| {
+        store.scan_rows(AUTH, Key::MIN, &mut |key, value| {
             rows.push((key, value.to_vec()));
             true
         })?;
@@ -245,7 +245,7 @@ impl Auth {
 
     /// Builds the state from all rows of the table, which must be sorted by key.
     pub(crate) fn from_rows(rows: Vec<(Key, Vec<u8>)>) -> Result<Self, Fatal> {
-        let unreadable = |what: &str| Fatal::damaged(format!("cannot decode {what}"));
+        let unreadable = |what: &str| Fatal::corrupt_row(format!("cannot decode {what}"));
         let mut rows = rows.into_iter().peekable();
         let Some((_, state)) = rows.next_if(|(key, _)| *key == STATE_ROW) else {
             return Ok(Self::default());
@@ -411,7 +411,7 @@ impl Auth {
     fn write(&self, store: &mut Store, rows: &[Row]) -> Result<(), Fatal> {
         for Row { number, kind, value } in rows {
             let key = Key { main: *number, sub: self.revision, kind: *kind };
-            store.put_record(AUTH, key, value)?;
+            store.put_row(AUTH, key, value)?;
         }
         let state = StateRow {
             is_enabled: self.is_enabled,
@@ -422,17 +422,17 @@ impl Auth {
             token_key_epoch: self.token_keys.epoch,
             token_keys: self.token_keys.iter().map(KeyRow::from).collect(),
         };
-        store.put_record(AUTH, STATE_ROW, &state.encode_to_vec())?;
+        store.put_row(AUTH, STATE_ROW, &state.encode_to_vec())?;
         for row in rows {
             let mut old = Vec::new();
-            store.scan(AUTH, Key { main: row.number, sub: 0, kind: 0 }, &mut |key, _| {
+            store.scan_rows(AUTH, Key { main: row.number, sub: 0, kind: 0 }, &mut |key, _| {
                 let is_old =
                     key.main == row.number && (key.sub < self.revision || key.kind == DELETED);
                 old.extend(is_old.then_some(key));
                 key.main == row.number
             })?;
             for key in old {
-                store.delete_record(AUTH, key)?;
+                store.delete_row(AUTH, key)?;
             }
         }
         Ok(())

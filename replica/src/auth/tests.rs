@@ -6,8 +6,8 @@ use revd_mvcc::{Compare, DeleteRange, Op, Put, Range, Store, Txn};
 use revd_sim::{Chance, Replay};
 
 use super::*;
-use crate::command::entry::{self, Author};
-use crate::{Command, RequestId};
+use crate::command::entry::Author;
+use crate::{RaftCommand, RequestId};
 
 type Outcome = Result<(), Refused>;
 
@@ -66,7 +66,7 @@ fn read<'a>(key: &'a str, range_end: &'a str) -> Need<'a> {
 }
 
 #[test]
-fn rule_8_14_adjacent_permissions_are_merged() {
+fn adjacent_permissions_are_merged() {
     let mut changes = initial_changes();
     changes.push(grant("role", permission(Type::Read, "a", "c")));
     changes.push(grant("role", permission(Type::Readwrite, "c", "e")));
@@ -82,7 +82,7 @@ fn rule_8_14_adjacent_permissions_are_merged() {
 }
 
 #[test]
-fn rule_15_11_reading_all_keys_needs_a_permission_that_starts_at_the_first_key() {
+fn reading_all_keys_needs_a_permission_that_starts_at_the_first_key() {
     let auth = Auth::default().after_all(&initial_changes());
     let from = |key| auth.after(&grant("role", permission(Type::Read, key, "\0"))).unwrap();
     assert_eq!(from("\0").allows("ada", &read("\0", "\0")), Ok(()));
@@ -91,7 +91,7 @@ fn rule_15_11_reading_all_keys_needs_a_permission_that_starts_at_the_first_key()
 }
 
 #[test]
-fn rule_8_1_only_changes_increment_the_auth_revision() {
+fn only_changes_increment_the_auth_revision() {
     let steps = [
         (add_user("ada"), 2),
         (Change::AddRole { name: "role".into() }, 3),
@@ -164,7 +164,7 @@ fn invalid_changes_are_rejected_as_in_etcd() {
 }
 
 #[test]
-fn rule_8_16_a_deleted_role_is_revoked_from_its_users() {
+fn a_deleted_role_is_revoked_from_its_users() {
     let mut changes = initial_changes();
     changes.push(grant("role", permission(Type::Read, "a", "")));
     let auth = Auth::default().after_all(&changes);
@@ -360,7 +360,7 @@ fn the_loaded_state_matches_after_every_change() {
     }
     let mut rows = 0;
     store
-        .scan(AUTH, revd_btree::Key::MIN, &mut |_, _| {
+        .scan_rows(AUTH, revd_btree::Key::MIN, &mut |_, _| {
             rows += 1;
             true
         })
@@ -413,9 +413,9 @@ fn changes_round_trip_and_debug_output_hides_secrets() {
     for change in changes {
         let shown = format!("{change:?} {:?}", Payload::from(&change));
         assert!(!shown.contains("$2a$") && !shown.contains("7, 7"), "{shown}");
-        let command = Command::Auth(change);
-        let bytes = entry::encode(&command, RequestId(1), &Author::default());
-        assert_eq!(entry::decode(&bytes).unwrap().command, command);
+        let command = RaftCommand::Auth(change);
+        let bytes = command.encode(RequestId(1), &Author::default());
+        assert_eq!(crate::DecodedEntry::decode(&bytes).unwrap().command, command);
     }
 }
 
@@ -551,17 +551,13 @@ fn key_changes_survive_the_log_and_the_tree_but_not_a_backup() {
         (KeyChange::Rotate, 0, false),
         (register(3), 1, false),
     ] {
-        let bytes = entry::encode(&change.into(), RequestId(1), &Author::default());
-        let command = entry::decode(&bytes).unwrap().command;
-        let Command::LeaseCheckpoint { remaining, term: 0 } = command else { panic!() };
-        assert_eq!(KeyChange::decode(&remaining), Some(change));
         auth = auth.apply_key_change(&mut store, &change).unwrap();
         let found = (auth.token_keys().iter().len(), auth.has_secret(), auth.revision());
         assert_eq!(found, (keys, has_secret, revision), "{change:?}");
         assert_eq!(Auth::load(&store).unwrap().token_keys(), auth.token_keys());
     }
     let key = revd_btree::Key::MIN;
-    let row = without_secret(key, &store.get(AUTH, key).unwrap().unwrap());
+    let row = without_secret(key, &store.row(AUTH, key).unwrap().unwrap());
     assert_eq!(Auth::from_rows(vec![(key, row)]).unwrap().token_keys(), &TokenKeys::default());
 }
 

@@ -2,33 +2,13 @@
 //!
 //! Private keys exist only in the memory of the signing member, so a data directory, a snapshot or
 //! the Raft log is not enough to forge a token.
-//!
-//! For compatibility, a [`KeyChange`] is proposed as an existing command: a
-//! [`Command::LeaseCheckpoint`] for term 0. A lease checkpoint takes effect only in the term that
-//! it names, and no leader has term 0. So a release without token keys applies the entry as a
-//! no-op, with the same outcome and state hash, and can still replay the log after a rollback. The
-//! change is encoded in that command's list of integer pairs, which normally holds (lease ID,
-//! remaining TTL):
-//!
-//! | change | first pair | further pairs |
-//! |---|---|---|
-//! | `Register` | (1, member) | (creation time, lifetime), then the public key in two pairs |
-//! | `Expire` | (2, 0) | the public key in two pairs |
-//! | `RetireSecret` | (3, 0) | |
-//! | `Rotate` | (4, 0) | |
-//!
-//! The module `downgrade` uses the numbers 5 and 6.
 
 use std::sync::Arc;
 
 use super::{Auth, Secret};
-use crate::command::Command;
 
 /// The maximum number of keys. At the limit, a new key replaces the oldest one.
 const KEYS_MAX: usize = 256;
-
-/// The term that marks a lease checkpoint as a [`KeyChange`].
-pub(crate) const KEY_CHANGE_TERM: u64 = 0;
 
 /// The public half of a signing key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,50 +84,6 @@ pub enum KeyChange {
     RetireSecret,
     /// Removes all keys and the shared secret, which revokes every token.
     Rotate,
-}
-
-impl From<KeyChange> for Command {
-    fn from(change: KeyChange) -> Self {
-        let key = |public: [u8; 32]| {
-            let word = |at: usize| i64::from_le_bytes(public.as_chunks().0[at]);
-            [(word(0), word(1)), (word(2), word(3))]
-        };
-        let remaining = match change {
-            KeyChange::Register(TokenKey { public, member, created_unix_ms, lifetime_ms }) => {
-                let head = [(1, member as i64), (created_unix_ms as i64, lifetime_ms as i64)];
-                [head, key(public)].concat()
-            }
-            KeyChange::Expire(public) => [&[(2, 0)], &key(public)[..]].concat(),
-            KeyChange::RetireSecret => vec![(3, 0)],
-            KeyChange::Rotate => vec![(4, 0)],
-        };
-        Self::LeaseCheckpoint { remaining, term: KEY_CHANGE_TERM }
-    }
-}
-
-impl KeyChange {
-    /// Decodes the pairs of a lease checkpoint; `None` if this release does not know the change.
-    pub(crate) fn decode(pairs: &[(i64, i64)]) -> Option<Self> {
-        let key = |(a, b), (c, d)| {
-            let words: [i64; 4] = [a, b, c, d];
-            words.map(i64::to_le_bytes).as_flattened().try_into().ok()
-        };
-        Some(match *pairs {
-            [(1, member), (created, lifetime), low, high] => {
-                let public = key(low, high)?;
-                Self::Register(TokenKey::new(
-                    public,
-                    member as u64,
-                    created as u64,
-                    lifetime as u64,
-                ))
-            }
-            [(2, 0), low, high] => Self::Expire(key(low, high)?),
-            [(3, 0)] => Self::RetireSecret,
-            [(4, 0)] => Self::Rotate,
-            _ => return None,
-        })
-    }
 }
 
 impl Auth {

@@ -49,17 +49,17 @@ impl From<&Author> for Caller {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::entry;
-    use crate::{Command, RequestId};
+
+    use crate::{RaftCommand, RequestId};
 
     #[test]
     fn a_caller_round_trips_through_an_entry() {
         let user = Caller::User { name: "ada".to_owned(), auth_revision: 7 };
         let nameless = Caller::User { name: String::new(), auth_revision: 1 };
         for caller in [Caller::Anonymous, user, nameless, Caller::Internal] {
-            let command = Command::LeaseRevoke { id: 1 };
-            let bytes = entry::encode(&command, RequestId(1), &Author::from(&caller));
-            let decoded = entry::decode(&bytes).unwrap();
+            let command = RaftCommand::LeaseRevoke { id: 1 };
+            let bytes = command.encode(RequestId(1), &Author::from(&caller));
+            let decoded = crate::DecodedEntry::decode(&bytes).unwrap();
             assert_eq!(Caller::from(&decoded.author), caller);
         }
     }

@@ -1,17 +1,6 @@
-//! The encoding of a command as a Raft log entry. Each command is encoded once, before it is
-//! proposed.
+//! The encoding of a command as a Raft log entry. `FORMAT.md` specifies it.
 //!
-//! | offset | size | field |
-//! |---|---|---|
-//! | 0 | 1 | format, 1 |
-//! | 1 | 1 | kind, see [`Kind`] |
-//! | 2 | 8 | request id |
-//! | 10 | 8 | auth revision seen by the API layer; 0 while authentication is disabled |
-//! | 18 | 2 | length of the user name |
-//! | 20 | … | the user name, UTF-8; empty while authentication is disabled |
-//! | … | … | payload: the protobuf message for the kind |
-//!
-//! All numbers are little-endian. A member shuts down when it encounters an entry of an unknown
+//! A member shuts down when it encounters an entry of an unknown
 //! format or kind, because skipping the entry would make the member's state diverge. A new kind may
 //! therefore be proposed only once every member supports it.
 
@@ -20,12 +9,15 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_raft::EntryKind;
 
-use crate::command::convert;
-use crate::command::{AlarmAction, AlarmType, Command, Membership, RequestId};
+use crate::command::{AlarmAction, AlarmType, Membership, RaftCommand, RequestId};
+use crate::command::{convert, shared_tags};
 use crate::migration::step;
 use crate::migration::step::Follow;
 use crate::state::members::Member;
 use crate::{auth, v2};
+
+#[doc(hidden)]
+pub use crate::compat::entry::*;
 
 /// The maximum entry size: the WAL's limit minus the Raft entry header.
 pub const ENTRY_BYTES_MAX: usize =
@@ -38,56 +30,57 @@ const MEMBER_BYTES_MAX: usize = 4 << 20;
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 20;
 
-/// The kind of command in an entry. The numbers are part of the format and are never reused.
+/// The number that identifies the kind of command in an entry. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
-    /// [`Command::Put`]; payload `PutRequest`.
+#[non_exhaustive]
+pub enum Tag {
+    /// [`RaftCommand::Put`]
     Put = 1,
-    /// [`Command::DeleteRange`]; payload `DeleteRangeRequest`.
+    /// [`RaftCommand::DeleteRange`]
     DeleteRange = 2,
-    /// [`Command::Txn`]; payload `TxnRequest`.
+    /// [`RaftCommand::Txn`]
     Txn = 3,
-    /// [`Command::Compact`]; payload `CompactionRequest`.
+    /// [`RaftCommand::Compact`]
     Compact = 4,
-    /// [`Command::LeaseGrant`]; payload `LeaseGrantRequest`.
+    /// [`RaftCommand::LeaseGrant`]
     LeaseGrant = 5,
-    /// [`Command::LeaseRevoke`]; payload `LeaseRevokeRequest`.
+    /// [`RaftCommand::LeaseRevoke`]
     LeaseRevoke = 6,
-    /// [`Command::LeaseExpire`]; payload {1: id, 2: term}.
+    /// [`RaftCommand::LeaseExpire`]
     LeaseExpire = 7,
-    /// [`Command::Alarm`]; payload `AlarmRequest`.
+    /// [`RaftCommand::Alarm`]
     Alarm = 8,
-    /// [`Command::Attributes`]; payload `Member` (id, name and client URLs).
+    /// [`RaftCommand::Attributes`]
     Attributes = 9,
-    /// [`Command::ClusterVersion`]; payload {1: version}.
+    /// [`RaftCommand::ClusterVersion`]
     ClusterVersion = 10,
-    /// [`Command::LeaseCheckpoint`]; payload {repeated 1: {1: id, 2: remaining}, 2: term}.
+    /// [`RaftCommand::LeaseCheckpoint`]
     LeaseCheckpoint = 11,
-    /// [`Command::MemberUpdate`]; payload `Member` (id and peer URLs).
+    /// [`RaftCommand::MemberUpdate`]
     MemberUpdate = 12,
-    /// [`Membership::Add`]; payload `Member`.
+    /// [`Membership::Add`]
     MemberAdd = 13,
-    /// [`Membership::Remove`]; payload `Member` (id only).
+    /// [`Membership::Remove`]
     MemberRemove = 14,
-    /// [`Membership::Promote`]; payload `Member` (id only).
+    /// [`Membership::Promote`]
     MemberPromote = 15,
-    /// [`Membership::Found`]; payload {repeated 1: `Member`}.
-    Found = 16,
-    /// [`Membership::Survive`]; payload `Member` (id and peer URLs).
-    Survive = 17,
-    /// [`Command::Auth`]; payload in `auth/payload.rs`.
+    /// [`Membership::Found`]
+    Bootstrap = 16,
+    /// [`Membership::Survive`]
+    ForceNewCluster = 17,
+    /// [`RaftCommand::Auth`]
     Auth = 18,
-    /// [`Command::V2`]; payload in `v2/payload.rs`.
+    /// [`RaftCommand::V2`]
     V2 = 19,
-    /// [`Command::Follow`] (live migration); payload in `migration/step.rs`.
-    Follow = 20,
+    /// [`RaftCommand::Migration`]
+    Migration = 20,
 }
 
-impl Kind {
+impl Tag {
     /// The highest kind that this release supports. Members exchange it, because a cluster can use
     /// a kind only once all members support it.
-    pub const NEWEST: Self = Self::Follow;
+    pub const NEWEST: Self = Self::Migration;
 }
 
 /// The user who sent a command. The command is authorized again at apply time.
@@ -100,14 +93,16 @@ pub struct Author {
 }
 
 /// A decoded entry.
+///
+/// Exhaustive, because the format fixes the header. New content goes into [`RaftCommand`].
 #[derive(Clone, Debug)]
-pub struct Decoded {
+pub struct DecodedEntry {
     /// Identifies the call that waits for the result on the proposing member.
     pub request: RequestId,
     /// The user who sent the command.
     pub author: Author,
     /// The command.
-    pub command: Command,
+    pub command: RaftCommand,
 }
 
 /// Why an entry could not be decoded.
@@ -172,66 +167,95 @@ struct VersionPayload {
     version: String,
 }
 
-/// Encodes a command.
-pub fn encode(command: &Command, request: RequestId, author: &Author) -> Bytes {
+impl RaftCommand {
+    /// Encodes the command as the data of a log entry.
+    #[must_use]
+    pub fn encode(&self, request: RequestId, author: &Author) -> Bytes {
+        encode_command(self, request, author)
+    }
+
+    /// Whether `entry`, the encoding of this command, fits in the WAL, and the command in the
+    /// store. Otherwise it must not be proposed, because every member would stop at it.
+    #[must_use]
+    pub fn can_be_stored(&self, entry: &[u8]) -> bool {
+        let bytes_max = match self {
+            Self::Attributes { .. }
+            | Self::MemberUpdate { .. }
+            | Self::Membership(_)
+            | Self::MigrationState(_) => MEMBER_BYTES_MAX,
+            Self::V2(_) => v2::CHANGE_BYTES_MAX,
+            Self::Migration(step) if matches!(**step, Follow::Begin { .. }) => MEMBER_BYTES_MAX,
+            _ => ENTRY_BYTES_MAX,
+        };
+        entry.len() <= bytes_max
+    }
+}
+
+fn encode_command(command: &RaftCommand, request: RequestId, author: &Author) -> Bytes {
     match command {
-        Command::Put(put) => message(Kind::Put, request, author, &convert::put_to_api(put)),
-        Command::DeleteRange(delete) => {
-            message(Kind::DeleteRange, request, author, &convert::delete_range_to_api(delete))
+        RaftCommand::Put(put) => message(Tag::Put, request, author, &convert::put_to_api(put)),
+        RaftCommand::DeleteRange(delete) => {
+            message(Tag::DeleteRange, request, author, &convert::delete_range_to_api(delete))
         }
-        Command::Txn(txn) => message(Kind::Txn, request, author, &convert::txn_to_api(txn)),
-        &Command::Compact { revision, physical } => {
+        RaftCommand::Txn(txn) => message(Tag::Txn, request, author, &convert::txn_to_api(txn)),
+        &RaftCommand::Compact { revision, physical } => {
             let payload = pb::CompactionRequest { revision, physical };
-            message(Kind::Compact, request, author, &payload)
+            message(Tag::Compact, request, author, &payload)
         }
-        &Command::LeaseGrant { id, ttl } => {
+        &RaftCommand::LeaseGrant { id, ttl } => {
             let payload = pb::LeaseGrantRequest { id, ttl };
-            message(Kind::LeaseGrant, request, author, &payload)
+            message(Tag::LeaseGrant, request, author, &payload)
         }
-        &Command::LeaseRevoke { id } => {
-            message(Kind::LeaseRevoke, request, author, &pb::LeaseRevokeRequest { id })
+        &RaftCommand::LeaseRevoke { id } => {
+            message(Tag::LeaseRevoke, request, author, &pb::LeaseRevokeRequest { id })
         }
-        &Command::LeaseExpire { id, term } => {
-            message(Kind::LeaseExpire, request, author, &ExpirePayload { id, term })
+        &RaftCommand::LeaseExpire { id, term } => {
+            message(Tag::LeaseExpire, request, author, &ExpirePayload { id, term })
         }
-        Command::LeaseCheckpoint { remaining, term } => {
+        RaftCommand::LeaseCheckpoint { remaining, term } => {
             let leases =
                 remaining.iter().map(|&(id, remaining)| RemainingPayload { id, remaining });
             let payload = CheckpointPayload { leases: leases.collect(), term: *term };
-            message(Kind::LeaseCheckpoint, request, author, &payload)
+            message(Tag::LeaseCheckpoint, request, author, &payload)
         }
-        &Command::Alarm { action, member, alarm } => {
+        &RaftCommand::Alarm { action, member, alarm } => {
             let payload = pb::AlarmRequest {
                 action: action as i32,
                 member_id: member,
                 alarm: i32::from(alarm.number()),
             };
-            message(Kind::Alarm, request, author, &payload)
+            message(Tag::Alarm, request, author, &payload)
         }
-        Command::Attributes { member, name, client_urls } => {
+        RaftCommand::Attributes { member, name, client_urls } => {
             let payload = pb::Member {
                 id: *member,
                 name: name.clone(),
                 client_urls: client_urls.clone(),
                 ..pb::Member::default()
             };
-            message(Kind::Attributes, request, author, &payload)
+            message(Tag::Attributes, request, author, &payload)
         }
-        Command::ClusterVersion(version) => {
+        RaftCommand::ClusterVersion(version) => {
             let payload = VersionPayload { version: version.clone() };
-            message(Kind::ClusterVersion, request, author, &payload)
+            message(Tag::ClusterVersion, request, author, &payload)
         }
-        Command::MemberUpdate { member, peer_urls } => {
+        RaftCommand::MemberUpdate { member, peer_urls } => {
             let peer_urls = peer_urls.clone();
             let payload = pb::Member { id: *member, peer_urls, ..pb::Member::default() };
-            message(Kind::MemberUpdate, request, author, &payload)
+            message(Tag::MemberUpdate, request, author, &payload)
         }
-        Command::Membership(change) => membership(change, request, author),
-        Command::Auth(change) => message(Kind::Auth, request, author, &auth::Payload::from(change)),
-        Command::V2(change) => message(Kind::V2, request, author, &v2::Payload::from(&**change)),
-        Command::Follow(step) => {
-            message(Kind::Follow, request, author, &step::Payload::from(&**step))
+        RaftCommand::Membership(change) => membership(change, request, author),
+        RaftCommand::Auth(change) => {
+            message(Tag::Auth, request, author, &auth::Payload::from(change))
         }
+        RaftCommand::V2(change) => message(Tag::V2, request, author, &v2::Payload::from(&**change)),
+        RaftCommand::Migration(step) => {
+            message(Tag::Migration, request, author, &step::Payload::from(&**step))
+        }
+        RaftCommand::MigrationState(_)
+        | RaftCommand::TokenKey(_)
+        | RaftCommand::Downgrade(_)
+        | RaftCommand::Noop => shared_tags::wrap(command.clone()).encode(request, author),
     }
 }
 
@@ -240,17 +264,17 @@ fn membership(change: &Membership, request: RequestId, author: &Author) -> Bytes
     let (kind, payload) = match change {
         Membership::Found(members) => {
             let members = members.iter().cloned().map(pb::Member::from).collect();
-            return message(Kind::Found, request, author, &BootstrapPayload { members });
+            return message(Tag::Bootstrap, request, author, &BootstrapPayload { members });
         }
-        Membership::Add(member) => (Kind::MemberAdd, member.clone().into()),
-        Membership::Remove(id) => (Kind::MemberRemove, only(*id)),
-        Membership::Promote(id) => (Kind::MemberPromote, only(*id)),
-        Membership::Survive(member) => (Kind::Survive, member.clone().into()),
+        Membership::Add(member) => (Tag::MemberAdd, member.clone().into()),
+        Membership::Remove(id) => (Tag::MemberRemove, only(*id)),
+        Membership::Promote(id) => (Tag::MemberPromote, only(*id)),
+        Membership::Survive(member) => (Tag::ForceNewCluster, member.clone().into()),
     };
     message(kind, request, author, &payload)
 }
 
-fn message(kind: Kind, request: RequestId, author: &Author, payload: &impl Message) -> Bytes {
+fn message(kind: Tag, request: RequestId, author: &Author, payload: &impl Message) -> Bytes {
     let user = author.user.as_bytes();
     let user_length = u16::try_from(user.len()).expect("the API layer limits user name length");
     let mut bytes = Vec::with_capacity(HEADER_BYTES + user.len() + payload.encoded_len());
@@ -265,9 +289,9 @@ fn message(kind: Kind, request: RequestId, author: &Author, payload: &impl Messa
 }
 
 /// The Raft entry kind for a command.
-pub(crate) const fn consensus_kind(command: &Command) -> EntryKind {
+pub(crate) const fn consensus_kind(command: &RaftCommand) -> EntryKind {
     match command {
-        Command::Membership(_) => EntryKind::Configuration,
+        RaftCommand::Membership(_) => EntryKind::Configuration,
         _ => EntryKind::Normal,
     }
 }
@@ -277,39 +301,27 @@ pub fn envelope_len(author: &Author) -> usize {
     HEADER_BYTES + author.user.len()
 }
 
-/// Whether an entry fits in the WAL and its command in the store. An entry that does not fit must
-/// not be proposed, because every member would stop at it.
-pub fn can_be_stored(command: &Command, entry: &[u8]) -> bool {
-    let bytes_max = match command {
-        Command::Attributes { .. } | Command::MemberUpdate { .. } | Command::Membership(_) => {
-            MEMBER_BYTES_MAX
+impl DecodedEntry {
+    /// Decodes an entry.
+    ///
+    /// # Errors
+    /// [`EntryError`] if this version cannot decode the entry. The member must then stop.
+    pub fn decode(data: &Bytes) -> Result<DecodedEntry, EntryError> {
+        check_header(data)?;
+        let user_length = usize::from(u16::from_le_bytes([data[18], data[19]]));
+        let start = HEADER_BYTES + user_length;
+        if data.len() < start {
+            return Err(EntryError::Short(data.len()));
         }
-        Command::V2(_) => v2::CHANGE_BYTES_MAX,
-        Command::Follow(step) if matches!(**step, Follow::Begin { .. }) => MEMBER_BYTES_MAX,
-        _ => ENTRY_BYTES_MAX,
-    };
-    entry.len() <= bytes_max
-}
-
-/// Decodes an entry.
-///
-/// # Errors
-/// [`EntryError`] if this version cannot decode the entry. The member must then stop.
-pub fn decode(data: &Bytes) -> Result<Decoded, EntryError> {
-    check_header(data)?;
-    let user_length = usize::from(u16::from_le_bytes([data[18], data[19]]));
-    let start = HEADER_BYTES + user_length;
-    if data.len() < start {
-        return Err(EntryError::Short(data.len()));
+        let kind = data[1];
+        let unreadable =
+            |what: &dyn std::fmt::Display| EntryError::Payload { kind, what: what.to_string() };
+        let user =
+            std::str::from_utf8(&data[HEADER_BYTES..start]).map_err(|e| unreadable(&e))?.to_owned();
+        let author = Author { user, auth_revision: number(data, 10) };
+        let command = shared_tags::unwrap(decode_payload(kind, data.slice(start..))?);
+        Ok(DecodedEntry { request: RequestId(number(data, 2)), author, command })
     }
-    let kind = data[1];
-    let unreadable =
-        |what: &dyn std::fmt::Display| EntryError::Payload { kind, what: what.to_string() };
-    let user =
-        std::str::from_utf8(&data[HEADER_BYTES..start]).map_err(|e| unreadable(&e))?.to_owned();
-    let author = Author { user, auth_revision: number(data, 10) };
-    let command = decode_payload(kind, data.slice(start..))?;
-    Ok(Decoded { request: RequestId(number(data, 2)), author, command })
 }
 
 fn read<M: Message + Default>(kind: u8, payload: Bytes) -> Result<M, EntryError> {
@@ -326,76 +338,78 @@ where
     checked.map_err(|what| EntryError::Payload { kind, what })
 }
 
-fn decode_payload(kind: u8, payload: Bytes) -> Result<Command, EntryError> {
+fn decode_payload(kind: u8, payload: Bytes) -> Result<RaftCommand, EntryError> {
     Ok(match kind {
-        k if k == Kind::Put as u8 => Command::Put(convert::put(read(kind, payload)?)),
-        k if k == Kind::DeleteRange as u8 => {
-            Command::DeleteRange(convert::delete_range(read(kind, payload)?))
+        k if k == Tag::Put as u8 => RaftCommand::Put(convert::put(read(kind, payload)?)),
+        k if k == Tag::DeleteRange as u8 => {
+            RaftCommand::DeleteRange(convert::delete_range(read(kind, payload)?))
         }
-        k if k == Kind::Txn as u8 => Command::Txn(convert::txn(read(kind, payload)?)),
-        k if k == Kind::Compact as u8 => {
+        k if k == Tag::Txn as u8 => RaftCommand::Txn(convert::txn(read(kind, payload)?)),
+        k if k == Tag::Compact as u8 => {
             let m: pb::CompactionRequest = read(kind, payload)?;
-            Command::Compact { revision: m.revision, physical: m.physical }
+            RaftCommand::Compact { revision: m.revision, physical: m.physical }
         }
-        k if k == Kind::LeaseGrant as u8 => {
+        k if k == Tag::LeaseGrant as u8 => {
             let m: pb::LeaseGrantRequest = read(kind, payload)?;
-            Command::LeaseGrant { id: m.id, ttl: m.ttl }
+            RaftCommand::LeaseGrant { id: m.id, ttl: m.ttl }
         }
-        k if k == Kind::LeaseRevoke as u8 => {
+        k if k == Tag::LeaseRevoke as u8 => {
             let m: pb::LeaseRevokeRequest = read(kind, payload)?;
-            Command::LeaseRevoke { id: m.id }
+            RaftCommand::LeaseRevoke { id: m.id }
         }
-        k if k == Kind::LeaseExpire as u8 => {
+        k if k == Tag::LeaseExpire as u8 => {
             let m: ExpirePayload = read(kind, payload)?;
-            Command::LeaseExpire { id: m.id, term: m.term }
+            RaftCommand::LeaseExpire { id: m.id, term: m.term }
         }
-        k if k == Kind::LeaseCheckpoint as u8 => {
+        k if k == Tag::LeaseCheckpoint as u8 => {
             let m: CheckpointPayload = read(kind, payload)?;
             let remaining = m.leases.iter().map(|lease| (lease.id, lease.remaining)).collect();
-            Command::LeaseCheckpoint { remaining, term: m.term }
+            RaftCommand::LeaseCheckpoint { remaining, term: m.term }
         }
-        k if k == Kind::Alarm as u8 => alarm(read(kind, payload)?)?,
-        k if k == Kind::Attributes as u8 => {
+        k if k == Tag::Alarm as u8 => alarm(read(kind, payload)?)?,
+        k if k == Tag::Attributes as u8 => {
             let m: pb::Member = read(kind, payload)?;
-            Command::Attributes { member: m.id, name: m.name, client_urls: m.client_urls }
+            RaftCommand::Attributes { member: m.id, name: m.name, client_urls: m.client_urls }
         }
-        k if k == Kind::ClusterVersion as u8 => {
-            Command::ClusterVersion(read::<VersionPayload>(kind, payload)?.version)
+        k if k == Tag::ClusterVersion as u8 => {
+            RaftCommand::ClusterVersion(read::<VersionPayload>(kind, payload)?.version)
         }
-        k if k == Kind::MemberUpdate as u8 => {
+        k if k == Tag::MemberUpdate as u8 => {
             let m: pb::Member = read(kind, payload)?;
-            Command::MemberUpdate { member: m.id, peer_urls: m.peer_urls }
+            RaftCommand::MemberUpdate { member: m.id, peer_urls: m.peer_urls }
         }
-        k if k == Kind::MemberAdd as u8 => {
-            Command::Membership(Membership::Add(read::<pb::Member>(kind, payload)?.into()))
+        k if k == Tag::MemberAdd as u8 => {
+            RaftCommand::Membership(Membership::Add(read::<pb::Member>(kind, payload)?.into()))
         }
-        k if k == Kind::MemberRemove as u8 => {
-            Command::Membership(Membership::Remove(read::<pb::Member>(kind, payload)?.id))
+        k if k == Tag::MemberRemove as u8 => {
+            RaftCommand::Membership(Membership::Remove(read::<pb::Member>(kind, payload)?.id))
         }
-        k if k == Kind::MemberPromote as u8 => {
-            Command::Membership(Membership::Promote(read::<pb::Member>(kind, payload)?.id))
+        k if k == Tag::MemberPromote as u8 => {
+            RaftCommand::Membership(Membership::Promote(read::<pb::Member>(kind, payload)?.id))
         }
-        k if k == Kind::Found as u8 => {
+        k if k == Tag::Bootstrap as u8 => {
             let m: BootstrapPayload = read(kind, payload)?;
             let members = m.members.into_iter().map(Member::from).collect();
-            Command::Membership(Membership::Found(members))
+            RaftCommand::Membership(Membership::Found(members))
         }
-        k if k == Kind::Survive as u8 => {
-            Command::Membership(Membership::Survive(read::<pb::Member>(kind, payload)?.into()))
+        k if k == Tag::ForceNewCluster as u8 => {
+            RaftCommand::Membership(Membership::Survive(read::<pb::Member>(kind, payload)?.into()))
         }
-        k if k == Kind::Auth as u8 => Command::Auth(read_into::<auth::Payload, _>(kind, payload)?),
-        k if k == Kind::V2 as u8 => {
-            Command::V2(Box::new(read_into::<v2::Payload, _>(kind, payload)?))
+        k if k == Tag::Auth as u8 => {
+            RaftCommand::Auth(read_into::<auth::Payload, _>(kind, payload)?)
         }
-        k if k == Kind::Follow as u8 => {
-            Command::Follow(Box::new(read_into::<step::Payload, _>(kind, payload)?))
+        k if k == Tag::V2 as u8 => {
+            RaftCommand::V2(Box::new(read_into::<v2::Payload, _>(kind, payload)?))
+        }
+        k if k == Tag::Migration as u8 => {
+            RaftCommand::Migration(Box::new(read_into::<step::Payload, _>(kind, payload)?))
         }
         other => return Err(EntryError::Kind(other)),
     })
 }
 
-fn alarm(message: pb::AlarmRequest) -> Result<Command, EntryError> {
-    let kind = Kind::Alarm as u8;
+fn alarm(message: pb::AlarmRequest) -> Result<RaftCommand, EntryError> {
+    let kind = Tag::Alarm as u8;
     let action = match message.action {
         0 => AlarmAction::Get,
         1 => AlarmAction::Activate,
@@ -406,7 +420,7 @@ fn alarm(message: pb::AlarmRequest) -> Result<Command, EntryError> {
         kind,
         what: format!("unknown alarm {}", message.alarm),
     })?;
-    Ok(Command::Alarm { action, member: message.member_id, alarm })
+    Ok(RaftCommand::Alarm { action, member: message.member_id, alarm })
 }
 
 fn check_header(data: &[u8]) -> Result<(), EntryError> {

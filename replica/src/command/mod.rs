@@ -1,19 +1,25 @@
 //! The commands that change the replicated state, and their results.
 //!
-//! A [`Command`] is fully resolved before it is proposed. The API layer has already decided
+//! A [`RaftCommand`] is fully resolved before it is proposed. The API layer has already decided
 //! everything that depends on a flag, a clock or randomness: a server-chosen lease id, a TTL raised
 //! to the minimum, a password hash. A command therefore has the same result on every member.
 
 pub mod caller;
 pub mod convert;
 pub mod entry;
+pub(crate) mod shared_tags;
 
 use revd_mvcc as mvcc;
-use revd_raft::{Change, ChangeStep, NodeId};
+use revd_raft::{ChangeStep, ConfChange, NodeId};
 
+use crate::downgrade::DowngradeChange;
+use crate::migration::state::MigrationState;
 use crate::migration::step;
 use crate::state::members::Member;
 use crate::{auth, v2};
+
+#[doc(hidden)]
+pub use crate::compat::command::*;
 
 /// A request id, unique over the lifetime of a cluster. It matches a result to the waiting call; 0
 /// means that no call is waiting.
@@ -22,7 +28,8 @@ pub struct RequestId(pub u64);
 
 /// One change to the replicated state.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Command {
+#[non_exhaustive]
+pub enum RaftCommand {
     /// Write one key.
     Put(mvcc::Put),
     /// Delete a key or a range of keys.
@@ -57,11 +64,11 @@ pub enum Command {
         term: u64,
     },
     /// Record the remaining TTLs of leases for the next leader. Takes effect only in the term of
-    /// the proposing leader. With term 0 it carries an [`auth::KeyChange`] instead.
+    /// the proposing leader.
     LeaseCheckpoint {
         /// Lease ids with their remaining TTL in seconds; 0 means the full TTL.
         remaining: Vec<(i64, i64)>,
-        /// The term of the leader that proposed the checkpoint.
+        /// The term of the leader that proposed the checkpoint; never 0.
         term: u64,
     },
     /// List, raise or clear alarms.
@@ -99,71 +106,93 @@ pub enum Command {
     /// Change the v2 store.
     V2(Box<v2::Change>),
     /// A step of a live migration from another cluster.
-    Follow(Box<step::Follow>),
+    Migration(Box<step::Follow>),
+    /// Record the progress of a live migration. The first state starts the migration, and is
+    /// rejected unless the cluster is empty. All members must support it before it is proposed.
+    MigrationState(Box<MigrationState>),
+    /// Change the keys with which members sign authentication tokens.
+    TokenKey(auth::KeyChange),
+    /// Enable or cancel a downgrade.
+    Downgrade(DowngradeChange),
+    /// Change nothing. It takes the log index of an imported entry that has no equivalent.
+    Noop,
 }
 
 /// The kind of a command, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommandKind {
-    /// [`Command::Put`]
+#[non_exhaustive]
+pub enum CommandType {
+    /// [`RaftCommand::Put`]
     Put,
-    /// [`Command::DeleteRange`]
+    /// [`RaftCommand::DeleteRange`]
     DeleteRange,
-    /// [`Command::Txn`]
+    /// [`RaftCommand::Txn`]
     Txn,
-    /// [`Command::Compact`]
+    /// [`RaftCommand::Compact`]
     Compact,
-    /// [`Command::LeaseGrant`]
+    /// [`RaftCommand::LeaseGrant`]
     LeaseGrant,
-    /// [`Command::LeaseRevoke`]
+    /// [`RaftCommand::LeaseRevoke`]
     LeaseRevoke,
-    /// [`Command::LeaseExpire`]
+    /// [`RaftCommand::LeaseExpire`]
     LeaseExpire,
-    /// [`Command::LeaseCheckpoint`]
+    /// [`RaftCommand::LeaseCheckpoint`]
     LeaseCheckpoint,
-    /// [`Command::Alarm`]
+    /// [`RaftCommand::Alarm`]
     Alarm,
-    /// [`Command::Attributes`]
+    /// [`RaftCommand::Attributes`]
     Attributes,
-    /// [`Command::ClusterVersion`]
+    /// [`RaftCommand::ClusterVersion`]
     ClusterVersion,
-    /// [`Command::MemberUpdate`]
+    /// [`RaftCommand::MemberUpdate`]
     MemberUpdate,
-    /// [`Command::Membership`]
+    /// [`RaftCommand::Membership`]
     Membership,
-    /// [`Command::Auth`]
+    /// [`RaftCommand::Auth`]
     Auth,
-    /// [`Command::V2`]
+    /// [`RaftCommand::V2`]
     V2,
-    /// [`Command::Follow`]
-    Follow,
+    /// [`RaftCommand::Migration`]
+    Migration,
+    /// [`RaftCommand::MigrationState`]
+    MigrationState,
+    /// [`RaftCommand::TokenKey`]
+    TokenKey,
+    /// [`RaftCommand::Downgrade`]
+    Downgrade,
+    /// [`RaftCommand::Noop`]
+    Noop,
 }
 
-impl CommandKind {
+impl CommandType {
     /// The number of kinds.
-    pub const COUNT: usize = Self::Follow as usize + 1;
+    pub const COUNT: usize = Self::Noop as usize + 1;
 }
 
-impl Command {
+impl RaftCommand {
     /// The kind of this command.
-    pub const fn kind(&self) -> CommandKind {
+    pub const fn kind(&self) -> CommandType {
         match self {
-            Self::Put(_) => CommandKind::Put,
-            Self::DeleteRange(_) => CommandKind::DeleteRange,
-            Self::Txn(_) => CommandKind::Txn,
-            Self::Compact { .. } => CommandKind::Compact,
-            Self::LeaseGrant { .. } => CommandKind::LeaseGrant,
-            Self::LeaseRevoke { .. } => CommandKind::LeaseRevoke,
-            Self::LeaseExpire { .. } => CommandKind::LeaseExpire,
-            Self::LeaseCheckpoint { .. } => CommandKind::LeaseCheckpoint,
-            Self::Alarm { .. } => CommandKind::Alarm,
-            Self::Attributes { .. } => CommandKind::Attributes,
-            Self::ClusterVersion(_) => CommandKind::ClusterVersion,
-            Self::MemberUpdate { .. } => CommandKind::MemberUpdate,
-            Self::Membership(_) => CommandKind::Membership,
-            Self::Auth(_) => CommandKind::Auth,
-            Self::V2(_) => CommandKind::V2,
-            Self::Follow(_) => CommandKind::Follow,
+            Self::Put(_) => CommandType::Put,
+            Self::DeleteRange(_) => CommandType::DeleteRange,
+            Self::Txn(_) => CommandType::Txn,
+            Self::Compact { .. } => CommandType::Compact,
+            Self::LeaseGrant { .. } => CommandType::LeaseGrant,
+            Self::LeaseRevoke { .. } => CommandType::LeaseRevoke,
+            Self::LeaseExpire { .. } => CommandType::LeaseExpire,
+            Self::LeaseCheckpoint { .. } => CommandType::LeaseCheckpoint,
+            Self::Alarm { .. } => CommandType::Alarm,
+            Self::Attributes { .. } => CommandType::Attributes,
+            Self::ClusterVersion(_) => CommandType::ClusterVersion,
+            Self::MemberUpdate { .. } => CommandType::MemberUpdate,
+            Self::Membership(_) => CommandType::Membership,
+            Self::Auth(_) => CommandType::Auth,
+            Self::V2(_) => CommandType::V2,
+            Self::Migration(_) => CommandType::Migration,
+            Self::MigrationState(_) => CommandType::MigrationState,
+            Self::TokenKey(_) => CommandType::TokenKey,
+            Self::Downgrade(_) => CommandType::Downgrade,
+            Self::Noop => CommandType::Noop,
         }
     }
 }
@@ -187,14 +216,14 @@ pub enum Membership {
 
 impl Membership {
     /// The corresponding Raft configuration change.
-    pub fn change(&self) -> Change {
-        Change::Simple(match self {
+    pub fn conf_change(&self) -> ConfChange {
+        ConfChange::Simple(match self {
             Self::Found(members) => {
                 let steps = members.iter().map(|member| ChangeStep::AddVoter(NodeId(member.id)));
-                return Change::Joint { steps: steps.collect(), leaves_by_itself: true };
+                return ConfChange::Joint { steps: steps.collect(), auto_leave: true };
             }
             // Never proposed, so Raft does not need to validate it.
-            Self::Survive(_) => return Change::Keep,
+            Self::Survive(_) => return ConfChange::Noop,
             Self::Add(member) if member.is_learner => ChangeStep::AddLearner(NodeId(member.id)),
             Self::Add(member) => ChangeStep::AddVoter(NodeId(member.id)),
             Self::Remove(id) => ChangeStep::Remove(NodeId(*id)),
@@ -257,27 +286,27 @@ pub struct Alarm {
 
 /// The result of a command that succeeded.
 #[derive(Clone, Debug)]
-pub enum Answer {
-    /// Result of [`Command::Put`].
-    Put(mvcc::PutDone),
-    /// Result of [`Command::DeleteRange`].
-    Deleted(mvcc::Deleted),
-    /// Result of [`Command::Txn`].
-    Txn(mvcc::TxnDone),
-    /// Result of [`Command::Compact`]. Reads below the compacted revision fail from now on.
+pub enum CommandResponse {
+    /// Result of [`RaftCommand::Put`].
+    Put(mvcc::PutResponse),
+    /// Result of [`RaftCommand::DeleteRange`].
+    Deleted(mvcc::DeleteRangeResponse),
+    /// Result of [`RaftCommand::Txn`].
+    Txn(mvcc::TxnResponse),
+    /// Result of [`RaftCommand::Compact`]. Reads below the compacted revision fail from now on.
     Compacted,
-    /// Result of [`Command::LeaseGrant`].
+    /// Result of [`RaftCommand::LeaseGrant`].
     Granted {
         /// The lease.
         id: i64,
         /// The TTL in seconds.
         ttl: i64,
     },
-    /// Result of [`Command::LeaseRevoke`] and [`Command::LeaseExpire`].
+    /// Result of [`RaftCommand::LeaseRevoke`] and [`RaftCommand::LeaseExpire`].
     Revoked,
-    /// Result of [`Command::Alarm`]: the alarms that were listed, raised or cleared.
+    /// Result of [`RaftCommand::Alarm`]: the alarms that were listed, raised or cleared.
     Alarms(Vec<Alarm>),
-    /// Result of [`Command::V2`]. A v2 error is not a [`Rejected`], because clients receive its
+    /// Result of [`RaftCommand::V2`]. A v2 error is not a [`Rejected`], because clients receive its
     /// details.
     V2(Result<v2::Done, v2::Refused>),
     /// Result of all other commands.
@@ -288,7 +317,7 @@ pub enum Answer {
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// The result.
-    pub answer: Answer,
+    pub answer: CommandResponse,
     /// The current revision after the command.
     pub revision: i64,
     /// The term of the command's entry.

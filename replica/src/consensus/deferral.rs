@@ -6,7 +6,7 @@
 
 use revd_raft::{Index, Role, Status};
 
-use crate::consensus::{Consensus, Output};
+use crate::consensus::{Consensus, ConsensusOutput};
 use crate::lease::lessor::Now;
 
 const MS: u64 = 1_000_000;
@@ -61,8 +61,8 @@ impl Deferral {
         Self { options, ..Self::default() }
     }
 
-    /// Like [`Consensus::take`], but without the work that can wait.
-    pub fn take(&mut self, consensus: &mut Consensus, now: Now) -> Output {
+    /// Like [`Consensus::take_output`], but without the work that can wait.
+    pub fn take_output(&mut self, consensus: &mut Consensus, now: Now) -> ConsensusOutput {
         let status = consensus.status();
         self.measure(status.last.index, now);
         if self.catch_up_until.take_if(|until| *until <= now).is_some() {
@@ -71,7 +71,7 @@ impl Deferral {
         let is_catching_up = self.catch_up_until.is_some();
         consensus.raft.apply_only_persisted(is_catching_up);
         consensus.raft.defer(!is_catching_up && self.may_defer(&status, now));
-        let output = consensus.take();
+        let output = consensus.take_output();
         let deadline = self.deadline.unwrap_or(Now(now.0 + self.delay(status.role)));
         self.deadline = consensus.raft.has_deferred().then_some(deadline);
         consensus.raft.defer(false);
@@ -79,7 +79,7 @@ impl Deferral {
         output
     }
 
-    /// When [`Deferral::take`] must be called again, if work is deferred.
+    /// When [`Deferral::take_output`] must be called again, if work is deferred.
     #[must_use]
     pub fn deadline(&self) -> Option<Now> {
         self.deadline.or(self.catch_up_until)
@@ -98,7 +98,7 @@ impl Deferral {
         }
     }
 
-    /// Makes the next [`Deferral::take`] return all deferred messages and writes.
+    /// Makes the next [`Deferral::take_output`] return all deferred messages and writes.
     pub fn flush(&mut self) {
         self.deadline = Some(Now(0));
     }

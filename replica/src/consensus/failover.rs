@@ -1,7 +1,7 @@
 //! Fast failover: decides when a follower suspects a silent leader. See
 //! [`revd_raft::Raft::suspect_leader`].
 //!
-//! Between its heartbeats, a leader sends *pulses*, which need no response. A follower suspects the
+//! Between its heartbeats, a leader sends an [`Rpc::Pulse`]. A follower suspects the
 //! leader after a silence that is longer than its *threshold*. No detector can tell a dead leader
 //! from a paused one, so the threshold adapts:
 //!
@@ -18,9 +18,12 @@
 
 use std::collections::VecDeque;
 
-use revd_raft::{Body, Index, Message, NodeId, ReadId, ReadReady, Role, RoleChange, Term};
+use revd_raft::{NodeId, RaftMessage, Role, RoleChange, Rpc, Term};
 
 use crate::lease::lessor::Now;
+
+#[doc(hidden)]
+pub use crate::compat::failover::*;
 
 const MS: u64 = 1_000_000;
 
@@ -61,22 +64,6 @@ impl Options {
     }
 }
 
-/// Returns a pulse that asks for a threshold of at least `minimum` ([`Detector::minimum`]).
-///
-/// A pulse is encoded as the response to a read that no follower has requested. Members without
-/// fast failover ignore it, and it confirms no read and no lease.
-#[must_use]
-pub fn pulse(minimum: u64) -> Body {
-    Body::ReadAnswer { reads: vec![ReadReady { id: ReadId(0), index: Index(minimum) }] }
-}
-
-/// Returns the minimum threshold if `body` is a pulse.
-fn parse_pulse(body: &Body) -> Option<u64> {
-    let Body::ReadAnswer { reads } = body else { return None };
-    let [ReadReady { id: ReadId(0), index }] = reads[..] else { return None };
-    Some(index.0)
-}
-
 /// A leader that this member follows or has followed.
 #[derive(Clone, Copy, Debug)]
 struct Leader {
@@ -91,7 +78,7 @@ struct Leader {
 }
 
 impl Leader {
-    fn has_sent(&self, message: &Message) -> bool {
+    fn has_sent(&self, message: &RaftMessage) -> bool {
         (self.id, self.term) == (message.from, message.term)
     }
 }
@@ -141,14 +128,16 @@ impl Detector {
 
     /// Reports a message from any peer, and the term that this member is in. If the message shows
     /// that the last election was needless, returns for how long the old leader was silent.
-    pub fn received(&mut self, message: &Message, term: Term, now: Now) -> Option<u64> {
+    pub fn observe(&mut self, message: &RaftMessage, term: Term, now: Now) -> Option<u64> {
         // The driver reports a change of role only after a whole batch of messages.
         if let Some(leader) = self.leader.take_if(|leader| leader.term < term) {
             self.deposed = Some(leader).filter(|leader| leader.is_suspected).or(self.deposed);
         }
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.has_sent(message)) {
             let gap = leader.minimum.map(|_| now.0.saturating_sub(leader.heard.0));
-            leader.minimum = parse_pulse(&message.body).or(leader.minimum);
+            if let Rpc::Pulse { silence_ns_min } = message.body {
+                leader.minimum = Some(silence_ns_min);
+            }
             (leader.heard, leader.check_at, leader.is_suspected) = (now, None, false);
             self.record_gap(gap?, now);
             return None;
@@ -253,9 +242,10 @@ mod tests {
             self.detector.role_changed(role, Now(self.now * MS));
         }
 
-        fn hear(&mut self, from: u64, body: Body) -> Option<u64> {
-            let message = Message { from: NodeId(from), to: NodeId(99), term: Term(from), body };
-            self.detector.received(&message, Term(self.term), Now(self.now * MS))
+        fn hear(&mut self, from: u64, body: Rpc) -> Option<u64> {
+            let message =
+                RaftMessage { from: NodeId(from), to: NodeId(99), term: Term(from), body };
+            self.detector.observe(&message, Term(self.term), Now(self.now * MS))
         }
 
         fn wait(&mut self, time: u64) -> bool {
@@ -266,7 +256,7 @@ mod tests {
         fn calm(&mut self, time: u64) {
             for _ in 0..time / 50 {
                 assert!(!self.wait(50));
-                self.hear(self.term, pulse(0));
+                self.hear(self.term, Rpc::Pulse { silence_ns_min: 0 });
             }
         }
 
@@ -280,7 +270,7 @@ mod tests {
             let silence = self.silence().unwrap();
             self.elect();
             self.wait(pause - silence);
-            let needless = self.hear(self.term - 1, pulse(0));
+            let needless = self.hear(self.term - 1, Rpc::Pulse { silence_ns_min: 0 });
             self.calm(60_000);
             needless
         }
@@ -298,7 +288,7 @@ mod tests {
     fn a_leader_that_sends_no_pulses_is_never_suspected() {
         let mut follower = Follower::after(60_000);
         follower.elect();
-        follower.hear(2, Body::Heartbeat { commit: Index(0), round: 1 });
+        follower.hear(2, Rpc::Heartbeat { commit: revd_raft::Index(0), round: 1 });
         assert_eq!(follower.detector.threshold(), 1_000 * MS);
         assert_eq!(follower.silence(), None);
     }
@@ -307,7 +297,7 @@ mod tests {
     fn a_delayed_message_raises_the_threshold_until_the_host_is_calm() {
         let mut follower = Follower::after(60_000);
         follower.wait(155);
-        follower.hear(1, pulse(0));
+        follower.hear(1, Rpc::Pulse { silence_ns_min: 0 });
         follower.calm(30_000);
         assert_eq!(follower.detector.threshold(), 255 * MS);
         follower.calm(30_000);
@@ -339,15 +329,20 @@ mod tests {
         let mut follower = Follower::after(60_000);
         let silence = follower.silence().unwrap();
         follower.elect();
-        let message = Message { from: NodeId(1), to: NodeId(99), term: Term(2), body: pulse(0) };
-        let needless = follower.detector.received(&message, Term(2), Now(follower.now * MS));
+        let message = RaftMessage {
+            from: NodeId(1),
+            to: NodeId(99),
+            term: Term(2),
+            body: Rpc::Pulse { silence_ns_min: 0 },
+        };
+        let needless = follower.detector.observe(&message, Term(2), Now(follower.now * MS));
         assert_eq!(needless, Some(silence * MS));
     }
 
     #[test]
     fn the_minimum_of_a_leader_applies_but_is_not_passed_on() {
         let mut follower = Follower::after(60_000);
-        follower.hear(1, pulse(400 * MS));
+        follower.hear(1, Rpc::Pulse { silence_ns_min: 400 * MS });
         assert_eq!((follower.silence(), follower.detector.minimum()), (Some(400), 0));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! [`Consensus`] accepts proposals, messages, ticks and job results. It returns entries to persist
 //! (as a job), messages to send, and committed entries in log order. Each call to
-//! [`Consensus::take`] batches all pending proposals into one append and one sync.
+//! [`Consensus::take_output`] batches all pending proposals into one append and one sync.
 //!
 //! This member's own proposals are cached as decoded commands, so that applying them needs no
 //! decoding. A cached command is used only if both index *and* term match the committed entry,
@@ -14,21 +14,20 @@ pub mod proposals;
 pub mod reads;
 pub mod single_member;
 pub mod slow_disk;
-pub mod wire;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_raft::{
-    Configuration, Entry, EntryKind, Index, Input, Install, Message, NodeId, PeerStatus, Position,
-    ProgressState, Raft, ReadId, ReadReady, Refused, Role, RoleChange, SnapshotOutcome,
+    Configuration, Entry, EntryKind, Index, Install, NodeId, PeerStatus, Position, ProgressState,
+    Raft, RaftError, RaftInput, RaftMessage, ReadId, ReadReady, Role, RoleChange, SnapshotOutcome,
     SnapshotRequest, Status,
 };
 
 use crate::command::caller::Caller;
-use crate::command::entry::{self, Author, Decoded, EntryError};
-use crate::command::{Command, RequestId};
+use crate::command::entry::{Author, DecodedEntry, EntryError};
+use crate::command::{RaftCommand, RequestId, shared_tags};
 use crate::error::Fatal;
 use crate::job::{
     EndRefillJob, FetchJob, Job, LogDone, LogUpkeepJob, PersistJob, Prepared, ReleaseJob,
@@ -38,6 +37,9 @@ use crate::raft_log::store::LogStore;
 use crate::recovery::from_peers::PeerRecovery;
 use crate::snapshot::Outgoing;
 use crate::state::machine::Reconfigured;
+
+#[doc(hidden)]
+pub use crate::compat::consensus::*;
 
 /// How much of the Raft log to retain, and how often to preallocate WAL space.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +84,7 @@ pub struct Committed {
     /// The encoded command.
     pub data: Bytes,
     /// The cached command, if this member proposed it.
-    decoded: Option<Decoded>,
+    decoded: Option<DecodedEntry>,
 }
 
 impl Committed {
@@ -95,17 +97,17 @@ impl Committed {
     ///
     /// # Errors
     /// [`EntryError`] if this version cannot decode the entry.
-    pub fn decode(&mut self) -> Result<Decoded, EntryError> {
+    pub fn take_decoded(&mut self) -> Result<DecodedEntry, EntryError> {
         match self.decoded.take() {
             Some(mut kept) => {
-                if let Command::Put(put) = &mut kept.command
+                if let RaftCommand::Put(put) = &mut kept.command
                     && planted(Bug::ForgetLeaseOfOwn)
                 {
                     put.lease = 0;
                 }
                 if !planted(Bug::KeepAcrossTerms) && !planted(Bug::ForgetLeaseOfOwn) {
                     debug_assert_eq!(
-                        entry::decode(&self.data).map(|d| d.command).as_ref(),
+                        DecodedEntry::decode(&self.data).map(|d| d.command).as_ref(),
                         Ok(&kept.command),
                         "the cached command for {:?} differs from the one in the log",
                         self.position
@@ -113,12 +115,12 @@ impl Committed {
                 }
                 Ok(kept)
             }
-            None => entry::decode(&self.data),
+            None => DecodedEntry::decode(&self.data),
         }
     }
 
-    /// Caches a decoded command for the next [`Committed::decode`].
-    pub(crate) fn keep(&mut self, decoded: Decoded) {
+    /// Caches a decoded command for the next [`Committed::take_decoded`].
+    pub(crate) fn keep(&mut self, decoded: DecodedEntry) {
         self.decoded = Some(decoded);
     }
 }
@@ -126,13 +128,14 @@ impl Committed {
 /// Work for the driver. The parts may be handled concurrently and in any order.
 #[derive(Debug, Default)]
 #[must_use = "this work is returned only once, and is lost if the output is dropped"]
-pub struct Output {
+#[non_exhaustive]
+pub struct ConsensusOutput {
     /// Run this job, and feed its result back, before any job in `jobs`.
     pub persist: Option<PersistJob>,
     /// Other blocking work.
     pub jobs: Vec<Job>,
     /// Messages to send to other members.
-    pub messages: Vec<Message>,
+    pub messages: Vec<RaftMessage>,
     /// Entries to apply, in this order.
     pub committed: Vec<Committed>,
     /// Reads that may be served once their index is applied.
@@ -154,7 +157,7 @@ pub struct Consensus {
     log: Arc<LogStore>,
     retention: Retention,
     /// This member's uncommitted proposals as decoded commands, sorted by index.
-    proposed: VecDeque<(Position, Decoded)>,
+    proposed: VecDeque<(Position, DecodedEntry)>,
     /// Bytes persisted since WAL space was last preallocated; `None` while that job is running.
     bytes_since_prepare: Option<usize>,
     /// Whether the last preallocation found the disk full.
@@ -205,34 +208,33 @@ impl Consensus {
     /// they are valid only for the leader that proposed them.
     ///
     /// # Errors
-    /// [`Refused`] if no leader is known, if too many proposals are pending, or, on the leader, if
-    /// a membership change is not allowed now.
-    pub fn propose(&mut self, entry: Bytes, decoded: Decoded) -> Result<(), Refused> {
+    /// [`RaftError`] if no leader is known, if too many proposals are pending, or, on the leader,
+    /// if a membership change is not allowed now.
+    pub fn submit(&mut self, entry: Bytes, decoded: DecodedEntry) -> Result<(), RaftError> {
         let is_leader = self.raft.status().role == Role::Leader;
         let position = match &decoded.command {
-            Command::Membership(change) if is_leader => {
-                self.raft.propose_configuration(&change.change(), entry)?
+            RaftCommand::Membership(change) if is_leader => {
+                self.raft.propose_conf_change(&change.conf_change(), entry)?
             }
-            Command::Membership(change) => {
-                let change = change.change();
-                return self.raft.step(Input::ProposeConfiguration { change, data: entry });
+            RaftCommand::Membership(change) => {
+                let change = change.conf_change();
+                return self.raft.handle(RaftInput::ProposeConfiguration { change, data: entry });
             }
-            Command::LeaseExpire { .. } if planted(Bug::ExpireDeposed) && !is_leader => {
-                return self.raft.step(Input::Propose(entry));
+            RaftCommand::LeaseExpire { .. } if planted(Bug::ExpireDeposed) && !is_leader => {
+                return self.raft.handle(RaftInput::Propose(entry));
             }
-            // Term 0 marks a token key change, which any member may propose.
-            Command::LeaseExpire { .. } | Command::LeaseCheckpoint { term: 1.., .. } => {
+            RaftCommand::LeaseExpire { .. } | RaftCommand::LeaseCheckpoint { .. } => {
                 self.raft.propose(entry)?
             }
             _ if is_leader => self.raft.propose(entry)?,
             _ => {
                 if planted(Bug::ProposeTwice) {
-                    self.raft.step(Input::Propose(entry.clone()))?;
+                    self.raft.handle(RaftInput::Propose(entry.clone()))?;
                 }
-                return self.raft.step(Input::Propose(entry));
+                return self.raft.handle(RaftInput::Propose(entry));
             }
         };
-        if !self.retention.decode_again {
+        if !self.retention.decode_again && !shared_tags::is_ambiguous(&decoded.command) {
             // Another leader has overwritten this member's earlier proposals from this index on.
             while self.proposed.pop_back_if(|(at, _)| at.index >= position.index).is_some() {}
             self.proposed.push_back((position, decoded));
@@ -243,19 +245,19 @@ impl Consensus {
     /// Proposes an internal command, for which no call waits.
     ///
     /// # Errors
-    /// See [`Consensus::propose`].
-    pub fn propose_own(&mut self, command: Command) -> Result<(), Refused> {
+    /// See [`Consensus::submit`].
+    pub fn submit_internal(&mut self, command: RaftCommand) -> Result<(), RaftError> {
         let (author, request) = (Author::from(&Caller::Internal), RequestId(0));
-        let bytes = entry::encode(&command, request, &author);
-        self.propose(bytes, Decoded { request, author, command })
+        let bytes = command.encode(request, &author);
+        self.submit(bytes, DecodedEntry { request, author, command })
     }
 
     /// Passes any other input to Raft.
     ///
     /// # Errors
-    /// [`Refused`]; the input had no effect.
-    pub fn step(&mut self, input: Input) -> Result<(), Refused> {
-        self.raft.step(input)
+    /// [`RaftError`]; the input had no effect.
+    pub fn handle(&mut self, input: RaftInput) -> Result<(), RaftError> {
+        self.raft.handle(input)
     }
 
     /// See [`Raft::suspect_leader`].
@@ -268,14 +270,14 @@ impl Consensus {
         self.raft.ticks_until_due()
     }
 
-    /// Reports the result of a job from [`Consensus::take`].
+    /// Reports the result of a job from [`Consensus::take_output`].
     ///
     /// # Errors
     /// [`Fatal`] if no such job is in flight.
     pub fn done(&mut self, done: LogDone) -> Result<(), Fatal> {
         let input = match done {
-            LogDone::Persisted(number) => Input::Persisted(number),
-            LogDone::Fetched(fetched) => Input::Fetched(fetched),
+            LogDone::Persisted(number) => RaftInput::Persisted(number),
+            LogDone::Fetched(fetched) => RaftInput::Fetched(fetched),
             LogDone::Released => return Ok(()),
             LogDone::Refilled => {
                 self.raft.recovered();
@@ -289,7 +291,7 @@ impl Consensus {
                 return Ok(());
             }
         };
-        self.step_internal(input)
+        self.handle_internal(input)
     }
 
     /// Reports that all entries up to `index` are applied and published. If the last one was a
@@ -302,12 +304,12 @@ impl Consensus {
         index: Index,
         reconfigured: Option<Reconfigured>,
     ) -> Result<(), Fatal> {
-        self.step_internal(match reconfigured {
-            None => Input::Applied(index),
+        self.handle_internal(match reconfigured {
+            None => RaftInput::Applied(index),
             Some(Reconfigured::To(configuration)) => {
-                Input::ConfigurationApplied { index, configuration }
+                RaftInput::ConfigurationApplied { index, configuration }
             }
-            Some(Reconfigured::Rejected) => Input::ConfigurationRejected { index },
+            Some(Reconfigured::Rejected) => RaftInput::ConfigurationRejected { index },
         })
     }
 
@@ -335,7 +337,7 @@ impl Consensus {
         };
         self.transfers.retain(|id, transfers| !has_caught_up(*id, transfers));
         let replicating =
-            peers.iter().filter(|peer| peer.active && peer.feed == ProgressState::Replicate);
+            peers.iter().filter(|peer| peer.active && peer.state == ProgressState::Replicate);
         let needed = replicating
             .map(|peer| peer.matched)
             .chain(self.transfers.values().map(|transfers| transfers.index));
@@ -360,7 +362,7 @@ impl Consensus {
         if outcome == SnapshotOutcome::Failed {
             self.transfers.remove(&to);
         }
-        let reported = self.raft.step(Input::SnapshotReport { to, outcome });
+        let reported = self.raft.handle(RaftInput::SnapshotReport { to, outcome });
         debug_assert!(reported.is_ok(), "Raft always accepts a snapshot transfer's result");
     }
 
@@ -369,14 +371,15 @@ impl Consensus {
     /// # Errors
     /// [`Fatal`] if consensus did not request this installation.
     pub fn installed(&mut self, position: Position) -> Result<(), Fatal> {
-        self.step_internal(Input::Installed(position))?;
+        self.handle_internal(RaftInput::Installed(position))?;
         self.proposed.clear();
         self.checkpointed = position.index;
         self.released = position.index.next();
         Ok(())
     }
 
-    /// Makes the next [`Consensus::take`] retry WAL preallocation if it last found the disk full.
+    /// Makes the next [`Consensus::take_output`] retry WAL preallocation if it last found the disk
+    /// full.
     pub fn prepare(&mut self) {
         if self.prepare_hit_full_disk
             && let Some(since) = &mut self.bytes_since_prepare
@@ -415,7 +418,7 @@ impl Consensus {
 
     fn release(&mut self, keep_from: Index) -> Result<(), Fatal> {
         if keep_from > self.released {
-            self.step_internal(Input::Checkpointed(keep_from.previous()))?;
+            self.handle_internal(RaftInput::Checkpointed(keep_from.previous()))?;
             self.released = keep_from;
             let log = Arc::clone(&self.log);
             self.jobs.push(Job::Release(ReleaseJob { log, before: keep_from }));
@@ -424,8 +427,8 @@ impl Consensus {
     }
 
     /// Returns all work that has become due since the last call.
-    pub fn take(&mut self) -> Output {
-        let output = self.raft.take();
+    pub fn take_output(&mut self) -> ConsensusOutput {
+        let output = self.raft.take_output();
         let mut jobs = std::mem::take(&mut self.jobs);
         // Recovery from peers is complete only once its marker file is durably removed. Until then
         // this member neither votes nor acknowledges entries.
@@ -445,7 +448,7 @@ impl Consensus {
             jobs.push(prepare_job);
         }
         let committed = output.committed.into_iter().map(|entry| self.committed(entry)).collect();
-        Output {
+        ConsensusOutput {
             persist,
             jobs,
             messages: output.messages,
@@ -470,7 +473,7 @@ impl Consensus {
 
     /// Whether this is a single-member cluster.
     pub fn is_lone(&self) -> bool {
-        self.configuration().is_lone(self.raft.status().id)
+        self.configuration().is_single_member(self.raft.status().id)
     }
 
     /// Whether a leader is accepting proposals: one is known, and this member is not transferring
@@ -505,7 +508,7 @@ impl Consensus {
             peer.active && is_voter && is_connected(peer.id)
         };
         let best = self.peers().filter(is_eligible);
-        best.max_by_key(|peer| (peer.feed == ProgressState::Replicate, peer.matched))
+        best.max_by_key(|peer| (peer.state == ProgressState::Replicate, peer.matched))
             .map(|peer| peer.id)
     }
 
@@ -518,8 +521,8 @@ impl Consensus {
     /// Checks whether this leader would accept a proposal to promote the learner now.
     ///
     /// # Errors
-    /// [`Refused`] if this member is not the leader, or the learner lags too far behind.
-    pub fn check_promotion(&self, learner: NodeId) -> Result<(), Refused> {
+    /// [`RaftError`] if this member is not the leader, or the learner lags too far behind.
+    pub fn check_promotion(&self, learner: NodeId) -> Result<(), RaftError> {
         self.raft.check_promotion(learner)
     }
 
@@ -529,8 +532,8 @@ impl Consensus {
     }
 
     /// Passes Raft an input that only the local driver can have produced, so a rejection is fatal.
-    fn step_internal(&mut self, input: Input) -> Result<(), Fatal> {
-        self.raft.step(input).map_err(|error| Fatal::Consensus(error.to_string()))
+    fn handle_internal(&mut self, input: RaftInput) -> Result<(), Fatal> {
+        self.raft.handle(input).map_err(|error| Fatal::Consensus(error.to_string()))
     }
 
     /// Attaches the cached command to a committed entry, if this member proposed it.

@@ -10,12 +10,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use revd_raft::{Refused, Term};
+use revd_raft::{RaftError, Term};
 
 use crate::command::RequestId;
-use crate::command::entry::{self, Decoded};
+use crate::command::entry::DecodedEntry;
 use crate::consensus::Consensus;
 use crate::planted::{Bug, planted};
+
+#[doc(hidden)]
+pub use crate::compat::lost::*;
 
 /// The calls that wait for their entries. `C` is the handle used to respond to a call. The driver
 /// bounds the number of waiting calls.
@@ -31,11 +34,12 @@ struct Proposed<C> {
 
 /// An entry that will never be applied, and its call.
 #[derive(Debug)]
-pub struct LostProposal<C> {
+#[non_exhaustive]
+pub struct LostEntry<C> {
     /// The encoded entry.
     pub entry: Bytes,
     /// The decoded entry.
-    pub decoded: Decoded,
+    pub decoded: DecodedEntry,
     /// The waiting call.
     pub call: C,
 }
@@ -50,15 +54,16 @@ impl<C> Proposals<C> {
     /// Proposes a call's entry and registers the call.
     ///
     /// # Errors
-    /// The error of [`Consensus::propose`], together with the call.
-    pub fn propose(
+    /// The error of [`Consensus::submit`], together with the call.
+    pub fn submit(
         &mut self,
         consensus: &mut Consensus,
-        (entry, decoded): (Bytes, Decoded),
+        entry: Bytes,
+        decoded: DecodedEntry,
         call: C,
-    ) -> Result<(), (Refused, C)> {
+    ) -> Result<(), (RaftError, C)> {
         let (id, term) = (decoded.request, consensus.status().term);
-        if let Err(error) = consensus.propose(entry.clone(), decoded) {
+        if let Err(error) = consensus.submit(entry.clone(), decoded) {
             return Err((error, call));
         }
         self.0.insert(id, Proposed { term, entry, call });
@@ -84,15 +89,15 @@ impl<C> Proposals<C> {
 
     /// Removes the calls whose entries are lost, in request id order. Call this when an entry of
     /// `term` has been applied, after removing the calls of all applied entries.
-    pub fn lost(&mut self, term: Term) -> impl Iterator<Item = LostProposal<C>> {
+    pub fn take_lost(&mut self, term: Term) -> impl Iterator<Item = LostEntry<C>> {
         let is_lost = move |proposed: &Proposed<C>| {
             proposed.term < term || (proposed.term == term && planted(Bug::ProposeAgainTooEarly))
         };
         let lost = self.0.extract_if(.., move |_, proposed| is_lost(proposed));
         lost.map(|(_, Proposed { entry, call, .. })| {
-            let decoded =
-                entry::decode(&entry).expect("an entry that this member encoded can be decoded");
-            LostProposal { entry, decoded, call }
+            let decoded = DecodedEntry::decode(&entry)
+                .expect("an entry that this member encoded can be decoded");
+            LostEntry { entry, decoded, call }
         })
     }
 

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use revd_raft::{Index, Input, ReadId, ReadReady, Refused};
+use revd_raft::{Index, RaftError, RaftInput, ReadId, ReadReady};
 
 use crate::consensus::Consensus;
 use crate::lease::lessor::Now;
@@ -62,7 +62,7 @@ impl<C> Reads<C> {
     ///
     /// # Errors
     /// Raft's reason for rejecting the request, and the affected calls.
-    pub fn ask(&mut self, consensus: &mut Consensus, now: Now) -> Result<(), (Refused, Vec<C>)> {
+    pub fn ask(&mut self, consensus: &mut Consensus, now: Now) -> Result<(), (RaftError, Vec<C>)> {
         if self.waiting.is_empty() && !self.is_overdue {
             return Ok(());
         }
@@ -73,12 +73,12 @@ impl<C> Reads<C> {
         }
         self.last += 1;
         let id = ReadId(self.last);
-        match consensus.step(Input::Read(id)) {
+        match consensus.handle(RaftInput::Read(id)) {
             Ok(()) => {
                 self.is_overdue = false;
                 self.requested.push_back((id, now, calls));
             }
-            Err(Refused::NoLeader) => self.waiting = calls,
+            Err(RaftError::NoLeader) => self.waiting = calls,
             Err(error) => return Err((error, calls)),
         }
         Ok(())

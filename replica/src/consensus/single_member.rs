@@ -17,8 +17,8 @@
 //! The fast path is disabled before it could become unsafe. No message is sent to a new member
 //! until the change that adds it is applied here. No other member can be elected without this
 //! member's vote, and this member steps down before it votes. Both kinds of message come from
-//! [`Consensus::take`], so the driver calls [`SingleMemberReads::look`] after each `take`, to
-//! re-evaluate the conditions before it sends any message.
+//! [`Consensus::take_output`], so the driver calls [`SingleMemberReads::look`] after each `take`,
+//! to re-evaluate the conditions before it sends any message.
 //!
 //! A reader may find the fast path enabled, and then be delayed while the cluster moves on without
 //! this member. Its read is still linearizable: the state that it reads contains everything

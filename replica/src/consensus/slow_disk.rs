@@ -132,7 +132,7 @@ impl SlowDisk {
 
 #[cfg(test)]
 mod tests {
-    use revd_raft::{Config, Configuration, HardState, Position, Raft, Restart};
+    use revd_raft::{Config, Configuration, HardState, InitialState, Position, Raft};
 
     use super::*;
 
@@ -142,8 +142,9 @@ mod tests {
 
     fn status(role: Role, commit: u64, persisted: u64) -> Status {
         let config = Config::new(NodeId(1));
-        let members = Configuration::lone(NodeId(1));
-        let restart = Restart::new(&config, HardState::default(), Position::default(), members);
+        let members = Configuration::single_voter(NodeId(1));
+        let restart =
+            InitialState::new(&config, HardState::default(), Position::default(), members);
         let mut status = Raft::new(config, restart, 1).unwrap().status();
         (status.role, status.commit, status.persisted) = (role, Index(commit), Index(persisted));
         status.last.index = Index(commit.max(persisted));

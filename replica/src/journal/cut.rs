@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revd_mvcc::{ExportError, Fatal, Retained};
+use revd_mvcc::{ExportError, Fatal, RetainedHistory};
 
 use super::{BaseHold, Grant, Journal, Note, Point, Record};
 use crate::auth::Auth;
@@ -24,14 +24,14 @@ pub struct Cut {
     pub base: Option<Base>,
     first_time: Option<u64>,
     notes: Vec<Note>,
-    store: Retained,
+    store: RetainedHistory,
 }
 
 /// The keys, leases and users at one point. The member retains them while this value exists, unless
 /// it runs out of space. Only the newest base of a journal may be read.
 #[derive(Debug)]
 pub struct Base {
-    store: Retained,
+    store: RetainedHistory,
     auth: Arc<Auth>,
     _alive: Arc<()>,
 }
@@ -115,7 +115,8 @@ impl Cut {
 }
 
 fn missing_after(revision: i64) -> ExportError {
-    Fatal::damaged(format!("the retained history lacks a change after revision {revision}")).into()
+    Fatal::corrupt_row(format!("the retained history lacks a change after revision {revision}"))
+        .into()
 }
 
 impl Base {

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use revd_mvcc::Retained;
+use revd_mvcc::RetainedHistory;
 
 use crate::auth::Auth;
 pub use cut::{Base, Cut};
@@ -159,7 +159,7 @@ struct Shared {
     entries: Entries,
     /// The published state.
     end: Point,
-    store: Retained,
+    store: RetainedHistory,
     auth: Arc<Auth>,
     /// The total size of the key changes up to `end`, and how much of it may be retained.
     written: u64,

@@ -10,7 +10,7 @@
 use std::ops::RangeInclusive;
 
 use prost::Message;
-use revd_mvcc::{Fatal, Growth, Key, Store, Table};
+use revd_mvcc::{Fatal, Key, SpaceEstimate, Store, Table};
 
 use super::{Entries, Journal, Note, Point, Shared};
 use crate::planted::{Bug, planted};
@@ -51,16 +51,16 @@ const fn key(main: u64) -> Key {
 }
 
 pub(super) fn exist(store: &Store) -> Result<bool, Fatal> {
-    Ok(store.get(JOURNAL, key(0))?.is_some())
+    Ok(store.row(JOURNAL, key(0))?.is_some())
 }
 
 /// Reads the stored journal into `shared`, if it is valid.
 pub(super) fn load(store: &Store, shared: &mut Shared) -> Result<Saved, Fatal> {
-    let state = store.get(JOURNAL, key(0))?.and_then(|row| StateRow::decode(&row[..]).ok());
+    let state = store.row(JOURNAL, key(0))?.and_then(|row| StateRow::decode(&row[..]).ok());
     let Some(state) = state.filter(|state| state.end == shared.end) else { return Ok(Saved(None)) };
     let StateRow { start, start_time, .. } = state;
     let mut entries = Entries { start, start_time, ..Entries::default() };
-    store.scan(JOURNAL, key(start.index + 1), &mut |last, row| {
+    store.scan_rows(JOURNAL, key(start.index + 1), &mut |last, row| {
         let Ok(EntriesRow { checks, notes }) = EntriesRow::decode(row) else { return false };
         let needed = (last.main - entries.last_index()) as usize;
         let Some(released) = checks.len().checked_sub(needed) else { return false };
@@ -110,18 +110,18 @@ pub(super) fn save(store: &mut Store, journal: &Journal, saved: &mut Saved) -> R
 /// Returns false if the row does not fit.
 fn put(store: &mut Store, main: u64, row: &[u8]) -> Result<bool, Fatal> {
     let long = u64::from(row.len() > crate::v2::LONG_BYTES);
-    let growth = Growth { records: 1, bytes: row.len() as u64, long };
-    match store.admit_records(growth).and_then(|()| store.put_record(JOURNAL, key(main), row)) {
-        Err(fatal) if fatal.is_refusal() => Ok(false),
+    let growth = SpaceEstimate { records: 1, bytes: row.len() as u64, long };
+    match store.admit_rows(growth).and_then(|()| store.put_row(JOURNAL, key(main), row)) {
+        Err(fatal) if fatal.is_recoverable() => Ok(false),
         done => done.map(|()| true),
     }
 }
 
 pub(super) fn remove(store: &mut Store, rows: RangeInclusive<u64>) -> Result<(), Fatal> {
     let mut keys = Vec::new();
-    store.scan(JOURNAL, key(*rows.start()), &mut |key, _| {
+    store.scan_rows(JOURNAL, key(*rows.start()), &mut |key, _| {
         keys.extend(rows.contains(&key.main).then_some(key));
         key.main < *rows.end()
     })?;
-    keys.into_iter().try_for_each(|key| store.delete_record(JOURNAL, key).map(drop))
+    keys.into_iter().try_for_each(|key| store.delete_row(JOURNAL, key).map(drop))
 }

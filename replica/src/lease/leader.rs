@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use revd_mvcc::{Lease, LeaseId, Store};
-use revd_raft::{Input, Position, ReadId, Role, RoleChange};
+use revd_raft::{Position, RaftInput, ReadId, Role, RoleChange};
 
-use crate::command::Command;
+use crate::command::RaftCommand;
 use crate::consensus::Consensus;
 use crate::lease::lessor::{Due, Lessor, Now, Options, Renewal};
 use crate::planted::{Bug, planted};
@@ -90,7 +90,7 @@ impl<C> Leases<C> {
                 self.waiting.entry(id).or_default().push(call);
                 let remaining = vec![(id, 0)];
                 // If the proposal is rejected or lost, the client retries the renewal.
-                let _ = consensus.propose_own(Command::LeaseCheckpoint { remaining, term });
+                let _ = consensus.submit_internal(RaftCommand::LeaseCheckpoint { remaining, term });
             }
             Renewal::Unconfirmed => {
                 self.unconfirmed.push((id, call));
@@ -179,14 +179,14 @@ impl<C> Leases<C> {
         match due {
             Due::Nothing => {}
             Due::Propose { expired, checkpoints: remaining, term } => {
-                let expiries = expired.into_iter().map(|id| Command::LeaseExpire { id, term });
+                let expiries = expired.into_iter().map(|id| RaftCommand::LeaseExpire { id, term });
                 for command in expiries {
                     // A rejected or lost expiry is retried when it becomes due again.
-                    let _ = consensus.propose_own(command);
+                    let _ = consensus.submit_internal(command);
                 }
                 if !remaining.is_empty() {
-                    let checkpoint = Command::LeaseCheckpoint { remaining, term };
-                    if consensus.propose_own(checkpoint).is_err() {
+                    let checkpoint = RaftCommand::LeaseCheckpoint { remaining, term };
+                    if consensus.submit_internal(checkpoint).is_err() {
                         self.lessor.checkpoint_refused();
                     }
                 }
@@ -207,7 +207,7 @@ impl<C> Leases<C> {
         }
         self.confirmations += 1;
         let id = ReadId(FIRST_CONFIRMATION_ID + self.confirmations);
-        match consensus.step(Input::Read(id)) {
+        match consensus.handle(RaftInput::Read(id)) {
             Ok(()) => self.confirmation = Some((id, now)),
             Err(_) => self.fail_all(),
         }

@@ -77,7 +77,7 @@ impl Source {
 
     /// Produces the backup in revd's native format instead of etcd's.
     pub fn stream(self) -> Stream {
-        Stream { export: self.export.editing(portable_row), _counted: self.counted }
+        Stream { export: self.export.with_row_editor(portable_row), _counted: self.counted }
     }
 
     /// Measures all records to lay out the etcd snapshot file. This takes about 1 s per few million
@@ -190,7 +190,7 @@ fn small_buckets(export: &Export) -> Result<Vec<Bucket>, ExportError> {
     let has_invalid_key = |(key, _): &(Vec<u8>, _)| !(1..=BBOLT_KEY_BYTES_MAX).contains(&key.len());
     if let Some((bucket, _)) = all.iter().find(|(_, records)| records.iter().any(has_invalid_key)) {
         let what = format!("a key for the bucket {} is empty or too long", bucket.escape_ascii());
-        return Err(Fatal::damaged(what).into());
+        return Err(Fatal::corrupt_row(what).into());
     }
     Ok(all)
 }

@@ -1,10 +1,4 @@
 //! The replicated state that records the progress of a live migration from etcd.
-//!
-//! The state has no variant of its own in [`Follow`], the enum of migration commands, because
-//! adding one would be a breaking change. It is proposed as a [`Follow::Begin`] instead, whose
-//! `source` string is [`STATE_PREFIX`] followed by the state's fields, one per line.
-
-use crate::Follow;
 
 /// Distinguishes an encoded state from a list of endpoints, which never starts with it.
 const STATE_PREFIX: &str = "\0migration\n";
@@ -47,24 +41,18 @@ pub struct MigrationState {
 }
 
 impl MigrationState {
-    /// The step that stores this state. The first state starts the migration, and is rejected
-    /// unless the cluster is empty.
-    ///
-    /// Before proposing the first state, make sure that all members support it: earlier releases
-    /// treat the text as the name of a source cluster.
-    #[must_use]
-    pub fn step(&self) -> Follow {
+    /// The text that log entries and the database hold.
+    pub(crate) fn encode(&self) -> String {
         let Self { sequence, source_cluster_id, cutover_revision, bumped_revision, .. } = self;
         let (phase, endpoints, mismatch) = (self.phase as u8, &self.endpoints, &self.mismatch);
-        let source = format!(
+        format!(
             "{STATE_PREFIX}{sequence}\n{source_cluster_id}\n{phase}\n{cutover_revision}\n\
              {bumped_revision}\n{endpoints}\n{mismatch}"
-        );
-        Follow::Begin { source }
+        )
     }
 
     /// Decodes a state; `None` if the text is just the name of a source cluster.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn decode(text: &str) -> Option<Self> {
         use MigrationPhase::{Copying, Recopying, Unverified, Verified};
         let mut fields = text.strip_prefix(STATE_PREFIX)?.splitn(7, '\n');
         let phases = [Copying, Recopying, Unverified, Verified];
@@ -96,8 +84,8 @@ mod tests {
             endpoints: "http://a:1,http://b:1".to_owned(),
             mismatch: "two\nlines".to_owned(),
         };
-        assert_eq!(state.step(), Follow::Begin { source: text.to_owned() });
-        assert_eq!(MigrationState::parse(text), Some(state));
-        assert_eq!(MigrationState::parse("http://a:1"), None);
+        assert_eq!(state.encode(), text);
+        assert_eq!(MigrationState::decode(text), Some(state));
+        assert_eq!(MigrationState::decode("http://a:1"), None);
     }
 }

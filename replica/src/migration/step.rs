@@ -13,8 +13,8 @@
 
 use bytes::Bytes;
 use prost::Message;
-use revd_btree::{Growth, Key, Table};
-use revd_mvcc::{self as mvcc, Change, LeaseId, Repeat, Store};
+use revd_btree::{Key, SpaceEstimate, Table};
+use revd_mvcc::{self as mvcc, Change, LeaseId, ReplicatedBatch, Store};
 
 use crate::auth;
 use crate::journal::{Grant, KeyChange};
@@ -31,10 +31,10 @@ const ROW_BYTES_MAX: usize = 8 << 20;
 pub enum Follow {
     /// Start migrating from a source cluster.
     ///
-    /// Before proposing this, make sure that all members support [`Kind::Follow`], and that the key
-    /// space is empty or came from the source: local and migrated keys cannot be told apart later.
+    /// Before proposing this, make sure that all members support [`Tag::Migration`], and that the
+    /// key space is empty or came from the source. Local keys cannot be told from migrated ones.
     ///
-    /// [`Kind::Follow`]: crate::command::entry::Kind::Follow
+    /// [`Tag::Migration`]: crate::command::entry::Tag::Migration
     Begin {
         /// Identifies the source cluster, in a format that the driver defines.
         source: String,
@@ -93,18 +93,18 @@ impl Batch {
     }
 
     /// The batch in the form that the store applies.
-    pub(crate) fn repeat(&self) -> Repeat<'_> {
+    pub(crate) fn repeat(&self) -> ReplicatedBatch<'_> {
         let Self { granted, changes, gone, compacted, .. } = self;
-        Repeat { granted, changes, gone, compacted: *compacted }
+        ReplicatedBatch { granted, changes, gone, compacted: *compacted }
     }
 }
 
 impl Follow {
     /// The disk space that this step needs.
-    pub(crate) fn growth(&self) -> Growth {
+    pub(crate) fn growth(&self) -> SpaceEstimate {
         match self {
-            Self::Batch(batch) => batch.repeat().growth(),
-            _ => Growth::default(),
+            Self::Batch(batch) => batch.repeat().space_estimate(),
+            _ => SpaceEstimate::default(),
         }
     }
 }
@@ -120,11 +120,11 @@ pub(crate) fn store_part(
     // A part without changes also gets a row, because `has_parts` counts parts by their rows.
     let rows = bytes.len().div_ceil(ROW_BYTES_MAX).max(1);
     let (records, len) = (rows as u64, bytes.len() as u64);
-    store.admit_records(Growth { records, bytes: len, long: records })?;
+    store.admit_rows(SpaceEstimate { records, bytes: len, long: records })?;
     for row in 0..rows {
         let end = bytes.len().min((row + 1) * ROW_BYTES_MAX);
         let key = Key { main: part, sub: row as u64, kind: 0 };
-        store.put_record(PARTS, key, &bytes[row * ROW_BYTES_MAX..end])?;
+        store.put_row(PARTS, key, &bytes[row * ROW_BYTES_MAX..end])?;
     }
     Ok(())
 }
@@ -132,21 +132,26 @@ pub(crate) fn store_part(
 /// Whether exactly `parts` parts are staged.
 pub(crate) fn has_parts(store: &Store, parts: u64) -> Result<bool, mvcc::Fatal> {
     let mut last = None;
-    store.scan(PARTS, Key { main: parts.saturating_sub(1), sub: 0, kind: 0 }, &mut |key, _| {
-        last = Some(key.main);
-        key.main < parts
-    })?;
+    store.scan_rows(
+        PARTS,
+        Key { main: parts.saturating_sub(1), sub: 0, kind: 0 },
+        &mut |key, _| {
+            last = Some(key.main);
+            key.main < parts
+        },
+    )?;
     Ok(last == parts.checked_sub(1))
 }
 
 /// The changes in all staged parts.
 pub(crate) fn stored_changes(store: &Store) -> Result<Vec<Change>, mvcc::Fatal> {
     let mut bytes = Vec::new();
-    store.scan(PARTS, Key::MIN, &mut |_, row| {
+    store.scan_rows(PARTS, Key::MIN, &mut |_, row| {
         bytes.extend_from_slice(row);
         true
     })?;
-    let unreadable = |_| mvcc::Fatal::damaged("cannot decode a staged migration batch".to_owned());
+    let unreadable =
+        |_| mvcc::Fatal::corrupt_row("cannot decode a staged migration batch".to_owned());
     let payload = Payload::decode(Bytes::from(bytes)).map_err(unreadable)?;
     Ok(payload.changes.into_iter().map(Change::from).collect())
 }
@@ -154,11 +159,11 @@ pub(crate) fn stored_changes(store: &Store) -> Result<Vec<Change>, mvcc::Fatal> 
 /// Deletes all staged parts.
 pub(crate) fn drop_parts(store: &mut Store) -> Result<(), mvcc::Fatal> {
     let mut keys = Vec::new();
-    store.scan(PARTS, Key::MIN, &mut |key, _| {
+    store.scan_rows(PARTS, Key::MIN, &mut |key, _| {
         keys.push(key);
         true
     })?;
-    keys.into_iter().try_for_each(|key| store.delete_record(PARTS, key).map(drop))
+    keys.into_iter().try_for_each(|key| store.delete_row(PARTS, key).map(drop))
 }
 
 /// The protobuf encoding of a [`Follow`]. Which fields are used depends on `kind`.

@@ -4,11 +4,7 @@
 //! until there is a quorum. It is in the WAL's directory, so that every release removes or
 //! quarantines it together with the entries.
 //!
-//! | offset | size | field, little-endian |
-//! |---|---|---|
-//! | 0 | 8 | index of a committed entry |
-//! | 8 | 8 | term of that entry |
-//! | 16 | 4 | CRC-32 of the WAL's owner id, followed by the preceding bytes |
+//! `FORMAT.md` has the layout.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,29 +1,8 @@
 //! The vote file: a member's identity, its current term, and its vote in that term.
 //!
-//! A vote must never be lost, so the file is small, holds two copies, and is written in place:
+//! A vote must never be lost, so the file is small, holds two copies, and is written in place.
 //!
-//! | block (4,096 bytes) | content |
-//! |---|---|
-//! | 0 | identity: written once, before the file is renamed into place |
-//! | 1, 2 | two copies of the same record; from byte 2,048 on, a copy of the identity |
-//!
-//! All numbers are little-endian.
-//!
-//! | identity: offset | size | field |
-//! |---|---|---|
-//! | 0 | 8 | `revdvote` |
-//! | 8 | 4 | format, 1 |
-//! | 12 | 8 | cluster id |
-//! | 20 | 8 | member id |
-//! | 28 | 4 | CRC-32 of the preceding bytes |
-//!
-//! | record: offset | size | field |
-//! |---|---|---|
-//! | 0 | 8 | sequence, incremented by each change |
-//! | 8 | 8 | term |
-//! | 16 | 8 | member voted for in that term, 0 for none |
-//! | 24 | 8 | member id, to detect a record from another file |
-//! | 32 | 4 | CRC-32 of the preceding bytes |
+//! `FORMAT.md` has the layout.
 //!
 //! A change writes copy 1, syncs, writes copy 2, and syncs again. Only then is it acknowledged.
 //! Opening uses the valid copy with the higher sequence. There are two reasons why only one copy

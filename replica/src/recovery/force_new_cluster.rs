@@ -27,8 +27,8 @@ use revd_raft::{
 use revd_wal::Wal;
 
 use crate::command::caller::Caller;
-use crate::command::entry::{self, Author};
-use crate::command::{Command, Membership, RequestId};
+use crate::command::entry::Author;
+use crate::command::{Membership, RaftCommand, RequestId};
 use crate::consensus::Committed;
 use crate::error::OpenError;
 use crate::raft_log::store::{self, LogStore};
@@ -88,7 +88,7 @@ pub fn survive(
         return Err(OpenError::Removed(own.0));
     }
     let mut survival = None;
-    if *machine.configuration() != Configuration::lone(own) {
+    if *machine.configuration() != Configuration::single_voter(own) {
         let others = machine.members().iter().filter(|member| member.id != own.0);
         let removed = others.cloned().collect();
         let survivor = Member { id: own.0, peer_urls: peer_urls.to_vec(), ..Member::default() };
@@ -107,9 +107,9 @@ fn remove_others(
     survivor: Member,
 ) -> Result<Index, OpenError> {
     let index = machine.applied().index.next();
-    let survive = Command::Membership(Membership::Survive(survivor));
+    let survive = RaftCommand::Membership(Membership::Survive(survivor));
     // An anonymous entry would be rejected while authentication is enabled.
-    let data = entry::encode(&survive, RequestId(0), &Author::from(&Caller::Internal));
+    let data = survive.encode(RequestId(0), &Author::from(&Caller::Internal));
     let entry = Entry { term, index, kind: EntryKind::Configuration, data };
     log.persist(&Persist {
         number: PersistNumber(0),

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use revd_btree::Key;
 use revd_disk::Disk;
-use revd_mvcc::{Compactions, Fatal, Fill, Import, ReadError, Store};
+use revd_mvcc::{BulkLoader, CompactionProgress, Fatal, Import, ReadError, Store};
 use revd_raft::{Configuration, Entry, HardState, Index, NodeId, Position};
 use revd_wal::Wal;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::auth::{AUTH, Accounts};
 use crate::command::entry::{self, Author};
-use crate::command::{Alarm, Command, RequestId};
+use crate::command::{Alarm, RaftCommand, RequestId};
 use crate::error::OpenError;
 use crate::raft_log::store::{self, Record};
 use crate::raft_log::vote::{Identity, VoteFile};
@@ -49,7 +49,7 @@ pub struct Beginning {
     /// Users and roles, if there ever were any.
     pub accounts: Option<Accounts>,
     /// How far the history was compacted.
-    pub compactions: Compactions,
+    pub compactions: CompactionProgress,
 }
 
 /// A hash of the initial state of the member in `dir`, which has not run yet: its position in the
@@ -64,7 +64,7 @@ pub fn fingerprint(disk: Arc<dyn Disk>, dir: &Path) -> Result<u64, OpenError> {
     let view = store.view();
     let keys = view.hash_kv(0).map_err(|error| match error {
         ReadError::Fatal(fatal) => fatal,
-        other => Fatal::damaged(format!("cannot hash the new database: {other}")),
+        other => Fatal::corrupt_row(format!("cannot hash the new database: {other}")),
     })?;
     let mut hash = Xxh3::new();
     hash.update(&recover::read_checkpoint_meta(&store)?.applied.index.0.to_le_bytes());
@@ -73,7 +73,7 @@ pub fn fingerprint(disk: Arc<dyn Disk>, dir: &Path) -> Result<u64, OpenError> {
     for number in [keys.hash_revision, view.compacted()].into_iter().chain(leases) {
         hash.update(&number.to_le_bytes());
     }
-    store.scan(AUTH, Key::MIN, &mut |_, row| {
+    store.scan_rows(AUTH, Key::MIN, &mut |_, row| {
         hash.update(row);
         true
     })?;
@@ -86,7 +86,7 @@ pub struct NewMember {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     identity: Identity,
-    keys: Fill,
+    keys: BulkLoader,
 }
 
 impl NewMember {
@@ -101,7 +101,7 @@ impl NewMember {
         let dir = disk.absolute(dir)?;
         recover::clear(&*disk, &dir)?;
         let options = revd_mvcc::Options::new(identity.owner());
-        let keys = Fill::begin(Arc::clone(&disk), &dir.join(TREE_FILE), &options)?;
+        let keys = BulkLoader::begin(Arc::clone(&disk), &dir.join(TREE_FILE), &options)?;
         Ok(Self { disk, dir, identity, keys })
     }
 
@@ -116,7 +116,7 @@ impl NewMember {
         dir: &Path,
         identity: Identity,
         next: &mut dyn FnMut() -> Result<Option<Vec<u8>>, OpenError>,
-    ) -> Result<(Self, Compactions), OpenError> {
+    ) -> Result<(Self, CompactionProgress), OpenError> {
         let dir = disk.absolute(dir)?;
         recover::clear(&*disk, &dir)?;
         let (path, options) = (dir.join(TREE_FILE), revd_mvcc::Options::new(identity.owner()));
@@ -125,12 +125,12 @@ impl NewMember {
         while let Some(chunk) = next()? {
             import.push(&chunk)?;
         }
-        let (keys, compactions) = import.into_fill()?;
+        let (keys, compactions) = import.into_bulk_loader()?;
         Ok((Self { disk, dir, identity, keys }, compactions))
     }
 
     /// The writer for the key history and the leases.
-    pub const fn keys(&mut self) -> &mut Fill {
+    pub const fn keys(&mut self) -> &mut BulkLoader {
         &mut self.keys
     }
 
@@ -201,10 +201,10 @@ impl NewLog {
     ///
     /// # Panics
     /// If the entry leaves a gap, or replaces one that is already applied to the tree.
-    pub fn push(
+    pub fn append(
         &mut self,
         position: Position,
-        command: &Command,
+        command: &RaftCommand,
         author: &Author,
     ) -> Result<(), OpenError> {
         let (begin, next) = (self.wal.bounds().0, self.last.index.next());
@@ -215,7 +215,7 @@ impl NewLog {
             self.wal.truncate_suffix(position.index.0)?;
         }
         let kind = entry::consensus_kind(command);
-        let data = entry::encode(command, RequestId(0), author);
+        let data = command.encode(RequestId(0), author);
         self.last = position;
         self.bytes += data.len();
         self.batch.push(Entry { term: position.term, index: position.index, kind, data });

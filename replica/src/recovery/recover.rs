@@ -38,12 +38,12 @@ use std::sync::Arc;
 use revd_disk::Disk;
 use revd_mvcc::Store;
 use revd_raft::{
-    Config, Configuration, Entry, EntryKind, HardState, Index, NodeId, Position, Raft, Restart,
-    Term,
+    Config, Configuration, Entry, EntryKind, HardState, Index, InitialState, NodeId, Position,
+    Raft, Term,
 };
 
-use crate::command::entry::{self, Author};
-use crate::command::{Command, Membership, RequestId};
+use crate::command::entry::Author;
+use crate::command::{Membership, RaftCommand, RequestId};
 use crate::consensus::{Committed, Consensus, Retention};
 use crate::error::OpenError;
 use crate::job::{JobDone, TreeDone};
@@ -162,7 +162,7 @@ fn open_once(
     }
     let (store, opened) = Store::open(Arc::clone(disk), &file.path, file.options.clone())?;
     if opened.fell_back && planted(Bug::GiveUpRootBefore) {
-        return Err(revd_mvcc::Fatal::damaged("the newest root".to_owned()).into());
+        return Err(revd_mvcc::Fatal::corrupt_row("the newest root".to_owned()).into());
     }
     let leases = store.leases().filter(|_| !planted(Bug::ForgetLeases));
     let leases = leases.map(|(id, lease)| (id.0, lease)).collect();
@@ -196,7 +196,7 @@ fn open_once(
 /// In data directories of earlier releases, an initial member's first, empty checkpoint has
 /// index 1. Such a checkpoint is recognised by having no members, and is treated as index 0.
 pub(crate) fn read_checkpoint_meta(store: &Store) -> Result<CheckpointMeta, OpenError> {
-    let meta = CheckpointMeta::decode(store.note())?;
+    let meta = CheckpointMeta::decode(store.checkpoint_metadata())?;
     let is_legacy_empty =
         meta.applied == BOOTSTRAP_POSITION && Members::load(store)?.iter().len() == 0;
     Ok(if is_legacy_empty { initial_meta(meta.configuration) } else { meta })
@@ -248,8 +248,8 @@ fn start_consensus(
     }
     let (config, applied) = (settings.raft.clone(), machine.applied());
     let configuration = machine.configuration().clone();
-    let mut restart = Restart::new(&config, log.hard_state(), applied, configuration);
-    restart.log_begins_at(Index(log.wal().bounds().0));
+    let mut restart = InitialState::new(&config, log.hard_state(), applied, configuration);
+    restart.set_first_index(Index(log.wal().bounds().0));
     for record in log.wal().replay(applied.index.0 + 1)? {
         let (index, record) = record?;
         let entry = store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
@@ -259,7 +259,7 @@ fn start_consensus(
         restart.committed(commit);
     }
     if peer_recovery.is_some() && !planted(Bug::ForgetRefill) {
-        restart.recovering_until_told();
+        restart.recovering_until_confirmed();
     }
     let raft = Raft::new(config, restart, settings.seed)?;
     Ok((Consensus::new(raft, Arc::new(log), settings.retention, peer_recovery), recovery))
@@ -267,7 +267,7 @@ fn start_consensus(
 
 /// Applies log entries. Here a full disk is an error, because startup needs all of them applied.
 pub(crate) fn apply(machine: &mut Machine, entries: Vec<Committed>) -> Result<(), OpenError> {
-    match machine.apply_deferred(entries, &|_| false)?.0.stalled_by {
+    match machine.apply_entries(entries, &|_| false)?.stalled_by {
         None => Ok(()),
         Some(full) => Err(full.into()),
     }
@@ -361,9 +361,9 @@ fn create_tree(file: &TreeFile, path: &Path, meta: &CheckpointMeta) -> Result<St
 
 /// The entry that adds the initial members.
 fn bootstrap_entry(founders: &[Member]) -> Entry {
-    let found = Command::Membership(Membership::Found(founders.to_vec()));
+    let found = RaftCommand::Membership(Membership::Found(founders.to_vec()));
     let Position { index, term } = BOOTSTRAP_POSITION;
-    let data = entry::encode(&found, RequestId(0), &Author::default());
+    let data = found.encode(RequestId(0), &Author::default());
     Entry { term, index, kind: EntryKind::Configuration, data }
 }
 

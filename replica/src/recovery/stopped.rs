@@ -7,7 +7,7 @@ use revd_disk::Disk;
 use revd_mvcc::Store;
 use revd_raft::{Index, Position};
 
-use crate::command::{Command, entry};
+use crate::command::{RaftCommand, entry};
 use crate::error::OpenError;
 use crate::raft_log::store::{self, LogStore};
 use crate::raft_log::vote::{Identity, VoteFile};
@@ -15,6 +15,9 @@ use crate::recovery::force_new_cluster::apply_through;
 use crate::recovery::recover::{self, TREE_FILE};
 use crate::snapshot::TreeFile;
 use crate::state::machine::Machine;
+
+#[doc(hidden)]
+pub use crate::compat::stopped::*;
 
 /// A stopped member with its whole log applied.
 #[derive(Debug)]
@@ -51,25 +54,27 @@ pub fn replay(disk: Arc<dyn Disk>, dir: &Path) -> Result<Stopped, OpenError> {
 ///
 /// # Errors
 /// [`OpenError`], after `visit` has received the entries in front of the corruption.
-pub fn read_log(
+pub fn visit_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
-    visit: &mut dyn FnMut(Position, Option<Command>),
+    visit: &mut dyn FnMut(Position, Option<RaftCommand>),
 ) -> Result<(), OpenError> {
-    visit_log(&open_log(disk, dir)?, 0, visit)
+    visit_from(&open_log(disk, dir)?, 0, visit)
 }
 
 /// Calls `visit` for the entries from index `first` on.
-pub(crate) fn visit_log(
+pub(crate) fn visit_from(
     log: &LogStore,
     first: u64,
-    visit: &mut dyn FnMut(Position, Option<Command>),
+    visit: &mut dyn FnMut(Position, Option<RaftCommand>),
 ) -> Result<(), OpenError> {
     let (oldest, last) = log.wal().bounds();
     for record in log.wal().replay(first.clamp(oldest, last + 1))? {
         let (index, record) = record?;
         let entry = store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
-        let decoded = (!entry.data.is_empty()).then(|| entry::decode(&entry.data)).transpose()?;
+        let decoded = (!entry.data.is_empty())
+            .then(|| entry::DecodedEntry::decode(&entry.data))
+            .transpose()?;
         visit(entry.position(), decoded.map(|decoded| decoded.command));
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! The receiving side of a snapshot transfer.
 
-use revd_mvcc::{Import, ImportError, Imported, SnapshotPosition};
-use revd_raft::{Body, Message, NodeId, Position, Term};
+use revd_mvcc::{Import, ImportError, ImportedSnapshot, SnapshotPosition};
+use revd_raft::{NodeId, Position, RaftMessage, Rpc, Term};
 
 use super::{Claim, TreeFile};
 use crate::state::checkpoint_meta::{CheckpointMeta, CheckpointMetaError, Origin};
@@ -74,7 +74,7 @@ impl Incoming {
     /// # Errors
     /// [`ReceiveError`], including when the last chunk has not arrived.
     pub fn finish(self) -> Result<Received, ReceiveError> {
-        let meta = CheckpointMeta::decode(self.import.note().unwrap_or_default())?;
+        let meta = CheckpointMeta::decode(self.import.metadata().unwrap_or_default())?;
         let meta = CheckpointMeta { origin: Origin::Installed, ..meta };
         let imported = self.import.finish(&meta.encode())?;
         Ok(Received { imported, meta, claim: self.claim })
@@ -85,7 +85,7 @@ impl Incoming {
 #[derive(Debug)]
 #[must_use = "the snapshot is not installed yet"]
 pub struct Received {
-    pub(super) imported: Imported,
+    pub(super) imported: ImportedSnapshot,
     pub(super) meta: CheckpointMeta,
     pub(super) claim: Claim,
 }
@@ -97,8 +97,8 @@ impl Received {
     }
 
     /// The Raft message that announces the snapshot, as if `from` had sent it in `term`.
-    pub fn message(&self, from: NodeId, to: NodeId, term: Term) -> Message {
+    pub fn raft_message(&self, from: NodeId, to: NodeId, term: Term) -> RaftMessage {
         let (position, configuration) = (self.meta.applied, self.meta.configuration.clone());
-        Message { from, to, term, body: Body::Snapshot { position, configuration } }
+        RaftMessage { from, to, term, body: Rpc::Snapshot { position, configuration } }
     }
 }

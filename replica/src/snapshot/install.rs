@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revd_mvcc::{Lease, OpenError, Retired, Store};
+use revd_mvcc::{Lease, OpenError, ReplacedStore, Store};
 use revd_raft::Position;
 
 use super::{Received, TreeFile};
@@ -33,7 +33,7 @@ pub struct Installed {
     /// The leases in the snapshot, for [`Lessor::replace`](crate::Lessor::replace).
     pub leases: Vec<(i64, Lease)>,
     /// The old state. Dropping it takes time that grows with the number of keys.
-    pub retired: Retired,
+    pub retired: ReplacedStore,
 }
 
 impl InstallJob {

@@ -5,9 +5,9 @@
 //!  the leader                                    the lagging follower
 //!
 //!  Machine::export ─► Outgoing ── chunks ─► Incoming ─► Received
-//!                      │                                 │ Received::message
+//!                      │                                 │ Received::raft_message
 //!   Consensus::sent ◄──┘                                 ▼
-//!                                     Consensus::step ─► Output::install
+//!                                   Consensus::handle ─► ConsensusOutput::install
 //!                                                        │
 //!                    Machine::install ─► InstallJob ─► Machine::installed
 //!                                                        │

@@ -2,8 +2,9 @@
 
 use revd_raft::{Configuration, Position};
 
-use crate::command::{Applied, CommandKind, Rejected, RequestId};
+use crate::command::{Applied, CommandType, Rejected, RequestId};
 use crate::error::Fatal;
+use crate::state::responses::BatchReads;
 
 /// A change to a lease, for the [`crate::Lessor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,23 +36,49 @@ pub enum LeaseChange {
 
 /// The result of applying a batch of entries.
 #[derive(Debug, Default)]
-pub struct Application {
+#[non_exhaustive]
+pub struct ApplyResult {
     /// The results of commands that have a request id, for the calls waiting on this member.
-    pub answers: Vec<(RequestId, Result<Applied, Rejected>)>,
+    pub responses: Vec<(RequestId, Result<Applied, Rejected>)>,
+    /// The reads that fetch the ranges and previous values, which `responses` omit.
+    pub reads: BatchReads,
     /// Lease changes, in log order.
     pub leases: Vec<LeaseChange>,
-    /// For each [`CommandKind`], the number of rejected and of successful commands.
-    pub commands: [[u64; 2]; CommandKind::COUNT],
+    pub(crate) commands: [[u64; 2]; CommandType::COUNT],
     /// The first entry of the latest leader's term, if the batch contains one.
     pub term_begun: Option<Position>,
     /// True if members, alarms or the cluster version may have changed.
-    pub facts_changed: bool,
+    pub cluster_changed: bool,
     /// The disk-full error that has stalled the state machine, if any.
     pub stalled_by: Option<Fatal>,
     /// The result of a configuration change, if the last entry was one. Consensus waits for it.
     pub reconfigured: Option<Reconfigured>,
-    /// Whether the last of `answers` belongs to that change. Internal changes have no waiting call.
-    pub is_change_answered: bool,
+    /// Whether the last of `responses` belongs to that change. Internal changes have no waiting
+    /// call.
+    pub change_has_response: bool,
+}
+
+impl ApplyResult {
+    /// The number of rejected and of successful commands, indexed by [`CommandType`].
+    #[must_use]
+    pub fn commands(&self) -> &[[u64; 2]] {
+        &self.commands
+    }
+
+    /// Runs `reads`, and adds all of their records to `responses`, however large they are. A driver
+    /// that serves clients passes the reads on to the waiting calls instead.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn complete(mut self) -> Result<Self, Fatal> {
+        let mut responses = self.responses.iter_mut();
+        for (request, reads) in self.reads.drain(..) {
+            if let Some((_, Ok(applied))) = responses.find(|(id, _)| *id == request) {
+                applied.answer.complete(&reads)?;
+            }
+        }
+        Ok(self)
+    }
 }
 
 /// The result of a configuration change, the same on every member.

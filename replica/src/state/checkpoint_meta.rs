@@ -1,18 +1,9 @@
 //! Checkpoint metadata: the log position, state hash and Raft configuration of a checkpoint.
 //!
 //! A checkpoint stores the state and its metadata atomically, so the index always matches the
-//! state. All numbers are little-endian.
+//! state.
 //!
-//! | offset | size | field |
-//! |---|---|---|
-//! | 0 | 1 | format, 1 |
-//! | 1 | 1 | origin: 0 built from the log, 1 installed from a snapshot |
-//! | 2 | 8 | index of the last applied entry |
-//! | 10 | 8 | its term |
-//! | 18 | 1 | state hash algorithm, 0 for none |
-//! | 19 | 8 | state hash after that entry |
-//! | 27 | 4 | length of the configuration |
-//! | 31 | … | configuration, as `revd_raft::Configuration` encodes it |
+//! `FORMAT.md` has the layout.
 
 use revd_raft::{Configuration, Index, Position, Term};
 

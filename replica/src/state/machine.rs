@@ -19,12 +19,14 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use revd_btree::Key;
-use revd_mvcc::{self as mvcc, Growth, Hub, ScrubAt, Store, View};
-use revd_raft::{Change, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
+use revd_mvcc::{self as mvcc, Hub, ScrubPosition, SpaceEstimate, Store, View};
+use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
 use crate::auth::{Auth, PublishedPermissions};
-use crate::command::entry::{Decoded, EntryError};
-use crate::command::{Alarm, AlarmType, Answer, Applied, Command, Rejected, RequestId};
+use crate::command::entry::{DecodedEntry, EntryError};
+use crate::command::{
+    Alarm, AlarmType, Applied, CommandResponse, RaftCommand, Rejected, RequestId,
+};
 use crate::consensus::Committed;
 use crate::error::Fatal;
 use crate::job::{CheckpointJob, Job, ScrubJob, Scrubbed, TreeDone};
@@ -35,14 +37,17 @@ use crate::planted::{Bug, planted};
 use crate::raft_log::store::LogStore;
 use crate::recovery::from_peers::{self, Lost};
 use crate::snapshot::{InstallJob, Installation, Installed, Outgoing, Received, TreeFile};
-pub use crate::state::application::{Application, Applications, LeaseChange, Reconfigured};
+pub use crate::state::application::{Applications, ApplyResult, LeaseChange, Reconfigured};
 use crate::state::apply::{self, Demand};
 use crate::state::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::state::hash::{Effects, StateHash};
 use crate::state::members::{ALARMS, Members};
 use crate::state::prefetch::Prefetching;
-use crate::state::responses::{BatchReads, Responses};
+use crate::state::responses::Responses;
 use crate::v2;
+
+#[doc(hidden)]
+pub use crate::compat::apply::*;
 
 /// The replicated state machine: key space, leases, members, alarms, users and the v2 store.
 #[derive(Debug)]
@@ -76,7 +81,7 @@ pub struct Machine {
     /// Cloned into each backup in progress, to count them.
     backups: Arc<()>,
     /// Where the next scrub step starts.
-    scrub_at: ScrubAt,
+    scrub_at: ScrubPosition,
     /// Upgradable while a scrub step is in flight.
     scrubbing: Weak<()>,
     installing: Option<Installing>,
@@ -144,7 +149,7 @@ impl Machine {
             file,
             checkpoints: [meta.applied.index, Index(0)],
             backups: Arc::default(),
-            scrub_at: ScrubAt::default(),
+            scrub_at: ScrubPosition::default(),
             scrubbing: Weak::new(),
             installing: None,
         })
@@ -153,35 +158,19 @@ impl Machine {
     /// Applies entries, after any stalled ones from earlier calls, and publishes their effects. A
     /// full disk stalls the remaining entries: see [`Machine::is_stalled`].
     ///
-    /// This builds every response in full, however large. A driver that serves clients uses
-    /// [`Machine::apply_deferred`].
+    /// The responses omit ranges and previous values. [`ApplyResult::reads`] fetches them for the
+    /// requests for which `is_awaited` is true. The response to any other request may be
+    /// [`CommandResponse::Done`].
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop. Unpublished effects are lost, but their entries are in the
     /// log.
-    pub fn apply(&mut self, entries: Vec<Committed>) -> Result<Application, Fatal> {
-        let (mut result, reads) = self.apply_deferred(entries, &|_| true)?;
-        let mut answers = result.answers.iter_mut();
-        for (request, reads) in reads {
-            if let Some((_, Ok(applied))) = answers.find(|(id, _)| *id == request) {
-                applied.answer.complete(&reads)?;
-            }
-        }
-        Ok(result)
-    }
-
-    /// Like [`Machine::apply`], but the responses omit range results and previous values. The reads
-    /// that fetch them are returned for the requests for which `is_awaited` is true. The response
-    /// to any other request may be [`Answer::Done`].
-    ///
-    /// # Errors
-    /// See [`Machine::apply`].
-    pub fn apply_deferred(
+    pub fn apply_entries(
         &mut self,
         entries: Vec<Committed>,
         is_awaited: &dyn Fn(RequestId) -> bool,
-    ) -> Result<(Application, BatchReads), Fatal> {
-        let mut result = Application::default();
+    ) -> Result<ApplyResult, Fatal> {
+        let mut result = ApplyResult::default();
         self.backlog.extend(entries);
         while let Some(mut entry) = self.backlog.pop_front() {
             assert_eq!(
@@ -189,10 +178,10 @@ impl Machine {
                 self.applied.index.next(),
                 "entries must be applied in order and without gaps"
             );
-            let first_response = result.answers.len();
+            let first_response = result.responses.len();
             match self.apply_one(&mut entry, &mut result) {
                 Ok(()) => {
-                    self.responses.finish(result.answers.get_mut(first_response), is_awaited);
+                    self.responses.finish(result.responses.get_mut(first_response), is_awaited);
                     self.applied = entry.position;
                 }
                 Err(fatal) if fatal.is_full() && planted(Bug::SkipStalled) => {
@@ -220,10 +209,10 @@ impl Machine {
         self.store.publish();
         self.v2.publish(&self.auth, is_auth_new);
         self.publish_journal();
-        Ok((result, self.responses.take()))
+        Ok(ApplyResult { reads: self.responses.take(), ..result })
     }
 
-    fn apply_one(&mut self, entry: &mut Committed, result: &mut Application) -> Result<(), Fatal> {
+    fn apply_one(&mut self, entry: &mut Committed, result: &mut ApplyResult) -> Result<(), Fatal> {
         let (changes, leases) = (self.store.unpublished().len(), result.leases.len());
         let outcome = match entry.kind {
             EntryKind::Empty => {
@@ -261,10 +250,10 @@ impl Machine {
     fn apply_normal(
         &mut self,
         entry: &mut Committed,
-        result: &mut Application,
+        result: &mut ApplyResult,
     ) -> Result<Outcome, Fatal> {
-        let decoded = entry.decode()?;
-        if matches!(decoded.command, Command::Membership(_)) {
+        let decoded = entry.take_decoded()?;
+        if matches!(decoded.command, RaftCommand::Membership(_)) {
             // Raft must learn of every membership change, and would miss this one.
             return Err(EntryError::Misplaced.into());
         }
@@ -278,22 +267,22 @@ impl Machine {
     fn apply_configuration(
         &mut self,
         entry: &mut Committed,
-        result: &mut Application,
+        result: &mut ApplyResult,
     ) -> Result<Outcome, Fatal> {
         assert!(result.reconfigured.is_none(), "a batch has two configuration changes");
         let before = self.configuration.clone();
         let mut outcome = Outcome::DONE;
         if entry.data.is_empty() {
             // Raft itself proposed this entry, to leave a joint configuration.
-            self.configuration = before.changed(&Change::Leave).unwrap_or(before.clone());
+            self.configuration = before.apply(&ConfChange::Leave).unwrap_or(before.clone());
         } else {
-            let decoded = entry.decode()?;
-            if !matches!(decoded.command, Command::Membership(_)) {
+            let decoded = entry.take_decoded()?;
+            if !matches!(decoded.command, RaftCommand::Membership(_)) {
                 return Err(EntryError::Misplaced.into());
             }
-            let answers = result.answers.len();
+            let responses = result.responses.len();
             outcome = self.execute(entry, decoded, result)?;
-            result.is_change_answered = result.answers.len() > answers;
+            result.change_has_response = result.responses.len() > responses;
         }
         result.reconfigured = Some(match &self.configuration {
             now if *now == before => Reconfigured::Rejected,
@@ -305,40 +294,43 @@ impl Machine {
     fn execute(
         &mut self,
         entry: &mut Committed,
-        decoded: Decoded,
-        result: &mut Application,
+        decoded: DecodedEntry,
+        result: &mut ApplyResult,
     ) -> Result<Outcome, Fatal> {
         let at = entry.position;
-        let done =
-            match apply::command(self, (&decoded.command, &decoded.author), at.term.0, result) {
-                Ok(done) => done,
-                Err(fatal) => {
-                    entry.keep(decoded);
-                    return Err(fatal);
-                }
-            };
+        let done = match apply::command(self, &decoded, at.term.0, result) {
+            Ok(done) => done,
+            Err(fatal) => {
+                entry.keep(decoded);
+                return Err(fatal);
+            }
+        };
         match (&mut self.recorder, &decoded.command) {
-            (Some(recorder), Command::Auth(change)) if done.is_ok() => {
+            (Some(recorder), RaftCommand::Auth(change)) if done.is_ok() => {
                 recorder.auth_changed(change)
             }
-            (Some(recorder), Command::Follow(_)) if done.is_ok() => recorder.interrupt(),
+            (Some(recorder), RaftCommand::Migration(_) | RaftCommand::MigrationState(_))
+                if done.is_ok() =>
+            {
+                recorder.interrupt()
+            }
             _ => {}
         }
         result.commands[decoded.command.kind() as usize][usize::from(done.is_ok())] += 1;
         let changes_only_keys = apply::changes_only_keys(&decoded.command);
         let rejected = done.as_ref().map(drop).map_err(|rejected| *rejected);
-        let v2 = matches!(done, Ok(Answer::V2(_))).then(|| self.v2.effect());
+        let v2 = matches!(done, Ok(CommandResponse::V2(_))).then(|| self.v2.effect());
         let drops_response = done.is_err() && planted(Bug::ForgetRejected);
         if decoded.request != RequestId(0) && !drops_response {
             let revision = self.store.revision().0;
             let answer = done.map(|answer| Applied { answer, revision, term: at.term.0 });
-            result.answers.push((decoded.request, answer));
+            result.responses.push((decoded.request, answer));
         }
         Ok(Outcome { changes_only_keys, rejected, v2 })
     }
 
     /// Whether a committed entry is waiting for disk space or for [`Machine::prefetch`]. Each call
-    /// to [`Machine::apply`] retries it, even without new entries.
+    /// to [`Machine::apply_entries`] retries it, even without new entries.
     pub fn is_stalled(&self) -> bool {
         !self.backlog.is_empty()
     }
@@ -363,11 +355,11 @@ impl Machine {
         }
         self.store.recheck_space();
         let bytes = self.store.stats().tree.reserve_bytes;
-        Ok(self.store.has_space(Growth { bytes, ..Growth::default() })?)
+        Ok(self.store.has_space(SpaceEstimate { bytes, ..SpaceEstimate::default() })?)
     }
 
     /// Makes the next change request space from the file system again, even if the disk was full.
-    pub fn look_for_room(&mut self) {
+    pub fn recheck_space(&mut self) {
         self.store.recheck_space();
     }
 
@@ -421,7 +413,7 @@ impl Machine {
             return Ok(None);
         }
         self.retain_journal();
-        Ok(self.store.sweep().map(Job::Sweep))
+        Ok(self.store.plan_sweep().map(Job::Sweep))
     }
 
     /// Returns the next step of the scrub, which re-reads and verifies the whole tree. `None` while
@@ -438,7 +430,7 @@ impl Machine {
 
     /// Whether the scrub is between two passes, so that its next step is the first.
     pub fn has_scrubbed_all(&self) -> bool {
-        self.scrub_at == ScrubAt::default()
+        self.scrub_at == ScrubPosition::default()
     }
 
     /// Reports the result of a tree job. After a checkpoint, returns the last log index that no
@@ -449,13 +441,13 @@ impl Machine {
     pub fn done(&mut self, done: TreeDone) -> Result<Option<Index>, Fatal> {
         match done {
             TreeDone::Checkpointed { written, applied } => {
-                self.store.checkpointed(written);
+                self.store.finish_checkpoint(written);
                 self.checkpoints = [applied, self.checkpoints[0]];
                 Ok(Some(self.checkpoints[1]))
             }
             TreeDone::Unwritten(_) => Ok(None),
             TreeDone::Swept(swept) => {
-                self.store.swept(swept)?;
+                self.store.apply_sweep(swept)?;
                 // Publishing removes the swept records from the index that readers see.
                 self.store.publish();
                 self.publish_journal();
@@ -502,7 +494,7 @@ impl Machine {
             saved => saved?,
         }
         let export = self.store.export(&self.checkpoint_meta(Origin::Installed).encode())?;
-        Ok(Some(export.editing(journal::replicated_row)))
+        Ok(Some(export.with_row_editor(journal::replicated_row)))
     }
 
     /// The number of backups in progress.
@@ -543,7 +535,8 @@ impl Machine {
     }
 
     /// Starts replacing the store and the log with a received snapshot, as requested by
-    /// [`Output::install`](crate::Output::install). [`Machine::installation`] returns the job.
+    /// [`ConsensusOutput::install`](crate::ConsensusOutput::install). [`Machine::installation`]
+    /// returns the job.
     ///
     /// # Panics
     /// If another snapshot is being installed, or an entry is stalled. Raft requests an
@@ -612,7 +605,7 @@ impl Machine {
         self.hash = StateHash::from_meta(meta.hash_algorithm, meta.state_hash);
         self.hash_history = HashHistory::default();
         self.checkpoints = [meta.applied.index, Index(0)];
-        self.scrub_at = ScrubAt::default();
+        self.scrub_at = ScrubPosition::default();
         self.installing = None;
         self.restart_journal();
         Ok(Installed { position: meta.applied, leases, retired })
@@ -716,14 +709,14 @@ impl Machine {
     }
 
     /// Rejects a command that an active alarm forbids.
-    pub(crate) fn check_alarms(&self, command: &Command) -> Result<(), Rejected> {
+    pub(crate) fn check_alarms(&self, command: &RaftCommand) -> Result<(), Rejected> {
         if self.alarms.is_empty() {
             return Ok(());
         }
         if self.has_alarm(AlarmType::Corrupt) && apply::changes_keys_or_leases(command) {
             return Err(Rejected::Corrupt);
         }
-        if self.has_alarm(AlarmType::NoSpace) && apply::cost(command) > 0 {
+        if self.has_alarm(AlarmType::NoSpace) && command.cost() > 0 {
             return Err(Rejected::NoSpace);
         }
         Ok(())
@@ -737,7 +730,7 @@ pub(crate) fn alarm_key(alarm: Alarm) -> Key {
 
 fn load_alarms(store: &Store) -> Result<BTreeSet<Alarm>, revd_mvcc::Fatal> {
     let mut alarms = BTreeSet::new();
-    store.scan(ALARMS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, _| {
+    store.scan_rows(ALARMS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, _| {
         let alarm = i32::try_from(key.sub).ok().and_then(AlarmType::from_number);
         alarms.extend(alarm.map(|alarm| Alarm { member: key.main, alarm }));
         true

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_btree::{Key, Table};
-use revd_mvcc::{Fatal, Growth, Store};
+use revd_mvcc::{Fatal, SpaceEstimate, Store};
 
 use crate::MigrationState;
 use crate::planted::{Bug, planted};
@@ -74,7 +74,7 @@ impl Members {
     pub fn load(store: &Store) -> Result<Self, Fatal> {
         let mut members = Self::default();
         let mut unreadable = None;
-        store.scan(MEMBERS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, value| {
+        store.scan_rows(MEMBERS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, value| {
             match (key.kind, pb::Member::decode(value)) {
                 (REMOVED, _) => drop(members.removed.insert(key.main)),
                 (_, Ok(member)) => drop(members.by_id.insert(key.main, Member::from(member))),
@@ -83,21 +83,21 @@ impl Members {
             true
         })?;
         if let Some(id) = unreadable {
-            return Err(Fatal::damaged(format!("cannot decode the record of member {id:x}")));
+            return Err(Fatal::corrupt_row(format!("cannot decode the record of member {id:x}")));
         }
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-        members.version = store.get(CLUSTER, VERSION_KEY)?.map(text);
-        members.downgrade_target = store.get(CLUSTER, DOWNGRADE_KEY)?.map(text);
-        let source = store.get(CLUSTER, SOURCE_KEY)?.map(text);
+        members.version = store.row(CLUSTER, VERSION_KEY)?.map(text);
+        members.downgrade_target = store.row(CLUSTER, DOWNGRADE_KEY)?.map(text);
+        let source = store.row(CLUSTER, SOURCE_KEY)?.map(text);
         members.source = source.filter(|_| !planted(Bug::ForgetSource));
-        if let Some(text) = store.get(CLUSTER, MIGRATION_KEY)?.map(text) {
-            let unreadable = || Fatal::damaged("cannot decode the live migration state".into());
-            members.migration = Some(MigrationState::parse(&text).ok_or_else(unreadable)?);
+        if let Some(text) = store.row(CLUSTER, MIGRATION_KEY)?.map(text) {
+            let unreadable = || Fatal::corrupt_row("cannot decode the live migration state".into());
+            members.migration = Some(MigrationState::decode(&text).ok_or_else(unreadable)?);
         }
-        if let Some(bytes) = store.get(CLUSTER, GENERATION_KEY)? {
+        if let Some(bytes) = store.row(CLUSTER, GENERATION_KEY)? {
             let bytes = bytes.as_slice().try_into();
-            let bytes =
-                bytes.map_err(|_| Fatal::damaged("cannot decode the cluster generation".into()))?;
+            let bytes = bytes
+                .map_err(|_| Fatal::corrupt_row("cannot decode the cluster generation".into()))?;
             members.generation = u64::from_le_bytes(bytes);
         }
         Ok(members)
@@ -112,7 +112,7 @@ impl Members {
         if planted(Bug::MemberBeforeWrite) {
             self.by_id.insert(member.id, member.clone());
         }
-        store.put_record(MEMBERS, key, &pb::Member::from(member.clone()).encode_to_vec())?;
+        store.put_row(MEMBERS, key, &pb::Member::from(member.clone()).encode_to_vec())?;
         self.by_id.insert(member.id, member);
         Ok(())
     }
@@ -124,8 +124,8 @@ impl Members {
     pub fn remove(&mut self, store: &mut Store, id: u64) -> Result<(), Fatal> {
         // The order matters. If the second write runs out of space, the member still exists when
         // the removal is retried, even after a restart.
-        store.put_record(MEMBERS, Key { main: id, sub: 0, kind: REMOVED }, &[])?;
-        store.delete_record(MEMBERS, Key { main: id, sub: 0, kind: 0 })?;
+        store.put_row(MEMBERS, Key { main: id, sub: 0, kind: REMOVED }, &[])?;
+        store.delete_row(MEMBERS, Key { main: id, sub: 0, kind: 0 })?;
         self.by_id.remove(&id);
         self.removed.insert(id);
         Ok(())
@@ -152,7 +152,7 @@ impl Members {
     /// # Errors
     /// A storage error.
     pub fn set_version(&mut self, store: &mut Store, version: String) -> Result<(), Fatal> {
-        store.put_record(CLUSTER, VERSION_KEY, version.as_bytes())?;
+        store.put_row(CLUSTER, VERSION_KEY, version.as_bytes())?;
         self.version = Some(version);
         Ok(())
     }
@@ -164,8 +164,8 @@ impl Members {
         target: Option<String>,
     ) -> Result<(), Fatal> {
         match &target {
-            Some(target) => store.put_record(CLUSTER, DOWNGRADE_KEY, target.as_bytes())?,
-            None => drop(store.delete_record(CLUSTER, DOWNGRADE_KEY)?),
+            Some(target) => store.put_row(CLUSTER, DOWNGRADE_KEY, target.as_bytes())?,
+            None => drop(store.delete_row(CLUSTER, DOWNGRADE_KEY)?),
         }
         self.downgrade_target = target;
         Ok(())
@@ -185,23 +185,23 @@ impl Members {
         if source.is_empty() && planted(Bug::CutoverBeforeWrite) {
             self.source = Some(String::new());
         }
-        store.put_record(CLUSTER, SOURCE_KEY, source.as_bytes())?;
+        store.put_row(CLUSTER, SOURCE_KEY, source.as_bytes())?;
         self.source = Some(source);
         Ok(())
     }
 
-    /// Stores the state of the live migration. `text` is its encoded form.
+    /// Stores the state of the live migration.
     pub(crate) fn set_migration(
         &mut self,
         store: &mut Store,
         state: MigrationState,
-        text: &str,
     ) -> Result<(), Fatal> {
+        let text = state.encode();
         let bytes = (state.endpoints.len() + text.len()) as u64;
         let long = 2 * u64::from(text.len() > LONG_BYTES);
-        store.admit_records(Growth { records: 2, bytes, long })?;
+        store.admit_rows(SpaceEstimate { records: 2, bytes, long })?;
         self.follow(store, Some(state.endpoints.clone()))?;
-        store.put_record(CLUSTER, MIGRATION_KEY, text.as_bytes())?;
+        store.put_row(CLUSTER, MIGRATION_KEY, text.as_bytes())?;
         self.migration = Some(state);
         Ok(())
     }
@@ -228,7 +228,7 @@ impl Members {
     /// A storage error.
     pub fn begin_generation(&mut self, store: &mut Store) -> Result<(), Fatal> {
         let generation = self.generation + 1;
-        store.put_record(CLUSTER, GENERATION_KEY, &generation.to_le_bytes())?;
+        store.put_row(CLUSTER, GENERATION_KEY, &generation.to_le_bytes())?;
         self.generation = generation;
         Ok(())
     }
@@ -256,10 +256,14 @@ impl Members {
 
 /// Reserves the space for writing these members, and for writing or removing `small_rows` more.
 pub(crate) fn reserve(store: &mut Store, members: &[Member], small_rows: u64) -> Result<(), Fatal> {
-    let mut growth = Growth { records: small_rows, ..Growth::default() };
+    let mut growth = SpaceEstimate { records: small_rows, ..SpaceEstimate::default() };
     for member in members {
         let bytes = pb::Member::from(member.clone()).encoded_len();
-        growth.add(Growth { records: 1, bytes: bytes as u64, long: u64::from(bytes > LONG_BYTES) });
+        growth.add(SpaceEstimate {
+            records: 1,
+            bytes: bytes as u64,
+            long: u64::from(bytes > LONG_BYTES),
+        });
     }
     store.reserve_rows(growth)
 }
@@ -328,7 +332,7 @@ mod tests {
             let mut has_space = true;
             while has_space {
                 let key = Key { main: rows.next().unwrap(), sub: 0, kind: 0 };
-                let done = store.put_record(CLUSTER, key, &vec![7; length]);
+                let done = store.put_row(CLUSTER, key, &vec![7; length]);
                 assert!(done.as_ref().err().is_none_or(Fatal::is_full), "{done:?}");
                 has_space = done.is_ok();
             }

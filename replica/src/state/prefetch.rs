@@ -3,10 +3,10 @@
 //! Later entries wait too, because entries are applied in order. The driver continues with Raft
 //! messages, elections and lease renewals.
 
-use revd_mvcc::{LeaseId, Prefetch, Prefetched, View};
+use revd_mvcc::{LeaseId, Prefetch, PrefetchResult, View};
 
 use super::machine::Machine;
-use crate::command::Command;
+use crate::command::RaftCommand;
 
 /// Loads the pages that the next entry reads; see [`Machine::prefetch`].
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct PrefetchJob {
 
 impl PrefetchJob {
     /// Blocks until the pages are loaded. `None` after an error, which applying the entry reports.
-    pub fn run(self) -> Option<Prefetched> {
+    pub fn run(self) -> Option<PrefetchResult> {
         self.view.prefetch(&self.prefetch).ok()
     }
 }
@@ -33,7 +33,7 @@ pub(super) enum Prefetching {
     Done,
 }
 
-impl Command {
+impl RaftCommand {
     /// The records and lease rows that applying this command reads, if there are any.
     #[must_use]
     pub fn prefetch(&self) -> Option<Prefetch> {
@@ -52,14 +52,14 @@ impl Command {
 }
 
 impl Machine {
-    /// Makes [`Machine::apply`] stop before an entry that would wait for a read from the disk. From
-    /// now on, the driver must call [`Machine::prefetch`] after each `apply`.
+    /// Makes [`Machine::apply_entries`] stop before an entry that would wait for a read from the
+    /// disk. From now on, the driver must call [`Machine::prefetch`] after each `apply`.
     pub fn enable_prefetch(&mut self) {
         self.prefetching = Prefetching::Idle;
     }
 
     /// Returns the job that the next entry waits for, once. Run it on another thread, and then call
-    /// [`Machine::prefetched`] and [`Machine::apply`].
+    /// [`Machine::prefetched`] and [`Machine::apply_entries`].
     pub fn prefetch(&mut self) -> Option<PrefetchJob> {
         let Prefetching::Due(prefetch) = &self.prefetching else { return None };
         let job = PrefetchJob { view: self.view(), prefetch: prefetch.clone() };
@@ -76,16 +76,16 @@ impl Machine {
     ///
     /// # Panics
     /// If no such job is in flight.
-    pub fn prefetched(&mut self, done: Option<Prefetched>) {
+    pub fn prefetched(&mut self, done: Option<PrefetchResult>) {
         assert!(self.is_prefetching(), "`prefetched` was called, but no prefetch is in flight");
         self.prefetching = Prefetching::Done;
         if let Some(done) = done {
-            self.store.prefetched(done);
+            self.store.apply_prefetch(done);
         }
     }
 
     /// Whether the next entry, which has this command, must wait for a job.
-    pub(super) fn awaits_pages(&mut self, command: &Command) -> bool {
+    pub(super) fn awaits_pages(&mut self, command: &RaftCommand) -> bool {
         match self.prefetching {
             Prefetching::Idle => {
                 if let Some(missing) = command.prefetch().filter(|it| !self.store.is_cached(it)) {

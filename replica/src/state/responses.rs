@@ -5,9 +5,9 @@
 //! Otherwise a small entry could make every member read an unbounded amount of data, and read it
 //! again whenever the log is replayed. See [`DeferredReads`].
 
-use revd_mvcc::{self as mvcc, DeferredReads, OpDone};
+use revd_mvcc::{self as mvcc, DeferredReads, OpResponse};
 
-use crate::command::{Answer, Applied, Rejected, RequestId};
+use crate::command::{Applied, CommandResponse, Rejected, RequestId};
 
 /// The deferred reads for a batch's responses, in log order.
 pub type BatchReads = Vec<(RequestId, DeferredReads)>;
@@ -34,13 +34,13 @@ impl Responses {
     ) {
         let reads = self.current.take();
         let Some((request, Ok(Applied { answer, .. }))) = response else { return };
-        if reads.is_none() && !matches!(answer, Answer::Txn(_) | Answer::V2(_)) {
+        if reads.is_none() && !matches!(answer, CommandResponse::Txn(_) | CommandResponse::V2(_)) {
             return;
         }
         if is_awaited(*request) {
             self.batch.extend(reads.map(|reads| (*request, reads)));
         } else {
-            *answer = Answer::Done;
+            *answer = CommandResponse::Done;
         }
     }
 
@@ -49,7 +49,7 @@ impl Responses {
     }
 }
 
-impl Answer {
+impl CommandResponse {
     /// Executes this response's deferred reads and adds the records to it. All of them are held in
     /// memory.
     ///
@@ -57,17 +57,19 @@ impl Answer {
     /// [`mvcc::Fatal`] if storage fails.
     pub fn complete(&mut self, reads: &DeferredReads) -> Result<(), mvcc::Fatal> {
         let mut done = match self {
-            Self::Put(done) => OpDone::Put(std::mem::take(done)),
-            Self::Deleted(done) => OpDone::Deleted(std::mem::take(done)),
-            Self::Txn(done) => OpDone::Txn(std::mem::take(done)),
+            Self::Put(done) => OpResponse::Put(std::mem::take(done)),
+            Self::Deleted(done) => OpResponse::Deleted(std::mem::take(done)),
+            Self::Txn(done) => OpResponse::Txn(std::mem::take(done)),
             _ => return Ok(()),
         };
         let read = reads.complete(&mut done);
         *self = match done {
-            OpDone::Put(done) => Self::Put(done),
-            OpDone::Deleted(done) => Self::Deleted(done),
-            OpDone::Txn(done) => Self::Txn(done),
-            OpDone::Range(_) => unreachable!("a write's response cannot become a range response"),
+            OpResponse::Put(done) => Self::Put(done),
+            OpResponse::Deleted(done) => Self::Deleted(done),
+            OpResponse::Txn(done) => Self::Txn(done),
+            OpResponse::Range(_) => {
+                unreachable!("a write's response cannot become a range response")
+            }
         };
         read
     }

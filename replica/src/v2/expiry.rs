@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Change, Moment, Operation, Path, Store};
-use crate::command::Command;
+use crate::command::RaftCommand;
 
 /// The interval after which a proposal that had no effect is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ pub struct Expiry {
 
 impl Expiry {
     /// The command that the leader must propose now, if any.
-    pub fn due(&mut self, store: &Store, now: Moment) -> Option<Command> {
+    pub fn poll(&mut self, store: &Store, now: Moment) -> Option<RaftCommand> {
         let next = store.next_expiry().filter(|(due, _)| *due <= now)?;
         let is_pending = |(node, at): &(_, Moment)| {
             node == next && Duration::from_nanos(now.0.abs_diff(at.0)) < RETRY_INTERVAL
@@ -29,10 +29,10 @@ impl Expiry {
             return None;
         }
         self.last_proposal = Some((next.clone(), now));
-        Some(Command::V2(Box::new(Change { at: now, operation: Operation::Expire })))
+        Some(RaftCommand::V2(Box::new(Change { at: now, operation: Operation::Expire })))
     }
 
-    /// How long the leader may wait before calling [`Expiry::due`] again. `None` if no node has a
+    /// How long the leader may wait before calling [`Expiry::poll`] again. `None` if no node has a
     /// TTL.
     #[must_use]
     pub fn pause(&self, store: &Store, now: Moment) -> Option<Duration> {

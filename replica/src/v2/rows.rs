@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use revd_btree::{Key, Table};
-use revd_mvcc::{self as mvcc, Fatal, Growth};
+use revd_mvcc::{self as mvcc, Fatal, SpaceEstimate};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Action, Event, Moment, Node, Path};
@@ -117,7 +117,7 @@ pub(super) fn all(state: StateRow, nodes: &[Arc<Node>]) -> Vec<(Key, Vec<u8>)> {
 
 /// Writes only the state row.
 pub(super) fn put_state(store: &mut mvcc::Store, state: StateRow) -> Result<(), Fatal> {
-    store.put_record(V2, STATE_ROW, &state.encode_to_vec())
+    store.put_row(V2, STATE_ROW, &state.encode_to_vec())
 }
 
 impl From<&Event> for EventRow {
@@ -155,13 +155,13 @@ impl Rows<'_> {
     }
 
     /// The space that the rows need.
-    fn growth(&self) -> Growth {
+    fn growth(&self) -> SpaceEstimate {
         // One record for the state row.
-        let mut sum = Growth { records: 1, ..Growth::default() };
+        let mut sum = SpaceEstimate { records: 1, ..SpaceEstimate::default() };
         let nodes = self.nodes.iter().map(|node| NodeRow::from(&**node).encoded_len());
         for length in nodes.chain(self.events.iter().map(|event| event_len(event))) {
             let long = u64::from(length > LONG_BYTES);
-            sum.add(Growth { records: 1, bytes: length as u64, long });
+            sum.add(SpaceEstimate { records: 1, bytes: length as u64, long });
         }
         sum
     }
@@ -182,23 +182,23 @@ impl Rows<'_> {
         grows: bool,
     ) -> Result<u64, Fatal> {
         if grows {
-            store.admit_records(self.growth())?;
+            store.admit_rows(self.growth())?;
         }
         let mut hashed = vec![state.index, state.cleared];
         for (key, row) in self.encoded() {
             hashed.extend([key.main, key.sub, xxh3_64(&row)]);
             // An expiry can have more events than the history holds.
             if key.kind != EVENT || evicted.binary_search(&key.main).is_err() {
-                store.put_record(V2, key, &row)?;
+                store.put_row(V2, key, &row)?;
             }
         }
         put_state(store, state)?;
         for key in removed.iter().map(|node| key(node)) {
             hashed.extend([key.main, key.sub]);
-            store.delete_record(V2, key)?;
+            store.delete_row(V2, key)?;
         }
         for index in evicted {
-            store.delete_record(V2, Key { main: *index, sub: 0, kind: EVENT })?;
+            store.delete_row(V2, Key { main: *index, sub: 0, kind: EVENT })?;
         }
         Ok(xxh3_64(&hashed.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<u8>>()))
     }
@@ -249,12 +249,13 @@ pub(super) struct Stored {
 /// # Errors
 /// A storage error, or a row that cannot be decoded.
 pub(super) fn read(store: &mvcc::Store) -> Result<Stored, Fatal> {
-    let unreadable = |what: String| Fatal::damaged(format!("cannot decode {what} of the v2 store"));
-    let Some(state) = store.get(V2, STATE_ROW)? else { return Ok(Stored::default()) };
+    let unreadable =
+        |what: String| Fatal::corrupt_row(format!("cannot decode {what} of the v2 store"));
+    let Some(state) = store.row(V2, STATE_ROW)? else { return Ok(Stored::default()) };
     let state = StateRow::decode(&state[..]).map_err(|_| unreadable("the state".to_owned()))?;
     let (mut stored, mut bad) = (Stored { state: Some(state), ..Stored::default() }, None);
     let mut loaded = NodeLoader::default();
-    store.scan(V2, Key { main: 1, sub: 0, kind: 0 }, &mut |key, row| {
+    store.scan_rows(V2, Key { main: 1, sub: 0, kind: 0 }, &mut |key, row| {
         if key.main > state.index {
             return false;
         }

@@ -6,8 +6,8 @@ use revd_disk::Sim;
 
 use super::*;
 use crate::auth::{self, ROOT};
-use crate::command::entry::{self, Author};
-use crate::{Command, RequestId};
+use crate::command::entry::Author;
+use crate::{RaftCommand, RequestId};
 
 struct Fixture {
     disk: Sim,
@@ -212,11 +212,13 @@ fn expired_nodes_are_removed_one_by_one_on_the_leaders_proposal() {
     fixture.request(timed(write("/d/inside", "1"), 4));
     fixture.request(timed(write("/later", "2"), 9));
     fixture.request(timed(write("/a", "3"), 2));
-    assert!(expiry.due(&fixture.store, now).is_none());
+    assert!(expiry.poll(&fixture.store, now).is_none());
     assert_eq!(expiry.pause(&fixture.store, now), Some(std::time::Duration::from_secs(1)));
     let then = now.after(5).unwrap();
-    let Some(Command::V2(change)) = expiry.due(&fixture.store, then) else { panic!("it is due") };
-    assert!(expiry.due(&fixture.store, then).is_none(), "it was proposed a moment ago");
+    let Some(RaftCommand::V2(change)) = expiry.poll(&fixture.store, then) else {
+        panic!("it is due")
+    };
+    assert!(expiry.poll(&fixture.store, then).is_none(), "it was proposed a moment ago");
     let all = WatchOptions { is_recursive: true, is_stream: true, ..WatchOptions::default() };
     let mut watch = fixture.watch(all).unwrap();
     assert_eq!(fixture.at(change.at, change.operation.clone()).unwrap().index, 9);
@@ -344,7 +346,7 @@ fn the_loaded_store_matches_after_every_change() {
         rows += 1;
         true
     };
-    fixture.tree.scan(V2, Key::MIN, &mut count).unwrap();
+    fixture.tree.scan_rows(V2, Key::MIN, &mut count).unwrap();
     assert_eq!(rows, 1 + 1 + 8, "the state, /d, and all events except the refresh");
 }
 
@@ -377,7 +379,7 @@ fn members_import_the_same_store_wherever_their_snapshots_end() {
             import.change(&change(operation));
         }
         for (key, row) in import.rows() {
-            target.tree.put_record(V2, key, &row).unwrap();
+            target.tree.put_row(V2, key, &row).unwrap();
         }
         target.store = Store::load(&target.tree, &target.auth).unwrap();
         for operation in &operations[cut..] {
@@ -442,8 +444,8 @@ fn changes_round_trip_through_an_entry() {
         }),
     ];
     for operation in writes.into_iter().chain(others) {
-        let command = Command::V2(Box::new(Change { at: Moment(7), operation }));
-        let bytes = entry::encode(&command, RequestId(1), &Author::default());
-        assert_eq!(entry::decode(&bytes).unwrap().command, command);
+        let command = RaftCommand::V2(Box::new(Change { at: Moment(7), operation }));
+        let bytes = command.encode(RequestId(1), &Author::default());
+        assert_eq!(crate::DecodedEntry::decode(&bytes).unwrap().command, command);
     }
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Interval, Op, Put, Range, SortOrder, Txn};
-use revd_raft::{Config, Input, NodeId};
+use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::{
-    Author, BatchReads, Command, Decoded, Demand, Identity, JobDone, Member, Opened, RequestId,
-    Retention, Settings, entry, recover, v2,
+    Author, BatchReads, DecodedEntry, Identity, JobDone, Member, Opened, RaftCommand, RequestId,
+    Retention, Settings, recover, v2,
 };
 
 const VALUE_BYTES: usize = 256 << 10;
@@ -47,7 +47,7 @@ impl Replica {
         };
         let mut opened =
             recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
-        opened.consensus.step(Input::Campaign).unwrap();
+        opened.consensus.handle(RaftInput::Campaign).unwrap();
         let mut replica = Self { opened, peak_bytes: 0, reads: Vec::new(), requests: 0 };
         replica.run([], Caller::Absent);
         replica
@@ -57,7 +57,7 @@ impl Replica {
     fn filled(disk: &Sim) -> Self {
         let mut replica = Self::open(disk);
         let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
-        let puts = (0..KEYS).map(|n| Command::Put(Put::new(format!("k{n:02}"), value.clone())));
+        let puts = (0..KEYS).map(|n| RaftCommand::Put(Put::new(format!("k{n:02}"), value.clone())));
         replica.run(puts, Caller::Absent);
         replica.checkpoint();
         replica
@@ -72,16 +72,16 @@ impl Replica {
     }
 
     /// Applies the commands as one batch.
-    fn run(&mut self, commands: impl IntoIterator<Item = Command>, caller: Caller) {
+    fn run(&mut self, commands: impl IntoIterator<Item = RaftCommand>, caller: Caller) {
         let Opened { consensus, machine, .. } = &mut self.opened;
         for command in commands {
             self.requests += 1;
             let (author, request) = (Author::default(), RequestId(self.requests));
-            let bytes = entry::encode(&command, request, &author);
-            consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+            let bytes = command.encode(request, &author);
+            consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         }
         loop {
-            let output = consensus.take();
+            let output = consensus.take_output();
             if output.persist.is_none() && output.committed.is_empty() {
                 break;
             }
@@ -91,14 +91,16 @@ impl Replica {
             let mut applied = None;
             let memory = allocation_counter::measure(|| {
                 applied = Some(match caller {
-                    Caller::Absent => machine.apply_deferred(output.committed, &|_| false),
-                    Caller::Waiting => machine.apply_deferred(output.committed, &|_| true),
-                    Caller::Eager => machine.apply(output.committed).map(|all| (all, Vec::new())),
+                    Caller::Absent => machine.apply_entries(output.committed, &|_| false),
+                    Caller::Waiting => machine.apply_entries(output.committed, &|_| true),
+                    Caller::Eager => machine
+                        .apply_entries(output.committed, &|_| true)
+                        .and_then(revd_replica::ApplyResult::complete),
                 });
             });
             self.peak_bytes = self.peak_bytes.max(memory.bytes_max);
-            let (application, reads) = applied.unwrap().unwrap();
-            self.reads.extend(reads);
+            let application = applied.unwrap().unwrap();
+            self.reads.extend(application.reads);
             consensus.applied(machine.applied().index, application.reconfigured).unwrap();
         }
     }
@@ -110,19 +112,19 @@ impl Replica {
 }
 
 /// Commands that read all values in every possible way, including `width` squared nested reads.
-fn reading_commands(width: usize) -> Vec<Command> {
+fn reading_commands(width: usize) -> Vec<RaftCommand> {
     let all = || Range::new(Interval::prefix("k"));
     let reads = [all(), Range { sort_order: SortOrder::Descend, ..all() }, Range::new("k00")];
     let reads = reads.into_iter().map(Op::Range).cycle().take(width).collect();
     let inner = Op::Txn(Txn { success: reads, ..Txn::new() });
     let replace = |n| Put { prev_kv: true, ..Put::new(format!("k{n:02}"), "") };
     let mut commands = vec![
-        Command::Txn(Txn { success: vec![inner; width], ..Txn::new() }.then(Put::new("x", ""))),
-        Command::Txn((0..8).map(replace).fold(Txn::new(), Txn::then).then(all())),
+        RaftCommand::Txn(Txn { success: vec![inner; width], ..Txn::new() }.then(Put::new("x", ""))),
+        RaftCommand::Txn((0..8).map(replace).fold(Txn::new(), Txn::then).then(all())),
     ];
-    commands.extend((8..16).map(replace).map(Command::Put));
+    commands.extend((8..16).map(replace).map(RaftCommand::Put));
     let delete = DeleteRange { prev_kv: true, ..DeleteRange::new(Interval::prefix("k")) };
-    commands.push(Command::DeleteRange(delete));
+    commands.push(RaftCommand::DeleteRange(delete));
     commands
 }
 
@@ -156,9 +158,9 @@ fn the_state_hash_does_not_depend_on_the_responses_that_are_built() {
     assert_eq!(outcomes, [outcomes[0]; 3]);
 }
 
-fn v2_write(write: v2::Write) -> Command {
+fn v2_write(write: v2::Write) -> RaftCommand {
     let operation = v2::Operation::Write(write);
-    Command::V2(Box::new(v2::Change { at: v2::Moment(1), operation }))
+    RaftCommand::V2(Box::new(v2::Change { at: v2::Moment(1), operation }))
 }
 
 #[test]
@@ -167,7 +169,7 @@ fn a_deep_v2_path_in_the_log_takes_no_more_memory_than_its_rows() {
     let stored = path.ancestor_bytes() as u64;
     assert!(stored > v2::ANCESTOR_BYTES_MAX as u64, "only an earlier release proposes this");
     let write = v2_write(v2::Write { path: path.clone(), ..v2::Write::default() });
-    assert!(Demand::of(&write).cost > stored, "the quota counts the directories");
+    assert!(write.demand().cost > stored, "the quota counts the directories");
 
     let disk = Sim::new(1);
     let mut replica = Replica::open(&disk);

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
-use revd_raft::{Config, Input, NodeId};
+use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::job::PersistJob;
 use revd_replica::{
-    Answer, Author, Command, Consensus, Decoded, Demand, Fatal, Identity, Job, JobDone, Machine,
-    RequestId, Retention, Settings, entry, recover,
+    Author, CommandResponse, Consensus, DecodedEntry, Demand, Fatal, Identity, Job, JobDone,
+    Machine, RaftCommand, RequestId, Retention, Settings, recover,
 };
 use revd_sim::Counts;
 use revd_sim::runs::{self, Seeds};
@@ -75,7 +75,7 @@ impl Member {
             results: BTreeMap::new(),
             model: BTreeMap::new(),
         };
-        member.consensus.step(Input::Campaign).unwrap();
+        member.consensus.handle(RaftInput::Campaign).unwrap();
         member.drive();
         member
     }
@@ -85,24 +85,24 @@ impl Member {
         self.consensus.has_space(demand.cost) && self.machine.has_space(demand, None).unwrap()
     }
 
-    fn propose(&mut self, command: Command) -> u64 {
+    fn propose(&mut self, command: RaftCommand) -> u64 {
         let (author, request) = (Author::default(), RequestId(self.next));
         self.next += 1;
         match &command {
-            Command::Put(put) => drop(self.model.insert(put.key.clone(), put.value.clone())),
-            Command::DeleteRange(delete) => {
+            RaftCommand::Put(put) => drop(self.model.insert(put.key.clone(), put.value.clone())),
+            RaftCommand::DeleteRange(delete) => {
                 self.model.retain(|key, _| *key < delete.key || *key >= delete.range_end);
             }
             _ => {}
         }
-        let bytes = entry::encode(&command, request, &author);
-        self.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let bytes = command.encode(request, &author);
+        self.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         request.0
     }
 
     fn drive(&mut self) {
         loop {
-            let output = self.consensus.take();
+            let output = self.consensus.take_output();
             let idle = output.persist.is_none() && output.committed.is_empty();
             self.unwritten.extend(output.persist);
             self.write();
@@ -130,17 +130,24 @@ impl Member {
     }
 
     fn apply(&mut self, committed: Vec<revd_replica::Committed>) {
-        let mut application = self.machine.apply(committed).unwrap();
+        let mut application = self
+            .machine
+            .apply_entries(committed, &|_| true)
+            .and_then(revd_replica::ApplyResult::complete)
+            .unwrap();
         assert_eq!(application.stalled_by.is_some(), self.machine.is_stalled());
         assert!(application.stalled_by.is_none_or(|fatal| fatal.is_full()));
         let applied = self.machine.applied().index;
         self.consensus.applied(applied, application.reconfigured.take()).unwrap();
-        for (id, result) in application.answers {
+        for (id, result) in application.responses {
             assert!(
                 self.results.insert(id.0, result.is_ok()).is_none(),
                 "a request has two results"
             );
-            assert!(!matches!(result.map(|applied| applied.answer), Ok(Answer::Alarms(_))));
+            assert!(!matches!(
+                result.map(|applied| applied.answer),
+                Ok(CommandResponse::Alarms(_))
+            ));
         }
     }
 
@@ -187,7 +194,7 @@ impl Member {
 
     /// Retries, as the driver does every 100 ms after finding the disk full.
     fn retry(&mut self) {
-        self.machine.look_for_room();
+        self.machine.recheck_space();
         self.consensus.prepare();
         if !self.unwritten.is_empty() {
             self.consensus.give_up_spare().unwrap();
@@ -238,7 +245,7 @@ impl Member {
     }
 }
 
-fn put(rng: &mut Rng) -> Command {
+fn put(rng: &mut Rng) -> RaftCommand {
     let len = match rng.below(8) {
         0 => 5_000 + rng.below(60_000),
         1..3 => 500 + rng.below(3_000),
@@ -246,11 +253,15 @@ fn put(rng: &mut Rng) -> Command {
     };
     let byte = b'a' + rng.below(26) as u8;
     let key = format!("k{:04}", rng.below(2_000)).into();
-    Command::Put(Put { key, value: vec![byte; len as usize].into(), ..Put::default() })
+    RaftCommand::Put(Put { key, value: vec![byte; len as usize].into(), ..Put::default() })
 }
 
-fn delete_most() -> Command {
-    Command::DeleteRange(DeleteRange { key: "k0100".into(), range_end: "l".into(), prev_kv: false })
+fn delete_most() -> RaftCommand {
+    RaftCommand::DeleteRange(DeleteRange {
+        key: "k0100".into(),
+        range_end: "l".into(),
+        prev_kv: false,
+    })
 }
 
 /// Fills the disk with batches of admitted commands, and writes checkpoints from time to time.
@@ -259,7 +270,7 @@ fn fill(member: &mut Member, rng: &mut Rng) {
         let mut sum = Demand::default();
         for _ in 0..1 + rng.below(20) {
             let command = put(rng);
-            sum.add(Demand::of(&command));
+            sum.add(command.demand());
             if !member.has_space(sum) {
                 member.drive();
                 member.settle();
@@ -295,15 +306,15 @@ fn fill_and_free(seed: u64) {
         member.settle();
         assert_eq!(member.results.get(&delete), Some(&true), "a deletion succeeds");
         let revision = member.machine.store().revision().0;
-        let compact = member.propose(Command::Compact { revision, physical: false });
+        let compact = member.propose(RaftCommand::Compact { revision, physical: false });
         member.drive();
         member.settle();
         assert_eq!(member.results.get(&compact), Some(&true), "a compaction succeeds");
         assert!(member.run_maintenance(), "a sweep and its checkpoints have their reserve");
         member.consensus.prepare();
         member.drive();
-        member.machine.look_for_room();
-        let more = Demand::of(&put(&mut rng));
+        member.machine.recheck_space();
+        let more = put(&mut rng).demand();
         assert!(member.has_space(more), "space was reclaimed");
         member.check();
     }
@@ -322,7 +333,7 @@ fn stall_and_resume(seed: u64) {
     let mut member = Member::open(&disk, segment);
     // A new member allocates its second segment only after some writes, when the tree may already
     // have taken the space.
-    while member.consensus.log().wal().upkeep().unwrap() {}
+    while member.consensus.log().wal().maintain().unwrap() {}
     let mut stalls = 0;
     for _ in 0..100_000 {
         put_or_wait(&mut member, &mut rng);
@@ -422,8 +433,8 @@ fn entries_wait_for_wal_space() {
 fn rule_7_28_a_request_is_admitted_if_it_stays_below_the_quota() {
     let mut member = Member::open(&Sim::new(1), 1 << 20);
     let value = vec![b'v'; 100].into();
-    let put = Command::Put(Put { key: "k".into(), value, ..Put::default() });
-    let demand = Demand::of(&put);
+    let put = RaftCommand::Put(Put { key: "k".into(), value, ..Put::default() });
+    let demand = put.demand();
     assert_eq!(demand.cost, 256 + 1 + 100);
     let limit = member.machine.store().bytes_in_use() + demand.cost;
     for (quota, passes) in [(limit + 1, true), (limit, false), (1, false)] {

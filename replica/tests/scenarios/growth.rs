@@ -14,11 +14,11 @@ use revd_api::authpb::Permission;
 use revd_api::authpb::permission::Type;
 use revd_disk::Sim;
 use revd_mvcc::{Compare, DeleteRange, Op, Put, Txn, Watch, WatchOptions};
-use revd_raft::{Config, Input, NodeId};
+use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::auth::{Change, KeyChange, Need, PasswordHash, ROOT, Secret, TokenKey};
 use revd_replica::{
-    Author, Caller, Command, Consensus, Decoded, Identity, Machine, RequestId, Retention, Settings,
-    entry, recover, v2,
+    Author, Caller, Consensus, DecodedEntry, Identity, Machine, RaftCommand, RequestId, Retention,
+    Settings, recover, v2,
 };
 
 const N: usize = 300;
@@ -50,7 +50,7 @@ impl Member {
         let opened = recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
         let (consensus, machine) = (opened.consensus, opened.machine);
         let mut member = Self { consensus, machine, counted: [0; 2] };
-        member.consensus.step(Input::Campaign).unwrap();
+        member.consensus.handle(RaftInput::Campaign).unwrap();
         member.apply_all();
         member
     }
@@ -64,7 +64,7 @@ impl Member {
         member.change(grant_role("ada", "role"));
         member.change(grant("role", "a", "b"));
         member.change(Change::Enable { secret: Secret::default() });
-        member.run(ROOT, Command::LeaseGrant { id: 1, ttl: 60 });
+        member.run(ROOT, RaftCommand::LeaseGrant { id: 1, ttl: 60 });
         member.counted = [0; 2];
         member
     }
@@ -79,7 +79,7 @@ impl Member {
 
     fn apply_all(&mut self) {
         loop {
-            let output = self.consensus.take();
+            let output = self.consensus.take_output();
             if output.persist.is_none() && output.committed.is_empty() {
                 return;
             }
@@ -87,8 +87,14 @@ impl Member {
                 self.consensus.done(persist.run().unwrap()).unwrap();
             }
             if !output.committed.is_empty() {
-                let applied = self.count(|machine| machine.apply(output.committed)).unwrap();
-                applied.answers.into_iter().for_each(|(_, result)| drop(result.unwrap()));
+                let applied = self
+                    .count(|machine| {
+                        machine
+                            .apply_entries(output.committed, &|_| true)
+                            .and_then(revd_replica::ApplyResult::complete)
+                    })
+                    .unwrap();
+                applied.responses.into_iter().for_each(|(_, result)| drop(result.unwrap()));
                 self.consensus.applied(self.machine.applied().index, None).unwrap();
             }
         }
@@ -102,19 +108,19 @@ impl Member {
     }
 
     /// Applies a command, which must succeed, as a batch of its own.
-    fn run(&mut self, user: &str, command: Command) {
+    fn run(&mut self, user: &str, command: RaftCommand) {
         let (author, request) = (Author::from(&self.caller(user)), RequestId(1));
-        let bytes = entry::encode(&command, request, &author);
-        self.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let bytes = command.encode(request, &author);
+        self.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         self.apply_all();
     }
 
     fn change(&mut self, change: Change) {
-        self.run(ROOT, Command::Auth(change));
+        self.run(ROOT, RaftCommand::Auth(change));
     }
 
     fn txn(&mut self, compare: Vec<Compare>, success: Vec<Op>) {
-        self.run("ada", Command::Txn(Txn { compare, success, failure: Vec::new() }));
+        self.run("ada", RaftCommand::Txn(Txn { compare, success, failure: Vec::new() }));
     }
 }
 
@@ -182,7 +188,7 @@ fn permissions_of_a_role_that_is_in_use() {
     assert_linear(|member, count| {
         for n in 0..count {
             member.change(grant("role", &name("k", n), ""));
-            member.run("ada", Command::Put(put(name("k", n), 0)));
+            member.run("ada", RaftCommand::Put(put(name("k", n), 0)));
         }
         for n in 0..count {
             let (key, range_end) = (name("k", n).into(), Bytes::new());
@@ -198,7 +204,7 @@ fn roles_of_a_user_that_is_active() {
             member.change(Change::AddRole { name: name("r", n) });
             member.change(grant(&name("r", n), &name("k", n), ""));
             member.change(grant_role("ada", &name("r", n)));
-            member.run("ada", Command::Put(put(name("k", n), 0)));
+            member.run("ada", RaftCommand::Put(put(name("k", n), 0)));
         }
         for n in 0..count {
             member.change(Change::RevokeRole { user: "ada".into(), role: name("r", n) });
@@ -213,7 +219,7 @@ fn holders_of_a_role_that_changes() {
             member.change(add_user(&name("u", n)));
             member.change(grant_role(&name("u", n), "role"));
             member.change(grant("role", "a", "b"));
-            member.run(&name("u", n), Command::Put(put("a".into(), 0)));
+            member.run(&name("u", n), RaftCommand::Put(put("a".into(), 0)));
         }
         member.change(Change::DeleteRole { name: "role".into() });
     });
@@ -224,21 +230,21 @@ fn keys_of_a_lease_that_is_renewed() {
     assert_linear(|member, count| {
         let ada = member.caller("ada");
         for n in 0..count {
-            member.run("ada", Command::Put(put(name("a", n), 1)));
+            member.run("ada", RaftCommand::Put(put(name("a", n), 1)));
             let renew = |machine: &mut Machine| {
                 machine.permissions().auth().check(&ada, &Need::WriteLeased(1), &machine.view())
             };
             assert_eq!(member.count(renew).unwrap(), Ok(()));
         }
-        member.run("ada", Command::LeaseRevoke { id: 1 });
+        member.run("ada", RaftCommand::LeaseRevoke { id: 1 });
     });
 }
 
 #[test]
 fn denied_requests_on_a_lease_with_many_keys() {
     assert_linear(|member, count| {
-        (0..count).for_each(|n| member.run(ROOT, Command::Put(put(name("a", n), 1))));
-        member.run(ROOT, Command::Put(put("forbidden".into(), 1)));
+        (0..count).for_each(|n| member.run(ROOT, RaftCommand::Put(put(name("a", n), 1))));
+        member.run(ROOT, RaftCommand::Put(put("forbidden".into(), 1)));
         for caller in [member.caller("ada"), Caller::Anonymous].iter().cycle().take(count) {
             let renew = |machine: &mut Machine| {
                 machine.permissions().auth().check(caller, &Need::WriteLeased(1), &machine.view())
@@ -252,10 +258,10 @@ fn denied_requests_on_a_lease_with_many_keys() {
 fn leases() {
     assert_linear(|member, count| {
         for n in 2..count {
-            member.run("ada", Command::LeaseGrant { id: n as i64, ttl: 60 });
-            member.run("ada", Command::Put(put(name("a", n), n as i64)));
+            member.run("ada", RaftCommand::LeaseGrant { id: n as i64, ttl: 60 });
+            member.run("ada", RaftCommand::Put(put(name("a", n), n as i64)));
         }
-        (2..count).for_each(|n| member.run("ada", Command::LeaseRevoke { id: n as i64 }));
+        (2..count).for_each(|n| member.run("ada", RaftCommand::LeaseRevoke { id: n as i64 }));
     });
 }
 
@@ -263,12 +269,12 @@ fn leases() {
 fn keys_and_versions_of_one_key() {
     assert_linear(|member, count| {
         for n in 0..count {
-            member.run("ada", Command::Put(put(name("a", n), 0)));
-            member.run("ada", Command::Put(put("a".into(), 0)));
+            member.run("ada", RaftCommand::Put(put(name("a", n), 0)));
+            member.run("ada", RaftCommand::Put(put("a".into(), 0)));
         }
         for n in 0..count {
             let delete = DeleteRange { key: name("a", n).into(), ..DeleteRange::default() };
-            member.run("ada", Command::DeleteRange(delete));
+            member.run("ada", RaftCommand::DeleteRange(delete));
         }
     });
 }
@@ -293,7 +299,7 @@ fn watches() {
             let range_end = if n % 2 == 0 { Bytes::new() } else { name("a", n + 1).into() };
             let watch = Watch { key: name("a", n).into(), range_end, ..Watch::default() };
             member.count(|_| (stream.create(watch), respond()));
-            member.run("ada", Command::Put(put(name("a", n), 0)));
+            member.run("ada", RaftCommand::Put(put(name("a", n), 0)));
             member.count(|_| respond());
         }
         for n in 0..count {
@@ -310,7 +316,8 @@ fn children_of_a_v2_directory() {
         let deletes = (0..count).map(|n| v2::Delete { path: path(n), ..v2::Delete::default() });
         for operation in writes.map(v2::Operation::Write).chain(deletes.map(v2::Operation::Delete))
         {
-            member.run(ROOT, Command::V2(Box::new(v2::Change { at: v2::Moment(5), operation })));
+            member
+                .run(ROOT, RaftCommand::V2(Box::new(v2::Change { at: v2::Moment(5), operation })));
         }
     });
 }
@@ -320,7 +327,10 @@ fn token_keys() {
     assert_linear(|member, count| {
         for n in 0..count {
             let public = name(&"k".repeat(26), n).as_bytes().try_into().unwrap();
-            member.run(ROOT, KeyChange::Register(TokenKey::new(public, 7, 0, 1)).into());
+            member.run(
+                ROOT,
+                RaftCommand::TokenKey(KeyChange::Register(TokenKey::new(public, 7, 0, 1))),
+            );
         }
     });
 }

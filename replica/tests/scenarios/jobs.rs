@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{Config, Index, Input, NodeId};
+use revd_raft::{Config, Index, NodeId, RaftInput};
 use revd_replica::{
-    Author, Command, Decoded, Identity, Job, JobDone, Machine, Member, Opened, RequestId,
-    Retention, Settings, entry, recover,
+    Author, DecodedEntry, Identity, Job, JobDone, Machine, Member, Opened, RaftCommand, RequestId,
+    Retention, Settings, recover,
 };
 
 /// A single member that has put a key twice, and has compacted the first revision.
@@ -25,13 +25,13 @@ fn open() -> Opened {
         seed: 1,
     };
     let mut member = recover::open(Arc::new(Sim::new(1)), Path::new("data"), settings).unwrap();
-    member.consensus.step(Input::Campaign).unwrap();
-    let put = || Command::Put(Put { key: "key".into(), ..Put::default() });
+    member.consensus.handle(RaftInput::Campaign).unwrap();
+    let put = || RaftCommand::Put(Put { key: "key".into(), ..Put::default() });
     drive(&mut member);
-    for command in [put(), put(), Command::Compact { revision: 3, physical: true }] {
+    for command in [put(), put(), RaftCommand::Compact { revision: 3, physical: true }] {
         let (author, request) = (Author::default(), RequestId(1));
-        let bytes = entry::encode(&command, request, &author);
-        member.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let bytes = command.encode(request, &author);
+        member.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         drive(&mut member);
     }
     member
@@ -40,14 +40,17 @@ fn open() -> Opened {
 /// Makes the proposals durable and applies them.
 fn drive(Opened { consensus, machine, .. }: &mut Opened) {
     loop {
-        let output = consensus.take();
+        let output = consensus.take_output();
         if output.persist.is_none() && output.committed.is_empty() {
             break;
         }
         if let Some(persist) = output.persist {
             consensus.done(persist.run().unwrap()).unwrap();
         }
-        let application = machine.apply(output.committed).unwrap();
+        let application = machine
+            .apply_entries(output.committed, &|_| true)
+            .and_then(revd_replica::ApplyResult::complete)
+            .unwrap();
         consensus.applied(machine.applied().index, application.reconfigured).unwrap();
     }
 }

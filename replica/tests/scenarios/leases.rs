@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::{LeaseId, Put, Range};
-use revd_raft::{Config, Input, NodeId};
+use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::lease::lessor::{self, CHECKPOINT_INTERVAL};
 use revd_replica::{
-    AlarmAction, AlarmType, Author, Command, Consensus, Decoded, Due, Identity, LeaseChange,
-    Lessor, Machine, Now, Renewal, RequestId, Retention, Settings, entry, recover,
+    AlarmAction, AlarmType, Author, Consensus, DecodedEntry, Due, Identity, LeaseChange, Lessor,
+    Machine, Now, RaftCommand, Renewal, RequestId, Retention, Settings, recover,
 };
 
 const SECOND: u64 = 1_000_000_000;
@@ -51,7 +51,7 @@ impl Member {
             lessor: Lessor::new(options(), opened.leases),
             next_request: 1,
         };
-        member.consensus.step(Input::Campaign).unwrap();
+        member.consensus.handle(RaftInput::Campaign).unwrap();
         member.drive(Now(0));
         member
     }
@@ -59,13 +59,17 @@ impl Member {
     /// Persists and applies all proposals.
     fn drive(&mut self, now: Now) {
         loop {
-            let output = self.consensus.take();
+            let output = self.consensus.take_output();
             let is_idle = output.persist.is_none() && output.committed.is_empty();
             if let Some(persist) = output.persist {
                 self.consensus.done(persist.run().unwrap()).unwrap();
             }
             if !output.committed.is_empty() {
-                let application = self.machine.apply(output.committed).unwrap();
+                let application = self
+                    .machine
+                    .apply_entries(output.committed, &|_| true)
+                    .and_then(revd_replica::ApplyResult::complete)
+                    .unwrap();
                 let applied = self.machine.applied().index;
                 self.consensus.applied(applied, None).unwrap();
                 for change in application.leases {
@@ -91,16 +95,16 @@ impl Member {
         }
     }
 
-    fn execute(&mut self, command: Command, now: Now) {
+    fn execute(&mut self, command: RaftCommand, now: Now) {
         self.propose(command);
         self.drive(now);
     }
 
-    fn propose(&mut self, command: Command) {
+    fn propose(&mut self, command: RaftCommand) {
         let (author, request) = (Author::default(), RequestId(self.next_request));
         self.next_request += 1;
-        let bytes = entry::encode(&command, request, &author);
-        self.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let bytes = command.encode(request, &author);
+        self.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
     }
 
     /// Advances the clock in steps of 1 s, and proposes whatever is due.
@@ -109,23 +113,23 @@ impl Member {
             let now = Now(second * SECOND);
             while let Due::Propose { expired, checkpoints, term } = self.lessor.due(now) {
                 for id in expired {
-                    self.execute(Command::LeaseExpire { id, term }, now);
+                    self.execute(RaftCommand::LeaseExpire { id, term }, now);
                 }
-                self.execute(Command::LeaseCheckpoint { remaining: checkpoints, term }, now);
+                self.execute(RaftCommand::LeaseCheckpoint { remaining: checkpoints, term }, now);
             }
         }
     }
 
     fn grant(&mut self, id: i64, ttl: i64, keys: &[&'static str]) {
-        self.execute(Command::LeaseGrant { id, ttl }, Now(0));
+        self.execute(RaftCommand::LeaseGrant { id, ttl }, Now(0));
         for key in keys {
             let put = Put { key: (*key).into(), lease: id, ..Put::default() };
-            self.execute(Command::Put(put), Now(0));
+            self.execute(RaftCommand::Put(put), Now(0));
         }
     }
 
     fn corrupt(&mut self, action: AlarmAction, now: Now) {
-        self.execute(Command::Alarm { action, member: 7, alarm: AlarmType::Corrupt }, now);
+        self.execute(RaftCommand::Alarm { action, member: 7, alarm: AlarmType::Corrupt }, now);
     }
 
     fn revision(&self) -> i64 {
@@ -145,7 +149,7 @@ fn rule_6_22_and_6_24_a_restart_keeps_the_checkpointed_ttl() {
     let Renewal::Checkpointed { term } = member.lessor.renew(6, now) else {
         panic!("the checkpoint would outlive the renewal")
     };
-    member.execute(Command::LeaseCheckpoint { remaining: vec![(6, 0)], term }, now);
+    member.execute(RaftCommand::LeaseCheckpoint { remaining: vec![(6, 0)], term }, now);
     assert_eq!(member.lessor.renew(6, now), Renewal::Renewed(1000));
 
     drop(member);
@@ -184,7 +188,7 @@ fn rule_6_7_leases_that_expire_together_get_one_revision_each() {
         let store = member.machine.store();
         let due = member.lessor.due_by_keys(now, |id| store.lease_key_count(LeaseId(id)));
         let Due::Propose { expired, term, .. } = due else { break };
-        expired.into_iter().for_each(|id| member.propose(Command::LeaseExpire { id, term }));
+        expired.into_iter().for_each(|id| member.propose(RaftCommand::LeaseExpire { id, term }));
         member.drive(now);
         writes += 1;
     }
@@ -208,14 +212,14 @@ fn rule_6_25_a_deposed_leaders_proposals_have_no_effect() {
     member.grant(5, 10, &["a"]);
     let term = member.consensus.status().term.0;
     for over in [term - 1, term + 1] {
-        member.execute(Command::LeaseExpire { id: 5, term: over }, Now(0));
+        member.execute(RaftCommand::LeaseExpire { id: 5, term: over }, Now(0));
         let remaining = vec![(5, 3)];
-        member.execute(Command::LeaseCheckpoint { remaining, term: over }, Now(0));
+        member.execute(RaftCommand::LeaseCheckpoint { remaining, term: over }, Now(0));
     }
     assert_eq!((member.revision(), member.lessor.len()), (2, 1));
     assert_eq!(member.machine.view().lease_keys(LeaseId(5)).unwrap().len(), 1);
     assert_eq!(member.lessor.renew(5, Now(0)), Renewal::Renewed(10), "not checkpointed");
-    member.execute(Command::LeaseExpire { id: 5, term }, Now(0));
+    member.execute(RaftCommand::LeaseExpire { id: 5, term }, Now(0));
     assert_eq!((member.revision(), member.lessor.len()), (3, 0));
 }
 
@@ -243,7 +247,7 @@ fn rule_7_38_a_checkpointed_lease_is_renewed_under_a_corrupt_alarm() {
     let Renewal::Checkpointed { term } = member.lessor.renew(5, now) else {
         panic!("it was checkpointed after 300 seconds")
     };
-    member.execute(Command::LeaseCheckpoint { remaining: vec![(5, 0)], term }, now);
+    member.execute(RaftCommand::LeaseCheckpoint { remaining: vec![(5, 0)], term }, now);
     assert_eq!(member.lessor.renew(5, now), Renewal::Renewed(1000));
     // Later checkpoints are still made.
     member.run(400..=800);

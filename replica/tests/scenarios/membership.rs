@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{Config, Configuration, Input, NodeId, Refused};
+use revd_raft::{Config, Configuration, NodeId, RaftError, RaftInput};
 use revd_replica::recovery::force_new_cluster;
 use revd_replica::{
-    Answer, Author, Command, Decoded, Identity, Job, JobDone, Member, Membership, OpenError,
-    Rejected, RequestId, Retention, Settings, entry, recover,
+    Author, CommandResponse, DecodedEntry, Identity, Job, JobDone, Member, Membership, OpenError,
+    RaftCommand, Rejected, RequestId, Retention, Settings, recover,
 };
 
 const FIRST_MEMBER: u64 = 1;
@@ -50,31 +50,31 @@ impl SingleVoter {
         let settings = settings(vec![member(FIRST_MEMBER, 1, false)]);
         let opened = recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
         let mut voter = Self { member: opened, requests: 0 };
-        voter.member.consensus.step(Input::Campaign).unwrap();
+        voter.member.consensus.handle(RaftInput::Campaign).unwrap();
         voter.drive();
         voter
     }
 
     /// Proposes a command, applies it, and returns the result.
-    fn get(&mut self, command: Command) -> Result<Answer, Rejected> {
+    fn get(&mut self, command: RaftCommand) -> Result<CommandResponse, Rejected> {
         self.propose(command).expect("the leader accepts it");
         let mut answers = self.drive();
         assert_eq!(answers.len(), 1);
         answers.remove(0)
     }
 
-    fn propose(&mut self, command: Command) -> Result<(), Refused> {
+    fn propose(&mut self, command: RaftCommand) -> Result<(), RaftError> {
         self.requests += 1;
         let (request, author) = (RequestId(self.requests), Author::default());
-        let bytes = entry::encode(&command, request, &author);
-        self.member.consensus.propose(bytes, Decoded { request, author, command })
+        let bytes = command.encode(request, &author);
+        self.member.consensus.submit(bytes, DecodedEntry { request, author, command })
     }
 
     /// Proposes an invalid change. Raft rejects it if it can detect the error; otherwise the state
     /// machine does. In both cases nothing may change.
     fn assert_rejected(&mut self, change: Membership, why: Rejected) {
         let before = self.configuration();
-        if self.propose(Command::Membership(change.clone())).is_ok() {
+        if self.propose(RaftCommand::Membership(change.clone())).is_ok() {
             let lines: Vec<_> =
                 self.drive().into_iter().map(|answer| answer.unwrap_err()).collect();
             assert_eq!(lines, [why], "{change:?}");
@@ -82,23 +82,28 @@ impl SingleVoter {
         assert_eq!(self.configuration(), before, "{change:?}");
     }
 
-    fn change(&mut self, change: Membership) -> Result<Answer, Rejected> {
-        self.get(Command::Membership(change))
+    fn change(&mut self, change: Membership) -> Result<CommandResponse, Rejected> {
+        self.get(RaftCommand::Membership(change))
     }
 
-    fn drive(&mut self) -> Vec<Result<Answer, Rejected>> {
+    fn drive(&mut self) -> Vec<Result<CommandResponse, Rejected>> {
         let mut answers = Vec::new();
         loop {
-            let output = self.member.consensus.take();
+            let output = self.member.consensus.take_output();
             let idle = output.persist.is_none() && output.committed.is_empty();
             if let Some(persist) = output.persist {
                 self.member.consensus.done(persist.run().unwrap()).unwrap();
             }
             if !output.committed.is_empty() {
-                let application = self.member.machine.apply(output.committed).unwrap();
+                let application = self
+                    .member
+                    .machine
+                    .apply_entries(output.committed, &|_| true)
+                    .and_then(revd_replica::ApplyResult::complete)
+                    .unwrap();
                 let applied = self.member.machine.applied().index;
                 self.member.consensus.applied(applied, application.reconfigured).unwrap();
-                answers.extend(application.answers.into_iter().map(|(_, a)| a.map(|a| a.answer)));
+                answers.extend(application.responses.into_iter().map(|(_, a)| a.map(|a| a.answer)));
             }
             if idle {
                 return answers;
@@ -137,7 +142,7 @@ fn learners_are_added_and_removed() {
 }
 
 #[test]
-fn rule_9_9_a_removed_id_is_never_reused() {
+fn a_removed_id_is_never_reused() {
     let disk = Sim::new(2);
     let mut voter = SingleVoter::open(&disk);
     voter.change(Membership::Add(member(2, 2, true))).unwrap();
@@ -152,7 +157,7 @@ fn rule_9_9_a_removed_id_is_never_reused() {
 }
 
 #[test]
-fn rule_9_2_ids_and_peer_urls_are_unique() {
+fn ids_and_peer_urls_are_unique() {
     let mut voter = SingleVoter::open(&Sim::new(3));
     voter.change(Membership::Add(member(2, 2, true))).unwrap();
     let invalid = [
@@ -172,7 +177,7 @@ fn peer_urls_change_without_a_configuration_change() {
     voter.change(Membership::Add(member(2, 2, true))).unwrap();
     let update = |member, port: u16| {
         let peer_urls = vec![format!("http://127.0.0.1:{port}")];
-        Command::MemberUpdate { member, peer_urls }
+        RaftCommand::MemberUpdate { member, peer_urls }
     };
     voter.get(update(2, 5)).unwrap();
     assert_eq!(voter.member.machine.members().get(2), Some(&member(2, 5, true)));
@@ -203,8 +208,8 @@ fn a_joining_member_starts_empty() {
     assert_eq!(opened.machine.configuration(), &Configuration::default());
     assert_eq!(opened.machine.members().iter().count(), 0);
     let mut consensus = opened.consensus;
-    consensus.step(Input::Tick).unwrap();
-    assert!(consensus.take().messages.is_empty(), "there is no other member");
+    consensus.handle(RaftInput::Tick).unwrap();
+    assert!(consensus.take_output().messages.is_empty(), "there is no other member");
 }
 
 /// Delivers messages between two members until there are none left.
@@ -214,7 +219,7 @@ fn exchange(one: &mut recover::Opened, other: &mut recover::Opened) {
         let mut sent = Vec::new();
         let mut moved = false;
         for member in [&mut *one, &mut *other] {
-            let output = member.consensus.take();
+            let output = member.consensus.take_output();
             moved |= output.persist.is_some() || !output.committed.is_empty();
             if let Some(persist) = output.persist {
                 member.consensus.done(persist.run().unwrap()).unwrap();
@@ -226,7 +231,11 @@ fn exchange(one: &mut recover::Opened, other: &mut recover::Opened) {
                 }
             }
             if !output.committed.is_empty() {
-                let application = member.machine.apply(output.committed).unwrap();
+                let application = member
+                    .machine
+                    .apply_entries(output.committed, &|_| true)
+                    .and_then(revd_replica::ApplyResult::complete)
+                    .unwrap();
                 let applied = member.machine.applied().index;
                 member.consensus.applied(applied, application.reconfigured).unwrap();
             }
@@ -235,7 +244,7 @@ fn exchange(one: &mut recover::Opened, other: &mut recover::Opened) {
         quiet = if moved || !sent.is_empty() { 0 } else { quiet + 1 };
         for message in sent {
             let to = if message.to.0 == FIRST_MEMBER { &mut *one } else { &mut *other };
-            to.consensus.step(Input::Message(message)).unwrap();
+            to.consensus.handle(RaftInput::Message(message)).unwrap();
         }
     }
 }
@@ -251,10 +260,10 @@ fn a_joining_member_gets_the_bootstrap_entry_from_the_log() {
     let joining = settings_of(2, Vec::new());
     let opened = recover::open(Arc::new(Sim::new(8)), Path::new("data"), joining);
     let mut joiner = opened.unwrap();
-    voter.propose(Command::Membership(Membership::Add(member(2, 2, false)))).unwrap();
+    voter.propose(RaftCommand::Membership(Membership::Add(member(2, 2, false)))).unwrap();
     for _ in 0..30 {
-        voter.member.consensus.step(Input::Tick).unwrap();
-        joiner.consensus.step(Input::Tick).unwrap();
+        voter.member.consensus.handle(RaftInput::Tick).unwrap();
+        joiner.consensus.handle(RaftInput::Tick).unwrap();
         exchange(&mut voter.member, &mut joiner);
     }
     assert_eq!(joiner.machine.applied(), voter.member.machine.applied());
@@ -275,7 +284,7 @@ fn a_cluster_is_bootstrapped_once() {
 fn without_quorum(disk: &Sim) {
     let mut voter = SingleVoter::open(disk);
     let put = |key: &'static str| {
-        Command::Put(Put { key: key.into(), value: "v".into(), ..Put::default() })
+        RaftCommand::Put(Put { key: key.into(), value: "v".into(), ..Put::default() })
     };
     voter.get(put("a")).unwrap();
     voter.checkpoint();
@@ -296,7 +305,7 @@ fn survive(disk: &Sim) -> Result<Option<force_new_cluster::Survival>, OpenError>
 /// Checks that the survivor is the only member, has all entries, and accepts writes.
 fn assert_survived(disk: &Sim) {
     let mut voter = SingleVoter::open(disk);
-    assert_eq!(voter.configuration(), Configuration::lone(NodeId(FIRST_MEMBER)));
+    assert_eq!(voter.configuration(), Configuration::single_voter(NodeId(FIRST_MEMBER)));
     let members = voter.member.machine.members();
     let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
     assert_eq!(ids, [FIRST_MEMBER]);
@@ -304,7 +313,7 @@ fn assert_survived(disk: &Sim) {
     assert!(members.generation() > 0);
     assert_eq!(voter.member.machine.view().key_count(), 5);
     let more = Put { key: "f".into(), value: "v".into(), ..Put::default() };
-    voter.get(Command::Put(more)).unwrap();
+    voter.get(RaftCommand::Put(more)).unwrap();
 }
 
 #[test]

@@ -191,7 +191,7 @@ fn write_legacy_tree(disk: &Sim, founders: u64) {
     founders.into_iter().for_each(|founder| members.put(&mut store, founder).unwrap());
     store.publish();
     let checkpoint = store.checkpoint(&meta.encode()).unwrap().expect("there are members");
-    store.checkpointed(checkpoint.write().unwrap());
+    store.finish_checkpoint(checkpoint.write().unwrap());
 }
 
 #[test]

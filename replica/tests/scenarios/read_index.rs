@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::{Lease, Put};
-use revd_raft::{Body, Config, Input, Message, NodeId, RoleChange};
+use revd_raft::{Config, NodeId, RaftInput, RaftMessage, RoleChange, Rpc};
 use revd_replica::consensus::reads::ASK_AGAIN;
 use revd_replica::{
-    Author, Command, Decoded, Identity, Leases, Member, Now, Reads, RequestId, Retention, Settings,
-    entry, lessor, recover,
+    Author, DecodedEntry, Identity, Leases, Member, Now, RaftCommand, Reads, RequestId, Retention,
+    Settings, lessor, recover,
 };
 
 const MS: u64 = 1_000_000;
@@ -33,7 +33,7 @@ struct Node {
     leases: Leases<&'static str>,
     member: recover::Opened,
     reads: Reads<&'static str>,
-    out: Vec<Message>,
+    out: Vec<RaftMessage>,
     /// The reads that were served, each with the revision that it saw.
     served: Vec<(&'static str, i64)>,
 }
@@ -73,7 +73,7 @@ impl Node {
         self.reads.ask(&mut self.member.consensus, self.now).unwrap();
         self.leases.expire(&mut self.member.consensus, self.now);
         loop {
-            let output = self.member.consensus.take();
+            let output = self.member.consensus.take_output();
             let idle =
                 output.persist.is_none() && output.committed.is_empty() && output.reads.is_empty();
             self.role = output.role.unwrap_or(self.role);
@@ -86,7 +86,12 @@ impl Node {
             }
             self.out.extend(output.messages);
             if !output.committed.is_empty() {
-                let application = self.member.machine.apply(output.committed).unwrap();
+                let application = self
+                    .member
+                    .machine
+                    .apply_entries(output.committed, &|_| true)
+                    .and_then(revd_replica::ApplyResult::complete)
+                    .unwrap();
                 let applied = self.member.machine.applied().index;
                 self.member.consensus.applied(applied, application.reconfigured).unwrap();
                 let (changes, begun) = (application.leases, application.term_begun);
@@ -109,9 +114,9 @@ impl Node {
 
     fn put(&mut self, value: &'static str) {
         let put = Put { key: "key".into(), value: value.into(), ..Put::default() };
-        let (request, author, command) = (RequestId(1), Author::default(), Command::Put(put));
-        let bytes = entry::encode(&command, request, &author);
-        self.member.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let (request, author, command) = (RequestId(1), Author::default(), RaftCommand::Put(put));
+        let bytes = command.encode(request, &author);
+        self.member.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         self.drive();
     }
 
@@ -144,8 +149,8 @@ fn pass(from: &mut Node, to: &mut Node, appends: bool) -> usize {
     from.out = rest;
     let count = arriving.len();
     for message in arriving {
-        if appends || !matches!(message.body, Body::Append { .. }) {
-            to.member.consensus.step(Input::Message(message)).unwrap();
+        if appends || !matches!(message.body, Rpc::Append { .. }) {
+            to.member.consensus.handle(RaftInput::Message(message)).unwrap();
             to.drive();
         }
     }
@@ -155,7 +160,7 @@ fn pass(from: &mut Node, to: &mut Node, appends: bool) -> usize {
 /// Three members, of which the first is the leader.
 fn cluster(disks: &[Sim; 3]) -> [Node; 3] {
     let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Node::open(&disks[id as usize - 1], id));
-    one.member.consensus.step(Input::Campaign).unwrap();
+    one.member.consensus.handle(RaftInput::Campaign).unwrap();
     one.drive();
     for _ in 0..4 {
         exchange(&mut one, &mut two);
@@ -205,7 +210,7 @@ fn a_read_after_a_restart_sees_what_was_acknowledged_before_it() {
 
     // Member 2 hears from the leader, and a client reads from member 2.
     while one.out.is_empty() {
-        one.member.consensus.step(Input::Tick).unwrap();
+        one.member.consensus.handle(RaftInput::Tick).unwrap();
         one.drive();
     }
     pass(&mut one, &mut two, false);
@@ -215,7 +220,7 @@ fn a_read_after_a_restart_sees_what_was_acknowledged_before_it() {
     pass(&mut one, &mut two, false);
     // The leader finds out that member 2 lacks the lost appends.
     for _ in 0..50 {
-        one.member.consensus.step(Input::Tick).unwrap();
+        one.member.consensus.handle(RaftInput::Tick).unwrap();
         one.drive();
         exchange(&mut one, &mut two);
     }
@@ -262,7 +267,7 @@ fn a_confirmation_from_before_a_short_freeze_is_trusted_once() {
 #[test]
 fn a_leader_frozen_before_its_first_commit_confirms_before_it_renews() {
     let [mut one, mut two] = [1, 2].map(|id| Node::open(&Sim::new(id), id));
-    one.member.consensus.step(Input::Campaign).unwrap();
+    one.member.consensus.handle(RaftInput::Campaign).unwrap();
     one.drive();
     while !one.leases.lessor().is_leading() {
         assert!(pass(&mut one, &mut two, true) > 0, "the election makes progress");

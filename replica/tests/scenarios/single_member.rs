@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{Config, Input, Message, NodeId};
+use revd_raft::{Config, NodeId, RaftInput, RaftMessage};
 use revd_replica::job::PersistJob;
 use revd_replica::{
-    Author, Command, Committed, Decoded, Identity, JobDone, Member, Membership, Opened, RequestId,
-    Retention, Settings, SingleMemberReads, entry, recover,
+    Author, Committed, DecodedEntry, Identity, JobDone, Member, Membership, Opened, RaftCommand,
+    RequestId, Retention, Settings, SingleMemberReads, recover,
 };
 use revd_sim::Chance;
 
@@ -50,26 +50,31 @@ impl Node {
     }
 
     /// Proposes a command. A rejection does not matter, because more proposals follow.
-    fn propose(&mut self, command: Command) {
+    fn propose(&mut self, command: RaftCommand) {
         let (author, request) = (Author::default(), RequestId(1));
-        let bytes = entry::encode(&command, request, &author);
-        let _ = self.opened.consensus.propose(bytes, Decoded { request, author, command });
+        let bytes = command.encode(request, &author);
+        let _ = self.opened.consensus.submit(bytes, DecodedEntry { request, author, command });
     }
 
     fn put(&mut self) {
-        self.propose(Command::Put(Put { key: "key".into(), ..Put::default() }));
+        self.propose(RaftCommand::Put(Put { key: "key".into(), ..Put::default() }));
     }
 
     /// One iteration of the driver loop. Committed entries are applied only in the next one,
     /// because other members may learn earlier that they are committed.
-    fn drive(&mut self, sent: &mut Vec<Message>) {
+    fn drive(&mut self, sent: &mut Vec<RaftMessage>) {
         if !self.unapplied.is_empty() {
             let committed = std::mem::take(&mut self.unapplied);
-            let application = self.opened.machine.apply(committed).unwrap();
+            let application = self
+                .opened
+                .machine
+                .apply_entries(committed, &|_| true)
+                .and_then(revd_replica::ApplyResult::complete)
+                .unwrap();
             let applied = self.opened.machine.applied().index;
             self.opened.consensus.applied(applied, application.reconfigured).unwrap();
         }
-        let output = self.opened.consensus.take();
+        let output = self.opened.consensus.take_output();
         self.fast_path.look(&self.opened.consensus, self.opened.machine.applied());
         for job in output.jobs {
             if let JobDone::Log(done) = job.run().unwrap() {
@@ -94,7 +99,7 @@ fn join_and_leave(seed: u64) -> [u32; 2] {
     let mut rng = Chance::new(seed);
     let mut members =
         [Node::open(1, vec![member(1, false)], seed), Node::open(2, Vec::new(), seed)];
-    members[0].opened.consensus.step(Input::Campaign).unwrap();
+    members[0].opened.consensus.handle(RaftInput::Campaign).unwrap();
     let is_learner = rng.below(2) == 0;
     let (mut sent, mut found) = (Vec::new(), [0; 2]);
     for step in 0..600 {
@@ -103,12 +108,12 @@ fn join_and_leave(seed: u64) -> [u32; 2] {
             0..5 => members[at].drive(&mut sent),
             5..8 => members[at].write(),
             8..13 if !sent.is_empty() => {
-                let message: Message = sent.remove(rng.below(sent.len() as u64) as usize);
+                let message: RaftMessage = sent.remove(rng.below(sent.len() as u64) as usize);
                 let to = &mut members[message.to.0 as usize - 1].opened.consensus;
-                let _ = to.step(Input::Message(message));
+                let _ = to.handle(RaftInput::Message(message));
             }
             13 => members[at].put(),
-            14 => drop(members[at].opened.consensus.step(Input::Tick)),
+            14 => drop(members[at].opened.consensus.handle(RaftInput::Tick)),
             _ if step < 100 => {}
             _ => {
                 let change = match step {
@@ -117,7 +122,7 @@ fn join_and_leave(seed: u64) -> [u32; 2] {
                 };
                 members
                     .iter_mut()
-                    .for_each(|node| node.propose(Command::Membership(change.clone())));
+                    .for_each(|node| node.propose(RaftCommand::Membership(change.clone())));
             }
         }
         let [first, second] = members.each_ref().map(|node| node.opened.machine.applied().index);

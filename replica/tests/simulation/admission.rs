@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use revd_replica::job::PersistJob;
 use revd_replica::{
-    Alarm, AlarmAction, AlarmType, Command, Demand, Fatal, Now, SpaceAlarm, Verdict,
+    Alarm, AlarmAction, AlarmType, Demand, Fatal, Now, RaftCommand, SpaceAlarm, Verdict,
 };
 
 use crate::driver::Driver;
@@ -107,7 +107,7 @@ impl Driver {
             Verdict::Clear => AlarmAction::Deactivate,
         };
         let Alarm { member, alarm } = self.space_alarm();
-        self.propose_internal(Command::Alarm { action, member, alarm });
+        self.propose_internal(RaftCommand::Alarm { action, member, alarm });
         self.drive(now)
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Range, Ranged, ReadError, Txn};
 use revd_replica::auth::{Change, Refused};
 use revd_replica::{
-    Alarm, AlarmAction, Applied, Caller, Command, Fatal, Membership, Rejected, RequestId,
+    Alarm, AlarmAction, Applied, Caller, Fatal, Membership, RaftCommand, Rejected, RequestId,
 };
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
@@ -58,7 +58,7 @@ pub(crate) struct Call {
 pub(crate) enum What {
     Write {
         request: RequestId,
-        command: Command,
+        command: RaftCommand,
     },
     Read {
         range: Range,
@@ -109,7 +109,7 @@ impl World {
     /// Sends an operator's command to a random member. Returns false if that member is down. The
     /// leader may drop a forwarded command without a response, so once a response is required the
     /// command goes directly to the leader, as in the server.
-    pub(crate) fn operator_call(&mut self, command: Command) -> bool {
+    pub(crate) fn operator_call(&mut self, command: RaftCommand) -> bool {
         let random_member = self.rng.place(self.members.len());
         let is_settled = self.clients.settled.is_some();
         let idx = self.leader().filter(|_| is_settled).unwrap_or(random_member);
@@ -190,7 +190,7 @@ impl World {
         if self.rng.permille(self.plan.compactions) {
             let back = self.rng.below(60) as i64;
             let revision = (self.members[idx].driver().machine.view().revision().0 - back).max(1);
-            return self.write(Command::Compact { revision, physical: false });
+            return self.write(RaftCommand::Compact { revision, physical: false });
         }
         if self.changes_users() {
             let command = self.change_of_users();
@@ -210,7 +210,7 @@ impl World {
                 None => self.grant(),
             },
             62..63 => match self.clients.known_lease(&mut self.rng) {
-                Some(id) => self.write(Command::LeaseRevoke { id }),
+                Some(id) => self.write(RaftCommand::LeaseRevoke { id }),
                 None => self.grant(),
             },
             63..85 => What::Read { range: self.range(), linearizable: true },
@@ -224,16 +224,16 @@ impl World {
         }
     }
 
-    fn write(&mut self, command: Command) -> What {
+    fn write(&mut self, command: RaftCommand) -> What {
         What::Write { request: self.oracle.issue(), command }
     }
 
     /// The operator clears the alarms once every disk has space.
-    fn clear_alarm(&mut self) -> Option<Command> {
+    fn clear_alarm(&mut self) -> Option<RaftCommand> {
         let full = self.members.iter().any(|member| member.is_faulty);
         let standing = self.oracle.model.alarms.first().copied();
         let Alarm { member, alarm } = standing.filter(|_| !full && self.rng.permille(300))?;
-        Some(Command::Alarm { action: AlarmAction::Deactivate, member, alarm })
+        Some(RaftCommand::Alarm { action: AlarmAction::Deactivate, member, alarm })
     }
 
     pub(crate) fn key(&mut self) -> Bytes {
@@ -257,14 +257,14 @@ impl World {
         };
         let (key, value) = (self.key(), self.clients.value(&mut self.rng));
         let prev_kv = self.rng.permille(200);
-        self.write(Command::Put(Put { key, value, lease, prev_kv, ..Put::default() }))
+        self.write(RaftCommand::Put(Put { key, value, lease, prev_kv, ..Put::default() }))
     }
 
     fn delete(&mut self) -> What {
         let key = self.key();
         let range_end = if self.rng.permille(200) { self.key() } else { Bytes::new() };
         let prev_kv = self.rng.permille(300);
-        self.write(Command::DeleteRange(DeleteRange { key, range_end, prev_kv }))
+        self.write(RaftCommand::DeleteRange(DeleteRange { key, range_end, prev_kv }))
     }
 
     /// Writes a key, and often a second one, on condition that the first has not changed since the
@@ -292,7 +292,7 @@ impl World {
             success = vec![Op::Txn(Txn { success, ..Txn::default() })];
         }
         let failure = vec![Op::Range(Range { key, ..Range::default() })];
-        self.write(Command::Txn(Txn { compare: vec![compare], success, failure }))
+        self.write(RaftCommand::Txn(Txn { compare: vec![compare], success, failure }))
     }
 
     fn grant(&mut self) -> What {
@@ -300,7 +300,7 @@ impl World {
         let least = self.plan.pace.lessor.election_timeout.div_ceil(SECOND);
         let ttl = least.max(self.rng.pick(&[1, 2, 4, 9])) as i64;
         let id = self.clients.next_lease;
-        self.write(Command::LeaseGrant { id, ttl })
+        self.write(RaftCommand::LeaseGrant { id, ttl })
     }
 
     /// A call arrives at a member.
@@ -439,7 +439,7 @@ impl World {
         self.client_later(call.client);
     }
 
-    fn written(&mut self, call: &Call, command: &Command, result: &Result<Applied, Rejected>) {
+    fn written(&mut self, call: &Call, command: &RaftCommand, result: &Result<Applied, Rejected>) {
         let applied = match result {
             Ok(applied) => applied,
             Err(rejected) => return self.count_rejected(*rejected),
@@ -448,7 +448,7 @@ impl World {
         self.totals.written_by_users += u64::from(call.caller != Caller::Anonymous);
         self.clients.writes.push((self.time, self.time - call.begun));
         match (command, &applied.answer) {
-            (Command::LeaseGrant { id, ttl }, _) => {
+            (RaftCommand::LeaseGrant { id, ttl }, _) => {
                 self.totals.grants += 1;
                 self.oracle.promised(*id, *ttl, call.begun);
                 if self.clients.leases.len() == LEASES_KNOWN {
@@ -456,26 +456,26 @@ impl World {
                 }
                 self.clients.leases.push(*id);
             }
-            (Command::LeaseRevoke { id }, _) => {
+            (RaftCommand::LeaseRevoke { id }, _) => {
                 self.totals.revoked += 1;
                 self.clients.leases.retain(|known| known != id);
             }
-            (Command::Compact { revision, .. }, _) => {
+            (RaftCommand::Compact { revision, .. }, _) => {
                 self.totals.compactions += 1;
                 self.oracle.compacted(*revision);
             }
-            (Command::Alarm { .. }, _) => self.totals.alarms += 1,
-            (Command::Follow(_), _) => self.totals.migration_steps += 1,
-            (Command::Membership(Membership::Promote(_)), _) => self.totals.promoted += 1,
-            (Command::Membership(Membership::Remove(_)), _) => self.totals.removed += 1,
-            (Command::Txn(txn), revd_replica::Answer::Txn(done)) if done.succeeded => {
+            (RaftCommand::Alarm { .. }, _) => self.totals.alarms += 1,
+            (RaftCommand::Migration(_), _) => self.totals.migration_steps += 1,
+            (RaftCommand::Membership(Membership::Promote(_)), _) => self.totals.promoted += 1,
+            (RaftCommand::Membership(Membership::Remove(_)), _) => self.totals.removed += 1,
+            (RaftCommand::Txn(txn), revd_replica::CommandResponse::Txn(done)) if done.succeeded => {
                 self.totals.swaps += 1;
                 self.totals.nested += u64::from(matches!(txn.success[..], [Op::Txn(_)]));
             }
-            (Command::Txn(_), _) => self.totals.swaps_failed += 1,
-            (_, revd_replica::Answer::V2(Ok(_))) => self.totals.v2_changes += 1,
-            (_, revd_replica::Answer::V2(Err(_))) => self.totals.v2_errors += 1,
-            (Command::Auth(change), _) => {
+            (RaftCommand::Txn(_), _) => self.totals.swaps_failed += 1,
+            (_, revd_replica::CommandResponse::V2(Ok(_))) => self.totals.v2_changes += 1,
+            (_, revd_replica::CommandResponse::V2(Err(_))) => self.totals.v2_errors += 1,
+            (RaftCommand::Auth(change), _) => {
                 self.totals.user_changes += 1;
                 let is_deletion = matches!(change, Change::DeleteUser { .. });
                 self.totals.users_deleted += u64::from(is_deletion);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use revd_disk::{BLOCK, Disk, Effect, Fault, Open, Operation};
 use revd_mvcc::Store;
-use revd_raft::{Body, Message};
+use revd_raft::{RaftMessage, Rpc};
 use revd_replica::recovery::from_peers;
 use revd_replica::state::checkpoint_meta::{CheckpointMeta, Origin};
 use revd_replica::{Fatal, JobDone, Lost, Machine};
@@ -180,12 +180,12 @@ impl World {
 
     /// Checks a message: a member must neither vote nor acknowledge while it lacks entries that
     /// were committed when it lost data.
-    pub(crate) fn check_vote_or_ack(&self, message: &Message) -> Checked {
+    pub(crate) fn check_vote_or_ack(&self, message: &RaftMessage) -> Checked {
         let member = &self.members[idx_of(message.from)];
         let Some(needs) = member.needs else { return Ok(()) };
         let decides = match message.body {
-            Body::VoteAnswer { granted, .. } => granted,
-            Body::Appended { counts, .. } => counts,
+            Rpc::VoteResponse { granted, .. } => granted,
+            Rpc::AppendResponse { counts, .. } => counts,
             _ => false,
         };
         ensure!(

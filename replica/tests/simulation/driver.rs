@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use revd_raft::{
-    EntryKind, Input, Message, Position, ReadId, Refused, Role, RoleChange, SnapshotRequest, Term,
+    EntryKind, Position, RaftError, RaftInput, RaftMessage, ReadId, Role, RoleChange,
+    SnapshotRequest, Term,
 };
 use revd_replica::consensus::deferral::{self, Deferral};
 use revd_replica::consensus::failover::{self, Detector};
@@ -16,9 +17,10 @@ use revd_replica::consensus::slow_disk;
 use revd_replica::job::PersistJob;
 use revd_replica::v2::{Expiry, Moment};
 use revd_replica::{
-    Application, Applied, Author, Caller, Command, Committed, Consensus, Decoded, Demand, Fatal,
-    Installation, Installed, Job, JobDone, Leases, LostProposal, Machine, NotLeader, Now, Opened,
-    Proposals, Reads, Received, Rejected, RequestId, SingleMemberReads, SlowDisk, entry, lessor,
+    Applied, ApplyResult, Author, Caller, Committed, Consensus, DecodedEntry, Demand, Fatal,
+    Installation, Installed, Job, JobDone, Leases, LostEntry, Machine, NotLeader, Now, Opened,
+    Proposals, RaftCommand, Reads, Received, Rejected, RequestId, SingleMemberReads, SlowDisk,
+    entry, lessor,
 };
 
 use crate::admission::Admission;
@@ -45,13 +47,13 @@ pub(crate) enum Response {
 /// A member's pending output for its peers, its clients and the world.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) messages: Vec<Message>,
+    pub(crate) messages: Vec<RaftMessage>,
     pub(crate) committed: Vec<(Position, EntryKind, Bytes)>,
     pub(crate) responses: Vec<(CallId, Response)>,
     pub(crate) roles: Vec<RoleChange>,
     pub(crate) snapshots: Vec<SnapshotRequest>,
     /// True if members or alarms have changed.
-    pub(crate) facts_changed: bool,
+    pub(crate) cluster_changed: bool,
     /// True if a snapshot was installed.
     pub(crate) is_replaced: bool,
     /// How often entries or a checkpoint hit a full disk.
@@ -74,7 +76,7 @@ pub(crate) struct Proposal {
     pub(crate) call: CallId,
     pub(crate) request: RequestId,
     pub(crate) caller: Caller,
-    pub(crate) command: Command,
+    pub(crate) command: RaftCommand,
 }
 
 /// The driver's time settings.
@@ -167,17 +169,17 @@ impl Driver {
     }
 
     /// Passes an input to consensus, which may reject it.
-    pub(crate) fn input(&mut self, input: Input) {
-        let _ = self.consensus.step(input);
+    pub(crate) fn input(&mut self, input: RaftInput) {
+        let _ = self.consensus.handle(input);
     }
 
     /// The member's clock ticks.
     pub(crate) fn tick(&mut self, now: Now) {
-        self.input(Input::Tick);
+        self.input(RaftInput::Tick);
         let (status, successor) = (self.consensus.status(), self.consensus.successor());
         if let Some(slow) = self.slow_disk.look(now, &status, successor) {
             self.out.slow_disk_transfers += 1;
-            self.input(Input::Transfer(slow.to));
+            self.input(RaftInput::Transfer(slow.to));
         }
         self.reads.overdue(now);
         if self.detector.poll(now) {
@@ -187,7 +189,12 @@ impl Driver {
         if self.pace.sends_pulses && self.pulse_at <= now {
             self.pulse_at = Now(now.0 + self.pace.failover.pulse_interval);
             let (from, term, minimum) = (status.id, status.term, self.detector.minimum());
-            let pulse = |to| Message { from, to, term, body: failover::pulse(minimum) };
+            let pulse = |to| RaftMessage {
+                from,
+                to,
+                term,
+                body: revd_raft::Rpc::Pulse { silence_ns_min: minimum },
+            };
             self.out.messages.extend(self.consensus.peers().map(|peer| pulse(peer.id)));
         }
     }
@@ -202,18 +209,18 @@ impl Driver {
             self.waiting.early.push_back(proposal);
             return Ok(());
         }
-        let demand = Demand::of(&proposal.command);
+        let demand = proposal.command.demand();
         if !self.admit(demand)? {
             self.respond(proposal.call, Response::Failed);
             return Ok(());
         }
         let Proposal { call, request, caller, command } = proposal.clone();
         let author = Author::from(&caller);
-        let bytes = entry::encode(&command, request, &author);
-        let entry = (bytes, Decoded { request, author, command });
+        let bytes = command.encode(request, &author);
+        let entry = (bytes, DecodedEntry { request, author, command });
         match self.waiting.proposals.propose(&mut self.consensus, entry, (call, demand)) {
             Ok(()) => {}
-            Err((Refused::ConfigurationPending { .. }, _)) => {
+            Err((RaftError::ConfigurationPending { .. }, _)) => {
                 self.waiting.early.push_back(proposal);
             }
             Err(_) => {
@@ -225,8 +232,8 @@ impl Driver {
     }
 
     /// Proposes a command for which no call waits.
-    pub(crate) fn propose_internal(&mut self, command: Command) {
-        let _ = self.consensus.propose_own(command);
+    pub(crate) fn propose_internal(&mut self, command: RaftCommand) {
+        let _ = self.consensus.submit_internal(command);
     }
 
     /// Starts a linearizable read.
@@ -286,7 +293,7 @@ impl Driver {
         }
         self.request_read_index(now);
         loop {
-            let output = self.deferral.take(&mut self.consensus, now);
+            let output = self.deferral.take_output(&mut self.consensus, now);
             self.out.deferrals += u64::from(self.deferral.deadline().is_some());
             self.fast_path.look(&self.consensus, self.machine.applied());
             let idle = output.committed.is_empty() && output.reads.is_empty();
@@ -331,7 +338,7 @@ impl Driver {
             Some(received) if received.position() == position => {
                 self.machine.install(received, self.consensus.log());
             }
-            _ => self.input(Input::InstallFailed(position)),
+            _ => self.input(RaftInput::InstallFailed(position)),
         }
     }
 
@@ -354,7 +361,10 @@ impl Driver {
     pub(crate) fn apply(&mut self, committed: Vec<Committed>, now: Now) -> Result<(), Fatal> {
         let seen = committed.iter().map(|entry| (entry.position, entry.kind, entry.data.clone()));
         self.out.committed.extend(seen);
-        let mut application = self.machine.apply(committed)?;
+        let mut application = self
+            .machine
+            .apply_entries(committed, &|_| true)
+            .and_then(revd_replica::ApplyResult::complete)?;
         let is_stalled = application.stalled_by.take().is_some();
         let applied = self.machine.applied().index;
         self.consensus.applied(applied, application.reconfigured.take())?;
@@ -365,11 +375,11 @@ impl Driver {
         Ok(())
     }
 
-    fn applied(&mut self, application: Application, now: Now) -> Result<(), Fatal> {
+    fn applied(&mut self, application: ApplyResult, now: Now) -> Result<(), Fatal> {
         let (leases, begun) = (application.leases, application.term_begun);
         self.leases.applied(&mut self.consensus, leases, begun, self.role, now);
-        self.out.facts_changed |= application.facts_changed;
-        for (id, result) in application.answers {
+        self.out.cluster_changed |= application.cluster_changed;
+        for (id, result) in application.responses {
             if let Some((call, demand)) = self.waiting.proposals.applied(id) {
                 self.admission.release(demand);
                 self.respond(call, Response::Applied(result));
@@ -381,11 +391,11 @@ impl Driver {
 
     /// Retries the proposals that were lost in the leader change to this term.
     fn propose_lost(&mut self, term: Term) -> Result<(), Fatal> {
-        let lost: Vec<_> = self.waiting.proposals.lost(term).collect();
+        let lost: Vec<_> = self.waiting.proposals.take_lost(term).collect();
         self.out.lost += lost.len() as u64;
-        for LostProposal { decoded, call: (call, demand), .. } in lost {
+        for LostEntry { decoded, call: (call, demand), .. } in lost {
             self.admission.release(demand);
-            let Decoded { request, author, command } = decoded;
+            let DecodedEntry { request, author, command } = decoded;
             self.propose(Proposal { call, request, caller: Caller::from(&author), command })?;
         }
         Ok(())

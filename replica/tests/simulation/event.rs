@@ -1,6 +1,6 @@
 //! The events of the simulation, and the units of virtual time.
 
-use revd_raft::{Message, NodeId};
+use revd_raft::{NodeId, RaftMessage};
 use revd_sim::{Life, Time};
 
 pub(crate) const MS: Time = 1_000_000;
@@ -13,7 +13,7 @@ pub(crate) enum Event {
     /// A member runs one iteration of its driver loop.
     Drive(Life),
     /// A message arrives.
-    Deliver(Message),
+    Deliver(RaftMessage),
     /// A call arrives at a member. The flag is true if another member has forwarded it.
     Call(Life, usize, bool),
     /// The disk runs the next persist job.

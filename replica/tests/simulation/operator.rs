@@ -1,7 +1,7 @@
 //! The simulated operator, who transfers leadership and adds, promotes and removes members.
 
-use revd_raft::Input;
-use revd_replica::{Command, Membership};
+use revd_raft::RaftInput;
+use revd_replica::{Membership, RaftCommand};
 use revd_sim::Checked;
 
 use crate::event::{Event, SECOND};
@@ -40,7 +40,7 @@ impl World {
         } else if !self.operator.is_busy
             && let Some(change) = self.next_change()
         {
-            self.operator.is_busy = self.operator_call(Command::Membership(change));
+            self.operator.is_busy = self.operator_call(RaftCommand::Membership(change));
         }
         Ok(())
     }
@@ -51,7 +51,7 @@ impl World {
         note!(self, "{}: transfers leadership to {}", leader + 1, to + 1);
         self.totals.transfers += 1;
         self.operator.transfer = Some(to).filter(|&to| to != leader);
-        self.members[leader].driver_mut().input(Input::Transfer(id(to)));
+        self.members[leader].driver_mut().input(RaftInput::Transfer(id(to)));
         self.drive_later(leader);
     }
 

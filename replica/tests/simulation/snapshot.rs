@@ -1,6 +1,6 @@
 //! Transfers Raft snapshots between simulated members, chunk by chunk.
 
-use revd_raft::{Input, NodeId, SnapshotOutcome, SnapshotRequest};
+use revd_raft::{NodeId, RaftInput, SnapshotOutcome, SnapshotRequest};
 use revd_replica::{Incoming, Outgoing};
 use revd_sim::{Checked, Life, Time};
 
@@ -114,10 +114,10 @@ impl World {
             self.snapshot_failed(from, id(to));
             return self.after(to, Ok(()));
         };
-        let message = received.message(id(from), id(to), term);
+        let message = received.raft_message(id(from), id(to), term);
         let driver = self.members[to].driver_mut();
         driver.received = Some(received);
-        driver.input(Input::Message(message));
+        driver.input(RaftInput::Message(message));
         if driver.consensus.status().installing.is_none() {
             // The receiver has applied the contents of the snapshot by now.
             driver.received = None;

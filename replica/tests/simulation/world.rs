@@ -1,6 +1,6 @@
 //! The simulated cluster, in one thread: the event queue and the handling of each event.
 
-use revd_raft::{Body, Configuration, Input, Message, NodeId, Role};
+use revd_raft::{Configuration, NodeId, RaftInput, RaftMessage, Role, Rpc};
 use revd_replica::Fatal;
 use revd_replica::consensus::wire;
 use revd_sim::{
@@ -279,11 +279,11 @@ impl World {
             }
             Event::Work(_) => self.work(idx),
             Event::LeaderLost(_, leader) => {
-                driver.input(Input::LeaderLost(leader));
+                driver.input(RaftInput::LeaderLost(leader));
                 Ok(())
             }
             Event::Unreachable(_, node) => {
-                driver.input(Input::Unreachable(node));
+                driver.input(RaftInput::Unreachable(node));
                 Ok(())
             }
             _ => Ok(()),
@@ -362,7 +362,7 @@ impl World {
         if out.is_replaced {
             self.compare_member(idx)?;
         }
-        if out.facts_changed {
+        if out.cluster_changed {
             self.leave_if_removed(idx);
         }
         Ok(())
@@ -443,7 +443,7 @@ impl World {
             driver.consensus.plant(bug);
         }
         if driver.consensus.is_lone() {
-            driver.input(Input::Campaign);
+            driver.input(RaftInput::Campaign);
         }
         member.driver = Some(driver);
         let tick = self.time + 1 + self.rng.below(member.tick());
@@ -492,10 +492,10 @@ impl World {
         newest.map(|member| member.life.member)
     }
 
-    fn send(&mut self, message: Message) {
+    fn send(&mut self, message: RaftMessage) {
         if let Some(digest) = &mut self.digest {
             let mut bytes = self.time.to_le_bytes().to_vec();
-            wire::encode(&message, &mut bytes);
+            message.encode_into(&mut bytes);
             for byte in bytes {
                 *digest = (*digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
             }
@@ -506,7 +506,7 @@ impl World {
         // The streams between members may duplicate any message except forwarded proposals: the
         // leader could not tell a duplicate from a new proposal.
         if let Some(time) = second
-            && !matches!(message.body, Body::Propose { .. })
+            && !matches!(message.body, Rpc::Propose { .. })
         {
             self.totals.repeated += 1;
             self.queue.push(time, Event::Deliver(over_the_wire(&message)));
@@ -524,7 +524,7 @@ impl World {
         }
     }
 
-    fn deliver(&mut self, message: Message) -> Checked {
+    fn deliver(&mut self, message: RaftMessage) -> Checked {
         let (from, to) = (member::idx_of(message.from), member::idx_of(message.to));
         // An in-order network consists of connections, and a broken connection loses the messages
         // in flight. In other networks they still arrive.
@@ -541,18 +541,18 @@ impl World {
         self.totals.messages += 1;
         let now = member.clock(self.time);
         let driver = member.driver_mut();
-        driver.detector.received(&message, driver.consensus.status().term, now);
-        driver.input(Input::Message(message));
+        driver.detector.observe(&message, driver.consensus.status().term, now);
+        driver.input(RaftInput::Message(message));
         self.drive_later(to);
         Ok(())
     }
 }
 
 /// Encodes and decodes a message.
-fn over_the_wire(message: &Message) -> Message {
+fn over_the_wire(message: &RaftMessage) -> RaftMessage {
     let mut bytes = Vec::new();
-    wire::encode(message, &mut bytes);
-    wire::decode(bytes.into()).expect("what was encoded decodes")
+    message.encode_into(&mut bytes);
+    RaftMessage::decode(bytes.into()).expect("what was encoded decodes")
 }
 
 /// The member at this index, as the cluster stores it.

@@ -87,7 +87,7 @@ impl Authenticator {
             Issuer::Disabled
         });
         let passwords = Passwords::new(settings.bcrypt_cost);
-        Self { permissions: member.rights().clone(), issuer, passwords }
+        Self { permissions: member.permissions().clone(), issuer, passwords }
     }
 
     /// Whether users can log in with a password.

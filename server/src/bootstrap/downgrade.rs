@@ -1,4 +1,4 @@
-//! Prepares the data directory of a stopped member for the previous release.
+//! Prepares the data directory of a stopped member for an earlier release.
 
 use std::path::PathBuf;
 
@@ -6,8 +6,11 @@ use revd_replica::downgrade::{NewerFeatures, newer_features};
 
 use super::{Contents, DirectoryError, Layout};
 
-/// The only version to which a cluster can be downgraded.
-pub const PREVIOUS_RELEASE: &str = "0.1.1";
+/// The release before this one. It reads the same files and entries, so it needs no downgrade.
+pub const PREVIOUS_RELEASE: &str = "0.1.2";
+
+/// The oldest release that can replace a member, and the one that a downgrade prepares for.
+pub const DOWNGRADE_RELEASE: &str = "0.1.1";
 
 /// Why a data directory cannot be downgraded.
 #[derive(Debug, thiserror::Error)]
@@ -21,13 +24,13 @@ pub enum DowngradeError {
     NoMember(PathBuf),
     /// The member's files cannot be read.
     #[error(
-        "cannot check whether revd {PREVIOUS_RELEASE} can read this member: {0}. Start the member \
+        "cannot check whether revd {DOWNGRADE_RELEASE} can read this member: {0}. Start the member \
          with this release, so that it recovers, or replace it"
     )]
     Unreadable(Box<revd_replica::OpenError>),
-    /// The previous release would diverge from the other members.
+    /// That release would diverge from the other members.
     #[error(
-        "revd {PREVIOUS_RELEASE} cannot continue this member's live migration, or replay its \
+        "revd {DOWNGRADE_RELEASE} cannot continue this member's live migration, or replay its \
          entries. Start the member with this release, complete the cutover if it is pending, and \
          stop the member gracefully"
     )]

@@ -18,7 +18,7 @@ pub use directory::{DataDir, DirectoryError};
 pub(crate) use directory::{FORCE_REQUEST, FORCE_RESPONSE, lock_layout};
 pub use discovery::{DiscoveryError, discover};
 pub(crate) use downgrade::downgrade;
-pub use downgrade::{DowngradeError, PREVIOUS_RELEASE};
+pub use downgrade::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
 pub use identity::{added_member_id, cluster_id, member_id};
 pub use join::{JoinError, check_spare, check_unknown, join};
 pub(crate) use join::{check_first_start, check_origin, identify};

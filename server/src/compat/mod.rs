@@ -1,5 +1,8 @@
 //! Module paths of earlier releases. They keep compiling, but are hidden from rustdoc.
 
+#![allow(deprecated)]
+
+pub(crate) mod checks;
 pub mod first_release;
 
 /// Now `grpc::call`.
@@ -46,4 +49,38 @@ pub mod rpc {
         pub use crate::errors::EtcdError as Refusal;
         pub use crate::errors::*;
     }
+}
+
+#[doc(hidden)]
+impl crate::Config {
+    #[deprecated(note = "use `member_config`")]
+    pub fn member_options(&self) -> revd_member::Options {
+        self.member_config().into()
+    }
+}
+
+impl From<crate::Config> for revd_member::Options {
+    fn from(config: crate::Config) -> Self {
+        config.member_options()
+    }
+}
+
+pub(crate) mod grpc {
+    #[deprecated(note = "renamed to `RequestHead`")]
+    pub type Opening = crate::grpc::RequestHead;
+}
+
+pub(crate) mod limits {
+    pub use crate::limits::{
+        ACTIVE_CALLS_MAX as SERVED, JSON_SIZE_FACTOR as JSON_TIMES,
+        LARGE_RESPONSE_TIMEOUT as LONG_ANSWER, READ_BYTES_MAX as TURN, STARTUP_WAIT as START,
+    };
+
+    #[deprecated(note = "renamed to `ReadPermit`")]
+    pub type Turn = crate::limits::ReadPermit;
+}
+
+pub(crate) mod health_results {
+    #[deprecated(note = "renamed to `HealthResults`")]
+    pub type Verdicts = crate::observability::HealthResults;
 }

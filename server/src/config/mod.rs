@@ -33,8 +33,7 @@ pub use self_managed::{ClusterSize, SelfManaged};
 pub use setting_names::name_flags_in_errors;
 pub use validate::Invalid;
 
-use revd_member::Options;
-use revd_net::tls::Dialler;
+use revd_member::MemberConfig;
 
 use crate::{ETCD_VERSION, limits};
 
@@ -315,46 +314,49 @@ impl Config {
         }
     }
 
-    /// The options for the server's member. They have the default dialler: the server replaces it
+    /// The configuration of the member. It has the default dialler: the server replaces that
     /// after it has loaded the peer TLS files.
     #[must_use]
-    pub fn member_options(&self) -> Options {
-        Options {
-            name: self.name.clone(),
-            version: ETCD_VERSION.to_owned(),
-            peer_urls: self.initial_advertise_peer_urls.to_strings(),
-            client_urls: self.advertised_client_urls(),
-            heartbeat_interval: self.heartbeat_interval,
-            election_timeout: self.election_timeout,
-            max_request_bytes: self.max_request_bytes,
-            quota_backend_bytes: self.quota_backend_bytes,
-            catch_up_entries: self.catch_up_entries,
-            warning_apply: self.warning_apply,
-            auto_compaction: self.auto_compaction.clone(),
-            lease_checkpoint: self.lease_checkpoint,
-            strict_reconfig_check: self.strict_reconfig_check,
-            // A learner that is down must not keep a self-managed cluster from adding others.
-            max_learners: match self.self_managed {
-                Some(_) => self.max_learners.max(revd_replica::self_managed::SIZE_MAX),
-                None => self.max_learners,
-            },
-            promote_learners: self.promote_learners,
-            hand_over_if_slow: self.hand_over_if_slow,
-            force_new_cluster: self.force_new_cluster,
-            checkpoint_entries: self.checkpoint_entries,
-            pre_vote: self.pre_vote,
-            comparison_interval: self.comparison_interval,
-            compaction_batch: self.compaction_batch,
-            compaction_pause: self.compaction_pause,
-            without_sync: self.without_sync,
-            dialler: Dialler::default(),
-        }
+    pub fn member_config(&self) -> MemberConfig {
+        let mut member = MemberConfig::default();
+        member.name = self.name.clone();
+        member.version = ETCD_VERSION.to_owned();
+        member.peer_urls = self.initial_advertise_peer_urls.to_strings();
+        member.client_urls = self.advertised_client_urls();
+        member.heartbeat_interval = self.heartbeat_interval;
+        member.election_timeout = self.election_timeout;
+        member.max_request_bytes = self.max_request_bytes;
+        member.quota_backend_bytes = self.quota_backend_bytes;
+        member.catch_up_entries = self.catch_up_entries;
+        member.slow_apply_threshold = self.warning_apply;
+        member.auto_compaction = self.auto_compaction.clone();
+        member.lease_checkpoint = self.lease_checkpoint;
+        member.strict_reconfig_check = self.strict_reconfig_check;
+        // A learner that is down must not keep a self-managed cluster from adding others.
+        member.max_learners = match self.self_managed {
+            Some(_) => self.max_learners.max(revd_replica::self_managed::SIZE_MAX),
+            None => self.max_learners,
+        };
+        member.promote_learners = self.promote_learners;
+        member.transfer_leadership_if_slow = self.hand_over_if_slow;
+        member.force_new_cluster = self.force_new_cluster;
+        member.checkpoint_entries = self.checkpoint_entries;
+        member.pre_vote = self.pre_vote;
+        member.consistency_check_interval = self.comparison_interval;
+        member.compaction_batch = self.compaction_batch;
+        member.compaction_pause = self.compaction_pause;
+        member.no_sync = self.without_sync;
+        member.fast_failover = self.has_fast_failover();
+        member.initial_election_tick_advance = self.initial_election_tick_advance;
+        member.recover_lost_entries = self.self_managed.is_some();
+        member.journal = self.archive.is_some();
+        member
     }
 
     /// The storage quota in bytes; `None` if there is none.
     #[must_use]
     pub fn quota(&self) -> Option<u64> {
-        self.member_options().quota()
+        self.member_config().quota()
     }
 
     /// The client memory budget in bytes; `None` if there is no limit.
@@ -370,7 +372,7 @@ impl Config {
     /// plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
-        self.member_options().request_timeout()
+        self.member_config().request_timeout()
     }
 
     /// The advertised client URLs as text, in order.
@@ -389,11 +391,5 @@ impl Config {
     #[must_use]
     pub fn election_ticks(&self) -> u32 {
         self.election_timeout / self.heartbeat_interval.max(1)
-    }
-}
-
-impl From<Config> for Options {
-    fn from(config: Config) -> Self {
-        config.member_options()
     }
 }

@@ -61,7 +61,7 @@ impl Proof {
 impl Login {
     /// Checks what this member can check without the source cluster.
     fn is_current(&self, services: &ServiceSet) -> bool {
-        let auth = services.context.member.rights().auth();
+        let auth = services.context.member.permissions().auth();
         match &self.proof {
             Proof::SourceToken(_) => services.migration.source().is_some(),
             Proof::Certificate => auth.is_enabled() && auth.user(&self.name).is_some(),
@@ -90,7 +90,7 @@ impl Login {
 pub(super) async fn has_users(services: &ServiceSet) -> Result<bool, Status> {
     match services.migration.source() {
         Some(migration) => migration.has_users().await.map_err(to_tonic),
-        None => Ok(services.context.member.rights().is_enabled()),
+        None => Ok(services.context.member.permissions().is_enabled()),
     }
 }
 
@@ -144,7 +144,7 @@ impl Callers<'_> {
             let _ = tokio::time::timeout(BARRIER_TIMEOUT, context.member.barrier()).await;
         }
         // Taken first, so that a change during the check revokes the login.
-        let proof = Proof::of_password(&context.member.rights().auth(), name);
+        let proof = Proof::of_password(&context.member.permissions().auth(), name);
         context.authenticator.by_password(self.account, name, password).await?;
         // An empty `--auth-token` turns password logins off.
         let proof = proof.filter(|_| context.authenticator.issues_tokens());
@@ -181,7 +181,7 @@ impl Callers<'_> {
             let login = self.certificate.map(login).map(Arc::new).filter(is_current);
             login.ok_or_else(|| Status::unauthenticated("authentication is enabled; log in"))?
         };
-        let auth = self.all.context.member.rights().auth();
+        let auth = self.all.context.member.permissions().auth();
         let user = auth.user(&login.name);
         let mut caller = Caller::new(self.transport(Some(Arc::clone(&login))));
         caller.is_admin = match self.all.migration.source() {

@@ -137,7 +137,7 @@ impl ConsolePort {
         };
         let handler = |request: Request<Incoming>| {
             let has_users =
-                self.backend.context().is_some_and(|it| it.member.rights().is_enabled());
+                self.backend.context().is_some_and(|it| it.member.permissions().is_enabled());
             let host = RequestHost {
                 backend: Arc::clone(&self.backend),
                 gate: self.gate.clone(),

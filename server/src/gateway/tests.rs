@@ -32,7 +32,7 @@ fn range(json: &str) -> Result<pb::RangeRequest, String> {
 }
 
 #[test]
-fn rule_21_1_names_are_those_of_the_proto_files_or_in_camel_case() {
+fn names_are_those_of_the_proto_files_or_in_camel_case() {
     for json in [r#"{"range_end":"Yg=="}"#, r#"{"rangeEnd":"Yg=="}"#, r#"{"range\u005fend":"Yg"}"#]
     {
         assert_eq!(range(json).unwrap().range_end, "b");
@@ -41,7 +41,7 @@ fn rule_21_1_names_are_those_of_the_proto_files_or_in_camel_case() {
 }
 
 #[test]
-fn rule_21_2_integers_have_many_forms() {
+fn integers_have_many_forms() {
     for (text, number) in [
         ("5", 5),
         ("-5", -5),
@@ -81,7 +81,7 @@ fn rule_21_2_integers_have_many_forms() {
 }
 
 #[test]
-fn rule_21_3_bytes_are_base64_in_either_alphabet() {
+fn bytes_are_base64_in_either_alphabet() {
     for (text, bytes) in [
         ("", &b""[..]),
         ("+/8=", b"\xfb\xff"),
@@ -100,7 +100,7 @@ fn rule_21_3_bytes_are_base64_in_either_alphabet() {
 }
 
 #[test]
-fn rule_21_4_and_21_5_enums_and_booleans() {
+fn enums_and_booleans() {
     let order = |text: &str| range(&format!("{{\"sort_order\":{text}}}")).map(|r| r.sort_order);
     for (text, number) in
         [("\"DESCEND\"", 2), ("\"descend\"", 0), ("\"2\"", 0), ("2", 2), ("77", 77)]
@@ -118,7 +118,7 @@ fn rule_21_4_and_21_5_enums_and_booleans() {
 }
 
 #[test]
-fn rule_21_6_to_21_8_missing_duplicate_and_trailing_input() {
+fn missing_duplicate_and_trailing_input() {
     let nothing = r#"{"key":null,"limit":null,"serializable":null,"sort_order":null}"#;
     assert_eq!(range(nothing), Ok(pb::RangeRequest::default()));
     assert_eq!(range(" \n"), Ok(pb::RangeRequest::default()));
@@ -176,7 +176,7 @@ fn errors_never_quote_a_password() {
 }
 
 #[test]
-fn rule_21_9_responses_use_proto_names_and_omit_defaults() {
+fn responses_use_proto_names_and_omit_defaults() {
     let write = |name: &str, message: Vec<u8>| {
         let mut json = Writer::new(id(name));
         json.add(&message).unwrap();

@@ -51,6 +51,5 @@ pub use traffic::Traffic;
 pub(crate) use wire::{PREFIX, append, begin, escaped, messages};
 pub(crate) use work::{BATCH_BYTES, Streamed};
 
-/// The former name of [`RequestHead`].
-#[deprecated(note = "renamed to `RequestHead`")]
-pub type Opening = RequestHead;
+#[doc(hidden)]
+pub use crate::compat::grpc::*;

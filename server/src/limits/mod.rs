@@ -56,6 +56,9 @@ pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};
 pub(crate) use watch_queue::WatchQueueBudget;
 
+#[doc(hidden)]
+pub use crate::compat::limits::*;
+
 /// The largest revision bump of a restore. It leaves room for later writes below 2^63.
 pub(crate) const REVISION_BUMP_MAX: u64 = 1 << 62;
 
@@ -146,14 +149,3 @@ fn long_reads_max() -> usize {
     static CPUS: OnceLock<usize> = OnceLock::new();
     *CPUS.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from))
 }
-
-/// The former name of [`ReadPermit`].
-#[deprecated(note = "renamed to `ReadPermit`")]
-pub type Turn = ReadPermit;
-
-// The former names of these constants.
-#[doc(hidden)]
-pub use self::{
-    ACTIVE_CALLS_MAX as SERVED, JSON_SIZE_FACTOR as JSON_TIMES,
-    LARGE_RESPONSE_TIMEOUT as LONG_ANSWER, READ_BYTES_MAX as TURN, STARTUP_WAIT as START,
-};

@@ -123,7 +123,7 @@ impl Migration {
     /// the source need not have responded.
     fn known_source_auth(&self) -> Option<bool> {
         let observed = self.0.monitor.lock().auth.map(|(_, is_on)| is_on);
-        observed.or_else(|| self.has_copy().then(|| self.0.member.rights().is_enabled()))
+        observed.or_else(|| self.has_copy().then(|| self.0.member.permissions().is_enabled()))
     }
 
     /// As [`Self::known_source_auth`], but waits for the first probe.
@@ -144,7 +144,7 @@ impl Migration {
     /// Whether [`Self::authorize`] rejects anonymous callers.
     #[cfg(feature = "console")]
     pub(crate) async fn has_users(&self) -> Result<bool, Status> {
-        match self.0.member.rights().is_enabled() {
+        match self.0.member.permissions().is_enabled() {
             true => Ok(!self.has_source_disabled_auth().await),
             false => self.source_auth().await,
         }
@@ -174,7 +174,7 @@ impl Migration {
         needed: Privilege,
     ) -> Result<CallerIdentity, Status> {
         let has_token = has_token(&call.metadata);
-        if self.0.member.rights().is_enabled() {
+        if self.0.member.permissions().is_enabled() {
             if !has_token && self.has_source_disabled_auth().await {
                 return Ok(CallerIdentity::internal());
             }

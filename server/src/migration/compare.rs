@@ -104,7 +104,8 @@ impl Session<'_> {
         version: Option<UsersVersion>,
     ) -> Result<(), Error> {
         let accounts = self.copy_users(version).await?;
-        let difference = account_difference(&self.migration.0.member.rights().auth(), &accounts);
+        let difference =
+            account_difference(&self.migration.0.member.permissions().auth(), &accounts);
         difference.map_or(Ok(()), |what| Err(Error::Account(what)))
     }
 

@@ -88,7 +88,7 @@ impl Migration {
             // The earlier release may not have completed its copy.
             state.phase = MigrationPhase::Recopying;
         }
-        self.propose(state.step()).await?;
+        self.propose_state(state.clone()).await?;
         tracing::info!(source = state.endpoints, "began a live migration");
         Ok(())
     }

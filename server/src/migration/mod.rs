@@ -51,7 +51,7 @@ use parking_lot::Mutex;
 use revd_member::Handle;
 use revd_member::driver::CallError;
 use revd_net::tls::TlsContext;
-use revd_replica::{Command, Follow, MigrationPhase, MigrationState};
+use revd_replica::{Follow, MigrationPhase, MigrationState, RaftCommand};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
@@ -198,7 +198,7 @@ impl Migration {
 
     /// Proposes a step, and waits until it is applied.
     async fn propose(&self, step: Follow) -> Result<(), Error> {
-        let applied = self.0.member.propose(Command::Follow(Box::new(step))).await;
+        let applied = self.0.member.execute(RaftCommand::Migration(Box::new(step))).await;
         applied.map(drop).map_err(Error::Member)
     }
 
@@ -216,6 +216,11 @@ impl Migration {
             return Ok(());
         }
         new.sequence += 1;
-        self.propose(new.step()).await
+        self.propose_state(new).await
+    }
+
+    async fn propose_state(&self, state: MigrationState) -> Result<(), Error> {
+        let applied = self.0.member.execute(RaftCommand::MigrationState(Box::new(state))).await;
+        applied.map(drop).map_err(Error::Member)
     }
 }

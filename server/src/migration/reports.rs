@@ -86,7 +86,7 @@ impl Migration {
 
     pub(super) fn report(&self) -> Report {
         let (shared, sizes) = (&*self.0, self.0.member.sizes());
-        let max_request_bytes = shared.member.options().max_request_bytes;
+        let max_request_bytes = shared.member.member_config().max_request_bytes;
         let disk = rustix::fs::statvfs(&shared.dir).ok().filter(|disk| disk.f_blocks > 0);
         let error = shared.last_error.lock().clone();
         Report {

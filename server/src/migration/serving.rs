@@ -85,7 +85,7 @@ impl Migration {
     pub(crate) fn is_open_to_all(&self) -> bool {
         let auth = self.0.monitor.lock().recent_auth();
         auth == Some(false)
-            && !self.0.member.rights().is_enabled()
+            && !self.0.member.permissions().is_enabled()
             && self.check_copy().is_ok()
             && self.check_source().is_ok()
     }

@@ -168,7 +168,7 @@ impl<'a> Session<'a> {
             let auth = self.migration.0.monitor.lock().recent_auth();
             let has_changed = match version {
                 Some(_) => version != self.history.users,
-                None => auth.is_some_and(|is_on| is_on != member.rights().is_enabled()),
+                None => auth.is_some_and(|is_on| is_on != member.permissions().is_enabled()),
             };
             if has_changed {
                 self.copy_users(version).await?;
@@ -226,7 +226,7 @@ impl<'a> Session<'a> {
                 let proposed = runtime.block_on(migration.propose(step));
                 proposed.map_err(|error| revd_etcd::Error::Ended(error.to_string()))
             };
-            replicator.load(&snapshot, (member.view(), &member.rights().auth()), &mut propose)
+            replicator.load(&snapshot, (member.view(), &member.permissions().auth()), &mut propose)
         }))
         .await?;
         (self.history.users, self.history.needs_copy) = (users, false);
@@ -346,7 +346,7 @@ impl<'a> Session<'a> {
         let snapshot = self.during(|source| Box::pin(async move { source.snapshot(&dir).await }));
         let snapshot = snapshot.await??;
         let accounts = tokio::task::spawn_blocking(move || snapshot.accounts()).await??;
-        let steps = account_steps(&self.migration.0.member.rights().auth(), &accounts);
+        let steps = account_steps(&self.migration.0.member.permissions().auth(), &accounts);
         for step in steps {
             self.migration.propose(step).await?;
         }

@@ -2,6 +2,9 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 
+#[doc(hidden)]
+pub use crate::compat::health_results::*;
+
 /// A probe endpoint, which runs one or more checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -101,7 +104,3 @@ impl HealthResults {
         &self.probes[kind as usize][check as usize]
     }
 }
-
-/// The former name of [`HealthResults`].
-#[deprecated(note = "renamed to `HealthResults`")]
-pub type Verdicts = HealthResults;

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_9_40_a_healthy_member_passes_all_checks() {
+    async fn a_healthy_member_passes_all_checks() {
         let member = FakeMember::leading();
         assert_eq!(get(&member, "/livez", "").await, ok(""));
         assert_eq!(get(&member, "/readyz", "").await, ok(""));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_9_40_a_failure_lists_the_result_of_every_check() {
+    async fn a_failure_lists_the_result_of_every_check() {
         let mut member = FakeMember::leading();
         member.linearizable = Err("etcdserver: request timed out".to_owned());
         member.facts.alarms = vec![(11, 1), (11, 2)];

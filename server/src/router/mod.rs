@@ -173,7 +173,7 @@ impl Router {
     /// Serves a JSON gateway request.
     async fn json(&self, gateway: &Arc<Gateway>, request: HttpRequest) -> Response<ResponseBody> {
         let HttpRequest { head, body, account, has_named_certificate, held, upgrade } = request;
-        let is_auth_enabled = |member: &ServerContext| member.member.rights().is_enabled();
+        let is_auth_enabled = |member: &ServerContext| member.member.permissions().is_enabled();
         if has_named_certificate && self.backend.context().is_some_and(is_auth_enabled) {
             // Otherwise the client would assume that it is authenticated by its certificate.
             let message = "CommonName of client sending a request against gateway will be ignored \

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use revd_member::peer::Origin;
 use revd_member::{CallError, Handle, membership};
 use revd_replica::self_managed::{Action, MemberView, Planner, Process, Reason};
-use revd_replica::{Caller, Command, Identity, Membership, Now};
+use revd_replica::{Caller, Identity, Membership, Now, RaftCommand};
 
 use super::exchange::Round;
 use super::{Participant, ROUND_INTERVAL, Restart, Stage};
@@ -36,7 +36,6 @@ impl Participant {
         member: Handle,
         origin: Option<Origin>,
     ) -> impl Future<Output = ()> + use<> {
-        member.recover_if_old_copy();
         let election = Duration::from_millis(self.0.config.election_timeout.into());
         let planner = Planner::new(SILENCE_MIN.max(2 * election).as_nanos() as u64);
         let (participant, now) = (self.clone(), Instant::now());
@@ -102,7 +101,7 @@ impl Running {
             return None;
         }
         self.next_idle_round = Instant::now() + IDLE_ROUND_INTERVAL;
-        let dialler = &self.member.options().dialler;
+        let dialler = &self.member.member_config().dialler;
         let round = participant.survey(dialler, process.size, &view.members).await;
         if is_forced {
             match check_force(&self.publish_view(), &round) {
@@ -173,7 +172,7 @@ impl Running {
                 return membership::change_here(&self.member, &change, &Caller::Internal).await;
             }
             // Raft checks that a quorum remains. etcd's further checks guess at the same.
-            self.member.propose(Command::Membership(change)).await.map(drop)
+            self.member.execute(RaftCommand::Membership(change)).await.map(drop)
         };
         let name = view.members.iter().find(|member| member.id == id).map(|member| &member.name);
         let name = name.cloned().unwrap_or_else(|| format!("{id:x}"));

@@ -35,7 +35,7 @@ pub(super) fn warn_of_open_peer_port(
     config: &Config,
     member: &Handle,
 ) -> impl Future<Output = ()> + use<> {
-    let (urls, rights) = (unverified_peer_urls(config), member.rights().clone());
+    let (urls, rights) = (unverified_peer_urls(config), member.permissions().clone());
     async move {
         if urls.is_empty() {
             return;

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use revd_etcd::{Directory, ImportReport, Progress};
 use revd_member::peer::Origin;
 use revd_net::fields::took;
+use revd_replica::OpenError;
 use revd_replica::raft_log::vote::VoteFile;
-use revd_replica::{OpenError, begin};
+use revd_replica::recovery::import;
 
 use super::blocking;
 use super::error::StartError;
@@ -104,7 +105,7 @@ fn imported_origin(layout: &Layout, staging: &Path) -> Result<Origin, OpenError>
     if has_seen_election(layout, staging)? {
         return Ok(Origin::Etcd);
     }
-    begin::fingerprint(layout.disk().clone(), staging).map(Origin::Snapshot)
+    import::fingerprint(layout.disk().clone(), staging).map(Origin::Snapshot)
 }
 
 /// Whether the member in `dir` has left term 1, in which a restore leaves it.

@@ -27,12 +27,13 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use revd_archive::Archive;
 use revd_disk::Disk;
-use revd_member::driver::{self, Bootstrap, CallError, Driver, DriverError, Ended, Handle};
+use revd_member::consistency;
+use revd_member::driver::{Bootstrap, CallError, Driver, DriverError, Ended, Handle};
 use revd_member::peer::Origin;
-use revd_member::{Options, consistency};
 use revd_net::tls::Dialler;
 use revd_replica::raft_log::vote::VoteFile;
-use revd_replica::{Lost, OpenError, Report, refill};
+use revd_replica::recovery::from_peers;
+use revd_replica::{Lost, OpenError, Report};
 use tokio::task::JoinSet;
 
 use super::ports::Ports;
@@ -229,12 +230,6 @@ async fn bring_up(
     if participant.is_some() {
         locate::check_owner(config, &member)?;
     }
-    if config.has_fast_failover() {
-        member.enable_fast_failover();
-    }
-    if config.initial_election_tick_advance {
-        member.advance_first_election();
-    }
     let migration = Migration::new(&member, config, ports.source_tls(), &files);
     let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
     if migration.conflicts_with_own_data() {
@@ -250,7 +245,7 @@ async fn bring_up(
     report::serving(config, &member);
     // A member that is joining or recovering from peers has no data to serve yet.
     let has_data = !is_joining && !report.is_refilled;
-    let is_protected = root_password.is_none() || member.rights().is_enabled();
+    let is_protected = root_password.is_none() || member.permissions().is_enabled();
     let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
     let ready = async {
         publish(&member, &mut driver).await?;
@@ -299,7 +294,7 @@ async fn check_restored(
 
 /// Admits clients if there is no leader for [`LEADER_WAIT_ELECTIONS`] election timeouts.
 async fn serve_without_leader(member: &Handle, ports: &Ports) -> Infallible {
-    let election = Duration::from_millis(u64::from(member.options().election_timeout));
+    let election = Duration::from_millis(u64::from(member.member_config().election_timeout));
     loop {
         tokio::time::sleep(LEADER_WAIT_ELECTIONS * election).await;
         if member.status().leader == 0 {
@@ -336,7 +331,7 @@ async fn transfer_leadership(handle: &Handle) {
     let is_single_voter = handle.members().iter().filter(|member| !member.is_learner).count() == 1;
     if !is_single_voter && status.leader == status.member_id {
         // Raft aborts a leadership transfer after one election timeout.
-        let limit = Duration::from_millis(u64::from(handle.options().election_timeout));
+        let limit = Duration::from_millis(u64::from(handle.member_config().election_timeout));
         let outcome = tokio::time::timeout(limit, handle.transfer_to_best_voter()).await;
         if let Err(error) = outcome.unwrap_or(Err(CallError::TransferTimeout)) {
             let error = crate::errors::call_failed(error);
@@ -394,7 +389,7 @@ async fn begin_recovery_from_peers(
     if let Err(why) = bootstrap::check_spare(config, identity, dialler).await {
         return Err(StartError::Damaged { damage, why });
     }
-    refill::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
+    from_peers::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
     Ok(())
 }
 
@@ -406,9 +401,9 @@ async fn open_files(
     files: &Path,
     initial: Bootstrap,
 ) -> Result<(Handle, Driver, Report), StartError> {
-    let options = Options { dialler: dialler.clone(), ..config.member_options() };
-    let (path, has_journal) = (files.to_owned(), config.archive.is_some());
-    let start = move || driver::start_with(options, has_journal, disk, &path, initial);
+    let (mut member, path) = (config.member_config(), files.to_owned());
+    member.dialler = dialler.clone();
+    let start = move || Driver::start(member, disk, &path, initial);
     Ok(blocking::run_to_completion(start).await??)
 }
 

@@ -6,7 +6,7 @@ use revd_member::{Handle, names};
 use revd_net::fields::{list, took};
 
 use crate::ETCD_VERSION;
-use crate::bootstrap::{DataDir, PREVIOUS_RELEASE};
+use crate::bootstrap::{DOWNGRADE_RELEASE, DataDir};
 use crate::config::Config;
 
 pub(super) fn directory(directory: &DataDir) {
@@ -78,7 +78,7 @@ pub(super) fn not_published(member: &Handle, error: &str, elapsed: Duration) {
     const MESSAGE: &str = "failed to publish local member to cluster through raft";
     let timeout = member.request_timeout();
     let gets_snapshot =
-        member.snapshot_receiver().is_receiving() || member.meters().installations.get() > 0;
+        member.snapshot_receiver().is_receiving() || member.counters().installations.get() > 0;
     if elapsed >= timeout && member.status().leader != 0 && !gets_snapshot {
         tracing::warn!(error, "publish-timeout" = took(timeout), "{MESSAGE}");
     } else {
@@ -173,13 +173,13 @@ pub(super) fn enabled_downgrade(member: &Handle) {
 }
 
 pub(super) fn downgraded() {
-    tracing::info!("the data directory is ready for revd {PREVIOUS_RELEASE}");
+    tracing::info!("the data directory is ready for revd {DOWNGRADE_RELEASE}");
 }
 
 pub(super) fn not_downgraded(error: &dyn std::error::Error) {
     tracing::error!(
         error = %error,
-        "cannot prepare the data directory for revd {PREVIOUS_RELEASE}; remove the cause, and run \
+        "cannot prepare the data directory for revd {DOWNGRADE_RELEASE}; remove the cause, and run \
          `revd downgrade`"
     );
 }

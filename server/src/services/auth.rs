@@ -13,8 +13,8 @@ use revd_api::etcdserverpb as pb;
 use revd_api::revdpb;
 use revd_member::peer_rpc::entries;
 use revd_replica::auth::{Change, PasswordHash, ROOT, Secret};
-use revd_replica::entry::Kind;
-use revd_replica::{Caller, Command};
+use revd_replica::entry::Tag;
+use revd_replica::{Caller, RaftCommand};
 
 use super::checks::ServiceContext;
 use crate::auth::HashError;
@@ -57,13 +57,13 @@ impl AuthService {
         caller: &Caller,
         change: Change,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
-        if self.context.member.rights().auth().is_untouched() {
-            entries::check(&self.context.member, Kind::Auth).await.map_err(|unready| {
+        if self.context.member.permissions().auth().is_untouched() {
+            entries::check_tag(&self.context.member, Tag::Auth).await.map_err(|unready| {
                 let text = format!("{}: {unready}", EtcdError::NotCapable.text());
                 Status::new(Code::FailedPrecondition, text)
             })?;
         }
-        let applied = self.context.member.propose_for(caller, Command::Auth(change)).await;
+        let applied = self.context.member.execute_as(caller, RaftCommand::Auth(change)).await;
         let applied = applied.map_err(errors::call_failed)?;
         Ok(self.context.header.at(applied.revision, applied.term))
     }
@@ -136,7 +136,7 @@ impl AuthService {
     ) -> Result<pb::AuthStatusResponse, Status> {
         self.context.admit(&call)?;
         self.read_barrier().await?;
-        let auth = self.context.member.rights().auth();
+        let auth = self.context.member.permissions().auth();
         let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
         Ok(pb::AuthStatusResponse { header: self.header(), enabled, auth_revision })
     }
@@ -194,7 +194,7 @@ impl AuthService {
         let is_own =
             |caller: &Caller| matches!(caller, Caller::User { name, .. } if name == requested);
         self.admit_query(&call, is_own).await?;
-        let auth = self.context.member.rights().auth();
+        let auth = self.context.member.permissions().auth();
         let user = auth.user(requested).ok_or(EtcdError::UserNotFound)?;
         let roles = user.roles().map(str::to_owned).collect();
         Ok(pb::AuthUserGetResponse { header: self.header(), roles })
@@ -205,7 +205,7 @@ impl AuthService {
         call: Call<pb::AuthUserListRequest>,
     ) -> Result<pb::AuthUserListResponse, Status> {
         self.admit_query(&call, |_| false).await?;
-        let users = self.context.member.rights().auth().users().map(str::to_owned).collect();
+        let users = self.context.member.permissions().auth().users().map(str::to_owned).collect();
         Ok(pb::AuthUserListResponse { header: self.header(), users })
     }
 
@@ -276,12 +276,12 @@ impl AuthService {
     ) -> Result<pb::AuthRoleGetResponse, Status> {
         let requested = &call.message.role;
         let is_own = |caller: &Caller| {
-            let auth = self.context.member.rights().auth();
+            let auth = self.context.member.permissions().auth();
             let Caller::User { name, .. } = caller else { return false };
             auth.user(name).is_some_and(|user| user.roles().any(|role| role == requested))
         };
         self.admit_query(&call, is_own).await?;
-        let auth = self.context.member.rights().auth();
+        let auth = self.context.member.permissions().auth();
         let role = auth.role(requested).ok_or(EtcdError::RoleNotFound)?;
         let perm =
             if requested == ROOT { vec![root_permission()] } else { role.permissions().to_vec() };
@@ -293,7 +293,7 @@ impl AuthService {
         call: Call<pb::AuthRoleListRequest>,
     ) -> Result<pb::AuthRoleListResponse, Status> {
         self.admit_query(&call, |_| false).await?;
-        let roles = self.context.member.rights().auth().roles().map(str::to_owned).collect();
+        let roles = self.context.member.permissions().auth().roles().map(str::to_owned).collect();
         Ok(pb::AuthRoleListResponse { header: self.header(), roles })
     }
 

@@ -24,7 +24,7 @@ impl Attempt {
     }
 
     pub(super) fn view(&self, view: &View) -> View {
-        let view = view.until(Arc::clone(&self.canceled));
+        let view = view.cancellable(Arc::clone(&self.canceled));
         if self.may_wait() { view } else { view.cached_only() }
     }
 }

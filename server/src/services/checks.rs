@@ -18,7 +18,7 @@ use http::HeaderMap;
 use revd_member::Handle;
 use revd_mvcc::ReadError;
 use revd_replica::auth::{Needs, Pass, Refused};
-use revd_replica::{Auth, Caller, Command};
+use revd_replica::{Auth, Caller, RaftCommand};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::MissedTickBehavior;
@@ -33,6 +33,9 @@ use crate::errors::{self, EtcdError};
 use crate::grpc::Traffic;
 use crate::grpc::call::Call;
 use crate::status::{Code, Status};
+
+#[doc(hidden)]
+pub use crate::compat::checks::*;
 
 /// The number of consecutive checks without a leader after which `hasleader` streams fail.
 const LEADERLESS_CHECKS_MAX: u32 = 3;
@@ -185,7 +188,7 @@ impl ServiceContext {
         method: &'static str,
         request: &impl Needs,
     ) -> Result<Pass, Status> {
-        let pass = self.member.rights().pass();
+        let pass = self.member.permissions().pass();
         if let Some(auth) = pass.auth() {
             let caller = verified_caller(caller, method)?;
             let checked = auth.check(caller, request, self.member.view());
@@ -226,7 +229,7 @@ impl ServiceContext {
             }
             let done = read();
             let (done, revision) = done.map_err(|why| errors::read_failed(&self.member, why))?;
-            if self.member.rights().hold(&pass, revision) {
+            if self.member.permissions().hold(&pass, revision) {
                 return Ok(done);
             }
         }
@@ -267,12 +270,8 @@ impl ServiceContext {
     /// # Errors
     ///
     /// [`EtcdError::NoSpace`].
-    pub fn check_space(&self, command: &Command) -> Result<(), Status> {
-        if self.member.has_space(revd_replica::cost(command)) {
-            Ok(())
-        } else {
-            Err(EtcdError::NoSpace.into())
-        }
+    pub fn check_quota(&self, command: &RaftCommand) -> Result<(), Status> {
+        if self.member.has_space(command.cost()) { Ok(()) } else { Err(EtcdError::NoSpace.into()) }
     }
 }
 
@@ -283,7 +282,7 @@ pub(crate) const AUTH_REQUIRED: &str = "this member has --root-password-file, bu
 /// Whether the member must not serve clients: it has not enabled authentication yet, or a peer
 /// without `--root-password-file` has disabled it.
 pub(super) fn lacks_required_auth(config: &Config, member: &Handle) -> bool {
-    config.root_password_file.is_some() && !member.rights().is_enabled()
+    config.root_password_file.is_some() && !member.permissions().is_enabled()
 }
 
 /// Returns the client's API version, and whether the call requires a leader.
@@ -304,7 +303,8 @@ struct LeaderMonitor {
 impl LeaderMonitor {
     fn start(handle: &Handle) -> Arc<Self> {
         let leader_monitor = Arc::new(Self::default());
-        let period = Duration::from_millis(u64::from(handle.options().election_timeout).max(1));
+        let period =
+            Duration::from_millis(u64::from(handle.member_config().election_timeout).max(1));
         tokio::spawn(monitor_leader(handle.clone(), Arc::downgrade(&leader_monitor), period));
         leader_monitor
     }
@@ -348,35 +348,6 @@ impl Future for LeaderLoss {
             Some(lost) => lost.as_mut().poll(cx),
             None => Poll::Pending,
         }
-    }
-}
-
-/// The former name of [`ServiceContext`].
-#[deprecated(note = "renamed to `ServiceContext`")]
-pub type Door = ServiceContext;
-
-impl ServiceContext {
-    /// The former name of [`Self::authorize`].
-    ///
-    /// # Errors
-    /// Those of [`Self::authorize`].
-    #[deprecated(note = "renamed to `authorize`")]
-    pub fn judge(
-        &self,
-        caller: &CallerIdentity,
-        method: &'static str,
-        request: &impl Needs,
-    ) -> Result<Pass, Status> {
-        self.authorize(caller, method, request)
-    }
-
-    /// The former name of [`Self::check_space`].
-    ///
-    /// # Errors
-    /// Those of [`Self::check_space`].
-    #[deprecated(note = "renamed to `check_space`")]
-    pub fn check_room(&self, command: &Command) -> Result<(), Status> {
-        self.check_space(command)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use revd_api::etcdserverpb as pb;
 use revd_member::membership::{self, are_peer_urls};
 use revd_replica::auth::Refused;
-use revd_replica::{Caller, Command, Member, Membership};
+use revd_replica::{Caller, Member, Membership, RaftCommand};
 
 use super::checks::ServiceContext;
 use crate::auth::audit;
@@ -124,8 +124,8 @@ impl ClusterService {
             return Err(EtcdError::MemberBadUrls.into());
         }
         // This is not a Raft configuration change, so any member can propose it.
-        let update = Command::MemberUpdate { member: id, peer_urls };
-        let proposal = self.context.member.propose_for(&caller, update);
+        let update = RaftCommand::MemberUpdate { member: id, peer_urls };
+        let proposal = self.context.member.execute_as(&caller, update);
         let proposal = async { proposal.await.map_err(errors::call_failed) };
         audit::recorded(&caller, "MemberUpdate", &format!("{id:x}"), proposal).await?;
         let header = self.context.header.without_revision(&self.context.member);

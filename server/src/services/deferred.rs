@@ -14,7 +14,7 @@ use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
-use revd_mvcc::{DeferredReads, OpDone, Ranged, ReadError, RemainingRecords};
+use revd_mvcc::{DeferredReads, OpResponse, RangeResponse, ReadError, RemainingRecords};
 
 use super::blocking::{self, Attempt};
 use super::large_response::{self, CHUNK_BYTES, ChunkSource};
@@ -38,7 +38,7 @@ const OPERATION_BYTES: usize = 2 * 4 * size_of::<Segment>() + 128;
 /// A response without its records, and the deferred reads that produce them.
 pub(super) struct ResponseOutline {
     pub(super) header: Option<pb::ResponseHeader>,
-    pub(super) done: OpDone,
+    pub(super) done: OpResponse,
     pub(super) reads: DeferredReads,
 }
 
@@ -98,8 +98,8 @@ pub(super) async fn respond<A>(
 ) -> Result<LargeResponse<Reply<A>>, Status> {
     let revision = outline.header.as_ref().map_or(0, |header| header.revision);
     let branch = match &outline.done {
-        OpDone::Txn(txn) if txn.succeeded => " (its conditions held)",
-        OpDone::Txn(_) => " (its conditions did not hold)",
+        OpResponse::Txn(txn) if txn.succeeded => " (its conditions held)",
+        OpResponse::Txn(_) => " (its conditions did not hold)",
         _ => "",
     };
     let inline = outline.prepare(account, None);
@@ -200,25 +200,25 @@ impl Planner<'_> {
     fn response(
         &mut self,
         header: Option<pb::ResponseHeader>,
-        done: &OpDone,
+        done: &OpResponse,
     ) -> Result<(), PrepareError> {
         self.limit.keep(OPERATION_BYTES)?;
         match done {
-            OpDone::Range(_) => {
+            OpResponse::Range(_) => {
                 self.fields(&pb::RangeResponse { header, ..Default::default() });
-                let Ranged { more, count, .. } = self.records(KVS_FIELD)?;
+                let RangeResponse { more, count, .. } = self.records(KVS_FIELD)?;
                 self.fields(&pb::RangeResponse { more, count, ..Default::default() });
             }
-            OpDone::Put(_) => {
+            OpResponse::Put(_) => {
                 self.fields(&pb::PutResponse { header, prev_kv: None });
                 self.records(KVS_FIELD)?;
             }
-            OpDone::Deleted(done) => {
+            OpResponse::Deleted(done) => {
                 let (deleted, prev_kvs) = (done.deleted, Vec::new());
                 self.fields(&pb::DeleteRangeResponse { header, deleted, prev_kvs });
                 self.records(PREV_KVS_FIELD)?;
             }
-            OpDone::Txn(txn) => {
+            OpResponse::Txn(txn) => {
                 let (succeeded, responses) = (txn.succeeded, Vec::new());
                 self.fields(&pb::TxnResponse { header, succeeded, responses });
                 txn.responses.iter().try_for_each(|done| self.nested(done))?;
@@ -228,12 +228,12 @@ impl Planner<'_> {
     }
 
     /// Adds a `ResponseOp`.
-    fn nested(&mut self, done: &OpDone) -> Result<(), PrepareError> {
+    fn nested(&mut self, done: &OpResponse) -> Result<(), PrepareError> {
         let (field, revision) = match done {
-            OpDone::Range(done) => (1, done.revision),
-            OpDone::Put(done) => (2, done.revision),
-            OpDone::Deleted(done) => (3, done.revision),
-            OpDone::Txn(done) => (4, done.revision),
+            OpResponse::Range(done) => (1, done.revision),
+            OpResponse::Put(done) => (2, done.revision),
+            OpResponse::Deleted(done) => (3, done.revision),
+            OpResponse::Txn(done) => (4, done.revision),
         };
         let (at, before) = (self.segments.list.len(), self.segments.bytes);
         self.segments.list.push_back(Segment::Encoded(Vec::new()));
@@ -257,12 +257,14 @@ impl Planner<'_> {
     }
 
     /// Adds the records of the next operation, and returns its `count` and `more` fields.
-    fn records(&mut self, field: u8) -> Result<Ranged, PrepareError> {
+    fn records(&mut self, field: u8) -> Result<RangeResponse, PrepareError> {
         let measured = self.limit.measure(self.reads, self.operation);
         self.operation += 1;
         let failed =
             |why| self.limit.stopped().map_or(PrepareError::Read(why), PrepareError::Stopped);
-        let Some((done, rest)) = measured.map_err(failed)? else { return Ok(Ranged::default()) };
+        let Some((done, rest)) = measured.map_err(failed)? else {
+            return Ok(RangeResponse::default());
+        };
         if rest.bytes() > 0 {
             self.limit.keep(rest.memory())?;
             self.largest_record = self.largest_record.max(rest.largest());

@@ -1,4 +1,4 @@
-//! `Maintenance.Downgrade`: prepares the cluster for the previous release of revd.
+//! `Maintenance.Downgrade`: prepares the cluster for [`DOWNGRADE_RELEASE`] and all later releases.
 //!
 //! While a downgrade is enabled, a member tells its peers that it supports only what that release
 //! does (`revd_member::peer_rpc::entries`), so no newer feature comes into use. When it shuts down,
@@ -7,11 +7,11 @@
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::downgrade_request::DowngradeAction;
 use revd_member::Handle;
-use revd_replica::Caller;
 use revd_replica::downgrade::DowngradeChange;
+use revd_replica::{Caller, RaftCommand};
 
 use crate::auth::audit;
-use crate::bootstrap::PREVIOUS_RELEASE;
+use crate::bootstrap::{DOWNGRADE_RELEASE, PREVIOUS_RELEASE};
 use crate::errors::{self, EtcdError};
 use crate::status::{Code, Status};
 
@@ -32,7 +32,7 @@ pub(super) async fn run(
         // Also without a downgrade here: a member that ran the previous release may still have one.
         DowngradeAction::Cancel => DowngradeChange::Cancel,
     };
-    let proposal = member.propose_for(&Caller::Internal, change.into());
+    let proposal = member.execute_as(&Caller::Internal, RaftCommand::Downgrade(change));
     let proposal = async { proposal.await.map(drop).map_err(errors::call_failed) };
     audit::recorded(caller, "Downgrade", action.as_str_name(), proposal).await
 }
@@ -42,12 +42,16 @@ async fn validate(member: &Handle, version: &str) -> Result<[u32; 3], Status> {
     let requested = parse(version).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
     member.barrier().await.map_err(errors::call_failed)?;
     let cluster = member.cluster_version().ok_or(EtcdError::ClusterVersionUnavailable)?;
-    let target = parse(PREVIOUS_RELEASE).expect("the constant is a version");
+    let is_oldest = Some(requested) == parse(DOWNGRADE_RELEASE);
+    let target = parse(if is_oldest { DOWNGRADE_RELEASE } else { PREVIOUS_RELEASE })
+        .expect("the constant is a version");
     if requested != target && !is_previous_minor(requested, parse(&cluster)) {
         let text = EtcdError::InvalidDowngradeTarget.text();
         // Clients that name a version of etcd recognize the error by its exact text.
         let text = match requested[0] == target[0] {
-            true => format!("{text}: revd can be downgraded by one release, to {PREVIOUS_RELEASE}"),
+            true => {
+                format!("{text}: revd can go back to {DOWNGRADE_RELEASE} or to {PREVIOUS_RELEASE}")
+            }
             false => text.to_owned(),
         };
         return Err(Status::new(Code::InvalidArgument, text));
@@ -59,8 +63,8 @@ async fn validate(member: &Handle, version: &str) -> Result<[u32; 3], Status> {
     }
     if member.is_following() {
         let text = format!(
-            "{}: revd {PREVIOUS_RELEASE} cannot continue a live migration; complete the cutover \
-             first",
+            "{}: revd {DOWNGRADE_RELEASE} cannot continue a live migration; complete the cutover \
+             first. A rollback to {PREVIOUS_RELEASE} does not need this request",
             EtcdError::NotCapable.text()
         );
         return Err(Status::new(Code::FailedPrecondition, text));

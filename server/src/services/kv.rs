@@ -4,11 +4,12 @@ use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
 use revd_member::memory::MemoryGuard;
-use revd_member::metric::Operation;
+use revd_member::metric::RequestType;
 use revd_mvcc::{
-    Op, OpDone, Range, Ranged, ReadError, RemainingRecords, SortOrder, SortTarget, View,
+    Op, OpResponse, Range, RangeResponse, ReadError, RemainingRecords, SortOrder, SortTarget, View,
 };
-use revd_replica::{Answer, Command, convert};
+use revd_replica::command::convert;
+use revd_replica::{CommandResponse, RaftCommand};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking;
@@ -55,19 +56,23 @@ impl KvService {
     /// Checks disk space, the request and the permissions, in that order: a member that is out of
     /// space reports this even for an invalid request. Permissions are checked again at apply time,
     /// but a write that is denied here adds nothing to the Raft log.
-    fn check(&self, caller: &CallerIdentity, command: &Command) -> Result<(), Status> {
-        self.context.check_space(command)?;
+    fn check(&self, caller: &CallerIdentity, command: &RaftCommand) -> Result<(), Status> {
+        self.context.check_quota(command)?;
         match command {
-            Command::Put(put) => put.check(),
-            Command::DeleteRange(delete) => delete.check(),
-            Command::Txn(txn) => txn.check(self.max_txn_ops),
+            RaftCommand::Put(put) => put.check(),
+            RaftCommand::DeleteRange(delete) => delete.check(),
+            RaftCommand::Txn(txn) => txn.check(self.max_txn_ops),
             _ => Ok(()),
         }
         .map_err(errors::invalid)?;
         match command {
-            Command::Put(put) => self.context.authorize(caller, "Put", put),
-            Command::DeleteRange(delete) => self.context.authorize(caller, "DeleteRange", delete),
-            Command::Txn(txn) if !txn.is_read_only() => self.context.authorize(caller, TXN, txn),
+            RaftCommand::Put(put) => self.context.authorize(caller, "Put", put),
+            RaftCommand::DeleteRange(delete) => {
+                self.context.authorize(caller, "DeleteRange", delete)
+            }
+            RaftCommand::Txn(txn) if !txn.is_read_only() => {
+                self.context.authorize(caller, TXN, txn)
+            }
             _ => return Ok(()),
         }
         .map(drop)
@@ -77,10 +82,10 @@ impl KvService {
     /// to be cached. Once the command is in the log, all later writes would wait for them.
     fn prefetch<'a>(
         &self,
-        command: &Command,
+        command: &RaftCommand,
         account: &'a Account,
     ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
-        let is_read = matches!(command, Command::Txn(txn) if txn.is_read_only());
+        let is_read = matches!(command, RaftCommand::Txn(txn) if txn.is_read_only());
         let prefetch = command.prefetch().filter(|_| !is_read)?;
         let class = match prefetch.has_range() {
             true => ReadClass::LongCached,
@@ -98,12 +103,12 @@ impl KvService {
     fn charge_apply(
         &self,
         account: &Account,
-        command: &Command,
+        command: &RaftCommand,
     ) -> Result<Option<MemoryGuard>, Status> {
         let view = self.context.member.view();
         let bytes = match command {
-            Command::Put(put) if put.ignore_value => kept_value_bytes(view, put),
-            Command::Txn(txn) if !txn.is_read_only() => applied_bytes(view, txn),
+            RaftCommand::Put(put) if put.ignore_value => kept_value_bytes(view, put),
+            RaftCommand::Txn(txn) if !txn.is_read_only() => applied_bytes(view, txn),
             _ => 0,
         };
         if bytes <= UNCHARGED_APPLY_BYTES {
@@ -130,7 +135,7 @@ impl KvService {
         &self,
         query: &(CallerIdentity, Range),
         account: &Account,
-    ) -> Result<(Ranged, Option<RemainingRecords>), Status> {
+    ) -> Result<(RangeResponse, Option<RemainingRecords>), Status> {
         let (caller, range) = query;
         if !range.serializable {
             self.ensure_linearizable().await?;
@@ -153,7 +158,7 @@ impl KvService {
         &self,
         (caller, range): (CallerIdentity, Range),
         account: &Account,
-    ) -> Result<(Ranged, Option<RemainingRecords>), Status> {
+    ) -> Result<(RangeResponse, Option<RemainingRecords>), Status> {
         let (context, owned_account) = (self.context.clone(), account.clone());
         let class = if is_short(&range) { ReadClass::ShortCold } else { ReadClass::LongCached };
         blocking::read(account, class, move |attempt| {
@@ -188,7 +193,7 @@ impl KvService {
                 })?;
                 let Some((done, reads)) = read else { return Ok(None) };
                 let header = context.header.at(done.revision.0, context.member.status().term);
-                let outline = ResponseOutline { header, done: OpDone::Txn(done), reads };
+                let outline = ResponseOutline { header, done: OpResponse::Txn(done), reads };
                 let prepared = deferred::if_final(outline.prepare(&owned_account, Some(attempt)));
                 prepared.transpose().map_err(|why| why.status(&context.member))
             })
@@ -196,9 +201,9 @@ impl KvService {
         };
         let done = read.await;
         let durations = self.context.member.durations();
-        durations.requested(Operation::ReadOnlyTxn, done.is_ok(), started.elapsed());
+        durations.record_request(RequestType::ReadOnlyTxn, done.is_ok(), started.elapsed());
         let done = done?;
-        self.context.member.meters().txns.add(1);
+        self.context.member.counters().txns.add(1);
         Ok(done.send(&self.context.member))
     }
 }
@@ -228,13 +233,13 @@ fn read_range(
     view: &View,
     range: &Range,
     limit: Option<&ReadLimit<'_>>,
-) -> Result<((Ranged, Option<RemainingRecords>), i64), ReadError> {
+) -> Result<((RangeResponse, Option<RemainingRecords>), i64), ReadError> {
     let done = match limit {
         _ if range.range_end.is_empty() => (view.range(range)?, None),
         Some(limit) if !is_in_key_order(range) && !is_short(range) => {
             sorted_range(view, range, limit)?
         }
-        _ => view.long_range(range, large_response::FIRST_CHUNK_BYTES)?,
+        _ => view.range_streamed(range, large_response::FIRST_CHUNK_BYTES)?,
     };
     let revision = done.0.revision.0;
     Ok((done, revision))
@@ -245,12 +250,12 @@ fn sorted_range(
     view: &View,
     range: &Range,
     limit: &ReadLimit<'_>,
-) -> Result<(Ranged, Option<RemainingRecords>), ReadError> {
-    let (Ranged { revision, .. }, reads) = view.range_deferred(range)?;
+) -> Result<(RangeResponse, Option<RemainingRecords>), ReadError> {
+    let (RangeResponse { revision, .. }, reads) = view.range_deferred(range)?;
     let measured = limit.measure(&reads, 0)?;
     let (done, mut rest) = measured.expect("a Range request has exactly one read, at index 0");
     let kvs = rest.next(large_response::FIRST_CHUNK_BYTES)?;
-    Ok((Ranged { kvs, revision, ..done }, Some(rest).filter(|rest| rest.bytes() > 0)))
+    Ok((RangeResponse { kvs, revision, ..done }, Some(rest).filter(|rest| rest.bytes() > 0)))
 }
 
 /// A put with `ignore_value` rewrites the old value. Until the next checkpoint, the member holds
@@ -293,7 +298,7 @@ impl KvService {
         timer.ended(&self.context, &query.1, &done);
         let (done, rest) = done?;
         stats.succeeded(done.count);
-        self.context.member.meters().ranges.add(1);
+        self.context.member.counters().ranges.add(1);
         let term = self.context.member.status().term;
         let header = self.context.header.at(done.revision.0, term);
         large_response::ranged((&self.context.member, &account), header, done, rest)
@@ -327,22 +332,24 @@ impl KvService {
             let summary = RequestSummary::put(&request);
             let stats =
                 slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
-            let command = Command::Put(convert::put(request));
+            let command = RaftCommand::Put(convert::put(request));
             self.check(&caller, &command)?;
             if let Some(prefetch) = self.prefetch(&command, &account) {
                 prefetch.await?;
             }
             let charge = self.charge_apply(&account, &command)?;
-            let propose = || self.context.member.propose_deferred(&caller, command);
+            let propose = || self.context.member.submit(&caller, command);
             (stats, account, with_memory_guard(charge.as_ref(), propose))
         };
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
             stats.succeeded(0);
-            let Answer::Put(done) = applied.answer else { return Err(errors::misanswered()) };
+            let CommandResponse::Put(done) = applied.answer else {
+                return Err(errors::misanswered());
+            };
             let header = self.context.header.at(applied.revision, applied.term);
             let Some(reads) = reads else { return Ok(responses::put(header, done).into()) };
-            let outline = ResponseOutline { header, done: OpDone::Put(done), reads };
+            let outline = ResponseOutline { header, done: OpResponse::Put(done), reads };
             Box::pin(deferred::respond(&self.context.member, &account, outline))
         };
         response.await
@@ -361,17 +368,19 @@ impl KvService {
                 "/etcdserverpb.KV/DeleteRange",
                 summary,
             );
-            let command = Command::DeleteRange(convert::delete_range(request));
+            let command = RaftCommand::DeleteRange(convert::delete_range(request));
             self.check(&caller, &command)?;
-            (stats, account, self.context.member.propose_deferred(&caller, command))
+            (stats, account, self.context.member.submit(&caller, command))
         };
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
-            let Answer::Deleted(done) = applied.answer else { return Err(errors::misanswered()) };
+            let CommandResponse::Deleted(done) = applied.answer else {
+                return Err(errors::misanswered());
+            };
             stats.succeeded(done.deleted);
             let header = self.context.header.at(applied.revision, applied.term);
             let Some(reads) = reads else { return Ok(responses::deleted(header, done).into()) };
-            let outline = ResponseOutline { header, done: OpDone::Deleted(done), reads };
+            let outline = ResponseOutline { header, done: OpResponse::Deleted(done), reads };
             Box::pin(deferred::respond(&self.context.member, &account, outline))
         };
         response.await
@@ -390,18 +399,18 @@ impl KvService {
                 RequestSummary::txn(&call.message),
             );
             account = call.account;
-            let command = Command::Txn(convert::txn(call.message));
+            let command = RaftCommand::Txn(convert::txn(call.message));
             self.check(&caller, &command)?;
             if let Some(prefetch) = self.prefetch(&command, &account) {
                 prefetch.await?;
             }
             let charge = self.charge_apply(&account, &command)?;
             let proposed = match command {
-                Command::Txn(txn) if txn.is_read_only() => {
+                RaftCommand::Txn(txn) if txn.is_read_only() => {
                     Err(Box::pin(self.read_only(caller, txn, account.clone())))
                 }
                 writing => Ok(with_memory_guard(charge.as_ref(), || {
-                    self.context.member.propose_deferred(&caller, writing)
+                    self.context.member.submit(&caller, writing)
                 })),
             };
             (charge, proposed)
@@ -411,11 +420,13 @@ impl KvService {
                 Ok(proposed) => proposed.await.map_err(errors::call_failed)?,
                 Err(read) => return read.await,
             };
-            let Answer::Txn(done) = applied.answer else { return Err(errors::misanswered()) };
+            let CommandResponse::Txn(done) = applied.answer else {
+                return Err(errors::misanswered());
+            };
             stats.succeeded(0);
             let header = self.context.header.at(applied.revision, applied.term);
             let Some(reads) = reads else { return Ok(responses::txn(header, done).into()) };
-            let outline = ResponseOutline { header, done: OpDone::Txn(done), reads };
+            let outline = ResponseOutline { header, done: OpResponse::Txn(done), reads };
             Box::pin(deferred::respond(&self.context.member, &account, outline))
         };
         response.await
@@ -427,8 +438,8 @@ impl KvService {
     ) -> Result<pb::CompactionResponse, Status> {
         let caller = self.context.admit(&call)?;
         let pb::CompactionRequest { revision, physical } = call.message;
-        let compact = Command::Compact { revision, physical };
-        let result = self.context.member.propose_for(&caller, compact).await;
+        let compact = RaftCommand::Compact { revision, physical };
+        let result = self.context.member.execute_as(&caller, compact).await;
         // As in etcd, even a rejected compaction waits for the earlier ones.
         if physical {
             let waited = self.context.member.physically_compacted().await;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
-use revd_mvcc::{Ranged, ReadError, RemainingRecords};
+use revd_mvcc::{RangeResponse, ReadError, RemainingRecords};
 use tokio::task::JoinHandle;
 use tokio_stream::Stream;
 
@@ -67,7 +67,7 @@ pub(super) fn shrink_to_fit(mut chunk: Vec<u8>) -> Bytes {
 pub(super) fn ranged(
     (member, account): (&Handle, &Account),
     header: Option<pb::ResponseHeader>,
-    mut done: Ranged,
+    mut done: RangeResponse,
     rest: Option<RemainingRecords>,
 ) -> Result<LargeResponse<pb::RangeResponse>, Status> {
     if rest.is_none() && done.kvs.len() < COPY_BYTES_MAX {

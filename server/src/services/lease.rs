@@ -14,7 +14,7 @@ use revd_api::etcdserverpb as pb;
 use revd_member::CallError;
 use revd_mvcc::LeaseId;
 use revd_replica::auth::{Need, Needs};
-use revd_replica::{Answer, Command};
+use revd_replica::{CommandResponse, RaftCommand};
 use tokio_stream::Stream;
 
 use super::blocking;
@@ -38,7 +38,7 @@ pub(crate) struct LeaseService {
 
 impl LeaseService {
     pub(super) fn new(context: ServiceContext) -> Self {
-        let config = context.member.options();
+        let config = context.member.member_config();
         let ttl_min = ttl_min(config.election_timeout.into(), config.heartbeat_interval.into());
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let ids = LeaseIds::new(context.member.status().member_id, now.as_millis() as u64);
@@ -123,11 +123,13 @@ impl LeaseService {
         let caller = self.context.admit(&call)?;
         let pb::LeaseGrantRequest { id, ttl } = call.message;
         let id = if id == 0 { self.ids.next() } else { id };
-        let command = Command::LeaseGrant { id, ttl: ttl.max(self.ttl_min) };
-        self.context.check_space(&command)?;
-        let applied = self.context.member.propose_for(&caller, command).await;
+        let command = RaftCommand::LeaseGrant { id, ttl: ttl.max(self.ttl_min) };
+        self.context.check_quota(&command)?;
+        let applied = self.context.member.execute_as(&caller, command).await;
         let applied = applied.map_err(errors::call_failed)?;
-        let Answer::Granted { id, ttl } = applied.answer else { return Err(errors::misanswered()) };
+        let CommandResponse::Granted { id, ttl } = applied.answer else {
+            return Err(errors::misanswered());
+        };
         Ok(pb::LeaseGrantResponse {
             header: self.context.header.at(applied.revision, applied.term),
             id,
@@ -143,8 +145,8 @@ impl LeaseService {
         let caller = self.context.admit(&call)?;
         let pb::LeaseRevokeRequest { id } = call.message;
         self.context.authorize(&caller, "LeaseRevoke", &Need::WriteLeased(id))?;
-        let revoke = Command::LeaseRevoke { id };
-        let applied = self.context.member.propose_for(&caller, revoke).await;
+        let revoke = RaftCommand::LeaseRevoke { id };
+        let applied = self.context.member.execute_as(&caller, revoke).await;
         let applied = applied.map_err(errors::call_failed)?;
         let header = self.context.header.at(applied.revision, applied.term);
         Ok(pb::LeaseRevokeResponse { header })
@@ -229,7 +231,7 @@ struct PendingRenewal {
 impl KeepAliveStream {
     /// Checks that the client may renew a lease.
     fn check(&self, id: i64) -> Result<(), Status> {
-        if self.context.member.rights().is_enabled() {
+        if self.context.member.permissions().is_enabled() {
             let caller = self.context.current_identity(&self.credentials);
             self.context.check_identity(&caller, KEEP_ALIVE)?;
             self.context.authorize(&caller, KEEP_ALIVE, &Need::WriteLeased(id))?;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use revd_api::etcdserverpb as pb;
 use revd_member::peer_rpc::transfer;
 use revd_mvcc::View;
-use revd_replica::{AlarmAction, AlarmType, Answer, Caller, Command};
+use revd_replica::{AlarmAction, AlarmType, Caller, CommandResponse, RaftCommand};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking;
@@ -70,11 +70,11 @@ impl MaintenanceService {
             _ => return Err(EtcdError::UnknownMethod.into()),
         };
         let alarm = AlarmType::from_number(alarm).ok_or(EtcdError::UnknownMethod)?;
-        let command = Command::Alarm { action, member: member_id, alarm };
+        let command = RaftCommand::Alarm { action, member: member_id, alarm };
         if action != AlarmAction::Get {
             self.context.check_admin(&caller, ALARM)?;
         }
-        let proposal = self.context.member.propose_for(&caller, command);
+        let proposal = self.context.member.execute_as(&caller, command);
         let proposal = async { proposal.await.map_err(errors::call_failed) };
         let applied = if action == AlarmAction::Get {
             proposal.await?
@@ -82,7 +82,9 @@ impl MaintenanceService {
             let subject = format!("{action:?} {} of {member_id:x}", name(alarm));
             audit::recorded(&caller, ALARM, &subject, proposal).await?
         };
-        let Answer::Alarms(found) = applied.answer else { return Err(errors::misanswered()) };
+        let CommandResponse::Alarms(found) = applied.answer else {
+            return Err(errors::misanswered());
+        };
         let alarms = found.into_iter().map(|active| pb::AlarmMember {
             member_id: active.member,
             alarm: i32::from(active.alarm.number()),
@@ -125,7 +127,7 @@ impl MaintenanceService {
         call: Call<pb::DefragmentRequest>,
     ) -> Result<pb::DefragmentResponse, Status> {
         self.context.admit(&call)?;
-        let (meters, started) = (self.context.member.meters(), Instant::now());
+        let (meters, started) = (self.context.member.counters(), Instant::now());
         let in_progress = meters.defragmentations.hold();
         self.context.member.physically_compacted().await.map_err(errors::call_failed)?;
         drop(in_progress);
@@ -142,7 +144,7 @@ impl MaintenanceService {
     ) -> Result<pb::HashResponse, Status> {
         self.context.admit(&call)?;
         let (member, started) = (&self.context.member, Instant::now());
-        let (mut hasher, rights) = (DefaultHasher::new(), member.rights());
+        let (mut hasher, rights) = (DefaultHasher::new(), member.permissions());
         (rights.is_enabled(), rights.auth().revision()).hash(&mut hasher);
         for it in member.members().iter() {
             (it.id, &it.name, &it.peer_urls, &it.client_urls, it.is_learner).hash(&mut hasher);
@@ -161,7 +163,7 @@ impl MaintenanceService {
         };
         let hash =
             blocking::with_view(&call.account, ReadClass::LongCold, member.view(), read).await?;
-        member.meters().hash.record(started.elapsed());
+        member.counters().hash.record(started.elapsed());
         Ok(pb::HashResponse { header: self.context.header.now(member), hash })
     }
 
@@ -181,7 +183,7 @@ impl MaintenanceService {
             read,
         )
         .await?;
-        self.context.member.meters().hash_kv.record(started.elapsed());
+        self.context.member.counters().hash_kv.record(started.elapsed());
         Ok(pb::HashKvResponse {
             header: self.context.header.now(&self.context.member),
             hash: found.hash,

@@ -127,7 +127,7 @@ impl MigrationService {
         call: &Call<pb::CutoverRequest>,
     ) -> Result<CallerIdentity, Status> {
         let pb::CutoverRequest { source_gone, name, password, .. } = &call.message;
-        if !source_gone || name.is_empty() || !self.context.member.rights().is_enabled() {
+        if !source_gone || name.is_empty() || !self.context.member.permissions().is_enabled() {
             return migration.authorize(&self.context.authenticator, call, Privilege::Admin).await;
         }
         let user = self.context.authenticator.by_password(&call.account, name, password).await;

@@ -46,7 +46,7 @@ pub use server_context::ServerContext;
 
 /// The maximum size of a received message. Watch responses are fragmented at the same size.
 pub(crate) fn receive_bytes_max(member: &Handle) -> usize {
-    (member.options().max_request_bytes as usize).saturating_add(GRPC_OVERHEAD_BYTES)
+    (member.member_config().max_request_bytes as usize).saturating_add(GRPC_OVERHEAD_BYTES)
 }
 
 /// All gRPC services of a member.

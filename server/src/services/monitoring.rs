@@ -58,7 +58,7 @@ impl Member for ServerContext {
             is_learner: status.is_learner,
             cluster_version: self.member.cluster_version().map(|version| version.to_string()),
             alarms: alarms.iter().map(alarm).collect(),
-            auth_revision: self.member.rights().auth().revision(),
+            auth_revision: self.member.permissions().auth().revision(),
         }
     }
 

@@ -10,7 +10,7 @@
 
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
-use revd_mvcc::{Range, Ranged, SortOrder, SortTarget, View};
+use revd_mvcc::{Range, RangeResponse, SortOrder, SortTarget, View};
 use revd_replica::auth::Pass;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -96,7 +96,7 @@ impl Reader {
         range.sort_order = SortOrder::None;
         range.sort_target = SortTarget::Key;
         let remaining = (range.limit > 0).then_some(range.limit);
-        let size = ChunkSize::new(handle.options().max_request_bytes as usize);
+        let size = ChunkSize::new(handle.member_config().max_request_bytes as usize);
         Self { handle, pass, header, range, remaining, count: None, revision: 0, size, account }
     }
 
@@ -113,9 +113,9 @@ impl Reader {
         }
     }
 
-    async fn read(&self, is_first: bool) -> Result<Ranged, Status> {
+    async fn read(&self, is_first: bool) -> Result<RangeResponse, Status> {
         let (view, range, bytes) = (self.handle.view(), self.range.clone(), self.size.bytes_max());
-        let read = move |view: View| view.piece(&range, bytes, is_first);
+        let read = move |view: View| view.range_chunk(&range, bytes, is_first);
         let failed = errors::of_read(&self.handle);
         if let Some(done) = blocking::if_cached(read(view.cached_only())).transpose() {
             return done.map_err(failed);
@@ -131,7 +131,7 @@ impl Reader {
         let count = *self.count.get_or_insert(done.count);
         if is_first {
             self.revision = done.revision.0;
-            if !self.handle.rights().hold(&self.pass, self.revision) {
+            if !self.handle.permissions().hold(&self.pass, self.revision) {
                 return Err(EtcdError::AuthOldRevision.into());
             }
             // Read all later chunks at this revision.
@@ -146,7 +146,7 @@ impl Reader {
         let kvs = charge.tie(done.kvs);
         let kvs = pb::Kvs::from_encoded(kvs);
         let response = if is_last {
-            self.handle.meters().ranges.add(1);
+            self.handle.counters().ranges.add(1);
             let header = self.header.at(self.revision, self.handle.status().term);
             pb::RangeResponse { header, kvs, more: done.more, count }
         } else {

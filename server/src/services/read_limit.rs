@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
 
-use revd_mvcc::{DeferredReads, Ranged, ReadCost, ReadError, RemainingRecords};
+use revd_mvcc::{DeferredReads, RangeResponse, ReadCost, ReadError, RemainingRecords};
 
 use super::blocking::Attempt;
 use crate::limits::{Account, Charge, Exhausted, ReadClass};
@@ -71,7 +71,7 @@ impl<'a> ReadLimit<'a> {
         &self,
         reads: &DeferredReads,
         operation: usize,
-    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
+    ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
         match self.attempt.is_some_and(Attempt::may_wait) {
             true => reads.measure(operation, &|cost| self.allows(cost)),
             false => reads.measure_cached(operation, &|cost| self.allows(cost)),

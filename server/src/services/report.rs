@@ -23,7 +23,7 @@ impl ServerContext {
     /// The client URLs at which other machines are served without a user or a certificate.
     fn open_urls(&self) -> Vec<&str> {
         let Self { config, member, migration, .. } = self;
-        if member.rights().is_enabled()
+        if member.permissions().is_enabled()
             || checks::lacks_required_auth(config, member)
             || migration.as_ref().is_some_and(|it| it.is_on() && !it.is_open_to_all())
         {

@@ -3,11 +3,13 @@
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::response_op::Response;
 use revd_api::mvccpb;
-use revd_mvcc::{Deleted, KeyValue, OpDone, PutDone, Ranged, TxnDone};
+use revd_mvcc::{
+    DeleteRangeResponse, KeyValue, OpResponse, PutResponse, RangeResponse, TxnResponse,
+};
 
 type Header = Option<pb::ResponseHeader>;
 
-pub(super) fn ranged(header: Header, done: Ranged) -> pb::RangeResponse {
+pub(super) fn ranged(header: Header, done: RangeResponse) -> pb::RangeResponse {
     pb::RangeResponse {
         header,
         kvs: pb::Kvs::from_encoded(done.kvs),
@@ -16,29 +18,29 @@ pub(super) fn ranged(header: Header, done: Ranged) -> pb::RangeResponse {
     }
 }
 
-pub(super) fn put(header: Header, done: PutDone) -> pb::PutResponse {
+pub(super) fn put(header: Header, done: PutResponse) -> pb::PutResponse {
     pb::PutResponse { header, prev_kv: done.prev_kv.map(key_value) }
 }
 
-pub(super) fn deleted(header: Header, done: Deleted) -> pb::DeleteRangeResponse {
+pub(super) fn deleted(header: Header, done: DeleteRangeResponse) -> pb::DeleteRangeResponse {
     let prev_kvs = done.prev_kvs.into_iter().map(key_value).collect();
     pb::DeleteRangeResponse { header, deleted: done.deleted, prev_kvs }
 }
 
-pub(super) fn txn(header: Header, done: TxnDone) -> pb::TxnResponse {
+pub(super) fn txn(header: Header, done: TxnResponse) -> pb::TxnResponse {
     let responses = done.responses.into_iter().map(operation).collect();
     pb::TxnResponse { header, succeeded: done.succeeded, responses }
 }
 
-fn operation(done: OpDone) -> pb::ResponseOp {
+fn operation(done: OpResponse) -> pb::ResponseOp {
     let response = match done {
-        OpDone::Range(done) => Response::ResponseRange(ranged(inner(done.revision.0), done)),
-        OpDone::Put(done) => Response::ResponsePut(put(inner(done.revision.0), done)),
-        OpDone::Deleted(done) => {
+        OpResponse::Range(done) => Response::ResponseRange(ranged(inner(done.revision.0), done)),
+        OpResponse::Put(done) => Response::ResponsePut(put(inner(done.revision.0), done)),
+        OpResponse::Deleted(done) => {
             Response::ResponseDeleteRange(deleted(inner(done.revision.0), done))
         }
         // As in etcd, the header of a nested transaction is empty.
-        OpDone::Txn(done) => Response::ResponseTxn(txn(inner(0), done)),
+        OpResponse::Txn(done) => Response::ResponseTxn(txn(inner(0), done)),
     };
     pb::ResponseOp { response: Some(response) }
 }

@@ -6,9 +6,9 @@ use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_mvcc::{Range, Ranged, RemainingRecords};
+use revd_mvcc::{Range, RangeResponse, RemainingRecords};
 
-use revd_member::metric::Operation;
+use revd_member::metric::RequestType;
 use revd_net::fields::{timestamp, took};
 
 use super::checks::ServiceContext;
@@ -35,12 +35,12 @@ impl RangeTimer {
         self,
         context: &ServiceContext,
         range: &Range,
-        done: &Result<(Ranged, Option<RemainingRecords>), Status>,
+        done: &Result<(RangeResponse, Option<RemainingRecords>), Status>,
     ) {
         let (elapsed, limit) = (self.0.elapsed(), context.config.warning_apply);
-        context.member.durations().requested(Operation::Range, done.is_ok(), elapsed);
+        context.member.durations().record_request(RequestType::Range, done.is_ok(), elapsed);
         let Some((done, rest)) = done.as_ref().ok().filter(|_| elapsed > limit) else { return };
-        context.member.meters().slow_applies.add(1);
+        context.member.counters().slow_applies.add(1);
         let Range { key, range_end, limit: key_limit, serializable, .. } = range;
         tracing::warn!(
             took = took(elapsed),

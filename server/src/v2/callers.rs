@@ -61,7 +61,7 @@ pub(super) async fn admit(
     account: &Account,
     headers: &HeaderMap,
 ) -> Result<Caller, HttpResponse> {
-    let auth = context.member.rights().auth();
+    let auth = context.member.permissions().auth();
     let authorized = authorize(context, account, headers, &auth).await;
     authorized.map_err(|Unauthorized| message(StatusCode::UNAUTHORIZED, INSUFFICIENT_CREDENTIALS))
 }
@@ -81,7 +81,7 @@ pub(super) fn handle(context: &ServiceContext, request: &HttpRequest, name: &[u8
     let method = &request.head.method;
     match name {
         b"/enable" if method == Method::GET => {
-            let is_enabled = context.member.rights().is_enabled();
+            let is_enabled = context.member.permissions().is_enabled();
             reply::json(format!("{{\"enabled\":{is_enabled}}}\n")).map(ResponseBody::from)
         }
         b"/enable" if !matches!(*method, Method::PUT | Method::DELETE) => {

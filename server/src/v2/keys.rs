@@ -10,12 +10,12 @@ use revd_member::CallError;
 use revd_member::driver::v2::moment;
 use revd_member::memory::MemoryGuard;
 use revd_member::peer_rpc::{entries, reply};
-use revd_replica::entry::Kind;
+use revd_replica::entry::Tag;
 use revd_replica::v2::{
     ANCESTOR_BYTES_MAX, Action, Change, Delete, Done, Expected, Operation, Path, Refused, Rule,
     Shown, Watch, WatchOptions, Write,
 };
-use revd_replica::{Answer as Applied, Caller, Command, Rejected};
+use revd_replica::{Caller, CommandResponse as Applied, RaftCommand, Rejected};
 use tokio_stream::Stream;
 
 use super::callers::{self, INSUFFICIENT_CREDENTIALS};
@@ -178,11 +178,11 @@ pub(super) async fn propose(
     operation: Operation,
 ) -> Result<Result<Done, Refused>, HttpResponse> {
     if snapshot.state.is_untouched() {
-        let ready = entries::check(&context.member, Kind::V2).await;
+        let ready = entries::check_tag(&context.member, Tag::V2).await;
         ready.map_err(|unready| failed(INTERNAL, unready.to_string().as_bytes(), 0))?;
     }
-    let command = Command::V2(Box::new(Change { at: moment(), operation }));
-    let applied = context.member.propose_for(caller, command).await.map_err(call_failed)?;
+    let command = RaftCommand::V2(Box::new(Change { at: moment(), operation }));
+    let applied = context.member.execute_as(caller, command).await.map_err(call_failed)?;
     match applied.answer {
         Applied::V2(done) => Ok(done),
         _ => Err(failed(INTERNAL, errors::misanswered().message().as_bytes(), 0)),

@@ -14,7 +14,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_replica::{Caller, Command};
+use revd_replica::{Caller, RaftCommand};
 use revd_server::config::{Discovery, Registry, Urls};
 use revd_server::member::connection::Connection;
 use revd_server::member::memory::MemoryGuard;
@@ -223,21 +223,21 @@ async fn a_cancelled_proposal_keeps_its_reservation_while_it_is_in_the_log() {
     servers.remove(follower).stop().await;
 
     let (leader, reservation) = (servers[0].member(), Arc::new(()));
-    let command = || Command::Put(Put::new("k", "v"));
+    let command = || RaftCommand::Put(Put::new("k", "v"));
     let guard = MemoryGuard::new(Arc::clone(&reservation));
-    guard.sync_scope(|| drop(leader.propose_for(&Caller::Internal, command())));
+    guard.sync_scope(|| drop(leader.execute_as(&Caller::Internal, command())));
     leader.lease_ids().await.expect("the core has taken the proposal by now");
     // On a very busy machine the leader may already have stepped down, and then drops the proposal
     // at once.
     let is_in_log = leads(&servers[0]);
-    leader.propose(command()).await.expect_err("there is no quorum");
+    leader.execute(command()).await.expect_err("there is no quorum");
     assert!(!is_in_log || Arc::strong_count(&reservation) == 2, "it was released too early");
 
     servers.push(start(follower).await);
     let end = Instant::now() + TIMEOUT;
     while Arc::strong_count(&reservation) > 1 {
         assert!(Instant::now() < end, "it is never released");
-        let _ = leader.propose(command()).await;
+        let _ = leader.execute(command()).await;
     }
     for server in servers {
         server.stop().await;

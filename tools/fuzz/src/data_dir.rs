@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use revd_bolt::Layout;
 use revd_disk::{Access, Disk, File, Open, Sim};
-use revd_raft::{Config, Input, NodeId};
+use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::{
-    Author, Caller, Command, Decoded, Identity, Member, Opened, RequestId, Retention, Settings,
-    entry, recover,
+    Author, Caller, DecodedEntry, Identity, Member, Opened, RaftCommand, RequestId, Retention,
+    Settings, recover,
 };
 
 /// The data directory of the imported member.
@@ -66,15 +66,15 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, identity: Identity) -> Option<Opened> {
 }
 
 /// A new single-member cluster that has applied the commands.
-pub(crate) fn member_after(commands: impl Iterator<Item = Command>) -> Opened {
+pub(crate) fn member_after(commands: impl Iterator<Item = RaftCommand>) -> Opened {
     let identity = Identity { cluster: 1, member: 1 };
     let mut member = open(&new_disk(), identity).expect("an empty disk gives a new member");
-    member.consensus.step(Input::Campaign).expect("the only voter may campaign");
+    member.consensus.handle(RaftInput::Campaign).expect("the only voter may campaign");
     run_until_idle(&mut member).expect("the simulated disk has no faults");
     for command in commands {
         let (request, author) = (RequestId(0), Author::from(&Caller::Internal));
-        let data = entry::encode(&command, request, &author);
-        member.consensus.propose(data, Decoded { request, author, command }).expect("it leads");
+        let data = command.encode(request, &author);
+        member.consensus.submit(data, DecodedEntry { request, author, command }).expect("it leads");
         run_until_idle(&mut member).expect("the simulated disk has no faults");
     }
     member
@@ -83,7 +83,7 @@ pub(crate) fn member_after(commands: impl Iterator<Item = Command>) -> Opened {
 fn run_until_idle(member: &mut Opened) -> Result<(), Box<dyn std::error::Error>> {
     let Opened { consensus, machine, .. } = member;
     loop {
-        let output = consensus.take();
+        let output = consensus.take_output();
         if output.persist.is_none() && output.committed.is_empty() {
             return Ok(());
         }
@@ -91,7 +91,7 @@ fn run_until_idle(member: &mut Opened) -> Result<(), Box<dyn std::error::Error>>
             consensus.done(persist.run()?)?;
         }
         if !output.committed.is_empty() {
-            let application = machine.apply(output.committed)?;
+            let application = machine.apply_entries(output.committed, &|_| true)?;
             consensus.applied(machine.applied().index, application.reconfigured)?;
         }
     }

@@ -24,7 +24,6 @@ use revd_api::{authpb, etcdserverpb as pb};
 use revd_disk::Disk;
 use revd_etcd::Directory;
 use revd_raft::{Entry, Index};
-use revd_replica::entry;
 use serde_json::json;
 
 use crate::data_dir::{self, Buckets, DIR};
@@ -61,7 +60,8 @@ pub(crate) fn import(input: &[u8]) -> Option<Vec<Entry>> {
     let entries = records.into_iter().zip(first..).map(|(record, index)| {
         let entry = Entry::decode(Index(index), Bytes::copy_from_slice(&record));
         let entry = entry.expect("the record is a Raft entry");
-        entry::decode(&entry.data).expect("a member can apply the translated entry");
+        revd_replica::DecodedEntry::decode(&entry.data)
+            .expect("a member can apply the translated entry");
         entry
     });
     Some(entries.collect())

@@ -16,11 +16,11 @@ use bytes::Bytes;
 use http::Response;
 use revd_member::{peer, peer_rpc};
 use revd_raft::{
-    Body, Change, ChangeStep, Configuration, Entry, Index, Message, NodeId, Position, Proposal,
-    ReadId, ReadReady, Term,
+    ChangeStep, ConfChange, Configuration, Entry, ForwardedProposal, Index, NodeId, Position,
+    RaftMessage, ReadId, ReadReady, Rpc, Term,
 };
 use revd_replica::migration::step::Batch;
-use revd_replica::{Author, Command, Follow, Member, Membership, RequestId, auth, entry, v2};
+use revd_replica::{Author, Follow, Member, Membership, RaftCommand, RequestId, auth, entry, v2};
 
 use crate::etcd_wal;
 use crate::input::{first_parts, headers, join, split_step, tagged, tagged_parts};
@@ -62,9 +62,10 @@ fn stream(input: &[u8]) -> bool {
 }
 
 fn log_entry(data: &Bytes) -> bool {
-    let Ok(first) = entry::decode(data) else { return false };
-    let encoded = entry::encode(&first.command, first.request, &first.author);
-    let second = entry::decode(&encoded).expect("an encoded command is readable");
+    let Ok(first) = revd_replica::DecodedEntry::decode(data) else { return false };
+    let encoded = first.command.encode(first.request, &first.author);
+    let second =
+        revd_replica::DecodedEntry::decode(&encoded).expect("an encoded command is readable");
     assert_eq!((first.request, first.author), (second.request, second.author));
     assert_eq!(first.command, second.command);
     true
@@ -81,11 +82,11 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let imported = etcd_wal::seeds().into_iter().filter_map(|seed| etcd_wal::import(&seed));
     let imported: Vec<Entry> = imported.flatten().collect();
     let author = Author { user: "root".to_owned(), auth_revision: 1 };
-    let own = commands().map(|command| entry::encode(&command, RequestId(1), &author));
+    let own = commands().map(|command| command.encode(RequestId(1), &author));
     let entries = imported.iter().map(|entry| entry.data.clone()).chain(own);
     let mut seeds: Vec<Vec<u8>> = entries.map(|data| tagged(b'e', data)).collect();
     for body in bodies(&imported[..2]) {
-        let message = Message { from: NodeId(1), to: NodeId(2), term: Term(1), body }.encode();
+        let message = RaftMessage { from: NodeId(1), to: NodeId(2), term: Term(1), body }.encode();
         seeds.push(tagged(b'f', join([tagged(b'm', &message), tagged(b'x', frame(&message))])));
     }
     let caller = "x-revd-user:\"root\"\nx-revd-auth-revision:1";
@@ -103,48 +104,55 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Commands that no entry of etcd's WAL is translated to.
-fn commands() -> [Command; 8] {
+fn commands() -> [RaftCommand; 8] {
     let path = v2::Path::read(b"/a/b");
     let delete = v2::Delete { path, is_dir: true, is_recursive: true, expected: None };
     let lease = revd_mvcc::LeaseId(7);
     let batch = Batch { granted: vec![(lease, 60)], gone: vec![lease], ..Batch::default() };
     [
-        Command::LeaseExpire { id: 7, term: 1 },
-        Command::ClusterVersion("3.6.0".to_owned()),
-        Command::Membership(Membership::Found(vec![Member::default()])),
-        Command::Membership(Membership::Survive(Member::default())),
-        Command::V2(Box::new(v2::Change {
+        RaftCommand::LeaseExpire { id: 7, term: 1 },
+        RaftCommand::ClusterVersion("3.6.0".to_owned()),
+        RaftCommand::Membership(Membership::Found(vec![Member::default()])),
+        RaftCommand::Membership(Membership::Survive(Member::default())),
+        RaftCommand::V2(Box::new(v2::Change {
             at: v2::Moment(1),
             operation: v2::Operation::Delete(delete),
         })),
-        Command::Follow(Box::new(Follow::Begin { source: "etcd".to_owned() })),
-        Command::Follow(Box::new(Follow::Batch(batch))),
-        Command::Follow(Box::new(Follow::Account { after: 1, change: auth::Change::Disable })),
+        RaftCommand::Migration(Box::new(Follow::Begin { source: "etcd".to_owned() })),
+        RaftCommand::Migration(Box::new(Follow::Batch(batch))),
+        RaftCommand::Migration(Box::new(Follow::Account {
+            after: 1,
+            change: auth::Change::Disable,
+        })),
     ]
 }
 
 /// One Raft message of each kind.
-fn bodies(entries: &[Entry]) -> [Body; 14] {
+fn bodies(entries: &[Entry]) -> [Rpc; 14] {
     let (index, campaign, id) = (Index(entries[0].index.0 - 1), Term(2), ReadId(1));
     let at = Position::new(index, Term(1));
     let configuration = Configuration::new([NodeId(1), NodeId(2)], [NodeId(3)]);
     let steps = vec![ChangeStep::AddVoter(NodeId(3)), ChangeStep::Remove(NodeId(1))];
-    let (change, data) = (Change::Joint { leaves_by_itself: true, steps }, Bytes::from("data"));
-    let proposals = vec![Proposal::Normal(data.clone()), Proposal::Configuration { change, data }];
+    let (change, data) = (ConfChange::Joint { auto_leave: true, steps }, Bytes::from("data"));
+    let proposals = vec![
+        ForwardedProposal::Normal(data.clone()),
+        ForwardedProposal::Configuration { change, data },
+    ];
     [
-        Body::PreVote { campaign, last: at, committed: at },
-        Body::PreVoteAnswer { campaign, granted: true, committed: at },
-        Body::Vote { last: at, committed: at, transfer: false },
-        Body::VoteAnswer { granted: true, committed: at },
-        Body::Append { previous: at, entries: entries.to_vec(), commit: index },
-        Body::Appended { matched: index, counts: true },
-        Body::AppendRefused { previous: index, hint: at },
-        Body::Heartbeat { commit: index, round: 1 },
-        Body::HeartbeatAnswer { round: 1 },
-        Body::Read { ids: vec![id] },
-        Body::ReadAnswer { reads: vec![ReadReady { id, index }] },
-        Body::Propose { proposals },
-        Body::TimeoutNow,
-        Body::Snapshot { position: at, configuration: configuration.expect("the ids differ") },
+        Rpc::PreVote { campaign, last: at, committed: at },
+        Rpc::PreVoteResponse { campaign, granted: true, committed: at },
+        Rpc::Vote { last: at, committed: at, ignore_lease: false },
+        Rpc::VoteResponse { granted: true, committed: at },
+        Rpc::Append { previous: at, entries: entries.to_vec(), commit: index },
+        Rpc::AppendResponse { matched: index, counts: true },
+        Rpc::AppendRejected { previous: index, hint: at },
+        Rpc::Heartbeat { commit: index, round: 1 },
+        Rpc::HeartbeatResponse { round: 1 },
+        Rpc::ReadIndex { ids: vec![id], confirms_leader: true },
+        Rpc::Pulse { silence_ns_min: 1 },
+        Rpc::ReadIndexResponse { reads: vec![ReadReady { id, index }] },
+        Rpc::Propose { proposals },
+        Rpc::TimeoutNow,
+        Rpc::Snapshot { position: at, configuration: configuration.expect("the ids differ") },
     ]
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 use prost::Message;
 use revd_api::etcdserverpb::AlarmMember;
 use revd_bolt::Database;
+use revd_replica::auth::KeyChange;
+use revd_replica::downgrade::DowngradeChange;
 use revd_replica::recovery::stopped::{self, Stopped};
-use revd_replica::{AlarmType, Command, Member, Membership};
+use revd_replica::{AlarmType, Member, Membership, RaftCommand};
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc;
 
@@ -120,7 +122,7 @@ fn extend(report: &mut Report, facts: Value) {
 /// Reads the whole WAL, which verifies its checksums, and returns its bounds.
 fn read_log(input: &Input, copy: &Path, entries: Option<mpsc::Sender<Entry>>) -> Work<Value> {
     let (mut count, mut first, mut last) = (0_u64, None, None);
-    let mut visit = |index: u64, term: u64, command: Option<Command>| {
+    let mut visit = |index: u64, term: u64, command: Option<RaftCommand>| {
         (count, first, last) = (count + 1, first.or(Some(index)), Some(index));
         if let Some(entries) = &entries {
             let (kind, subject) =
@@ -131,12 +133,12 @@ fn read_log(input: &Input, copy: &Path, entries: Option<mpsc::Sender<Entry>>) ->
     };
     match &input.kind {
         Kind::EtcdDirectory(from) => {
-            revd_etcd::read_log(&scratch_disk(), from, &mut |at, c| {
+            revd_etcd::visit_log(&scratch_disk(), from, &mut |at, c| {
                 visit(at.index.0, at.term.0, c)
             })?;
         }
         Kind::RevdDirectory { .. } => {
-            stopped::read_log(&scratch_disk(), copy, &mut |at, c| visit(at.index.0, at.term.0, c))
+            stopped::visit_log(&scratch_disk(), copy, &mut |at, c| visit(at.index.0, at.term.0, c))
                 .map_err(|error| input.in_original(copy, &error))?;
         }
         Kind::EtcdFile | Kind::OwnFile => {}
@@ -145,28 +147,39 @@ fn read_log(input: &Input, copy: &Path, entries: Option<mpsc::Sender<Entry>>) ->
 }
 
 /// The kind of a command, and what it acts on.
-fn describe(command: &Command) -> (String, String) {
+fn describe(command: &RaftCommand) -> (String, String) {
     let subject = match command {
         // This stands for those of etcd's entries that change no v3 data, such as v2 requests.
-        Command::LeaseCheckpoint { remaining, .. } if remaining.is_empty() => {
-            return ("Other".to_owned(), String::new());
-        }
-        Command::Put(put) => format!("{} ({} bytes)", quote(&put.key), put.value.len()),
-        Command::DeleteRange(range) if range.range_end.is_empty() => quote(&range.key),
-        Command::DeleteRange(range) => {
+        RaftCommand::Noop => return ("Other".to_owned(), String::new()),
+        // Named after `--follow`.
+        RaftCommand::Migration(_) => return ("Follow".to_owned(), String::new()),
+        RaftCommand::Put(put) => format!("{} ({} bytes)", quote(&put.key), put.value.len()),
+        RaftCommand::DeleteRange(range) if range.range_end.is_empty() => quote(&range.key),
+        RaftCommand::DeleteRange(range) => {
             format!("{} to {}", quote(&range.key), quote(&range.range_end))
         }
-        Command::Compact { revision, .. } => format!("revision {revision}"),
-        Command::LeaseGrant { id, ttl } => format!("lease {id:016x}, TTL {ttl}s"),
-        Command::LeaseRevoke { id } | Command::LeaseExpire { id, .. } => format!("lease {id:016x}"),
-        Command::Alarm { action, member, alarm } => format!("{action:?} {alarm:?} {member:x}"),
-        Command::Attributes { member, .. } | Command::MemberUpdate { member, .. } => {
+        RaftCommand::Compact { revision, .. } => format!("revision {revision}"),
+        RaftCommand::LeaseGrant { id, ttl } => format!("lease {id:016x}, TTL {ttl}s"),
+        RaftCommand::LeaseRevoke { id } | RaftCommand::LeaseExpire { id, .. } => {
+            format!("lease {id:016x}")
+        }
+        RaftCommand::Alarm { action, member, alarm } => format!("{action:?} {alarm:?} {member:x}"),
+        RaftCommand::Attributes { member, .. } | RaftCommand::MemberUpdate { member, .. } => {
             format!("member {member:x}")
         }
-        Command::ClusterVersion(version) => quote(version.as_bytes()),
-        Command::Membership(Membership::Add(member)) => format!("add {:x}", member.id),
-        Command::Membership(Membership::Remove(id)) => format!("remove {id:x}"),
-        Command::Membership(Membership::Promote(id)) => format!("promote {id:x}"),
+        RaftCommand::ClusterVersion(version) => quote(version.as_bytes()),
+        RaftCommand::Membership(Membership::Add(member)) => format!("add {:x}", member.id),
+        RaftCommand::Membership(Membership::Remove(id)) => format!("remove {id:x}"),
+        RaftCommand::Membership(Membership::Promote(id)) => format!("promote {id:x}"),
+        RaftCommand::TokenKey(KeyChange::Register(key)) => format!("register for {:x}", key.member),
+        RaftCommand::TokenKey(KeyChange::Expire(_)) => "expire".to_owned(),
+        RaftCommand::TokenKey(KeyChange::RetireSecret) => "retire the shared secret".to_owned(),
+        RaftCommand::TokenKey(KeyChange::Rotate) => "rotate".to_owned(),
+        RaftCommand::Downgrade(DowngradeChange::Enable([major, minor, patch])) => {
+            format!("enable {major}.{minor}.{patch}")
+        }
+        RaftCommand::Downgrade(DowngradeChange::Cancel) => "cancel".to_owned(),
+        RaftCommand::MigrationState(state) => format!("{:?}", state.phase),
         _ => String::new(),
     };
     (format!("{:?}", command.kind()), subject)

@@ -117,7 +117,9 @@ impl Files {
         let applied = member.machine.applied();
         assert_eq!((applied.index.0, member.report.last.0), (report.applied, report.last));
         let records = member.consensus.log().wal().replay(applied.index.0 + 1).unwrap();
-        let decode = |record: &[u8]| entry::decode(&record[DATA_OFFSET..].to_vec().into()).unwrap();
+        let decode = |record: &[u8]| {
+            revd_replica::DecodedEntry::decode(&record[DATA_OFFSET..].to_vec().into()).unwrap()
+        };
         ImportedMember {
             applied: (applied.index.0, applied.term.0),
             members: member.machine.members().iter().cloned().collect(),
@@ -134,7 +136,7 @@ struct ImportedMember {
     members: Vec<revd_replica::Member>,
     revision: i64,
     /// The entries that are not applied yet.
-    commands: Vec<Command>,
+    commands: Vec<RaftCommand>,
 }
 
 impl ImportedMember {
@@ -145,7 +147,7 @@ impl ImportedMember {
     /// The keys of the puts among the commands.
     fn puts(&self) -> String {
         let keys = self.commands.iter().filter_map(|command| match command {
-            Command::Put(put) => Some(put.key.escape_ascii().to_string()),
+            RaftCommand::Put(put) => Some(put.key.escape_ascii().to_string()),
             _ => None,
         });
         keys.collect::<Vec<_>>().join(" ")
@@ -212,7 +214,7 @@ fn the_survivor_of_a_forced_new_cluster_needs_no_vote_of_a_removed_member() {
 fn a_membership_change_that_may_be_uncommitted_is_left_to_consensus() {
     let member = Files::new(3).commit(4).change(REMOVE, 3, 0).import();
     assert_eq!(member.ids(), [1, 2, 3]);
-    assert_eq!(member.commands.last(), Some(&Command::Membership(Membership::Remove(3))));
+    assert_eq!(member.commands.last(), Some(&RaftCommand::Membership(Membership::Remove(3))));
 }
 
 #[test]

@@ -12,8 +12,8 @@ use revd_bolt::Layout;
 use revd_disk::{Access, Disk, Open, Sim};
 use revd_etcd::{Directory, Error, ImportReport, has_changed_since_import, import};
 use revd_raft::{HardState, NodeId, Term};
+use revd_replica::RaftCommand;
 use revd_replica::raft_log::vote::VoteFile;
-use revd_replica::{Command, entry};
 
 const WAL: &[u8] = include_bytes!("../../data/etcd-3.4.23.wal");
 const MEMBER: u64 = 0x3da2_ec0b_052d_e773;
@@ -67,19 +67,19 @@ fn wal_entries_after_the_database_are_translated() {
     assert_eq!(log.bounds(), (2, 6), "entry 1 adds the member, and is already in the tree");
     let commands = log.read(2, 6, usize::MAX).unwrap().into_iter().map(|record| {
         assert_eq!(record[..8], 2_u64.to_le_bytes(), "the term");
-        entry::decode(&record[DATA_OFFSET..].to_vec().into()).unwrap().command
+        revd_replica::DecodedEntry::decode(&record[DATA_OFFSET..].to_vec().into()).unwrap().command
     });
-    let commands: Vec<Command> = commands.collect();
+    let commands: Vec<RaftCommand> = commands.collect();
     let [begun, attributes, version, grant, put] = &commands[..] else { panic!("{commands:?}") };
     for noop in [begun, version] {
-        assert!(matches!(noop, Command::LeaseCheckpoint { remaining, .. } if remaining.is_empty()));
+        assert!(matches!(noop, RaftCommand::Noop));
     }
     assert!(
-        matches!(attributes, Command::Attributes { member: MEMBER, name, .. } if name == "m1"),
+        matches!(attributes, RaftCommand::Attributes { member: MEMBER, name, .. } if name == "m1"),
         "{attributes:?}"
     );
-    assert_eq!(*grant, Command::LeaseGrant { id: 0x1234, ttl: 600 });
-    let Command::Put(put) = put else { panic!("{put:?}") };
+    assert_eq!(*grant, RaftCommand::LeaseGrant { id: 0x1234, ttl: 600 });
+    let RaftCommand::Put(put) = put else { panic!("{put:?}") };
     assert_eq!((&put.key[..], &put.value[..], put.lease), (&b"hello"[..], &b"world"[..], 0x1234));
 }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use revd_replica::{Author, Caller, Member, Membership};
 
 use super::member_json::{self, read_list};
-use super::{Calls, PeerRpcError};
+use super::{PeerClient, PeerRpcError};
 use crate::error::{CallError, WIRE_ERRORS};
 
 pub(crate) const ADD: &str = "/members/add";
@@ -25,7 +25,7 @@ pub(crate) const ERROR_CODE: &str = "x-revd-refusal";
 pub(crate) const USER: &str = "x-revd-user";
 pub(crate) const AUTH_REVISION: &str = "x-revd-auth-revision";
 
-impl Calls {
+impl PeerClient {
     /// Forwards a membership change to the leader at `urls` on behalf of `caller`. Returns the new
     /// member list.
     ///

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use super::{Calls, PeerRpcError};
+use super::{PeerClient, PeerRpcError};
 
 pub(crate) const RENEW: &str = "/revd/lease/renew";
 pub(crate) const REMAINING: &str = "/revd/lease/remaining";
 
-impl Calls {
+impl PeerClient {
     /// Renews a lease on the leader at `urls`. Returns its TTL in seconds, or `None` if the lease
     /// does not exist.
     ///

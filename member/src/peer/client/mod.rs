@@ -60,7 +60,7 @@ impl From<PeerRpcError> for CallError {
 
 /// The client for peer RPCs. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Calls {
+pub struct PeerClient {
     /// Idle connections by route.
     idle: Arc<Mutex<BTreeMap<String, Vec<PooledConnection>>>>,
     routes: Routes,
@@ -77,7 +77,7 @@ type Reporter = Arc<OnceLock<Box<dyn Fn() -> Option<Value> + Send + Sync>>>;
 
 type PooledConnection = SendRequest<Full<Bytes>>;
 
-impl Calls {
+impl PeerClient {
     /// Creates a client whose connections run on `runtime`.
     #[must_use]
     pub fn new(runtime: Runtime) -> Self {

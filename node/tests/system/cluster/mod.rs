@@ -165,7 +165,7 @@ async fn without_a_quorum_only_serializable_reads_are_served() {
 }
 
 #[tokio::test]
-async fn rule_9_21_leadership_moves_on_demand() {
+async fn leadership_moves_on_demand() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let mut ids = Vec::new();

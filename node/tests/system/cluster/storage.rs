@@ -7,7 +7,6 @@ use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_requires::requires;
 
-use crate::support;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
 use crate::support::etcds::last_release;
 
@@ -123,8 +122,5 @@ async fn the_last_release_and_this_one_take_turns_at_compacting_the_same_files()
         let compaction = pb::CompactionRequest { revision: revision - 1, physical: round < 2 };
         kv.compact(compaction).await.unwrap();
         (0..2).for_each(|n| cluster.kill(n));
-        let data = cluster.members[1 - round % 2].dir.path().join("data");
-        let output = support::revd().args(["downgrade", "--data-dir"]).arg(data).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
     }
 }

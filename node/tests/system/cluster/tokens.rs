@@ -11,7 +11,7 @@ use revd_requires::requires;
 use tonic::Request;
 
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
-use crate::support::etcds::last_release;
+use crate::support::etcds::release_0_1_1;
 use crate::support::users::{PASSWORD, add_users};
 use crate::support::{self, Server, scratch};
 
@@ -167,8 +167,8 @@ async fn log_in_everywhere(cluster: &mut Cluster) {
 
 #[requires(last_release)]
 #[tokio::test]
-async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollback() {
-    let (last, mut cluster) = (last_release(), Cluster::configure(2, "http", &[CHEAP]));
+async fn logins_work_during_an_upgrade_from_release_0_1_1_and_after_a_rollback() {
+    let (last, mut cluster) = (release_0_1_1(), Cluster::configure(2, "http", &[CHEAP]));
     (0..2).for_each(|n| cluster.start_program(n, &last));
     enable(cluster.server(0)).await;
     let oldest = log_in(cluster.server(0)).await;

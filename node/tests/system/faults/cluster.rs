@@ -9,7 +9,7 @@ use revd_api::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, MemberRemoveRequest, MoveLeaderRequest, StatusRequest,
     StatusResponse, alarm_request::AlarmAction,
 };
-use revd_replica::entry::Kind;
+use revd_replica::entry::Tag;
 use rustix::process::Signal;
 use serde_json::Value;
 use tonic::transport::{Channel, Endpoint};
@@ -182,7 +182,7 @@ impl Cluster {
     pub fn knows_v2(&self, n: usize) -> bool {
         let response = v2::send(&self.members[n].peer_url(), "POST /revd/entries").rest();
         let response: Value = serde_json::from_str(&response).expect("a JSON response");
-        response["newest"].as_u64() >= Some(Kind::V2 as u64)
+        response["newest"].as_u64() >= Some(Tag::V2 as u64)
     }
 
     /// Puts a v2 key through a member.

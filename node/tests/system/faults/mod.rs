@@ -22,7 +22,7 @@ use network::Network;
 
 use crate::support;
 use crate::support::disk::SmallDisk;
-use crate::support::etcds::last_release;
+use crate::support::etcds::{last_release, release_0_1_1};
 
 /// The number of writes that must succeed during a fault, and after it, to show progress.
 const PROGRESS_WRITES: u64 = 150;
@@ -141,7 +141,17 @@ async fn a_lock_stays_exclusive_and_live_while_members_and_holders_die() {
 #[requires(last_release)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_upgrade_from_the_last_release_works_under_load() {
-    let mut cluster = Cluster::start_release(3, last_release());
+    upgrade_under_load(last_release()).await;
+}
+
+#[requires(last_release)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_upgrade_from_release_0_1_1_works_under_load() {
+    upgrade_under_load(release_0_1_1()).await;
+}
+
+async fn upgrade_under_load(release: std::path::PathBuf) {
+    let mut cluster = Cluster::start_release(3, release);
     cluster.leader().await;
     let clients = Clients::start(&cluster, seed());
     clients.progress(PROGRESS_WRITES, &cluster).await;

@@ -1,4 +1,4 @@
-//! Tests the rollback to the last release: `Maintenance.Downgrade` and `revd downgrade`.
+//! Tests the rollback to earlier releases: `Maintenance.Downgrade` and `revd downgrade`.
 //! `cluster::tokens` tests it with authentication.
 
 use std::process::Output;
@@ -14,13 +14,13 @@ use super::member::{Member, REVD, read, write};
 use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, get, put_with_retry, wait_or_fail};
-use crate::support::etcds::{Release, last_release};
+use crate::support::etcds::{Release, last_release, release_0_1_1};
 
 /// The version below this one in the changelog.
 fn previous_version() -> &'static str {
     let changelog = include_str!("../../../../CHANGELOG.md").lines();
-    let changelog = changelog.filter(|line| *line != "## Unreleased");
-    let mut versions = changelog.filter_map(|line| line.strip_prefix("## "));
+    let headings = changelog.filter_map(|line| line.strip_prefix("## "));
+    let mut versions = headings.map(|heading| heading.trim_end_matches(" (unreleased)"));
     assert_eq!(versions.next(), Some(env!("CARGO_PKG_VERSION")));
     versions.next().unwrap()
 }
@@ -93,19 +93,30 @@ async fn a_downgrade_is_validated_and_stays_enabled_until_it_is_cancelled() {
 
 #[requires(last_release)]
 #[tokio::test]
-async fn a_cluster_is_rolled_back_member_by_member_and_keeps_every_write() {
+async fn a_cluster_is_rolled_back_to_the_last_release_without_preparation() {
+    roll_back(Cluster::start(3), &last_release()).await;
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn a_cluster_is_rolled_back_to_release_0_1_1_after_enabling_the_downgrade() {
     let mut cluster = Cluster::start(3);
-    put_with_retry(&mut cluster.kv(0).await, "before", "v").await;
-    downgrade(cluster.server(0), Enable, previous_version()).await.unwrap();
+    downgrade(cluster.server(0), Enable, "0.1.1").await.unwrap();
     for n in 0..3 {
-        assert_eq!(target(cluster.server(n)).await.as_deref(), Some(previous_version()));
+        assert_eq!(target(cluster.server(n)).await.as_deref(), Some("0.1.1"));
     }
+    roll_back(cluster, &release_0_1_1()).await;
+}
+
+/// Replaces one member at a time, and checks that no write is lost.
+async fn roll_back(mut cluster: Cluster, release: &std::path::Path) {
+    put_with_retry(&mut cluster.kv(0).await, "before", "v").await;
     for n in 0..3 {
         cluster.members[n].server.take().unwrap().terminate();
         put_with_retry(&mut cluster.kv((n + 1) % 3).await, &format!("without {n}"), "v").await;
         let member = &mut cluster.members[n];
         let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-        let program = support::command(last_release());
+        let program = support::command(release);
         member.server = Some(Server::start_on(member.ports, program, member.dir.path(), &flags));
         put_with_retry(&mut cluster.kv(n).await, &format!("through {n}"), "v").await;
     }
@@ -137,7 +148,7 @@ async fn a_killed_member_is_downgraded_offline_and_etcd_does_not_start_on_it() {
             assert!(output.status.success(), "{output:?}");
         }
         member.failure(&etcd).await;
-        member.run(last_release(), Some("new"), "old").await;
+        member.run(release_0_1_1(), Some("new"), "old").await;
         member.run(REVD, Some("old"), "new again").await;
         assert_eq!(member.revert().status.success(), is_imported);
     }

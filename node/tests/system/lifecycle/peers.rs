@@ -9,7 +9,7 @@ use super::member::{Member, REVD, Restorer, read, save, write};
 use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, get};
-use crate::support::etcds::{Release, last_release};
+use crate::support::etcds::{Release, release_0_1_1};
 
 /// Shorter than the defaults, so that a member without a leader soon serves local reads.
 const TIMEOUTS: [&str; 2] = ["--heartbeat-interval=30", "--election-timeout=300"];
@@ -143,8 +143,8 @@ async fn a_member_that_misses_a_second_restore_of_the_same_snapshot_stays_out() 
 #[tokio::test]
 async fn a_restored_member_does_not_rejoin_its_running_cluster() {
     let mut cluster = Cluster::configure(3, "http", &TIMEOUTS);
-    // Members of the last release record no origin.
-    (0..3).for_each(|n| start_program(&mut cluster, n, last_release()));
+    // Members of release 0.1.1 record no origin.
+    (0..3).for_each(|n| start_program(&mut cluster, n, release_0_1_1()));
     let dir = cluster.members[0].dir.path().to_owned();
     save(cluster.server(0), "saved", &dir.join("snapshot")).await;
     write(cluster.server(1), "later").await;

@@ -7,7 +7,7 @@ use revd_requires::requires;
 
 use super::member::{Member, REVD, Restorer, read, save, write};
 use crate::support::cluster::{Cluster, get, put_with_retry};
-use crate::support::etcds::{Release, last_release};
+use crate::support::etcds::{Release, release_0_1_1};
 
 #[requires(newest_etcd)]
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn only_a_revert_lets_etcd_start_again(release: Release, wal_dir: Option<&
     member.run(&etcd, None, "etcd").await;
     member.run(REVD, Some("etcd"), "revd").await;
     assert!(member.failure(&etcd).await.contains("member/snap"));
-    member.failure(last_release()).await;
+    member.failure(release_0_1_1()).await;
     member.run(REVD, Some("revd"), "dropped").await;
 
     let output = member.revert();

@@ -7,14 +7,15 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use revd_disk::{Disk, Error, File, Kind, Lock, Open, Operation, Real};
-use revd_replica::{Lost, refill};
+use revd_replica::Lost;
+use revd_replica::recovery::from_peers;
 use revd_requires::requires;
 
 use super::member::{Member, REVD, Restorer, read, save, succeeds};
 use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, get, put_with_retry};
-use crate::support::etcds::{Release, last_release};
+use crate::support::etcds::{Release, release_0_1_1};
 
 /// Fault injection: a real disk that fails the first call after each change to the file names under
 /// `root`.
@@ -65,7 +66,7 @@ impl Disk for Interrupting {
     }
 }
 
-/// Upgrades one step at a time. After each step, etcd and the last release must fail or serve
+/// Upgrades one step at a time. After each step, etcd and release 0.1.1 must fail or serve
 /// `value`. Returns the number of steps.
 async fn upgrade_in_steps(member: &Member, wal_dir: Option<&str>, value: &str) -> usize {
     let disk = Arc::new(Interrupting { root: member.path(""), seen: Mutex::default() });
@@ -77,7 +78,7 @@ async fn upgrade_in_steps(member: &Member, wal_dir: Option<&str>, value: &str) -
             revd_server::Server::start_on(disk.clone(), config.clone()).await.err().unwrap();
         steps += 1;
         assert!(steps < 100, "{error}");
-        member.fails_or_serves(&last_release(), value).await;
+        member.fails_or_serves(&release_0_1_1(), value).await;
         // etcd can still start on the flat layout. The upgrade's first change prevents that.
         is_etcd_stopped |= member.path("data/proxy").exists();
         for release in [Release::Debian, Release::Newest].into_iter().filter(|_| is_etcd_stopped) {
@@ -89,12 +90,12 @@ async fn upgrade_in_steps(member: &Member, wal_dir: Option<&str>, value: &str) -
     steps
 }
 
-async fn the_last_release_upgrades_in_steps(is_imported: bool, wal_dir: Option<&str>) {
+async fn release_0_1_1_upgrades_in_steps(is_imported: bool, wal_dir: Option<&str>) {
     let member = Member::new(wal_dir);
     if is_imported {
         member.run(Release::Newest.program("etcd"), None, "stale").await;
     }
-    member.run(last_release(), is_imported.then_some("stale"), "current").await;
+    member.run(release_0_1_1(), is_imported.then_some("stale"), "current").await;
     let steps = upgrade_in_steps(&member, wal_dir, "current").await;
     println!("imported: {is_imported}, --wal-dir {wal_dir:?}: {steps} steps");
     assert!(steps > 10);
@@ -118,19 +119,19 @@ async fn no_other_program_serves_stale_data_at_any_step_of_an_upgrade() {
     ];
     let count = cases.len().div_ceil(revd_sim::sample(7) as usize);
     for (is_imported, wal_dir) in cases.into_iter().take(count) {
-        the_last_release_upgrades_in_steps(is_imported, wal_dir).await;
+        release_0_1_1_upgrades_in_steps(is_imported, wal_dir).await;
     }
 }
 
 #[requires(last_release)]
 #[tokio::test]
-async fn members_of_the_last_release_open_with_any_wal_dir() {
+async fn members_of_release_0_1_1_open_with_any_wal_dir() {
     for wal_dir in [None, Some("fast"), Some("data"), Some("data/wal"), Some("data/member/wal")] {
         let member = Member::new(wal_dir);
-        member.run(last_release(), None, "old").await;
+        member.run(release_0_1_1(), None, "old").await;
         member.run(REVD, Some("old"), "new").await;
         assert!(!member.path("data/tree").exists() && !member.path("data/wal").exists());
-        member.failure(last_release()).await;
+        member.failure(release_0_1_1()).await;
         member.run(REVD, Some("new"), "newer").await;
     }
 }
@@ -148,12 +149,12 @@ async fn a_member_of_the_first_release_opens() {
 
 #[requires(last_release)]
 #[tokio::test]
-async fn a_recovery_from_peers_that_the_last_release_started_completes() {
+async fn a_recovery_from_peers_that_release_0_1_1_started_completes() {
     let mut cluster = Cluster::configure(3, "http", &[]);
     let start_last = |cluster: &mut Cluster| {
         let member = &mut cluster.members[0];
         let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-        let command = support::command(last_release());
+        let command = support::command(release_0_1_1());
         member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
     };
     start_last(&mut cluster);
@@ -161,7 +162,7 @@ async fn a_recovery_from_peers_that_the_last_release_started_completes() {
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     (0..3).for_each(|n| cluster.kill(n));
     let data = cluster.members[0].dir.path().join("data");
-    refill::begin(&Real::new(), &data, Lost::Tree).unwrap();
+    from_peers::begin(&Real::new(), &data, Lost::Tree).unwrap();
     std::fs::write(data.with_file_name("server.log"), "").unwrap();
     start_last(&mut cluster);
     cluster.server(0).logs("now serving peer/client/metrics").await;
@@ -178,11 +179,11 @@ async fn a_recovery_from_peers_that_the_last_release_started_completes() {
 async fn a_restore_or_a_run_of_etcd_in_the_flat_layout_is_not_ignored() {
     let member = Member::new(None);
     let [first, second] = ["first.db", "second.db"].map(|name| member.path(name));
-    save(&mut member.start(last_release()), "first", &first).await;
+    save(&mut member.start(release_0_1_1()), "first", &first).await;
     std::fs::remove_dir_all(member.path("data")).unwrap();
     member.replace(Restorer::Etcdutl, &first);
-    save(&mut member.start(last_release()), "second", &second).await;
-    member.run(last_release(), Some("second"), "third").await;
+    save(&mut member.start(release_0_1_1()), "second", &second).await;
+    member.run(release_0_1_1(), Some("second"), "third").await;
     let untouched = Member::new(None);
     succeeds(Command::new("cp").arg("-a").args([member.path("data"), untouched.path("data")]));
     assert_eq!(read(&mut untouched.start(REVD)).await.as_deref(), Some("third"));
@@ -197,7 +198,7 @@ async fn a_restore_or_a_run_of_etcd_in_the_flat_layout_is_not_ignored() {
 
     let (member, etcd) = (Member::new(None), Release::Newest.program("etcd"));
     member.run(&etcd, None, "etcd").await;
-    member.run(last_release(), Some("etcd"), "revd").await;
+    member.run(release_0_1_1(), Some("etcd"), "revd").await;
     member.run(&etcd, Some("etcd"), "etcd again").await;
     assert!(member.failure(REVD).await.contains("etcd has written to"));
 }

@@ -7,7 +7,7 @@ use revd_requires::requires;
 use super::*;
 use crate::support;
 use crate::support::cluster::{get, put};
-use crate::support::etcds::last_release;
+use crate::support::etcds::release_0_1_1;
 use crate::support::users::add_users;
 
 #[requires(newest_etcd)]
@@ -132,13 +132,13 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
 
 #[requires(newest_etcd, last_release)]
 #[tokio::test]
-async fn a_migration_of_the_last_release_continues_through_a_rolling_upgrade() {
+async fn a_migration_of_release_0_1_1_continues_through_a_rolling_upgrade() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
     let mut cluster = Cluster::configure(2, "http", &[&etcd.follow()]);
     for member in &mut cluster.members {
         let flags: Vec<&str> =
             member.flags.iter().chain(&cluster.more).map(String::as_str).collect();
-        let old = support::command(last_release());
+        let old = support::command(release_0_1_1());
         member.server = Some(Server::start_on(member.ports, old, member.dir.path(), &flags));
     }
     let leader = cluster.leader().await;

@@ -10,7 +10,7 @@ use super::get;
 use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
-use crate::support::etcds::{Release, last_release};
+use crate::support::etcds::{Release, release_0_1_1};
 use crate::support::users::add_users;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -46,7 +46,7 @@ async fn wait_for_version(cluster: &Cluster, name: &str, version: &str) {
 async fn the_version_of_each_member_is_visible_during_an_upgrade() {
     let mut cluster = Cluster::configure(3, "http", &[]);
     (0..2).for_each(|n| cluster.start_member(n));
-    start_other(&mut cluster, 2, last_release());
+    start_other(&mut cluster, 2, release_0_1_1());
     for n in 0..3 {
         put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
     }

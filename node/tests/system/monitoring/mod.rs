@@ -76,7 +76,7 @@ fn get(port: u16, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn rule_9_39_9_40_both_ports_serve_probes() {
+async fn both_ports_serve_probes() {
     let (dir, ports) = (scratch(), Ports::new());
     let mut server = start(&ports, dir.path(), "");
     server.connect().await;

@@ -62,7 +62,7 @@ impl Secure {
 
 #[requires(openssl)]
 #[tokio::test]
-async fn rule_19_9_versions_cipher_suites_and_alpn_are_negotiated() {
+async fn versions_cipher_suites_and_alpn_are_negotiated() {
     let secure = start(&["--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"]).await;
     let printed = secure.request_health(&["-tls1_3", "-alpn", "h2"]);
     assert!(printed.contains("TLSv1.3") && printed.contains("ALPN protocol: h2"), "{printed}");
@@ -82,7 +82,7 @@ async fn rule_19_9_versions_cipher_suites_and_alpn_are_negotiated() {
 
 #[requires(openssl)]
 #[tokio::test]
-async fn rule_19_18_the_versions_can_be_bounded() {
+async fn the_versions_can_be_bounded() {
     let secure = start(&["--tls-min-version=TLS1.3"]).await;
     assert!(secure.responds(&["-tls1_3"]) && !secure.responds(&["-tls1_2"]));
 }
@@ -162,7 +162,7 @@ async fn ghsa_3wh4_j44w_pg92_revoked_certificates_are_rejected_on_every_port() {
 
 #[requires(openssl)]
 #[tokio::test]
-async fn rule_19_11_plain_and_secure_clients_share_a_port() {
+async fn plain_and_secure_clients_share_a_port() {
     let both = "--listen-client-urls=http://127.0.0.1:PORT,https://127.0.0.1:PORT";
     let secure = start(&[both, "--trusted-ca-file=DIR/ca.pem"]).await;
     let plain = || plain(secure.port);

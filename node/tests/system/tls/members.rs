@@ -148,7 +148,7 @@ async fn a_rolling_restart_enables_tls_in_a_running_cluster() {
 }
 
 #[tokio::test]
-async fn rule_19_16_members_encrypt_with_self_signed_certificates() {
+async fn members_encrypt_with_self_signed_certificates() {
     let mut cluster = Cluster::configure(3, "https", &["--peer-auto-tls"]);
     for n in 0..3 {
         let flags = secure(&cluster, n);

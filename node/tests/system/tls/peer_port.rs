@@ -12,7 +12,7 @@ use revd_requires::requires;
 use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, wait_or_fail};
-use crate::support::etcds::last_release;
+use crate::support::etcds::release_0_1_1;
 use crate::support::http::{Client, Request};
 use crate::support::users::{PASSWORD, add_users};
 
@@ -88,7 +88,7 @@ async fn members_of_two_releases_forward_membership_changes_to_each_other() {
         cluster.members[0].flags.iter().map(String::as_str).chain(FLAGS).collect();
     let (ports, dir) = (cluster.members[0].ports, cluster.members[0].dir.path());
     cluster.members[0].server =
-        Some(Server::start_on(ports, support::command(last_release()), dir, &flags));
+        Some(Server::start_on(ports, support::command(release_0_1_1()), dir, &flags));
     [1, 2].into_iter().for_each(|n| cluster.start_member(n));
     let mut leader = cluster.leader().await;
     let ids = [cluster.id(0).await, cluster.id(1).await];

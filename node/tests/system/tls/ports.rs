@@ -32,7 +32,7 @@ fn curl(url: &str, ca: &str, more: &[&str]) -> String {
 
 #[requires(curl)]
 #[tokio::test]
-async fn rule_19_10_browsers_get_pages_by_http2_on_every_port() {
+async fn browsers_get_pages_by_http2_on_every_port() {
     let (http, metrics) = (free_port(), free_port());
     let more = [
         format!("--listen-client-http-urls=https://127.0.0.1:{http}"),
@@ -57,7 +57,7 @@ async fn rule_19_10_browsers_get_pages_by_http2_on_every_port() {
 
 #[requires(openssl)]
 #[tokio::test]
-async fn rule_19_1_only_the_metrics_port_checks_the_client_address() {
+async fn only_the_metrics_port_checks_the_client_address() {
     let metrics = free_port();
     let listen = format!("--listen-metrics-urls=https://127.0.0.1:{metrics}");
     let mut secure = start(&["--trusted-ca-file=DIR/ca.pem", &listen]).await;
@@ -150,7 +150,7 @@ async fn self_signed(dir: &Path) -> (Server, u16) {
 
 #[requires(curl)]
 #[tokio::test]
-async fn rule_19_16_a_server_generates_a_self_signed_certificate() {
+async fn a_server_generates_a_self_signed_certificate() {
     let dir = scratch();
     let fixtures = dir.path().join("data/fixtures/client");
     let ca = fixtures.join("cert.pem").display().to_string();
@@ -161,7 +161,7 @@ async fn rule_19_16_a_server_generates_a_self_signed_certificate() {
 
 #[requires(etcd, openssl)]
 #[tokio::test]
-async fn rule_19_16_a_server_continues_with_the_certificate_that_etcd_made() {
+async fn a_server_continues_with_the_certificate_that_etcd_made() {
     let dir = scratch();
     let fixtures = dir.path().join("data/fixtures/client");
     let [client, peer] = [(); 2].map(|()| format!("https://127.0.0.1:{}", free_port()));

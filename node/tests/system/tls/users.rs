@@ -49,7 +49,7 @@ async fn outcomes(channel: &Channel, token: Option<&str>) -> [Result<(), String>
 }
 
 #[tokio::test]
-async fn rule_14_4_and_14_6_a_token_takes_precedence_over_a_certificate() {
+async fn a_token_takes_precedence_over_a_certificate() {
     let secure = start(&["--client-cert-auth", "--trusted-ca-file=DIR/ca.pem"]).await;
     let url = format!("https://127.0.0.1:{}", secure.port);
     let authority = &secure.authority;
@@ -78,7 +78,7 @@ async fn rule_14_4_and_14_6_a_token_takes_precedence_over_a_certificate() {
 }
 
 #[tokio::test]
-async fn rule_14_5_a_certificate_names_no_user_without_client_cert_auth() {
+async fn a_certificate_names_no_user_without_client_cert_auth() {
     let secure = start(&["--trusted-ca-file=DIR/ca.pem"]).await;
     let url = format!("https://127.0.0.1:{}", secure.port);
     let root = secure.authority.issue("root");
@@ -99,7 +99,7 @@ async fn send(dialler: &Dialler, url: &str, request: &str) -> String {
 }
 
 #[tokio::test]
-async fn cve_2018_16886_and_rule_14_9_over_http_only_a_token_identifies_the_caller() {
+async fn cve_2018_16886_over_http_only_a_token_identifies_the_caller() {
     let secure = start(&["--client-cert-auth", "--trusted-ca-file=DIR/ca.pem"]).await;
     let url = format!("https://127.0.0.1:{}", secure.port);
     let authority = &secure.authority;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::command::{Alarm, AlarmAction, AlarmType, Answer, Rejected};
+use crate::command::{Alarm, AlarmAction, AlarmType, CommandResponse, Rejected};
 use crate::downgrade::DowngradeChange;
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
-use crate::state::machine::{Application, Machine, alarm_key};
+use crate::state::machine::{ApplyResult, Machine, alarm_key};
 use crate::state::members::{ALARMS, Member};
 
-type Done = Result<Result<Answer, Rejected>, Fatal>;
+type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
 
 /// Returns the alarms that were listed, raised or cleared. Raising an active alarm returns it
 /// again. Clearing an inactive alarm, or raising `None`, returns nothing.
@@ -18,7 +18,7 @@ pub(super) fn alarm(
     action: AlarmAction,
     member: u64,
     kind: AlarmType,
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Done {
     let alarm = Alarm { member, alarm: kind };
     let found = match action {
@@ -35,23 +35,23 @@ pub(super) fn alarm(
                     machine.alarms.insert(alarm);
                 }
                 // Write to the store first: on a full disk, this command is retried from the start.
-                machine.store.put_record(ALARMS, alarm_key(alarm), &[])?;
+                machine.store.put_row(ALARMS, alarm_key(alarm), &[])?;
                 machine.alarms.insert(alarm);
-                result.facts_changed = true;
+                result.cluster_changed = true;
             }
             vec![alarm]
         }
         AlarmAction::Deactivate => {
             if machine.alarms.remove(&alarm) {
-                machine.store.delete_record(ALARMS, alarm_key(alarm))?;
-                result.facts_changed = true;
+                machine.store.delete_row(ALARMS, alarm_key(alarm))?;
+                result.cluster_changed = true;
                 vec![alarm]
             } else {
                 Vec::new()
             }
         }
     };
-    Ok(Ok(Answer::Alarms(found)))
+    Ok(Ok(CommandResponse::Alarms(found)))
 }
 
 pub(super) fn attributes(
@@ -59,7 +59,7 @@ pub(super) fn attributes(
     id: u64,
     name: &str,
     client_urls: &[String],
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Done {
     let Some(member) = machine.members.get(id) else {
         return Ok(Err(Rejected::MemberNotFound));
@@ -67,21 +67,21 @@ pub(super) fn attributes(
     let (name, client_urls) = (name.to_owned(), client_urls.to_owned());
     let member = Member { name, client_urls, ..member.clone() };
     machine.members.put(&mut machine.store, member)?;
-    result.facts_changed = true;
-    Ok(Ok(Answer::Done))
+    result.cluster_changed = true;
+    Ok(Ok(CommandResponse::Done))
 }
 
-pub(super) fn version(machine: &mut Machine, version: &str, result: &mut Application) -> Done {
+pub(super) fn version(machine: &mut Machine, version: &str, result: &mut ApplyResult) -> Done {
     machine.members.set_version(&mut machine.store, version.to_owned())?;
-    result.facts_changed = true;
-    Ok(Ok(Answer::Done))
+    result.cluster_changed = true;
+    Ok(Ok(CommandResponse::Done))
 }
 
 /// Always succeeds, as the entry does on releases that ignore it. Both writes can be repeated.
 pub(super) fn downgrade(
     machine: &mut Machine,
     change: DowngradeChange,
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Done {
     let target = match change {
         DowngradeChange::Enable([major, minor, patch]) => Some(format!("{major}.{minor}.{patch}")),
@@ -92,6 +92,6 @@ pub(super) fn downgrade(
         machine.is_auth_new = true;
     }
     machine.members.set_downgrade_target(&mut machine.store, target)?;
-    result.facts_changed = true;
-    Ok(Ok(Answer::Done))
+    result.cluster_changed = true;
+    Ok(Ok(CommandResponse::Done))
 }

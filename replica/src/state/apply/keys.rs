@@ -2,22 +2,22 @@
 
 use revd_mvcc as mvcc;
 
-use crate::command::{Answer, Rejected};
+use crate::command::{CommandResponse, Rejected};
 use crate::error::Fatal;
 use crate::state::machine::Machine;
 
-type Done = Result<Result<Answer, Rejected>, Fatal>;
+type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
 
 pub(super) fn put(machine: &mut Machine, put: &mvcc::Put) -> Done {
     let done = machine.store.put_deferred(put)?;
     machine.counted.puts += 1;
-    respond(machine, done, Answer::Put)
+    respond(machine, done, CommandResponse::Put)
 }
 
 pub(super) fn delete_range(machine: &mut Machine, delete: &mvcc::DeleteRange) -> Done {
     let done = machine.store.delete_range_deferred(delete)?;
     machine.counted.deletes += 1;
-    respond(machine, done, Answer::Deleted)
+    respond(machine, done, CommandResponse::Deleted)
 }
 
 pub(super) fn txn(machine: &mut Machine, txn: &mvcc::Txn) -> Done {
@@ -26,14 +26,14 @@ pub(super) fn txn(machine: &mut Machine, txn: &mvcc::Txn) -> Done {
     if let Ok((done, _)) = &done {
         count(machine, done);
     }
-    respond(machine, done, Answer::Txn)
+    respond(machine, done, CommandResponse::Txn)
 }
 
 /// Builds the response without its records, and leaves the deferred reads with the state machine.
 fn respond<T>(
     machine: &mut Machine,
     done: Result<(T, Option<mvcc::DeferredReads>), mvcc::Rejected>,
-    answer: fn(T) -> Answer,
+    answer: fn(T) -> CommandResponse,
 ) -> Done {
     Ok(done.map_err(Rejected::KeySpace).map(|(done, reads)| {
         machine.responses.defer(reads);
@@ -41,18 +41,18 @@ fn respond<T>(
     }))
 }
 
-fn count(machine: &mut Machine, done: &mvcc::TxnDone) {
+fn count(machine: &mut Machine, done: &mvcc::TxnResponse) {
     for response in &done.responses {
         match response {
-            mvcc::OpDone::Put(_) => machine.counted.puts += 1,
-            mvcc::OpDone::Deleted(_) => machine.counted.deletes += 1,
-            mvcc::OpDone::Txn(nested) => count(machine, nested),
-            mvcc::OpDone::Range(_) => {}
+            mvcc::OpResponse::Put(_) => machine.counted.puts += 1,
+            mvcc::OpResponse::Deleted(_) => machine.counted.deletes += 1,
+            mvcc::OpResponse::Txn(nested) => count(machine, nested),
+            mvcc::OpResponse::Range(_) => {}
         }
     }
 }
 
 pub(super) fn compact(machine: &mut Machine, revision: i64) -> Done {
     let done = machine.store.compact(revision)?;
-    Ok(done.map(|_| Answer::Compacted).map_err(Rejected::KeySpace))
+    Ok(done.map(|_| CommandResponse::Compacted).map_err(Rejected::KeySpace))
 }

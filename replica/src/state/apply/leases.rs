@@ -2,14 +2,14 @@
 
 use revd_mvcc::{self as mvcc, LeaseId};
 
-use crate::command::{Answer, Rejected};
+use crate::command::{CommandResponse, Rejected};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
-use crate::state::machine::{Application, LeaseChange, Machine};
+use crate::state::machine::{ApplyResult, LeaseChange, Machine};
 
-type Done = Result<Result<Answer, Rejected>, Fatal>;
+type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
 
-pub(super) fn grant(machine: &mut Machine, id: i64, ttl: i64, result: &mut Application) -> Done {
+pub(super) fn grant(machine: &mut Machine, id: i64, ttl: i64, result: &mut ApplyResult) -> Done {
     if planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
     }
@@ -17,15 +17,15 @@ pub(super) fn grant(machine: &mut Machine, id: i64, ttl: i64, result: &mut Appli
     if done.is_ok() && !planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
     }
-    Ok(done.map(|_| Answer::Granted { id, ttl }).map_err(Rejected::KeySpace))
+    Ok(done.map(|_| CommandResponse::Granted { id, ttl }).map_err(Rejected::KeySpace))
 }
 
-pub(super) fn revoke(machine: &mut Machine, id: i64, result: &mut Application) -> Done {
+pub(super) fn revoke(machine: &mut Machine, id: i64, result: &mut ApplyResult) -> Done {
     let done = machine.store.revoke(LeaseId(id))?;
     if done.is_ok() {
         result.leases.push(LeaseChange::Revoked { id });
     }
-    Ok(done.map(|_| Answer::Revoked).map_err(Rejected::KeySpace))
+    Ok(done.map(|_| CommandResponse::Revoked).map_err(Rejected::KeySpace))
 }
 
 /// Removes an expired lease, but only in the term of the proposing leader. It is not an error if a
@@ -34,13 +34,13 @@ pub(super) fn expire(
     machine: &mut Machine,
     id: i64,
     is_same_term: bool,
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Done {
     if !is_same_term {
-        return Ok(Ok(Answer::Done));
+        return Ok(Ok(CommandResponse::Done));
     }
     match revoke(machine, id, result)? {
-        Err(Rejected::KeySpace(mvcc::Rejected::LeaseNotFound)) => Ok(Ok(Answer::Done)),
+        Err(Rejected::KeySpace(mvcc::Rejected::LeaseNotFound)) => Ok(Ok(CommandResponse::Done)),
         other => Ok(other),
     }
 }
@@ -51,18 +51,18 @@ pub(super) fn checkpoint(
     machine: &mut Machine,
     remaining: &[(i64, i64)],
     is_same_term: bool,
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Done {
     if !is_same_term {
-        return Ok(Ok(Answer::Done));
+        return Ok(Ok(CommandResponse::Done));
     }
     if !planted(Bug::CheckpointBeforeReserve) {
         machine.store.reserve_leases(remaining.iter().map(|&(id, _)| LeaseId(id)))?;
     }
     for &(id, remaining) in remaining {
-        if machine.store.set_remaining(LeaseId(id), remaining)?.is_ok() {
+        if machine.store.set_remaining_ttl(LeaseId(id), remaining)?.is_ok() {
             result.leases.push(LeaseChange::Checkpointed { id, remaining });
         }
     }
-    Ok(Ok(Answer::Done))
+    Ok(Ok(CommandResponse::Done))
 }

@@ -6,19 +6,19 @@
 
 use revd_raft::{Configuration, NodeId, Position};
 
-use crate::command::{Answer, Membership, Rejected};
+use crate::command::{CommandResponse, Membership, Rejected};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
-use crate::state::machine::{Application, Machine};
+use crate::state::machine::{ApplyResult, Machine};
 use crate::state::members::{self, Member};
 
-type Done = Result<Result<Answer, Rejected>, Fatal>;
+type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
 
 pub(super) fn update(
     machine: &mut Machine,
     id: u64,
     peer_urls: &[String],
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Done {
     let Some(member) = machine.members.get(id) else {
         return Ok(Err(Rejected::MemberNotFound));
@@ -28,13 +28,13 @@ pub(super) fn update(
     }
     let member = Member { peer_urls: peer_urls.to_vec(), ..member.clone() };
     machine.members.put(&mut machine.store, member)?;
-    result.facts_changed = true;
-    Ok(Ok(Answer::Done))
+    result.cluster_changed = true;
+    Ok(Ok(CommandResponse::Done))
 }
 
 /// Applies a membership change and the resulting Raft configuration. Both change in the same entry,
 /// so no checkpoint holds one without the other.
-pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut Application) -> Done {
+pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut ApplyResult) -> Done {
     if let Err(rejected) = check(machine, change) {
         return Ok(Err(rejected));
     }
@@ -43,7 +43,7 @@ pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut Ap
             Configuration::new(initial_members.iter().map(|member| NodeId(member.id)), [])
         }
         Membership::Survive(own) => Configuration::new([NodeId(own.id)], []),
-        change => machine.configuration.changed(&change.change()),
+        change => machine.configuration.apply(&change.conf_change()),
     };
     // `check` has passed, so the only possible error is removing the last voter.
     let Ok(configuration) = configuration else {
@@ -82,8 +82,8 @@ pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut Ap
     if !matches!(change, Membership::Remove(_)) || !planted(Bug::CountRemoved) {
         machine.configuration = configuration;
     }
-    result.facts_changed = true;
-    Ok(Ok(Answer::Done))
+    result.cluster_changed = true;
+    Ok(Ok(CommandResponse::Done))
 }
 
 fn check(machine: &Machine, change: &Membership) -> Result<(), Rejected> {

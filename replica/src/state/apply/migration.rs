@@ -1,23 +1,25 @@
 //! Applies live migration steps, and rejects other writes while a migration is running.
 
-use revd_mvcc::{Growth, LeaseRepeated};
+use revd_mvcc::SpaceEstimate;
 
 use super::{auth, changes_keys_or_leases};
 use crate::MigrationState;
-use crate::command::{Answer, Command, Rejected};
+use crate::command::{CommandResponse, RaftCommand, Rejected};
 use crate::error::Fatal;
 use crate::migration::step::{self, Batch, Follow};
 use crate::planted::{Bug, planted};
-use crate::state::machine::{Application, LeaseChange, Machine};
+use crate::state::machine::{ApplyResult, LeaseChange, Machine};
 use crate::v2::LONG_BYTES;
 
-type Done = Result<Result<Answer, Rejected>, Fatal>;
+type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
 
 /// Rejects a command that would change data that the source cluster owns.
-pub(super) fn check(machine: &Machine, command: &Command) -> Result<(), Rejected> {
+pub(super) fn check(machine: &Machine, command: &RaftCommand) -> Result<(), Rejected> {
     let is_owned_by_source = match command {
-        Command::Follow(_) => false,
-        Command::LeaseCheckpoint { .. } | Command::Auth(_) => true,
+        RaftCommand::Migration(_) | RaftCommand::MigrationState(_) => false,
+        // The outcome enters the state hash, so it must be the same as in earlier releases.
+        RaftCommand::TokenKey(_) | RaftCommand::Downgrade(_) | RaftCommand::Noop => true,
+        RaftCommand::LeaseCheckpoint { .. } | RaftCommand::Auth(_) => true,
         command => changes_keys_or_leases(command),
     };
     match machine.members.source() {
@@ -31,22 +33,19 @@ pub(super) fn step(
     machine: &mut Machine,
     step: &Follow,
     term: u64,
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Done {
     let source = machine.members.source();
     match step {
-        Follow::Begin { source: text } if let Some(state) = MigrationState::parse(text) => {
-            store_state(machine, state, text, result)
-        }
         Follow::Begin { source: new } => match source {
             None => {
                 reset_lease_checkpoints(machine, new, result)?;
                 machine.members.follow(&mut machine.store, Some(new.clone()))?;
                 result.leases.push(LeaseChange::Stopped);
-                result.facts_changed = true;
-                Ok(Ok(Answer::Done))
+                result.cluster_changed = true;
+                Ok(Ok(CommandResponse::Done))
             }
-            Some(source) if source == new => Ok(Ok(Answer::Done)),
+            Some(source) if source == new => Ok(Ok(CommandResponse::Done)),
             Some(_) => Ok(Err(Rejected::Following)),
         },
         _ if source.is_none() => Ok(Err(Rejected::NotFollowing)),
@@ -60,34 +59,33 @@ pub(super) fn step(
             step::drop_parts(&mut machine.store)?;
             machine.members.follow(&mut machine.store, None)?;
             result.leases.push(LeaseChange::Resumed);
-            result.facts_changed = true;
-            Ok(Ok(Answer::Done))
+            result.cluster_changed = true;
+            Ok(Ok(CommandResponse::Done))
         }
     }
 }
 
 /// Stores the next migration state. The first state starts the migration.
-fn store_state(
+pub(super) fn store_state(
     machine: &mut Machine,
-    state: MigrationState,
-    text: &str,
-    result: &mut Application,
+    state: &MigrationState,
+    result: &mut ApplyResult,
 ) -> Done {
     let is_next = state.sequence == machine.members.migration().map_or(0, |last| last.sequence) + 1;
     if !is_next || machine.members.has_followed() || machine.has_own_data() {
         return Ok(Err(Rejected::Overtaken));
     }
-    machine.members.set_migration(&mut machine.store, state, text)?;
+    machine.members.set_migration(&mut machine.store, state.clone())?;
     result.leases.push(LeaseChange::Stopped);
-    result.facts_changed = true;
-    Ok(Ok(Answer::Done))
+    result.cluster_changed = true;
+    Ok(Ok(CommandResponse::Done))
 }
 
 /// Resets all lease checkpoints, so that leases have their full TTL after cutover.
 fn reset_lease_checkpoints(
     machine: &mut Machine,
     source: &str,
-    result: &mut Application,
+    result: &mut ApplyResult,
 ) -> Result<(), Fatal> {
     let leases = machine.store.leases().filter(|(_, lease)| lease.remaining > 0);
     let leases: Vec<_> = leases.map(|(id, _)| id).collect();
@@ -95,16 +93,16 @@ fn reset_lease_checkpoints(
     // Reserve first, so that all leases change or none does: the state hash counts them.
     machine.store.reserve_leases(leases.iter().copied())?;
     // For the row that names the source cluster.
-    machine.store.admit_records(Growth { records: 1, bytes: source.len() as u64, long })?;
+    machine.store.admit_rows(SpaceEstimate { records: 1, bytes: source.len() as u64, long })?;
     for id in leases {
-        if machine.store.set_remaining(id, 0)?.is_ok() {
+        if machine.store.set_remaining_ttl(id, 0)?.is_ok() {
             result.leases.push(LeaseChange::Checkpointed { id: id.0, remaining: 0 });
         }
     }
     Ok(())
 }
 
-fn apply_batch(machine: &mut Machine, batch: &Batch, result: &mut Application) -> Done {
+fn apply_batch(machine: &mut Machine, batch: &Batch, result: &mut ApplyResult) -> Done {
     let store = &mut machine.store;
     let is_next = (store.revision().0 == batch.after || planted(Bug::TakeOvertaken))
         && (batch.parts == 0 || step::has_parts(store, batch.parts)?);
@@ -116,23 +114,23 @@ fn apply_batch(machine: &mut Machine, batch: &Batch, result: &mut Application) -
             step::drop_parts(store)?;
         }
         step::store_part(store, batch.parts, &batch.changes)?;
-        return Ok(Ok(Answer::Done));
+        return Ok(Ok(CommandResponse::Done));
     }
     let repeated = if batch.parts == 0 {
-        store.repeat(&batch.repeat())?
+        store.apply_replicated(&batch.repeat())?
     } else {
         let mut whole = Batch { changes: step::stored_changes(store)?, ..batch.clone() };
         whole.changes.extend_from_slice(&batch.changes);
-        store.repeat(&whole.repeat())?
+        store.apply_replicated(&whole.repeat())?
     };
     if store.revision().0 != batch.after {
         step::drop_parts(store)?;
     }
     Ok(repeated.map_err(Rejected::KeySpace).map(|leases| {
         result.leases.extend(leases.into_iter().map(|lease| match lease {
-            LeaseRepeated::Granted(id, ttl) => LeaseChange::Granted { id: id.0, ttl },
-            LeaseRepeated::Gone(id) => LeaseChange::Revoked { id: id.0 },
+            revd_mvcc::LeaseChange::Granted(id, ttl) => LeaseChange::Granted { id: id.0, ttl },
+            revd_mvcc::LeaseChange::Gone(id) => LeaseChange::Revoked { id: id.0 },
         }));
-        Answer::Done
+        CommandResponse::Done
     }))
 }

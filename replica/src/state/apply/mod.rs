@@ -10,22 +10,21 @@ mod v2;
 
 use revd_mvcc as mvcc;
 
-use crate::auth::KEY_CHANGE_TERM;
-use crate::command::entry::Author;
-use crate::command::{Answer, Command, Rejected};
-use crate::downgrade::DowngradeChange;
+use crate::command::entry::DecodedEntry;
+use crate::command::{CommandResponse, RaftCommand, Rejected};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
-use crate::state::machine::{Application, Machine};
+use crate::state::machine::{ApplyResult, Machine};
 
 /// Applies one command that was committed in `term`. Alarms are checked before permissions, as in
 /// etcd.
 pub(crate) fn command(
     machine: &mut Machine,
-    (command, author): (&Command, &Author),
+    entry: &DecodedEntry,
     term: u64,
-    result: &mut Application,
-) -> Result<Result<Answer, Rejected>, Fatal> {
+    result: &mut ApplyResult,
+) -> Result<Result<CommandResponse, Rejected>, Fatal> {
+    let DecodedEntry { command, author, .. } = entry;
     if let Err(rejected) = migration::check(machine, command) {
         return Ok(Err(rejected));
     }
@@ -36,72 +35,50 @@ pub(crate) fn command(
         return Ok(Err(error.into()));
     }
     match command {
-        Command::Put(put) => keys::put(machine, put),
-        Command::DeleteRange(delete) => keys::delete_range(machine, delete),
-        Command::Txn(txn) => keys::txn(machine, txn),
-        Command::Compact { revision, .. } => keys::compact(machine, *revision),
-        Command::LeaseGrant { id, ttl } => leases::grant(machine, *id, *ttl, result),
-        Command::LeaseRevoke { id } => leases::revoke(machine, *id, result),
-        Command::LeaseExpire { id, term: at } => {
+        RaftCommand::Put(put) => keys::put(machine, put),
+        RaftCommand::DeleteRange(delete) => keys::delete_range(machine, delete),
+        RaftCommand::Txn(txn) => keys::txn(machine, txn),
+        RaftCommand::Compact { revision, .. } => keys::compact(machine, *revision),
+        RaftCommand::LeaseGrant { id, ttl } => leases::grant(machine, *id, *ttl, result),
+        RaftCommand::LeaseRevoke { id } => leases::revoke(machine, *id, result),
+        RaftCommand::LeaseExpire { id, term: at } => {
             let is_same_term = *at == term || planted(Bug::ExpireDeposed);
             leases::expire(machine, *id, is_same_term, result)
         }
-        Command::LeaseCheckpoint { remaining, term: KEY_CHANGE_TERM } => {
-            match DowngradeChange::decode(remaining) {
-                Some(change) => cluster::downgrade(machine, change, result),
-                None => auth::change_keys(machine, remaining),
-            }
-        }
-        Command::LeaseCheckpoint { remaining, term: at } => {
+        RaftCommand::LeaseCheckpoint { remaining, term: at } => {
             leases::checkpoint(machine, remaining, *at == term, result)
         }
-        Command::Alarm { action, member, alarm } => {
+        RaftCommand::Alarm { action, member, alarm } => {
             cluster::alarm(machine, *action, *member, *alarm, result)
         }
-        Command::Attributes { member, name, client_urls } => {
+        RaftCommand::Attributes { member, name, client_urls } => {
             cluster::attributes(machine, *member, name, client_urls, result)
         }
-        Command::ClusterVersion(version) => cluster::version(machine, version, result),
-        Command::MemberUpdate { member, peer_urls } => {
+        RaftCommand::ClusterVersion(version) => cluster::version(machine, version, result),
+        RaftCommand::MemberUpdate { member, peer_urls } => {
             members::update(machine, *member, peer_urls, result)
         }
-        Command::Membership(change) => members::change(machine, change, result),
-        Command::Auth(change) => auth::change(machine, change),
-        Command::V2(change) => v2::change(machine, change),
-        Command::Follow(step) => migration::step(machine, step, term, result),
+        RaftCommand::Membership(change) => members::change(machine, change, result),
+        RaftCommand::Auth(change) => auth::change(machine, change),
+        RaftCommand::V2(change) => v2::change(machine, change),
+        RaftCommand::Migration(step) => migration::step(machine, step, term, result),
+        RaftCommand::MigrationState(state) => migration::store_state(machine, state, result),
+        RaftCommand::TokenKey(change) => auth::change_keys(machine, change),
+        RaftCommand::Downgrade(change) => cluster::downgrade(machine, *change, result),
+        RaftCommand::Noop => Ok(Ok(CommandResponse::Done)),
     }
 }
 
 /// An upper estimate of the storage that commands need, for admission control.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
-    /// Bytes that count against the quota; see [`cost`].
+    /// Bytes that count against the quota; see [`RaftCommand::cost`].
     pub cost: u64,
     /// The disk space needed.
-    pub growth: mvcc::Growth,
+    pub growth: mvcc::SpaceEstimate,
 }
 
 impl Demand {
-    /// The demand of one command.
-    #[must_use]
-    pub fn of(command: &Command) -> Self {
-        let growth = match command {
-            Command::Put(put) => put.growth(),
-            Command::Txn(txn) => txn.growth(),
-            Command::LeaseGrant { .. } => mvcc::Growth { records: 1, ..Default::default() },
-            Command::V2(change) => v2::growth(change),
-            Command::Follow(step) => step.growth(),
-            _ => mvcc::Growth::default(),
-        };
-        let mut demand = Self { cost: cost(command).unsigned_abs(), growth };
-        if let Command::V2(change) = command {
-            // Not part of `cost`, which determines on all members what a NOSPACE alarm rejects.
-            let growth = v2::directories(change);
-            demand.add(Self { cost: growth.bytes, growth });
-        }
-        demand
-    }
-
     /// Adds the demand of another command.
     pub fn add(&mut self, other: Self) {
         self.cost += other.cost;
@@ -115,16 +92,39 @@ impl Demand {
     }
 }
 
-/// The maximum number of bytes that a command can add, as counted against the quota. 0 means that
-/// the command is allowed under a NOSPACE alarm. Live migration steps cost nothing, because the
-/// source cluster's quota has already admitted their data.
-pub fn cost(command: &Command) -> i64 {
-    match command {
-        Command::Put(put) => put_cost(put),
-        Command::Txn(txn) => txn_cost(txn),
-        Command::LeaseGrant { .. } => 64,
-        Command::V2(change) => v2::cost(change),
-        _ => 0,
+impl RaftCommand {
+    /// The storage that this command needs.
+    #[must_use]
+    pub fn demand(&self) -> Demand {
+        let growth = match self {
+            Self::Put(put) => put.space_estimate(),
+            Self::Txn(txn) => txn.space_estimate(),
+            Self::LeaseGrant { .. } => mvcc::SpaceEstimate { records: 1, ..Default::default() },
+            Self::V2(change) => v2::growth(change),
+            Self::Migration(step) => step.growth(),
+            _ => mvcc::SpaceEstimate::default(),
+        };
+        let mut demand = Demand { cost: self.cost().unsigned_abs(), growth };
+        if let Self::V2(change) = self {
+            // Not part of `cost`, which determines on all members what a NOSPACE alarm rejects.
+            let growth = v2::directories(change);
+            demand.add(Demand { cost: growth.bytes, growth });
+        }
+        demand
+    }
+
+    /// The maximum number of bytes that this command can add, as counted against the quota. 0 means
+    /// that it is allowed under a NOSPACE alarm. Live migration steps cost nothing, because the
+    /// source cluster's quota has already admitted their data.
+    #[must_use]
+    pub fn cost(&self) -> i64 {
+        match self {
+            Self::Put(put) => put_cost(put),
+            Self::Txn(txn) => txn_cost(txn),
+            Self::LeaseGrant { .. } => 64,
+            Self::V2(change) => v2::cost(change),
+            _ => 0,
+        }
     }
 }
 
@@ -149,30 +149,34 @@ fn txn_cost(txn: &mvcc::Txn) -> i64 {
 }
 
 /// Whether a command can change only keys. This excludes lease commands, which also change leases.
-pub(crate) fn changes_only_keys(command: &Command) -> bool {
-    matches!(command, Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_))
+pub(crate) fn changes_only_keys(command: &RaftCommand) -> bool {
+    matches!(command, RaftCommand::Put(_) | RaftCommand::DeleteRange(_) | RaftCommand::Txn(_))
 }
 
 /// Whether a command is rejected under a CORRUPT alarm. Lease checkpoints are not: they change no
 /// key, and a renewal may be waiting for one.
-pub(crate) fn changes_keys_or_leases(command: &Command) -> bool {
+pub(crate) fn changes_keys_or_leases(command: &RaftCommand) -> bool {
     match command {
-        Command::Put(_)
-        | Command::DeleteRange(_)
-        | Command::Txn(_)
-        | Command::Compact { .. }
-        | Command::LeaseGrant { .. }
-        | Command::LeaseRevoke { .. }
-        | Command::LeaseExpire { .. }
-        | Command::V2(_)
-        | Command::Follow(_) => true,
-        Command::LeaseCheckpoint { .. }
-        | Command::Alarm { .. }
-        | Command::Attributes { .. }
-        | Command::ClusterVersion(_)
-        | Command::MemberUpdate { .. }
-        | Command::Membership(_)
-        | Command::Auth(_) => false,
+        RaftCommand::Put(_)
+        | RaftCommand::DeleteRange(_)
+        | RaftCommand::Txn(_)
+        | RaftCommand::Compact { .. }
+        | RaftCommand::LeaseGrant { .. }
+        | RaftCommand::LeaseRevoke { .. }
+        | RaftCommand::LeaseExpire { .. }
+        | RaftCommand::V2(_)
+        | RaftCommand::Migration(_)
+        | RaftCommand::MigrationState(_) => true,
+        RaftCommand::LeaseCheckpoint { .. }
+        | RaftCommand::Alarm { .. }
+        | RaftCommand::Attributes { .. }
+        | RaftCommand::ClusterVersion(_)
+        | RaftCommand::MemberUpdate { .. }
+        | RaftCommand::Membership(_)
+        | RaftCommand::Auth(_)
+        | RaftCommand::TokenKey(_)
+        | RaftCommand::Downgrade(_)
+        | RaftCommand::Noop => false,
     }
 }
 
@@ -182,6 +186,7 @@ mod tests {
 
     #[test]
     fn rule_7_28_the_quota_cost_of_each_request() {
+        let cost = RaftCommand::cost;
         let put = |len: usize| mvcc::Put {
             key: "key".into(),
             value: vec![b'v'; len].into(),
@@ -189,25 +194,25 @@ mod tests {
         };
         let range = || mvcc::Op::Range(mvcc::Range { key: "key".into(), ..Default::default() });
         let txn = |success, failure| mvcc::Txn { success, failure, ..mvcc::Txn::default() };
-        assert_eq!(cost(&Command::Put(put(10))), 256 + 3 + 10);
-        assert_eq!(cost(&Command::LeaseGrant { id: 1, ttl: 60 }), 64);
+        assert_eq!(cost(&RaftCommand::Put(put(10))), 256 + 3 + 10);
+        assert_eq!(cost(&RaftCommand::LeaseGrant { id: 1, ttl: 60 }), 64);
 
         let two = || vec![mvcc::Op::Put(put(10)), range(), mvcc::Op::Put(put(20))];
         let one = || vec![mvcc::Op::Put(put(100))];
         let sum = 2 * (256 + 3) + 10 + 20;
-        assert_eq!(cost(&Command::Txn(txn(two(), one()))), sum, "the larger branch");
-        assert_eq!(cost(&Command::Txn(txn(one(), two()))), sum, "whichever it is");
+        assert_eq!(cost(&RaftCommand::Txn(txn(two(), one()))), sum, "the larger branch");
+        assert_eq!(cost(&RaftCommand::Txn(txn(one(), two()))), sum, "whichever it is");
         let nested = mvcc::Op::Txn(txn(one(), two()));
         let outer = vec![nested, mvcc::Op::Put(put(0))];
-        assert_eq!(cost(&Command::Txn(txn(Vec::new(), outer))), sum + 256 + 3);
+        assert_eq!(cost(&RaftCommand::Txn(txn(Vec::new(), outer))), sum + 256 + 3);
 
         let delete = || mvcc::DeleteRange { key: "key".into(), ..Default::default() };
         let deletes = txn(vec![mvcc::Op::DeleteRange(delete())], vec![range()]);
         for free in [
-            Command::DeleteRange(delete()),
-            Command::Txn(deletes),
-            Command::Compact { revision: 1, physical: true },
-            Command::LeaseRevoke { id: 1 },
+            RaftCommand::DeleteRange(delete()),
+            RaftCommand::Txn(deletes),
+            RaftCommand::Compact { revision: 1, physical: true },
+            RaftCommand::LeaseRevoke { id: 1 },
         ] {
             assert_eq!(cost(&free), 0, "{free:?}");
         }

@@ -1,8 +1,8 @@
 //! Applies changes to the v2 store, and estimates the space that they need.
 
-use revd_mvcc::Growth;
+use revd_mvcc::SpaceEstimate;
 
-use crate::command::{Answer, Rejected};
+use crate::command::{CommandResponse, Rejected};
 use crate::error::Fatal;
 use crate::state::machine::Machine;
 use crate::v2::{Change, LONG_BYTES};
@@ -16,8 +16,8 @@ const DIRECTORY_OVERHEAD_BYTES: u64 = 64;
 pub(super) fn change(
     machine: &mut Machine,
     change: &Change,
-) -> Result<Result<Answer, Rejected>, Fatal> {
-    Ok(Ok(Answer::V2(machine.v2.apply(&mut machine.store, change)?)))
+) -> Result<Result<CommandResponse, Rejected>, Fatal> {
+    Ok(Ok(CommandResponse::V2(machine.v2.apply(&mut machine.store, change)?)))
 }
 
 /// The quota cost of a change. Path and value count twice: for the node, and for the event.
@@ -27,21 +27,21 @@ pub(super) fn cost(change: &Change) -> i64 {
 
 /// The space for the directories that a change may have to create. Which of them exist is known
 /// only when it is applied.
-pub(super) fn directories(change: &Change) -> Growth {
-    let Some(path) = change.operation.created_path() else { return Growth::default() };
+pub(super) fn directories(change: &Change) -> SpaceEstimate {
+    let Some(path) = change.operation.created_path() else { return SpaceEstimate::default() };
     let ends = path.as_bytes().iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
-    let mut sum = Growth::default();
+    let mut sum = SpaceEstimate::default();
     for (length, _) in ends {
         let (bytes, long) =
             (DIRECTORY_OVERHEAD_BYTES + length as u64, u64::from(length > LONG_BYTES));
-        sum.add(Growth { records: 1, bytes, long });
+        sum.add(SpaceEstimate { records: 1, bytes, long });
     }
     sum
 }
 
 /// The event also holds the previous value, which is assumed to be as long as the new one.
-pub(super) fn growth(change: &Change) -> Growth {
-    change.operation.added_bytes().map_or_else(Growth::default, |added| Growth {
+pub(super) fn growth(change: &Change) -> SpaceEstimate {
+    change.operation.added_bytes().map_or_else(SpaceEstimate::default, |added| SpaceEstimate {
         records: 3,
         bytes: (OVERHEAD_BYTES + 3 * added) as u64,
         long: if added > LONG_BYTES { 2 } else { 0 },

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::task::{Poll, Waker};
 
 use revd_mvcc::{Put, Watch, WatchOptions, WatchStream};
-use revd_raft::{Index, Input, NodeId, SnapshotOutcome, SnapshotRequest};
+use revd_raft::{Index, NodeId, RaftInput, SnapshotOutcome, SnapshotRequest};
 use revd_replica::recovery::from_peers;
-use revd_replica::{Command, Incoming, Lost, ReceiveError, snapshot::Start};
+use revd_replica::{Incoming, Lost, RaftCommand, ReceiveError, snapshot::Start};
 
 use crate::snapshot::replica::{DIR, Replica};
 use crate::snapshot::{Trio, chunks};
@@ -65,8 +65,8 @@ fn a_lagging_member_catches_up_by_snapshot() {
     assert!(matches!(another, Err(ReceiveError::Busy)), "the snapshot file is in use");
     let received = trio.third().received.as_ref().unwrap();
     assert_eq!(received.position(), outgoing.position());
-    let message = received.message(NodeId(1), NodeId(3), outgoing.term());
-    trio.third().step(Input::Message(message)).unwrap();
+    let message = received.raft_message(NodeId(1), NodeId(3), outgoing.term());
+    trio.third().step(RaftInput::Message(message)).unwrap();
     assert_eq!(trio.third().state().applied, outgoing.position().index);
     assert_eq!(drain(&lost), (0, true), "its history was compacted");
     assert_eq!(drain(&kept), (11, false), "its history is here");
@@ -97,7 +97,7 @@ fn the_backlog_of_a_large_snapshot_is_kept_until_the_member_has_caught_up() {
     let write = |trio: &mut Trio, megabytes: usize| {
         trio.cut_off();
         for _ in 0..50 * megabytes {
-            trio.propose(Command::Put(Put::new("key", vec![0; 20_000])));
+            trio.propose(RaftCommand::Put(Put::new("key", vec![0; 20_000])));
         }
     };
     let mut trio = Trio::new();
@@ -106,10 +106,10 @@ fn the_backlog_of_a_large_snapshot_is_kept_until_the_member_has_caught_up() {
     write(&mut trio, 2);
     trio.third().receive(&chunks(&mut outgoing)).unwrap();
     let received = trio.third().received.as_ref().unwrap();
-    let message = received.message(NodeId(1), NodeId(3), outgoing.term());
-    trio.third().step(Input::Message(message)).unwrap();
+    let message = received.raft_message(NodeId(1), NodeId(3), outgoing.term());
+    trio.third().step(RaftInput::Message(message)).unwrap();
     for acknowledgement in std::mem::take(&mut trio.third().sent) {
-        trio.leader().step(Input::Message(acknowledgement)).unwrap();
+        trio.leader().step(RaftInput::Message(acknowledgement)).unwrap();
     }
     let first_kept = |trio: &mut Trio| {
         trio.leader().release();
@@ -180,8 +180,8 @@ fn a_snapshot_that_is_not_newer_is_not_installed() {
     second.receive(&chunks).unwrap();
     let before = second.state();
     let received = second.received.as_ref().unwrap();
-    let message = received.message(NodeId(1), NodeId(2), outgoing.term());
-    second.step(Input::Message(message)).unwrap();
+    let message = received.raft_message(NodeId(1), NodeId(2), outgoing.term());
+    second.step(RaftInput::Message(message)).unwrap();
     assert_eq!(second.consensus.status().installing, None);
     assert_eq!(second.state(), before);
 }
@@ -198,7 +198,7 @@ fn a_member_that_has_lost_its_log_recovers_and_removes_its_marker() {
     assert!(trio.third().consensus.status().recovering);
     // The third member's new term deposes the leader. The others elect a leader without it.
     for _ in 0..1_000 {
-        trio.members.iter_mut().for_each(|member| member.step(Input::Tick).unwrap());
+        trio.members.iter_mut().for_each(|member| member.step(RaftInput::Tick).unwrap());
         trio.deliver();
     }
     assert!(!trio.third().consensus.status().recovering);

@@ -3,8 +3,8 @@
 
 use revd_disk::{Disk as _, Sim};
 use revd_mvcc::Put;
-use revd_raft::{Input, Message, NodeId, Position, Role};
-use revd_replica::Command;
+use revd_raft::{NodeId, Position, RaftInput, RaftMessage, Role};
+use revd_replica::RaftCommand;
 
 use crate::snapshot::replica::{Replica, State};
 use crate::snapshot::{Trio, chunks};
@@ -14,7 +14,7 @@ struct Delivery {
     chunks: Vec<Vec<u8>>,
     snapshot: Position,
     /// The leader's message for the snapshot, and the appends that follow.
-    messages: Vec<Message>,
+    messages: Vec<RaftMessage>,
 }
 
 /// Receives and installs the snapshot, applies later entries, and writes a checkpoint. An error
@@ -24,7 +24,7 @@ fn install(member: &mut Replica, delivery: &Delivery) -> Result<(), String> {
     for message in &delivery.messages {
         // The leader repeats its heartbeat until it gets a response.
         let fatal = |error: revd_replica::Fatal| error.to_string();
-        member.step(Input::Message(message.clone())).map_err(fatal)?;
+        member.step(RaftInput::Message(message.clone())).map_err(fatal)?;
     }
     member.checkpoint().map_err(|error| error.to_string())
 }
@@ -49,9 +49,9 @@ fn set_up(is_forked: bool) -> (Sim, Delivery, State, State) {
     trio.third().receive(&chunks).unwrap();
     let received = trio.third().received.as_ref().unwrap();
     let snapshot = received.position();
-    let first = received.message(NodeId(1), NodeId(3), outgoing.term());
+    let first = received.raft_message(NodeId(1), NodeId(3), outgoing.term());
     assert_eq!(trio.third().consensus.status().last.index >= snapshot.index, is_forked);
-    trio.third().step(Input::Message(first.clone())).unwrap();
+    trio.third().step(RaftInput::Message(first.clone())).unwrap();
     let outcome = revd_raft::SnapshotOutcome::Delivered(snapshot);
     trio.leader().consensus.sent(NodeId(3), outcome);
     trio.received_by_third.clear();
@@ -66,20 +66,20 @@ fn set_up(is_forked: bool) -> (Sim, Delivery, State, State) {
 
 /// Makes the third member leader and disconnects it, so that its new entries reach no other member.
 fn fork(trio: &mut Trio) {
-    trio.leader().step(Input::Transfer(NodeId(3))).unwrap();
+    trio.leader().step(RaftInput::Transfer(NodeId(3))).unwrap();
     trio.deliver();
     assert_eq!(trio.third().consensus.status().role, Role::Leader);
     trio.cut_off = Some(2);
     for n in 0..100 {
         let key = format!("nobody's {n}").into();
-        trio.third().propose(Command::Put(Put { key, ..Put::default() }));
+        trio.third().propose(RaftCommand::Put(Put { key, ..Put::default() }));
     }
     trio.third().drive().unwrap();
     // Wait until the other members would vote for another leader.
     for _ in 0..100 {
-        trio.members[..2].iter_mut().for_each(|member| member.step(Input::Tick).unwrap());
+        trio.members[..2].iter_mut().for_each(|member| member.step(RaftInput::Tick).unwrap());
     }
-    trio.leader().step(Input::Campaign).unwrap();
+    trio.leader().step(RaftInput::Campaign).unwrap();
     trio.deliver();
     assert_eq!(trio.leader().consensus.status().role, Role::Leader);
 }
@@ -132,7 +132,7 @@ fn cut_power_at_each_operation(is_forked: bool) {
             install(&mut member, &delivery).unwrap_or_else(|error| panic!("{context}: {error}"));
         } else {
             for message in &delivery.messages {
-                member.step(Input::Message(message.clone())).unwrap();
+                member.step(RaftInput::Message(message.clone())).unwrap();
             }
         }
         assert_eq!(member.state(), after, "{context}");

@@ -6,8 +6,8 @@ mod replica;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{Input, Message, NodeId, Role};
-use revd_replica::{AlarmAction, AlarmType, Command, Outgoing};
+use revd_raft::{NodeId, RaftInput, RaftMessage, Role};
+use revd_replica::{AlarmAction, AlarmType, Outgoing, RaftCommand};
 
 use replica::Replica;
 
@@ -17,14 +17,14 @@ struct Trio {
     /// The disconnected member: its messages, and those to it, are dropped.
     cut_off: Option<usize>,
     /// All messages that the third member has received.
-    received_by_third: Vec<Message>,
+    received_by_third: Vec<RaftMessage>,
 }
 
 impl Trio {
     fn new() -> Self {
         let members = (1..=3).map(|id| Replica::open(&Sim::new(id), id)).collect();
         let mut trio = Self { members, cut_off: None, received_by_third: Vec::new() };
-        trio.leader().step(Input::Campaign).unwrap();
+        trio.leader().step(RaftInput::Campaign).unwrap();
         trio.deliver();
         assert_eq!(trio.leader().consensus.status().role, Role::Leader);
         trio
@@ -41,10 +41,10 @@ impl Trio {
     /// Disconnects the third member, and reports this to the leader.
     fn cut_off(&mut self) {
         self.cut_off = Some(2);
-        self.leader().step(Input::Unreachable(NodeId(3))).unwrap();
+        self.leader().step(RaftInput::Unreachable(NodeId(3))).unwrap();
     }
 
-    fn is_reached(&self, message: &Message) -> bool {
+    fn is_reached(&self, message: &RaftMessage) -> bool {
         let cut_off = self.cut_off.map(|at| at as u64 + 1);
         cut_off.is_none_or(|id| message.from.0 != id && message.to.0 != id)
     }
@@ -52,7 +52,7 @@ impl Trio {
     /// Delivers messages until there are none left.
     fn deliver(&mut self) {
         loop {
-            let sent: Vec<Message> = self
+            let sent: Vec<RaftMessage> = self
                 .members
                 .iter_mut()
                 .flat_map(|member| std::mem::take(&mut member.sent))
@@ -64,7 +64,7 @@ impl Trio {
                 if self.is_reached(&message) {
                     self.received_by_third.extend((message.to.0 == 3).then(|| message.clone()));
                     let to = message.to.0 as usize - 1;
-                    self.members[to].step(Input::Message(message)).unwrap();
+                    self.members[to].step(RaftInput::Message(message)).unwrap();
                 }
             }
         }
@@ -73,12 +73,12 @@ impl Trio {
     /// Sends one heartbeat of the leader, and delivers all messages that follow.
     fn heartbeat(&mut self) {
         for _ in 0..10 {
-            self.leader().step(Input::Tick).unwrap();
+            self.leader().step(RaftInput::Tick).unwrap();
         }
         self.deliver();
     }
 
-    fn propose(&mut self, command: Command) {
+    fn propose(&mut self, command: RaftCommand) {
         self.leader().propose(command);
         self.leader().drive().unwrap();
         self.deliver();
@@ -93,22 +93,22 @@ impl Trio {
             let key = format!("key {}", (base + n) % 40).into();
             let lease = if n % 7 == 3 { 1 + n / 7 } else { 0 };
             if lease > 0 {
-                self.propose(Command::LeaseGrant { id: 1_000 * base + lease, ttl: 60 + lease });
+                self.propose(RaftCommand::LeaseGrant { id: 1_000 * base + lease, ttl: 60 + lease });
             }
             let lease = if lease > 0 { 1_000 * base + lease } else { 0 };
             let value = vec![b'v'; 100 + n as usize].into();
-            self.propose(Command::Put(Put { key, value, lease, ..Put::default() }));
+            self.propose(RaftCommand::Put(Put { key, value, lease, ..Put::default() }));
         }
         let revision = base + count as i64 / 2;
-        self.propose(Command::Compact { revision, physical: false });
+        self.propose(RaftCommand::Compact { revision, physical: false });
         let name = format!("named at {base}");
-        self.propose(Command::Attributes { member: 1, name, client_urls: Vec::new() });
+        self.propose(RaftCommand::Attributes { member: 1, name, client_urls: Vec::new() });
         self.alarm(AlarmAction::Activate, 2 + base as u64 % 2);
         self.heartbeat();
     }
 
     fn alarm(&mut self, action: AlarmAction, member: u64) {
-        self.propose(Command::Alarm { action, member, alarm: AlarmType::NoSpace });
+        self.propose(RaftCommand::Alarm { action, member, alarm: AlarmType::NoSpace });
     }
 
     /// Releases the entries that the third member needs from the leader's log, and starts the

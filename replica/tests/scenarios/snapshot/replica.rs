@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::Lease;
-use revd_raft::{Body, Config, Configuration, Index, Input, Message, NodeId, SnapshotRequest};
+use revd_raft::{
+    Config, Configuration, Index, NodeId, RaftInput, RaftMessage, Rpc, SnapshotRequest,
+};
 use revd_replica::recovery::from_peers;
 use revd_replica::{
-    Alarm, Author, Command, Consensus, Decoded, Fatal, Identity, Incoming, Job, JobDone, Machine,
-    Member, Received, Report, RequestId, Retention, Settings, entry, recover,
+    Alarm, Author, Consensus, DecodedEntry, Fatal, Identity, Incoming, Job, JobDone, Machine,
+    Member, RaftCommand, Received, Report, RequestId, Retention, Settings, recover,
 };
 
 pub(crate) const DIR: &str = "data";
@@ -22,7 +24,7 @@ pub(crate) struct Replica {
     /// The received snapshot, until Raft requests its installation.
     pub(crate) received: Option<Received>,
     /// Messages to other members, and members that need a snapshot.
-    pub(crate) sent: Vec<Message>,
+    pub(crate) sent: Vec<RaftMessage>,
     pub(crate) wanted: Vec<SnapshotRequest>,
 }
 
@@ -84,28 +86,28 @@ impl Replica {
         }
     }
 
-    pub(crate) fn propose(&mut self, command: Command) {
+    pub(crate) fn propose(&mut self, command: RaftCommand) {
         let (request, author) = (RequestId(0), Author::default());
-        let bytes = entry::encode(&command, request, &author);
-        self.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        let bytes = command.encode(request, &author);
+        self.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
     }
 
-    pub(crate) fn step(&mut self, input: Input) -> Result<(), Fatal> {
-        self.consensus.step(input).unwrap();
+    pub(crate) fn step(&mut self, input: RaftInput) -> Result<(), Fatal> {
+        self.consensus.handle(input).unwrap();
         self.drive()
     }
 
     /// Handles all output of consensus.
     pub(crate) fn drive(&mut self) -> Result<(), Fatal> {
         loop {
-            let output = self.consensus.take();
+            let output = self.consensus.take_output();
             let idle = output.persist.is_none()
                 && output.committed.is_empty()
                 && output.jobs.is_empty()
                 && output.install.is_none();
-            let decides = |message: &Message| match message.body {
-                Body::VoteAnswer { granted, .. } => granted,
-                Body::Appended { counts, .. } => counts,
+            let decides = |message: &RaftMessage| match message.body {
+                Rpc::VoteResponse { granted, .. } => granted,
+                Rpc::AppendResponse { counts, .. } => counts,
                 _ => false,
             };
             assert!(
@@ -122,7 +124,10 @@ impl Replica {
                 self.consensus.done(persist.run()?)?;
             }
             if !output.committed.is_empty() {
-                let application = self.machine.apply(output.committed)?;
+                let application = self
+                    .machine
+                    .apply_entries(output.committed, &|_| true)
+                    .and_then(revd_replica::ApplyResult::complete)?;
                 let applied = self.machine.applied().index;
                 self.consensus.applied(applied, application.reconfigured)?;
             }

@@ -9,9 +9,10 @@ use revd_api::authpb::Permission;
 use revd_disk::Sim;
 use revd_mvcc::{Compare, DeleteRange, Interval, KeyValue, LeaseId, Put, Range, Txn};
 use revd_replica::auth::{Change, KeyChange, PasswordHash, ROOT, Secret, TokenKey};
+use revd_replica::downgrade::DowngradeChange;
 use revd_replica::migration::step::Batch;
 use revd_replica::v2::{self, Operation, Rule};
-use revd_replica::{AlarmAction, AlarmType, Command, Follow, Membership};
+use revd_replica::{AlarmAction, AlarmType, Follow, Membership, RaftCommand};
 
 use super::kinds::NOW;
 use super::kinds::Step::{self, Migration, NewTerm, Plain, V2};
@@ -56,7 +57,7 @@ pub(super) fn all() -> Vec<Case> {
     let rich = after(&imported, &history());
     let found = Membership::Found((1..=20).map(|id| peer(2 * id - 1)).collect());
     let groups = [
-        on(&after(&Sim::new(1), &[]), vec![("found", Plain(Command::Membership(found)))]),
+        on(&after(&Sim::new(1), &[]), vec![("found", Plain(RaftCommand::Membership(found)))]),
         on(&imported, vec![("first term", NewTerm), ("v2 inherit", V2(inherit))]),
         on(&imported, vec![("first migration state", migration_state())]),
         keys(&rich),
@@ -74,7 +75,7 @@ fn history() -> Vec<Step> {
     steps.extend([1, 2].map(lease));
     steps.extend((0..KEYS).map(|n| put(&leased(n), 1)));
     steps.extend([put("a", 0), put("b", 2), put("a", 0), lease_checkpoint(vec![(2, 30)])]);
-    steps.push(Plain(Command::Compact { revision: 9, physical: false }));
+    steps.push(Plain(RaftCommand::Compact { revision: 9, physical: false }));
     steps.extend([add_user(ROOT), grant_role(ROOT, ROOT), add_role("role"), add_role("idle")]);
     for user in ["ada", "bob", "eve"].map(long) {
         steps.extend([add_user(&user), grant_role(&user, &long("role"))]);
@@ -90,15 +91,15 @@ fn leased(number: u64) -> String {
 }
 
 pub(super) fn put(key: &str, lease: i64) -> Step {
-    Plain(Command::Put(Put { lease, prev_kv: true, ..Put::new(key.to_owned(), "value") }))
+    Plain(RaftCommand::Put(Put { lease, prev_kv: true, ..Put::new(key.to_owned(), "value") }))
 }
 
 pub(super) fn lease(id: i64) -> Step {
-    Plain(Command::LeaseGrant { id, ttl: 60 })
+    Plain(RaftCommand::LeaseGrant { id, ttl: 60 })
 }
 
 fn lease_checkpoint(remaining: Vec<(i64, i64)>) -> Step {
-    Plain(Command::LeaseCheckpoint { remaining, term: TERM })
+    Plain(RaftCommand::LeaseCheckpoint { remaining, term: TERM })
 }
 
 fn keys(rich: &Sim) -> Vec<Case> {
@@ -108,17 +109,17 @@ fn keys(rich: &Sim) -> Vec<Case> {
     let txn = Txn::new().when(Compare::exists("a")).then(Put::new("a", "new")).then(nested);
     let steps = vec![
         ("put", put("b", 1)),
-        ("large put", Plain(Command::Put(large()))),
-        ("delete", Plain(Command::DeleteRange(delete()))),
-        ("txn", Plain(Command::Txn(txn.then(delete())))),
+        ("large put", Plain(RaftCommand::Put(large()))),
+        ("delete", Plain(RaftCommand::DeleteRange(delete()))),
+        ("txn", Plain(RaftCommand::Txn(txn.then(delete())))),
         (
             "deleting txn",
-            Plain(Command::Txn(Txn::new().then(DeleteRange::new("a")).then(delete()))),
+            Plain(RaftCommand::Txn(Txn::new().then(DeleteRange::new("a")).then(delete()))),
         ),
-        ("compact", Plain(Command::Compact { revision: 99, physical: false })),
+        ("compact", Plain(RaftCommand::Compact { revision: 99, physical: false })),
         ("lease grant", lease(3)),
-        ("lease revoke", Plain(Command::LeaseRevoke { id: 1 })),
-        ("lease expiry", Plain(Command::LeaseExpire { id: 2, term: TERM })),
+        ("lease revoke", Plain(RaftCommand::LeaseRevoke { id: 1 })),
+        ("lease expiry", Plain(RaftCommand::LeaseExpire { id: 2, term: TERM })),
         ("lease checkpoint", lease_checkpoint(vec![(1, 20), (77, 5), (2, 10)])),
     ];
     on(rich, steps)
@@ -127,7 +128,7 @@ fn keys(rich: &Sim) -> Vec<Case> {
 fn migration_state() -> Step {
     let mut state = revd_replica::MigrationState::default();
     (state.sequence, state.endpoints) = (1, long("http://etcd"));
-    Migration(state.step())
+    Plain(RaftCommand::MigrationState(Box::new(state)))
 }
 
 pub(super) fn peer(id: u64) -> revd_replica::Member {
@@ -136,14 +137,17 @@ pub(super) fn peer(id: u64) -> revd_replica::Member {
 }
 
 fn cluster(rich: &Sim) -> Vec<Case> {
-    let alarm = |action| Plain(Command::Alarm { action, member: 3, alarm: AlarmType::NoSpace });
-    let membership = |change| Plain(Command::Membership(change));
+    let alarm = |action| Plain(RaftCommand::Alarm { action, member: 3, alarm: AlarmType::NoSpace });
+    let membership = |change| Plain(RaftCommand::Membership(change));
     let (name, client_urls) = ("name".to_owned(), vec!["http://client".to_owned()]);
     let steps = vec![
         ("raise alarm", alarm(AlarmAction::Activate)),
-        ("attributes", Plain(Command::Attributes { member: 3, name, client_urls })),
-        ("version", Plain(Command::ClusterVersion("3.6.0".to_owned()))),
-        ("update member", Plain(Command::MemberUpdate { member: 3, peer_urls: peer(9).peer_urls })),
+        ("attributes", Plain(RaftCommand::Attributes { member: 3, name, client_urls })),
+        ("version", Plain(RaftCommand::ClusterVersion("3.6.0".to_owned()))),
+        (
+            "update member",
+            Plain(RaftCommand::MemberUpdate { member: 3, peer_urls: peer(9).peer_urls }),
+        ),
         ("add member", membership(Membership::Add(peer(5)))),
         ("remove member", membership(Membership::Remove(3))),
         ("promote member", membership(Membership::Promote(4))),
@@ -157,7 +161,7 @@ fn cluster(rich: &Sim) -> Vec<Case> {
 }
 
 fn change(change: Change) -> Step {
-    Plain(Command::Auth(change))
+    Plain(RaftCommand::Auth(change))
 }
 
 fn enable(secret: u8) -> Step {
@@ -183,7 +187,7 @@ fn grant(key: &'static str) -> Step {
 }
 
 fn register(key: u8) -> Step {
-    Plain(KeyChange::Register(TokenKey::new([key; 32], OWN, 5, 60)).into())
+    Plain(RaftCommand::TokenKey(KeyChange::Register(TokenKey::new([key; 32], OWN, 5, 60))))
 }
 
 fn auth(rich: &Sim) -> Vec<Case> {
@@ -201,9 +205,11 @@ fn auth(rich: &Sim) -> Vec<Case> {
         ("grant permission", grant("b")),
         ("revoke permission", change(revoke)),
         ("register token key", register(3)),
-        ("expire token key", Plain(KeyChange::Expire([1; 32]).into())),
-        ("retire secret", Plain(KeyChange::RetireSecret.into())),
-        ("rotate token keys", Plain(KeyChange::Rotate.into())),
+        ("expire token key", Plain(RaftCommand::TokenKey(KeyChange::Expire([1; 32])))),
+        ("retire secret", Plain(RaftCommand::TokenKey(KeyChange::RetireSecret))),
+        ("rotate token keys", Plain(RaftCommand::TokenKey(KeyChange::Rotate))),
+        ("cancel downgrade", Plain(RaftCommand::Downgrade(DowngradeChange::Cancel))),
+        ("no-op", Plain(RaftCommand::Noop)),
     ];
     let mut cases = on(rich, steps);
     cases.extend(on(&after(rich, &[change(Change::Disable)]), vec![("enable auth", enable(2))]));

@@ -1,15 +1,17 @@
 //! The kinds of Raft log entries, and how each is expected to fail on a full disk.
 
 use revd_replica::auth::Change;
+use revd_replica::downgrade::DowngradeChange;
 use revd_replica::v2::{self, Operation, Rule, Write};
-use revd_replica::{AlarmAction, Command, Follow, Membership};
+use revd_replica::{AlarmAction, Follow, Membership, RaftCommand};
 
-/// A log entry. The commands that [`Command`] boxes are unboxed, so that patterns can match them.
+/// A log entry. The commands that [`RaftCommand`] boxes are unboxed, so that patterns can match
+/// them.
 #[derive(Clone)]
 pub(super) enum Step {
     /// The empty entry of a new leader.
     NewTerm,
-    Plain(Command),
+    Plain(RaftCommand),
     V2(Operation),
     Migration(Follow),
 }
@@ -18,12 +20,14 @@ pub(super) enum Step {
 pub(super) const NOW: v2::Moment = v2::Moment(100);
 
 impl Step {
-    pub(super) fn command(&self) -> Option<Command> {
+    pub(super) fn command(&self) -> Option<RaftCommand> {
         match self.clone() {
             Self::NewTerm => None,
             Self::Plain(command) => Some(command),
-            Self::V2(operation) => Some(Command::V2(Box::new(v2::Change { at: NOW, operation }))),
-            Self::Migration(step) => Some(Command::Follow(Box::new(step))),
+            Self::V2(operation) => {
+                Some(RaftCommand::V2(Box::new(v2::Change { at: NOW, operation })))
+            }
+            Self::Migration(step) => Some(RaftCommand::Migration(Box::new(step))),
         }
     }
 }
@@ -45,7 +49,8 @@ pub(super) struct Kind {
     pub(super) failures: Failures,
 }
 
-/// Defines `KINDS`, and fails to compile unless the patterns are exhaustive.
+/// Defines `KINDS`, and fails to compile unless the patterns cover v2 and the migration steps.
+/// `every_kind_of_command_has_a_case` checks the other commands.
 macro_rules! kinds {
     ($($pattern:pat => $failures:ident,)*) => {
         pub(super) const KINDS: &[Kind] = &[$(Kind {
@@ -55,7 +60,7 @@ macro_rules! kinds {
         }),*];
 
         const _: fn(&Step) = |step| match step {
-            $($pattern)|* | Plain(Command::V2(_) | Command::Follow(_)) => {}
+            $($pattern)|* | Plain(_) => {}
         };
     };
 }
@@ -65,38 +70,40 @@ use Step::{Migration, NewTerm, Plain, V2};
 // For a new command, add a line here and a case in `cases.rs`.
 kinds! {
     NewTerm => EachWrite,
-    Plain(Command::Put(_)) => Reservation,
-    Plain(Command::DeleteRange(_)) => Reservation,
-    Plain(Command::Txn(_)) => Reservation,
-    Plain(Command::Compact { .. }) => EachWrite,
-    Plain(Command::LeaseGrant { .. }) => Reservation,
-    Plain(Command::LeaseRevoke { .. }) => Reservation,
-    Plain(Command::LeaseExpire { .. }) => Reservation,
-    Plain(Command::LeaseCheckpoint { term: 1.., .. }) => Reservation,
-    // A change of the token keys.
-    Plain(Command::LeaseCheckpoint { term: 0, .. }) => EachWrite,
-    Plain(Command::Alarm { action: AlarmAction::Get, .. }) => Never,
-    Plain(Command::Alarm { action: AlarmAction::Activate, .. }) => EachWrite,
-    Plain(Command::Alarm { action: AlarmAction::Deactivate, .. }) => Never,
-    Plain(Command::Attributes { .. }) => EachWrite,
-    Plain(Command::ClusterVersion(_)) => EachWrite,
-    Plain(Command::MemberUpdate { .. }) => EachWrite,
-    Plain(Command::Membership(Membership::Found(_))) => Reservation,
-    Plain(Command::Membership(Membership::Add(_))) => EachWrite,
-    Plain(Command::Membership(Membership::Remove(_))) => EachWrite,
-    Plain(Command::Membership(Membership::Promote(_))) => EachWrite,
-    Plain(Command::Membership(Membership::Survive(_))) => Reservation,
-    Plain(Command::Auth(Change::Enable { .. })) => EachWrite,
-    Plain(Command::Auth(Change::Disable)) => EachWrite,
-    Plain(Command::Auth(Change::AddUser { .. })) => EachWrite,
-    Plain(Command::Auth(Change::DeleteUser { .. })) => EachWrite,
-    Plain(Command::Auth(Change::SetPassword { .. })) => EachWrite,
-    Plain(Command::Auth(Change::GrantRole { .. })) => EachWrite,
-    Plain(Command::Auth(Change::RevokeRole { .. })) => EachWrite,
-    Plain(Command::Auth(Change::AddRole { .. })) => EachWrite,
-    Plain(Command::Auth(Change::DeleteRole { .. })) => EachWrite,
-    Plain(Command::Auth(Change::Grant { .. })) => EachWrite,
-    Plain(Command::Auth(Change::Revoke { .. })) => EachWrite,
+    Plain(RaftCommand::Put(_)) => Reservation,
+    Plain(RaftCommand::DeleteRange(_)) => Reservation,
+    Plain(RaftCommand::Txn(_)) => Reservation,
+    Plain(RaftCommand::Compact { .. }) => EachWrite,
+    Plain(RaftCommand::LeaseGrant { .. }) => Reservation,
+    Plain(RaftCommand::LeaseRevoke { .. }) => Reservation,
+    Plain(RaftCommand::LeaseExpire { .. }) => Reservation,
+    Plain(RaftCommand::LeaseCheckpoint { .. }) => Reservation,
+    Plain(RaftCommand::TokenKey(_)) => EachWrite,
+    Plain(RaftCommand::Downgrade(DowngradeChange::Cancel)) => Never,
+    Plain(RaftCommand::MigrationState(_)) => Reservation,
+    Plain(RaftCommand::Noop) => Never,
+    Plain(RaftCommand::Alarm { action: AlarmAction::Get, .. }) => Never,
+    Plain(RaftCommand::Alarm { action: AlarmAction::Activate, .. }) => EachWrite,
+    Plain(RaftCommand::Alarm { action: AlarmAction::Deactivate, .. }) => Never,
+    Plain(RaftCommand::Attributes { .. }) => EachWrite,
+    Plain(RaftCommand::ClusterVersion(_)) => EachWrite,
+    Plain(RaftCommand::MemberUpdate { .. }) => EachWrite,
+    Plain(RaftCommand::Membership(Membership::Found(_))) => Reservation,
+    Plain(RaftCommand::Membership(Membership::Add(_))) => EachWrite,
+    Plain(RaftCommand::Membership(Membership::Remove(_))) => EachWrite,
+    Plain(RaftCommand::Membership(Membership::Promote(_))) => EachWrite,
+    Plain(RaftCommand::Membership(Membership::Survive(_))) => Reservation,
+    Plain(RaftCommand::Auth(Change::Enable { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::Disable)) => EachWrite,
+    Plain(RaftCommand::Auth(Change::AddUser { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::DeleteUser { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::SetPassword { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::GrantRole { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::RevokeRole { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::AddRole { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::DeleteRole { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::Grant { .. })) => EachWrite,
+    Plain(RaftCommand::Auth(Change::Revoke { .. })) => EachWrite,
     V2(Operation::Write(Write { is_refresh: true, .. })) => EachWrite,
     V2(Operation::Write(Write { is_refresh: false, rule: Rule::Any, .. })) => Reservation,
     V2(Operation::Write(Write { is_refresh: false, rule: Rule::Absent, .. })) => Reservation,

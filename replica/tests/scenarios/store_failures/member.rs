@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{BLOCK, Disk, Effect, Fault, Operation, Sim};
-use revd_mvcc::Growth;
+use revd_mvcc::SpaceEstimate;
 use revd_raft::{
-    Body, Config, Entry, EntryKind, HardState, Index, Input, Message, NodeId, Position, Term,
+    Config, Entry, EntryKind, HardState, Index, NodeId, Position, RaftInput, RaftMessage, Rpc, Term,
 };
 use revd_replica::{
-    Application, Author, Beginning, Caller, Command, Consensus, Demand, Identity, JobDone, Machine,
-    NewMember, RequestId, Retention, Settings, entry, recover, v2,
+    ApplyResult, Author, Beginning, Caller, Consensus, Demand, Identity, JobDone, Machine,
+    NewMember, RaftCommand, RequestId, Retention, Settings, recover, v2,
 };
 
 use super::kinds::Step;
@@ -78,7 +78,10 @@ impl Member {
     /// the restart.
     pub(super) fn fill_disk(&mut self, blocks: u64) {
         let full = Fault::new(Operation::Allocate, Effect::Full).on(recover::TREE_FILE).forever();
-        let demand = Demand { cost: 0, growth: Growth { bytes: 1 << 30, ..Growth::default() } };
+        let demand = Demand {
+            cost: 0,
+            growth: SpaceEstimate { bytes: 1 << 30, ..SpaceEstimate::default() },
+        };
         // Once it has found the disk full, the tree allocates in small steps.
         let mut allowed = 0;
         loop {
@@ -93,16 +96,16 @@ impl Member {
     }
 
     /// Commits entries after the last applied one. Returns the result of the last batch.
-    pub(super) fn commit(&mut self, steps: &[Step]) -> Application {
+    pub(super) fn commit(&mut self, steps: &[Step]) -> ApplyResult {
         let previous = self.machine.applied();
         let entries = (previous.index.0 + 1..).zip(steps).map(|(index, step)| entry(index, step));
         let commit = Index(previous.index.0 + steps.len() as u64);
-        let body = Body::Append { previous, entries: entries.collect(), commit };
-        let message = Message { from: NodeId(LEADER), to: NodeId(OWN), term: Term(TERM), body };
-        self.consensus.step(Input::Message(message)).unwrap();
-        let mut last = Application::default();
+        let body = Rpc::Append { previous, entries: entries.collect(), commit };
+        let message = RaftMessage { from: NodeId(LEADER), to: NodeId(OWN), term: Term(TERM), body };
+        self.consensus.handle(RaftInput::Message(message)).unwrap();
+        let mut last = ApplyResult::default();
         while self.machine.applied().index < commit && !self.machine.is_stalled() {
-            let output = self.consensus.take();
+            let output = self.consensus.take_output();
             assert!(output.persist.is_some() || !output.committed.is_empty(), "no progress");
             if let Some(persist) = output.persist {
                 self.consensus.done(persist.run().unwrap()).unwrap();
@@ -113,13 +116,17 @@ impl Member {
     }
 
     /// Retries the stalled entry.
-    pub(super) fn retry(&mut self) -> Application {
+    pub(super) fn retry(&mut self) -> ApplyResult {
         self.apply(Vec::new())
     }
 
-    fn apply(&mut self, committed: Vec<revd_replica::Committed>) -> Application {
+    fn apply(&mut self, committed: Vec<revd_replica::Committed>) -> ApplyResult {
         let operations = self.disk.operations();
-        let result = self.machine.apply(committed).unwrap();
+        let result = self
+            .machine
+            .apply_entries(committed, &|_| true)
+            .and_then(revd_replica::ApplyResult::complete)
+            .unwrap();
         self.allocations = self.disk.operations() - operations;
         self.consensus.applied(self.machine.applied().index, result.reconfigured.clone()).unwrap();
         result
@@ -139,10 +146,10 @@ pub(super) fn entry(index: u64, step: &Step) -> Entry {
     let command = step.command();
     let kind = match command {
         None => EntryKind::Empty,
-        Some(Command::Membership(_)) => EntryKind::Configuration,
+        Some(RaftCommand::Membership(_)) => EntryKind::Configuration,
         Some(_) => EntryKind::Normal,
     };
     let author = Author::from(&Caller::Internal);
-    let data = command.map(|command| entry::encode(&command, RequestId(index), &author));
+    let data = command.map(|command| command.encode(RequestId(index), &author));
     Entry { term: Term(TERM), index: Index(index), kind, data: data.unwrap_or_default() }
 }

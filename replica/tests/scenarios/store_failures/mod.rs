@@ -22,8 +22,8 @@ use std::collections::BTreeSet;
 use std::slice;
 
 use revd_raft::Index;
-use revd_replica::entry::Kind;
-use revd_replica::{Answer, Application, Command};
+use revd_replica::entry::Tag;
+use revd_replica::{ApplyResult, CommandResponse, RaftCommand};
 
 use cases::Case;
 use kinds::{Failures, KINDS, Step};
@@ -33,14 +33,16 @@ use state::State;
 /// The free blocks of a member before it is padded: more than any command needs.
 const FREE_BLOCKS: u64 = 128;
 
-fn has_succeeded(result: &Application) -> bool {
-    let mut answers = result.answers.iter().map(|(_, result)| result);
-    answers.all(|result| result.as_ref().is_ok_and(|it| !matches!(it.answer, Answer::V2(Err(_)))))
+fn has_succeeded(result: &ApplyResult) -> bool {
+    let mut answers = result.responses.iter().map(|(_, result)| result);
+    answers.all(|result| {
+        result.as_ref().is_ok_and(|it| !matches!(it.answer, CommandResponse::V2(Err(_))))
+    })
 }
 
 /// Entries that take one block each. Every state accepts them.
 fn padding(blocks: u64) -> Vec<Step> {
-    vec![Step::Plain(Command::ClusterVersion(cases::long("3.5.0"))); blocks as usize]
+    vec![Step::Plain(RaftCommand::ClusterVersion(cases::long("3.5.0"))); blocks as usize]
 }
 
 /// A case with a certain amount of free space.
@@ -78,15 +80,15 @@ impl<'a> Trial<'a> {
         member
     }
 
-    fn run(&self, member: &mut Member) -> Application {
+    fn run(&self, member: &mut Member) -> ApplyResult {
         member.commit(slice::from_ref(&self.case.step))
     }
 
     /// Compares a member that has tried the command on the full disk with an undisturbed one.
-    fn check(&self, mut member: Member, mut result: Application) -> Result<(), String> {
+    fn check(&self, mut member: Member, mut result: ApplyResult) -> Result<(), String> {
         let restart = |member: Member| Member::open(&member.stop());
         let mut undisturbed = self.member(false);
-        let before = State::of(&undisturbed.machine, Application::default());
+        let before = State::of(&undisturbed.machine, ApplyResult::default());
         let expected = self.run(&mut undisturbed);
         assert!(has_succeeded(&expected), "{}: rejected: {expected:?}", self.case.name);
         let applied = undisturbed.machine.applied();
@@ -110,7 +112,7 @@ impl<'a> Trial<'a> {
         let mut member = restart(member);
         // A member applies the first entry of its log while it starts.
         if member.machine.applied() != applied {
-            let state = State::of(&member.machine, Application::default());
+            let state = State::of(&member.machine, ApplyResult::default());
             state.compare(&before, "after a restart")?;
             let result = self.run(&mut member);
             State::of(&member.machine, result).compare(&after, "once it is replayed")?;
@@ -184,5 +186,5 @@ fn every_kind_of_command_has_a_case() {
     }
     let number = |case: &Case| member::entry(1, &case.step).data.get(1).copied();
     let numbers: BTreeSet<u8> = cases.iter().filter_map(number).collect();
-    assert_eq!(numbers, (1..=Kind::NEWEST as u8).collect(), "an entry kind has no case");
+    assert_eq!(numbers, (1..=Tag::NEWEST as u8).collect(), "an entry kind has no case");
 }

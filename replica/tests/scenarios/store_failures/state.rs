@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 use std::task::{Context, Poll, Waker};
 
-use revd_mvcc::{Interval, Key, OWNER_TABLES, Range, Table, Watch};
-use revd_replica::{Application, Machine, v2};
+use revd_mvcc::{FIRST_APPLICATION_TABLE, Interval, Key, Range, Table, Watch};
+use revd_replica::{ApplyResult, Machine, v2};
 
 use super::kinds::NOW;
 
@@ -17,7 +17,7 @@ impl State {
     }
 
     /// The state of the machine, and the result of its last batch.
-    pub(super) fn of(machine: &Machine, result: Application) -> Self {
+    pub(super) fn of(machine: &Machine, mut result: ApplyResult) -> Self {
         let mut state = Self::default();
         state.add("members", machine.members());
         state.add("configuration", machine.configuration());
@@ -25,7 +25,8 @@ impl State {
         state.add_keys(machine);
         state.add_auth(machine);
         state.add_v2(machine);
-        state.add("result", &Application { stalled_by: None, ..result });
+        result.stalled_by = None;
+        state.add("result", &result);
         state.add("counters", &(machine.counted(), machine.v2().view().counts()));
         state.add("state hash", &(machine.applied(), machine.state_hash()));
         state
@@ -35,13 +36,13 @@ impl State {
     /// command leaves rows that are ignored, and long auth rows are deferred.
     pub(super) fn stored(machine: &Machine) -> Self {
         machine.store().verify().unwrap();
-        let mut state = Self::of(machine, Application::default());
-        for table in OWNER_TABLES..Table::COUNT {
+        let mut state = Self::of(machine, ApplyResult::default());
+        for table in FIRST_APPLICATION_TABLE..Table::COUNT {
             let mut add = |key, row: &[u8]| {
                 state.add("rows", &(table, key, row.len(), crc32fast::hash(row)));
                 true
             };
-            machine.store().scan(Table(table), Key::MIN, &mut add).unwrap();
+            machine.store().scan_rows(Table(table), Key::MIN, &mut add).unwrap();
         }
         state
     }

@@ -2,8 +2,8 @@
 //! the one that the reference model predicts.
 
 use revd_api::etcdserverpb::RangeResponse;
-use revd_mvcc::{Deleted, KeyValue, OpDone, PutDone, Ranged, TxnDone};
-use revd_replica::{Alarm, Answer};
+use revd_mvcc::{Deleted, KeyValue, OpResponse, PutDone, Ranged, TxnDone};
+use revd_replica::{Alarm, CommandResponse};
 
 use prost::Message;
 
@@ -31,15 +31,17 @@ pub(crate) enum Done {
 
 impl Done {
     /// Converts a member's result.
-    pub(crate) fn of(answer: &Answer) -> Done {
+    pub(crate) fn of(answer: &CommandResponse) -> Done {
         match answer {
-            Answer::Put(done) => put(done),
-            Answer::Deleted(done) => deleted(done),
-            Answer::Txn(done) => txn(done),
-            Answer::Granted { id, ttl } => Done::Granted(*id, *ttl),
-            Answer::Alarms(alarms) => Done::Alarms(alarms.clone()),
-            Answer::V2(answer) => Done::V2(ModelResult::of(answer)),
-            Answer::Compacted | Answer::Revoked | Answer::Done => Done::Nothing,
+            CommandResponse::Put(done) => put(done),
+            CommandResponse::Deleted(done) => deleted(done),
+            CommandResponse::Txn(done) => txn(done),
+            CommandResponse::Granted { id, ttl } => Done::Granted(*id, *ttl),
+            CommandResponse::Alarms(alarms) => Done::Alarms(alarms.clone()),
+            CommandResponse::V2(answer) => Done::V2(ModelResult::of(answer)),
+            CommandResponse::Compacted | CommandResponse::Revoked | CommandResponse::Done => {
+                Done::Nothing
+            }
         }
     }
 }
@@ -54,10 +56,10 @@ fn deleted(done: &Deleted) -> Done {
 
 fn txn(done: &TxnDone) -> Done {
     let responses = done.responses.iter().map(|response| match response {
-        OpDone::Put(done) => put(done),
-        OpDone::Deleted(done) => deleted(done),
-        OpDone::Txn(done) => txn(done),
-        OpDone::Range(ranged) => Done::Range(records(ranged)),
+        OpResponse::Put(done) => put(done),
+        OpResponse::Deleted(done) => deleted(done),
+        OpResponse::Txn(done) => txn(done),
+        OpResponse::Range(ranged) => Done::Range(records(ranged)),
     });
     Done::Txn(done.succeeded, responses.collect())
 }

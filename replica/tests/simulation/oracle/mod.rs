@@ -23,7 +23,7 @@ use revd_raft::{EntryKind, Position, Term};
 use revd_replica::auth;
 use revd_replica::maintenance::corruption_check::HashAt;
 use revd_replica::migration::step::Follow;
-use revd_replica::{Applied, Caller, Command, Member, Membership, Rejected, RequestId, entry};
+use revd_replica::{Applied, Caller, Member, Membership, RaftCommand, Rejected, RequestId, entry};
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use self::done::Done;
@@ -170,7 +170,7 @@ impl Oracle {
             }
             EntryKind::Normal | EntryKind::Configuration => {}
         }
-        let decoded = entry::decode(data)
+        let decoded = revd_replica::DecodedEntry::decode(data)
             .map_err(|error| Violation(format!("commits {at}, unreadable: {error}")))?;
         let caller = Caller::from(&decoded.author);
         self.execute(at, decoded.request, (&decoded.command, &caller), now)
@@ -178,8 +178,8 @@ impl Oracle {
 
     /// Checks the bootstrap entry, which a new member receives like any other entry.
     fn check_bootstrap(&self, at: Position, data: &Bytes) -> Checked {
-        let found = entry::decode(data).map(|decoded| decoded.command);
-        let Ok(Command::Membership(Membership::Found(founders))) = found else {
+        let found = revd_replica::DecodedEntry::decode(data).map(|decoded| decoded.command);
+        let Ok(RaftCommand::Membership(Membership::Found(founders))) = found else {
             return Err(Violation(format!("commits {at}, not a bootstrap entry: {found:?}")));
         };
         ensure!(founders == self.founders, "commits a bootstrap entry with {founders:?}");
@@ -190,18 +190,18 @@ impl Oracle {
         &mut self,
         at: Position,
         request: RequestId,
-        (command, caller): (&Command, &Caller),
+        (command, caller): (&RaftCommand, &Caller),
         now: Time,
     ) -> Checked {
         self.check_expiry(command, at.term.0, now)?;
-        if let Command::V2(change) = command {
+        if let RaftCommand::V2(change) = command {
             crate::v2::check_expiry(change, now)?;
         }
         let voters = self.model.configuration.voters().to_vec();
         let done = self.model.apply(command, caller, at.term.0);
         let is_about_users = match command {
-            Command::Follow(step) => matches!(**step, Follow::Account { .. }),
-            command => matches!(command, Command::Auth(_)),
+            RaftCommand::Migration(step) => matches!(**step, Follow::Account { .. }),
+            command => matches!(command, RaftCommand::Auth(_)),
         };
         if is_about_users && done.is_ok() {
             self.users.push(at.index.0, self.model.revision, self.model.users.clone());
@@ -393,8 +393,8 @@ impl Oracle {
         Ok(())
     }
 
-    fn check_expiry(&mut self, command: &Command, term: u64, now: Time) -> Checked {
-        let Command::LeaseExpire { id, term: at } = command else { return Ok(()) };
+    fn check_expiry(&mut self, command: &RaftCommand, term: u64, now: Time) -> Checked {
+        let RaftCommand::LeaseExpire { id, term: at } = command else { return Ok(()) };
         // During a live migration, only the source cluster expires leases.
         let is_refused = *at != term || self.model.is_owned_by_source(command);
         if is_refused || !self.model.leases.contains_key(id) {

@@ -9,7 +9,7 @@ use revd_mvcc::{
 };
 use revd_raft::Configuration;
 use revd_replica::{
-    Alarm, AlarmAction, AlarmType, Caller, Command, Member, Membership, Rejected, cost,
+    Alarm, AlarmAction, AlarmType, Caller, Member, Membership, RaftCommand, Rejected, cost,
 };
 
 use super::done::Done;
@@ -107,7 +107,7 @@ impl Model {
     /// Applies a command from an entry of `term`, if its caller is authorized.
     pub(crate) fn apply(
         &mut self,
-        command: &Command,
+        command: &RaftCommand,
         caller: &Caller,
         term: u64,
     ) -> Result<Done, Rejected> {
@@ -119,19 +119,19 @@ impl Model {
         }
         self.users.authorize(caller, command, &self.leases)?;
         match command {
-            Command::Put(put) => self.change(|model| model.put(put)),
-            Command::DeleteRange(delete) => self.change(|model| Ok(model.delete(delete))),
-            Command::Txn(txn) => self.change(|model| model.txn(txn)),
-            Command::Compact { revision, .. } => self.compact(*revision),
-            Command::LeaseGrant { id, ttl } => self.grant(*id, *ttl),
-            Command::LeaseRevoke { id } => self.change(|model| model.revoke(*id)),
-            Command::LeaseExpire { id, term: at } => {
+            RaftCommand::Put(put) => self.change(|model| model.put(put)),
+            RaftCommand::DeleteRange(delete) => self.change(|model| Ok(model.delete(delete))),
+            RaftCommand::Txn(txn) => self.change(|model| model.txn(txn)),
+            RaftCommand::Compact { revision, .. } => self.compact(*revision),
+            RaftCommand::LeaseGrant { id, ttl } => self.grant(*id, *ttl),
+            RaftCommand::LeaseRevoke { id } => self.change(|model| model.revoke(*id)),
+            RaftCommand::LeaseExpire { id, term: at } => {
                 if *at == term && self.leases.contains_key(id) {
                     return self.change(|model| model.revoke(*id));
                 }
                 Ok(Done::Nothing)
             }
-            Command::LeaseCheckpoint { remaining, term: at } => {
+            RaftCommand::LeaseCheckpoint { remaining, term: at } => {
                 for (id, seconds) in remaining.iter().filter(|_| *at == term) {
                     if let Some(lease) = self.leases.get_mut(id) {
                         lease.remaining = *seconds;
@@ -139,21 +139,23 @@ impl Model {
                 }
                 Ok(Done::Nothing)
             }
-            Command::Alarm { action, member, alarm } => Ok(self.alarm(*action, *member, *alarm)),
-            Command::Membership(change) => self.membership(change),
-            Command::Auth(change) => {
+            RaftCommand::Alarm { action, member, alarm } => {
+                Ok(self.alarm(*action, *member, *alarm))
+            }
+            RaftCommand::Membership(change) => self.membership(change),
+            RaftCommand::Auth(change) => {
                 self.users.change(change)?;
                 Ok(Done::Nothing)
             }
-            Command::V2(change) => Ok(Done::V2(self.v2.apply(change))),
-            Command::Follow(step) => self.follow(step, term),
+            RaftCommand::V2(change) => Ok(Done::V2(self.v2.apply(change))),
+            RaftCommand::Migration(step) => self.follow(step, term),
             other => panic!("no client proposes {other:?}"),
         }
     }
 
     /// Leaves a joint configuration, if there is one. Empty configuration entries do this.
     pub(crate) fn leave(&mut self) {
-        if let Ok(left) = self.configuration.changed(&revd_raft::Change::Leave) {
+        if let Ok(left) = self.configuration.changed(&revd_raft::ConfChange::Leave) {
             self.configuration = left;
         }
     }

@@ -8,10 +8,10 @@ use prost::Message;
 use revd_api::etcdserverpb::RangeResponse;
 use revd_disk::{Disk, Sim};
 use revd_mvcc::Range;
-use revd_raft::{Config, Input, NodeId, Role};
+use revd_raft::{Config, NodeId, RaftInput, Role};
 use revd_replica::{
-    Author, Command, Consensus, Decoded, Fatal, Identity, Job, JobDone, Machine, OpenError,
-    RequestId, Retention, Settings, entry, recover,
+    Author, Consensus, DecodedEntry, Fatal, Identity, Job, JobDone, Machine, OpenError,
+    RaftCommand, RequestId, Retention, Settings, entry, recover,
 };
 
 use super::load::{self, Rng, THIS_TERM};
@@ -63,7 +63,7 @@ impl Member {
             next_request: 1,
             sweeps: 0,
         };
-        member.consensus.step(Input::Campaign).expect("a single voter can campaign");
+        member.consensus.handle(RaftInput::Campaign).expect("a single voter can campaign");
         let mut model = Model::default();
         match member.drive(&mut model) {
             Ok(()) => {
@@ -112,26 +112,26 @@ impl Member {
         Stage::Idle
     }
 
-    fn propose(&mut self, mut command: Command, model: &mut Model) {
+    fn propose(&mut self, mut command: RaftCommand, model: &mut Model) {
         let author = Author::default();
         let request = RequestId(self.next_request);
         self.next_request += 1;
         model.propose(&command);
-        if let Command::LeaseExpire { term, .. } | Command::LeaseCheckpoint { term, .. } =
+        if let RaftCommand::LeaseExpire { term, .. } | RaftCommand::LeaseCheckpoint { term, .. } =
             &mut command
             && *term == THIS_TERM
         {
             *term = self.consensus.status().term.0;
         }
-        let bytes = entry::encode(&command, request, &author);
-        let decoded = Decoded { request, author, command };
-        self.consensus.propose(bytes, decoded).expect("the leader accepts proposals");
+        let bytes = command.encode(request, &author);
+        let decoded = DecodedEntry { request, author, command };
+        self.consensus.submit(bytes, decoded).expect("the leader accepts proposals");
     }
 
     /// Handles all output of consensus.
     fn drive(&mut self, model: &mut Model) -> Result<(), Fatal> {
         loop {
-            let output = self.consensus.take();
+            let output = self.consensus.take_output();
             self.jobs.extend(output.jobs);
             let idle = output.persist.is_none() && output.committed.is_empty();
             if let Some(persist) = output.persist {
@@ -139,11 +139,14 @@ impl Member {
                 self.consensus.done(done)?;
             }
             if !output.committed.is_empty() {
-                let application = self.machine.apply(output.committed)?;
+                let application = self
+                    .machine
+                    .apply_entries(output.committed, &|_| true)
+                    .and_then(revd_replica::ApplyResult::complete)?;
                 self.consensus.applied(self.machine.applied().index, application.reconfigured)?;
                 let own = |(id, _): &&(RequestId, _)| id.0 < self.next_request;
                 if self.next_request > 1 {
-                    model.acknowledge(application.answers.iter().filter(own).count());
+                    model.acknowledge(application.responses.iter().filter(own).count());
                 }
             }
             if idle {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use revd_mvcc::{DeleteRange, Op, Operand, Put, Txn};
-use revd_replica::Command;
+use revd_replica::RaftCommand;
 
 use super::load::THIS_TERM;
 
@@ -45,38 +45,38 @@ impl Default for Snapshot {
 
 impl Snapshot {
     /// The state after a command.
-    fn after(&self, command: &Command) -> Self {
+    fn after(&self, command: &RaftCommand) -> Self {
         let mut next = self.clone();
         match command {
-            Command::Put(put) if self.can_put(put) => {
+            RaftCommand::Put(put) if self.can_put(put) => {
                 next.revision += 1;
                 next.put(put);
             }
-            Command::DeleteRange(delete) => {
+            RaftCommand::DeleteRange(delete) => {
                 next.revision += 1;
                 if next.delete(delete) == 0 {
                     next.revision -= 1;
                 }
             }
-            Command::Txn(txn) => self.txn(txn, &mut next),
-            Command::LeaseGrant { id, ttl } => {
+            RaftCommand::Txn(txn) => self.txn(txn, &mut next),
+            RaftCommand::LeaseGrant { id, ttl } => {
                 next.leases.entry(*id).or_insert((*ttl, 0));
             }
-            Command::LeaseRevoke { id } => next.revoke(*id),
-            Command::LeaseExpire { id, term: THIS_TERM } => next.revoke(*id),
-            Command::LeaseCheckpoint { remaining, term: THIS_TERM } => {
+            RaftCommand::LeaseRevoke { id } => next.revoke(*id),
+            RaftCommand::LeaseExpire { id, term: THIS_TERM } => next.revoke(*id),
+            RaftCommand::LeaseCheckpoint { remaining, term: THIS_TERM } => {
                 for (id, seconds) in remaining {
                     if let Some(lease) = next.leases.get_mut(id) {
                         lease.1 = *seconds;
                     }
                 }
             }
-            Command::Compact { revision, .. }
+            RaftCommand::Compact { revision, .. }
                 if (self.compacted + 1..=self.revision).contains(revision) =>
             {
                 next.compacted = *revision;
             }
-            Command::Attributes { name, .. } => next.name.clone_from(name),
+            RaftCommand::Attributes { name, .. } => next.name.clone_from(name),
             _ => {}
         }
         next
@@ -198,7 +198,7 @@ impl Model {
         self.states.last().expect("there is always one")
     }
 
-    pub(super) fn propose(&mut self, command: &Command) {
+    pub(super) fn propose(&mut self, command: &RaftCommand) {
         let next = self.newest().after(command);
         self.history.insert(next.revision, next.keys.clone());
         self.states.push(next);

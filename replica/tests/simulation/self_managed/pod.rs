@@ -6,14 +6,17 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_mvcc::Put;
-use revd_raft::{Input, Message, NodeId, Position, Refused, SnapshotOutcome, SnapshotRequest};
+use revd_raft::{
+    NodeId, Position, RaftError, RaftInput, RaftMessage, SnapshotOutcome, SnapshotRequest,
+};
 use revd_replica::consensus::slow_disk;
 use revd_replica::self_managed::{
     Action, Candidate, CandidateStep, MemberView, Planner, Process, RemovedStep, Report,
     after_removal,
 };
 use revd_replica::{
-    Caller, Command, Fatal, Identity, Incoming, Lost, Now, RequestId, Retention, Settings, recover,
+    Caller, Fatal, Identity, Incoming, Lost, Now, RaftCommand, RequestId, Retention, Settings,
+    recover,
 };
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
@@ -107,7 +110,7 @@ impl Running {
         self.view.is_unused = is_founder && status.last.term.0 <= 1 && !status.recovering;
     }
 
-    fn propose(&mut self, call: usize, request: u64, command: Command) {
+    fn propose(&mut self, call: usize, request: u64, command: RaftCommand) {
         if self.driver.leads() && self.driver.consensus.is_led() {
             let (request, caller) = (RequestId(request), Caller::Internal);
             self.driver.propose(Proposal { call, request, caller, command }).unwrap();
@@ -279,7 +282,7 @@ impl World {
         }
         let mut driver = Driver::new(opened, timing(), Now(self.time));
         if driver.consensus.is_lone() {
-            driver.input(Input::Campaign);
+            driver.input(RaftInput::Campaign);
         }
         let (planner, heard_at) = (Planner::new(SILENCE), BTreeMap::new());
         let mut running = Running { driver, view, planner, heard_at, observed_at: 0 };
@@ -319,7 +322,7 @@ impl World {
         for change in out.roles {
             note!(self, "{idx}: is {:?} in term {}", change.role, change.term);
         }
-        let is_raft = |it: &&Message| !matches!(it.body, revd_raft::Body::Propose { .. });
+        let is_raft = |it: &&RaftMessage| !matches!(it.body, revd_raft::Rpc::Propose { .. });
         out.messages.iter().filter(is_raft).for_each(|it| self.send(idx, identity.cluster, it));
         out.snapshots.iter().for_each(|request| self.send_snapshot(idx, request));
         if is_out {
@@ -341,10 +344,10 @@ impl World {
                 incoming.push(&chunk).ok()?;
             }
             let received = incoming.finish().ok()?;
-            let message = received.message(NodeId(sender.id()), request.to, outgoing.term());
+            let message = received.raft_message(NodeId(sender.id()), request.to, outgoing.term());
             let receiver = &mut self.pods[to?].member_mut()?.driver;
             receiver.received = Some(received);
-            receiver.input(Input::Message(message));
+            receiver.input(RaftInput::Message(message));
             if receiver.consensus.status().installing.is_none() {
                 receiver.received = None;
             }
@@ -360,7 +363,7 @@ impl World {
         to: usize,
         from: (usize, u64),
         cluster: u64,
-        message: Message,
+        message: RaftMessage,
     ) {
         // A lost volume takes the connections of its process with it.
         let is_current = self.pods[from.0].volume.number == from.1;
@@ -375,8 +378,8 @@ impl World {
             return;
         }
         running.heard_at.insert(message.from.0, self.time);
-        let stepped = running.driver.consensus.step(Input::Message(message));
-        if let Err(Refused::Forgotten { .. }) = stepped {
+        let stepped = running.driver.consensus.handle(RaftInput::Message(message));
+        if let Err(RaftError::Forgotten { .. }) = stepped {
             let is_spare = running.driver.machine.begin_refill(NodeId(running.id()), Lost::Log);
             note!(self, "{to}: is an old copy; can recover: {is_spare:?}");
             self.totals.copies_detected += 1;
@@ -397,7 +400,11 @@ impl World {
         for running in self.pods.iter_mut().filter_map(Pod::member_mut) {
             if running.driver.leads() && !self.oracle.is_closed {
                 let call = self.oracle.next_write();
-                running.propose(call, call as u64, Command::Put(Put::new(call.to_string(), "")));
+                running.propose(
+                    call,
+                    call as u64,
+                    RaftCommand::Put(Put::new(call.to_string(), "")),
+                );
             }
         }
     }
@@ -487,11 +494,11 @@ impl World {
                 self.check_change(idx, size, &change)?;
                 note!(self, "{idx}: proposes {change:x?}: {why}");
                 let (request, leader) = (self.rng.next(), self.pods[idx].member_mut().unwrap());
-                leader.propose(CHANGE, request, Command::Membership(change));
+                leader.propose(CHANGE, request, RaftCommand::Membership(change));
             }
             Action::Transfer(to) => {
                 self.totals.transfers += 1;
-                self.pods[idx].member_mut().unwrap().driver.input(Input::Transfer(NodeId(to)));
+                self.pods[idx].member_mut().unwrap().driver.input(RaftInput::Transfer(NodeId(to)));
             }
             Action::Leave => self.leave(idx),
             Action::Abandon => self.set_aside(idx, |totals| &mut totals.abandoned)?,

@@ -1,6 +1,6 @@
 //! The event queue, the network and DNS.
 
-use revd_raft::Message;
+use revd_raft::RaftMessage;
 use revd_replica::self_managed::Report;
 use revd_sim::{Chance, Checked, Choices, Conditions, Life, Network, Queue, Time, Trace, runs};
 
@@ -25,7 +25,7 @@ pub(super) enum Event {
         to: usize,
         from: (usize, u64),
         cluster: u64,
-        message: Message,
+        message: RaftMessage,
     },
     /// A process sends a round of requests.
     Poll(Life),
@@ -214,7 +214,7 @@ impl World {
         self.pods.iter().position(|pod| pod.member().is_some_and(|it| it.id() == member))
     }
 
-    pub(super) fn send(&mut self, from: usize, cluster: u64, message: &Message) {
+    pub(super) fn send(&mut self, from: usize, cluster: u64, message: &RaftMessage) {
         let Some(to) = self.pod_of(message.to.0) else { return };
         let from = (from, self.pods[from].volume.number);
         self.transmit((from.0, to), || Event::Deliver {

@@ -79,7 +79,7 @@ fn every_method_verifies_its_own_tokens_with_either_key() {
 }
 
 #[test]
-fn rule_17_6_pyjwt_tokens_are_valid_only_for_their_own_method() {
+fn pyjwt_tokens_are_valid_only_for_their_own_method() {
     assert_eq!(tokens().count(), METHODS.len());
     for (method, private, public) in METHODS {
         let jwt = open(method, private, public).unwrap();
@@ -91,7 +91,7 @@ fn rule_17_6_pyjwt_tokens_are_valid_only_for_their_own_method() {
 }
 
 #[test]
-fn rule_17_6_a_mismatched_alg_header_is_rejected() {
+fn a_mismatched_alg_header_is_rejected() {
     let payload = br#"{"username":"root","revision":7}"#;
     let jwt = open("RS256", "rsa.pem", "").unwrap();
     for name in ["none", "None", "", "rs256", "RS512", "PS256", "HS256"] {
@@ -114,7 +114,7 @@ fn rule_17_6_a_mismatched_alg_header_is_rejected() {
 }
 
 #[test]
-fn rule_17_6_claim_types_and_validity_period_are_checked() {
+fn claim_types_and_validity_period_are_checked() {
     let jwt = open("HS256", "secret.txt", "").unwrap();
     for (payload, revision) in [
         (json!({ "username": "alice", "revision": 7 }), Some(7)),
@@ -176,7 +176,7 @@ fn all_pem_key_formats_are_supported() {
 }
 
 #[test]
-fn rule_17_10_errors_name_the_invalid_option_and_the_remedy() {
+fn errors_name_the_invalid_option_and_the_remedy() {
     let [secret, key] = ["secret.txt", "rsa.pem"].map(example);
     let (secret, key) = (format!("priv-key={secret}"), format!("priv-key={key}"));
     let invalid = "auth: invalid auth options: ";
@@ -209,7 +209,7 @@ fn rule_17_10_errors_name_the_invalid_option_and_the_remedy() {
 }
 
 #[test]
-fn rule_17_9_unknown_options_and_a_public_key_for_a_secret_are_ignored() {
+fn unknown_options_and_a_public_key_for_a_secret_are_ignored() {
     let secret = example("secret.txt");
     let options = format!("sign-method=HS256,priv-key={secret},pub-key=/no/such,colour=red");
     assert!(Jwt::open(&options, TTL).is_ok());

@@ -30,7 +30,7 @@ impl Passwords {
 }
 
 #[tokio::test]
-async fn rule_15_5_hashes_from_go_match_only_their_own_password() {
+async fn hashes_from_go_match_only_their_own_password() {
     let passwords = strict();
     for (row, (password, hash)) in FROM_GO.into_iter().enumerate() {
         for version in ["$2a$", "$2b$", "$2y$"] {
@@ -49,7 +49,7 @@ async fn rule_15_5_hashes_from_go_match_only_their_own_password() {
 }
 
 #[tokio::test]
-async fn rule_15_6_the_first_72_bytes_decide_and_zero_bytes_count() {
+async fn the_first_72_bytes_decide_and_zero_bytes_count() {
     let passwords = strict();
     let longer = format!("{LONG}!");
     let (_, of_long) = FROM_GO[3];
@@ -72,7 +72,7 @@ async fn new_passwords_are_limited_to_72_bytes_and_hashed_in_etcds_format() {
 }
 
 #[test]
-fn rule_8_21_costs_outside_4_to_31_default_to_10() {
+fn costs_outside_4_to_31_default_to_10() {
     for (given, taken) in [(0, 10), (3, 10), (4, 4), (10, 10), (31, 31), (32, 10), (u32::MAX, 10)] {
         let passwords = Passwords::new(given);
         assert_eq!(passwords.cost, taken, "{given}");
@@ -123,7 +123,7 @@ async fn a_shared_check_survives_cancellation_of_its_first_caller() {
 }
 
 #[tokio::test]
-async fn rule_15_8_unknown_users_and_users_without_a_password_cost_a_check_too() {
+async fn unknown_users_and_users_without_a_password_cost_a_check_too() {
     let passwords = strict();
     assert_eq!(passwords.check_unknown_user(1, "u", b"secret").await, Ok(()));
     assert_eq!(passwords.checks(), 1);

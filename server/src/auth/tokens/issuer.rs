@@ -9,7 +9,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use revd_member::Handle;
 use revd_member::peer_rpc::entries::{self, Unready};
 use revd_replica::auth::{Change, KeyChange, Secret, TokenKey};
-use revd_replica::{Auth, Caller, Command};
+use revd_replica::{Auth, Caller, RaftCommand};
 use tokio::task::JoinSet;
 
 use super::ages::Now;
@@ -85,7 +85,7 @@ impl SimpleTokens {
 
     /// The shared secret for `AuthEnable`. It is empty unless a member may lack support for keys.
     pub(crate) async fn initial_secret(&self) -> Secret {
-        let auth = self.member.rights().auth();
+        let auth = self.member.permissions().auth();
         let is_needed = !auth.is_enabled()
             && match self.check_support().await {
                 Ok(()) => false,
@@ -97,7 +97,7 @@ impl SimpleTokens {
 
     /// Revokes all keys and the shared secret. The caller must have been authorized.
     pub(crate) async fn rotate(&self) -> Result<(), Status> {
-        let auth = self.member.rights().auth();
+        let auth = self.member.permissions().auth();
         if !auth.is_enabled() {
             return Err(EtcdError::AuthNotEnabled.into());
         }
@@ -110,15 +110,15 @@ impl SimpleTokens {
                 return Err(Status::new(Code::FailedPrecondition, text));
             }
         }
-        self.propose(KeyChange::Rotate).await
+        self.propose(RaftCommand::TokenKey(KeyChange::Rotate)).await
     }
 
     fn now(&self) -> Now {
         Now::since(self.start)
     }
 
-    async fn propose(&self, command: impl Into<Command>) -> Result<(), Status> {
-        let applied = self.member.propose_for(&Caller::Internal, command.into()).await;
+    async fn propose(&self, command: RaftCommand) -> Result<(), Status> {
+        let applied = self.member.execute_as(&Caller::Internal, command).await;
         applied.map(drop).map_err(errors::call_failed)
     }
 
@@ -133,12 +133,12 @@ impl SimpleTokens {
     /// Returns the shared secret, and creates it if it is missing, as after a restore. Returns
     /// `None` if the cluster has switched to keys meanwhile.
     async fn shared_secret(&self) -> Result<Option<Secret>, Status> {
-        let auth = self.member.rights().auth();
+        let auth = self.member.permissions().auth();
         if auth.is_enabled() && !auth.has_secret() && !auth.token_keys().is_in_use() {
             let secret = Secret(crate::auth::random_bytes());
-            self.propose(Command::Auth(Change::Enable { secret })).await?;
+            self.propose(RaftCommand::Auth(Change::Enable { secret })).await?;
         }
-        let auth = self.member.rights().auth();
+        let auth = self.member.permissions().auth();
         Ok((auth.has_secret() && !auth.token_keys().is_in_use()).then(|| *auth.secret()))
     }
 
@@ -147,7 +147,7 @@ impl SimpleTokens {
         &self,
         slot: &'a mut Option<SigningKey>,
     ) -> Result<&'a SigningKey, Status> {
-        let (auth, now) = (self.member.rights().auth(), self.now());
+        let (auth, now) = (self.member.permissions().auth(), self.now());
         let (keys, ttl_ms) = (auth.token_keys(), self.verifier.ttl_ms);
         let period_ms = (ttl_ms / 2).max(SIGNING_PERIOD_MS_MIN);
         slot.take_if(|key| {
@@ -166,7 +166,7 @@ impl SimpleTokens {
             SigningKey { pair, registration, created_ms: now.monotonic_ms, epoch: keys.epoch() }
         });
         if !keys.iter().any(|registered| *registered == key.registration) {
-            self.propose(KeyChange::Register(key.registration)).await?;
+            self.propose(RaftCommand::TokenKey(KeyChange::Register(key.registration))).await?;
         }
         Ok(key)
     }
@@ -184,7 +184,7 @@ async fn maintain(tokens: Weak<SimpleTokens>) {
     // Proposals run in a separate task, so that waiting for a quorum does not delay this loop.
     let mut work = JoinSet::new();
     while let Some(tokens) = tokens.upgrade() {
-        let auth = tokens.member.rights().auth();
+        let auth = tokens.member.permissions().auth();
         let Verifier { ages, ttl_ms, .. } = &tokens.verifier;
         let due = ages.lock().observe(&auth, *ttl_ms, tokens.now());
         let needs_keys = auth.is_enabled() && auth.has_secret() && !auth.token_keys().is_in_use();
@@ -193,7 +193,7 @@ async fn maintain(tokens: Weak<SimpleTokens>) {
             let tokens = Arc::clone(&tokens);
             work.spawn(async move {
                 let is_done = match due {
-                    Some(change) => tokens.propose(change).await.is_ok(),
+                    Some(change) => tokens.propose(RaftCommand::TokenKey(change)).await.is_ok(),
                     None => tokens.adopt_keys().await,
                 };
                 drop(tokens);

@@ -24,7 +24,7 @@ impl AuthService {
     pub(crate) async fn enable_with_root(&self, password: &[u8]) -> Result<bool, Status> {
         self.read_barrier().await?;
         let (auth, passwords) =
-            (self.context.member.rights().auth(), &self.context.authenticator.passwords);
+            (self.context.member.permissions().auth(), &self.context.authenticator.passwords);
         let root = auth.user(ROOT);
         let has_password = match root {
             None => false,

@@ -76,7 +76,7 @@ impl WatchService {
             fragment_bytes: receive_bytes_max(&context.member),
             ..mvcc::WatchOptions::default()
         };
-        Self { auth_changes: AuthChanges::start(context.member.rights()), context, options }
+        Self { auth_changes: AuthChanges::start(context.member.permissions()), context, options }
     }
 }
 
@@ -93,7 +93,7 @@ impl WatchService {
         let mut stream = ResponseStream {
             registered: watchers,
             auth_changes: self.auth_changes.subscribe(),
-            auth_version: self.context.member.rights().version(),
+            auth_version: self.context.member.permissions().version(),
             credentials,
             context: self.context.clone(),
             requests: Some(requests),
@@ -217,7 +217,7 @@ impl ResponseStream {
 
     /// Cancels the watchers that have lost their permission since the last call.
     fn reauthorize(&mut self) {
-        let permissions = self.context.member.rights();
+        let permissions = self.context.member.permissions();
         let version = permissions.version();
         if std::mem::replace(&mut self.auth_version, version) != version
             && let Some(auth) = permissions.pass().auth()
@@ -262,7 +262,7 @@ impl ResponseStream {
     /// authentication is enabled.
     fn check(&self, request: &pb::WatchCreateRequest) -> Result<Option<(String, u64)>, Status> {
         // A negative start revision is rejected later, with its own error.
-        if request.start_revision < 0 || !self.context.member.rights().is_enabled() {
+        if request.start_revision < 0 || !self.context.member.permissions().is_enabled() {
             return Ok(None);
         }
         let caller = self.context.current_identity(&self.credentials);
@@ -283,12 +283,12 @@ impl ResponseStream {
                     Ok(user) => user,
                     Err(status) => {
                         self.registered.reject();
-                        return self.watchers.refuse(reason(&status));
+                        return self.watchers.reject(reason(&status));
                     }
                 };
                 match self.registered.create(&request, user) {
                     Ok(()) => self.watchers.create(watch(request)),
-                    Err(exhausted) => self.watchers.refuse(exhausted.to_string()),
+                    Err(exhausted) => self.watchers.reject(exhausted.to_string()),
                 }
             }
             Some(RequestUnion::CancelRequest(request)) => self.watchers.cancel(request.watch_id),

@@ -148,7 +148,7 @@ async fn responses_and_errors_match_etcd() {
 }
 
 #[tokio::test]
-async fn rule_20_6_oversized_requests_are_rejected() {
+async fn oversized_requests_are_rejected() {
     let (world, address) = start_server(|config| config.max_request_bytes = 100_000).await;
     let value =
         |length: usize| format!(r#"{{"key":"YQ==","value":"{}"}}"#, "YWFh".repeat(length / 3));
@@ -185,7 +185,7 @@ async fn a_range_larger_than_one_chunk_is_valid_json() {
 }
 
 #[tokio::test]
-async fn rule_22_2_a_watch_sends_one_chunk_per_message_until_disconnect() {
+async fn a_watch_sends_one_chunk_per_message_until_disconnect() {
     let (world, address) = start_server(|_| {}).await;
     let watchers = async || {
         let metrics = send(address, false, ("GET", "/metrics"), &[], full_body("")).await;
@@ -225,7 +225,7 @@ async fn rule_22_2_a_watch_sends_one_chunk_per_message_until_disconnect() {
 }
 
 #[tokio::test]
-async fn rule_22_5_the_last_request_ends_a_stream_of_renewals() {
+async fn the_last_request_ends_a_stream_of_renewals() {
     let (world, address) = start_server(|_| {}).await;
     let (_, granted) = post(address, "/v3/lease/grant", &[], r#"{"TTL":60}"#).await;
     let id = granted["ID"].as_str().unwrap();
@@ -354,7 +354,7 @@ async fn next_message(socket: &mut WebSocketStream<TcpStream>) -> Value {
 
 #[cfg_attr(not(feature = "websockets"), ignore = "needs the websockets feature")]
 #[tokio::test]
-async fn rule_22_7_a_websocket_is_a_stream_in_both_directions() {
+async fn a_websocket_is_a_stream_in_both_directions() {
     let (world, address) =
         start_server(|config| config.cors = vec!["http://a.example".into()]).await;
     let mut socket =

@@ -148,7 +148,7 @@ fn unknown(text: &str) -> (Code, String) {
 }
 
 #[tokio::test]
-async fn rule_11_2_11_3_11_5_11_11_a_lock_is_a_key_below_its_name() {
+async fn a_lock_is_a_key_below_its_name() {
     let world = World::without_auth().await;
     let caller = Caller::anonymous(&world);
     // A lock whose name merely starts with this name does not interfere.
@@ -171,7 +171,7 @@ async fn rule_11_2_11_3_11_5_11_11_a_lock_is_a_key_below_its_name() {
 }
 
 #[tokio::test]
-async fn rule_11_1_23_2_23_9_a_lease_must_exist_and_a_name_need_not() {
+async fn a_lease_must_exist_and_a_name_need_not() {
     let world = World::without_auth().await;
     let caller = Caller::anonymous(&world);
     for lease in [7, -1] {
@@ -184,7 +184,7 @@ async fn rule_11_1_23_2_23_9_a_lease_must_exist_and_a_name_need_not() {
 }
 
 #[tokio::test]
-async fn rule_11_4_11_6_11_9_11_10_11_18_waiters_acquire_the_lock_in_fifo_order() {
+async fn waiters_acquire_the_lock_in_fifo_order() {
     let world = World::without_auth().await;
     let caller = Caller::anonymous(&world);
     let mut waiting = VecDeque::new();
@@ -217,7 +217,7 @@ async fn rule_11_4_11_6_11_9_11_10_11_18_waiters_acquire_the_lock_in_fifo_order(
 }
 
 #[tokio::test]
-async fn rule_11_7_23_4_23_10_a_cancelled_waiter_leaves_the_queue_with_auth_enabled() {
+async fn a_cancelled_waiter_leaves_the_queue_with_auth_enabled() {
     let world = World::with_auth(&[(Readwrite, "name/", "name0")]).await;
     let (ada, root) = (Caller::user(&world, "ada").await, Caller::user(&world, "root").await);
     let first = ada.lock("name", ada.lease(1).await).await.unwrap();
@@ -249,7 +249,7 @@ async fn rule_11_7_23_4_23_10_a_cancelled_waiter_leaves_the_queue_with_auth_enab
 }
 
 #[tokio::test]
-async fn rule_11_8_23_3_a_waiter_that_loses_its_lease_fails_immediately() {
+async fn a_waiter_that_loses_its_lease_fails_immediately() {
     let world = World::without_auth().await;
     let caller = Caller::anonymous(&world);
     for lease in 1..=6 {
@@ -273,7 +273,7 @@ async fn rule_11_8_23_3_a_waiter_that_loses_its_lease_fails_immediately() {
 }
 
 #[tokio::test]
-async fn rule_11_12_11_13_11_14_11_15_11_16_23_8_a_leader_proclaims_and_resigns() {
+async fn a_leader_proclaims_and_resigns() {
     let world = World::without_auth().await;
     let caller = Caller::anonymous(&world);
     assert_eq!(error_of(caller.leader("e").await), unknown("election: no leader"));
@@ -324,7 +324,7 @@ async fn next_leader(observer: &mut Streaming<LeaderResponse>) -> (String, i64) 
 }
 
 #[tokio::test]
-async fn rule_11_17_23_7_an_observer_sees_each_leader_and_what_it_proclaims() {
+async fn an_observer_sees_each_leader_and_what_it_proclaims() {
     let world = World::without_auth().await;
     let caller = Caller::anonymous(&world);
     let (first, second) = (caller.lease(1).await, caller.lease(2).await);
@@ -353,7 +353,7 @@ async fn rule_11_17_23_7_an_observer_sees_each_leader_and_what_it_proclaims() {
 }
 
 #[tokio::test]
-async fn rule_23_1_23_5_23_6_each_call_has_the_permissions_of_its_caller() {
+async fn each_call_has_the_permissions_of_its_caller() {
     let permissions =
         [(Readwrite, "e/", "e0"), (Read, "seen/", "seen0"), (Write, "written/", "written0")];
     let world = World::with_auth(&permissions).await;

@@ -13,7 +13,7 @@ async fn stopped() -> (Sim, String) {
     let world = World::on(Sim::new(1), |config| config.auth.bcrypt_cost = 4).await;
     world.enable_auth(&[]).await;
     let token = world.token("root").await;
-    assert!(!world.server.member().rights().auth().has_secret());
+    assert!(!world.server.member().permissions().auth().has_secret());
     world.server.stop().await;
     (world.disk, token)
 }
@@ -52,7 +52,7 @@ async fn logins_share_one_key_and_write_no_further_entries() {
     for token in [earlier, first, second, world.token("ada").await] {
         assert!(is_valid(&world, &token).await);
     }
-    let keys = world.server.member().rights().auth().token_keys().iter().len();
+    let keys = world.server.member().permissions().auth().token_keys().iter().len();
     assert_eq!(keys, 2, "one for each start");
     world.server.stop().await;
 }

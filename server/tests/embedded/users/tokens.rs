@@ -18,7 +18,7 @@ pub async fn is_valid(world: &World, token: &str) -> bool {
 }
 
 #[tokio::test]
-async fn rule_17_5_password_change_user_deletion_and_auth_disable_revoke_tokens() {
+async fn password_change_user_deletion_and_auth_disable_revoke_tokens() {
     let world = World::with_auth(&[]).await;
     let mut root = world.token("root").await;
     let old = world.token("ada").await;
@@ -70,7 +70,7 @@ async fn modified_and_malformed_tokens_are_invalid() {
 }
 
 #[tokio::test]
-async fn rule_14_2_the_token_header_takes_precedence_over_authorization() {
+async fn the_token_header_takes_precedence_over_authorization() {
     let world = World::with_auth(&[]).await;
     let good = world.token("ada").await;
     let list = pb::MemberListRequest::default();

@@ -2,8 +2,8 @@
 //! reference, and output buffers are reused.
 
 use revd_raft::{
-    Config, Configuration, Entry, EntryKind, HardState, Input, NodeId, Output, Position, Raft,
-    Restart, Role,
+    Config, Configuration, Entry, EntryKind, HardState, RaftInput, NodeId, RaftOutput, Position, Raft,
+    InitialState, Role,
 };
 
 use super::{
@@ -14,7 +14,7 @@ use crate::Result;
 
 struct Revd {
     rafts: Vec<Raft>,
-    outputs: Vec<Output>,
+    outputs: Vec<RaftOutput>,
     origin: Origin,
     tally: Tally,
     /// The lost member, which neither sends nor receives any more.
@@ -24,7 +24,7 @@ struct Revd {
 /// See [`ClusterEngine::start`](super::ClusterEngine::start).
 pub(super) fn start() -> Result<Box<dyn Cluster>> {
     let mut cluster = Revd::new(0)?;
-    cluster.rafts[0].step(Input::Campaign)?;
+    cluster.rafts[0].step(RaftInput::Campaign)?;
     cluster.deliver()?;
     if cluster.leader() != Some(0) {
         return Err("the first member does not lead".into());
@@ -53,12 +53,12 @@ impl Revd {
             config.heartbeat_ticks = HEARTBEAT_MILLIS;
             config.tail_bytes = KEPT * (Entry::OVERHEAD + 256);
             let members = Configuration::new(ids(), [])?;
-            let restart = Restart::new(&config, HardState::default(), Position::default(), members);
+            let restart = InitialState::new(&config, HardState::default(), Position::default(), members);
             Ok(Raft::new(config, restart, seed * REPLICAS as u64 + id.0)?)
         };
         Ok(Revd {
             rafts: ids().map(member).collect::<Result<_>>()?,
-            outputs: ids().map(|_| Output::default()).collect(),
+            outputs: ids().map(|_| RaftOutput::default()).collect(),
             origin: Origin::default(),
             tally: Tally::default(),
             lost: None,
@@ -68,9 +68,9 @@ impl Revd {
     /// Does the work that one member has ready. Returns whether there was any.
     fn turn(&mut self, at: usize) -> Result<bool> {
         let (raft, output) = (&mut self.rafts[at], &mut self.outputs[at]);
-        raft.take_into(output);
+        raft.take_output_into(output);
         if let Some(persist) = &output.persist {
-            raft.step(Input::Persisted(persist.number))?;
+            raft.handle(RaftInput::Persisted(persist.number))?;
         }
         for entry in &output.committed {
             if entry.kind == EntryKind::Normal {
@@ -78,7 +78,7 @@ impl Revd {
             }
         }
         if let Some(last) = output.committed.last() {
-            raft.step(Input::Applied(last.index))?;
+            raft.handle(RaftInput::Applied(last.index))?;
         }
         if self.lost == Some(at) {
             return Ok(false);
@@ -108,7 +108,7 @@ impl Revd {
 
     fn tick(&mut self) -> Result<()> {
         for raft in &mut self.rafts {
-            raft.step(Input::Tick)?;
+            raft.handle(RaftInput::Tick)?;
         }
         self.deliver()
     }

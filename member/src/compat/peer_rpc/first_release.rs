@@ -5,10 +5,10 @@ use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode};
 use revd_net::tls::Dialler;
 
-use super::members::{MemberList, PATH, read_member_list};
 use crate::error::CallError;
 use crate::handle::Handle;
 use crate::peer::client::{self, PeerRpcError};
+use crate::peer_rpc::members::{MemberList, PATH, read_member_list};
 
 /// Sends `GET /members` to a peer URL without TLS.
 ///
@@ -25,6 +25,7 @@ pub fn read_members(response: &Response<Bytes>) -> Option<MemberList> {
     read_member_list(response)
 }
 
+#[doc(hidden)]
 impl Handle {
     /// Sends a membership change to the leader as an anonymous caller. Returns the status and the
     /// body of the response.
@@ -32,7 +33,7 @@ impl Handle {
     /// # Errors
     /// [`CallError::NotPrimary`] if the member is unreachable or is not the leader; then nothing
     /// has changed. After any other error the change may have been made.
-    #[deprecated(note = "use `Handle::calls` and `Calls::change`")]
+    #[deprecated(note = "use `PeerClient::change`")]
     pub async fn change_at(
         &self,
         urls: &[String],
@@ -40,7 +41,7 @@ impl Handle {
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), CallError> {
         let headers = HeaderMap::new();
-        let request = self.calls().post(urls, path, &headers, body);
+        let request = self.peer_client().post(urls, path, &headers, body);
         match tokio::time::timeout(self.request_timeout(), request).await {
             Ok(Ok(response)) if response.status() == StatusCode::CONFLICT => {
                 Err(CallError::NotPrimary)

@@ -1,9 +1,20 @@
-//! Former names and paths of public items, kept so that code that uses them still compiles.
+//! The API of earlier releases, as adapters to the current one. Each submodule is re-exported by
+//! the module that had its items.
 
-#![allow(deprecated, reason = "the deprecated names are re-exported under their former paths")]
+#![allow(deprecated)]
 
+pub(crate) mod apply;
+pub(crate) mod command;
+pub(crate) mod consensus;
+pub(crate) mod entry;
+
+pub use self::apply::Application;
+pub use self::command::{Answer, Command, CommandKind};
+pub use self::consensus::{Output, wire};
+pub use self::entry::Decoded;
+pub use self::lost::LostProposal;
 pub use crate::command::{caller, convert};
-pub use crate::consensus::{proposals, reads, slow_disk, wire};
+pub use crate::consensus::{proposals, reads, slow_disk};
 pub use crate::lease::leader as leases;
 pub use crate::maintenance::{auto_compaction, backup, space_alarm};
 pub use crate::migration::step as follow;
@@ -62,6 +73,12 @@ impl Consensus {
 }
 
 impl Machine {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `recheck_space`")]
+    pub fn look_for_room(&mut self) {
+        self.recheck_space();
+    }
+
     /// Former name of [`Machine::has_space`].
     #[doc(hidden)]
     #[deprecated(note = "renamed to `has_space`")]
@@ -88,5 +105,39 @@ impl Machine {
     #[deprecated(note = "renamed to `permissions`")]
     pub fn rights(&self) -> crate::PublishedPermissions {
         self.permissions()
+    }
+}
+
+#[deprecated(note = "use `RaftCommand::cost`")]
+pub fn cost(command: &Command) -> i64 {
+    crate::RaftCommand::from(command.clone()).cost()
+}
+
+pub(crate) mod failover {
+    #[deprecated(note = "use `Rpc::Pulse`")]
+    #[must_use]
+    pub fn pulse(minimum: u64) -> revd_raft::Body {
+        revd_raft::Rpc::Pulse { silence_ns_min: minimum }.into()
+    }
+}
+
+pub(crate) mod lost {
+    #[deprecated(note = "use `LostEntry`")]
+    #[derive(Debug)]
+    pub struct LostProposal<C> {
+        pub entry: bytes::Bytes,
+        pub decoded: super::Decoded,
+        pub call: C,
+    }
+}
+
+pub(crate) mod stopped {
+    #[deprecated(note = "use `visit_log`")]
+    pub fn read_log(
+        disk: &std::sync::Arc<dyn revd_disk::Disk>,
+        dir: &std::path::Path,
+        visit: &mut dyn FnMut(revd_raft::Position, Option<super::Command>),
+    ) -> Result<(), crate::OpenError> {
+        crate::recovery::stopped::visit_log(disk, dir, &mut |at, it| visit(at, it.map(Into::into)))
     }
 }

@@ -11,10 +11,11 @@ pub const DEFAULT_QUOTA: u64 = 2 * 1024 * 1024 * 1024;
 
 /// The configuration of a member.
 ///
-/// [`Options::default`] has etcd's defaults and no URLs, which a single-member cluster does not
-/// need. Later releases may add fields, so end a struct literal with `..Options::default()`.
+/// Start with [`MemberConfig::default`], which has etcd's defaults, and set fields. It has no URLs,
+/// which a single-member cluster does not need.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Options {
+#[non_exhaustive]
+pub struct MemberConfig {
     /// The name of this member.
     pub name: String,
     /// The server version that the member reports. The first version that is published in a new
@@ -32,12 +33,12 @@ pub struct Options {
     /// The maximum size of an encoded proposal, in bytes.
     pub max_request_bytes: u32,
     /// The storage quota in bytes. 0 selects the default, and a negative value disables the quota.
-    /// See [`Options::quota`].
+    /// See [`MemberConfig::quota`].
     pub quota_backend_bytes: i64,
     /// How many applied entries the Raft log retains for lagging followers.
     pub catch_up_entries: u32,
     /// A warning is logged when applying a batch of entries takes longer than this.
-    pub warning_apply: Duration,
+    pub slow_apply_threshold: Duration,
     /// The automatic compaction policy.
     pub auto_compaction: AutoCompaction,
     /// Whether the leader replicates the remaining TTL of leases.
@@ -49,7 +50,7 @@ pub struct Options {
     /// Whether the leader automatically promotes learners that have caught up.
     pub promote_learners: bool,
     /// Whether the leader transfers leadership when its disk is slower than those of its peers.
-    pub hand_over_if_slow: bool,
+    pub transfer_leadership_if_slow: bool,
     /// Whether to remove all other members at startup and continue as a single-member cluster with
     /// this member's data.
     pub force_new_cluster: bool,
@@ -58,7 +59,7 @@ pub struct Options {
     /// Whether to run Raft's pre-vote phase before starting an election.
     pub pre_vote: bool,
     /// The interval of the [consistency check](crate::consistency). Zero disables it.
-    pub comparison_interval: Duration,
+    pub consistency_check_interval: Duration,
     /// The maximum number of revisions per compaction step, rounded up to whole history pages. 0
     /// selects the default.
     pub compaction_batch: u32,
@@ -66,12 +67,24 @@ pub struct Options {
     /// the duration of each step. A backlog or a lack of space shortens either.
     pub compaction_pause: Duration,
     /// Set this if the disk skips syncs. It disables WAL preallocation, which only speeds up syncs.
-    pub without_sync: bool,
+    pub no_sync: bool,
     /// Opens connections to peers, with or without TLS.
     pub dialler: Dialler,
+    /// Whether the cluster may replace a frozen or partitioned leader before the election timeout.
+    /// That happens only if this is set on the leader and on a majority of the voters besides it.
+    pub fast_failover: bool,
+    /// Whether to shorten the first election timeout once a quorum is connected. Two heartbeat
+    /// intervals remain for an existing leader to make contact.
+    pub initial_election_tick_advance: bool,
+    /// Whether the member recovers from its peers, instead of stopping, if the leader knows of
+    /// acknowledgements that the member's log lacks.
+    pub recover_lost_entries: bool,
+    /// Whether the member keeps its changes for an archiver, in its
+    /// [journal](crate::Handle::journal).
+    pub journal: bool,
 }
 
-impl Default for Options {
+impl Default for MemberConfig {
     fn default() -> Self {
         Self {
             name: "default".to_owned(),
@@ -83,26 +96,30 @@ impl Default for Options {
             max_request_bytes: 1_572_864,
             quota_backend_bytes: 0,
             catch_up_entries: 5000,
-            warning_apply: Duration::from_millis(100),
+            slow_apply_threshold: Duration::from_millis(100),
             auto_compaction: AutoCompaction::default(),
             lease_checkpoint: false,
             strict_reconfig_check: true,
             max_learners: 1,
             promote_learners: false,
-            hand_over_if_slow: true,
+            transfer_leadership_if_slow: true,
             force_new_cluster: false,
             checkpoint_entries: 10_000,
             pre_vote: true,
-            comparison_interval: Duration::from_secs(60),
+            consistency_check_interval: Duration::from_secs(60),
             compaction_batch: 0,
             compaction_pause: Duration::ZERO,
-            without_sync: false,
+            no_sync: false,
             dialler: Dialler::default(),
+            fast_failover: false,
+            initial_election_tick_advance: false,
+            recover_lost_entries: false,
+            journal: false,
         }
     }
 }
 
-impl Options {
+impl MemberConfig {
     /// Returns the effective storage quota in bytes, or `None` if it is disabled.
     #[must_use]
     pub fn quota(&self) -> Option<u64> {
