@@ -115,7 +115,7 @@ async fn a_read_is_retried_and_a_write_is_not() {
 }
 
 #[tokio::test]
-async fn rule_27_1_a_user_whose_token_is_rejected_logs_in_again() {
+async fn a_user_whose_token_is_rejected_logs_in_again() {
     let dir = tempfile::tempdir_in("/tmp").unwrap();
     let socket = dir.path().join("socket");
     let server = serve(&socket).await;

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_19_5_names_are_checked_in_both_directions() {
+    async fn names_are_checked_in_both_directions() {
         let dir = tempfile::tempdir().unwrap();
         let issuer = authority(dir.path());
         let one = member(dir.path(), &issuer, "one", &["127.0.0.1", "a.example"]);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_19_4_a_certificate_for_another_address_is_rejected_unless_the_check_is_off() {
+    async fn a_certificate_for_another_address_is_rejected_unless_the_check_is_off() {
         let dir = tempfile::tempdir().unwrap();
         let issuer = authority(dir.path());
         let here = member(dir.path(), &issuer, "here", &["127.0.0.1"]);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_19_2_without_a_ca_file_the_system_cas_are_trusted() {
+    async fn without_a_ca_file_the_system_cas_are_trusted() {
         let dir = tempfile::tempdir().unwrap();
         let one = member(dir.path(), &authority(dir.path()), "one", &["127.0.0.1"]);
         let system =
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_19_17_a_self_signed_certificate_can_be_its_own_ca_with_or_without_the_ca_flag() {
+    async fn a_self_signed_certificate_can_be_its_own_ca_with_or_without_the_ca_flag() {
         let dir = tempfile::tempdir().unwrap();
         for is_ca in [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::NoCa] {
             let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_19_4_an_address_is_found_without_a_name_server_if_it_is_listed() {
+    async fn an_address_is_found_without_a_name_server_if_it_is_listed() {
         let local: IpAddr = "::ffff:127.0.0.1".parse().unwrap();
         assert_eq!(check(&certificate(&[], &[]), local).await, Ok(()));
         assert_eq!(check(&certificate(&["a.invalid"], &["127.0.0.1"]), local).await, Ok(()));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn rule_19_4_a_wildcard_matches_any_host_below_a_domain() {
+    fn a_wildcard_matches_any_host_below_a_domain() {
         assert!(matches_name("*.a.example", "x.A.example.") && matches_name("a", "A"));
         for host in ["a.example", "xa.example", "x.b.example"] {
             assert!(!matches_name("*.a.example", host), "{host}");

@@ -101,7 +101,7 @@ mod tests {
     use crate::tls::{Protocol, TlsContext};
 
     #[test]
-    fn rule_19_16_a_self_signed_certificate_uses_etcds_file_names_and_is_reused() {
+    fn a_self_signed_certificate_uses_etcds_file_names_and_is_reused() {
         let dir = tempfile::tempdir().unwrap();
         let cert_dir = dir.path().join("fixtures/client");
         let wanted = Settings { auto_tls: true, client_cert_auth: true, ..Settings::default() };

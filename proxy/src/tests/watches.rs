@@ -204,7 +204,7 @@ async fn a_progress_request_gets_the_current_revision() {
 }
 
 #[tokio::test]
-async fn rule_27_8_each_client_is_authorized_with_its_own_token() {
+async fn each_client_is_authorized_with_its_own_token() {
     let cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
     let proxied = connect(proxy.address()).await;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Outcome, release};
+use crate::{Outcome, api};
 
 /// The steps: name, and arguments for cargo.
 const STEPS: [(&str, &[&str]); 10] = [
@@ -52,8 +52,8 @@ const STEPS: [(&str, &[&str]); 10] = [
 
 /// Runs all steps in order, the quick ones first. Stops at the first step that fails.
 pub(crate) fn run(root: &Path, with_tests: bool) -> Outcome {
-    let has_history = release::resolve(root, release::LAST).is_ok();
-    let is_wanted = |name| (has_history || name != "API") && (with_tests || name != "tests");
+    let can_compare = api::can_check_releases(root);
+    let is_wanted = |name| (can_compare || name != "API") && (with_tests || name != "tests");
     for (name, arguments) in STEPS.into_iter().filter(|(name, _)| is_wanted(*name)) {
         let command = format!("cargo {}", arguments.join(" "));
         eprintln!("check: {name}: {command}");
@@ -67,9 +67,11 @@ pub(crate) fn run(root: &Path, with_tests: bool) -> Outcome {
         }
         eprintln!("check: {name} passed in {:.0?}", begun.elapsed());
     }
-    match has_history {
+    match can_compare {
         true => eprintln!("check: all passed"),
-        false => eprintln!("check: SKIPPED the API comparison, which needs a full git clone"),
+        false => eprintln!(
+            "check: SKIPPED the API comparison, which needs a full git clone with this Rust"
+        ),
     }
     Ok(true)
 }

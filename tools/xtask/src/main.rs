@@ -31,9 +31,9 @@ usage: cargo xtask <command>
   tidy              check the project conventions that rustfmt and clippy do not cover
   package           package all crates, and build and run samples against the packages
   dist --out <dir>  build the tarballs, packages and container images of a release
-  api [<commit>]    compare the public API of all crates with the last release, or with <commit>
-  last-release [REVISION]
-                    build the last release, or another, for the mixed-version cluster tests
+  api [<commit>]    compare the public API of all crates with every release, or with <commit>
+  api --record      save the public API of every release in tools/xtask/api
+  last-release      build the recent releases, for the mixed-version cluster tests
   soak --hours <n>  run all simulations with new seeds on all cores (or --minutes <n>)
   fuzz [<target>]   run one fuzz target, or all, for 10 minutes each (or --minutes <n>)
   rules             list which tests cover which rules of etcd's behaviour, and the gaps
@@ -60,10 +60,10 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
         ["dist", ref options @ ..] => dist::run(root(), options),
-        ["api"] => api::run(root(), release::LAST),
-        ["api", commit] => api::run(root(), commit),
-        ["last-release"] => release::build_last(root(), release::LAST),
-        ["last-release", revision] => release::build_last(root(), revision),
+        ["api"] => api::check_releases(root()),
+        ["api", "--record"] => api::record_releases(root()),
+        ["api", commit] => api::check_commit(root(), commit),
+        ["last-release"] => release::build_for_tests(root()),
         ["rules"] => rules::run(root()),
         ["soak", unit @ ("--hours" | "--minutes"), count] => {
             duration(unit, count).and_then(|length| soak::run(root(), length))

@@ -10,18 +10,33 @@ use cargo_metadata::MetadataCommand;
 
 use crate::Outcome;
 
-/// The baseline of the API comparison and of mixed-version clusters. docs/internals/releasing.md
-/// says when to update it.
-pub(crate) const LAST: &str = "fd2efc35702ec85e2ed9f7b42906b8c96540dac5";
+/// The version and the commit of each release, oldest first.
+pub(crate) const RELEASES: [(&str, &str); 3] = [
+    ("0.1.0", "86caa337118b228a2ee9fe073ea6ffb7d3ca987c"),
+    ("0.1.1", "fd2efc35702ec85e2ed9f7b42906b8c96540dac5"),
+    ("0.1.2", "a129056c3a3dd4156ddffc832050e6e1510ea7b8"),
+];
+
+/// The commit of the last release.
+pub(crate) const LAST: &str = RELEASES[RELEASES.len() - 1].1;
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Builds the `revd` of `revision` into `last-release/` of the target directory, for the tests.
-pub(crate) fn build_last(root: &Path, revision: &str) -> Outcome {
+/// Builds the releases to which a cluster can be rolled back, for the mixed-version tests.
+pub(crate) fn build_for_tests(root: &Path) -> Outcome {
+    RELEASES[1..].iter().try_for_each(|(version, commit)| build(root, version, commit))?;
+    Ok(true)
+}
+
+/// Builds `revd-VERSION/revd` in the target directory, unless it exists.
+fn build(root: &Path, version: &str, revision: &str) -> Result<()> {
     let commit = resolve(root, revision)?;
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
     let target = metadata.target_directory.as_std_path();
-    let directory = target.join("last-release");
+    let directory = target.join(format!("revd-{version}"));
+    if directory.join("revd").exists() {
+        return Ok(());
+    }
     let sources = directory.join("source");
     export(root, &commit, &sources)?;
     // Also build a test, because that enables the features that the current tests use.
@@ -30,7 +45,7 @@ pub(crate) fn build_last(root: &Path, revision: &str) -> Outcome {
     output(Command::new("cargo").args(arguments).envs(variables).current_dir(sources))?;
     // If it stayed there, the old binary would be mistaken for the current one.
     fs::rename(target.join("debug/revd"), directory.join("revd"))?;
-    Ok(true)
+    Ok(())
 }
 
 /// The abbreviated hash of `revision`.

@@ -1,14 +1,13 @@
 //! `cargo xtask rules`: shows which tests cover which of the numbered rules of etcd's behaviour.
 //!
-//! `rules.txt` lists the rule numbers, with a short summary for some. A test's name says which
+//! `rules.txt` lists the rule numbers, each with a short summary. A test's name says which
 //! rules it covers: `rule_2_9_more_is_set` covers 2.9, and both `rule_2_9_and_2_10_limits` and
 //! `rule_2_9_2_10_limits` cover two. An etcdctl script, whose output is compared with etcd's, lists
 //! the rules that it covers in a comment: `# rule 6.15 6.16`. A rule may be marked as waiting for
 //! an unimplemented feature. Then it counts as untested, even if a test covers part of it.
 //!
-//! The rules are numbered by group. Groups 1 to 7, which describe the key-value store, must be
-//! complete: each of their rules has a test, is waiting, or is listed with the reason why it does
-//! not apply. Otherwise the command fails.
+//! The command fails unless each rule has a test, is waiting, or is listed with the reason why it
+//! does not apply.
 
 use std::collections::BTreeMap;
 use std::num::ParseIntError;
@@ -23,14 +22,10 @@ const LIST: &str = include_str!("../rules.txt");
 /// The directory of the scripts that are also run against etcd.
 const SCRIPTS: &str = "node/tests/system/etcdctl/scripts";
 
-/// The groups from the first to this one are about the key space, and must be complete.
-const COMPLETE_GROUPS: u32 = 7;
-
 /// The group and the number of a rule.
 type Rule = (u32, u32);
 
-/// Prints each rule with its tests, then the rules without tests. Returns false if a complete group
-/// has a gap.
+/// Prints each rule with its tests, then the rules without tests. Returns false if there is a gap.
 pub(crate) fn run(root: &Path) -> Outcome {
     let list = List::parse(LIST).map_err(|error| format!("xtask/rules.txt: {error}"))?;
     let workspace = Workspace::load(root)?;
@@ -73,7 +68,7 @@ fn scripts(root: &Path) -> io::Result<Vec<(String, String)>> {
     Ok(scripts)
 }
 
-/// Prints the rules. Returns false if a group that must be complete has a gap.
+/// Prints the rules. Returns false if there is a gap.
 fn print(list: &List, tests: &BTreeMap<Rule, Vec<String>>) -> bool {
     for ((group, number), words) in &list.words {
         println!("{group}.{number} {words}");
@@ -87,7 +82,7 @@ fn print(list: &List, tests: &BTreeMap<Rule, Vec<String>>) -> bool {
         let Split { tested, open, waiting, free } = list.split(*group, *count, tests);
         let all = *count as usize - free.len();
         println!("{group} {subject}: {tested} of {all} rules are tested");
-        if *group <= COMPLETE_GROUPS && !open.is_empty() {
+        if !open.is_empty() {
             println!("  FAILED, not tested: {}", open.join(" "));
             is_complete = false;
         }
@@ -246,12 +241,12 @@ mod tests {
     #[test]
     fn the_list_is_readable_and_complete() {
         let list = List::parse(LIST).unwrap();
-        assert_eq!(list.groups.len(), 23);
-        assert!(list.has((1, 1)) && list.has((12, 20)));
-        assert!(!list.has((12, 21)) && !list.has((1, 0)));
+        assert_eq!(list.groups.len(), 7);
+        assert!(list.has((1, 1)) && list.has((7, 41)));
+        assert!(!list.has((7, 42)) && !list.has((1, 0)));
         let named = list.words.keys().chain(list.free.keys()).chain(list.waiting.keys());
         assert!(named.into_iter().all(|rule| list.has(*rule)));
-        for (group, (count, _)) in list.groups.range(..=COMPLETE_GROUPS) {
+        for (group, (count, _)) in &list.groups {
             for rule in (1..=*count).map(|number| (*group, number)) {
                 let words = list.words.get(&rule).or_else(|| list.free.get(&rule));
                 assert!(words.is_some_and(|words| !words.is_empty()), "{rule:?}");

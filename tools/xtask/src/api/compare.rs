@@ -4,10 +4,11 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::render::MARK;
-use super::surface::{Entry, Surface};
+use super::surface::{Entry, REASON, Surface};
 
-/// One message for each breaking change.
-pub(super) fn breaks(old: &Surface, new: &Surface) -> Vec<String> {
+/// One message for each breaking change, by the old name of the item. Omits those whose first line
+/// is in `known`, and reports the lines of `known` that are no longer true.
+pub(super) fn breaks(old: &Surface, new: &Surface, known: &str) -> Vec<String> {
     let moves = Moves::between(old, new);
     let mut messages = Vec::new();
     for (old_key, before) in &old.entries {
@@ -22,9 +23,26 @@ pub(super) fn breaks(old: &Surface, new: &Surface) -> Vec<String> {
                 if is_implied { Vec::new() } else { vec!["removed".to_owned()] }
             }
         };
-        messages.extend(changes.iter().map(|change| format!("{key}: {change}").replace(MARK, "")));
+        messages
+            .extend(changes.iter().map(|change| format!("{old_key}: {change}").replace(MARK, "")));
     }
+    let mut known: BTreeSet<&str> = known.lines().filter(|line| !line.starts_with('#')).collect();
+    messages.retain(|message| !known.remove(message.lines().next().unwrap_or_default()));
+    messages.extend(known.iter().map(|line| format!("remove this from the known breaks: {line}")));
     messages
+}
+
+/// One message for each new type that can never grow, and whose documentation does not say why.
+pub(super) fn new_exhaustive_types(old: &Surface, new: &Surface) -> Vec<String> {
+    let moves = Moves::between(old, new);
+    let released: BTreeSet<_> = old.definitions.iter().map(|path| moves.apply(path)).collect();
+    let added = new.definitions.difference(&released).filter(|it| !new.with_reason.contains(*it));
+    added
+        .flat_map(|path| [format!("enum {path}"), format!("struct {path}")])
+        .filter(|key| new.entries.get(key).is_some_and(|entry| entry.members.is_some()))
+        .map(|key| format!("{key}: add #[non_exhaustive], or document \"{REASON}…\""))
+        .map(|message| message.replace(MARK, ""))
+        .collect()
 }
 
 fn changes(before: &Entry, after: &Entry, moves: &Moves) -> Vec<String> {

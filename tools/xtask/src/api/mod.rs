@@ -9,10 +9,12 @@
 //! - [`docs`] runs rustdoc and resolves re-exports;
 //! - [`render`] prints types in a form that does not depend on how the source spells them;
 //! - [`surface`] lists the public API of a workspace;
-//! - [`compare`] finds the items that were removed or changed incompatibly.
+//! - [`compare`] finds the items that were removed or changed incompatibly;
+//! - [`recorded`] stores the API of each release, so that the check need not compile it.
 
 mod compare;
 mod docs;
+mod recorded;
 mod render;
 mod surface;
 #[cfg(test)]
@@ -25,33 +27,70 @@ use cargo_metadata::MetadataCommand;
 
 use self::docs::Docs;
 use self::surface::Surface;
-use crate::{Outcome, release};
+use crate::Outcome;
+use crate::release::{self, RELEASES};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-pub(crate) fn run(root: &Path, revision: &str) -> Outcome {
-    let commit = release::resolve(root, revision)?;
+/// What 0.1.1 broke of 0.1.0, and cannot be restored. No line may be added.
+const FIRST_RELEASE_BREAKS: &str = include_str!("../../api/0.1.0-breaks.txt");
+
+/// Whether the API of the releases is recorded for this toolchain, or can be built from Git.
+pub(crate) fn can_check_releases(root: &Path) -> bool {
+    release::resolve(root, release::LAST).is_ok()
+        || !matches!(recorded::load(root, RELEASES[0].0), Ok(None))
+}
+
+pub(crate) fn check_releases(root: &Path) -> Outcome {
+    let (current, mut is_compatible) = (build(root, None)?, true);
+    for (version, commit) in RELEASES {
+        let old = recorded::load(root, version)?.map_or_else(|| build(root, Some(commit)), Ok)?;
+        let known = if version == "0.1.0" { FIRST_RELEASE_BREAKS } else { "" };
+        let mut problems = compare::breaks(&old, &current, known);
+        if commit == release::LAST {
+            problems.extend(compare::new_exhaustive_types(&old, &current));
+        }
+        is_compatible &= report(version, &old, &problems);
+    }
+    Ok(is_compatible)
+}
+
+pub(crate) fn check_commit(root: &Path, revision: &str) -> Outcome {
+    let (old, current) = (build(root, Some(revision))?, build(root, None)?);
+    Ok(report(revision, &old, &compare::breaks(&old, &current, "")))
+}
+
+pub(crate) fn record_releases(root: &Path) -> Outcome {
+    for (version, commit) in RELEASES {
+        if recorded::load(root, version)?.is_none() {
+            recorded::save(root, version, build(root, Some(commit))?)?;
+        }
+    }
+    Ok(true)
+}
+
+/// Lists the API of a commit, or of the working tree.
+fn build(root: &Path, revision: Option<&str>) -> Result<Surface> {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
     let target = metadata.target_directory.as_std_path();
-    let output = target.join("api");
-    let sources = output.join("source");
-    release::export(root, &commit, &sources)?;
+    let Some(revision) = revision else {
+        return Surface::of(&Docs::build(root, target, &target.join("api/new"))?);
+    };
+    let sources = target.join("api/source");
+    release::export(root, &release::resolve(root, revision)?, &sources)?;
+    Surface::of(&Docs::build(&sources, target, &target.join("api/old"))?)
+}
 
-    let old = Surface::of(&Docs::build(&sources, target, &output.join("old"))?)?;
-    let new = Surface::of(&Docs::build(root, target, &output.join("new"))?)?;
-    let breaks = compare::breaks(&old, &new);
-    for line in &breaks {
-        println!("{line}");
-    }
+/// Prints the result of a comparison, and returns whether it has passed.
+fn report(name: &str, old: &Surface, problems: &[String]) -> bool {
+    problems.iter().for_each(|problem| println!("{problem}"));
     let items = old.len();
-    if breaks.is_empty() {
-        println!("api: all {items} public items of {commit} are compatible");
-    } else {
-        println!(
-            "api: {} breaking changes in the {items} public items of {commit}. Keep the old API \
-             and add the new one next to it (docs/operations/upgrading.md).",
-            breaks.len()
-        );
+    match problems.len() {
+        0 => println!("api: no new breaking change in the {items} public items of {name}"),
+        count => println!(
+            "api: {count} problems with the {items} public items of {name}. Keep the old API as \
+             an adapter, and add a successor (CONTRIBUTING.md)."
+        ),
     }
-    Ok(breaks.is_empty())
+    problems.is_empty()
 }

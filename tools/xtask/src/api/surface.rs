@@ -18,6 +18,9 @@ const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClo
 /// Modules of this name hold the entry points for the fuzz targets, which are not a stable API.
 const UNSTABLE_MODULE: &str = "fuzzing";
 
+/// Starts the sentence that says why a type never needs another field or variant.
+pub(super) const REASON: &str = "Exhaustive, because ";
+
 /// One thing that other crates can rely on.
 #[derive(Default)]
 pub(super) struct Entry {
@@ -41,6 +44,8 @@ pub(super) struct Surface {
     pub(super) entries: BTreeMap<String, Entry>,
     /// The definition paths of all types and traits.
     pub(super) definitions: BTreeSet<String>,
+    /// The definitions whose documentation contains [`REASON`].
+    pub(super) with_reason: BTreeSet<String>,
 }
 
 impl Surface {
@@ -122,6 +127,9 @@ impl Surface {
                 self.add_fields(&renderer.with(&inner.generics), own, &path, None);
             }
             _ => return,
+        }
+        if own.item.docs.as_ref().is_some_and(|docs| docs.contains(REASON)) {
+            self.with_reason.insert(path.clone());
         }
         self.definitions.insert(path);
     }

@@ -76,7 +76,7 @@ fn surface(base: &str, top: &str, features: &str) -> Surface {
 }
 
 fn breaks(base: &str, top: &str, features: &str) -> Vec<String> {
-    compare::breaks(&surface("", RELEASED, FEATURES), &surface(base, top, features))
+    compare::breaks(&surface("", RELEASED, FEATURES), &surface(base, top, features), "")
 }
 
 fn edit(source: &str, edits: &[(&str, &str)]) -> String {
@@ -136,10 +136,27 @@ fn each_breaking_change_is_reported_once() {
 fn a_type_that_cannot_be_imported_may_be_renamed_but_not_changed() {
     let old = "mod a { pub struct Old { pub size: u8 } } pub fn take(_: a::Old) {}";
     let (released, new) = (surface("", old, ""), old.replace("Old", "New"));
-    assert_eq!(compare::breaks(&released, &surface("", &new, "")), [""; 0]);
+    assert_eq!(compare::breaks(&released, &surface("", &new, ""), ""), [""; 0]);
     let changed = surface("", &new.replace("u8", "u16"), "");
-    let expected = "field top::a::New::size: changed\n    was: u8\n    now: u16";
-    assert_eq!(compare::breaks(&released, &changed), [expected]);
+    let expected = "field top::a::Old::size: changed\n    was: u8\n    now: u16";
+    assert_eq!(compare::breaks(&released, &changed, ""), [expected]);
+
+    let known = expected.lines().next().unwrap();
+    assert_eq!(compare::breaks(&released, &changed, known), [""; 0]);
+    let stale = format!("remove this from the known breaks: {known}");
+    assert_eq!(compare::breaks(&released, &released, known), [stale]);
+}
+
+#[test]
+#[ignore = "full tier: cargo xtask full"]
+fn a_new_exhaustive_type_needs_a_reason() {
+    let added = "pub enum Closed { A } pub struct Plain { pub a: u8 } pub struct Opaque(u8);
+        #[non_exhaustive] pub enum Open { A }
+        /** Exhaustive, because a bit has two values. */ pub enum Bit { Zero, One }";
+    let new = surface(MOVED, &format!("{OLD_NAMES}{added}"), "");
+    let found = compare::new_exhaustive_types(&surface("", RELEASED, ""), &new);
+    let names = Vec::from_iter(found.iter().map(|line| line.split_once(": ").unwrap().0));
+    assert_eq!(names, ["enum top::Closed", "struct top::Plain"]);
 }
 
 #[test]
@@ -152,9 +169,9 @@ fn a_move_does_not_hide_a_breaking_change() {
         ("pub use store as names;", "pub mod names { pub struct Id(pub u64); }"),
     ];
     let expected = [
-        "enum base::inner::Access: new variant Append",
-        "field base::inner::Settings::size: changed\n    was: u32\n    now: u8",
-        "field base::inner::Stats::keys: removed",
+        "enum top::store::Mode: new variant Append",
+        "field top::store::Options::size: changed\n    was: u32\n    now: u8",
+        "field top::store::Stats::keys: removed",
         "fn top::store::resize: changed\n    was: fn(u32) -> u32\n    now: fn(u8) -> u8",
         "type top::store::Error: no longer a path for importing variants",
     ];

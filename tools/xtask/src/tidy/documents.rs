@@ -16,7 +16,7 @@ use super::workspace::{Crate, Workspace};
 const REUSABLE: [&str; 6] = ["disk", "wal", "btree", "raft", "mvcc", "http2"];
 
 /// Crates that write files or messages, and must describe their format.
-const WITH_FORMAT: [&str; 3] = ["wal", "btree", "raft"];
+const WITH_FORMAT: [&str; 5] = ["wal", "btree", "mvcc", "raft", "replica"];
 
 const EXAMPLE_LINES_MAX: usize = 100;
 

@@ -9,9 +9,8 @@ use super::source::Source;
 const SOURCES: &str = "server/src";
 
 /// From top to bottom. A module may import only those after it, so there can be no cycle.
-const ORDER: [&str; 23] = [
+const ORDER: [&str; 22] = [
     "fuzzing",
-    "compat",
     "server",
     "restore",
     "console",
@@ -35,14 +34,14 @@ const ORDER: [&str; 23] = [
     "test_waker",
 ];
 
-/// What `lib.rs` exports that does not come from one of these modules.
-const EXTERNAL: [&str; 1] = ["ETCD_VERSION"];
+/// What `lib.rs` exports that does not come from one of these modules. `compat` has its own rule.
+const EXTERNAL: [&str; 2] = ["ETCD_VERSION", "compat"];
 
 pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
     let Ok(path) = source.path.strip_prefix(SOURCES) else { return Vec::new() };
     let module = path.with_extension("");
     let module: Vec<_> = module.iter().filter_map(|part| part.to_str()).collect();
-    if module == ["lib"] {
+    if module == ["lib"] || module[0] == "compat" {
         return Vec::new();
     }
     let Some(rank) = ORDER.iter().position(|name| *name == module[0]) else {

@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 14] = [
+const PARTS: [Part; 15] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -68,6 +68,12 @@ const PARTS: [Part; 14] = [
         name: "released-programs",
         what: "the tests and examples of earlier releases compile against the current crates",
         command: "bash .ci/released-programs",
+    },
+    Part {
+        name: "rivals",
+        what: "the benchmarks against other engines compile, without lint warnings",
+        command: "cargo clippy --manifest-path tools/rivals/Cargo.toml --all-targets --locked \
+                  -- -D warnings",
     },
     Part {
         name: "dist",

@@ -93,7 +93,11 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "run node/tests/etcds/build-older, which needs Go 1.26",
     ),
     // A copy of the sources without their git history cannot build it.
-    optional("last_release", &[Built("last-release/revd")], "run cargo xtask last-release"),
+    optional(
+        "last_release",
+        &[Built("revd-0.1.1/revd"), Built("revd-0.1.2/revd")],
+        "run cargo xtask last-release",
+    ),
     tool("bash", &[Program("bash")], "apt-get install bash"),
     tool("time", &[Program("time")], "apt-get install time"),
     tool("curl", &[Program("curl")], "apt-get install curl"),
