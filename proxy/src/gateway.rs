@@ -27,45 +27,18 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use crate::ExtraOptions;
-use crate::endpoints::{self, EndpointError, Endpoints};
+use crate::Config;
+use crate::endpoints::{self, EndpointError};
 use crate::listener::{self, ListenError};
+
+#[doc(hidden)]
+pub use crate::compat::gateway::*;
 
 /// How long a server may take to accept a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The former name of [`CONNECT_TIMEOUT`].
-#[deprecated(note = "renamed to `CONNECT_TIMEOUT`")]
-#[doc(hidden)]
-pub const ANSWER: Duration = CONNECT_TIMEOUT;
-
 /// The size in bytes of the copy buffer for each direction of a connection.
 pub const BUFFER: usize = 16 << 10;
-
-/// The configuration of a [`Gateway`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Options {
-    /// The address to listen on for clients, as `host:port`.
-    pub listen_addr: String,
-    /// The servers to forward to.
-    pub places: Endpoints,
-    /// The CA bundle for verifying server certificates. If empty, they are not verified.
-    pub trusted_ca_file: String,
-    /// How long after a failed connection attempt a server is tried only as a last resort.
-    pub retry_delay: Duration,
-}
-
-impl Default for Options {
-    /// etcd's defaults.
-    fn default() -> Self {
-        Self {
-            listen_addr: "127.0.0.1:23790".to_owned(),
-            places: Endpoints { endpoints: vec!["127.0.0.1:2379".to_owned()], discovery: None },
-            trusted_ca_file: String::new(),
-            retry_delay: Duration::from_secs(60),
-        }
-    }
-}
 
 /// Why a gateway cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -100,32 +73,21 @@ impl Gateway {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(options: Options) -> Result<Self, StartError> {
-        Self::start_with(options, ExtraOptions::default()).await
-    }
-
-    /// Like [`Gateway::start`], with additional options.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn start_with(options: Options, extra: ExtraOptions) -> Result<Self, StartError> {
-        Self::start_boxed(options, extra.dns_wait).await
+    pub async fn bind(config: Config) -> Result<Self, StartError> {
+        Self::bind_boxed(config).await
     }
 
     /// The trait object keeps this code from being compiled again in each crate that awaits it.
     #[inline(never)]
-    fn start_boxed(
-        options: Options,
-        dns_wait: Duration,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::listen(options, dns_wait))
+    fn bind_boxed(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::listen(config))
     }
 
-    async fn listen(options: Options, dns_wait: Duration) -> Result<Self, StartError> {
-        let servers = options.places.resolve("http", dns_wait).await?;
-        let verifier = verifier(&options)?;
+    async fn listen(config: Config) -> Result<Self, StartError> {
+        let servers = config.servers.resolve("http", config.dns_wait).await?;
+        let verifier = verifier(&config)?;
         let (listener, address) =
-            listener::listen(&options.listen_addr, "--listen-addr", dns_wait).await?;
+            listener::listen(&config.listen_addr, "--listen-addr", config.dns_wait).await?;
         for own in &listener.addresses {
             endpoints::reject_own_address(*own, &servers).await?;
         }
@@ -139,7 +101,7 @@ impl Gateway {
         let forwarder = Arc::new(Forwarder {
             servers: servers.collect(),
             next_server: AtomicUsize::new(0),
-            retry_delay: options.retry_delay,
+            retry_delay: config.retry_delay,
             verifier,
         });
         let task = tokio::spawn(async move {
@@ -161,8 +123,8 @@ impl Gateway {
 }
 
 /// Returns a dialler that verifies server certificates, or `None` if no CA bundle is configured.
-fn verifier(options: &Options) -> Result<Option<Dialler>, TlsError> {
-    if options.trusted_ca_file.is_empty() {
+fn verifier(config: &Config) -> Result<Option<Dialler>, TlsError> {
+    if config.server_tls.trusted_ca_file.is_empty() {
         tracing::warn!(
             "the gateway does not verify server certificates; set --trusted-ca-file to enable that"
         );
@@ -170,9 +132,9 @@ fn verifier(options: &Options) -> Result<Option<Dialler>, TlsError> {
     }
     // SRV records are not authenticated. As in etcd, the certificate of a discovered server must
     // therefore be valid for the discovery domain.
-    let server_name = options.places.discovery.as_ref().map(|found| found.domain.clone());
+    let server_name = config.servers.discovery.as_ref().map(|found| found.domain.clone());
     let settings = Settings {
-        trusted_ca_file: options.trusted_ca_file.clone(),
+        trusted_ca_file: config.server_tls.trusted_ca_file.clone(),
         server_name: server_name.unwrap_or_default().trim_end_matches('.').to_owned(),
         ..Settings::default()
     };

@@ -8,19 +8,19 @@
 //! the caller's tokio runtime and log through `tracing`.
 
 mod compat;
+mod config;
 mod endpoints;
-mod extra;
 pub mod gateway;
 pub mod grpc;
 mod listener;
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "the old name stays importable")]
-pub use compat::Places;
+pub use compat::{ExtraOptions, Places};
+pub use config::{Config, ProfileHandler};
 #[doc(hidden)]
 pub use endpoints::EndpointError as PlaceError;
 pub use endpoints::{Discovery, EndpointError, Endpoints};
-pub use extra::{ExtraOptions, ProfileHandler};
 pub use listener::ListenError;
 
 #[cfg(test)]

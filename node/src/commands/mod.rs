@@ -132,7 +132,7 @@ mod tests {
         for line in ["revd", "revd restore a.db", "revd --name=a"] {
             let words = || line.split(' ').map(OsString::from);
             assert!(run(words()).await.unwrap_err().is::<clap::Error>(), "{line}");
-            let parsed = proxies::read(words().skip(1), None);
+            let parsed = proxies::parse(words().skip(1), None);
             assert!(matches!(parsed, Err(proxies::Stop::Usage(_))), "{line}");
         }
     }

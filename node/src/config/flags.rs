@@ -171,7 +171,8 @@ fn epilogue() -> String {
     )
 }
 
-fn argument(name: &'static str, kind: Kind) -> Arg {
+/// The clap definition of a flag in the form `--name=value`.
+pub(crate) fn argument(name: &'static str, kind: Kind) -> Arg {
     let argument = Arg::new(name)
         .long(name)
         .action(ArgAction::Set)

@@ -45,7 +45,7 @@ use std::path::PathBuf;
 
 pub(crate) use archive::is_archive_url;
 pub use error::{Error, Notice, Stop};
-pub(crate) use flags::command;
+pub(crate) use flags::{argument, command};
 pub use flags::{usage, version, visible};
 pub use revd_server::config::{
     AutoCompaction, ClusterError, ClusterState, CompactionMode, DEFAULT_QUOTA, Discovery,

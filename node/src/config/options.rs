@@ -15,26 +15,25 @@ use super::no_effect::NO_EFFECT;
 use super::table;
 use super::value::{Kind, boolean};
 
-/// The field of [`Config`] that an option sets. The variant also determines how the value is
-/// parsed.
-#[derive(Clone, Copy)]
-pub(crate) enum Field {
-    Text(fn(&mut Config) -> &mut String),
-    Urls(fn(&mut Config) -> &mut Urls),
-    List(fn(&mut Config) -> &mut Vec<String>),
+/// The field that an option sets in `C`, the configuration of the server or of a proxy. The variant
+/// also determines how the value is parsed.
+pub(crate) enum Field<C> {
+    Text(fn(&mut C) -> &mut String),
+    Urls(fn(&mut C) -> &mut Urls),
+    List(fn(&mut C) -> &mut Vec<String>),
     /// A `u32`. The kind determines which units are accepted.
-    Number(Kind, fn(&mut Config) -> &mut u32),
-    Bytes(fn(&mut Config) -> &mut i64),
-    Duration(fn(&mut Config) -> &mut Duration),
-    Bool(fn(&mut Config) -> &mut bool),
+    Number(Kind, fn(&mut C) -> &mut u32),
+    Bytes(fn(&mut C) -> &mut i64),
+    Duration(fn(&mut C) -> &mut Duration),
+    Bool(fn(&mut C) -> &mut bool),
     /// No field is set directly: other code interprets the value, usually together with other
     /// options.
     Custom(Kind),
 }
 
-impl Field {
-    pub(crate) const fn kind(self) -> Kind {
-        match self {
+impl<C> Field<C> {
+    pub(crate) const fn kind(&self) -> Kind {
+        match *self {
             Self::Text(_) => Kind::Text,
             Self::Urls(_) => Kind::Urls,
             Self::List(_) => Kind::List,
@@ -47,7 +46,7 @@ impl Field {
 
     /// Stores a normalized value in `config`. The value has been validated, so other kinds than
     /// URLs report no error.
-    pub(crate) fn set(self, config: &mut Config, text: &str) -> Result<(), UrlError> {
+    pub(crate) fn set(&self, config: &mut C, text: &str) -> Result<(), UrlError> {
         match self {
             Self::Text(field) => text.clone_into(field(config)),
             Self::Urls(field) => *field(config) = Urls::parse(text)?,
@@ -67,7 +66,7 @@ impl Field {
     }
 
     /// The field's value as text, or `None` for [`Field::Custom`].
-    pub(crate) fn show(self, config: &mut Config) -> Option<String> {
+    pub(crate) fn show(&self, config: &mut C) -> Option<String> {
         Some(match self {
             Self::Text(field) => field(config).clone(),
             Self::Urls(field) => field(config).to_string(),
@@ -88,9 +87,9 @@ fn replace<T>(field: &mut T, value: Option<T>) {
 }
 
 /// An option that revd supports.
-pub(crate) struct OptionSpec {
+pub(crate) struct OptionSpec<C = Config> {
     pub(crate) name: &'static str,
-    pub(crate) field: Field,
+    pub(crate) field: Field<C>,
     /// The default as shown in the help. The effective default is in `Config::default()`.
     pub(crate) default: &'static str,
     pub(crate) group: &'static str,
@@ -107,13 +106,13 @@ impl OptionSpec {
 }
 
 /// Builds a row of the option table.
-pub(crate) const fn option(
+pub(crate) const fn option<C>(
     group: &'static str,
     name: &'static str,
-    field: Field,
+    field: Field<C>,
     default: &'static str,
     help: &'static str,
-) -> OptionSpec {
+) -> OptionSpec<C> {
     OptionSpec { name, field, default, group, help, is_revd_only: false }
 }
 

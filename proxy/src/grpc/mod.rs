@@ -33,20 +33,19 @@ mod upstream;
 mod watch;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use revd_client::ConnectError;
-use revd_net::tls::{Acceptor, Protocol, Settings, TlsContext, TlsError, TlsRole, self_signed};
+use revd_net::tls::{Acceptor, Settings, TlsContext, TlsError, TlsRole, self_signed};
 use revd_net::url::{Url, UrlError, Urls};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::ExtraOptions;
-use crate::endpoints::{self, EndpointError, Endpoints};
+use crate::Config;
+use crate::endpoints::{self, EndpointError};
 use crate::listener::{self, ListenError, Listener};
 use auto_sync::AutoSync;
 use members::Members;
@@ -60,6 +59,8 @@ use transport::ConnectionOptions;
 use upstream::{Connector, Upstream};
 use watch::Broadcasts;
 
+#[doc(hidden)]
+pub use crate::compat::grpc::*;
 pub use members::Registration;
 pub use renewals::{CALL_RENEWALS_MAX, IDLE, STREAM_RENEWALS_MAX};
 pub use revd_http2::Keepalive;
@@ -69,82 +70,6 @@ pub use watch::{BYTES, MESSAGES, WATCHES};
 /// The HTTP/2 flow-control window for one response from a server: how many bytes the proxy buffers
 /// while the client is not reading.
 pub const RESPONSE_WINDOW: u32 = 256 << 10;
-
-/// The former name of [`RESPONSE_WINDOW`].
-#[deprecated(note = "renamed to `RESPONSE_WINDOW`")]
-#[doc(hidden)]
-pub const ANSWER_WINDOW: u32 = RESPONSE_WINDOW;
-
-/// The former name of [`SEND_BUFFER_BYTES_MAX`].
-#[deprecated(note = "renamed to `SEND_BUFFER_BYTES_MAX`")]
-#[doc(hidden)]
-pub const UNSENT: usize = SEND_BUFFER_BYTES_MAX;
-
-/// The former name of [`CALL_RENEWALS_MAX`].
-#[deprecated(note = "renamed to `CALL_RENEWALS_MAX`")]
-#[doc(hidden)]
-pub const OF_A_CALL: usize = CALL_RENEWALS_MAX;
-
-/// The former name of [`STREAM_RENEWALS_MAX`].
-#[deprecated(note = "renamed to `STREAM_RENEWALS_MAX`")]
-#[doc(hidden)]
-pub const ON_A_STREAM: usize = STREAM_RENEWALS_MAX;
-
-/// The configuration of a [`Proxy`].
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The address to listen on for clients, as `host:port`.
-    pub listen_addr: String,
-    /// Comma-separated URLs of additional listeners that serve only metrics and health checks; may
-    /// be empty.
-    pub metrics_addr: String,
-    /// The servers to forward to.
-    pub places: Endpoints,
-    /// A prefix that is added to all client keys before they reach the servers.
-    pub namespace: String,
-    /// How the proxy advertises itself in `MemberList` responses.
-    pub registration: Registration,
-    /// The TLS settings for connections from clients.
-    pub clients: Settings,
-    /// The TLS settings for connections to the servers. If any is set, endpoints without a scheme
-    /// use TLS.
-    pub servers: Settings,
-    /// The TLS versions and cipher suites, for both clients and servers.
-    pub protocol: Protocol,
-    /// The directory in which the proxy stores its self-signed certificate.
-    pub data_dir: PathBuf,
-    /// The validity of the self-signed certificate, in years.
-    pub self_signed_cert_validity: u32,
-    /// The maximum number of concurrent calls per connection; [`CALLS`] if `None`.
-    pub max_concurrent_streams: Option<u32>,
-    /// The interval and timeout of HTTP/2 keepalive pings to idle clients; `None` disables them.
-    pub keepalive: Option<Keepalive>,
-}
-
-impl Default for Options {
-    /// etcd's defaults.
-    fn default() -> Self {
-        let keepalive =
-            Keepalive { interval: Duration::from_secs(7200), timeout: Duration::from_secs(20) };
-        Self {
-            listen_addr: "127.0.0.1:23790".to_owned(),
-            metrics_addr: String::new(),
-            places: Endpoints { endpoints: vec!["127.0.0.1:2379".to_owned()], discovery: None },
-            namespace: String::new(),
-            registration: Registration {
-                advertise_client_url: "127.0.0.1:23790".to_owned(),
-                ..Registration::default()
-            },
-            clients: Settings::default(),
-            servers: Settings::default(),
-            protocol: Protocol::default(),
-            data_dir: "default.proxy".into(),
-            self_signed_cert_validity: 1,
-            max_concurrent_streams: None,
-            keepalive: Some(keepalive),
-        }
-    }
-}
 
 /// Why a proxy cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -203,61 +128,50 @@ impl Proxy {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(options: Options) -> Result<Self, StartError> {
-        Self::start_with(options, ExtraOptions::default()).await
-    }
-
-    /// Like [`Proxy::start`], with additional options.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn start_with(options: Options, extra: ExtraOptions) -> Result<Self, StartError> {
-        Self::start_boxed(options, extra).await
+    pub async fn bind(config: Config) -> Result<Self, StartError> {
+        Self::bind_boxed(config).await
     }
 
     /// The trait object keeps this code from being compiled again in each crate that awaits it.
     #[inline(never)]
-    fn start_boxed(
-        options: Options,
-        extra: ExtraOptions,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::listen(options, extra))
+    fn bind_boxed(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::listen(config))
     }
 
-    async fn listen(options: Options, extra: ExtraOptions) -> Result<Self, StartError> {
-        let Registration { resolver_prefix, resolver_ttl, .. } = &options.registration;
+    async fn listen(config: Config) -> Result<Self, StartError> {
+        let Registration { resolver_prefix, resolver_ttl, .. } = &config.registration;
         if !resolver_prefix.is_empty() && *resolver_ttl == 0 {
             return Err(StartError::Ttl);
         }
-        let has_tls = options.servers != Settings::default();
+        let has_tls = config.server_tls != Settings::default();
         let urls =
-            options.places.resolve(if has_tls { "https" } else { "http" }, extra.dns_wait).await?;
-        let tls = listener_tls(&options)?;
+            config.servers.resolve(if has_tls { "https" } else { "http" }, config.dns_wait).await?;
+        let tls = listener_tls(&config)?;
         let connector = Connector {
-            tls: upstream_tls(&options)?,
-            cert_file: options.servers.cert_file.clone(),
+            tls: upstream_tls(&config)?,
+            cert_file: config.server_tls.cert_file.clone(),
         };
         let (listener, address) =
-            listener::listen(&options.listen_addr, "--listen-addr", extra.dns_wait).await?;
+            listener::listen(&config.listen_addr, "--listen-addr", config.dns_wait).await?;
         for own in &listener.addresses {
             endpoints::reject_own_address(*own, &urls).await?;
         }
-        let metrics_listeners = metrics_listeners(&options.metrics_addr, extra.dns_wait).await?;
+        let metrics_listeners = metrics_listeners(&config.metrics_addr, config.dns_wait).await?;
 
         let connection = connector.open(&urls).await?;
-        let servers = Upstream::new(urls, connection, extra.receive_bytes_max);
-        let handlers = Arc::new(handlers(&options, &extra, servers.clone(), &connector.tls));
+        let servers = Upstream::new(urls, connection, config.receive_bytes_max);
+        let handlers = Arc::new(handlers(&config, servers.clone(), &connector.tls));
         let connection_options = ConnectionOptions {
-            calls_max: options.max_concurrent_streams.unwrap_or(CALLS),
-            keepalive: options.keepalive,
-            ping_interval_min: extra.client_ping_interval_min,
+            calls_max: config.max_concurrent_streams,
+            keepalive: config.client_keepalive,
+            ping_interval_min: config.client_ping_interval_min,
         };
         let mut tasks = JoinSet::new();
-        if let Some(interval) = extra.auto_sync_interval {
+        if let Some(interval) = config.auto_sync_interval {
             let own = listener.addresses.clone();
             tasks.spawn(AutoSync::new(servers.clone(), connector, own).run(interval));
         }
-        if let Some(keepalive) = extra.server_keepalive {
+        if let Some(keepalive) = config.server_keepalive {
             tasks.spawn(servers.keep_alive(keepalive));
         }
         let acceptor = tls.as_ref().map_or_else(Acceptor::default, |tls| tls.acceptor(false));
@@ -290,7 +204,7 @@ impl Proxy {
         self.address
     }
 
-    /// The bound addresses of the listeners in [`Options::metrics_addr`].
+    /// The bound addresses of the listeners in [`Config::metrics_addr`].
     #[must_use]
     pub fn metrics(&self) -> &[SocketAddr] {
         &self.metrics_addresses
@@ -298,11 +212,11 @@ impl Proxy {
 }
 
 /// The TLS context for the proxy's listeners; `None` without TLS.
-fn listener_tls(options: &Options) -> Result<Option<TlsContext>, StartError> {
-    let settings = options.clients.clone();
+fn listener_tls(config: &Config) -> Result<Option<TlsContext>, StartError> {
+    let settings = config.client_tls.clone();
     let invalid = |error: &dyn std::fmt::Display| StartError::Settings(error.to_string());
     settings.check(TlsRole::Clients).map_err(|error| invalid(&error))?;
-    options.protocol.check().map_err(|error| invalid(&error))?;
+    config.protocol.check().map_err(|error| invalid(&error))?;
     if !settings.has_certificate() {
         if !settings.trusted_ca_file.is_empty() {
             return Err(invalid(
@@ -313,20 +227,20 @@ fn listener_tls(options: &Options) -> Result<Option<TlsContext>, StartError> {
         }
         return Ok(None);
     }
-    let host = options.listen_addr.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
-    let dir = options.data_dir.join("fixtures").join("proxy");
-    let years = options.self_signed_cert_validity;
+    let host = config.listen_addr.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
+    let dir = config.data_dir.join("fixtures").join("proxy");
+    let years = config.self_signed_cert_validity;
     let settings = self_signed::complete(settings, TlsRole::Clients, &dir, vec![host], years)?;
-    Ok(Some(TlsContext::open(TlsRole::Clients, settings, &options.protocol)?))
+    Ok(Some(TlsContext::open(TlsRole::Clients, settings, &config.protocol)?))
 }
 
 /// The TLS context for connections to the servers. Rejects a certificate with a common name.
-fn upstream_tls(options: &Options) -> Result<TlsContext, StartError> {
-    let settings = options.servers.clone();
+fn upstream_tls(config: &Config) -> Result<TlsContext, StartError> {
+    let settings = config.server_tls.clone();
     let invalid = |error: &dyn std::fmt::Display| StartError::Settings(error.to_string());
     settings.check(TlsRole::Servers).map_err(|error| invalid(&error))?;
     let file = settings.cert_file.clone();
-    let tls = TlsContext::open(TlsRole::Servers, settings, &options.protocol)?;
+    let tls = TlsContext::open(TlsRole::Servers, settings, &config.protocol)?;
     match tls.common_name() {
         Some(name) => Err(StartError::Named { file, name }),
         None => Ok(tls),
@@ -348,14 +262,9 @@ async fn metrics_listeners(
     Ok(listeners)
 }
 
-fn handlers(
-    options: &Options,
-    extra: &ExtraOptions,
-    servers: Upstream,
-    tls: &TlsContext,
-) -> Handlers {
-    let (namespace, metrics) = (Namespace::new(&options.namespace), Arc::new(Metrics::default()));
-    let (registration, dialler) = (options.registration.clone(), tls.dialler());
+fn handlers(config: &Config, servers: Upstream, tls: &TlsContext) -> Handlers {
+    let (namespace, metrics) = (Namespace::new(&config.namespace), Arc::new(Metrics::default()));
+    let (registration, dialler) = (config.registration.clone(), tls.dialler());
     Handlers {
         broadcasts: Broadcasts::new(servers.clone(), namespace.clone(), Arc::clone(&metrics)),
         renewals: Renewals::new(servers.clone(), Arc::clone(&metrics)),
@@ -368,10 +277,10 @@ fn handlers(
         },
         servers,
         namespace,
-        ordering: extra.serializable_ordering.then(Ordering::default),
-        send_bytes_max: extra.send_bytes_max.filter(|bytes| *bytes <= messages::REQUEST_BYTES_MAX),
-        log_calls: extra.log_calls,
-        profiles: extra.profiles,
+        ordering: config.serializable_ordering.then(Ordering::default),
+        send_bytes_max: config.send_bytes_max.filter(|bytes| *bytes <= messages::REQUEST_BYTES_MAX),
+        log_calls: config.log_calls,
+        profiles: config.profiles,
     }
 }
 

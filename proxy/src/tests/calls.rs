@@ -20,8 +20,8 @@ use super::*;
 #[tokio::test]
 async fn clients_see_only_their_namespace() {
     let cluster = Cluster::start().await;
-    let options = Options { namespace: "app/".to_owned(), ..cluster.options() };
-    let proxy = Proxy::start(options).await.unwrap();
+    let options = Config { namespace: "app/".to_owned(), ..cluster.options() };
+    let proxy = Proxy::bind(options).await.unwrap();
     let (direct, proxied) = (connect(&cluster.address).await, connect(proxy.address()).await);
     let mut watch = WatchStream::open(&proxied);
     watch.create(pb::WatchCreateRequest { range_end: "\0".into(), ..on("\0") });
@@ -107,12 +107,12 @@ async fn a_call_keeps_its_metadata_and_is_cancelled_with_its_client() {
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         server.serve_connection(TokioIo::new(stream), service).await
     });
-    let options = Options {
+    let options = Config {
         listen_addr: "127.0.0.1:0".to_owned(),
-        places: Endpoints { endpoints, discovery: None },
-        ..Options::default()
+        servers: Endpoints { endpoints, discovery: None },
+        ..Config::default()
     };
-    let proxy = Proxy::start(options).await.unwrap();
+    let proxy = Proxy::bind(options).await.unwrap();
     for is_cut in [false, true] {
         let (connection, socket) = connect_with_socket(proxy.address()).await;
         let calling = tokio::spawn(async move {
@@ -188,14 +188,14 @@ async fn the_member_list_has_cluster_members_or_registered_proxies() {
         let urls = found.into_inner().members.into_iter().flat_map(|member| member.client_urls);
         urls.collect::<Vec<_>>()
     };
-    let named = Options {
+    let named = Config {
         registration: Registration {
             advertise_client_url: "a:1".into(),
             ..Registration::default()
         },
         ..cluster.options()
     };
-    assert_eq!(list(&Proxy::start(named.clone()).await.unwrap()).await, ["a:1"]);
+    assert_eq!(list(&Proxy::bind(named.clone()).await.unwrap()).await, ["a:1"]);
     assert_ne!(list(&cluster.proxy().await).await, ["a:1"]);
 
     let mut proxies = Vec::new();
@@ -205,20 +205,20 @@ async fn the_member_list_has_cluster_members_or_registered_proxies() {
             resolver_prefix: "proxies".into(),
             resolver_ttl: 60,
         };
-        proxies.push(Proxy::start(Options { registration, ..cluster.options() }).await.unwrap());
+        proxies.push(Proxy::bind(Config { registration, ..cluster.options() }).await.unwrap());
     }
     wait_until("both are registered", async || list(&proxies[0]).await == ["a:1", "b:1"]).await;
     let registration =
         Registration { resolver_prefix: "proxies".into(), ..named.registration.clone() };
-    let error = Proxy::start(Options { registration, ..named }).await.unwrap_err();
+    let error = Proxy::bind(Config { registration, ..named }).await.unwrap_err();
     assert!(error.to_string().starts_with("invalid resolver-ttl 0"), "{error}");
 }
 
 #[tokio::test]
 async fn monitoring_sees_the_servers_and_the_proxy() {
     let mut cluster = Cluster::start().await;
-    let options = Options { metrics_addr: "http://127.0.0.1:0".to_owned(), ..cluster.options() };
-    let proxy = Proxy::start(options).await.unwrap();
+    let options = Config { metrics_addr: "http://127.0.0.1:0".to_owned(), ..cluster.options() };
+    let proxy = Proxy::bind(options).await.unwrap();
     for address in [proxy.address(), proxy.metrics()[0]].map(|address| address.to_string()) {
         let (status, text) = get(&address, "/metrics").await;
         assert!(status == 200 && text.contains("etcd_server_has_leader 1"), "{text}");

@@ -7,14 +7,14 @@ use revd_net::tls::{Protocol, Settings, TlsContext, TlsRole};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::gateway::{self, Gateway};
+use crate::gateway::Gateway;
 
-fn options(endpoints: &[&str]) -> gateway::Options {
+fn options(endpoints: &[&str]) -> Config {
     let endpoints = endpoints.iter().map(|text| (*text).to_owned()).collect();
-    gateway::Options {
+    Config {
         listen_addr: "127.0.0.1:0".to_owned(),
-        places: Endpoints { endpoints, discovery: None },
-        ..gateway::Options::default()
+        servers: Endpoints { endpoints, discovery: None },
+        ..Config::default()
     }
 }
 
@@ -27,7 +27,7 @@ async fn closed_port() -> String {
 async fn a_half_closed_connection_still_receives() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let gateway = Gateway::start(options(&[&closed_port().await, &address])).await.unwrap();
+    let gateway = Gateway::bind(options(&[&closed_port().await, &address])).await.unwrap();
     let server = tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -52,7 +52,7 @@ async fn a_half_closed_connection_still_receives() {
 #[tokio::test]
 async fn a_client_is_disconnected_if_no_server_is_reachable() {
     let gateway =
-        Gateway::start(options(&[&closed_port().await, &closed_port().await])).await.unwrap();
+        Gateway::bind(options(&[&closed_port().await, &closed_port().await])).await.unwrap();
     let mut client = TcpStream::connect(gateway.address()).await.unwrap();
     let read = tokio::time::timeout(TIMEOUT, client.read(&mut [0])).await.unwrap();
     assert!(matches!(read, Ok(0) | Err(_)));
@@ -61,7 +61,7 @@ async fn a_client_is_disconnected_if_no_server_is_reachable() {
 #[tokio::test]
 async fn calls_are_forwarded_before_and_after_a_server_restart() {
     let mut cluster = Cluster::start().await;
-    let gateway = Gateway::start(options(&[&cluster.address])).await.unwrap();
+    let gateway = Gateway::bind(options(&[&cluster.address])).await.unwrap();
     put(&connect(gateway.address()).await, "k", "1").await;
     cluster.stop().await;
     let mut client = TcpStream::connect(gateway.address()).await.unwrap();
@@ -74,8 +74,8 @@ async fn calls_are_forwarded_before_and_after_a_server_restart() {
 #[tokio::test]
 async fn cve_2020_15114_a_gateway_is_not_its_own_endpoint() {
     let address = closed_port().await;
-    let own = gateway::Options { listen_addr: address.clone(), ..options(&[&address]) };
-    let error = Gateway::start(own).await.unwrap_err().to_string();
+    let own = Config { listen_addr: address.clone(), ..options(&[&address]) };
+    let error = Gateway::bind(own).await.unwrap_err().to_string();
     assert!(error.contains("own address"), "{error}");
 }
 
@@ -143,8 +143,9 @@ async fn cve_2020_15136_a_server_with_a_foreign_certificate_is_not_used() {
     let [own, foreign] = ["own", "foreign"].map(|name| certificate(dir.path(), name));
     let (address, change) = start_hello_server(own.clone()).await;
     let trusted_ca_file = own.trusted_ca_file.clone();
-    let options = gateway::Options { trusted_ca_file, ..options(&[&address]) };
-    let gateway = Gateway::start(options).await.unwrap();
+    let mut options = options(&[&address]);
+    options.server_tls.trusted_ca_file = trusted_ca_file;
+    let gateway = Gateway::bind(options).await.unwrap();
     assert!(gets_hello(&gateway).await);
     change.send(foreign).unwrap();
     assert!(!gets_hello(&gateway).await, "the certificate has changed");

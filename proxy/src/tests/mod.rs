@@ -1,8 +1,8 @@
 //! End-to-end tests of both proxies against an in-process server, and their shared fixtures.
 
 mod calls;
-mod extra_options;
 mod gateways;
+mod options;
 mod routes;
 mod watches;
 
@@ -16,15 +16,16 @@ use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_client::Connection;
 use revd_disk::Sim;
 use revd_net::connection;
+use revd_server::Server;
 use revd_server::config::Urls;
-use revd_server::{Config, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
+use crate::Config;
 use crate::endpoints::Endpoints;
-use crate::grpc::{Options, Proxy, Registration};
+use crate::grpc::{Proxy, Registration};
 
 /// How long a test waits for an expected event before it fails.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -45,7 +46,7 @@ impl Cluster {
     }
 
     async fn restart(&mut self) {
-        let mut config = Config::new("n1", "data");
+        let mut config = revd_server::Config::new("n1", "data");
         config.listen_client_urls = Urls::parse(&format!("http://{}", self.address)).unwrap();
         let server = Server::start_on(Arc::<Sim>::clone(&self.disk), config).await.unwrap();
         self.address = server.client_addresses()[0].to_string();
@@ -72,17 +73,17 @@ impl Cluster {
         self.metric("etcd_debugging_mvcc_watcher_total").await
     }
 
-    fn options(&self) -> Options {
-        Options {
+    fn options(&self) -> Config {
+        Config {
             listen_addr: "127.0.0.1:0".to_owned(),
-            places: Endpoints { endpoints: vec![self.address.clone()], discovery: None },
+            servers: Endpoints { endpoints: vec![self.address.clone()], discovery: None },
             registration: Registration::default(),
-            ..Options::default()
+            ..Config::default()
         }
     }
 
     async fn proxy(&self) -> Proxy {
-        Proxy::start(self.options()).await.unwrap()
+        Proxy::bind(self.options()).await.unwrap()
     }
 }
 

@@ -16,16 +16,19 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use revd_proxy::gateway::Gateway;
-use revd_proxy::grpc::{Keepalive, Proxy, Registration};
-use revd_proxy::{Discovery, Endpoints, ExtraOptions, gateway, grpc};
-use revd_server::config::{Protocol, TlsSettings};
+use revd_proxy::grpc::{Keepalive, Proxy};
+use revd_proxy::{Config, Discovery, Endpoints};
 use revd_server::fields::redact;
 use tokio::runtime::Builder;
 
 use super::signals::{self, ShutdownSignals};
 use super::{Runner, process, runner, tree};
+use crate::config::value::{self, Kind};
 use crate::{config, log, readiness};
-use flags::{Flag, GATEWAY, GRPC_PROXY, Kind, NO_EFFECT, SHARED, argument};
+use flags::{Flag, GATEWAY, GRPC_PROXY, NO_EFFECT, SHARED, argument};
+
+#[doc(hidden)]
+pub use crate::compat::proxies::{Parsed, Start, read, read_all};
 
 const GATEWAY_NAME: &str = "gateway";
 const GRPC_PROXY_NAME: &str = "grpc-proxy";
@@ -33,24 +36,20 @@ const GRPC_PROXY_NAME: &str = "grpc-proxy";
 /// The keepalive timeout if its flag is 0, as in grpc-go.
 const DEFAULT_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The proxy to start, with its options.
-#[derive(Debug)]
-pub enum Start {
-    /// `revd gateway start`
-    Gateway(gateway::Options),
-    /// `revd grpc-proxy start`
-    GrpcProxy(Box<grpc::Options>),
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProxyKind {
+    Gateway,
+    Grpc,
 }
 
 /// A parsed proxy command line.
 #[derive(Debug)]
-pub struct Parsed {
-    /// The proxy to start.
-    pub start: Start,
-    /// The log level.
-    pub level: log::Level,
+pub(crate) struct Invocation {
+    pub(crate) kind: ProxyKind,
+    pub(crate) config: Config,
+    pub(crate) level: log::Level,
     /// Warnings to log about flags that have no effect.
-    pub notices: Vec<String>,
+    pub(crate) notices: Vec<String>,
 }
 
 /// Why a command line does not start a proxy.
@@ -70,24 +69,10 @@ pub fn are_named_by(word: &OsString) -> bool {
 
 /// Parses the arguments that follow the name of the binary. `name_server` overrides the system's
 /// DNS server for SRV lookups.
-///
-/// # Errors
-/// A [`Stop`] if the arguments are invalid or request help.
-pub fn read(
+pub(crate) fn parse(
     arguments: impl IntoIterator<Item = OsString>,
     name_server: Option<SocketAddr>,
-) -> Result<Parsed, Stop> {
-    read_all(arguments, name_server).map(|(parsed, _)| parsed)
-}
-
-/// Like [`read`], but also returns the extra options for the proxies' `start_with`.
-///
-/// # Errors
-/// The same as for [`read`].
-pub fn read_all(
-    arguments: impl IntoIterator<Item = OsString>,
-    name_server: Option<SocketAddr>,
-) -> Result<(Parsed, ExtraOptions), Stop> {
+) -> Result<Invocation, Stop> {
     let words = std::iter::once(OsString::from("revd")).chain(move_start_first(arguments));
     let matches = tree().try_get_matches_from(words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
@@ -99,27 +84,31 @@ pub fn read_all(
         return Err(Stop::Usage("the first argument must be gateway or grpc-proxy".to_owned()));
     };
     let (_, flags) = matches.subcommand().expect("clap requires the `start` subcommand");
-    let (flags, mut level) = (FlagValues(flags), log::Level::Info);
-    let mut extra = ExtraOptions::default();
-    extra.dns_wait = flags.duration("experimental-dns-wait");
-    let start = match command {
-        GATEWAY_NAME => Start::Gateway(flags.gateway(name_server)),
-        _ => {
-            if flags.is_on("debug") {
-                level = log::Level::Debug;
-            }
-            flags.add_extra_options(&mut extra);
-            Start::GrpcProxy(Box::new(flags.grpc_proxy(name_server)))
-        }
+    let flags = FlagValues(flags);
+    let (kind, table) = match command {
+        GATEWAY_NAME => (ProxyKind::Gateway, GATEWAY),
+        _ => (ProxyKind::Grpc, GRPC_PROXY),
     };
-    Ok((Parsed { start, level, notices: flags.notices() }, extra))
+    let (mut config, mut level) = (Config::default(), log::Level::Info);
+    for flag in SHARED.iter().chain(table) {
+        let stored = flag.field.set(&mut config, &flags.text(flag.name));
+        stored.map_err(|error| Stop::Usage(error.to_string()))?;
+    }
+    flags.complete_servers(&mut config.servers, name_server);
+    if kind == ProxyKind::Grpc {
+        flags.complete_grpc_proxy(&mut config);
+        if flags.is_on("debug") {
+            level = log::Level::Debug;
+        }
+    }
+    Ok(Invocation { kind, config, level, notices: flags.notices() })
 }
 
 /// Moves `start` in front of the flags, because etcd accepts it anywhere among them.
 fn move_start_first(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let takes_value = |name: &str| {
         let mut all = [SHARED, GATEWAY, GRPC_PROXY, NO_EFFECT].into_iter().flatten();
-        all.any(|(known, kind, ..)| *known == name && *kind != Kind::Bool)
+        all.any(|flag| flag.name == name && flag.field.kind() != Kind::Bool)
     };
     let (mut words, mut next) = (arguments.into_iter().collect::<Vec<_>>(), 1);
     while let Some(word) = words.get(next).map(|word| word.to_string_lossy()) {
@@ -171,7 +160,7 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
         Ok(name_server) => name_server,
         Err(error) => return process::reject_config(&error),
     };
-    let (parsed, extra) = match read_all(arguments.iter().cloned(), name_server) {
+    let parsed = match parse(arguments.iter().cloned(), name_server) {
         Ok(parsed) => parsed,
         Err(Stop::Help(text)) => return process::print(&text),
         Err(Stop::Usage(text)) => {
@@ -186,29 +175,20 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    match runtime.block_on(serve(parsed.start, extra)) {
+    match runtime.block_on(serve(parsed.kind, parsed.config)) {
         Ok(signal) => signals::reraise(signal),
         Err(error) => process::fail("the proxy cannot start", &*error),
     }
 }
 
-/// A running proxy, which stops when this is dropped.
-enum RunningProxy {
-    Gateway(#[expect(dead_code, reason = "held only to keep the proxy running")] Gateway),
-    GrpcProxy(#[expect(dead_code, reason = "held only to keep the proxy running")] Proxy),
-}
-
 /// Starts the proxy, and returns the number of the signal that stops it.
-async fn serve(start: Start, extra: ExtraOptions) -> Result<i32, Box<dyn Error>> {
+async fn serve(kind: ProxyKind, config: Config) -> Result<i32, Box<dyn Error>> {
     let mut signals = ShutdownSignals::install()?;
     let start = async {
-        Ok::<_, Box<dyn Error>>(match start {
-            Start::Gateway(options) => {
-                RunningProxy::Gateway(Gateway::start_with(options, extra).await?)
-            }
-            Start::GrpcProxy(options) => {
-                RunningProxy::GrpcProxy(Proxy::start_with(*options, extra).await?)
-            }
+        // Either proxy runs until it is dropped.
+        Ok::<Box<dyn Send>, Box<dyn Error>>(match kind {
+            ProxyKind::Gateway => Box::new(Gateway::bind(config).await?),
+            ProxyKind::Grpc => Box::new(Proxy::bind(config).await?),
         })
     };
     let _proxy = tokio::select! {
@@ -224,29 +204,17 @@ struct FlagValues<'a>(&'a ArgMatches);
 
 impl FlagValues<'_> {
     fn text(&self, name: &str) -> String {
-        self.0.get_one::<String>(name).cloned().unwrap_or_default()
-    }
-
-    fn list(&self, name: &str) -> Vec<String> {
         let items = self.0.get_many::<String>(name).into_iter().flatten();
-        items.filter(|item| !item.is_empty()).cloned().collect()
+        items.cloned().collect::<Vec<_>>().join(",")
     }
 
     fn is_on(&self, name: &str) -> bool {
-        self.0.get_one::<bool>(name).is_some_and(|on| *on)
-    }
-
-    fn duration(&self, name: &str) -> Duration {
-        self.0.get_one::<Duration>(name).copied().unwrap_or_default()
-    }
-
-    fn number(&self, name: &str) -> u32 {
-        self.0.get_one::<u32>(name).copied().unwrap_or_default()
+        self.text(name) == "true"
     }
 
     /// A duration for which 0 means "off".
     fn nonzero_duration(&self, name: &str) -> Option<Duration> {
-        Some(self.duration(name)).filter(|duration| !duration.is_zero())
+        value::duration_nanos(&self.text(name)).filter(|nanos| *nanos > 0).map(Duration::from_nanos)
     }
 
     fn keepalive(&self, interval: &str, timeout: &str) -> Option<Keepalive> {
@@ -254,21 +222,23 @@ impl FlagValues<'_> {
         self.nonzero_duration(interval).map(|interval| Keepalive { interval, timeout })
     }
 
-    fn add_extra_options(&self, extra: &mut ExtraOptions) {
-        let limit = |name| Some(self.number(name) as usize).filter(|bytes| *bytes > 0);
-        extra.auto_sync_interval = self.nonzero_duration("endpoints-auto-sync-interval");
-        extra.send_bytes_max = limit("max-send-bytes");
-        extra.receive_bytes_max = limit("max-recv-bytes");
-        extra.serializable_ordering = self.is_on("experimental-serializable-ordering");
-        extra.server_keepalive = self.keepalive("dial-keepalive-time", "dial-keepalive-timeout");
-        extra.client_ping_interval_min = self.nonzero_duration("grpc-keepalive-min-time");
-        extra.log_calls = self.is_on("experimental-enable-grpc-logging");
-        extra.profiles = self.is_on("enable-pprof").then_some(revd_server::http::profiles::serve);
+    /// Applies the flags that have no field of the same type.
+    fn complete_grpc_proxy(&self, config: &mut Config) {
+        let limit = |name| self.text(name).parse::<usize>().ok().filter(|bytes| *bytes > 0);
+        config.auto_sync_interval = self.nonzero_duration("endpoints-auto-sync-interval");
+        config.send_bytes_max = limit("max-send-bytes");
+        config.receive_bytes_max = limit("max-recv-bytes");
+        config.client_keepalive =
+            self.keepalive("grpc-keepalive-interval", "grpc-keepalive-timeout");
+        config.server_keepalive = self.keepalive("dial-keepalive-time", "dial-keepalive-timeout");
+        config.client_ping_interval_min = self.nonzero_duration("grpc-keepalive-min-time");
+        config.data_dir = self.text("data-dir").into();
+        config.profiles = self.is_on("enable-pprof").then_some(revd_server::http::profiles::serve);
     }
 
-    fn endpoints(&self, name_server: Option<SocketAddr>) -> Endpoints {
+    fn complete_servers(&self, servers: &mut Endpoints, name_server: Option<SocketAddr>) {
         let domain = self.text("discovery-srv");
-        let discovery = (!domain.is_empty()).then(|| Discovery {
+        servers.discovery = (!domain.is_empty()).then(|| Discovery {
             domain,
             suffix: self.text("discovery-srv-name"),
             insecure: self.is_on("insecure-discovery"),
@@ -276,56 +246,8 @@ impl FlagValues<'_> {
         });
         // Redact passwords now: an endpoint with userinfo is rejected later, by an error that
         // quotes it.
-        let endpoints = redact::addresses(&self.list("endpoints").join(",")).into_owned();
-        let endpoints = endpoints.split_terminator(',').map(str::to_owned).collect();
-        Endpoints { endpoints, discovery }
-    }
-
-    fn gateway(&self, name_server: Option<SocketAddr>) -> gateway::Options {
-        gateway::Options {
-            listen_addr: self.text("listen-addr"),
-            places: self.endpoints(name_server),
-            trusted_ca_file: self.text("trusted-ca-file"),
-            retry_delay: self.duration("retry-delay"),
-        }
-    }
-
-    fn grpc_proxy(&self, name_server: Option<SocketAddr>) -> grpc::Options {
-        grpc::Options {
-            listen_addr: self.text("listen-addr"),
-            metrics_addr: self.text("metrics-addr"),
-            places: self.endpoints(name_server),
-            namespace: self.text("namespace"),
-            registration: Registration {
-                advertise_client_url: self.text("advertise-client-url"),
-                resolver_prefix: self.text("resolver-prefix"),
-                resolver_ttl: self.number("resolver-ttl"),
-            },
-            clients: TlsSettings {
-                cert_file: self.text("cert-file"),
-                key_file: self.text("key-file"),
-                trusted_ca_file: self.text("trusted-ca-file"),
-                crl_file: self.text("client-crl-file"),
-                auto_tls: self.is_on("auto-tls"),
-                ..TlsSettings::default()
-            },
-            servers: TlsSettings {
-                cert_file: self.text("cert"),
-                key_file: self.text("key"),
-                trusted_ca_file: self.text("cacert"),
-                auto_tls: self.is_on("insecure-skip-tls-verify"),
-                ..TlsSettings::default()
-            },
-            protocol: Protocol {
-                cipher_suites: self.list("listen-cipher-suites"),
-                min_version: self.text("tls-min-version"),
-                max_version: self.text("tls-max-version"),
-            },
-            data_dir: self.text("data-dir").into(),
-            self_signed_cert_validity: self.number("self-signed-cert-validity"),
-            max_concurrent_streams: Some(self.number("max-concurrent-streams")),
-            keepalive: self.keepalive("grpc-keepalive-interval", "grpc-keepalive-timeout"),
-        }
+        let endpoints = redact::addresses(&servers.endpoints.join(",")).into_owned();
+        servers.endpoints = endpoints.split_terminator(',').map(str::to_owned).collect();
     }
 
     /// A warning for each flag that is set but has no effect.
@@ -335,8 +257,8 @@ impl FlagValues<'_> {
             let is_known = self.0.try_contains_id(name).is_ok();
             is_known && self.0.value_source(name) == Some(ValueSource::CommandLine)
         };
-        let set = NO_EFFECT.iter().filter(|(name, ..)| is_set(name));
-        set.map(|(name, _, _, why)| format!("--{name} has no effect: {why}")).collect()
+        let set = NO_EFFECT.iter().filter(|flag| is_set(flag.name));
+        set.map(|flag| format!("--{} has no effect: {}", flag.name, flag.help)).collect()
     }
 }
 
@@ -344,43 +266,39 @@ impl FlagValues<'_> {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Parsed, Stop> {
-        read(line.split(' ').map(OsString::from), None)
+    fn parse(line: &str) -> Result<Invocation, Stop> {
+        super::parse(line.split(' ').map(OsString::from), None)
     }
 
-    fn grpc_proxy(flags: &str) -> grpc::Options {
-        match parse(&format!("grpc-proxy start {flags}")).unwrap().start {
-            Start::GrpcProxy(options) => *options,
-            Start::Gateway(_) => panic!("parsed as the wrong proxy"),
-        }
+    fn grpc_proxy(flags: &str) -> Config {
+        parse(&format!("grpc-proxy start {flags}")).unwrap().config
     }
 
     #[test]
     fn flags_have_values_with_and_without_an_equals_sign() {
-        let Start::Gateway(options) =
-            parse("gateway start --endpoints=a:1,b:2 --endpoints c:3 --retry-delay 2s")
-                .unwrap()
-                .start
-        else {
-            panic!("parsed as the wrong proxy");
-        };
-        assert_eq!(options.places.endpoints, ["a:1", "b:2", "c:3"]);
+        let line = "gateway start --endpoints=a:1,b:2 --endpoints c:3 --retry-delay 2s";
+        let Invocation { kind, config: options, .. } = parse(line).unwrap();
+        assert_eq!(kind, ProxyKind::Gateway);
+        assert_eq!(options.servers.endpoints, ["a:1", "b:2", "c:3"]);
         assert_eq!(options.retry_delay, Duration::from_secs(2));
         assert_eq!(options.listen_addr, "127.0.0.1:23790");
         let options = grpc_proxy("--cert a --cert b --auto-tls --insecure-skip-tls-verify=false");
-        assert_eq!(options.servers.cert_file, "b");
-        assert!(options.clients.auto_tls && !options.servers.auto_tls);
+        assert_eq!(options.server_tls.cert_file, "b");
+        assert!(options.client_tls.auto_tls && !options.server_tls.auto_tls);
     }
 
     #[test]
     fn flag_defaults_match_the_library_defaults() {
-        let started = parse("gateway start").unwrap().start;
-        assert!(
-            matches!(started, Start::Gateway(options) if options == gateway::Options::default())
-        );
-        let expected =
-            grpc::Options { max_concurrent_streams: Some(grpc::CALLS), ..grpc::Options::default() };
-        assert_eq!(format!("{:?}", grpc_proxy("--debug=false")), format!("{expected:?}"));
+        for line in ["gateway start", "grpc-proxy start --debug=false"] {
+            let config = parse(line).unwrap().config;
+            assert_eq!(format!("{config:?}"), format!("{:?}", Config::default()));
+        }
+    }
+
+    #[test]
+    fn numbers_have_the_formats_of_the_server_and_texts_are_verbatim() {
+        let config = grpc_proxy("--max-concurrent-streams 2k --namespace 'a,b'");
+        assert_eq!((config.max_concurrent_streams, config.namespace.as_str()), (2000, "'a,b'"));
     }
 
     #[test]
@@ -398,7 +316,7 @@ mod tests {
     fn usage_errors_name_the_argument_and_help_is_returned() {
         for (line, word) in [
             ("gateway start --foo", "--foo"),
-            ("gateway start --retry-delay soon", "1m30s"),
+            ("gateway start --retry-delay soon", "1h30m"),
             ("gateway start --namespace a", "--namespace"),
             ("grpc-proxy start --resolver-ttl x", "--resolver-ttl"),
             ("grpc-proxy stop", "stop"),
@@ -435,20 +353,17 @@ mod tests {
     }
 
     #[test]
-    fn optional_features_are_set_in_the_extra_options() {
-        let extra = |line: &str| read_all(line.split(' ').map(OsString::from), None).unwrap().1;
-        let defaults = format!("{:?}", ExtraOptions::default());
-        assert_eq!(format!("{:?}", extra("grpc-proxy start")), defaults);
-        let extra = extra(
-            "grpc-proxy start --max-send-bytes 1 --max-recv-bytes 2 --dial-keepalive-time 3s \
+    fn optional_features_are_enabled_by_their_flags() {
+        let config = grpc_proxy(
+            "--max-send-bytes 1 --max-recv-bytes 2 --dial-keepalive-time 3s \
              --dial-keepalive-timeout 0 --grpc-keepalive-min-time 4s \
              --experimental-serializable-ordering",
         );
-        assert_eq!((extra.send_bytes_max, extra.receive_bytes_max), (Some(1), Some(2)));
+        assert_eq!((config.send_bytes_max, config.receive_bytes_max), (Some(1), Some(2)));
         let keepalive =
             Keepalive { interval: Duration::from_secs(3), timeout: DEFAULT_KEEPALIVE_TIMEOUT };
-        assert_eq!(extra.server_keepalive, Some(keepalive));
-        assert_eq!(extra.client_ping_interval_min, Some(Duration::from_secs(4)));
-        assert!(extra.serializable_ordering);
+        assert_eq!(config.server_keepalive, Some(keepalive));
+        assert_eq!(config.client_ping_interval_min, Some(Duration::from_secs(4)));
+        assert!(config.serializable_ordering);
     }
 }

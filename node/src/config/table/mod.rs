@@ -8,8 +8,10 @@ mod member;
 mod operations;
 mod tls;
 
-use super::options::{Field, OptionSpec, option};
+use super::options::{OptionSpec, option};
 use super::value::Kind;
+
+type Field = super::options::Field<revd_server::Config>;
 
 /// All supported options, in the order of the `--check-config` report.
 pub(crate) fn options() -> impl Iterator<Item = &'static OptionSpec> {

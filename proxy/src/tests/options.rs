@@ -1,4 +1,4 @@
-//! Tests of gzip requests and of the features that [`ExtraOptions`] enables.
+//! Tests of gzip requests and of the features that are off by default.
 
 use std::io::Read;
 
@@ -11,8 +11,7 @@ use tonic::body::Body;
 use tower_service::Service;
 
 use super::*;
-use crate::ExtraOptions;
-use crate::gateway::{self, Gateway};
+use crate::gateway::Gateway;
 use crate::grpc::Keepalive;
 
 /// Sends one compressed message, and returns the first message of the response.
@@ -44,8 +43,8 @@ async fn gzip_works_for_calls_that_the_proxy_forwards_rewrites_or_serves() {
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     LeaseClient::new(connect(&cluster.address).await).lease_grant(grant).await.unwrap();
     for (namespace, revision) in [("", 2), ("app/", 3)] {
-        let options = Options { namespace: namespace.to_owned(), ..cluster.options() };
-        let proxy = Proxy::start(options).await.unwrap();
+        let options = Config { namespace: namespace.to_owned(), ..cluster.options() };
+        let proxy = Proxy::bind(options).await.unwrap();
         let put = pb::PutRequest { key: "k".into(), ..Default::default() };
         let put: pb::PutResponse = call_with_gzip(&proxy, "/etcdserverpb.KV/Put", put).await;
         assert_eq!(put.header.unwrap().revision, revision);
@@ -64,8 +63,8 @@ async fn gzip_works_for_calls_that_the_proxy_forwards_rewrites_or_serves() {
 async fn messages_above_the_limits_are_rejected_in_both_directions() {
     let cluster = Cluster::start().await;
     let (send_bytes_max, receive_bytes_max) = (Some(1_000), Some(500));
-    let extra = ExtraOptions { send_bytes_max, receive_bytes_max, ..ExtraOptions::default() };
-    let proxy = Proxy::start_with(cluster.options(), extra).await.unwrap();
+    let options = Config { send_bytes_max, receive_bytes_max, ..cluster.options() };
+    let proxy = Proxy::bind(options).await.unwrap();
     let proxied = connect(proxy.address()).await;
     // The key and the framing of both fields take 6 bytes.
     assert_eq!(put(&proxied, "k", &"v".repeat(994)).await, 2);
@@ -84,9 +83,9 @@ async fn messages_above_the_limits_are_rejected_in_both_directions() {
 #[tokio::test]
 async fn ordered_reads_return_what_unordered_ones_do() {
     let cluster = Cluster::start().await;
-    let extra = ExtraOptions { serializable_ordering: true, ..ExtraOptions::default() };
-    let options = Options { namespace: "app/".to_owned(), ..cluster.options() };
-    let proxy = Proxy::start_with(options, extra).await.unwrap();
+    let options =
+        Config { serializable_ordering: true, namespace: "app/".to_owned(), ..cluster.options() };
+    let proxy = Proxy::bind(options).await.unwrap();
     let proxied = connect(proxy.address()).await;
     let revision = put(&proxied, "k", "v").await;
     let range = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
@@ -103,19 +102,17 @@ async fn the_proxy_switches_to_the_urls_in_the_member_list() {
     reserved.set_reuseaddr(true).unwrap();
     reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let address = reserved.local_addr().unwrap().to_string();
-    let mut config = Config::new("n1", "data");
+    let mut config = revd_server::Config::new("n1", "data");
     config.listen_client_urls = Urls::parse(&format!("http://{address}")).unwrap();
     config.advertise_client_urls = config.listen_client_urls.clone();
     let server = Server::start_on(Arc::new(Sim::new(1)), config).await.unwrap();
     let cluster = Cluster { disk: Arc::new(Sim::new(1)), server: Some(server), address };
     // The only configured endpoint is a gateway, which the test later stops.
-    let Options { listen_addr, places, .. } = cluster.options();
-    let seed = gateway::Options { listen_addr, places, ..gateway::Options::default() };
-    let seed = Gateway::start(seed).await.unwrap();
-    let places = Endpoints { endpoints: vec![seed.address().to_string()], discovery: None };
+    let seed = Gateway::bind(cluster.options()).await.unwrap();
+    let servers = Endpoints { endpoints: vec![seed.address().to_string()], discovery: None };
     let auto_sync_interval = Some(Duration::from_millis(20));
-    let extra = ExtraOptions { auto_sync_interval, ..ExtraOptions::default() };
-    let proxy = Proxy::start_with(Options { places, ..cluster.options() }, extra).await.unwrap();
+    let options = Config { servers, auto_sync_interval, ..cluster.options() };
+    let proxy = Proxy::bind(options).await.unwrap();
     // The proxy starts a second call only after it has applied the first list.
     let calls = "grpc_server_started_total{grpc_method=\"MemberList\",\
                  grpc_service=\"etcdserverpb.Cluster\",grpc_type=\"unary\"}";
@@ -139,11 +136,11 @@ async fn a_keepalive_probe_fails_over_from_a_frozen_server() {
     let cluster = Cluster::start().await;
     let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut options = cluster.options();
-    options.places.endpoints.insert(0, frozen.local_addr().unwrap().to_string());
+    options.servers.endpoints.insert(0, frozen.local_addr().unwrap().to_string());
     let keepalive =
         Keepalive { interval: Duration::from_millis(20), timeout: Duration::from_secs(1) };
-    let extra = ExtraOptions { server_keepalive: Some(keepalive), ..ExtraOptions::default() };
-    let _proxy = Proxy::start_with(options, extra).await.unwrap();
+    options.server_keepalive = Some(keepalive);
+    let _proxy = Proxy::bind(options).await.unwrap();
     let is_probed = async || {
         let metrics = get(&cluster.address, "/metrics").await.1;
         let probes = "grpc_server_started_total{grpc_method=\"Check\"";
@@ -157,8 +154,8 @@ async fn a_health_check_does_not_wait_for_a_frozen_server() {
     let cluster = Cluster::start().await;
     let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut options = cluster.options();
-    options.places.endpoints.insert(0, frozen.local_addr().unwrap().to_string());
-    let proxy = Proxy::start(options).await.unwrap();
+    options.servers.endpoints.insert(0, frozen.local_addr().unwrap().to_string());
+    let proxy = Proxy::bind(options).await.unwrap();
     let address = proxy.address().to_string();
     // The attempt at the frozen server would end only after 10 s.
     let response = tokio::time::timeout(Duration::from_secs(9), get(&address, "/health")).await;
@@ -169,7 +166,22 @@ async fn a_health_check_does_not_wait_for_a_frozen_server() {
 async fn a_ca_file_for_clients_needs_a_certificate() {
     let cluster = Cluster::start().await;
     let mut options = cluster.options();
-    options.clients.trusted_ca_file = "ca.pem".to_owned();
-    let error = Proxy::start(options).await.unwrap_err().to_string();
+    options.client_tls.trusted_ca_file = "ca.pem".to_owned();
+    let error = Proxy::bind(options).await.unwrap_err().to_string();
     assert!(error.contains("--trusted-ca-file needs --cert-file"), "{error}");
+}
+
+#[tokio::test]
+async fn both_parts_of_the_former_options_take_effect() {
+    let cluster = Cluster::start().await;
+    let gateway = Gateway::start(cluster.options().into()).await.unwrap();
+    let mut options = crate::grpc::Options::from(cluster.options());
+    options.places.endpoints = vec![gateway.address().to_string()];
+    let extra = crate::ExtraOptions { send_bytes_max: Some(100), ..Default::default() };
+    let proxy = Proxy::start_with(options, extra).await.unwrap();
+    let endpoints = revd_client::Options::new([format!("http://{}", proxy.address())]);
+    let client = revd_client::Client::new(Connection::open(endpoints).await.unwrap());
+    client.put("small", "value").await.unwrap();
+    let error = client.put("large", "v".repeat(200)).await.unwrap_err();
+    assert!(error.to_string().contains("larger than max"), "{error}");
 }
