@@ -5,6 +5,7 @@
 //! - [`backoff`]: exponential backoff between retries;
 //! - [`dns`]: host name lookups, and retries at startup;
 //! - [`tls`]: TLS settings, handshakes, certificate verification and certificate reload;
+//! - [`secret`]: password files;
 //! - [`url`]: the URLs of listeners and servers;
 //! - `srv`: DNS SRV lookups, with the feature `srv`;
 //! - [`fields`]: log field values in etcd's formats.
@@ -18,6 +19,7 @@ pub mod connection;
 mod detached;
 pub mod dns;
 pub mod fields;
+pub mod secret;
 mod socket;
 #[cfg(feature = "srv")]
 pub mod srv;

@@ -1,7 +1,6 @@
 //! The user name and password, from the flags, a file or a prompt.
 
-use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use crate::failure::{Failure, Outcome};
@@ -30,16 +29,12 @@ pub(super) fn of(globals: &Globals) -> Outcome<Option<(String, String)>> {
 }
 
 fn read_file(path: &Path) -> Outcome<String> {
-    let read = || {
-        let mut bytes = Vec::new();
-        File::open(path)?.take(PASSWORD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-        // Editors add a line ending, and some a byte order mark.
-        match decode(bytes)?.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
-            "" => Err(io::Error::other("the file is empty")),
-            password => Ok(password.to_owned()),
-        }
+    // An empty password would leave the command anonymous.
+    let password = match revd_net::secret::read_password(path) {
+        Ok(password) if password.is_empty() => Err(io::Error::other("the file is empty")),
+        other => other,
     };
-    read().map_err(|error| {
+    password.map_err(|error| {
         Failure::bad_arguments(format!("cannot read --password-file {}: {error}", path.display()))
     })
 }
@@ -70,12 +65,8 @@ fn read_line() -> io::Result<String> {
         line.extend(byte);
     }
     line.pop_if(|last| *last == b'\r');
-    decode(line)
-}
-
-fn decode(password: Vec<u8>) -> io::Result<String> {
-    if password.len() > PASSWORD_BYTES_MAX {
+    if line.len() > PASSWORD_BYTES_MAX {
         return Err(io::Error::other("it is longer than 64 KiB"));
     }
-    String::from_utf8(password).map_err(|_| io::Error::other("it is not UTF-8"))
+    String::from_utf8(line).map_err(|_| io::Error::other("it is not UTF-8"))
 }

@@ -62,7 +62,7 @@ pub(super) fn identity(files: &[File]) -> Result<Arc<Identity>, String> {
         let file = &chain_file.name;
         tracing::warn!(file, %error, "loaded a certificate that clients and peers will reject");
     }
-    let chain = chain.into_iter().map(|block| CertificateDer::from(block.der)).collect();
+    let chain = chain.into_iter().map(|block| CertificateDer::from(block.der.to_vec())).collect();
     Ok(Arc::new(Identity { leaf, key: Arc::new(CertifiedKey::new(chain, key)) }))
 }
 

@@ -7,7 +7,7 @@
 //! | subject | modules |
 //! |---|---|
 //! | settings, versions and cipher suites | `settings`, `protocol`, `p521` |
-//! | files and certificate reload | `context`, `reload`, `files`, `pem` |
+//! | files and certificate reload | `context`, `reload`, `files`, `pem`, [`keys`] |
 //! | certificate verification | `verifier`, `x509`, `address` (checks the remote IP address) |
 //! | handshakes | `accept`, `hello`, `sni`, `dial`, `rejection` (explains handshake errors) |
 //! | automatic TLS | [`self_signed`] |
@@ -33,6 +33,7 @@ mod context;
 mod dial;
 mod files;
 mod hello;
+pub mod keys;
 mod p521;
 mod pem;
 mod protocol;

@@ -5,6 +5,7 @@
 
 use base64::Engine;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+use zeroize::Zeroizing;
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
@@ -17,7 +18,7 @@ pub(super) struct Block {
     pub(super) line: usize,
     /// Whether there are headers such as `Proc-Type: 4,ENCRYPTED`.
     pub(super) has_headers: bool,
-    pub(super) der: Vec<u8>,
+    pub(super) der: Zeroizing<Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -42,12 +43,13 @@ pub(super) fn parse(file: &[u8]) -> Pem {
             match label("-----BEGIN ").filter(|label| label.len() < rest.len()) {
                 Some(label) => {
                     let label = label.to_owned();
-                    open = Some(Block { label, line, has_headers: false, der: Vec::new() });
+                    open =
+                        Some(Block { label, line, has_headers: false, der: Zeroizing::default() });
                 }
                 None => pem.malformed.push(line),
             }
         } else if let Some(block) = open.take_if(|_| text.starts_with("-----END ")) {
-            match BASE64.decode(&block.der) {
+            match BASE64.decode(&*block.der).map(Zeroizing::new) {
                 Ok(der) if label("-----END ") == Some(&block.label) => {
                     pem.blocks.push(Block { der, ..block });
                 }

@@ -19,7 +19,7 @@ fn assert_ends(output: &Output, code: i32, expected: &str) {
 /// Starts `revctl follow`, which the deployment then owns, and returns its client URL.
 fn follow(source: &mut Deployment) -> String {
     let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
-    std::fs::write(source.dir().join("password"), "secret").unwrap();
+    std::fs::write(source.dir().join("password"), "secret \n").unwrap();
     let member = source
         .command(REVCTL)
         .args(["follow", &source.endpoints[0], "--name=new", "--data-dir", "new"])

@@ -14,7 +14,6 @@ mod files;
 pub(super) mod fuzzing;
 mod keys;
 mod options;
-mod pem;
 #[cfg(test)]
 mod tests;
 

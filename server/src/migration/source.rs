@@ -147,15 +147,23 @@ impl Source {
     }
 
     async fn connect(&self, urls: &[String]) -> Result<Connection, Error> {
-        let mut options = Options::new(urls);
-        if let Some(config::SourceUser { name, password_file: path }) = &self.0.flags.user {
-            let password = std::fs::read_to_string(path)
-                .map_err(|error| Error::Password { path: path.clone(), error })?;
-            let password = password.trim_start_matches('\u{feff}').trim_end();
-            options.user = Some((name.clone(), password.to_owned()));
+        let log_in = |user| {
+            let mut options = Options::new(urls);
+            options.user = user;
+            within(TIMEOUT, "Authenticate", async { Ok(dial::connect(self.tls(), options).await) })
+        };
+        let Some(config::SourceUser { name, password_file: path }) = &self.0.flags.user else {
+            return Ok(log_in(None).await??);
+        };
+        let password = revd_net::secret::read_password(path.as_ref())
+            .map_err(|error| Error::Password { path: path.clone(), error })?;
+        // This flag also accepts a file with stray spaces after the password.
+        if password.trim_end() != password
+            && let Ok(connection) = log_in(Some((name.clone(), password.trim_end().into()))).await?
+        {
+            return Ok(connection);
         }
-        let connect = async { Ok(dial::connect(self.tls(), options).await) };
-        Ok(within(TIMEOUT, "Authenticate", connect).await??)
+        Ok(log_in(Some((name.clone(), password))).await??)
     }
 
     /// A connection fails over between the endpoints, so all of them must be in one cluster.

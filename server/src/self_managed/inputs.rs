@@ -14,9 +14,6 @@ use super::Participant;
 use crate::archive::{Plan, Restored};
 use crate::config::{ClusterSize, SelfManaged};
 
-/// The maximum length of a file with a size, a secret or a password.
-const FILE_BYTES_MAX: usize = 4_096;
-
 /// Both snapshot formats end with a checksum of at most this length.
 const SNAPSHOT_TAIL_BYTES: u64 = 32;
 
@@ -48,25 +45,15 @@ fn hash(parts: &[&[u8]]) -> u64 {
     u64::from_le_bytes(*hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
-/// Reads a short file, without the byte order mark and the line break that editors add. `flag` is
-/// the setting that names it.
+/// Reads a file with a size, a secret or a password. `flag` is the setting that names it.
 ///
 /// # Errors
 /// A message for the operator, if the file cannot be read, is empty or is too long.
 pub(crate) fn read_secret(flag: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
     let failed =
         |why: &dyn std::fmt::Display| format!("cannot use {flag} {}: {why}", path.display());
-    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
-    let file = File::open(path).map_err(|error| failed(&error))?;
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| failed(&error))?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(failed(&format_args!("it is longer than {FILE_BYTES_MAX} bytes")));
-    }
-    let mut text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    while let [rest @ .., b'\r' | b'\n'] = text {
-        text = rest;
-    }
-    if text.is_empty() { Err(failed(&"it is empty")) } else { Ok(Zeroizing::new(text.to_vec())) }
+    let secret = revd_net::secret::read(path).map_err(|error| failed(&error))?;
+    if secret.is_empty() { Err(failed(&"it is empty")) } else { Ok(secret) }
 }
 
 fn read_size(settings: &SelfManaged) -> Result<u32, String> {
@@ -173,8 +160,6 @@ mod tests {
             read_secret("--f", &dir.path().join("f")).map(|secret| secret.to_vec())
         };
         assert_eq!(read(b"\xef\xbb\xbf a\xff \r\n\n").unwrap(), b" a\xff ");
-        assert_eq!(read(&[7; FILE_BYTES_MAX]).unwrap().len(), FILE_BYTES_MAX);
-        assert!(read(&[7; FILE_BYTES_MAX + 1]).unwrap_err().ends_with("than 4096 bytes"));
         assert!(read(b"\n").unwrap_err().ends_with("it is empty"));
     }
 

@@ -18,9 +18,10 @@ pub(crate) mod http1;
 pub(crate) mod http1_memory;
 pub(crate) mod http2;
 pub mod listen;
-pub mod reply;
 pub(crate) mod request;
 pub(crate) mod shutdown;
 pub(crate) mod upgrade;
 mod wake_queue;
 pub mod workers;
+
+pub use revd_member::peer_rpc::reply;

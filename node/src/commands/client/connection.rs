@@ -41,11 +41,7 @@ impl ConnectionFlags {
             (None, Some(path)) => {
                 let failed =
                     |error| format!("cannot read --password-file {}: {error}", path.display());
-                let password = std::fs::read_to_string(path).map_err(failed)?;
-                // Editors add a line ending, and some a byte order mark.
-                let password =
-                    password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-                Ok((user.to_owned(), password.to_owned()))
+                Ok((user.to_owned(), revd_net::secret::read_password(path).map_err(failed)?))
             }
             _ => {
                 Err("--user needs a name and a password: either --user NAME with --password-file, \

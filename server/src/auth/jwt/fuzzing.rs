@@ -2,8 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
+use revd_net::tls::keys;
+
+use super::Jwt;
 use super::options::Options;
-use super::{Jwt, pem};
 
 /// Verifies JWTs.
 #[derive(Debug)]
@@ -32,5 +34,5 @@ pub fn are_jwt_options(options: &str) -> bool {
 /// Whether a PEM file has a private key, a public key or a certificate.
 #[must_use]
 pub fn has_pem_key(text: &[u8]) -> bool {
-    pem::private_key(text).is_some() | pem::public_key(text).is_some()
+    keys::private_key(text).is_some() | keys::public_key(text).is_some()
 }

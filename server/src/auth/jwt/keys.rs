@@ -13,8 +13,9 @@ use aws_lc_rs::signature::{
     RSA_PSS_SHA384, RSA_PSS_SHA512, RsaKeyPair, RsaParameters, RsaSignatureEncoding,
     RsaSubjectPublicKey,
 };
+use revd_net::tls::keys;
 
-use super::{SignError, pem};
+use super::SignError;
 
 /// The accepted RSA modulus sizes: 2,048 to 8,192 bits.
 const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
@@ -90,7 +91,7 @@ impl Method {
 
     /// Parses a PEM private key in PKCS#8, PKCS#1 or SEC1 format.
     pub(super) fn private_key(&self, text: &[u8]) -> Option<SigningKey> {
-        let der = pem::private_key(text)?;
+        let der = keys::private_key(text)?;
         match self.family {
             Family::Hmac(_) => None,
             Family::Rsa(_, encoding) => {
@@ -106,7 +107,7 @@ impl Method {
 
     /// Parses a PEM public key or certificate.
     pub(super) fn public_key(&self, text: &[u8]) -> Option<VerifyingKey> {
-        self.public_key_in(&pem::public_key(text)?)
+        self.public_key_in(&keys::public_key(text)?)
     }
 
     pub(super) fn derive_public_key(&self, private: &SigningKey) -> Option<VerifyingKey> {

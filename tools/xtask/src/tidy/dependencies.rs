@@ -33,7 +33,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     // The proxies are independent of members, storage and consensus.
     ("proxy", &["client", "http2", "api", "net"]),
     // The client and its messages are for the commands that connect to a running cluster.
-    ("node", &["server", "proxy", "client", "api", "ctl", "archive"]),
+    ("node", &["server", "proxy", "client", "api", "ctl", "archive", "net"]),
     // The storage crates are for the commands that read snapshots and data directories.
     (
         "ctl",
