@@ -2,20 +2,20 @@
 //!
 //! A server's own text comes first and unchanged, because scripts search for it.
 
-use revd_client::{EndpointFailure, FailureKind as Kind, Status};
+use revd_client::{EndpointFailure, FailureKind as Kind, Status, StatusKind};
 
 /// The text of Go's clients for a timeout, for which scripts also search.
 const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
-/// Remedies for errors without a [`Kind`], by a part of their text.
-const REMEDIES: [(&str, &str); 7] = [
-    ("above the client's limit", "raise --max-request-bytes"),
-    ("decoded message length too large", "raise --max-recv-bytes"),
-    ("etcdserver: request is too large", "send less, or raise the servers' --max-request-bytes"),
-    ("etcdserver: request timed out", "check that a quorum of the members is running"),
-    ("database space exceeded", "run 'compaction' and 'defrag', and then 'alarm disarm'"),
-    ("required revision has been compacted", "use a later revision"),
-    ("required revision is a future revision", "use an earlier revision"),
+/// Remedies for errors without a [`Kind`].
+const REMEDIES: [(StatusKind, &str); 7] = [
+    (StatusKind::AboveClientLimit, "raise --max-request-bytes"),
+    (StatusKind::ResponseTooLarge, "raise --max-recv-bytes"),
+    (StatusKind::RequestTooLarge, "send less, or raise the servers' --max-request-bytes"),
+    (StatusKind::Timeout, "check that a quorum of the members is running"),
+    (StatusKind::NoSpace, "run 'compaction' and 'defrag', and then 'alarm disarm'"),
+    (StatusKind::Compacted, "use a later revision"),
+    (StatusKind::FutureRevision, "use an earlier revision"),
 ];
 
 pub(crate) fn describe(status: &Status) -> String {
@@ -32,8 +32,13 @@ pub(crate) fn describe(status: &Status) -> String {
         (None, DEADLINE_EXCEEDED) => format!("{DEADLINE_EXCEEDED}: {}", causes()),
         (None, _) => causes(),
     };
-    let by_text = || REMEDIES.iter().find(|(part, _)| cause.contains(part)).map(|found| found.1);
-    match by_text().or_else(|| remedy(kind?, main.is_some_and(has_tls))) {
+    let is_cause = |kind| match server_text {
+        Some(text) => StatusKind::of_message(text) == kind,
+        None if failures.is_empty() => StatusKind::of(status) == kind,
+        None => failures.iter().any(|failure| StatusKind::of_message(&failure.message) == kind),
+    };
+    let specific = REMEDIES.iter().find(|(kind, _)| is_cause(Some(*kind)));
+    match specific.map(|found| found.1).or_else(|| remedy(kind?, main.is_some_and(has_tls))) {
         Some(remedy) => format!("{cause}; {remedy}"),
         None => cause,
     }

@@ -3,21 +3,18 @@
 use std::error::Error;
 use std::fmt;
 
-use revd_client::{ConnectError, Status};
+use revd_client::{ConnectError, Status, StatusKind};
 
 use crate::diagnosis::describe;
+
+#[doc(hidden)]
+pub use crate::compat::says;
 
 /// The result of an operation.
 pub type Outcome<T = ()> = Result<T, Failure>;
 
 /// The first words of the client's names for operations that change nothing.
 const READ_VERBS: [&str; 7] = ["read", "list", "hash", "watch", "observe", "download", "log"];
-
-/// The rejection of a membership change, which has the status code of an uncertain outcome.
-const UNHEALTHY_CLUSTER: &str = "etcdserver: unhealthy cluster";
-
-/// A server can report this after it has applied the request.
-pub(crate) const NO_SPACE: &str = "database space exceeded";
 
 /// etcdctl's exit codes.
 pub mod code {
@@ -43,12 +40,14 @@ pub struct Failure {
     pub code: u8,
     /// One sentence with the cause and the remedy. If it is empty, nothing is printed.
     pub message: String,
+    /// The error of the API that has caused it, if any.
+    pub kind: Option<StatusKind>,
 }
 
 impl Failure {
     /// A failure with this exit code.
     pub fn new(code: u8, message: impl fmt::Display) -> Self {
-        Self { code, message: message.to_string() }
+        Self { code, message: message.to_string(), kind: None }
     }
 
     /// A failure with [`code::ERROR`].
@@ -63,7 +62,7 @@ impl Failure {
 
     /// Exits without a message, because the command has already reported the cause.
     pub const fn silent(code: u8) -> Self {
-        Self { code, message: String::new() }
+        Self { code, message: String::new(), kind: None }
     }
 
     /// Replaces the exit code.
@@ -73,19 +72,12 @@ impl Failure {
 
     /// Whether the cluster has rejected a write because its quota or its disk is full.
     pub fn is_out_of_space(&self) -> bool {
-        self.message.contains(NO_SPACE)
+        self.kind == Some(StatusKind::NoSpace)
     }
 
     /// Describes an error with its causes, omitting those that the text already contains.
     pub fn from_error(error: &(dyn Error + 'static)) -> Self {
-        let mut message = error.to_string();
-        for cause in std::iter::successors(error.source(), |error| (**error).source()) {
-            let cause = cause.to_string();
-            if !message.contains(&cause) {
-                message = format!("{message}: {cause}");
-            }
-        }
-        Self::error(message)
+        Self::error(revd_net::fields::causes(error))
     }
 }
 
@@ -108,15 +100,16 @@ impl From<revd_client::Error> for Failure {
         let revd_client::Error::Call { attempt, status } = &error else {
             return Self::error(error);
         };
-        // A response that is too large to receive follows the execution of its request.
-        let is_uncertain = error.is_uncertain() && status.message() != UNHEALTHY_CLUSTER
-            || status.message().contains("decoded message length too large");
+        // A rejected membership change has the code of an uncertain outcome.
+        let is_uncertain = error.is_uncertain() && !error.is(StatusKind::Unhealthy)
+            || error.is(StatusKind::ResponseTooLarge);
         let cause = describe(status);
-        Self::error(match attempt.split(' ').next().unwrap_or_default() {
+        let message = match attempt.split(' ').next().unwrap_or_default() {
             verb if !is_uncertain || READ_VERBS.contains(&verb) => cause,
             "" => format!("{cause}; if the request was a write, it may have been applied"),
             _ => format!("{cause}; the request to {attempt} may have been applied"),
-        })
+        };
+        Self { code: code::ERROR, message, kind: StatusKind::of(status) }
     }
 }
 
@@ -134,9 +127,11 @@ impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {
             // The user name is left out, because a mistyped one can contain the password.
-            ConnectError::LogIn { status, .. } => {
-                Self::new(code::BAD_CONNECTION, describe(&status))
-            }
+            ConnectError::LogIn { status, .. } => Self {
+                code: code::BAD_CONNECTION,
+                message: describe(&status),
+                kind: StatusKind::of(&status),
+            },
             ConnectError::NoEndpoint => {
                 let text = "--endpoints is empty; set it to a URL such as http://127.0.0.1:2379";
                 Self::new(code::BAD_CONNECTION, text)
@@ -148,14 +143,11 @@ impl From<ConnectError> for Failure {
     }
 }
 
-/// Whether the status of a failed call contains this text.
-pub fn says(error: &revd_client::Error, text: &str) -> bool {
-    error.status().is_some_and(|status| status.message().contains(text))
-}
-
 /// Whether the server or its gRPC library has rejected a request for its size.
 pub fn is_too_large(error: &revd_client::Error) -> bool {
-    says(error, "too large") || says(error, "larger than max")
+    error.is(StatusKind::RequestTooLarge)
+        || error.is(StatusKind::MessageTooLarge)
+        || error.is(StatusKind::ResponseTooLarge)
 }
 
 #[cfg(test)]
@@ -173,6 +165,14 @@ mod tests {
         assert!(is_uncertain("", "etcdserver: request timed out"));
         assert!(!is_uncertain("read a", "etcdserver: request timed out"));
         assert!(!is_uncertain("put a", "etcdserver: no leader"));
-        assert!(!is_uncertain("add a member", UNHEALTHY_CLUSTER));
+        assert!(!is_uncertain("add a member", "etcdserver: unhealthy cluster"));
+    }
+
+    #[test]
+    fn the_kind_comes_from_the_status_and_not_from_a_key() {
+        let text = "etcdserver: mvcc: database space exceeded";
+        assert!(Failure::from(Status::resource_exhausted(text)).is_out_of_space());
+        let (attempt, status) = (format!("put {text:?}"), Status::unavailable("gone"));
+        assert!(!Failure::from(revd_client::Error::Call { attempt, status }).is_out_of_space());
     }
 }

@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::failure::{Attempts, FailureKind, is_unexecuted};
 use crate::kv::Client;
 use crate::retry::Backoff;
+use crate::status_kind::AboveClientLimit;
 
 /// The metadata key that makes a member without a leader reject a call or close a stream.
 pub(crate) const HAS_LEADER: &str = "hasleader";
@@ -137,7 +138,9 @@ impl<C: Channel> Client<C> {
         if let Some(limit) = self.request_bytes_max.filter(|limit| message.encoded_len() > *limit) {
             let size = message.encoded_len();
             let text = format!("the request has {size} bytes, above the client's limit of {limit}");
-            return Err(Status::resource_exhausted(text));
+            let mut status = Status::resource_exhausted(text);
+            status.set_source(std::sync::Arc::new(AboveClientLimit));
+            return Err(status);
         }
         let limit = self.call_timeout();
         let deadline = Instant::now() + limit;

@@ -4,10 +4,7 @@ use bytes::Bytes;
 use tonic::{Code, Status};
 
 use crate::failure::{EndpointFailure, FailureKind, is_unexecuted};
-
-/// The error of a server whose users or roles changed during a call. It has not executed the
-/// request.
-pub(crate) const AUTH_REVISION_OLD: &str = "etcdserver: revision of auth store is old";
+use crate::status_kind::StatusKind;
 
 /// An error from a call, watch, session, lock or election.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -95,6 +92,12 @@ impl Error {
         self.status().and_then(FailureKind::of)
     }
 
+    /// Whether a call has failed with this error of the API.
+    #[must_use]
+    pub fn is(&self, kind: StatusKind) -> bool {
+        self.status().and_then(StatusKind::of) == Some(kind)
+    }
+
     /// Whether the call may have been executed despite the error. False if nothing was sent, or if
     /// the server rejected the request.
     #[must_use]
@@ -111,7 +114,7 @@ impl Error {
 
     /// Whether the call was rejected because users or roles changed concurrently.
     pub(crate) fn is_auth_revision_old(&self) -> bool {
-        self.status().is_some_and(|status| status.message() == AUTH_REVISION_OLD)
+        self.is(StatusKind::AuthOldRevision)
     }
 }
 

@@ -6,28 +6,7 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 
-use crate::error::AUTH_REVISION_OLD;
-
-/// The error of a member without a leader. It has not executed the request.
-pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
-
-/// The error of a learner for most methods. It has not executed the request.
-pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
-
-/// A rejected membership change, which has the code `Unknown`.
-const TOO_FEW_STARTED: &str =
-    "etcdserver: re-configuration failed due to not enough started members";
-
-/// The errors for a missing or outdated token. The server has not executed the request.
-const TOKEN_ERRORS: [&str; 6] = [
-    "etcdserver: user name is empty",
-    "etcdserver: invalid auth token",
-    AUTH_REVISION_OLD,
-    // The Maintenance service of etcd 3.4 returns its internal errors untranslated.
-    "auth: user name is empty",
-    "auth: invalid auth token",
-    "auth: revision in header is old",
-];
+use crate::status_kind::{StatusKind, UNTRANSLATED_DENIED};
 
 /// The cause of a failed call or login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -80,17 +59,14 @@ impl FailureKind {
     }
 
     fn of_response(status: &Status) -> Option<Self> {
-        Some(match (status.code(), status.message()) {
-            (Code::Unavailable, NO_LEADER) => Self::NoLeader,
-            (_, LEARNER) => Self::Learner,
-            (_, text) if is_token_error(status) && text.ends_with("user name is empty") => {
-                Self::CredentialsRequired
-            }
+        Some(match (status.code(), StatusKind::of(status)) {
+            (Code::Unavailable, Some(StatusKind::NoLeader)) => Self::NoLeader,
+            (_, Some(StatusKind::Learner)) => Self::Learner,
+            (_, Some(StatusKind::UserEmpty)) => Self::CredentialsRequired,
             _ if is_token_error(status) => Self::InvalidToken,
-            (_, text) if text.starts_with("etcdserver: authentication failed") => {
-                Self::WrongPassword
-            }
-            (Code::PermissionDenied, _) | (_, "auth: permission denied") => Self::PermissionDenied,
+            (_, Some(StatusKind::AuthFailed)) => Self::WrongPassword,
+            (Code::PermissionDenied, _) => Self::PermissionDenied,
+            _ if status.message() == UNTRANSLATED_DENIED => Self::PermissionDenied,
             (Code::DeadlineExceeded, _) => Self::Timeout,
             _ => return None,
         })
@@ -161,14 +137,15 @@ impl Attempts {
 
 /// Whether the server rejected the call because its token is missing or outdated.
 pub(crate) fn is_token_error(status: &Status) -> bool {
-    TOKEN_ERRORS.contains(&status.message())
+    use StatusKind::{AuthOldRevision, InvalidAuthToken, UserEmpty};
+    matches!(StatusKind::of(status), Some(UserEmpty | InvalidAuthToken | AuthOldRevision))
 }
 
 /// Whether it is known that no server has executed the request.
 pub(crate) fn is_unexecuted(status: &Status) -> bool {
     match Attempts::of(status) {
         Some(attempts) => !attempts.maybe_executed,
-        None if status.message() == TOO_FEW_STARTED => true,
+        None if StatusKind::of(status) == Some(StatusKind::TooFewStarted) => true,
         None => matches!(
             FailureKind::of_response(status),
             Some(FailureKind::NoLeader | FailureKind::Learner)

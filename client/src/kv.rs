@@ -10,7 +10,6 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::response_op::Response;
 use revd_api::mvccpb::KeyValue;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
 
 use crate::call::{Mode, Parts, StartingWatches, rpc};
 use crate::channel::Channel;
@@ -19,6 +18,7 @@ use crate::failure::FailureKind;
 use crate::keys::Keys;
 use crate::request;
 use crate::retry::Backoff;
+use crate::status_kind::StatusKind;
 use crate::txn::Txn;
 
 /// The default call timeout. It exceeds the 7 s after which a server times out a request.
@@ -93,8 +93,7 @@ impl<C: Channel> Client<C> {
 
     /// Whether this error means that the only server has stopped, so that retries are pointless.
     pub(crate) fn is_final(&self, error: &Error) -> bool {
-        let has_stopped = |status: &Status| status.message() == "etcdserver: server stopped";
-        self.has_one_server && error.status().is_some_and(has_stopped)
+        self.has_one_server && error.is(StatusKind::Stopped)
     }
 
     /// The channel, which the generated clients of `revd_api` accept, too.

@@ -57,6 +57,7 @@ mod scripted;
 mod session;
 #[cfg(test)]
 mod simulation;
+mod status_kind;
 #[cfg(test)]
 mod testbed;
 #[cfg(test)]
@@ -84,6 +85,7 @@ pub use kv::{Client, Listed};
 pub use lock::Lock;
 pub use maintenance::Snapshot;
 pub use session::Session;
+pub use status_kind::StatusKind;
 pub use txn::{Operation, Txn, is_created_at, is_value};
 pub use watch::{Changes, Notification, Watch};
 

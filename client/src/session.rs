@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::kv::Client;
 use crate::planted::{Bug, planted};
 use crate::queue::{Place, Queue};
+use crate::status_kind::StatusKind;
 
 /// A lease is renewed after a third of its TTL, so two renewals may time out.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -242,11 +243,10 @@ impl<C: Channel> Session<C> {
     /// Turns "lease not found" into [`Error::LeaseEnded`]. A call can get that error first, because
     /// a revoked lease looks alive until its next renewal.
     pub(crate) fn map_lease_error(&self, error: Error) -> Error {
-        match error.status().map(tonic::Status::message) {
-            Some("etcdserver: requested lease not found") => {
-                Error::LeaseEnded { lease: self.lease }
-            }
-            _ => error,
+        if error.is(StatusKind::LeaseNotFound) {
+            Error::LeaseEnded { lease: self.lease }
+        } else {
+            error
         }
     }
 

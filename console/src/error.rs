@@ -1,7 +1,7 @@
 //! Why a call fails, in the terms that the pages distinguish.
 
 use http::StatusCode;
-use revd_client::FailureKind;
+use revd_client::StatusKind;
 use tonic::{Code, Status};
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -52,33 +52,43 @@ impl Kind {
     }
 }
 
-/// A part of an etcd error, and what a user of the console can do about it.
-const REMEDIES: [(&str, Kind, &str); 11] = [
-    ("permission denied", Kind::Denied, "log in as a user whose roles allow this"),
-    ("authentication failed", Kind::Login, "check both"),
+/// An error of the API, and what a user of the console can do about it.
+const REMEDIES: [(StatusKind, Kind, &str); 12] = [
+    (StatusKind::PermissionDenied, Kind::Denied, "log in as a user whose roles allow this"),
+    (StatusKind::AuthFailed, Kind::Login, "check both"),
+    (StatusKind::NoPasswordUser, Kind::Login, "check both"),
     (
-        "has been compacted",
+        StatusKind::Compacted,
         Kind::Compacted,
         "choose a later revision, or use revctl with an archive",
     ),
-    ("future revision", Kind::Invalid, "choose an earlier revision"),
-    ("no leader", Kind::Unavailable, "this needs a quorum; see the overview"),
-    ("space exceeded", Kind::Failed, "the overview says how to free space"),
-    ("is too large", Kind::Invalid, "use a smaller value, or raise `--max-request-bytes`"),
-    ("larger than max", Kind::Invalid, "use a smaller value, or raise `--max-request-bytes`"),
-    ("supported for learner", Kind::Failed, "use the console of a voting member"),
-    ("in sync with leader", Kind::Failed, "start the learner, and wait until its lag is 0"),
-    ("unhealthy cluster", Kind::Failed, "wait until the other members have been up for 5 s"),
+    (StatusKind::FutureRevision, Kind::Invalid, "choose an earlier revision"),
+    (StatusKind::NoLeader, Kind::Unavailable, "this needs a quorum; see the overview"),
+    (StatusKind::NoSpace, Kind::Failed, "the overview says how to free space"),
+    (
+        StatusKind::RequestTooLarge,
+        Kind::Invalid,
+        "use a smaller value, or raise `--max-request-bytes`",
+    ),
+    (
+        StatusKind::MessageTooLarge,
+        Kind::Invalid,
+        "use a smaller value, or raise `--max-request-bytes`",
+    ),
+    (StatusKind::Learner, Kind::Failed, "use the console of a voting member"),
+    (StatusKind::LearnerNotReady, Kind::Failed, "start the learner, and wait until its lag is 0"),
+    (StatusKind::Unhealthy, Kind::Failed, "wait until the other members have been up for 5 s"),
 ];
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         let text = status.message().trim_start_matches("etcdserver: ").trim_start_matches("mvcc: ");
-        if let Some((_, kind, remedy)) = REMEDIES.iter().find(|known| text.contains(known.0)) {
+        let cause = StatusKind::of(&status);
+        if let Some((_, kind, remedy)) = REMEDIES.iter().find(|known| cause == Some(known.0)) {
             return kind.error(format!("{text}; {remedy}"));
         }
         let kind = match status.code() {
-            _ if FailureKind::of(&status) == Some(FailureKind::CredentialsRequired) => Kind::Login,
+            _ if cause == Some(StatusKind::UserEmpty) => Kind::Login,
             Code::Unauthenticated => Kind::Login,
             Code::PermissionDenied => Kind::Denied,
             Code::InvalidArgument => Kind::Invalid,
@@ -118,9 +128,8 @@ impl From<tokio::task::JoinError> for Error {
 impl Error {
     pub(crate) fn of_write(error: revd_client::Error) -> Self {
         // A server can report a lack of space after it has applied the request.
-        let says = |text| revd_admin::failure::says(&error, text);
-        let is_uncertain =
-            (error.is_uncertain() && !says("unhealthy cluster")) || says("space exceeded");
+        let is_uncertain = (error.is_uncertain() && !error.is(StatusKind::Unhealthy))
+            || error.is(StatusKind::NoSpace);
         match Self::from(error) {
             Self { message, .. } if is_uncertain => Kind::Uncertain.error(format!(
                 "{message}; the change may have been applied, so reload before you retry"

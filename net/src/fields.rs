@@ -31,11 +31,11 @@ pub fn truncated(text: &str, bytes_max: usize) -> Cow<'_, str> {
 }
 
 /// Formats an error and its source chain, separated by colons. A cause that the text already
-/// contains is not repeated.
+/// contains is not repeated, and neither is a rustls error, which this crate explains.
 pub fn causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
-    while let Some(cause) = next {
+    while let Some(cause) = next.filter(|cause| !cause.is::<rustls::Error>()) {
         let more = cause.to_string();
         if !text.contains(&more) {
             text = format!("{text}: {more}");

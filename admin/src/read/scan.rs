@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_client::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
-use revd_client::{Channel, Client, Code, Error, KeyValue, Keys, Parts};
+use revd_client::{Channel, Client, Code, Error, KeyValue, Keys, Parts, StatusKind};
 
 use super::Limits;
 use super::window::Window;
@@ -41,7 +41,7 @@ pub struct Scan<C> {
 }
 
 pub(crate) fn is_compacted(error: &Error) -> bool {
-    error.status().is_some_and(|status| status.message().ends_with("has been compacted"))
+    error.is(StatusKind::Compacted)
 }
 
 /// Whether a request for a smaller response may succeed.

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_client::etcdserverpb::RangeRequest;
-use revd_client::{Channel, Client, Code, Error, KeyValue, Txn, request};
+use revd_client::{Channel, Client, Code, Error, KeyValue, StatusKind, Txn, request};
 
 use super::Revisions;
 use super::step::Step;
-use crate::failure::{Failure, NO_SPACE, Outcome, code, is_too_large, says};
+use crate::failure::{Failure, Outcome, code, is_too_large};
 use crate::read::scan::decode;
 use crate::text::quote;
 
@@ -122,7 +122,8 @@ impl<'a, C: Channel> Writer<'a, C> {
                 break;
             }
         }
-        Failure::error(format!("{what}: {}", Failure::from(error)))
+        let cause = Failure::from(error);
+        Failure { message: format!("{what}: {cause}"), ..cause }
     }
 
     /// Shows whether the server rejects a step. It writes nothing, because no key has this guard.
@@ -141,7 +142,7 @@ impl<'a, C: Channel> Writer<'a, C> {
                 self.report().done += steps.len() as u64;
                 Ok(true)
             }
-            Err(error) if says(&error, "too many operations") => {
+            Err(error) if error.is(StatusKind::TooManyOps) => {
                 self.keys_max.fetch_min(steps.len() - 1, Relaxed);
                 Ok(false)
             }
@@ -213,8 +214,8 @@ impl<'a, C: Channel> Writer<'a, C> {
                 Err(error) => error,
             };
             attempts += 1;
-            is_uncertain |= error.is_uncertain() || says(&error, NO_SPACE);
-            let is_transient = error.is_transient() || says(&error, "too many requests");
+            is_uncertain |= error.is_uncertain() || error.is(StatusKind::NoSpace);
+            let is_transient = error.is_transient() || error.is(StatusKind::TooManyRequests);
             if !is_transient || attempts == ATTEMPTS_MAX || self.is_cancelled.load(Relaxed) {
                 return (Err(error), is_uncertain);
             }
@@ -260,7 +261,7 @@ async fn read_key(
 }
 
 fn exceeds_size_limit(error: &Error) -> bool {
-    is_too_large(error) || says(error, "above the client's limit")
+    is_too_large(error) || error.is(StatusKind::AboveClientLimit)
 }
 
 fn is_denied(error: &Error) -> bool {

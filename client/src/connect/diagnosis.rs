@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io::{self, ErrorKind};
 
+use rustls::InvalidMessage::InvalidContentType;
 use rustls::{AlertDescription as Alert, CertificateError};
 
 use crate::failure::FailureKind as Kind;
@@ -12,8 +13,7 @@ use crate::failure::FailureKind as Kind;
 pub(super) type Diagnosis = (Kind, String);
 
 /// Phrases that identify TLS errors which a custom connector reports only as text. They are the
-/// wording of Go and of rustls. revd-net uses Go's wording (`tls/rejection.rs`, `tls/verifier.rs`),
-/// so keep the two in sync.
+/// wording of Go and of rustls.
 const PHRASES: [(&str, Kind); 11] = [
     ("unknown authority", Kind::UnknownAuthority),
     ("UnknownIssuer", Kind::UnknownAuthority),
@@ -31,6 +31,8 @@ const PHRASES: [(&str, Kind); 11] = [
 /// Formats an error and its source chain, without consecutive duplicates.
 pub(super) fn causes(error: &(dyn Error + 'static)) -> String {
     let all = std::iter::successors(Some(error), |error| (**error).source());
+    // An error with a rustls error as its source is an explanation of that error.
+    let all = all.take_while(|error| !error.is::<rustls::Error>());
     let mut texts: Vec<String> = all.map(ToString::to_string).collect();
     texts.dedup();
     texts.join(": ")
@@ -46,7 +48,7 @@ fn with_remedy(kind: Kind, text: &str) -> Diagnosis {
         Kind::WrongScheme => "if the server does not use TLS, use http:// in the endpoint URL",
         _ => return (kind, text.to_owned()),
     };
-    // Add nothing if the connector has already suggested a remedy, as revd-net does.
+    // Add nothing if the connector has already suggested a remedy.
     if text.contains("tls: ") && text.contains([';', '(']) || text.contains("http://") {
         return (kind, text.to_owned());
     }
@@ -101,6 +103,16 @@ pub(super) fn of_preface(first: u8) -> Result<(), Diagnosis> {
 }
 
 fn of_tls(error: &io::Error) -> Option<Diagnosis> {
+    // The connector has explained the error in its own words, as revd-net does.
+    if let Some(tls) = error.source().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
+        let kind = match tls {
+            // These have several causes, which only the explanation tells apart.
+            rustls::Error::InvalidCertificate(CertificateError::BadSignature) => Kind::Tls,
+            rustls::Error::InvalidMessage(why) if *why != InvalidContentType => Kind::Tls,
+            _ => of_rustls(tls).0,
+        };
+        return Some((kind, error.to_string()));
+    }
     let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
         let text = causes(error);
         let lower = text.to_lowercase();
@@ -108,6 +120,10 @@ fn of_tls(error: &io::Error) -> Option<Diagnosis> {
         let other = (error.kind() == ErrorKind::InvalidData).then_some(Kind::Tls);
         return phrase.map(|(_, kind)| *kind).or(other).map(|kind| with_remedy(kind, &text));
     };
+    Some(of_rustls(tls))
+}
+
+fn of_rustls(tls: &rustls::Error) -> Diagnosis {
     let (kind, text) = match tls {
         // If the issuer has the name of a trusted CA but a different key, the signature check
         // fails.
@@ -116,7 +132,7 @@ fn of_tls(error: &io::Error) -> Option<Diagnosis> {
         ) => (Kind::UnknownAuthority, "the server certificate is signed by an unknown authority"),
         rustls::Error::InvalidCertificate(why) => {
             let text = format!("the server certificate is invalid: {why}");
-            return Some((Kind::InvalidServerCertificate, text));
+            return (Kind::InvalidServerCertificate, text);
         }
         rustls::Error::AlertReceived(Alert::CertificateRequired) => {
             (Kind::ClientCertificateRequired, "the server requires a client certificate")
@@ -132,7 +148,22 @@ fn of_tls(error: &io::Error) -> Option<Diagnosis> {
             | Alert::UnsupportedCertificate,
         ) => (Kind::ClientCertificateRejected, "the client certificate is rejected or missing"),
         rustls::Error::InvalidMessage(_) => (Kind::WrongScheme, "the response is not TLS"),
-        other => return Some((Kind::Tls, format!("the TLS handshake failed: {other}"))),
+        other => return (Kind::Tls, format!("the TLS handshake failed: {other}")),
     };
-    Some(with_remedy(kind, text))
+    with_remedy(kind, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_explained_error_has_the_kind_of_its_source_and_keeps_its_text() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("any words")]
+        struct Explained(#[source] rustls::Error);
+        let error = io::Error::other(Explained(CertificateError::UnknownIssuer.into()));
+        assert_eq!(of_dial(&error, true), (Kind::UnknownAuthority, "any words".to_owned()));
+        assert_eq!(causes(&error), "any words");
+    }
 }

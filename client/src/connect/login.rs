@@ -12,9 +12,7 @@ use super::Connection;
 use super::endpoints::Endpoints;
 use crate::call::timed_out;
 use crate::kv::Client;
-
-/// While authentication is disabled, calls need no token.
-const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+use crate::status_kind::StatusKind;
 
 /// The timeout of a login, in addition to one connect timeout for each endpoint. It is the request
 /// timeout of a server with default settings.
@@ -65,7 +63,7 @@ impl Login {
                 let invalid = || Status::internal("the server's token is not a valid header value");
                 Some(token_header(&response.token).ok_or_else(invalid)?)
             }
-            Err(status) if status.message() == NOT_ENABLED => None,
+            Err(status) if StatusKind::of(&status) == Some(StatusKind::AuthNotEnabled) => None,
             Err(status) => return Err(status),
         };
         *self.token.write() = token;

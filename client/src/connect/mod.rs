@@ -205,8 +205,8 @@ impl Connection {
     /// Like [`Connection::open`], with a custom connector. `dial` receives the URL of an endpoint,
     /// and is responsible for TLS. The connect timeout applies to it.
     ///
-    /// For a precise [`FailureKind`], its errors should wrap a `rustls::Error`, or describe TLS
-    /// failures in Go's wording, as etcd does.
+    /// For a precise [`FailureKind`], its errors should wrap a `rustls::Error`, have one as their
+    /// source, or describe TLS failures in Go's wording, as etcd does.
     ///
     /// # Errors
     /// [`ConnectError`].

@@ -15,12 +15,13 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::endpoints::{Endpoint, Endpoints};
+use crate::status_kind::StatusKind;
 
 /// Whether this status indicates a failed endpoint, so that another one may succeed.
 pub(super) fn is_endpoint_failure(status: &Status) -> bool {
     // A removed etcd member returns the error of its Raft library.
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
-        || status.message() == "raft: stopped"
+        || StatusKind::of(status) == Some(StatusKind::RaftStopped)
 }
 
 /// The start of a response: its headers, and optionally its first frame.

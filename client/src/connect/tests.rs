@@ -17,8 +17,8 @@ use revd_server::{Config, Server};
 use tonic::Code;
 
 use super::*;
-use crate::failure::LEARNER;
 use crate::scripted::{self, Reply};
+use crate::status_kind::LEARNER;
 
 mod failures;
 

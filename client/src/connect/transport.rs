@@ -24,8 +24,9 @@ use super::diagnosis::{self, Diagnosis, causes};
 use super::dial::{Address, Connector, Io};
 use super::response::Reply;
 use crate::call::HAS_LEADER;
-use crate::failure::{FailureKind, NO_LEADER};
+use crate::failure::FailureKind;
 use crate::planted::{Bug, planted};
+use crate::status_kind::NO_LEADER;
 
 /// The connection window is the maximum, so flow control applies only per stream. Otherwise a few
 /// unread responses would block all others.

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use revd_admin::history::LiveSource;
 use revd_admin::undo::{self, Action, Goal, Plan, Request};
-use revd_client::Keys;
+use revd_client::{Keys, StatusKind};
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -95,7 +95,7 @@ pub(super) async fn apply(context: &Context) -> Result<Value> {
              `revctl undo --snapshot FILE`"
                 .to_owned(),
         ),
-        Err(failure) if is_unchanged && failure.message.contains("permission denied") => {
+        Err(failure) if is_unchanged && failure.kind == Some(StatusKind::PermissionDenied) => {
             return Err(Kind::Denied.error(failure.message));
         }
         Err(failure) => Some(format!("{failure}; plan the undo again to see what is left")),

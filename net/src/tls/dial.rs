@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::context::TlsContext;
-use super::rejection::{explain, is_disconnect};
+use super::rejection::{explain, is_disconnect, with_text};
 use super::{HANDSHAKE, timed_out};
 use crate::connection::Connection;
 use crate::socket::Socket;
@@ -102,7 +102,7 @@ impl Dialler {
                 }
                 None => explain(&error),
             };
-            io::Error::new(error.kind(), format!("TLS handshake with {url} failed: {why}"))
+            with_text(&error, format!("TLS handshake with {url} failed: {why}"))
         })?;
         Ok(Connection::secure(stream.into(), None))
     }

@@ -1,8 +1,7 @@
 //! Logs rejected connections, and explains TLS errors.
 //!
-//! Each text starts with etcd's wording, because operators search for it. revd-client classifies
-//! these errors by that wording, too (`PHRASES` in its `connect/diagnosis.rs`), so keep the two in
-//! sync.
+//! Each text starts with etcd's wording, because operators search for it. The rustls error stays
+//! available as the source, so that callers can classify it.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -59,11 +58,24 @@ impl Attempt {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+struct Explained {
+    text: String,
+    source: Option<Error>,
+}
+
+/// Replaces the text of an error, and keeps its kind and its rustls error.
+pub(super) fn with_text(error: &io::Error, text: String) -> io::Error {
+    let source = error.get_ref().and_then(|inner| inner.downcast_ref()).cloned();
+    io::Error::new(error.kind(), Explained { text, source })
+}
+
 /// Replaces a rustls error with its explanation. Reads need this, because with TLS 1.3 a client
 /// learns only at its first read that the server rejected its certificate.
 pub(crate) fn explained(error: io::Error) -> io::Error {
     match error.get_ref() {
-        Some(inner) if inner.is::<Error>() => io::Error::new(error.kind(), explain(&error)),
+        Some(inner) if inner.is::<Error>() => with_text(&error, explain(&error)),
         // The text of rustls is a link to its manual.
         Some(_) if error.kind() == ErrorKind::UnexpectedEof => {
             io::Error::new(error.kind(), "the other side closed the connection")
@@ -188,7 +200,10 @@ mod tests {
             (Error::AlertReceived(Alert::BadRecordMac), "remote error: tls: bad record mac"),
             (PeerIncompatible::NoCipherSuitesInCommon.into(), "tls: no cipher suite supported"),
         ] {
-            let text = explained(io::Error::new(ErrorKind::InvalidData, error)).to_string();
+            let error = explained(io::Error::new(ErrorKind::InvalidData, error));
+            assert!(std::error::Error::source(&error).unwrap().is::<Error>());
+            let text = error.to_string();
+            assert_eq!(crate::fields::causes(&error), text);
             assert!(text.starts_with(start), "{text}");
         }
     }

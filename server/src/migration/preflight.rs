@@ -7,6 +7,7 @@ use revd_api::etcdserverpb::alarm_request::AlarmAction;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::request_op::Request;
 use revd_api::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use revd_client::StatusKind;
 use tonic::Code;
 
 use super::Error;
@@ -112,8 +113,10 @@ impl Limit {
         match result {
             Err(Error::Source { status, .. })
                 if status.code() == Code::ResourceExhausted
-                    || status.message().contains("too many operations")
-                    || status.message().contains("too large") =>
+                    || matches!(
+                        StatusKind::of(&status),
+                        Some(StatusKind::TooManyOps | StatusKind::RequestTooLarge)
+                    ) =>
             {
                 Ok(false)
             }

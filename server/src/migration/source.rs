@@ -12,7 +12,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::{self as pb, AlarmType, RangeRequest, ResponseHeader};
-use revd_client::{Connection, Options};
+use revd_client::{Connection, Options, StatusKind};
 use revd_disk::{Access, Disk, Open, Real};
 use revd_etcd::follow::Snapshot;
 use revd_net::tls::TlsContext;
@@ -210,7 +210,7 @@ impl Source {
         {
             Ok(_) => Ok(false),
             Err(Error::Source { status, .. }) if status.code() == Code::OutOfRange => {
-                Ok(status.message().contains("compacted"))
+                Ok(StatusKind::of(&status) == Some(StatusKind::Compacted))
             }
             Err(error) => Err(error),
         };

@@ -57,7 +57,7 @@ fn verify<'a>(key: &Key, direction: u8, body: &'a [u8]) -> Option<(u64, &'a [u8]
 pub(super) struct Round {
     pub(super) responses: Vec<Report>,
     /// Each URL that gave no response, and why.
-    failures: Vec<(String, String)>,
+    failures: Vec<(String, Reason)>,
 }
 
 impl Round {
@@ -65,8 +65,8 @@ impl Round {
     pub(super) fn explain(&self, mut reason: Reason) -> Reason {
         if !reason.needs_operator {
             for (url, why) in self.failures.iter().take(FAILURES_MAX) {
-                reason.text += &format!(" ({url}: {})", truncate(why, FAILURE_BYTES_MAX));
-                reason.needs_operator |= why == OTHER_SECRET;
+                reason.text += &format!(" ({url}: {})", truncate(&why.text, FAILURE_BYTES_MAX));
+                reason.needs_operator |= why.needs_operator;
             }
         }
         reason
@@ -152,7 +152,8 @@ impl Participant {
         let urls = urls.into_iter().filter(|url| seen.insert(url.clone())).take(URLS_MAX);
         let requests = urls.map(async |url| {
             let request = tokio::time::timeout(self.timeout(), request(dialler, &url, &key, &own));
-            let outcome = request.await.unwrap_or_else(|_| Err("the request timed out".to_owned()));
+            let late = |_| Err(Reason::waiting("the request timed out".to_owned()));
+            let outcome = request.await.unwrap_or_else(late);
             (url, outcome)
         });
         for (url, outcome) in futures_util::future::join_all(requests).await {
@@ -165,26 +166,27 @@ impl Participant {
     }
 }
 
-async fn request(dialler: &Dialler, url: &str, key: &Key, own: &Report) -> Result<Report, String> {
+async fn request(dialler: &Dialler, url: &str, key: &Key, own: &Report) -> Result<Report, Reason> {
     let nonce = random();
     let response = rpc::request(dialler, url, sign(key, REQUEST, nonce, own)).await;
     let response = response.map_err(|error| match error {
-        PeerRpcError::Unreachable(why) | PeerRpcError::Unanswered(why) => why,
-        other => other.to_string(),
+        PeerRpcError::Unreachable(why) | PeerRpcError::Unanswered(why) => Reason::waiting(why),
+        other => Reason::waiting(other.to_string()),
     })?;
     let why = match response.status() {
         StatusCode::OK => match verify(key, RESPONSE, response.body()) {
-            Some((echo, report)) if echo == nonce => {
-                return Report::decode(report).ok_or_else(|| "its report is unreadable".to_owned());
-            }
+            Some((echo, report)) if echo == nonce => match Report::decode(report) {
+                Some(report) => return Ok(report),
+                None => "its report is unreadable",
+            },
             _ => "its response has a wrong signature",
         },
-        StatusCode::FORBIDDEN => OTHER_SECRET,
+        StatusCode::FORBIDDEN => return Err(Reason::blocked(OTHER_SECRET.to_owned())),
         StatusCode::NOT_FOUND => "it is not the peer port of a revd member with --cluster-peers",
         StatusCode::SERVICE_UNAVAILABLE => "it is starting, or cannot read its size or its secret",
-        other => return Err(format!("it responds with {other}")),
+        other => &format!("it responds with {other}"),
     };
-    Err(why.to_owned())
+    Err(Reason::waiting(why.to_owned()))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::failure::NO_LEADER;
+use crate::status_kind::NO_LEADER;
 use crate::testbed::{Cluster, Connector, TEST_TIMEOUT, certificates};
 use crate::{EndpointFailure, FailureKind as Kind};
 

@@ -5,7 +5,7 @@ mod role;
 mod user;
 
 use revd_api::etcdserverpb::{AuthUserAddResponse, ResponseHeader};
-use revd_client::{Client, Connection};
+use revd_client::{Client, Connection, StatusKind};
 
 use super::cluster::arguments::Surplus;
 use crate::context::Context;
@@ -14,10 +14,6 @@ use crate::output::{Format, Output};
 
 /// The name of the administrator's user and role.
 const ROOT: &str = "root";
-
-const ROOT_LACKS_ROLE: &str = "etcdserver: root user does not have root role";
-const ROOT_IS_MISSING: &str = "etcdserver: root user does not exist";
-const ROLE_EXISTS: &str = "etcdserver: role name already exists";
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -86,25 +82,20 @@ impl Auth {
 
 async fn enable(client: &Client<Connection>) -> Outcome {
     let Err(error) = client.auth_enable().await else { return Ok(()) };
-    if has_message(&error, ROOT_IS_MISSING) {
-        return Err(Failure::error(format!("{ROOT_IS_MISSING}; run `revctl user add root` first")));
+    let text = error.status().map(|status| status.message().to_owned()).unwrap_or_default();
+    if error.is(StatusKind::RootUserMissing) {
+        return Err(Failure::error(format!("{text}; run `revctl user add root` first")));
     }
-    if !has_message(&error, ROOT_LACKS_ROLE) {
+    if !error.is(StatusKind::RootRoleMissing) {
         return Err(error.into());
     }
-    client.role_add(ROOT).await.map_err(|error| match has_message(&error, ROLE_EXISTS) {
-        true => Failure::error(format!(
-            "{ROOT_LACKS_ROLE}; run `revctl user grant-role root root` first"
-        )),
+    client.role_add(ROOT).await.map_err(|error| match error.is(StatusKind::RoleExists) {
+        true => Failure::error(format!("{text}; run `revctl user grant-role root root` first")),
         false => error.into(),
     })?;
     client.user_grant_role(ROOT, ROOT).await?;
     client.auth_enable().await?;
     Ok(())
-}
-
-fn has_message(error: &revd_client::Error, message: &str) -> bool {
-    error.status().is_some_and(|status| status.message() == message)
 }
 
 /// Prints the response to a change of a user or role.

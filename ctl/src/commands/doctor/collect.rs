@@ -11,7 +11,7 @@ use revd_admin::doctor::{
     ClockOffset, Cluster, Contact, Member, Metrics, Observed, Progress, address,
 };
 use revd_api::etcdserverpb as pb;
-use revd_client::{Client, Connection, EndpointFailure, FailureKind, Options};
+use revd_client::{Client, Connection, EndpointFailure, FailureKind, Options, StatusKind};
 use revd_net::fields::redact;
 use revd_net::tls::Dialler;
 use serde_json::Value;
@@ -25,8 +25,6 @@ use crate::globals::Globals;
 
 /// How often [`observe`] reports a finished step.
 pub(super) const STEPS: u64 = 5;
-
-const WRONG_PASSWORD: &str = "etcdserver: authentication failed";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -117,7 +115,7 @@ impl Collector {
         trusted.retain(|url| may_have_credentials(url, &endpoints));
         let login = match timeout(limit, target.connect(&trusted)).await {
             // The caller's mistake must not pass for an examination with a few gaps.
-            Ok(Err(failure)) if failure.message.contains(WRONG_PASSWORD) => {
+            Ok(Err(failure)) if failure.kind == Some(StatusKind::AuthFailed) => {
                 let remedy = "or omit --user for the checks that need no login";
                 return Err(Failure::new(failure.code, format!("{failure}, {remedy}")));
             }
@@ -365,7 +363,7 @@ impl Collector {
         let hash = match client.hash_kv(revision).await {
             Ok(hash) => Ok(pb::HashKvResponse { hash_revision: revision, ..hash }),
             // etcd 3.4 and 3.5 hash the compacted revision only under the name "current".
-            Err(error) if error.to_string().contains("has been compacted") => {
+            Err(error) if error.is(StatusKind::Compacted) => {
                 client.hash_kv(0).await.map(|hash| match (hash.hash_revision, hash.header) {
                     (0, Some(header)) => {
                         pb::HashKvResponse { hash_revision: header.revision, ..hash }

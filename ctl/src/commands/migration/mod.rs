@@ -4,7 +4,7 @@ pub mod operations;
 
 use std::ffi::OsString;
 
-use revd_client::{Connection, Status};
+use revd_client::{Connection, Status, StatusKind};
 
 use self::operations::{AnyError, Cluster, CutoverFlags, User};
 use crate::connect::Target;
@@ -102,10 +102,12 @@ impl Cluster for Target {
         Ok(target.connect(endpoints).await?)
     }
 
-    /// A `Failure` has only a message, so this recognizes the one cause that is the same on all
-    /// members.
+    /// Only wrong credentials are the same on all members.
     fn unavailability(error: &AnyError) -> Option<String> {
-        Some(error.to_string()).filter(|message| !message.contains("password"))
+        match error.downcast_ref::<Failure>().and_then(|failure| failure.kind) {
+            Some(StatusKind::AuthFailed | StatusKind::NoPasswordUser) => None,
+            _ => Some(error.to_string()),
+        }
     }
 
     fn describe(status: Status) -> AnyError {

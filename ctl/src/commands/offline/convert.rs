@@ -23,7 +23,7 @@ use revd_replica::recovery::stopped::{self, Stopped};
 use revd_replica::{Identity, Member};
 use revd_wal::End;
 
-use super::input::{Input, Kind, Work};
+use super::input::{Input, Kind, Work, reworded};
 use crate::output::terminal::note;
 
 const CHUNK_BYTES: usize = 1 << 20;
@@ -81,14 +81,19 @@ impl Input {
     }
 
     /// Describes an error with the paths that the operator knows, instead of those in the copy.
-    pub(super) fn in_original(&self, copy: &Path, error: &revd_replica::OpenError) -> String {
-        match &self.kind {
+    pub(super) fn in_original(
+        &self,
+        copy: &Path,
+        error: &revd_replica::OpenError,
+    ) -> std::io::Error {
+        let text = match &self.kind {
             Kind::RevdDirectory { state } => {
                 let original = format!("the temporary copy of {}", state.display());
                 error.to_string().replace(&*copy.to_string_lossy(), &original)
             }
             _ => error.to_string(),
-        }
+        };
+        reworded(error, text)
     }
 }
 
@@ -118,7 +123,7 @@ fn copy_member(state: &Path, copy: &Path) -> Work {
         let copied = File::open(&from)
             .and_then(|mut original| std::io::copy(&mut original, &mut File::create(&to)?));
         copied.map_err(|error| {
-            format!("cannot copy {} to {}: {error}", from.display(), to.display())
+            reworded(&error, format!("cannot copy {} to {}: {error}", from.display(), to.display()))
         })?;
     }
     Ok(())
@@ -135,7 +140,8 @@ pub(super) fn database_of(member: &mut Stopped, scratch: &Path) -> Work<Database
 pub(super) fn write_snapshot(member: &mut Stopped, own_form: bool, file: &mut File) -> Work {
     let source = member.machine.backup()?.ok_or("the member cannot create a snapshot")?;
     let mut write = |chunk: Vec<u8>| {
-        file.write_all(&chunk).map_err(|error| format!("cannot write the snapshot: {error}"))
+        file.write_all(&chunk)
+            .map_err(|error| reworded(&error, format!("cannot write the snapshot: {error}")))
     };
     if own_form {
         let mut stream = source.stream();

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Real};
 use revd_etcd::Directory;
-use rustix::io::Errno;
 use tempfile::TempDir;
 
 use crate::context::interruption;
@@ -122,7 +121,7 @@ impl Input {
         result.map_err(|error| {
             let mut cause = Failure::from_error(&*error).to_string();
             let is_write = matches!(error.downcast_ref(), Some(revd_etcd::Error::Write(_)));
-            if has_scratch && (is_write || reports_full_disk(&cause)) {
+            if has_scratch && (is_write || is_disk_full(&*error)) {
                 cause = format!(
                     "{cause}; it is converted in {}, so free space there or set TMPDIR",
                     std::env::temp_dir().display()
@@ -135,10 +134,19 @@ impl Input {
 
 pub(super) struct Scratch(Option<TempDir>);
 
-/// Examines the text, because many errors keep only the text of their cause.
-fn reports_full_disk(message: &str) -> bool {
-    let errors = [Errno::NOSPC, Errno::DQUOT, Errno::FBIG];
-    errors.into_iter().any(|errno| message.contains(&io::Error::from(errno).to_string()))
+fn is_disk_full(error: &(dyn Error + 'static)) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    std::iter::successors(Some(error), |&error| error.source()).any(|cause| {
+        let kind = cause.downcast_ref().map(io::Error::kind);
+        matches!(kind, Some(StorageFull | QuotaExceeded | FileTooLarge))
+            || matches!(cause.downcast_ref(), Some(revd_mvcc::Fatal::Full { .. }))
+    })
+}
+
+/// Replaces the text of an error, and keeps whether it reports a full disk.
+pub(super) fn reworded(error: &(dyn Error + 'static), text: String) -> io::Error {
+    let kind = if is_disk_full(error) { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+    io::Error::new(kind, text)
 }
 
 /// Runs blocking work on a thread. A signal ends the wait, so that the caller's temporary files are
@@ -227,5 +235,18 @@ fn directory_kind(root: &Path, wal_dir: Option<&Path>) -> Work<Kind> {
                 .into())
         }
         _ => Err("it has the files of two members; start revd on it to see how to keep one".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_recognized_through_wrappers_and_not_by_its_text() {
+        let full = io::Error::from(rustix::io::Errno::NOSPC);
+        assert!(!is_disk_full(&io::Error::other(full.to_string())));
+        let full = revd_disk::Error::from_io(revd_disk::Operation::Write, Path::new("f"), full);
+        assert!(is_disk_full(&reworded(&revd_replica::OpenError::from(full), String::new())));
     }
 }

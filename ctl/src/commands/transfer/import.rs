@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use futures_util::FutureExt;
-use revd_client::{Client, Connection, Error, Txn, request};
+use revd_client::{Client, Connection, Error, StatusKind, Txn, request};
 use serde_json::json;
 
 use super::counted;
 use super::input::{Input, Put, Selection};
 use crate::context::{Context, interruption};
-use crate::failure::{Failure, Outcome, code, is_too_large, says};
+use crate::failure::{Failure, Outcome, code, is_too_large};
 use crate::output::Format;
 use crate::output::terminal::{Unit, progress};
 use crate::output::text::size;
@@ -119,7 +119,7 @@ async fn write(client: &Client<Connection>, input: Input) -> Outcome {
                 written += length;
                 bar.inc(length as u64);
             }
-            Err(error) if length > 1 && says(&error, "too many operations") => {
+            Err(error) if length > 1 && error.is(StatusKind::TooManyOps) => {
                 batches.keys_max = length / 2;
             }
             Err(error) if length > 1 && is_too_large(&error) => {
@@ -150,7 +150,7 @@ fn explain(error: Error, batch: &[Put]) -> String {
         _ => format!("line {}", batch.first().map_or(0, |put| put.line)),
     };
     // A server can report a full quota after it has applied the request.
-    let outcome = match error.is_uncertain() || says(&error, "database space exceeded") {
+    let outcome = match error.is_uncertain() || error.is(StatusKind::NoSpace) {
         true => "may or may not have been written",
         false => "could not be written",
     };

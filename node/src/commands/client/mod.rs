@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, FromArgMatches};
-use revd_client::{ConnectError, Connection};
+use revd_client::{ConnectError, Connection, StatusKind};
 use revd_ctl::migration::{Cluster, User};
 use revd_server::fields::redact;
 use tokio::runtime::Builder;
@@ -106,7 +106,7 @@ fn hide_stray_word(mut error: clap::Error) -> clap::Error {
 /// Converts a gRPC error to its message, with advice if the cluster requires authentication.
 fn status_error(status: Status) -> Failure {
     match status.message() {
-        text @ "etcdserver: user name is empty" => {
+        text if StatusKind::of(&status) == Some(StatusKind::UserEmpty) => {
             format!("{text}; authentication is enabled, so add --user and --password-file").into()
         }
         text => text.into(),

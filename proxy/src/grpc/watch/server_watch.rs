@@ -8,6 +8,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
+use revd_client::StatusKind;
 use revd_net::backoff::Backoff;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
@@ -23,9 +24,6 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// How long a broadcast that is catching up waits for events before it sends a progress request.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// etcd's error message when the cluster has no leader.
-const NO_LEADER: &str = "etcdserver: no leader";
 
 /// The parameters of a broadcast's server watch.
 pub(super) struct ServerWatch {
@@ -56,7 +54,8 @@ pub(super) async fn run(broadcasts: WeakBroadcasts, serial: u64, watch: ServerWa
         );
         // A client that requires a leader must learn that there is none. An unreachable server does
         // not imply that: another may be available, or it may restart.
-        let lacks_leader = watch.topic.identity.needs_leader() && status.message() == NO_LEADER;
+        let lacks_leader = watch.topic.identity.needs_leader()
+            && StatusKind::of(&status) == Some(StatusKind::NoLeader);
         if is_final || lacks_leader {
             return broadcasts
                 .get()
