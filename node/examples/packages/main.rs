@@ -79,7 +79,7 @@ async fn start(dir: &Path) -> Result<(Server, Client), Failure> {
         flags.push(format!("--{urls}=http://127.0.0.1:0"));
     }
     let parsed = Config::read(flags.into_iter().map(Into::into), []);
-    let server = Server::start(parsed.map_err(|stop| format!("{stop:?}"))?.config).await?;
+    let server = Server::start(parsed.map_err(|stop| format!("{stop:?}"))?.config.server).await?;
     let client = Client::connect(server.client_addresses()[0]).await?;
     Ok((server, client))
 }

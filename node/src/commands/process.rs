@@ -83,12 +83,12 @@ pub(super) fn fail_with_text(message: &str, reason: impl std::fmt::Display) -> E
 pub(super) fn with_config(
     arguments: &[OsString],
     environment: Vec<(String, String)>,
-    run: impl FnOnce(&config::Config) -> ExitCode,
+    run: impl FnOnce(&revd_server::Config) -> ExitCode,
 ) -> ExitCode {
     match config::Config::read(arguments.iter().cloned(), environment) {
         Ok(parsed) => {
             log::start(parsed.config.log);
-            run(&parsed.config)
+            run(&parsed.config.server)
         }
         Err(stop) => report_stop(&stop),
     }

@@ -85,13 +85,13 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
 /// Runs a restore, and prints the text that it returns.
 fn with_logging(
     parsed: &Parsed,
-    restore: impl FnOnce(&Config) -> Result<String, RestoreError>,
+    restore: impl FnOnce(&revd_server::Config) -> Result<String, RestoreError>,
 ) -> ExitCode {
     if let Err(error) = log::start_with(parsed.config.log, &parsed.config.log_outputs) {
         return process::reject_config(&error);
     }
     parsed.notices.iter().for_each(config::Notice::log);
-    match restore(&parsed.config) {
+    match restore(&parsed.config.server) {
         Ok(text) => process::print(&text),
         Err(error) => process::fail("nothing was restored", &error),
     }

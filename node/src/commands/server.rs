@@ -64,14 +64,14 @@ fn run(Parsed { config, notices }: Parsed) -> ExitCode {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    match runtime.block_on(serve(config)) {
+    match runtime.block_on(serve(config.server)) {
         Outcome::Signal(number) => signals::reraise(number),
         Outcome::Removed => ExitCode::SUCCESS,
         Outcome::Failure => ExitCode::FAILURE,
     }
 }
 
-async fn serve(config: Config) -> Outcome {
+async fn serve(config: revd_server::Config) -> Outcome {
     let mut signals = match ShutdownSignals::install() {
         Ok(signals) => signals,
         Err(error) => {

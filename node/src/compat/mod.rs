@@ -4,6 +4,7 @@
 #![allow(deprecated)]
 
 pub mod authority;
+mod config;
 pub(crate) mod proxies;
 #[cfg(test)]
 mod tests;

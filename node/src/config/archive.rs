@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use revd_archive::{Location, Target, parse_duration};
+use revd_server::Config;
 use revd_server::config::{ArchiveSettings, RestorePoint};
 
-use super::Config;
 use super::option_values::OptionValues;
 
 /// Whether the source of a restore is meant as an archive, and not as the path of a snapshot.

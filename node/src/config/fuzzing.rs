@@ -27,10 +27,11 @@ pub fn read(
     let gates = super::feature_gates::parse(&values, &mut notices).map_err(Stop::Refused)?;
     let mut config: Config = validate::assemble(&values, &gates, &mut notices)?;
     // For a wildcard address, `complete` opens a socket to find the default route.
-    let listeners = config.listen_client_urls.iter().chain(config.listen_peer_urls.iter());
+    let listeners =
+        config.server.listen_client_urls.iter().chain(config.server.listen_peer_urls.iter());
     if listeners.into_iter().all(|url| matches!(url.host(), "localhost" | "127.0.0.1")) {
-        validate::complete(&mut config, &values, &mut notices);
+        validate::complete(&mut config.server, &values, &mut notices);
     }
-    validate::check(&config)?;
-    Ok(report::table(&config, &values))
+    validate::check(&config.server)?;
+    Ok(report::table(&config.server, &values))
 }

@@ -40,7 +40,6 @@ pub(crate) mod value;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 pub(crate) use archive::is_archive_url;
@@ -63,8 +62,8 @@ use option_values::OptionValues;
 /// A larger `--max-request-bytes` causes a warning, as in etcd.
 const RECOMMENDED_REQUEST_BYTES_MAX: u32 = 10 * 1024 * 1024;
 
-/// The configuration of the process: the server's settings, to which it dereferences, plus log
-/// output and memory locking. `Config::default()` is the configuration without any flag.
+/// The configuration of the process: the server's settings, log output and memory locking.
+/// `Config::default()` is the configuration without any flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
@@ -76,32 +75,6 @@ pub struct Config {
     pub log_outputs: log::Outputs,
     /// Whether to lock the process's memory, so that it is never paged out.
     pub lock_memory: bool,
-}
-
-impl Deref for Config {
-    type Target = revd_server::Config;
-
-    fn deref(&self) -> &revd_server::Config {
-        &self.server
-    }
-}
-
-impl DerefMut for Config {
-    fn deref_mut(&mut self) -> &mut revd_server::Config {
-        &mut self.server
-    }
-}
-
-impl From<Config> for revd_server::Config {
-    fn from(config: Config) -> Self {
-        config.server
-    }
-}
-
-impl From<Config> for revd_server::member::Options {
-    fn from(config: Config) -> Self {
-        config.server.into()
-    }
 }
 
 /// A validated configuration, and the notices to log about it.
@@ -144,19 +117,19 @@ impl Config {
         notices.append(&mut values.notices);
         let gates = feature_gates::parse(&values, &mut notices).map_err(Stop::Refused)?;
         let mut config = validate::assemble(&values, &gates, &mut notices)?;
-        archive::assemble(&mut config, &values, &environment)
+        archive::assemble(&mut config.server, &values, &environment)
             .map_err(|why| Stop::Refused(Invalid::Archive(why).into()))?;
-        if let Some(Discovery::Srv(srv)) = &mut config.discovery {
+        if let Some(Discovery::Srv(srv)) = &mut config.server.discovery {
             srv.name_server = name_server;
         }
-        validate::complete(&mut config, &values, &mut notices);
+        validate::complete(&mut config.server, &values, &mut notices);
         if gates.member_local_address {
-            config.peer_source_address =
-                validate::source_address(&config.initial_advertise_peer_urls);
+            config.server.peer_source_address =
+                validate::source_address(&config.server.initial_advertise_peer_urls);
         }
-        validate::check(&config)?;
+        validate::check(&config.server)?;
         if is_check_only {
-            return Err(Stop::Checked { report: report::table(&config, &values), notices });
+            return Err(Stop::Checked { report: report::table(&config.server, &values), notices });
         }
         Ok(Parsed { config, notices })
     }

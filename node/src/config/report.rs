@@ -1,8 +1,8 @@
 //! The `--check-config` report: the effective value of each option, and where it comes from.
 
+use revd_server::Config;
 use revd_server::fields::redact;
 
-use super::Config;
 use super::option_values::OptionValues;
 use super::table;
 
@@ -13,11 +13,11 @@ pub(crate) fn table(config: &Config, values: &OptionValues) -> String {
     let rows: Vec<(&str, String, String)> = table::options()
         .filter(|option| !matches!(option.name, "check-config" | "version" | "config-file"))
         .map(|option| {
-            let shown = option.field.show(&mut config.server);
+            let shown = option.field.show(&mut config);
             let is_default = match option.name {
                 "data-dir" => false,
                 "fast-failover" => config.fast_failover.is_none(),
-                _ => shown == option.field.show(&mut default.server),
+                _ => shown == option.field.show(default),
             };
             let custom = || match option.name {
                 "data-dir" => config.data_dir.display().to_string(),

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use revd_server::Config;
 use revd_server::config::{ClusterSize, SelfManaged};
 
 use super::option_values::OptionValues;
-use super::{Config, Error, Invalid, Url, Urls};
+use super::{Error, Invalid, Url, Urls};
 
 /// The options that mean nothing without `--cluster-peers`.
 const DEPENDENTS: [&str; 5] = [

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use revd_server::Config;
 use revd_server::config::{InitialCluster, Spans};
 
 use super::feature_gates::FeatureGates;
@@ -12,8 +13,8 @@ use super::option_values::{OptionValues, Origin};
 use super::options::{self, NoEffect, NoEffectOption, Support};
 use super::table;
 use super::{
-    AutoCompaction, ClusterState, CompactionMode, Config, Error, Notice,
-    RECOMMENDED_REQUEST_BYTES_MAX, Stop, Url, Urls, discovery, migration, self_managed, value,
+    AutoCompaction, ClusterState, CompactionMode, Error, Notice, RECOMMENDED_REQUEST_BYTES_MAX,
+    Stop, Url, Urls, discovery, migration, self_managed, value,
 };
 use crate::log;
 
@@ -22,7 +23,7 @@ pub(crate) fn assemble(
     values: &OptionValues,
     gates: &FeatureGates,
     notices: &mut Vec<Notice>,
-) -> Result<Config, Stop> {
+) -> Result<super::Config, Stop> {
     let reject = |error| Stop::Refused(error);
     if let Some(other) = values.text("proxy").filter(|proxy| !matches!(*proxy, "" | "off")) {
         return Err(reject(Error::Proxy(other.to_owned())));
@@ -50,8 +51,8 @@ pub(crate) fn assemble(
     config.discovery = discovery::assemble(values).map_err(reject)?;
     config.registry_user = discovery::user(values).map_err(reject)?;
     config.follow = migration::assemble(values).map_err(reject)?;
-    config.log = logging(values).map_err(reject)?;
-    config.log_outputs = log_outputs(values).map_err(|error| reject(error.into()))?;
+    let log = logging(values).map_err(reject)?;
+    let log_outputs = log_outputs(values).map_err(|error| reject(error.into()))?;
     config.extensive_metrics = match values.text("metrics") {
         None | Some("basic") => false,
         Some("extensive") => true,
@@ -61,7 +62,7 @@ pub(crate) fn assemble(
     // An operator who has chosen an election timeout expects no election before it.
     config.fast_failover = (values.has("fast-failover") || values.has("election-timeout"))
         .then(|| values.is_on("fast-failover"));
-    config.lock_memory = values.is_on("memory-mlock");
+    let lock_memory = values.is_on("memory-mlock");
     let hash_check = values.text("compact-hash-check-time").and_then(value::duration_nanos);
     if let Some(nanoseconds @ 1..) = hash_check {
         config.comparison_interval =
@@ -72,12 +73,12 @@ pub(crate) fn assemble(
         return Err(reject(Error::SamplingRate(spans.sampling_rate)));
     }
     config.auto_compaction = auto_compaction(values).map_err(reject)?;
-    Ok(config)
+    Ok(super::Config { server: config, log, log_outputs, lock_memory })
 }
 
 /// Restores the default of the options for which 0 means "default", as in etcd.
 fn replace_zeros_with_defaults(config: &mut Config, values: &OptionValues) {
-    let default = revd_server::Config::default();
+    let default = Config::default();
     if config.warning_request.is_zero() {
         config.warning_request = default.warning_request;
     }
@@ -208,7 +209,7 @@ pub(crate) fn check(config: &Config) -> Result<(), Stop> {
 /// initial cluster from the member's own name and peer URLs.
 pub(crate) fn complete(config: &mut Config, values: &OptionValues, notices: &mut Vec<Notice>) {
     let derived = self_managed::advertise(config, values);
-    let (default, config) = (revd_server::Config::default(), &mut config.server);
+    let default = Config::default();
     let host = std::cell::OnceCell::new();
     let host_of = |url: &Url| if is_wildcard(url) { *host.get_or_init(default_host) } else { None };
     // An advertised URL is derived if it is not set. It is also derived if it is set to the default

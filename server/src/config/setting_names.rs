@@ -1,7 +1,11 @@
 //! Rewrites error messages to name [`Config`](super::Config) fields instead of flags.
 //!
 //! Error messages are written once, in several crates, with the flags of the `revd` binary. They
-//! are translated here, when an error that leaves this crate is displayed.
+//! are translated here, when an error that leaves this crate is displayed. No decision depends on
+//! the text: a flag that is missing from the tables is shown unchanged.
+//!
+//! The choice is process-wide, because `Display` takes no argument, and because it depends only on
+//! whether the application has these flags.
 
 use std::error::Error;
 use std::iter::successors;

@@ -80,7 +80,8 @@ fn read(
     let variable = environment.extract_if(.., |(name, _)| name == "ETCD_ARCHIVE_KEY_FILE").last();
     let variable = variable.map(|(_, path)| path).filter(|path| !path.is_empty());
     let mut parsed = Config::read(server_flags, environment.clone()).map_err(Stop::Settings)?;
-    let configured = parsed.config.archive.as_ref().and_then(|it| it.location.key_file.clone());
+    let configured =
+        parsed.config.server.archive.as_ref().and_then(|it| it.location.key_file.clone());
     let key_file = own.get("archive-key-file").map(PathBuf::from).or(configured);
     let location = Location::new(url, key_file.or(variable.map(PathBuf::from)), environment);
     let Some(at) = own.get("at") else {
