@@ -1,5 +1,8 @@
 //! What a command works with: the global flags, standard output and the cluster.
 
+use std::ffi::OsString;
+use std::process::ExitCode;
+
 use revd_client::{Client, Connection};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -8,9 +11,31 @@ use crate::failure::{Failure, Outcome};
 use crate::globals::Globals;
 use crate::output::Output;
 
+/// The commands that need the server's code, on which this crate does not depend.
+#[derive(Clone, Copy, Debug)]
+pub struct ServerCommands {
+    pub(crate) run: fn(&[OsString]) -> ExitCode,
+    pub(crate) restore: fn(&[OsString]) -> Result<(), String>,
+}
+
+impl ServerCommands {
+    /// `run` acts as `revd ARGUMENTS`, and is called outside of any async runtime. `restore` acts
+    /// as `revd restore ARGUMENTS`, but reads no variables, prints nothing and returns its error.
+    #[must_use]
+    pub const fn new(
+        run: fn(&[OsString]) -> ExitCode,
+        restore: fn(&[OsString]) -> Result<(), String>,
+    ) -> Self {
+        Self { run, restore }
+    }
+}
+
 pub(crate) struct Context {
     pub(crate) globals: Globals,
     pub(crate) out: Output,
+    pub(crate) server: ServerCommands,
+    /// The arguments of a `revd` command to run afterwards. It starts a runtime of its own.
+    pub(crate) server_arguments: Option<Vec<OsString>>,
 }
 
 impl Context {

@@ -6,17 +6,20 @@
 
 mod cli;
 mod commands;
+mod compat;
 mod connect;
 mod context;
 mod globals;
 mod output;
-mod server_binary;
 mod syntax;
 
 use revd_admin::failure;
 
-pub use cli::main;
+pub use cli::run;
 #[doc(hidden)]
 pub use commands::migration::operations as migration;
 #[doc(hidden)]
 pub use commands::offline::download_snapshot;
+#[doc(hidden)]
+pub use compat::main;
+pub use context::ServerCommands;

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // The container image links these names to this binary, which is smaller than two static ones.
+    // The container image links these names to this binary.
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     if ["revctl", "etcdctl", "etcdutl"].iter().any(|name| program.ends_with(name)) {
-        return revd_ctl::main(std::env::args_os().collect());
+        return revd::commands::revctl();
     }
     revd_server::report_bus_errors();
     revd_server::use_builtin_name_lookup();

@@ -23,7 +23,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, FromArgMatches};
 
 use crate::commands::{self, offline, v2};
-use crate::context::Context;
+use crate::context::{Context, ServerCommands};
 use crate::failure::{Failure, Outcome};
 use crate::globals::{Globals, non_empty};
 use crate::output::terminal::note;
@@ -46,27 +46,35 @@ struct Cli {
 
 /// Runs `revctl`. If the first argument names a file called `etcdctl` or `etcdutl`, it acts as that
 /// tool.
-pub fn main(arguments: Vec<OsString>) -> ExitCode {
+pub fn run(arguments: &[OsString], server: ServerCommands) -> ExitCode {
     revd_disk::report_bus_errors();
     revd_net::use_builtin_name_lookup();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.map_err(|error| Failure::from_error(&error)).and_then(|runtime| {
-        let outcome = runtime.block_on(run(&arguments));
+        let outcome = runtime.block_on(dispatch(arguments, server));
         // A thread that is blocked on standard input must not delay the exit.
         runtime.shutdown_background();
         outcome
     });
-    let Err(failure) = outcome else { return ExitCode::SUCCESS };
+    let failure = match outcome {
+        Ok(None) => return ExitCode::SUCCESS,
+        Ok(Some(arguments)) => return (server.run)(&arguments),
+        Err(failure) => failure,
+    };
     if !failure.message.is_empty() {
-        note(format_args!("Error: {}", secrets::redact_message(&failure.message, &arguments)));
+        note(format_args!("Error: {}", secrets::redact_message(&failure.message, arguments)));
     }
     failure.code.into()
 }
 
-async fn run(arguments: &[OsString]) -> Outcome {
+/// Runs the command, and returns its [`Context::server_arguments`].
+async fn dispatch(
+    arguments: &[OsString],
+    server: ServerCommands,
+) -> Outcome<Option<Vec<OsString>>> {
     let tool = Tool::named(arguments.first());
     if tool != Tool::Etcdutl && variables::selects_v2() {
-        return v2::run(arguments.to_vec()).await;
+        return v2::run(arguments.to_vec()).await.map(|()| None);
     }
     let tree = tool.tree();
     let line = Line::resolve(tool, &tree, arguments.get(1..).unwrap_or_default());
@@ -75,12 +83,12 @@ async fn run(arguments: &[OsString]) -> Outcome {
         Tool::Revctl | Tool::Etcdctl => Variables::read(&tree),
     };
     let tree = tool.narrow(tree, line.path.first());
-    let Some(matches) = parse(tool, variables.attach(tree), &line)? else { return Ok(()) };
+    let Some(matches) = parse(tool, variables.attach(tree), &line)? else { return Ok(None) };
     if let Some(outcome) = builtin::run(tool, &matches) {
-        return outcome;
+        return outcome.map(|()| None);
     }
     if tool == Tool::Etcdutl {
-        return offline::run_etcdutl(&matches).await;
+        return offline::run_etcdutl(&matches, server).await.map(|()| None);
     }
     variables.check(&matches)?;
     let Cli { command, mut globals } = Cli::from_arg_matches(&matches).map_err(Failure::error)?;
@@ -90,9 +98,9 @@ async fn run(arguments: &[OsString]) -> Outcome {
     }
     check_password_has_user(&globals)?;
     let out = Output::new(Format::parse(&globals.write_out)?, globals.hex);
-    let mut context = Context { globals, out };
+    let mut context = Context { globals, out, server, server_arguments: None };
     let outcome = command.run(&mut context).await;
-    outcome.and(context.out.flush())
+    outcome.and(context.out.flush()).map(|()| context.server_arguments)
 }
 
 /// A password without a user would leave the command anonymous. etcdctl accepts that for

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    revd_ctl::main(std::env::args_os().collect())
+    revd::commands::revctl()
 }

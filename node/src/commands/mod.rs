@@ -87,7 +87,18 @@ fn runner(name: &OsStr) -> Option<Runner> {
 /// and signal handlers, and terminates the process after SIGINT or SIGTERM.
 #[must_use]
 pub fn dispatch() -> ExitCode {
-    let arguments = &std::env::args_os().skip(1).collect::<Vec<_>>();
+    dispatch_arguments(&std::env::args_os().skip(1).collect::<Vec<_>>())
+}
+
+/// Runs `revctl` with the arguments of this process. This is the whole `revctl` binary.
+#[must_use]
+pub fn revctl() -> ExitCode {
+    revd_server::config::name_flags_in_errors();
+    let server = revd_ctl::ServerCommands::new(dispatch_arguments, restore::silently);
+    revd_ctl::run(&std::env::args_os().collect::<Vec<_>>(), server)
+}
+
+fn dispatch_arguments(arguments: &[OsString]) -> ExitCode {
     match arguments.first().and_then(|name| runner(name)) {
         None => server::main(arguments),
         Some(Runner::ServerFlags(_)) if help::is_requested(arguments) => {

@@ -82,6 +82,16 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
     })
 }
 
+/// Restores a snapshot for `revctl snapshot restore`, which like etcdutl reads no variables.
+pub(super) fn silently(arguments: &[OsString]) -> Result<(), String> {
+    let (parsed, snapshot) = read(arguments.iter().cloned(), []).map_err(|stop| match stop {
+        Stop::Usage(message) | Stop::Settings(config::Stop::Usage(message)) => message,
+        Stop::Settings(config::Stop::Refused(error)) => log::causes(&error),
+        Stop::Help | Stop::Settings(_) => "the arguments do not request a restore".to_owned(),
+    })?;
+    restore(&parsed.config.server, snapshot).map_err(|error| log::causes(&error))
+}
+
 /// Runs a restore, and prints the text that it returns.
 fn with_logging(
     parsed: &Parsed,
@@ -161,7 +171,7 @@ pub fn read(
                      snapshot file is restored as it was saved"
                 )));
             }
-            // For `revctl snapshot restore`, which like etcdutl reads no `ETCD_*` variables.
+            // The `revctl` of earlier releases passes this.
             Some(("ignore-environment", None)) => reads_environment = false,
             _ => server_flags.push(argument),
         }

@@ -304,22 +304,17 @@ fn a_failed_restore_removes_only_what_it_created() {
 }
 
 #[test]
-fn commands_that_need_revd_find_it_on_the_path_or_say_that_it_is_missing() {
+fn a_restore_needs_no_revd_binary() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     succeed(&cluster, "snapshot save a.db");
     // A symbolic link would lead back to the directory that has both programs.
     let copy = cluster.dir().join("revctl");
     assert!(cluster.command("cp").arg(REVCTL).arg(&copy).status().unwrap().success());
     for (line, dir) in [("snapshot restore", "first"), ("restore", "second")] {
-        let run = |path: &Path| {
-            let mut command = cluster.command(&copy);
-            command.args(line.split(' ')).args(["a.db", "--data-dir", dir]);
-            command.env("PATH", path).output().unwrap()
-        };
-        let output = run(cluster.dir());
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(1) && errors.contains("needs revd"), "{output:?}");
-        assert!(run(Path::new(REVCTL).parent().unwrap()).status.success());
+        let mut command = cluster.command(&copy);
+        command.args(line.split(' ')).args(["a.db", "--data-dir", dir]);
+        let output = command.env("PATH", cluster.dir()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
         assert!(cluster.dir().join(dir).join("member/revd/tree").exists());
     }
 }

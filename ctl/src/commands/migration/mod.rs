@@ -11,7 +11,6 @@ use crate::connect::Target;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::{Unit, progress};
-use crate::server_binary::exec;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -57,12 +56,19 @@ pub(crate) struct ServerArguments {
     arguments: Vec<OsString>,
 }
 
+impl ServerArguments {
+    fn pass_to(self, command: &str, context: &mut Context) -> Outcome {
+        context.server_arguments = Some([vec![command.into()], self.arguments].concat());
+        Ok(())
+    }
+}
+
 impl Command {
     pub(crate) async fn run(self, context: &mut Context) -> Outcome {
         let result = match self {
-            Self::Follow(raw) => return Err(exec("follow", &raw.arguments)),
-            Self::Restore(raw) => return Err(exec("restore", &raw.arguments)),
-            Self::RevertToEtcd(raw) => return Err(exec("revert-to-etcd", &raw.arguments)),
+            Self::Follow(raw) => return raw.pass_to("follow", context),
+            Self::Restore(raw) => return raw.pass_to("restore", context),
+            Self::RevertToEtcd(raw) => return raw.pass_to("revert-to-etcd", context),
             Self::FollowStatus { wait } => {
                 operations::follow_status(&context.target().await?, wait).await
             }

@@ -28,7 +28,7 @@ pub use self::download::download_snapshot;
 use self::input::Access;
 pub(crate) use self::key_history::KeyHistory;
 pub(crate) use self::partial_file::PartialFile;
-use crate::context::Context;
+use crate::context::{Context, ServerCommands};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, Output};
 use crate::syntax::duration;
@@ -67,7 +67,7 @@ impl Command {
                 status.run(&mut context.out, timeout).await
             }
             Self::Snapshot(Snapshot::File(SnapshotFile::Restore(restore))) => {
-                restore.run(timeout).await
+                restore.run(context.server, timeout).await
             }
             Self::Hashkv(hashkv) => hashkv.run(&mut context.out, timeout).await,
             Self::Inspect(inspect) => inspect.run(&mut context.out).await,
@@ -125,7 +125,7 @@ pub(crate) fn etcdutl_tree() -> clap::Command {
 }
 
 /// Runs the command of [`etcdutl_tree`] that `matches` selects.
-pub(crate) async fn run_etcdutl(matches: &clap::ArgMatches) -> Outcome {
+pub(crate) async fn run_etcdutl(matches: &clap::ArgMatches, server: ServerCommands) -> Outcome {
     let Etcdutl { command, write_out, timeout } =
         Etcdutl::from_arg_matches(matches).map_err(Failure::error)?;
     let timeout = if timeout.is_zero() { Duration::MAX } else { timeout };
@@ -140,7 +140,9 @@ pub(crate) async fn run_etcdutl(matches: &clap::ArgMatches) -> Outcome {
             let out = &mut out?;
             hashkv.run(out, timeout).await.and(out.flush())
         }
-        EtcdutlCommand::Snapshot(SnapshotFile::Restore(restore)) => restore.run(timeout).await,
+        EtcdutlCommand::Snapshot(SnapshotFile::Restore(restore)) => {
+            restore.run(server, timeout).await
+        }
         EtcdutlCommand::Defrag(defrag) => defrag.run(timeout).await,
         EtcdutlCommand::Migrate(migrate) => migrate.run(timeout).await,
     }

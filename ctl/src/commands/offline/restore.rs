@@ -7,16 +7,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::convert::write_snapshot;
-use super::input::{Access, Input, Kind, Work, with_spinner};
+use super::input::{Access, Input, Kind, Work, in_background, with_spinner};
 use super::only_path;
 use super::status::note_missing_hash;
-use crate::failure::{Failure, Outcome};
+use crate::context::ServerCommands;
+use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::{Unit, note, progress};
-use crate::server_binary;
 
 /// The names in a data directory that remain after an interrupted restore, or after `member` was
 /// deleted.
 const OWN_NAMES: [&str; 3] = ["lock", "vote", "member"];
+
+/// The directory that a restore fills and then renames, and its name after [`abort`].
+const STAGING: &str = "member/revd.import";
+const ABORTED_STAGING: &str = "member/revd.aborted";
 
 /// The database in a data directory while `revd restore` writes it, and while it reads it back.
 const WRITTEN_DATABASE: &str = "member/revd.import/tree.import";
@@ -68,7 +72,7 @@ pub(crate) struct Restore {
 }
 
 impl Restore {
-    pub(super) async fn run(self, timeout: Duration) -> Outcome {
+    pub(super) async fn run(self, server: ServerCommands, timeout: Duration) -> Outcome {
         let path = only_path("snapshot restore", &self.paths)?;
         if (self.bump_revision > 0) != self.mark_compacted {
             let message = "--bump-revision and --mark-compacted must be used together";
@@ -89,8 +93,11 @@ impl Restore {
         let arguments = self.arguments(snapshot, &data_dir, wal_dir.as_deref());
         let new_data = missing_directories(&data_dir);
         let new_wal = wal_dir.as_deref().map(missing_directories).unwrap_or_default();
-        if let Err(failure) = run_with_progress(&arguments, &data_dir).await {
-            remove_created(&new_data, &new_wal);
+        if let Err(failure) = run_with_progress(server, arguments, &data_dir).await {
+            // In a directory that stays, the unfinished restore must remain: it blocks a start.
+            let is_aborted =
+                failure.code == code::INTERRUPTED && !new_data.is_empty() && abort(&data_dir);
+            remove_created(&new_data, &new_wal, is_aborted);
             return Err(failure);
         }
         let is_database = path.metadata().is_ok_and(|file| file.len().is_multiple_of(512));
@@ -103,7 +110,7 @@ impl Restore {
     }
 
     fn arguments(&self, file: PathBuf, data_dir: &Path, wal_dir: Option<&Path>) -> Vec<OsString> {
-        let mut arguments = vec!["restore".into(), file.into(), "--ignore-environment".into()];
+        let mut arguments = vec![file.into()];
         let mut flag = |name: &str, value: &dyn AsRef<OsStr>| {
             let mut argument = OsString::from(format!("--{name}="));
             argument.push(value);
@@ -124,13 +131,17 @@ impl Restore {
     }
 }
 
-/// Runs `revd restore`, and shows how much of the database it has written.
-async fn run_with_progress(arguments: &[OsString], data_dir: &Path) -> Outcome {
+/// Runs the restore, and shows how much of the database it has written.
+async fn run_with_progress(
+    server: ServerCommands,
+    arguments: Vec<OsString>,
+    data_dir: &Path,
+) -> Outcome {
     let bar = progress("Restoring", Unit::Bytes, None);
-    let mut restore = std::pin::pin!(server_binary::run(arguments));
+    let mut restore = std::pin::pin!(in_background(move || (server.restore)(&arguments)));
     loop {
         if let Ok(outcome) = tokio::time::timeout(PROGRESS_INTERVAL, &mut restore).await {
-            return outcome;
+            return outcome?.map_err(Failure::error);
         }
         if let Ok(file) = data_dir.join(WRITTEN_DATABASE).metadata() {
             bar.set_position(file.len());
@@ -138,6 +149,12 @@ async fn run_with_progress(arguments: &[OsString], data_dir: &Path) -> Outcome {
             bar.set_prefix("Verifying");
         }
     }
+}
+
+/// Keeps a restore, whose thread cannot be stopped, from completing. Returns whether one was in
+/// progress.
+fn abort(data_dir: &Path) -> bool {
+    std::fs::rename(data_dir.join(STAGING), data_dir.join(ABORTED_STAGING)).is_ok()
 }
 
 /// Runs before `revd restore`, which creates lock files even in a directory that it rejects. If
@@ -180,13 +197,13 @@ fn missing_directories(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Removes the [`missing_directories`] that a failed restore has created. Errors are ignored,
-/// because the restore's own error matters more.
-fn remove_created(data: &[PathBuf], wal: &[PathBuf]) {
+/// because the restore's own error matters more. An aborted restore still holds the lock.
+fn remove_created(data: &[PathBuf], wal: &[PathBuf], is_aborted: bool) {
     if let Some(data_dir) = data.first() {
         // A server or another restore may have taken the directory in the meantime.
         let lock = File::open(data_dir.join("lock"));
         let is_held = |lock: &File| matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
-        if lock.as_ref().is_ok_and(is_held) || has_member(data_dir) {
+        if (!is_aborted && lock.as_ref().is_ok_and(is_held)) || has_member(data_dir) {
             return;
         }
         for dir in wal.first().into_iter().chain([data_dir]) {
@@ -203,4 +220,24 @@ fn snapshot_of(input: &Input, scratch: &Path) -> Work<PathBuf> {
     let path = scratch.join("snapshot");
     write_snapshot(&mut input.member(scratch)?, true, &mut File::create(&path)?)?;
     Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_locked_directory_is_removed_only_after_its_restore_was_aborted() {
+        let parent = tempfile::tempdir().unwrap();
+        let data_dir = parent.path().join("data");
+        let created = missing_directories(&data_dir);
+        std::fs::create_dir(&data_dir).unwrap();
+        let lock = File::create(data_dir.join("lock")).unwrap();
+        lock.lock().unwrap();
+        remove_created(&created, &[], abort(&data_dir));
+        assert!(data_dir.exists());
+        std::fs::create_dir_all(data_dir.join(STAGING)).unwrap();
+        remove_created(&created, &[], abort(&data_dir));
+        assert!(!data_dir.exists());
+    }
 }
