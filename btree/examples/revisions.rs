@@ -60,9 +60,9 @@ impl Store {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let folder = std::env::temp_dir().join(format!("revisions-{}", std::process::id()));
-    std::fs::create_dir_all(&folder)?;
-    let (disk, path) = (Arc::new(revd_disk::Real::new()), folder.join("store"));
+    let directory = std::env::temp_dir().join(format!("revisions-{}", std::process::id()));
+    std::fs::create_dir_all(&directory)?;
+    let (disk, path) = (Arc::new(revd_disk::Real::new()), directory.join("store"));
     let options = Options::new(*b"revisions sample");
 
     let mut store = Store::new(Tree::create(disk.clone(), &path, options.clone())?)?;
@@ -86,17 +86,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     drop(old);
     drop(store);
     let (tree, opened) = Tree::open(disk, &path, options)?;
-    println!(
-        "checkpoint {} {:?}",
-        opened.sequence,
-        tree.checkpoint_metadata().escape_ascii().to_string()
-    );
+    println!("checkpoint {} \"{}\"", opened.sequence, tree.checkpoint_metadata().escape_ascii());
     let store = Store::new(tree)?;
-    let pin_of = store.tree.reader();
-    let pin = pin_of.pin();
+    let reader = store.tree.reader();
+    let pin = reader.pin();
     for (name, revision) in &store.index {
         let record = pin.record(key(*revision))?.ok_or("the index is of this history")?;
         println!("{}: {}", name.escape_ascii(), record.value()?.escape_ascii());
     }
-    Ok(std::fs::remove_dir_all(folder)?)
+    Ok(std::fs::remove_dir_all(directory)?)
 }

@@ -128,7 +128,7 @@ fn commands() -> [RaftCommand; 8] {
 }
 
 /// One Raft message of each kind.
-fn bodies(entries: &[Entry]) -> [Rpc; 14] {
+fn bodies(entries: &[Entry]) -> [Rpc; 15] {
     let (index, campaign, id) = (Index(entries[0].index.0 - 1), Term(2), ReadId(1));
     let at = Position::new(index, Term(1));
     let configuration = Configuration::new([NodeId(1), NodeId(2)], [NodeId(3)]);
