@@ -18,7 +18,7 @@ use super::protocol::{Offer, Protocol};
 use super::reload::Reloadable;
 use super::settings::{Settings, TlsRole};
 use super::sni;
-use super::verifier::{Revocation, Rules, Trust, Verifier};
+use super::verifier::{Revocation, Rules, SharedVerifier, Trust, Verifier};
 use super::x509::TrustStore;
 
 /// The minimum time between two checks of the files.
@@ -259,6 +259,23 @@ impl TlsContext {
             TlsRole::Clients | TlsRole::Members => vec![HTTP1.to_vec()],
         };
         Ok((config, verifier))
+    }
+
+    /// A `rustls::ClientConfig` for an HTTP/1.1 client that opens its own connections, such as
+    /// reqwest. It reloads the CA file, and reports a rejected server certificate as
+    /// `rustls::Error::General`. The type is opaque, to keep rustls's version out of this API.
+    ///
+    /// # Errors
+    /// No cipher suite fits the TLS versions.
+    pub fn http1_client_config(&self) -> io::Result<impl std::any::Any + use<>> {
+        let (mut config, _) = self.client_config("")?;
+        config.dangerous().set_certificate_verifier(Arc::new(SharedVerifier(self.clone())));
+        config.alpn_protocols = vec![HTTP1.to_vec()];
+        Ok(config)
+    }
+
+    pub(super) fn rules(&self) -> Arc<Rules> {
+        Arc::clone(&self.state().rules)
     }
 
     /// The state, after reloading changed files if [`REFRESH_INTERVAL`] has passed.

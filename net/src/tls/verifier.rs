@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
+use super::context::TlsContext;
 use super::files::{Serials, system_trust_store};
 use super::sni;
 use super::x509::{Certificate, Hash, KeyType, PathError, SignatureType, TrustStore, Usage};
@@ -49,7 +50,7 @@ pub(super) enum Revocation {
     Unreadable,
 }
 
-/// The rules for the certificates that one [`TlsContext`](super::TlsContext) accepts.
+/// The rules for the certificates that one [`TlsContext`] accepts.
 #[derive(Debug)]
 pub(super) struct Rules {
     pub(super) trust: Trust,
@@ -194,16 +195,23 @@ impl Verifier {
         is_allowed: fn(KeyType, SignatureType) -> bool,
     ) -> Result<HandshakeSignatureValid, Error> {
         let outcome = self.outcome.lock();
-        let key = &outcome.leaf.as_ref().ok_or(Error::NoCertificatesPresented)?.key;
-        let is_valid = SCHEMES.iter().any(|&(scheme, kind)| {
-            scheme == signed.scheme
-                && is_allowed(key.kind, kind)
-                && key.verifies(kind, message, signed.signature())
-        });
-        is_valid
-            .then(HandshakeSignatureValid::assertion)
-            .ok_or(CertificateError::BadSignature.into())
+        let leaf = outcome.leaf.as_ref().ok_or(Error::NoCertificatesPresented)?;
+        verify_signature(leaf, message, signed, is_allowed)
     }
+}
+
+fn verify_signature(
+    Certificate { key, .. }: &Certificate,
+    message: &[u8],
+    signed: &DigitallySignedStruct,
+    is_allowed: fn(KeyType, SignatureType) -> bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    let is_valid = SCHEMES.iter().any(|&(scheme, kind)| {
+        scheme == signed.scheme
+            && is_allowed(key.kind, kind)
+            && key.verifies(kind, message, signed.signature())
+    });
+    is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
 }
 
 /// TLS 1.3 ties each curve to one hash and drops PKCS #1 v1.5 (RFC 8446, section 4.2.3).
@@ -303,6 +311,54 @@ impl ServerCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         self.verify_signature(message, signed, is_allowed_in_tls13)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        SCHEMES.map(|(scheme, _)| scheme).to_vec()
+    }
+}
+
+/// Verifies servers in any number of concurrent handshakes, so it keeps nothing about them.
+pub(super) struct SharedVerifier(pub(super) TlsContext);
+
+impl std::fmt::Debug for SharedVerifier {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SharedVerifier")
+    }
+}
+
+impl ServerCertVerifier for SharedVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verifier = Verifier::new(self.0.rules(), &name.to_str());
+        let result = verifier.verify_server_cert(leaf, others, name, ocsp_response, now);
+        result.map_err(|alert| verifier.take_outcome().error.map_or(alert, Error::General))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let leaf = Certificate::parse(leaf).map_err(Error::General)?;
+        verify_signature(&leaf, message, signed, |_, _| true)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let leaf = Certificate::parse(leaf).map_err(Error::General)?;
+        verify_signature(&leaf, message, signed, is_allowed_in_tls13)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

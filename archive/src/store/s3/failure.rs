@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 
 use http::response::Parts;
 use object_store::client::{HttpError, HttpErrorKind};
+use revd_net::tls::TlsRole;
 
 const QUOTED_CHARS_MAX: usize = 200;
 
@@ -19,8 +20,12 @@ pub(super) enum Failure {
 
 impl Failure {
     pub(super) fn connection(error: &(dyn Error + 'static)) -> Self {
-        let why = chain(error).last().unwrap_or(error).to_string();
-        let setting = if why.contains("certificate") { "AWS_CA_BUNDLE" } else { "the network" };
+        let cause = chain(error).last().unwrap_or(error);
+        let (why, setting) = match cause.downcast_ref() {
+            Some(rustls::Error::General(why)) => (name_ca_variable(why), "AWS_CA_BUNDLE"),
+            Some(other) => (format!("the TLS handshake failed: {other}"), "its scheme"),
+            None => (cause.to_string(), "the network"),
+        };
         Self::Transient(format!("{why}; check the endpoint and {setting}"))
     }
 
@@ -75,8 +80,17 @@ pub(super) fn cause(error: &object_store::Error) -> io::Error {
     }
 }
 
+/// TLS errors name a flag, but this CA file comes from a variable.
+pub(super) fn name_ca_variable(text: &str) -> String {
+    text.replace(&TlsRole::Servers.flag("trusted-ca-file"), "AWS_CA_BUNDLE")
+}
+
 fn chain<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |&error| error.source())
+    std::iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
+        // Its `source` skips the error that it wraps.
+        Some(error) => error.get_ref().map(|inner| inner as _),
+        None => error.source(),
+    })
 }
 
 fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {

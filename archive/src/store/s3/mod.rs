@@ -1,11 +1,10 @@
 //! An archive in an S3 bucket. `object_store` signs the requests and renews the credentials.
 
-mod connect;
+mod client;
 mod failure;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod transport;
 
 use std::io;
 use std::sync::Arc;
@@ -18,8 +17,8 @@ use object_store::path::Path;
 use object_store::{ListResult, ObjectStoreExt, RetryConfig};
 use tokio::runtime::{Builder, Runtime};
 
+use self::client::Client;
 use self::settings::Settings;
-use self::transport::Transport;
 use super::{Location, Store};
 use crate::Error;
 
@@ -52,7 +51,7 @@ impl Bucket {
         let url = format!("s3://{bucket}/{prefix}").trim_end_matches('/').to_owned();
         let (max_retries, retry_timeout) = (RETRIES_MAX, RETRY_PERIOD);
         let client = builder
-            .with_http_connector(Transport::new(ca_file, timeout)?)
+            .with_http_connector(Client::new(ca_file, timeout)?)
             .with_retry(RetryConfig { max_retries, retry_timeout, ..RetryConfig::default() })
             .with_disable_bulk_delete(true)
             .build()

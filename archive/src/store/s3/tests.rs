@@ -95,6 +95,7 @@ async fn a_store_can_be_opened_and_dropped_within_a_runtime() {
 fn errors_say_what_to_do_and_omit_the_rest_of_the_response() {
     for (status, body, expected) in [
         ("301 Moved\r\nx-amz-bucket-region: eu-west-1", "", "set region=eu-west-1"),
+        ("307 Moved\r\nlocation: /other", "<Region>r</Region>", "set region=r"),
         ("400 Bad", "<Code>AuthorizationHeaderMalformed</Code><Region>r</Region>", "set region=r"),
         ("403 No\r\nx-amz-bucket-region: r", "<Code>AccessDenied</Code>", "access is denied"),
         ("400 Bad", "<Code>ExpiredToken</Code><Token-0>hunter2</Token-0>", "AWS_SESSION_TOKEN"),
@@ -149,4 +150,47 @@ fn a_container_exchanges_its_token_for_credentials() {
     open(&location("s3://b", &variables)).unwrap().delete("file").unwrap();
     assert!(requests.recv().unwrap().contains("authorization: pod"));
     assert!(requests.recv().unwrap().contains("Credential=temporary/"));
+}
+
+/// The server presents its CA certificate itself, which rustls's own verifier would reject.
+#[test]
+fn a_server_is_trusted_only_under_its_name_and_with_its_ca() {
+    use revd_net::tls::{self, Protocol, TlsContext, TlsRole};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let (dir, key) = (tempfile::tempdir().unwrap(), rcgen::KeyPair::generate().unwrap());
+    let save = |name: &str, text: String| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let own = save("own", params.self_signed(&key).unwrap().pem());
+    let other = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+    let (other, key_file) = (save("other", other.pem()), save("key", key.serialize_pem()));
+    let settings = tls::Settings { cert_file: own.clone(), key_file, ..Default::default() };
+    let context = TlsContext::open(TlsRole::Clients, settings, &Protocol::default()).unwrap();
+    let runtime = Runtime::new().unwrap();
+    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    runtime.spawn(async move {
+        loop {
+            let socket = listener.accept().await.unwrap().0.into_std().unwrap();
+            let Some(mut stream) = context.acceptor(false).accept(socket).await else { continue };
+            stream.read_u8().await.unwrap();
+            stream.write_all(response("204 OK", "").as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+    });
+    let delete = |host: &str, ca_file: &str| {
+        let variables = [KEYS, &[("AWS_CA_BUNDLE", ca_file)]].concat();
+        let location = location(&format!("s3://b?endpoint=https://{host}:{port}"), &variables);
+        open(&location).unwrap().delete("file")
+    };
+    delete("127.0.0.1", &own).unwrap();
+    for (host, ca_file) in [("127.0.0.1", &other), ("localhost", &own)] {
+        let why = delete(host, ca_file).unwrap_err().to_string();
+        assert!(why.contains("x509: ") && why.ends_with("AWS_CA_BUNDLE"), "{why}");
+    }
 }

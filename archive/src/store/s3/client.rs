@@ -1,0 +1,121 @@
+//! Configures `object_store`'s HTTP client, reqwest, and limits the duration of its requests and
+//! the size of their responses.
+//!
+//! `ClientOptions` cannot turn off redirects and the proxy variables, either of which would send
+//! the session token to another host, nor verify certificates as the rest of revd does.
+
+use std::time::Duration;
+
+use http::Uri;
+use http::header::CONTENT_LENGTH;
+use http::response::Parts;
+use http_body_util::BodyExt;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+};
+use revd_net::tls::{Protocol, Settings, TlsContext, TlsRole};
+
+use super::CONCURRENCY;
+use super::failure::{Failure, name_ca_variable};
+use crate::store::FILE_BYTES_MAX;
+
+/// A body extends its timeout by the time that it takes at this rate.
+const BYTES_PER_SECOND_MIN: usize = 64 << 10;
+const ERROR_BYTES_MAX: usize = 64 << 10;
+
+/// Long enough for a follower to reuse its connection in the next poll.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Debug)]
+pub(super) struct Client {
+    client: reqwest::Client,
+    timeout: Duration,
+}
+
+impl Client {
+    /// Trusts the system's CAs if the path is empty.
+    pub(super) fn new(trusted_ca_file: String, timeout: Duration) -> Result<Self, String> {
+        let settings = Settings { trusted_ca_file, ..Settings::default() };
+        let tls = TlsContext::open(TlsRole::Servers, settings, &Protocol::default());
+        let tls = tls.map_err(|error| name_ca_variable(&error.to_string()))?;
+        let client = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls.http1_client_config().map_err(|it| it.to_string())?)
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            // An application may enable these features, but files must arrive as they are stored.
+            .no_gzip()
+            .no_brotli()
+            .no_zstd()
+            .no_deflate()
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_max_idle_per_host(CONCURRENCY)
+            .build()
+            .map_err(|error| format!("cannot create the S3 client: {error}"))?;
+        Ok(Self { client, timeout })
+    }
+
+    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
+        let bytes = request.body().content_length();
+        let response = self.in_time(bytes, self.client.call(request)).await?;
+        let (head, body) = response.map_err(|error| Failure::connection(&error))?.into_parts();
+        if !head.status.is_success() {
+            let body = self.read(&head, body, ERROR_BYTES_MAX).await.unwrap_or_default();
+            return Err(Failure::response(&head, &String::from_utf8_lossy(&body)));
+        }
+        let body = self.read(&head, body, FILE_BYTES_MAX).await?;
+        Ok(HttpResponse::from_parts(head, body.into()))
+    }
+
+    async fn read(
+        &self,
+        head: &Parts,
+        mut body: HttpResponseBody,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, Failure> {
+        let check = |bytes: usize| match bytes <= bytes_max {
+            true => Ok(bytes),
+            false => Err(Failure::Permanent(format!("the response exceeds {bytes_max} bytes"))),
+        };
+        let length = head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+        let announced = check(length.unwrap_or(0))?;
+        let read = async {
+            let mut bytes = Vec::with_capacity(announced);
+            while let Some(frame) = body.frame().await {
+                let frame = frame.map_err(|error| Failure::connection(&error))?;
+                let data = frame.into_data().unwrap_or_default();
+                check(bytes.len() + data.len())?;
+                bytes.extend_from_slice(&data);
+            }
+            Ok(bytes)
+        };
+        self.in_time(announced, read).await?
+    }
+
+    async fn in_time<T>(&self, bytes: usize, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let timeout = self.timeout + Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64);
+        let result = tokio::time::timeout(timeout, work).await;
+        result.map_err(|_| Failure::Permanent(format!("the request timed out after {timeout:?}")))
+    }
+}
+
+impl HttpConnector for Client {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Client {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let server = origin(request.uri());
+        self.exchange(request).await.map_err(|failure| failure.at(&server))
+    }
+}
+
+/// The scheme, host and port. The rest of a URI can contain a token.
+fn origin(uri: &Uri) -> String {
+    let (scheme, host) = (uri.scheme_str().unwrap_or("https"), uri.host().unwrap_or_default());
+    let port = uri.port_u16().unwrap_or(if scheme == "http" { 80 } else { 443 });
+    format!("{scheme}://{host}:{port}")
+}
