@@ -32,6 +32,9 @@ mod compat;
 mod context;
 mod dial;
 mod files;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod hello;
 pub mod keys;
 mod p521;

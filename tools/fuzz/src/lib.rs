@@ -17,6 +17,7 @@ mod json;
 mod peer;
 mod tokens;
 mod v2_form;
+mod x509;
 
 use std::path::Path;
 use std::{fs, io};
@@ -43,6 +44,7 @@ static TARGETS: &[Target] = &[
     Target { name: "json", parse: json::run, seeds: json::seeds, peak_mib_max: 8 },
     Target { name: "grpc", parse: grpc::run, seeds: grpc::seeds, peak_mib_max: 64 },
     Target { name: "tokens", parse: tokens::run, seeds: tokens::seeds, peak_mib_max: 8 },
+    Target { name: "x509", parse: x509::run, seeds: x509::seeds, peak_mib_max: 8 },
 ];
 
 impl Target {

@@ -10,8 +10,8 @@ use cargo_metadata::MetadataCommand;
 
 use crate::Outcome;
 
-const TARGETS: [&str; 8] =
-    ["bbolt", "etcd_wal", "peer", "config", "v2_form", "json", "grpc", "tokens"];
+const TARGETS: [&str; 9] =
+    ["bbolt", "etcd_wal", "peer", "config", "v2_form", "json", "grpc", "tokens", "x509"];
 
 /// The memory limits of the targets assume this input length.
 const LIMITS: [&str; 3] = ["-max_len=16384", "-rss_limit_mb=1024", "-timeout=60"];
