@@ -7,6 +7,7 @@
 //! Both are ordinary clients of the cluster and contain no storage or consensus code. They run on
 //! the caller's tokio runtime and log through `tracing`.
 
+#[doc(hidden)]
 mod compat;
 mod config;
 mod endpoints;

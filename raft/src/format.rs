@@ -30,7 +30,7 @@ impl RaftMessage {
     ///
     /// # Panics
     /// If the length of a payload or list does not fit in 32 bits, or if the entries of an append
-    /// are not consecutive. An [`RaftOutput`](crate::RaftOutput) contains such a message only if a
+    /// are not consecutive. A [`RaftOutput`](crate::RaftOutput) contains such a message only if a
     /// 4 GiB entry was proposed.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         if let Rpc::Append { previous, entries, .. } = &self.body {

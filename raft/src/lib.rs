@@ -1,9 +1,9 @@
 //! Raft consensus as a sans-I/O state machine: no clock, socket, file, thread or async runtime.
 //!
-//! A [`Raft`] accepts one [`RaftInput`] at a time and returns an [`RaftOutput`]: data to persist, messages
-//! to send, entries to apply. The code that uses this crate, the *driver*, performs that work and
-//! reports the results as further inputs. The same seed and inputs always give the same outputs,
-//! which makes deterministic simulation possible.
+//! A [`Raft`] accepts one [`RaftInput`] at a time and returns a [`RaftOutput`]: data to persist,
+//! messages to send, entries to apply. The code that uses this crate, the *driver*, performs that
+//! work and reports the results as further inputs. The same seed and inputs always give the same
+//! outputs, which makes deterministic simulation possible.
 //!
 //! # Design
 //!

@@ -88,7 +88,7 @@ pub enum Rpc {
         /// [`InitialState::recovering`](crate::InitialState::recovering).
         counts: bool,
     },
-    /// The rejection of a [`Rpc::Append`] whose `previous` is not in the follower's log.
+    /// The rejection of an [`Rpc::Append`] whose `previous` is not in the follower's log.
     AppendRejected {
         /// The index of that `previous`.
         previous: Index,

@@ -1,4 +1,4 @@
-//! [`Raft::take_output`]: collects the pending work into an [`RaftOutput`].
+//! [`Raft::take_output`]: collects the pending work into a [`RaftOutput`].
 
 use crate::number::{FetchNumber, Index};
 use crate::output::{RaftOutput, Role, RoleChange};

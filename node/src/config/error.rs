@@ -157,6 +157,18 @@ pub enum Error {
     /// A URL is invalid.
     #[error(transparent)]
     Url(#[from] UrlError),
+    #[doc(hidden)]
+    #[deprecated(note = "only release 0.1.0 reported this")]
+    #[error("--{name} was removed from etcd; start without {origin}")]
+    Removed { name: &'static str, origin: String },
+    #[doc(hidden)]
+    #[deprecated(note = "only release 0.1.0 reported this")]
+    #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
+    NoAdvertisedClientUrls,
+    #[doc(hidden)]
+    #[deprecated(note = "only release 0.1.0 reported this")]
+    #[error("--{name} {url}: cannot listen on {scheme} URLs")]
+    ListenScheme { name: &'static str, scheme: super::Scheme, url: super::Url },
 }
 
 /// A warning or an informational message about the configuration, to be logged at startup.
@@ -204,6 +216,9 @@ pub enum Notice {
     DefaultName,
     /// `--max-request-bytes` is above the recommended 10 MiB.
     LargeRequests(u32),
+    #[doc(hidden)]
+    #[deprecated(note = "only release 0.1.0 reported this")]
+    LargeQuota(i64),
 }
 
 impl Notice {
@@ -253,28 +268,32 @@ impl Notice {
             Notice::IgnoredFlag(name) => {
                 tracing::warn!(flag = %name, "ignoring a flag that etcd no longer supports");
             }
-            Notice::DefaultDataDir(path) => {
-                tracing::warn!("data-dir" = %path, "'data-dir' was empty; using default");
-                let of_etcd = std::path::Path::new(path).with_extension("etcd");
-                if of_etcd.join("member").exists() && !std::path::Path::new(path).exists() {
-                    tracing::warn!(
-                        "etcd-data-dir" = %of_etcd.display(),
-                        "starting without the data in etcd's default data directory; to import \
-                         it, set --data-dir to that directory"
-                    );
-                }
-            }
+            Notice::DefaultDataDir(path) => log_default_data_dir(path),
             Notice::DefaultHost(host) => {
                 tracing::info!(host = %host, "detected default host for advertise");
             }
             Notice::DefaultName => {
                 tracing::warn!(name = "default", "it isn't recommended to use default name");
             }
+            #[expect(deprecated, reason = "an application can still construct it")]
+            Notice::LargeQuota(bytes) => tracing::warn!(bytes, "the quota is larger than usual"),
             Notice::LargeRequests(bytes) => tracing::warn!(
                 "max-request-bytes" = *bytes,
                 "recommended-request-bytes" = 10 * 1024 * 1024,
                 "exceeded recommended request limit"
             ),
         }
+    }
+}
+
+fn log_default_data_dir(path: &str) {
+    tracing::warn!("data-dir" = %path, "'data-dir' was empty; using default");
+    let of_etcd = std::path::Path::new(path).with_extension("etcd");
+    if of_etcd.join("member").exists() && !std::path::Path::new(path).exists() {
+        tracing::warn!(
+            "etcd-data-dir" = %of_etcd.display(),
+            "starting without the data in etcd's default data directory; to import \
+             it, set --data-dir to that directory"
+        );
     }
 }

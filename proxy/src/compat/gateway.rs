@@ -14,7 +14,6 @@ pub const ANSWER: Duration = CONNECT_TIMEOUT;
 
 /// The configuration of a [`Gateway`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "`Config` describes the fields")]
 pub struct Options {
     pub listen_addr: String,
     pub places: Endpoints,

@@ -29,7 +29,6 @@ pub const ON_A_STREAM: usize = STREAM_RENEWALS_MAX;
 
 /// The configuration of a [`Proxy`].
 #[derive(Clone, Debug)]
-#[allow(missing_docs, reason = "`Config` describes the fields")]
 pub struct Options {
     pub listen_addr: String,
     pub metrics_addr: String,

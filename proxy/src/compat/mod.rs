@@ -15,7 +15,6 @@ pub type Places = Endpoints;
 /// Additional options for `start_with`. The gateway uses only `dns_wait`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "`Config` describes the fields")]
 pub struct ExtraOptions {
     pub dns_wait: Duration,
     pub auto_sync_interval: Option<Duration>,

@@ -176,7 +176,7 @@ impl World {
         if result.is_ok() {
             self.totals.promotions += u64::from(promotes(&change, &seen));
             self.oracle.promoting(&self.members, slot, &change).map_err(by(slot))?;
-            let next = seen.changed(&change).expect("the core has accepted the change");
+            let next = seen.apply(&change).expect("the core has accepted the change");
             self.oracle.changing(&self.members[slot], &seen, &next).map_err(by(slot))?;
         }
         self.after(slot)?;
@@ -279,6 +279,6 @@ fn promotes(change: &ConfChange, seen: &Configuration) -> bool {
     match change {
         ConfChange::Simple(step) => promoted(step),
         ConfChange::Joint { steps, .. } => steps.iter().any(promoted),
-        ConfChange::Noop | ConfChange::Leave => false,
+        _ => false,
     }
 }

@@ -33,7 +33,7 @@ pub(crate) enum Event {
     /// Clients send a round of requests.
     Client,
     /// The crash-looping member restarts again.
-    InitialState,
+    Restart,
     /// A fault is injected.
     Fault,
     /// All partitions heal.

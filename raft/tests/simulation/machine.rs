@@ -69,7 +69,7 @@ impl State {
             }
             EntryKind::Configuration => {
                 let Some(change) = change(&entry.data) else { return Effect::Rejected };
-                match self.configuration.changed(&change) {
+                match self.configuration.apply(&change) {
                     Ok(next) if next.members().iter().all(|&node| !self.was_removed(node)) => {
                         for node in self.configuration.members() {
                             self.removed |= u32::from(!next.contains(node)) << node.0;
@@ -131,6 +131,7 @@ pub(crate) fn change_data(change: &ConfChange, request: u64, rejected: bool) -> 
         ConfChange::Joint { steps, auto_leave: false } => (2, &steps[..]),
         ConfChange::Joint { steps, auto_leave: true } => (3, &steps[..]),
         ConfChange::Leave => (4, &[][..]),
+        other => panic!("the simulation does not propose {other:?}"),
     };
     data.push(kind);
     for step in steps {

@@ -421,6 +421,7 @@ impl Oracle {
             ConfChange::Simple(step) => std::slice::from_ref(step),
             ConfChange::Joint { steps, .. } => steps,
             ConfChange::Noop | ConfChange::Leave => &[],
+            other => panic!("the simulation does not propose {other:?}"),
         };
         let leader = &members[slot];
         for step in steps {

@@ -34,7 +34,7 @@ impl World {
         }
         let read =
             matches!(message.body, Rpc::ReadIndex { .. }).then(|| allows_short_read(&message));
-        let result = member.core_mut().step(RaftInput::Message(message));
+        let result = member.core_mut().handle(RaftInput::Message(message));
         if let Some(is_allowed) = read.filter(|_| member.core().stats().reads > reads) {
             self.check_short_read(to, from, is_allowed).map_err(by(to))?;
         } else if is_pre_vote

@@ -273,7 +273,7 @@ impl World {
                 (EntryKind::Configuration, 0) => RaftInput::ConfigurationRejected { index },
                 (EntryKind::Configuration, _) => RaftInput::ConfigurationApplied {
                     index,
-                    configuration: self.raft.configuration().changed(&ConfChange::Noop).unwrap(),
+                    configuration: self.raft.configuration().apply(&ConfChange::Noop).unwrap(),
                 },
                 _ => RaftInput::Applied(index),
             };

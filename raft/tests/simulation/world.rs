@@ -290,7 +290,7 @@ impl World {
         if self.trace.is_on() && input != RaftInput::Tick {
             self.note(format!("{} <- {input:?}", slot + 1));
         }
-        let result = self.members[slot].core_mut().step(input);
+        let result = self.members[slot].core_mut().handle(input);
         self.after(slot)?;
         Ok(result)
     }
@@ -340,7 +340,7 @@ impl World {
     }
 
     fn take(&mut self, slot: usize) -> Checked {
-        let mut output = self.members[slot].core_mut().take();
+        let mut output = self.members[slot].core_mut().take_output();
         self.recover(slot)?;
         if output.is_empty() {
             return Ok(());

@@ -141,3 +141,7 @@ pub(crate) mod stopped {
         crate::recovery::stopped::visit_log(disk, dir, &mut |at, it| visit(at, it.map(Into::into)))
     }
 }
+
+// Release 0.1.0 had these. The error that a later variant holds is only moved or displayed.
+impl std::panic::UnwindSafe for crate::TreeDone {}
+impl std::panic::RefUnwindSafe for crate::TreeDone {}

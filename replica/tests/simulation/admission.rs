@@ -113,7 +113,7 @@ impl Driver {
 
     fn retry(&mut self, now: Now) -> Result<(), Fatal> {
         self.admission.retry_at = None;
-        self.machine.look_for_room();
+        self.machine.recheck_space();
         self.consensus.prepare();
         if self.admission.is_waiting {
             self.admission.is_waiting = false;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use revd_mvcc::{Range, Ranged, ReadError};
+use revd_mvcc::{Range, RangeResponse, ReadError};
 use revd_replica::auth::Pass;
 use revd_replica::{Auth, Caller};
 use revd_sim::{Checked, Time};
@@ -29,7 +29,7 @@ const PAUSE: Time = 200 * MS;
 #[derive(Debug, Default)]
 pub(crate) struct AuthorizedRead {
     pass: Option<Pass>,
-    found: Option<Ranged>,
+    found: Option<RangeResponse>,
     /// The number of retries so far.
     repeats: usize,
 }
@@ -37,7 +37,7 @@ pub(crate) struct AuthorizedRead {
 /// The outcome of a read.
 enum End {
     Failed,
-    Read(Result<Ranged, ReadError>),
+    Read(Result<RangeResponse, ReadError>),
 }
 
 impl World {

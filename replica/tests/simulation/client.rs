@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Range, Ranged, ReadError, Txn};
+use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Range, RangeResponse, ReadError, Txn};
 use revd_replica::auth::{Change, Refused};
 use revd_replica::{
     Alarm, AlarmAction, Applied, Caller, Fatal, Membership, RaftCommand, Rejected, RequestId,
@@ -502,7 +502,7 @@ impl World {
         idx: usize,
         call: &Call,
         (range, linearizable): (&Range, bool),
-        result: Result<Ranged, ReadError>,
+        result: Result<RangeResponse, ReadError>,
     ) -> Checked {
         let result = match result {
             // The read has found the corruption. The call gets no response.

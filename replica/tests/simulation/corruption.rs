@@ -56,7 +56,9 @@ impl World {
         // If the tree comes from a snapshot, the previous root's state may be incomplete.
         let options = self.members[idx].store_options(&self.plan);
         let (store, _) = Store::open(Arc::new(disk.fork()), &path, options).expect("it is intact");
-        if CheckpointMeta::decode(store.note()).is_ok_and(|note| note.origin == Origin::Installed) {
+        if CheckpointMeta::decode(store.checkpoint_metadata())
+            .is_ok_and(|note| note.origin == Origin::Installed)
+        {
             return;
         }
         let file = disk.open(&path, Open::read()).expect("it was opened before");

@@ -20,7 +20,7 @@ use revd_replica::{
     Applied, ApplyResult, Author, Caller, Committed, Consensus, DecodedEntry, Demand, Fatal,
     Installation, Installed, Job, JobDone, Leases, LostEntry, Machine, NotLeader, Now, Opened,
     Proposals, RaftCommand, Reads, Received, Rejected, RequestId, SingleMemberReads, SlowDisk,
-    entry, lessor,
+    lessor,
 };
 
 use crate::admission::Admission;
@@ -217,8 +217,8 @@ impl Driver {
         let Proposal { call, request, caller, command } = proposal.clone();
         let author = Author::from(&caller);
         let bytes = command.encode(request, &author);
-        let entry = (bytes, DecodedEntry { request, author, command });
-        match self.waiting.proposals.propose(&mut self.consensus, entry, (call, demand)) {
+        let entry = DecodedEntry { request, author, command };
+        match self.waiting.proposals.submit(&mut self.consensus, bytes, entry, (call, demand)) {
             Ok(()) => {}
             Err((RaftError::ConfigurationPending { .. }, _)) => {
                 self.waiting.early.push_back(proposal);
@@ -270,7 +270,7 @@ impl Driver {
         self.drive(now)?;
         self.leases.expire_by_keys(&mut self.consensus, self.machine.store(), now);
         if self.leads()
-            && let Some(expired) = self.expiry.due(self.machine.v2(), self.moment)
+            && let Some(expired) = self.expiry.poll(self.machine.v2(), self.moment)
         {
             self.propose_internal(expired);
         }

@@ -2,7 +2,6 @@
 
 use revd_raft::{Configuration, NodeId, RaftInput, RaftMessage, Role, Rpc};
 use revd_replica::Fatal;
-use revd_replica::consensus::wire;
 use revd_sim::{
     Chance, Checked, Choices, Life, Network, Queue, Time, Trace, Violation, ensure, runs,
 };

@@ -205,6 +205,12 @@ impl Body for Answer {
 /// The response future of an in-process call. It resolves when the service starts to respond.
 pub struct Served(Option<Box<LocalCall>>);
 
+impl std::fmt::Debug for Served {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Served").finish_non_exhaustive()
+    }
+}
+
 impl Future for Served {
     type Output = Result<Response<Answer>, Infallible>;
 

@@ -51,7 +51,8 @@ static AUTH: LazyLock<Arc<Auth>> = LazyLock::new(|| {
     ];
     let public = KEY.public_key().as_ref().try_into().expect("Ed25519 keys have 32 bytes");
     let register = KeyChange::Register(TokenKey::new(public, 1, NOW_SECONDS * 1_000, 600_000));
-    let commands = changes.into_iter().map(RaftCommand::Auth).chain([RaftCommand::TokenKey(register)]);
+    let commands =
+        changes.into_iter().map(RaftCommand::Auth).chain([RaftCommand::TokenKey(register)]);
     data_dir::member_after(commands).machine.permissions().auth()
 });
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd::config::Config;
-use revd::driver::{self, Bootstrap, Driver, Handle};
+use revd::driver::{Bootstrap, Driver, Handle};
 use revd::rpc::{Services, routes};
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
@@ -60,8 +60,8 @@ impl Member {
             reads: Arc::clone(&reads),
         };
         let founder = revd_replica::Member { id: IDENTITY.member, ..Default::default() };
-        let started = driver::start(
-            config.clone(),
+        let started = Driver::start(
+            config.server.member_config(),
             Arc::new(gated),
             Path::new("data"),
             Bootstrap { identity: IDENTITY, founders: vec![founder], ..Bootstrap::default() },

@@ -1,8 +1,10 @@
 //! A simplified form of a command's result, so that a member's actual result can be compared with
 //! the one that the reference model predicts.
 
-use revd_api::etcdserverpb::RangeResponse;
-use revd_mvcc::{Deleted, KeyValue, OpResponse, PutDone, Ranged, TxnDone};
+use revd_api::etcdserverpb as pb;
+use revd_mvcc::{
+    DeleteRangeResponse, KeyValue, OpResponse, PutResponse, RangeResponse, TxnResponse,
+};
 use revd_replica::{Alarm, CommandResponse};
 
 use prost::Message;
@@ -46,15 +48,15 @@ impl Done {
     }
 }
 
-fn put(done: &PutDone) -> Done {
+fn put(done: &PutResponse) -> Done {
     Done::Put(done.prev_kv.clone())
 }
 
-fn deleted(done: &Deleted) -> Done {
+fn deleted(done: &DeleteRangeResponse) -> Done {
     Done::Deleted(done.deleted, done.prev_kvs.clone())
 }
 
-fn txn(done: &TxnDone) -> Done {
+fn txn(done: &TxnResponse) -> Done {
     let responses = done.responses.iter().map(|response| match response {
         OpResponse::Put(done) => put(done),
         OpResponse::Deleted(done) => deleted(done),
@@ -65,8 +67,8 @@ fn txn(done: &TxnDone) -> Done {
 }
 
 /// Decodes a range's records, which are encoded as part of a response.
-pub(crate) fn records(ranged: &Ranged) -> Vec<KeyValue> {
-    let response = RangeResponse::decode(ranged.kvs.clone()).expect("records decode");
+pub(crate) fn records(ranged: &RangeResponse) -> Vec<KeyValue> {
+    let response = pb::RangeResponse::decode(ranged.kvs.clone()).expect("records decode");
     let kvs = response.kvs.decode().expect("records decode");
     kvs.into_iter().map(record).collect()
 }

@@ -18,12 +18,12 @@ pub(crate) mod v2;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use revd_mvcc::{Range, Ranged, ReadError, Rejected as Refused};
+use revd_mvcc::{Range, RangeResponse, ReadError, Rejected as Refused};
 use revd_raft::{EntryKind, Position, Term};
 use revd_replica::auth;
 use revd_replica::maintenance::corruption_check::HashAt;
 use revd_replica::migration::step::Follow;
-use revd_replica::{Applied, Caller, Member, Membership, RaftCommand, Rejected, RequestId, entry};
+use revd_replica::{Applied, Caller, Member, Membership, RaftCommand, Rejected, RequestId};
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use self::done::Done;
@@ -271,7 +271,7 @@ impl Oracle {
     pub(crate) fn read(
         &mut self,
         range: &Range,
-        result: &Result<Ranged, ReadError>,
+        result: &Result<RangeResponse, ReadError>,
         floor: Option<Floor>,
     ) -> Checked {
         let floor = floor.unwrap_or_default();
@@ -424,7 +424,7 @@ impl Oracle {
 
     /// Checks a member's HashKV. At the same revision and compaction floor it must be the same on
     /// all members.
-    pub(crate) fn hashed(&mut self, hashed: revd_mvcc::Hashed) -> Checked {
+    pub(crate) fn hashed(&mut self, hashed: revd_mvcc::KvHash) -> Checked {
         let key = (hashed.hash_revision, hashed.compact_revision);
         let first = *self.hashes.entry(key).or_insert(hashed.hash);
         ensure!(

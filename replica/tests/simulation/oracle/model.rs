@@ -9,7 +9,7 @@ use revd_mvcc::{
 };
 use revd_raft::Configuration;
 use revd_replica::{
-    Alarm, AlarmAction, AlarmType, Caller, Member, Membership, RaftCommand, Rejected, cost,
+    Alarm, AlarmAction, AlarmType, Caller, Member, Membership, RaftCommand, Rejected,
 };
 
 use super::done::Done;
@@ -114,7 +114,7 @@ impl Model {
         if self.is_owned_by_source(command) {
             return Err(Rejected::Following);
         }
-        if cost(command) > 0 && self.has_no_space() {
+        if command.cost() > 0 && self.has_no_space() {
             return Err(Rejected::NoSpace);
         }
         self.users.authorize(caller, command, &self.leases)?;
@@ -155,7 +155,7 @@ impl Model {
 
     /// Leaves a joint configuration, if there is one. Empty configuration entries do this.
     pub(crate) fn leave(&mut self) {
-        if let Ok(left) = self.configuration.changed(&revd_raft::ConfChange::Leave) {
+        if let Ok(left) = self.configuration.apply(&revd_raft::ConfChange::Leave) {
             self.configuration = left;
         }
     }
@@ -318,7 +318,7 @@ impl Model {
                 }
             }
         }
-        let changed = self.configuration.changed(&change.change());
+        let changed = self.configuration.apply(&change.conf_change());
         self.configuration = changed.map_err(|_| Rejected::LastVoter)?;
         match change {
             Membership::Add(member) => drop(self.members.insert(member.id, member.clone())),

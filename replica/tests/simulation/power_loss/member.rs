@@ -11,7 +11,7 @@ use revd_mvcc::Range;
 use revd_raft::{Config, NodeId, RaftInput, Role};
 use revd_replica::{
     Author, Consensus, DecodedEntry, Fatal, Identity, Job, JobDone, Machine, OpenError,
-    RaftCommand, RequestId, Retention, Settings, entry, recover,
+    RaftCommand, RequestId, Retention, Settings, recover,
 };
 
 use super::load::{self, Rng, THIS_TERM};
