@@ -55,7 +55,8 @@ impl SpaceEstimate {
     }
 }
 
-/// How much of the reserve must stay free.
+/// How much of the *reserve* must stay free. The reserve is disk space that the file holds back, so
+/// that deletions and sweeps still work on a full disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reserve {
     /// The whole reserve.

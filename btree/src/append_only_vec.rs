@@ -8,7 +8,8 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of elements in the first level. Each further level has twice as many.
+/// The number of elements in the first *level*: an array that is allocated on first use, so that
+/// growing moves no element. Each further level has twice as many.
 const FIRST_LEVEL_LEN: usize = 8;
 
 /// An append-only list of at most `FIRST_LEVEL_LEN * (2^LEVELS - 1)` elements.

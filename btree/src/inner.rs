@@ -335,7 +335,8 @@ pub(crate) fn make_inner_mut<'t>(
     }
 }
 
-/// The nodes that replace a changed node: none, one or several.
+/// Adjacent nodes with their separator keys: those that replace a changed node (none, one or
+/// several), or the leaves that a sweep reads.
 pub(crate) type Replacement = Vec<(Key, Link)>;
 
 /// Splits the entries of a changed node into as many nodes as necessary, of about equal size.

@@ -146,7 +146,8 @@ impl RawRecord<'_> {
     }
 }
 
-/// Records that are published together.
+/// A part of a leaf in memory: the records that were published together, or all records of a leaf
+/// that a sweep built or that was read from disk.
 #[derive(Debug, Default)]
 pub(crate) struct Segment {
     /// The number of records in earlier segments of the leaf.

@@ -115,7 +115,7 @@ pub(crate) struct Pages {
     cache: CacheMap,
     cold_requests: AtomicU64,
     cold_bytes: AtomicU64,
-    /// Set when a checkpoint could not be written.
+    /// Set when a checkpoint or a sweep has failed in a way that leaves the tree unusable.
     poisoned: AtomicBool,
     /// False if the last attempt to punch a hole failed.
     can_punch_holes: AtomicBool,

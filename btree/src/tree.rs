@@ -156,8 +156,9 @@ impl Tree {
         self.append_record(key, head, value, false)
     }
 
-    /// Appends a record that will free space, such as a tombstone. It may use the reserve of a full
-    /// disk. Use this sparingly: the sweep that frees the space needs the reserve, too.
+    /// Appends a record that will free space, such as a tombstone. It may use the *reserve*: disk
+    /// space that ordinary appends must leave free. Use this sparingly: the sweep that frees the
+    /// space needs the reserve, too.
     ///
     /// # Errors
     ///
@@ -239,8 +240,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes a row of a table. Returns false if there is no such row. May use the reserve of a
-    /// full disk.
+    /// Removes a row of a table. Returns false if there is no such row. On a full disk it may use
+    /// the reserved space (see [`Reserve`](crate::Reserve)).
     ///
     /// # Errors
     ///

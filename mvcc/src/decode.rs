@@ -12,6 +12,7 @@ use crate::key_value::KeyValue;
 /// The value of a field, by its wire type.
 enum Field {
     Number(i64),
+    /// Any length-delimited field: a nested message or plain bytes.
     Message(Bytes),
 }
 
@@ -55,7 +56,9 @@ fn key_value(mut message: Bytes) -> Option<KeyValue> {
 
 /// Consumes the first field of a message, and returns its number and value.
 fn take_field(message: &mut Bytes) -> Option<(u8, Field)> {
+    // All field numbers of these messages are below 16, so a tag is one byte.
     let (&tag, mut rest) = message.split_first()?;
+    // The value (wire type 0) or its length (wire type 2).
     let number = take_varint(&mut rest)?;
     let begin = message.len() - rest.len();
     let (end, field) = match tag & 7 {

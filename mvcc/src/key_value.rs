@@ -22,7 +22,7 @@ impl From<i64> for Revision {
     }
 }
 
-/// The id of a lease: any non-zero 64-bit number, including negative ones.
+/// The id of a lease, which may be negative. 0, the default, means no lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 

@@ -53,6 +53,7 @@ pub(crate) struct Progress {
     pub(crate) awaited: (Index, Index),
     /// The sequence number, among all followers, of the acknowledgement that set `matched`.
     pub(crate) acknowledgement: u64,
+    /// What the leader defers sending to this follower; see the module `deferral`.
     pub(crate) withheld: Withheld,
     /// `matched` did not advance between the last two heartbeats, so the next heartbeat response
     /// may trigger one append.

@@ -73,7 +73,8 @@ pub struct Raft {
     /// The last change of voters is sealed: a later change is known to be committed, so the removed
     /// voters are no longer needed (see the module `membership`).
     pub(crate) sealed: bool,
-    /// The index of the last applied configuration change; 1 after a restart or a snapshot.
+    /// The index of the last applied configuration change. While it is not sealed, removed members
+    /// are sent only lower commit indexes. Unknown after a restart or a snapshot, and then 1.
     pub(crate) changed: Index,
     /// Set until this member has recovered from log corruption.
     pub(crate) recovery: Option<Recovery>,

@@ -21,9 +21,10 @@ pub struct Status {
     /// entry that it may have acknowledged. See
     /// [`InitialState::recovering`](crate::InitialState::recovering).
     pub recovering: bool,
-    /// The last change of voters is known to be *sealed*: a later change is committed, which proves
-    /// that it is committed too. Voters that it removed are no longer needed, and may be told of
-    /// their removal. After a restart this may be false until the next change or seal.
+    /// The last change of voters is known to be *sealed*: a later configuration entry is committed,
+    /// so every future leader knows that the change is committed. Removed voters are then no longer
+    /// needed, and may be told of their removal. After a restart this may be false until the next
+    /// configuration entry is applied.
     pub sealed: bool,
     /// The first entry in the log; one past `last` if the log is empty.
     pub first: Index,
@@ -89,9 +90,9 @@ pub struct Stats {
     pub proposals_refused: u64,
     /// Entries returned to the driver for applying.
     pub handed_out: u64,
-    /// Persists issued.
+    /// Requests to the driver to make the term, the vote or entries durable.
     pub persists: u64,
-    /// Fetches issued.
+    /// Requests to the driver to read entries that are no longer in memory.
     pub fetches: u64,
     /// Elections in which this member was a candidate.
     pub campaigns: u64,

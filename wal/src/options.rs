@@ -75,6 +75,7 @@ impl Options {
         Ok(())
     }
 
+    /// The size of the first segment of a new or reset log, unless it uses a spare file.
     pub(crate) fn origin_bytes(&self) -> u64 {
         self.first_segment_bytes.unwrap_or(self.segment_bytes)
     }

@@ -94,6 +94,7 @@ pub(crate) fn recover(
     let mut index = Index::new(listing.segments.clone());
     let mut successors = listing.segments.iter().skip(1);
     for (segment, successor) in listing.segments.iter().zip(&mut successors) {
+        // Without truncations, the two headers give the segment's index range, so it is not read.
         if successor.has_entries_before() {
             check_unread_segment(segment, successor)?;
             segment.set_unread();
@@ -286,7 +287,8 @@ fn was_segment(file: &dyn File) -> bool {
 
 /// Keeps the usable spare files, and removes all other files that do not belong to the log. If a
 /// crash undoes the removal of a spare, the next open repeats it. The removal of obsolete segments
-/// must be durable before the origin is released, because only its header marks them as obsolete.
+/// must be durable before the first segment after the reset is released, because only its header
+/// marks them as obsolete.
 fn recover_pool(
     directory: Arc<Directory>,
     options: Options,

@@ -145,6 +145,7 @@ impl<'a> Scanner<'a> {
     /// missing here had been durable, and the log is corrupt.
     pub(crate) fn tail(&mut self, found: NextBatch) -> Result<Tail, ScanError> {
         let (start, batch) = (self.boundary.offset, self.boundary.batch);
+        // The lowest batch number that shows corruption if a header after `start` has it.
         let missing = match found {
             NextBatch::Batch(_) => unreachable!("tail() is called only after the last valid batch"),
             NextBatch::Incomplete(_) => batch + 1,

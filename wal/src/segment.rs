@@ -118,6 +118,7 @@ impl Segment {
         self.header.capacity
     }
 
+    /// True for the first segment of a new or reset log.
     pub(crate) fn is_origin(&self) -> bool {
         self.header.origin
     }

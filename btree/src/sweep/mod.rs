@@ -6,8 +6,8 @@
 //! can do all the copying on any thread while the writer continues. The writer only selects the
 //! leaves beforehand and installs the new leaves afterwards, which just updates pointers.
 //!
-//! A leaf that loses no record is rewritten only if all of it fits into its neighbour. Filling the
-//! neighbour with a part of it would leave a remainder, and so on to the end of the history.
+//! A leaf that loses no record is rewritten only to merge all of it with a neighbour. Moving just a
+//! part would leave it underfull in turn, and the rewriting would cascade through all later leaves.
 
 mod plan;
 
@@ -33,10 +33,11 @@ pub struct Sweep {
     leaves: Replacement,
     /// The separator of the leaf after the last one, if there is one.
     next: Option<Key>,
+    /// The exclusive end of the key range. Equal to `next`, if that is set.
     end: Key,
     /// The error that prevented the leaves from being listed.
     planning_error: Option<Error>,
-    /// The inner nodes above the leaves.
+    /// The root of the history when the sweep was planned, for preloading inner nodes.
     base: Link,
     /// Keeps the blocks of the leaves and inner nodes from being reused: see the pin rule in
     /// [`pages`](crate::pages).
@@ -47,9 +48,12 @@ pub struct Sweep {
 #[derive(Debug)]
 #[must_use = "no records are removed until this is passed to `Tree::apply_sweep`"]
 pub struct SweepResult {
+    /// The leaves that were read.
     old: Replacement,
+    /// The leaves that replace them, including those of `old` that are unchanged.
     new: Replacement,
     dropped: Vec<RemovedExtent>,
+    /// The sizes of `old` and of `new`.
     before: LeafTotals,
     after: LeafTotals,
     next: Option<Key>,
@@ -66,9 +70,9 @@ enum RemovedExtent {
 
 impl Tree {
     /// Replaces the swept leaves by the new ones. The next checkpoint makes the change durable, and
-    /// a later one frees the old blocks. May use the reserve of a full disk. Changes only pointers,
-    /// and copies each inner node above the leaves at most once per checkpoint. So the cost depends
-    /// on the number of swept leaves.
+    /// a later one frees the old blocks. On a full disk it may use the reserved space (see
+    /// [`Reserve`](crate::Reserve)). Changes only pointers, and copies each inner node above the
+    /// leaves at most once per checkpoint. So the cost depends on the number of swept leaves.
     ///
     /// # Errors
     ///
@@ -85,6 +89,7 @@ impl Tree {
             scope: self.epoch.scope(),
             changes: &mut self.changes,
         };
+        // Another sweep may have replaced these leaves since this one was planned.
         let mut wanted = swept.old.len();
         let (live, high) = edit.leaves(&self.base, low, |_| {
             let more = wanted > 0;
@@ -96,6 +101,7 @@ impl Tree {
         if live.len() != swept.old.len() || !swept.old.iter().zip(&live).all(is_same) {
             return Err(Error::StaleSweep { from: low });
         }
+        // Unchanged leaves keep their blocks, so they count neither as dirty nor as freed.
         let is_kept = |link: &Link| swept.new.iter().any(|(_, new)| new.is_same(link));
         let (kept, replaced): (Vec<_>, Vec<_>) =
             live.into_iter().map(|(_, link)| link).partition(is_kept);
@@ -108,6 +114,8 @@ impl Tree {
             _ => 0,
         });
         edit.changes.dirty_blocks += blocks.sum::<u64>();
+        // Readers and checkpoints may still use the old blocks, so they are only queued to be
+        // freed.
         let retired = edit.changes.retired.len();
         replaced.iter().for_each(|link| edit.changes.retire(link));
         edit.changes.retired.extend(swept.dropped.iter().filter_map(|dropped| match dropped {
@@ -149,9 +157,9 @@ impl Sweep {
     }
 
     /// Reads the leaves, and copies the records for which `keep` returns true into new leaves.
-    /// `keep` gets key and head. Large values are not read: their extents stay in place or are
-    /// freed. Also reads the inner nodes that the writer will need next, so that the writer does
-    /// not wait for the disk.
+    /// `keep` gets each record's key and `head`, as passed to [`Tree::append`]. Large values are
+    /// not read: their extents stay in place or are freed. Also reads the inner nodes that the
+    /// writer will need next, so that the writer does not wait for the disk.
     ///
     /// # Errors
     ///
@@ -301,6 +309,8 @@ impl LeafPacker {
         let Some(last) = kept.last() else { return Ok(()) };
         let bytes = kept.iter().map(RawRecord::encoded_len).sum();
         let fits = self.filling.as_ref().is_some_and(|(size, _)| size.has_space(last.key, bytes));
+        // Start a new leaf, to avoid rewriting an unchanged leaf (this one or the previous one) for
+        // only a partial merge.
         if !fits && (keeps_all || self.unchanged.is_some()) {
             self.finish();
         }

@@ -31,7 +31,7 @@ impl Sub for Weight {
     }
 }
 
-/// The entries of one [`Map`](super::Map) leaf.
+/// The entries (values) of one [`Map`](super::Map) leaf, which stores them apart from its keys.
 ///
 /// This is a trait rather than an array, so that an implementation can keep side data for its
 /// entries.

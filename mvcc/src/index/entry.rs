@@ -275,7 +275,7 @@ impl<'a> EntryRef<'a, Entries> {
         self.key_entry().newest().pos()
     }
 
-    /// The short number of the key's lease; 0 for none.
+    /// The 32-bit number that stands for the key's lease (see `LeaseNumbers`); 0 for none.
     pub(crate) fn lease(self) -> u32 {
         u32::from_le_bytes(self.key_entry().newest().lease)
     }
@@ -436,7 +436,7 @@ impl EntryMut<'_, Entries> {
     }
 }
 
-/// Whether a revision is at most `floor`, which may be -1.
+/// Whether a revision is at most `floor`, which is -1 if the store was never compacted.
 fn is_at_most(main: u64, floor: i64) -> bool {
     u64::try_from(floor).is_ok_and(|floor| main <= floor)
 }

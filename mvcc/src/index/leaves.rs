@@ -2,7 +2,8 @@
 //! leaves.
 //!
 //! Leaves are filled sequentially, without searching, splitting or moving entries. The lists are
-//! merged into one, and the inner nodes are then built on top.
+//! merged into one, and the inner nodes are then built on top. `floor` is the compacted revision,
+//! or -1 if the store was never compacted.
 
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
@@ -29,7 +30,8 @@ impl Leaves {
     }
 
     /// Adds a record. Its key must not sort before the last key, and the record must be newer than
-    /// the key's other records. Also drops records that are compacted at `floor`.
+    /// the key's other records. A record at or below `floor` replaces the key's previous record,
+    /// whose position is passed to `omitted`.
     pub(super) fn add(&mut self, key: &[u8], written: NewRecord, floor: i64, omitted: Omitted<'_>) {
         let NewRecord { pos, create, version, lease } = written;
         if self.last_key() == Some(key) {
@@ -61,7 +63,8 @@ impl Leaves {
     }
 
     /// Removes the last key's records that are compacted at `floor`, and the key itself if it has
-    /// none left.
+    /// none left. This drops a compacted tombstone, which `add` keeps so that it can still replace
+    /// a put from an older list.
     fn trim(&mut self, floor: u64) {
         if self.last_key().is_some() && self.last_entry().trim(floor) == TrimResult::Removed {
             let leaf = self.0.last_mut().expect("the list has a key, so it has a leaf");
@@ -87,6 +90,7 @@ impl Leaves {
     /// Makes a map of the leaves.
     pub(super) fn into_map(mut self) -> Map<Entries> {
         self.close();
+        // `trim` may have removed the last leaf's only key.
         if self.0.last().is_some_and(|leaf| leaf.entries.len() == 0) {
             self.0.pop();
         }
@@ -100,6 +104,8 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, omitted: Omitted<'_>) ->
     if lists.len() == 1 && floor < 0 {
         return lists.remove(0);
     }
+    // The lists are sorted, so the prefix that their ends share (`depth` bytes) is common to all
+    // keys, and comparisons can skip it.
     let ends = lists.iter().flat_map(|list| [list.first_key(), list.last_key()]);
     let depth = common(ends.flatten());
     let heads = lists.into_iter().enumerate();
@@ -108,6 +114,7 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, omitted: Omitted<'_>) ->
     let mut merged = Leaves::default();
     while let Some(mut head) = heads.peek_mut() {
         let (key, entry) = head.get();
+        // When a new key starts, the previous key has all its records and can be trimmed.
         if let Ok(floor) = u64::try_from(floor)
             && merged.last_key() != Some(key)
         {
@@ -133,7 +140,8 @@ fn common<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> usize {
 /// A cursor into one of the lists being merged. The ordering is reversed, so that the max-heap
 /// yields the smallest key.
 struct MergeCursor {
-    /// The 16 bytes of the key after the common prefix.
+    /// The 16 bytes of the key after the common prefix, as a big-endian number. Whole keys are
+    /// compared only if these are equal.
     word: u128,
     /// The index of the list. Lists with lower indexes have older records.
     age: usize,

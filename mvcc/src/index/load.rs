@@ -24,16 +24,17 @@ pub(crate) struct NewRecord {
     /// The create revision. It and the version are zero in a tombstone.
     pub(crate) create: u64,
     pub(crate) version: u64,
-    /// The short number of the lease; 0 for none.
+    /// The 32-bit number that stands for the lease's id (see `LeaseNumbers`); 0 for none.
     pub(crate) lease: u32,
 }
 
-/// Receives each compacted record that is left out of the index.
+/// Receives each compacted record that is left out of the index. A tombstone may be reported twice.
 pub(super) type Omitted<'a> = &'a mut dyn FnMut(RecordPos);
 
 /// An index that is being built.
 #[derive(Debug)]
 pub(crate) struct IndexBuilder {
+    /// The compacted revision; -1 if the store was never compacted.
     floor: i64,
     batch: Batch,
     /// The earlier batches, oldest first.
@@ -48,6 +49,7 @@ impl IndexBuilder {
 
     /// Adds a record, which must be newer than all previous ones.
     pub(crate) fn add(&mut self, key: &[u8], written: NewRecord, omitted: Omitted<'_>) {
+        // `merge` drops such a tombstone, possibly without reporting it.
         if written.pos.is_tombstone() && (written.pos.main as i64) < self.floor {
             omitted(written.pos);
         }

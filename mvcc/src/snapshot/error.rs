@@ -8,7 +8,7 @@ use crate::error::{Fatal, OpenError};
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ExportError {
-    /// The store has released its exports
+    /// The store has cancelled its exports
     /// ([`Store::release_exports`](crate::Store::release_exports)), so compaction may have removed
     /// records that the stream still needs.
     #[error("snapshot export was cancelled so that compaction can continue")]
@@ -37,14 +37,15 @@ pub enum ExportError {
     Fatal(#[from] Fatal),
 }
 
-/// Why a chunk was rejected. The import is unchanged.
+/// Why a chunk was rejected. The import is unchanged. A *cell* is one table row or one version of a
+/// key; the messages call both records.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChunkError {
     /// The chunk is truncated or has trailing bytes.
     #[error("snapshot chunk has {found} bytes, expected {expected}")]
     Length {
-        /// The length according to the header, or the length of a header.
+        /// The length that the header declares, or the header's size if it is truncated itself.
         expected: usize,
         /// The number of bytes.
         found: usize,
@@ -149,7 +150,7 @@ pub enum ImportError {
     /// The last chunk has not arrived yet.
     #[error("the snapshot is incomplete: only {cells} records were received")]
     Unfinished {
-        /// The number of cells imported so far.
+        /// The number of table rows and key versions imported so far.
         cells: u64,
     },
 }

@@ -44,7 +44,7 @@ impl ExportFloors {
         self.registry.lock().held.len()
     }
 
-    /// Releases all exports.
+    /// Cancels all exports, by releasing the floors and tables that they hold.
     pub(crate) fn release(&self) {
         let released = std::mem::take(&mut self.registry.lock().held);
         drop(released);

@@ -32,7 +32,7 @@ impl Store {
         self.floors.count()
     }
 
-    /// Releases all exports, so that compaction can continue. Their next chunk fails with
+    /// Cancels all exports, so that compaction can continue. Their next chunk fails with
     /// [`ExportError::Released`].
     pub fn release_exports(&self) {
         self.floors.release();

@@ -45,8 +45,8 @@
 //! As a result, a removed member may have the seal entry in its log without having applied its
 //! removal. It then counts votes using the configuration before the removal, and may win an
 //! election. That is safe, because the seal does not change the configuration. The member applies
-//! its removal before it sends any entry, so no remaining member receives the seal entry without
-//! also learning that the removal is committed.
+//! its removal before it sends any entry (see `become_leader` and `broadcast_append`), so no
+//! remaining member receives the seal entry without also learning that the removal is committed.
 //!
 //! # Why the cluster keeps a quorum
 //!
@@ -93,6 +93,7 @@ impl Raft {
 
     fn check_change(&self, change: &ConfChange, data: &Bytes) -> Result<(), RaftError> {
         self.check_leader()?;
+        // An empty payload identifies the leader's own leave-joint and seal entries.
         if data.is_empty() {
             return Err(RaftError::ChangeWithoutData);
         }
@@ -226,7 +227,8 @@ impl Raft {
         self.prune_removed_peers();
         let (configuration, leader_state) = (&self.configuration, &mut self.leader_state);
         if leader_state.peers.is_empty() {
-            // A single voter may have had no ticks since it was elected.
+            // Only ticks update this index, and a single voter may have had none since it was
+            // elected. A stale index would let a lagging new member count as caught up.
             leader_state.caught_up_index = self.commit;
         }
         for id in configuration.members() {
@@ -238,11 +240,12 @@ impl Raft {
                 leader_state.peers.sort_unstable_by_key(|peer| peer.id);
             }
         }
+        // A leader that is no longer a voter picks its successor in `resign_if_sealed` instead.
         let successor = |to| configuration.is_voter(to) && configuration.is_voter(me);
         if leader_state.transfer.is_some_and(|transfer| !successor(transfer.to)) {
             leader_state.transfer = None;
         }
-        // The new configuration may need fewer members for a majority.
+        // The new quorum may be smaller, so waiting entries and reads may already have one.
         self.advance_commit();
         self.confirm_rounds();
     }
@@ -264,11 +267,13 @@ impl Raft {
     /// applied it and knows which members it removes. A removed member learns of its removal
     /// together with the seal.
     pub(crate) fn advertised_commit(&self, id: NodeId) -> Index {
+        // The first change that is committed but not applied yet.
         let due = self.log.configurations().front().filter(|&&due| due <= self.commit);
         let entry = due.and_then(|&due| self.log.in_memory(due)?.next());
         // A seal changes nothing, so it may be advertised to every member.
         let is_seal = !self.configuration.is_joint() && entry.is_some_and(Entry::is_leave);
         let known = due.filter(|_| !is_seal).map_or(self.commit, |due| due.previous());
+        // The last applied change (at `self.changed`) may have removed `id`, so stay below it.
         let leaves = !self.sealed && !self.configuration.contains(id);
         if leaves && !is_seal { known.min(self.changed.previous()) } else { known }
     }
@@ -301,6 +306,8 @@ impl Raft {
         }
         self.resign_if_sealed();
         let leaves = self.configuration.is_joint() && self.configuration.auto_leave();
+        // Like any change, this one waits for a commit in this term and for all unapplied changes.
+        // After `TimeoutNow`, a new entry could make the transferee lose its election.
         let due = self.role == Role::Leader
             && (leaves || !self.sealed)
             && self.commit >= self.leader_state.term_start_index

@@ -37,6 +37,7 @@ impl Raft {
         configuration: Configuration,
     ) {
         self.record_leader_contact(from);
+        // The driver is already installing a snapshot, which cannot be replaced now.
         if self.install_requested {
             self.stats.messages_ignored += 1;
             return;
@@ -73,6 +74,9 @@ impl Raft {
         self.log = Log::after(position);
         self.commit = position.index;
         self.apply_queue.reset(position.index);
+        // A snapshot records neither whether its configuration is sealed nor the index of the last
+        // change. Assuming index 1 keeps a removed member from learning of its removal too early
+        // (see `advertised_commit`).
         self.sealed = is_sealed(self.config.id, position.index, &install.configuration);
         self.changed = Index(1);
         self.switch_to_configuration(install.configuration);
