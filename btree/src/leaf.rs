@@ -96,7 +96,7 @@ impl Value<'_> {
     }
 
     /// Appends the part of a cell that holds the value. An extent that is not written yet gets
-    /// zeros, which [`Segment::encode_cells`] replaces later.
+    /// zeros, which [`LeafPart::encode_cells`] replaces later.
     pub(crate) fn encode(self, out: &mut impl Encode) {
         match self {
             Value::Inline(bytes) => out.bytes(bytes),
@@ -149,7 +149,7 @@ impl RawRecord<'_> {
 /// A part of a leaf in memory: the records that were published together, or all records of a leaf
 /// that a sweep built or that was read from disk.
 #[derive(Debug, Default)]
-pub(crate) struct Segment {
+pub(crate) struct LeafPart {
     /// The number of records in earlier segments of the leaf.
     start: usize,
     slots: Vec<Slot>,
@@ -164,19 +164,19 @@ struct Slot {
     extent: u32,
 }
 
-impl Segment {
+impl LeafPart {
     /// An empty segment that follows `start` records of its leaf.
-    pub(crate) fn after(start: usize) -> Segment {
-        Segment { start, ..Segment::default() }
+    pub(crate) fn after(start: usize) -> LeafPart {
+        LeafPart { start, ..LeafPart::default() }
     }
 
     /// Takes the records, and leaves an empty segment that follows `start` records. The result has
     /// little unused capacity, because it stays in memory until the next checkpoint.
-    pub(crate) fn take(&mut self, start: usize) -> Segment {
+    pub(crate) fn take(&mut self, start: usize) -> LeafPart {
         let start = std::mem::replace(&mut self.start, start);
         let extents = std::mem::take(&mut self.extents);
         let (slots, cells) = (take_compact(&mut self.slots), take_compact(&mut self.cells));
-        Segment { start, slots, cells, extents }
+        LeafPart { start, slots, cells, extents }
     }
 
     /// Makes this empty segment the first one of a new leaf.
@@ -279,7 +279,7 @@ pub(crate) struct MemLeaf {
     pub(crate) location: DiskLocation,
     /// The first key. Deltas are relative to its `main`.
     pub(crate) first: Key,
-    pub(crate) segments: AppendOnlyVec<Segment, 9>,
+    pub(crate) segments: AppendOnlyVec<LeafPart, 9>,
     /// Whether a sweep made this leaf from others.
     pub(crate) is_from_sweep: bool,
 }
@@ -295,7 +295,7 @@ impl MemLeaf {
     }
 
     /// Creates a leaf from the records that a sweep keeps. Nothing is appended to it later.
-    pub(crate) fn closed(first: Key, mut segment: Segment) -> Arc<MemLeaf> {
+    pub(crate) fn closed(first: Key, mut segment: LeafPart) -> Arc<MemLeaf> {
         segment.cells.shrink_to_fit();
         let leaf = MemLeaf { is_from_sweep: true, ..MemLeaf::new(first) };
         leaf.segments.push(segment);
@@ -315,13 +315,13 @@ impl MemLeaf {
 
     /// The length on disk of the first `segments` segments.
     pub(crate) fn encoded_len(&self, segments: usize) -> usize {
-        let cells: usize = self.segments.iter(segments).map(Segment::cell_bytes).sum();
+        let cells: usize = self.segments.iter(segments).map(LeafPart::cell_bytes).sum();
         HEADER_BYTES + SLOT_BYTES * self.view_of(segments).count() + cells
     }
 
     /// The extents in memory that belong to the first `segments` segments.
     pub(crate) fn extents(&self, segments: usize) -> impl Iterator<Item = &Arc<Extent>> {
-        self.segments.iter(segments).flat_map(Segment::extents)
+        self.segments.iter(segments).flat_map(LeafPart::extents)
     }
 
     /// Appends the first `segments` segments, encoded as a page.
@@ -590,7 +590,7 @@ pub(crate) fn prefetch_record(bytes: &[u8], main: u64, mains: Range<u64>) {
 pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, LeafSize), Error> {
     let first = view.record(0, pages)?.key;
     let mut size = LeafSize::new(first);
-    let mut segment = Segment::default();
+    let mut segment = LeafPart::default();
     for index in 0..view.count() {
         let record = view.record(index, pages)?;
         if segment.slots.last().is_some_and(|slot| slot.key >= record.key) {
@@ -615,7 +615,7 @@ mod tests {
 
     fn disk_leaf(mains: &[u64]) -> Vec<u8> {
         let first = Key::new(mains[0], 0, 0);
-        let mut segment = Segment::default();
+        let mut segment = LeafPart::default();
         for (sub, &main) in mains.iter().enumerate() {
             let key = Key::new(main, sub as u64, 1);
             segment.push(&RawRecord { key, head: b"head", value: Value::Inline(b"value") });
@@ -649,7 +649,7 @@ mod tests {
     #[test]
     fn records_round_trip_through_a_segment() {
         let extent = Extent::new(&[5; 9000]);
-        let mut segment = Segment::default();
+        let mut segment = LeafPart::default();
         let records = [
             RawRecord { key: Key::new(1, 0, 0), head: b"", value: Value::Inline(b"") },
             RawRecord { key: Key::new(1, 1, 9), head: b"a", value: Value::Memory(&extent) },

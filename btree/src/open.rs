@@ -21,7 +21,7 @@ use crate::format::{
     BLOCK_BYTES, Commit, FIRST_FREE_BLOCK, HEADER_BLOCK, Header, METADATA_BYTES_MAX, Pointer, Run,
     SLOT_BLOCKS, Slot, VERSION, checksum, u64_at,
 };
-use crate::leaf::{LeafSize, LeafView, Segment, reopen};
+use crate::leaf::{LeafPart, LeafSize, LeafView, reopen};
 use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Epoch, Pages};
 use crate::reader::{PublishedState, State};
@@ -310,7 +310,7 @@ fn assemble(
         segments: 1,
         location: Arc::new(DiskLocation::of(pointer)),
     });
-    let pending = Segment::after(open.as_ref().map_or(0, |open| open.size.count));
+    let pending = LeafPart::after(open.as_ref().map_or(0, |open| open.size.count));
     let State { epoch, base, recent, tables, .. } = state.clone();
     let published = PublishedState::new(state);
     Ok(Tree {

@@ -15,7 +15,7 @@ use crate::format::{
     BLOCK_BYTES, HEAD_BYTES_MAX, INLINE_ROW_BYTES, INLINE_VALUE_BYTES, LeafTotals, ROW_BYTES_MAX,
     Run, VALUE_BYTES_MAX, blocks_of,
 };
-use crate::leaf::{Extent, LeafSize, MemLeaf, RawRecord, Segment, Value};
+use crate::leaf::{Extent, LeafPart, LeafSize, MemLeaf, RawRecord, Value};
 use crate::link::{Changes, Link};
 use crate::pages::{Epoch, Pages};
 use crate::reader::{PublishedState, Reader, State};
@@ -65,7 +65,7 @@ pub struct Tree {
     pub(crate) recent: Arc<RecentLeaves>,
     pub(crate) open: Option<OpenLeaf>,
     /// Records appended to the open leaf since the last [`Tree::publish`].
-    pub(crate) pending: Segment,
+    pub(crate) pending: LeafPart,
     pub(crate) last_key: Option<Key>,
     pub(crate) tables: Arc<TableRoots>,
     /// Records in the history.
@@ -384,7 +384,7 @@ impl Tree {
     pub(crate) fn flush(&mut self) {
         self.move_pending();
         let is_full =
-            |open: &OpenLeaf| open.leaf.segments.len() == AppendOnlyVec::<Segment, 9>::CAPACITY;
+            |open: &OpenLeaf| open.leaf.segments.len() == AppendOnlyVec::<LeafPart, 9>::CAPACITY;
         if self.open.as_ref().is_some_and(is_full) {
             self.close_leaf();
         }

@@ -11,7 +11,7 @@
 use crate::append_only_vec::AppendOnlyVec;
 use crate::format::ROW_BYTES_MAX;
 use crate::inner::{Child, DiskInner, InnerView, level_of};
-use crate::leaf::{self, DiskLeaf, LeafView, MemLeaf, RawRecord, Segment, Value};
+use crate::leaf::{self, DiskLeaf, LeafPart, LeafView, MemLeaf, RawRecord, Value};
 use crate::link::Link;
 use crate::pages::{Pages, ReadScope};
 use crate::rows::RowsView;
@@ -43,7 +43,7 @@ pub(crate) struct View<'a> {
     /// The open leaf, and the number of its segments that belong to this state.
     pub(crate) open: Option<(&'a MemLeaf, usize)>,
     /// The unpublished records. Only the writer's own reads see them.
-    pub(crate) pending: Option<&'a Segment>,
+    pub(crate) pending: Option<&'a LeafPart>,
     pub(crate) tables: &'a TableRoots,
 }
 

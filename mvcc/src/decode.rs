@@ -13,13 +13,13 @@ use crate::key_value::KeyValue;
 enum Field {
     Number(i64),
     /// Any length-delimited field: a nested message or plain bytes.
-    Message(Bytes),
+    LengthDelimited(Bytes),
 }
 
 /// Consumes the first element of `repeated KeyValue kvs = 2`. `None` at the end.
 pub(crate) fn take_record(kvs: &mut Bytes) -> Option<KeyValue> {
     match take_field(kvs)? {
-        (2, Field::Message(message)) => key_value(message),
+        (2, Field::LengthDelimited(message)) => key_value(message),
         _ => None,
     }
 }
@@ -30,8 +30,8 @@ pub(crate) fn event(mut message: Bytes) -> Option<Event> {
     while !message.is_empty() {
         match take_field(&mut message)? {
             (1, Field::Number(kind)) => event.is_put = kind == 0,
-            (2, Field::Message(kv)) => event.kv = key_value(kv)?,
-            (3, Field::Message(kv)) => event.prev_kv = Some(key_value(kv)?),
+            (2, Field::LengthDelimited(kv)) => event.kv = key_value(kv)?,
+            (3, Field::LengthDelimited(kv)) => event.prev_kv = Some(key_value(kv)?),
             _ => {}
         }
     }
@@ -42,11 +42,11 @@ fn key_value(mut message: Bytes) -> Option<KeyValue> {
     let mut kv = KeyValue::default();
     while !message.is_empty() {
         match take_field(&mut message)? {
-            (1, Field::Message(key)) => kv.key = key,
+            (1, Field::LengthDelimited(key)) => kv.key = key,
             (2, Field::Number(revision)) => kv.create_revision = revision,
             (3, Field::Number(revision)) => kv.mod_revision = revision,
             (4, Field::Number(version)) => kv.version = version,
-            (5, Field::Message(value)) => kv.value = value,
+            (5, Field::LengthDelimited(value)) => kv.value = value,
             (6, Field::Number(lease)) => kv.lease = lease,
             _ => {}
         }
@@ -66,7 +66,7 @@ fn take_field(message: &mut Bytes) -> Option<(u8, Field)> {
         2 => {
             let end = begin.checked_add(usize::try_from(number).ok()?)?;
             message.get(begin..end)?;
-            (end, Field::Message(message.slice(begin..end)))
+            (end, Field::LengthDelimited(message.slice(begin..end)))
         }
         _ => return None,
     };

@@ -227,7 +227,7 @@ tagged! { Rpc:
     3 Vote { last, committed, ignore_lease }
     4 VoteResponse { granted, committed }
     5 Append { previous, commit, entries }
-    6 AppendResponse { matched, counts }
+    6 AppendResponse { matched, counts_for_quorum }
     7 AppendRejected { previous, hint }
     8 Heartbeat { commit, round }
     9 HeartbeatResponse { round }

@@ -127,7 +127,7 @@ impl Log {
     }
 
     /// Indexes of the unapplied configuration changes, in ascending order.
-    pub(crate) fn configurations(&self) -> &VecDeque<Index> {
+    pub(crate) fn unapplied_changes(&self) -> &VecDeque<Index> {
         &self.configurations
     }
 

@@ -86,7 +86,7 @@ pub enum Rpc {
         /// Whether the leader may count the follower towards a quorum. False while the follower is
         /// recovering from log corruption; its responses then serve only for flow control. See
         /// [`InitialState::recovering`](crate::InitialState::recovering).
-        counts: bool,
+        counts_for_quorum: bool,
     },
     /// The rejection of an [`Rpc::Append`] whose `previous` is not in the follower's log.
     AppendRejected {

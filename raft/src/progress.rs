@@ -40,7 +40,7 @@ pub(crate) struct Progress {
     pub(crate) heard: Option<u64>,
     /// Whether the follower's acknowledgements count towards a quorum. False while it is
     /// recovering.
-    pub(crate) counts: bool,
+    pub(crate) counts_for_quorum: bool,
     /// The latest heartbeat round that the follower has acknowledged.
     pub(crate) round: u64,
     /// The member was removed. It receives entries until the removal is sealed.
@@ -87,7 +87,7 @@ impl Progress {
             paused: false,
             active: false,
             heard: None,
-            counts: true,
+            counts_for_quorum: true,
             round: 0,
             removed: false,
             commit: Index(0),

@@ -75,7 +75,7 @@ pub struct Raft {
     pub(crate) sealed: bool,
     /// The index of the last applied configuration change. While it is not sealed, removed members
     /// are sent only lower commit indexes. Unknown after a restart or a snapshot, and then 1.
-    pub(crate) changed: Index,
+    pub(crate) last_change_index: Index,
     /// Set until this member has recovered from log corruption.
     pub(crate) recovery: Option<Recovery>,
     /// The snapshot to install, and whether the driver has been told to install it.
@@ -132,7 +132,7 @@ impl Raft {
             timeout: 0,
             campaign_due: None,
             sealed,
-            changed: Index(1),
+            last_change_index: Index(1),
             recovery: None,
             install: None,
             install_requested: false,
@@ -345,8 +345,8 @@ impl Raft {
         peer.active = true;
         peer.heard = Some(now);
         match body {
-            Rpc::AppendResponse { matched, counts } => {
-                self.handle_append_response(from, *matched, *counts)
+            Rpc::AppendResponse { matched, counts_for_quorum } => {
+                self.handle_append_response(from, *matched, *counts_for_quorum)
             }
             Rpc::AppendRejected { previous, hint } => {
                 self.handle_append_rejection(from, *previous, *hint);
@@ -470,7 +470,7 @@ impl Raft {
 /// these changes could win an election with that configuration's votes, and its majorities need not
 /// overlap with those of the newest configuration.
 pub(crate) fn proven_commit(log: &Log, known: Index) -> Index {
-    log.configurations().iter().rev().nth(1).map_or(known, |&index| index.max(known))
+    log.unapplied_changes().iter().rev().nth(1).map_or(known, |&index| index.max(known))
 }
 
 /// Whether the configuration at `index`, loaded from disk or from a snapshot, is known to be

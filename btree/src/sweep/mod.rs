@@ -16,7 +16,7 @@ use std::sync::Arc;
 use crate::format::{LEAF_BYTES, LeafTotals, Run, blocks_of};
 use crate::history::{HistoryEdit, preload_inner_nodes};
 use crate::inner::{Child, Replacement};
-use crate::leaf::{Extent, LeafSize, LeafView, MemLeaf, RawRecord, Segment, Value};
+use crate::leaf::{Extent, LeafPart, LeafSize, LeafView, MemLeaf, RawRecord, Value};
 use crate::link::Link;
 use crate::pages::{Epoch, Pages};
 use crate::{Error, Key, Tree};
@@ -242,7 +242,7 @@ impl SweepResult {
 #[derive(Default)]
 struct LeafPacker {
     done: Replacement,
-    filling: Option<(LeafSize, Segment)>,
+    filling: Option<(LeafSize, LeafPart)>,
     /// The old leaf, while the leaf being filled has exactly its records. Reusing it saves a write.
     unchanged: Option<(Key, Link)>,
     /// The first key of the last leaf, if that leaf is small.
@@ -328,7 +328,7 @@ impl LeafPacker {
             self.finish();
         }
         let (size, segment) =
-            self.filling.get_or_insert_with(|| (LeafSize::new(record.key), Segment::default()));
+            self.filling.get_or_insert_with(|| (LeafSize::new(record.key), LeafPart::default()));
         size.add(len);
         segment.push(record);
         self.unchanged = None;

@@ -31,12 +31,18 @@ impl Leaves {
 
     /// Adds a record. Its key must not sort before the last key, and the record must be newer than
     /// the key's other records. A record at or below `floor` replaces the key's previous record,
-    /// whose position is passed to `omitted`.
-    pub(super) fn add(&mut self, key: &[u8], written: NewRecord, floor: i64, omitted: Omitted<'_>) {
+    /// whose position is passed to `on_omitted`.
+    pub(super) fn add(
+        &mut self,
+        key: &[u8],
+        written: NewRecord,
+        floor: i64,
+        on_omitted: Omitted<'_>,
+    ) {
         let NewRecord { pos, create, version, lease } = written;
         if self.last_key() == Some(key) {
             if pos.main as i64 <= floor {
-                omitted(self.last_entry().as_ref().pos());
+                on_omitted(self.last_entry().as_ref().pos());
             }
             self.last_entry().add(pos, create, version, lease, floor);
             return;
@@ -100,16 +106,17 @@ impl Leaves {
 
 /// Merges `lists`, which are ordered oldest first, and omits records that are compacted at `floor`.
 /// The inputs are freed leaf by leaf, so that memory use does not double.
-pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, omitted: Omitted<'_>) -> Leaves {
+pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, on_omitted: Omitted<'_>) -> Leaves {
     if lists.len() == 1 && floor < 0 {
         return lists.remove(0);
     }
-    // The lists are sorted, so the prefix that their ends share (`depth` bytes) is common to all
-    // keys, and comparisons can skip it.
+    // The lists are sorted, so the prefix that their ends share (`prefix_len` bytes) is common to
+    // all keys, and comparisons can skip it.
     let ends = lists.iter().flat_map(|list| [list.first_key(), list.last_key()]);
-    let depth = common(ends.flatten());
+    let prefix_len = common(ends.flatten());
     let heads = lists.into_iter().enumerate();
-    let heads = heads.filter_map(|(age, list)| MergeCursor::new(list, age, depth));
+    let heads =
+        heads.filter_map(|(list_index, list)| MergeCursor::new(list, list_index, prefix_len));
     let mut heads: BinaryHeap<Box<MergeCursor>> = heads.map(Box::new).collect();
     let mut merged = Leaves::default();
     while let Some(mut head) = heads.peek_mut() {
@@ -120,8 +127,8 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, omitted: Omitted<'_>) ->
         {
             merged.trim(floor);
         }
-        entry.records().for_each(|written| merged.add(key, written, floor, omitted));
-        if !head.advance(depth) {
+        entry.records().for_each(|written| merged.add(key, written, floor, on_omitted));
+        if !head.advance(prefix_len) {
             PeekMut::pop(head);
         }
     }
@@ -144,18 +151,18 @@ struct MergeCursor {
     /// compared only if these are equal.
     word: u128,
     /// The index of the list. Lists with lower indexes have older records.
-    age: usize,
+    list_index: usize,
     leaf: Leaf<Entries>,
     at: usize,
     others: std::vec::IntoIter<Leaf<Entries>>,
 }
 
 impl MergeCursor {
-    fn new(list: Leaves, age: usize, depth: usize) -> Option<Self> {
+    fn new(list: Leaves, list_index: usize, prefix_len: usize) -> Option<Self> {
         let mut others = list.0.into_iter();
         let leaf = others.next()?;
-        let mut head = Self { word: 0, age, leaf, at: 0, others };
-        head.word = word(&head.get().0[depth..]);
+        let mut head = Self { word: 0, list_index, leaf, at: 0, others };
+        head.word = word(&head.get().0[prefix_len..]);
         Some(head)
     }
 
@@ -164,7 +171,7 @@ impl MergeCursor {
     }
 
     /// Moves to the next key. False if there is none.
-    fn advance(&mut self, depth: usize) -> bool {
+    fn advance(&mut self, prefix_len: usize) -> bool {
         self.at += 1;
         if self.at == self.leaf.entries.len() {
             let Some(next) = self.others.next() else { return false };
@@ -172,7 +179,7 @@ impl MergeCursor {
             next.entries.prefetch();
             (self.leaf, self.at) = (next, 0);
         }
-        self.word = word(&self.get().0[depth..]);
+        self.word = word(&self.get().0[prefix_len..]);
         true
     }
 }
@@ -180,7 +187,7 @@ impl MergeCursor {
 impl Ord for MergeCursor {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         let by_key = || other.get().0.cmp(self.get().0);
-        other.word.cmp(&self.word).then_with(by_key).then(other.age.cmp(&self.age))
+        other.word.cmp(&self.word).then_with(by_key).then(other.list_index.cmp(&self.list_index))
     }
 }
 

@@ -97,7 +97,9 @@ impl From<Body> for Rpc {
             Body::Append { previous, entries, commit } => {
                 Self::Append { previous, entries, commit }
             }
-            Body::Appended { matched, counts } => Self::AppendResponse { matched, counts },
+            Body::Appended { matched, counts } => {
+                Self::AppendResponse { matched, counts_for_quorum: counts }
+            }
             Body::AppendRefused { previous, hint } => Self::AppendRejected { previous, hint },
             Body::Heartbeat { commit, round } => Self::Heartbeat { commit, round },
             Body::HeartbeatAnswer { round } => Self::HeartbeatResponse { round },
@@ -128,7 +130,9 @@ impl From<Rpc> for Body {
             }
             Rpc::VoteResponse { granted, committed } => Self::VoteAnswer { granted, committed },
             Rpc::Append { previous, entries, commit } => Self::Append { previous, entries, commit },
-            Rpc::AppendResponse { matched, counts } => Self::Appended { matched, counts },
+            Rpc::AppendResponse { matched, counts_for_quorum: counts } => {
+                Self::Appended { matched, counts }
+            }
             Rpc::AppendRejected { previous, hint } => Self::AppendRefused { previous, hint },
             Rpc::Heartbeat { commit, round } => Self::Heartbeat { commit, round },
             Rpc::HeartbeatResponse { round } => Self::HeartbeatAnswer { round },

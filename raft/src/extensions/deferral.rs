@@ -92,12 +92,14 @@ impl Raft {
     }
 
     fn can_defer(&self) -> bool {
-        self.is_deferring && self.log.configurations().is_empty()
+        self.is_deferring && self.log.unapplied_changes().is_empty()
     }
 
     /// False for a follower that is catching up or recovering, which deferral would slow down.
     fn is_current(&self, peer: &Progress) -> bool {
-        peer.state == ProgressState::Replicate && peer.counts && peer.next >= self.log.tail_first()
+        peer.state == ProgressState::Replicate
+            && peer.counts_for_quorum
+            && peer.next >= self.log.tail_first()
     }
 
     /// Whether the leader forms a quorum with followers that have acknowledged more than `peer`, or

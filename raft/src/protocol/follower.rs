@@ -144,7 +144,7 @@ impl Raft {
         let is_change = |entry: &Entry| entry.kind == EntryKind::Configuration;
         let is_bootstrap = |entry: &Entry| is_change(entry) && entry.index == Index(1);
         let has_config = !self.configuration.voters().is_empty()
-            || self.log.configurations().front() == Some(&Index(1))
+            || self.log.unapplied_changes().front() == Some(&Index(1))
             || entries.first().is_some_and(is_bootstrap);
         let first = if has_config { None } else { entries.iter().position(is_change) };
         first.unwrap_or(entries.len())
@@ -229,8 +229,8 @@ impl Raft {
         if matched > follower_state.acknowledged || respond_now {
             follower_state.acknowledged = matched;
             follower_state.response_due &= !respond_now;
-            let counts = self.recovery.is_none();
-            self.send(leader, Rpc::AppendResponse { matched, counts });
+            let counts_for_quorum = self.recovery.is_none();
+            self.send(leader, Rpc::AppendResponse { matched, counts_for_quorum });
         }
     }
 
@@ -295,6 +295,6 @@ impl Raft {
     /// Whether a committed configuration change is not applied yet. Until it is, this member does
     /// not know whose votes count.
     pub(crate) fn has_unapplied_change(&self) -> bool {
-        self.log.configurations().front().is_some_and(|&index| index <= self.commit)
+        self.log.unapplied_changes().front().is_some_and(|&index| index <= self.commit)
     }
 }

@@ -187,7 +187,7 @@ impl Raft {
         &mut self,
         from: NodeId,
         matched: Index,
-        counts: bool,
+        counts_for_quorum: bool,
     ) -> Result<(), RaftError> {
         let (last, first) = (self.log.last().index, self.log.first());
         if matched > last {
@@ -198,7 +198,7 @@ impl Raft {
         }
         let sequence = self.leader_state.acknowledgements + 1;
         let Some(peer) = self.leader_state.peer_mut(from) else { return Ok(()) };
-        peer.counts = counts;
+        peer.counts_for_quorum = counts_for_quorum;
         let has_advanced = peer.acknowledged(matched, first);
         if has_advanced {
             peer.acknowledgement = sequence;
@@ -221,7 +221,10 @@ impl Raft {
             if id == me {
                 return own;
             }
-            leader_state.peer(id).filter(|peer| peer.counts).map_or(Index(0), |peer| peer.matched)
+            leader_state
+                .peer(id)
+                .filter(|peer| peer.counts_for_quorum)
+                .map_or(Index(0), |peer| peer.matched)
         };
         let agreed = self.joint_config().reached(held);
         let own_term = agreed >= leader_state.term_start_index;

@@ -114,7 +114,7 @@ impl Raft {
     fn pending_change(&self) -> Option<Index> {
         planted!(self, ChangeWhilePending => return None);
         let term_start = self.leader_state.term_start_index;
-        match self.log.configurations().back() {
+        match self.log.unapplied_changes().back() {
             Some(&index) => Some(index),
             None if self.commit < term_start => Some(term_start),
             // The next output appends the seal, which must precede any other change.
@@ -145,8 +145,9 @@ impl Raft {
     /// reported unreachable since. Excludes recovering members, and members that lack entries
     /// committed before the last quorum check, because they cannot help to commit new entries yet.
     fn is_responsive(&self, id: NodeId) -> bool {
-        let is_able =
-            |peer: &&Progress| peer.counts && peer.matched >= self.leader_state.caught_up_index;
+        let is_able = |peer: &&Progress| {
+            peer.counts_for_quorum && peer.matched >= self.leader_state.caught_up_index
+        };
         let able = self.leader_state.peer(id).filter(is_able);
         able.is_some_and(|peer| peer.was_heard(self.leader_state.now, self.config.election_ticks))
     }
@@ -172,8 +173,8 @@ impl Raft {
         }
         let peer = self.leader_state.peer(node);
         let matched = peer.map_or(Index(0), |peer| peer.matched);
-        let replicating =
-            peer.is_some_and(|peer| peer.state == ProgressState::Replicate && peer.counts);
+        let replicating = peer
+            .is_some_and(|peer| peer.state == ProgressState::Replicate && peer.counts_for_quorum);
         if replicating && matched >= self.leader_state.caught_up_index {
             return Ok(());
         }
@@ -190,7 +191,7 @@ impl Raft {
         let before = std::mem::take(&mut self.configuration);
         let voters_changed = before.is_joint() || before.voters() != configuration.voters();
         self.sealed = !voters_changed || configuration.is_joint();
-        self.changed = index;
+        self.last_change_index = index;
         self.switch_to_configuration(configuration);
         self.finish_configuration_change(index)
     }
@@ -268,14 +269,14 @@ impl Raft {
     /// together with the seal.
     pub(crate) fn advertised_commit(&self, id: NodeId) -> Index {
         // The first change that is committed but not applied yet.
-        let due = self.log.configurations().front().filter(|&&due| due <= self.commit);
+        let due = self.log.unapplied_changes().front().filter(|&&due| due <= self.commit);
         let entry = due.and_then(|&due| self.log.in_memory(due)?.next());
         // A seal changes nothing, so it may be advertised to every member.
         let is_seal = !self.configuration.is_joint() && entry.is_some_and(Entry::is_leave);
         let known = due.filter(|_| !is_seal).map_or(self.commit, |due| due.previous());
         // The last applied change (at `self.changed`) may have removed `id`, so stay below it.
-        let leaves = !self.sealed && !self.configuration.contains(id);
-        if leaves && !is_seal { known.min(self.changed.previous()) } else { known }
+        let is_removed = !self.sealed && !self.configuration.contains(id);
+        if is_removed && !is_seal { known.min(self.last_change_index.previous()) } else { known }
     }
 
     /// Steps down if this leader is no longer a voter (dissertation section 4.2.2), but only once
@@ -305,13 +306,13 @@ impl Raft {
             return;
         }
         self.resign_if_sealed();
-        let leaves = self.configuration.is_joint() && self.configuration.auto_leave();
+        let is_removed = self.configuration.is_joint() && self.configuration.auto_leave();
         // Like any change, this one waits for a commit in this term and for all unapplied changes.
         // After `TimeoutNow`, a new entry could make the transferee lose its election.
         let due = self.role == Role::Leader
-            && (leaves || !self.sealed)
+            && (is_removed || !self.sealed)
             && self.commit >= self.leader_state.term_start_index
-            && self.log.configurations().is_empty()
+            && self.log.unapplied_changes().is_empty()
             && self.leader_state.transfer.is_none_or(|transfer| !transfer.timeout_now_sent);
         if due {
             let kind = EntryKind::Configuration;

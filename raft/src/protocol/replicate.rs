@@ -34,7 +34,7 @@ impl Raft {
     pub(crate) fn broadcast_append(&mut self) {
         // A follower that receives a change must also learn that the previous one is committed. The
         // leader can advertise that only after applying it (`advertised_commit`).
-        if self.role != Role::Leader || self.log.configurations().len() > 1 {
+        if self.role != Role::Leader || self.log.unapplied_changes().len() > 1 {
             return;
         }
         self.plan_deferral();
@@ -114,7 +114,7 @@ impl Raft {
             ProgressState::Probe => peer.paused = false,
             // A recovered member reports only once that it counts again, and that message may be
             // lost. So a member that does not count gets an append every time.
-            ProgressState::Replicate if peer.window_is_empty() && peer.counts => {}
+            ProgressState::Replicate if peer.window_is_empty() && peer.counts_for_quorum => {}
             ProgressState::Replicate
                 if replicator.position(peer, peer.next.previous()).is_some() =>
             {

@@ -78,7 +78,7 @@ impl Raft {
         // change. Assuming index 1 keeps a removed member from learning of its removal too early
         // (see `advertised_commit`).
         self.sealed = is_sealed(self.config.id, position.index, &install.configuration);
-        self.changed = Index(1);
+        self.last_change_index = Index(1);
         self.switch_to_configuration(install.configuration);
         self.follower_state.accepted = position.index;
         self.follower_state.schedule_response();

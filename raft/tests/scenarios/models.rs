@@ -144,7 +144,7 @@ fn an_entry_is_committed_when_both_majorities_hold_it_durably() {
                 let mut raft = leader.clone();
                 for &(from, matched) in given.iter().filter(|(_, matched)| *matched > 0) {
                     let matched = Index(matched);
-                    hear(&mut raft, from, Rpc::AppendResponse { matched, counts: true });
+                    hear(&mut raft, from, Rpc::AppendResponse { matched, counts_for_quorum: true });
                 }
                 let found = raft.status().commit;
                 let case = format!("{voters:b} {outgoing:b}, own {own}, others {given:?}");

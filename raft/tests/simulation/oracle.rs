@@ -253,9 +253,12 @@ impl Oracle {
                 member.disk.damage.is_none() || !crate::shortcuts::allows_short_read(message),
                 "confirms its leader with a read before its log is recovered"
             ),
-            Rpc::AppendResponse { matched, counts } => {
+            Rpc::AppendResponse { matched, counts_for_quorum } => {
                 let recovered = member.disk.damage.is_none();
-                ensure!(recovered || !counts, "acknowledges before its log is recovered");
+                ensure!(
+                    recovered || !counts_for_quorum,
+                    "acknowledges before its log is recovered"
+                );
                 self.check_acknowledged(members, slot, term, *matched)?;
             }
             _ => {}

@@ -144,7 +144,7 @@ fn bodies(entries: &[Entry]) -> [Rpc; 15] {
         Rpc::Vote { last: at, committed: at, ignore_lease: false },
         Rpc::VoteResponse { granted: true, committed: at },
         Rpc::Append { previous: at, entries: entries.to_vec(), commit: index },
-        Rpc::AppendResponse { matched: index, counts: true },
+        Rpc::AppendResponse { matched: index, counts_for_quorum: true },
         Rpc::AppendRejected { previous: index, hint: at },
         Rpc::Heartbeat { commit: index, round: 1 },
         Rpc::HeartbeatResponse { round: 1 },

@@ -106,7 +106,9 @@ impl Rng {
             },
             3 => Rpc::VoteResponse { granted: self.flag(), committed: self.position() },
             4 => self.append(),
-            5 => Rpc::AppendResponse { matched: Index(self.next()), counts: self.flag() },
+            5 => {
+                Rpc::AppendResponse { matched: Index(self.next()), counts_for_quorum: self.flag() }
+            }
             6 => Rpc::AppendRejected { previous: Index(self.next()), hint: self.position() },
             7 => Rpc::Heartbeat { commit: Index(self.next()), round: self.next() },
             8 => Rpc::HeartbeatResponse { round: self.next() },

@@ -68,8 +68,8 @@ fn fields(cluster: &Cluster, body: &Rpc) -> String {
         Rpc::Append { previous, entries: list, commit } => {
             format!("{} behind {previous}, commit {commit}", entries(cluster, list))
         }
-        Rpc::AppendResponse { matched, counts: true } => format!("up to {matched}"),
-        Rpc::AppendResponse { matched, counts: false } => {
+        Rpc::AppendResponse { matched, counts_for_quorum: true } => format!("up to {matched}"),
+        Rpc::AppendResponse { matched, counts_for_quorum: false } => {
             format!("up to {matched}, do not count it")
         }
         Rpc::AppendRejected { previous, hint } => {
