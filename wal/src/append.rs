@@ -19,9 +19,9 @@ const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK));
 /// The size of a huge page. Buffers of this size use one, which makes long writes faster.
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 
-/// The longest batch that is written synchronously, which some hardware does in one step. For
+/// The longest write that is made synchronously, which some hardware does in one step. For
 /// longer ones a write and then a sync are faster.
-const SYNCHRONOUS_BYTES_MAX: usize = 64 << 10;
+pub(crate) const SYNCHRONOUS_BYTES_MAX: usize = 64 << 10;
 
 /// The number of consecutive short batches after which the writer frees its huge page.
 const SHORT_BATCHES_MAX: u64 = 1024;

@@ -238,10 +238,6 @@ impl Listing {
     }
 }
 
-/// The longest batch that one synchronous write makes durable. A longer batch is written, perhaps
-/// in several chunks, and then synced.
-const SYNCHRONOUS_BYTES_MAX: u64 = 64 << 10;
-
 /// The number of bytes of the last batch that are in memory at once.
 const CHUNK_BYTES: u64 = 1 << 20;
 
@@ -250,7 +246,9 @@ const CHUNK_BYTES: u64 = 1 << 20;
 ///
 /// A batch that took one synchronous direct write is already durable, and is skipped.
 fn rewrite_last_batch(file: &dyn File, batch: Range<u64>) -> Result<(), DiskError> {
-    if file.is_direct() && batch.end - batch.start <= SYNCHRONOUS_BYTES_MAX {
+    // The write may have included a block of zeros after the batch.
+    let write_bytes = batch.end - batch.start + BLOCK as u64;
+    if file.is_direct() && write_bytes <= crate::append::SYNCHRONOUS_BYTES_MAX as u64 {
         return Ok(());
     }
     for at in batch.clone().step_by(CHUNK_BYTES as usize) {
