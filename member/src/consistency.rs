@@ -29,7 +29,8 @@ const NO_MEMBER_ID: u64 = 0;
 
 /// Runs the check until the member fails or is removed. Spawn it as a task, and cancel the task at
 /// shutdown. The first check runs within 3 s. Returns immediately if
-/// [`MemberConfig::comparison_interval`](crate::MemberConfig::comparison_interval) is zero.
+/// [the interval](crate::MemberConfig::consistency_check_interval) is
+/// zero.
 pub async fn compare(handle: Handle) {
     let interval = handle.member_config().consistency_check_interval;
     if interval.is_zero() {

@@ -187,7 +187,7 @@ impl World {
         let Some(needs) = member.needs else { return Ok(()) };
         let decides = match message.body {
             Rpc::VoteResponse { granted, .. } => granted,
-            Rpc::AppendResponse { counts, .. } => counts,
+            Rpc::AppendResponse { counts_for_quorum, .. } => counts_for_quorum,
             _ => false,
         };
         ensure!(

@@ -20,7 +20,7 @@ use revd_raft::{
     RaftMessage, ReadId, ReadReady, Rpc, Term,
 };
 use revd_replica::migration::step::Batch;
-use revd_replica::{Author, Follow, Member, Membership, RaftCommand, RequestId, auth, entry, v2};
+use revd_replica::{Author, Follow, Member, Membership, RaftCommand, RequestId, auth, v2};
 
 use crate::etcd_wal;
 use crate::input::{first_parts, headers, join, split_step, tagged, tagged_parts};

@@ -78,7 +78,7 @@ fn put(store: &mut Store, put: &Put) {
 
 fn checkpoint(store: &mut Store) {
     if let Some(frozen) = store.checkpoint(b"note").expect("a frozen state") {
-        store.checkpointed(frozen.write().expect("a written checkpoint"));
+        store.finish_checkpoint(frozen.write().expect("a written checkpoint"));
     }
 }
 
@@ -285,7 +285,8 @@ fn stream(keys: u64, order: Order) {
                 limit: 10_000,
                 ..Range::default()
             };
-            let piece = black_box(view.piece(&range, 3 << 20, returned == 0).expect("a piece"));
+            let piece =
+                black_box(view.range_chunk(&range, 3 << 20, returned == 0).expect("a piece"));
             returned += piece.returned as u64;
             if !piece.more {
                 return;

@@ -38,7 +38,7 @@ pub(crate) fn run_on(processor: Processor) -> Result<()> {
     let mut numbers = (0..CpuSet::MAX_CPU).filter(|number| allowed.is_set(*number));
     let number = match processor {
         Processor::First => numbers.next(),
-        Processor::Last => numbers.last(),
+        Processor::Last => numbers.next_back(),
     };
     let mut chosen = CpuSet::new();
     chosen.set(number.ok_or("a process has a processor")?);

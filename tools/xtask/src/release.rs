@@ -39,8 +39,8 @@ fn build(root: &Path, version: &str, revision: &str) -> Result<()> {
     }
     let sources = directory.join("source");
     export(root, &commit, &sources)?;
-    // Also build a test, because that enables the features that the current tests use.
-    let arguments = ["build", "--quiet", "--workspace", "--bin", "revd", "--test", "values"];
+    // Also build an example, because that enables the features that the current tests use.
+    let arguments = ["build", "--quiet", "--workspace", "--bin", "revd", "--example", "power_cut"];
     let variables = [("CARGO_INCREMENTAL", Path::new("0")), ("CARGO_TARGET_DIR", target)];
     output(Command::new("cargo").args(arguments).envs(variables).current_dir(sources))?;
     // If it stayed there, the old binary would be mistaken for the current one.

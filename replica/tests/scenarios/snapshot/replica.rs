@@ -107,7 +107,7 @@ impl Replica {
                 && output.install.is_none();
             let decides = |message: &RaftMessage| match message.body {
                 Rpc::VoteResponse { granted, .. } => granted,
-                Rpc::AppendResponse { counts, .. } => counts,
+                Rpc::AppendResponse { counts_for_quorum, .. } => counts_for_quorum,
                 _ => false,
             };
             assert!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel, sync_channel};
 use std::thread;
 
-use revd_btree::{Error, Key as TreeKey, Options, Sweep, Swept, Tree, Written};
+use revd_btree::{CheckpointResult, Error, Key as TreeKey, Options, Sweep, SweepResult, Tree};
 use revd_disk::Real;
 
 use super::{Purged, Reader, Snapshot, Store, is_kept, touch};
@@ -25,9 +25,9 @@ struct RevdBtree {
     /// A thread that does one job after another, as in the server.
     jobs: Sender<Job>,
     /// The checkpoint that the thread is writing.
-    writing: Option<Receiver<Result<Written, Error>>>,
+    writing: Option<Receiver<Result<CheckpointResult, Error>>>,
     /// The sweep that the thread is running.
-    sweeping: Option<Receiver<Result<Swept, Error>>>,
+    sweeping: Option<Receiver<Result<SweepResult, Error>>>,
     /// The start of the next sweep.
     sweep_from: TreeKey,
 }
@@ -59,10 +59,10 @@ impl Store for RevdBtree {
 
     fn commit(&mut self) -> Result<()> {
         if let Some(writing) = self.writing.take() {
-            self.tree.checkpointed(writing.recv()??);
+            self.tree.finish_checkpoint(writing.recv()??);
         }
         if let Some(checkpoint) = self.tree.checkpoint(b"")? {
-            self.tree.checkpointed(checkpoint.write()?);
+            self.tree.finish_checkpoint(checkpoint.write()?);
         }
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Store for RevdBtree {
     fn commit_aside(&mut self) -> Result<()> {
         if let Some(writing) = self.writing.take() {
             match writing.try_recv() {
-                Ok(written) => self.tree.checkpointed(written?),
+                Ok(written) => self.tree.finish_checkpoint(written?),
                 Err(TryRecvError::Empty) => {
                     self.writing = Some(writing);
                     return Ok(());
@@ -102,7 +102,7 @@ impl Store for RevdBtree {
                 let swept = swept?;
                 let removed = swept.removed();
                 self.sweep_from = swept.next().unwrap_or(TreeKey::MAX);
-                self.tree.adopt(swept)?;
+                self.tree.apply_sweep(swept)?;
                 Ok(Purged::Some(removed))
             }
             Err(TryRecvError::Empty) => {
@@ -122,7 +122,7 @@ impl Store for RevdBtree {
     }
 }
 
-fn run(sweep: Sweep, last: u64) -> Result<Swept, Error> {
+fn run(sweep: Sweep, last: u64) -> Result<SweepResult, Error> {
     sweep.run(&mut |key, _| key.main > last || is_kept(key.main))
 }
 
@@ -147,7 +147,7 @@ impl Reader for RevdReader {
             if snapshot == Snapshot::Fresh {
                 pin = self.0.pin();
             }
-            let record = pin.get(TreeKey::new(main, 0, 0))?.ok_or("a record is missing")?;
+            let record = pin.record(TreeKey::new(main, 0, 0))?.ok_or("a record is missing")?;
             sum += touch(record.value()?);
         }
         Ok(sum)

@@ -28,7 +28,7 @@ struct Seen {
 pub(super) fn open(dir: &Path, shape: LogShape) -> Result<Box<dyn Log>> {
     let (wal, _) = Wal::open(Arc::new(Real::new()), dir, Options::default())?;
     // A server does the same between its start and its first request.
-    while wal.upkeep()? {}
+    while wal.maintain()? {}
     Ok(Box::new(RevdWal { wal, seen: Mutex::default(), shape }))
 }
 
@@ -47,10 +47,10 @@ impl Log for RevdWal {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let segments = self.wal.stats().segments;
         if !self.shape.keep && segments > seen.segments {
-            self.wal.release_prefix(seen.last)?;
+            self.wal.release_segments_before(seen.last)?;
             *seen = Seen { segments: self.wal.stats().segments, last: self.wal.bounds().1 };
         }
-        while self.wal.upkeep()? {}
+        while self.wal.maintain()? {}
         Ok(())
     }
 }

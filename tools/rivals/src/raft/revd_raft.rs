@@ -2,8 +2,8 @@
 //! reference, and output buffers are reused.
 
 use revd_raft::{
-    Config, Configuration, Entry, EntryKind, HardState, RaftInput, NodeId, RaftOutput, Position, Raft,
-    InitialState, Role,
+    Config, Configuration, Entry, EntryKind, HardState, InitialState, NodeId, Position, Raft,
+    RaftInput, RaftOutput, Role,
 };
 
 use super::{
@@ -24,7 +24,7 @@ struct Revd {
 /// See [`ClusterEngine::start`](super::ClusterEngine::start).
 pub(super) fn start() -> Result<Box<dyn Cluster>> {
     let mut cluster = Revd::new(0)?;
-    cluster.rafts[0].step(RaftInput::Campaign)?;
+    cluster.rafts[0].handle(RaftInput::Campaign)?;
     cluster.deliver()?;
     if cluster.leader() != Some(0) {
         return Err("the first member does not lead".into());
@@ -53,7 +53,8 @@ impl Revd {
             config.heartbeat_ticks = HEARTBEAT_MILLIS;
             config.tail_bytes = KEPT * (Entry::OVERHEAD + 256);
             let members = Configuration::new(ids(), [])?;
-            let restart = InitialState::new(&config, HardState::default(), Position::default(), members);
+            let restart =
+                InitialState::new(&config, HardState::default(), Position::default(), members);
             Ok(Raft::new(config, restart, seed * REPLICAS as u64 + id.0)?)
         };
         Ok(Revd {
@@ -87,7 +88,7 @@ impl Revd {
             self.tally.messages += 1;
             let to = message.to.0 as usize - 1;
             if self.lost != Some(to) {
-                self.rafts[to].receive(message)?;
+                self.rafts[to].handle_message(message)?;
             }
         }
         Ok(!output.is_empty())
