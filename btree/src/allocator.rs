@@ -163,7 +163,7 @@ impl Allocator {
             lacks_address_space: false,
             pages,
         };
-        allocator.mark(Run { block: 0, blocks: FIRST_FREE_BLOCK }, true);
+        allocator.set_used(Run { block: 0, blocks: FIRST_FREE_BLOCK }, true);
         assert!(
             allocator.pages.blocks() >= FIRST_FREE_BLOCK,
             "the file is too small to hold its header and two root slots"
@@ -201,7 +201,7 @@ impl Allocator {
     /// Retires all free blocks if another process reads a checkpoint before `sequence`, because it
     /// is unknown which blocks that checkpoint uses.
     pub(crate) fn keep_for_other_processes(&mut self, sequence: u64) {
-        if self.is_marked_before(sequence) {
+        if self.has_external_reader_before(sequence) {
             let runs: Vec<Run> = self.holes.iter().collect();
             self.holes = RunSet::default();
             self.retire(sequence, Epoch::new(), runs);
@@ -211,7 +211,7 @@ impl Allocator {
 
     /// Whether another process may be reading a checkpoint before `sequence`. If the file's locks
     /// cannot be queried, the safe result is true.
-    fn is_marked_before(&self, sequence: u64) -> bool {
+    fn has_external_reader_before(&self, sequence: u64) -> bool {
         self.pages.file.is_marked(0..sequence).unwrap_or(true)
     }
 
@@ -410,7 +410,7 @@ impl Allocator {
     /// Marks blocks as used, and as unverified because their contents will change.
     fn mark_allocated(&mut self, run: Run) {
         self.pages.invalidate(run);
-        self.mark(run, true);
+        self.set_used(run, true);
     }
 
     /// Preallocates `blocks` consecutive blocks, in the lowest hole that is long enough or at the
@@ -467,7 +467,7 @@ impl Allocator {
     }
 
     /// Marks blocks as used or unused in the map of the next checkpoint.
-    pub(crate) fn mark(&mut self, run: Run, used: bool) {
+    pub(crate) fn set_used(&mut self, run: Run, used: bool) {
         for block in run.block..run.end() {
             let index = (block / MAP_PAGE_BLOCKS) as usize;
             while self.map.len() <= index {
@@ -536,7 +536,7 @@ impl Allocator {
                 if let Some(run) =
                     self.map[index].location.replace(location).and_then(|location| location.run())
                 {
-                    self.mark(run, false);
+                    self.set_used(run, false);
                     old.push(run);
                 }
                 assigned.push(index);
@@ -560,7 +560,7 @@ impl Allocator {
         if dirty(&self.map).is_none() {
             for block in spare.drain(..) {
                 let run = Run { block, blocks: 1 };
-                self.mark(run, false);
+                self.set_used(run, false);
                 self.initialized.insert(run);
             }
         }
@@ -597,7 +597,7 @@ impl Allocator {
                 return;
             }
             let sequence = batch.sequence;
-            if self.is_marked_before(sequence) {
+            if self.has_external_reader_before(sequence) {
                 return;
             }
             let Some(RetiredBatch { runs, preallocated, .. }) = self.batches.pop_front() else {
@@ -681,7 +681,7 @@ impl Allocator {
         let freed = self.freed_by_next(durable);
         // A full disk may reject every change, so nothing else would trigger that checkpoint.
         let is_needed = self.is_disk_low && freed >= STEP_BLOCKS.0;
-        if is_needed && !self.is_marked_before(durable) {
+        if is_needed && !self.has_external_reader_before(durable) {
             return true;
         }
         if !self.pages.can_punch_holes() {
@@ -691,7 +691,7 @@ impl Allocator {
         let creates_surplus = freed >= STEP_BLOCKS.0 && self.preallocated_blocks() + freed > keep;
         self.surplus(keep).is_some()
             || self.unpunched_holes().next().is_some()
-            || (creates_surplus && !self.is_marked_before(durable))
+            || (creates_surplus && !self.has_external_reader_before(durable))
     }
 
     /// The number of preallocated blocks that the checkpoint after `durable` frees, if no other

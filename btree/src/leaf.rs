@@ -13,8 +13,8 @@
 //!    value's length plus one if the value is in an extent (varint), the head, and then either the
 //!    value or the extent's first block u32 and checksum u32.
 //!
-//! In memory, a leaf is an append-only list ([`AppendOnlyVec`]) of *segments*. A segment holds the
-//! records that one call of `publish` made visible to readers. That call adds the segment to the
+//! In memory, a leaf is an append-only list ([`AppendOnlyVec`]) of *parts*. A part holds the
+//! records that one call of `publish` made visible to readers. That call adds the part to the
 //! leaf, and copies no earlier records.
 
 use std::hint::black_box;
@@ -33,12 +33,12 @@ use crate::{Error, Key};
 /// The first byte of a history leaf.
 pub(crate) const LEAF_KIND: u8 = 1;
 const HEADER_BYTES: usize = 16;
-/// The length of a slot: a delta and an offset.
+/// The length of a slot: `main - base` (the *delta*) and the offset of the cell.
 const SLOT_BYTES: usize = 6;
 /// The length of a cache line.
 const CACHE_LINE_BYTES: usize = 64;
-/// The length of a reference to an extent.
-const REFERENCE_BYTES: usize = 8;
+/// The length of an extent's first block and checksum in a cell.
+const EXTENT_POINTER_BYTES: usize = 8;
 /// The value of [`Slot::extent`] if the record has no extent in memory.
 const NO_EXTENT: u32 = u32::MAX;
 
@@ -86,7 +86,7 @@ impl Value<'_> {
     pub(crate) fn inline_len(self) -> usize {
         match self {
             Value::Inline(bytes) => bytes.len(),
-            Value::Memory(_) | Value::Disk { .. } => REFERENCE_BYTES,
+            Value::Memory(_) | Value::Disk { .. } => EXTENT_POINTER_BYTES,
         }
     }
 
@@ -95,8 +95,8 @@ impl Value<'_> {
         (self.len() as u64) << 1 | u64::from(!matches!(self, Value::Inline(_)))
     }
 
-    /// Appends the part of a cell that holds the value. An extent that is not written yet gets
-    /// zeros, which [`LeafPart::encode_cells`] replaces later.
+    /// Appends the value field of a cell. An extent that is not written yet gets zeros, which
+    /// [`LeafPart::encode_cells`] replaces later.
     pub(crate) fn encode(self, out: &mut impl Encode) {
         match self {
             Value::Inline(bytes) => out.bytes(bytes),
@@ -150,7 +150,7 @@ impl RawRecord<'_> {
 /// that a sweep built or that was read from disk.
 #[derive(Debug, Default)]
 pub(crate) struct LeafPart {
-    /// The number of records in earlier segments of the leaf.
+    /// The number of records in earlier parts of the leaf.
     start: usize,
     slots: Vec<Slot>,
     cells: Vec<u8>,
@@ -161,16 +161,17 @@ pub(crate) struct LeafPart {
 struct Slot {
     key: Key,
     offset: u32,
+    /// An index into [`LeafPart::extents`], or [`NO_EXTENT`].
     extent: u32,
 }
 
 impl LeafPart {
-    /// An empty segment that follows `start` records of its leaf.
+    /// An empty part that follows `start` records of its leaf.
     pub(crate) fn after(start: usize) -> LeafPart {
         LeafPart { start, ..LeafPart::default() }
     }
 
-    /// Takes the records, and leaves an empty segment that follows `start` records. The result has
+    /// Takes the records, and leaves an empty part that follows `start` records. The result has
     /// little unused capacity, because it stays in memory until the next checkpoint.
     pub(crate) fn take(&mut self, start: usize) -> LeafPart {
         let start = std::mem::replace(&mut self.start, start);
@@ -179,7 +180,7 @@ impl LeafPart {
         LeafPart { start, slots, cells, extents }
     }
 
-    /// Makes this empty segment the first one of a new leaf.
+    /// Makes this empty part the first one of a new leaf.
     pub(crate) fn restart(&mut self) {
         debug_assert!(
             self.slots.is_empty(),
@@ -221,7 +222,7 @@ impl LeafPart {
     pub(crate) fn record(&self, index: usize) -> RawRecord<'_> {
         let slot = self.slots[index];
         let mut cell = Decoder::new(&self.cells[slot.offset as usize..]);
-        let mut take = || {
+        let mut decode = || {
             let _sub = cell.varint()?;
             let _kind = cell.u8()?;
             let head_len = cell.varint()?;
@@ -233,7 +234,7 @@ impl LeafPart {
             };
             Some(RawRecord { key: slot.key, head, value })
         };
-        take().expect("a record that was encoded in memory can be decoded")
+        decode().expect("a record that was encoded in memory can be decoded")
     }
 
     /// The first record whose key is at least `key`.
@@ -241,6 +242,7 @@ impl LeafPart {
         self.slots.partition_point(|slot| slot.key < key)
     }
 
+    /// Appends the cells, and fills in the pointers of the extents, which are known by now.
     fn encode_cells(&self, out: &mut impl Encode) {
         let mut done = 0;
         for (index, slot) in self.slots.iter().enumerate() {
@@ -250,7 +252,7 @@ impl LeafPart {
                 .location
                 .pointer()
                 .expect("large values are written before the leaf that points to them");
-            out.bytes(&self.cells[done..end - REFERENCE_BYTES]);
+            out.bytes(&self.cells[done..end - EXTENT_POINTER_BYTES]);
             out.u32(pointer.block);
             out.u32(pointer.crc);
             done = end;
@@ -273,13 +275,16 @@ fn take_compact<T: Copy>(buffer: &mut Vec<T>) -> Vec<T> {
     compact
 }
 
-/// A leaf in memory. A view of it shows the records of the first `n` segments.
+/// The parts of a leaf in memory: at most 4,088. A leaf with that many is closed.
+pub(crate) type LeafParts = AppendOnlyVec<LeafPart, 9>;
+
+/// A leaf in memory. A view of it shows the records of the first `n` parts.
 #[derive(Debug)]
 pub(crate) struct MemLeaf {
     pub(crate) location: DiskLocation,
     /// The first key. Deltas are relative to its `main`.
     pub(crate) first: Key,
-    pub(crate) segments: AppendOnlyVec<LeafPart, 9>,
+    pub(crate) parts: LeafParts,
     /// Whether a sweep made this leaf from others.
     pub(crate) is_from_sweep: bool,
 }
@@ -289,51 +294,51 @@ impl MemLeaf {
         MemLeaf {
             location: DiskLocation::default(),
             first,
-            segments: AppendOnlyVec::new(),
+            parts: AppendOnlyVec::new(),
             is_from_sweep: false,
         }
     }
 
     /// Creates a leaf from the records that a sweep keeps. Nothing is appended to it later.
-    pub(crate) fn closed(first: Key, mut segment: LeafPart) -> Arc<MemLeaf> {
-        segment.cells.shrink_to_fit();
+    pub(crate) fn from_sweep(first: Key, mut part: LeafPart) -> Arc<MemLeaf> {
+        part.cells.shrink_to_fit();
         let leaf = MemLeaf { is_from_sweep: true, ..MemLeaf::new(first) };
-        leaf.segments.push(segment);
+        leaf.parts.push(part);
         Arc::new(leaf)
     }
 
     /// A view of all records.
     pub(crate) fn view(&self) -> LeafView<'_> {
-        self.view_of(self.segments.len())
+        self.view_of(self.parts.len())
     }
 
-    /// A view of the first `segments` segments.
-    pub(crate) fn view_of(&self, segments: usize) -> LeafView<'_> {
-        let last = segments.checked_sub(1).and_then(|last| self.segments.get(last));
-        LeafView::Memory { leaf: self, segments, count: last.map_or(0, |s| s.start + s.len()) }
+    /// A view of the first `parts` parts.
+    pub(crate) fn view_of(&self, parts: usize) -> LeafView<'_> {
+        let last = parts.checked_sub(1).and_then(|last| self.parts.get(last));
+        LeafView::Memory { leaf: self, parts, count: last.map_or(0, |s| s.start + s.len()) }
     }
 
-    /// The length on disk of the first `segments` segments.
-    pub(crate) fn encoded_len(&self, segments: usize) -> usize {
-        let cells: usize = self.segments.iter(segments).map(LeafPart::cell_bytes).sum();
-        HEADER_BYTES + SLOT_BYTES * self.view_of(segments).count() + cells
+    /// The length on disk of the first `parts` parts.
+    pub(crate) fn encoded_len(&self, parts: usize) -> usize {
+        let cells: usize = self.parts.iter(parts).map(LeafPart::cell_bytes).sum();
+        HEADER_BYTES + SLOT_BYTES * self.view_of(parts).count() + cells
     }
 
-    /// The extents in memory that belong to the first `segments` segments.
-    pub(crate) fn extents(&self, segments: usize) -> impl Iterator<Item = &Arc<Extent>> {
-        self.segments.iter(segments).flat_map(LeafPart::extents)
+    /// The extents in memory that belong to the first `parts` parts.
+    pub(crate) fn extents(&self, parts: usize) -> impl Iterator<Item = &Arc<Extent>> {
+        self.parts.iter(parts).flat_map(LeafPart::extents)
     }
 
-    /// Appends the first `segments` segments, encoded as a page.
-    pub(crate) fn encode(&self, segments: usize, out: &mut impl Encode) {
-        let count = self.view_of(segments).count();
+    /// Appends the first `parts` parts, encoded as a page.
+    pub(crate) fn encode(&self, parts: usize, out: &mut impl Encode) {
+        let count = self.view_of(parts).count();
         out.bytes(&[LEAF_KIND, 0]);
         out.u16(count as u16);
-        out.u32(self.encoded_len(segments) as u32);
+        out.u32(self.encoded_len(parts) as u32);
         out.u64(self.first.main);
         let mut cells = HEADER_BYTES + SLOT_BYTES * count;
-        for segment in self.segments.iter(segments) {
-            for slot in &segment.slots {
+        for part in self.parts.iter(parts) {
+            for slot in &part.slots {
                 let delta = (slot.key.main - self.first.main) as u32;
                 let offset = (cells + slot.offset as usize) as u16;
                 let mut bytes = [0; SLOT_BYTES];
@@ -341,10 +346,10 @@ impl MemLeaf {
                 bytes[4..].copy_from_slice(&offset.to_le_bytes());
                 out.bytes(&bytes);
             }
-            cells += segment.cell_bytes();
+            cells += part.cell_bytes();
         }
-        for segment in self.segments.iter(segments) {
-            segment.encode_cells(out);
+        for part in self.parts.iter(parts) {
+            part.encode_cells(out);
         }
     }
 }
@@ -378,7 +383,7 @@ impl LeafSize {
 /// A leaf, in memory or on disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeafView<'a> {
-    Memory { leaf: &'a MemLeaf, segments: usize, count: usize },
+    Memory { leaf: &'a MemLeaf, parts: usize, count: usize },
     Disk(DiskLeaf<'a>),
 }
 
@@ -417,11 +422,10 @@ impl<'a> LeafView<'a> {
     /// The record at `index`, which must be below the count.
     pub(crate) fn record(self, index: usize, pages: &Pages) -> Result<RawRecord<'a>, Error> {
         match self {
-            LeafView::Memory { leaf, segments, .. } => {
-                let at = leaf.segments.partition_point(segments, |s| s.start <= index) - 1;
-                let segment =
-                    leaf.segments.get(at).expect("the index from partition_point is in bounds");
-                Ok(segment.record(index - segment.start))
+            LeafView::Memory { leaf, parts, .. } => {
+                let at = leaf.parts.partition_point(parts, |s| s.start <= index) - 1;
+                let part = leaf.parts.get(at).expect("the index from partition_point is in bounds");
+                Ok(part.record(index - part.start))
             }
             LeafView::Disk(leaf) => leaf.record(index).ok_or_else(|| {
                 pages.corrupt(leaf.block, "a record in a leaf cannot be decoded", index as u64, 0)
@@ -432,14 +436,14 @@ impl<'a> LeafView<'a> {
     /// The first record whose key is at least `key`.
     pub(crate) fn lower_bound(self, key: Key, pages: &Pages) -> Result<usize, Error> {
         match self {
-            LeafView::Memory { leaf, segments, .. } => {
-                let after = leaf.segments.partition_point(segments, |s| {
+            LeafView::Memory { leaf, parts, .. } => {
+                let after = leaf.parts.partition_point(parts, |s| {
                     s.slots.first().is_some_and(|slot| slot.key <= key)
                 });
                 let Some(before) = after.checked_sub(1) else { return Ok(0) };
-                let segment =
-                    leaf.segments.get(before).expect("the index from partition_point is in bounds");
-                Ok(segment.start + segment.lower_bound(key))
+                let part =
+                    leaf.parts.get(before).expect("the index from partition_point is in bounds");
+                Ok(part.start + part.lower_bound(key))
             }
             LeafView::Disk(leaf) => leaf.lower_bound(key).ok_or_else(|| {
                 pages.corrupt(leaf.block, "a record in a leaf cannot be decoded", key.main, 0)
@@ -450,7 +454,7 @@ impl<'a> LeafView<'a> {
     /// The length on disk, without the unused end of the last block.
     pub(crate) fn encoded_len(self) -> usize {
         match self {
-            LeafView::Memory { leaf, segments, .. } => leaf.encoded_len(segments),
+            LeafView::Memory { leaf, parts, .. } => leaf.encoded_len(parts),
             LeafView::Disk(leaf) => leaf.bytes.len(),
         }
     }
@@ -519,12 +523,13 @@ impl<'a> DiskLeaf<'a> {
     fn lower_bound(&self, key: Key) -> Option<usize> {
         let Some(delta) = key.main.checked_sub(self.base) else { return Some(0) };
         let Ok(delta) = u32::try_from(delta) else { return Some(self.count) };
-        // Usually each `main` has exactly one record, and none is missing.
-        let dense = delta as usize;
-        let is_dense = dense < self.count && self.delta(dense)? == delta;
-        let mut low = match dense.checked_sub(1) {
-            None if is_dense => 0,
-            Some(before) if is_dense && self.delta(before)? < delta => dense,
+        // Usually each `main` has exactly one record, and none is missing. The delta is then the
+        // index of the record, and no search is needed.
+        let guess = delta as usize;
+        let is_match = guess < self.count && self.delta(guess)? == delta;
+        let mut low = match guess.checked_sub(1) {
+            None if is_match => 0,
+            Some(before) if is_match && self.delta(before)? < delta => guess,
             _ => self.lower_bound_delta(delta)?,
         };
         let mut high = low;
@@ -557,26 +562,27 @@ impl<'a> DiskLeaf<'a> {
     }
 }
 
-/// Prefetches the parts of a leaf that a lookup of `main` will need: the header, the slot, and both
+/// Prefetches the bytes of a leaf that a lookup of `main` will need: the header, the slot, and both
 /// ends of the cell. `mains` is the range of the leaf's `main` parts.
 ///
-/// Each part is usually a cache miss, and each holds the position of the next, so a lookup would
-/// wait for one miss after the other. If the keys are dense and the records have similar lengths,
-/// the range predicts where all parts are, and the CPU loads them in parallel. Otherwise some loads
-/// are useless, but nothing waits for them.
+/// Each of these is usually a cache miss, and each holds the position of the next, so a lookup
+/// would wait for one miss after the other. If the keys are dense and the records have similar
+/// lengths, the range predicts where all of them are, and the CPU loads them in parallel. Otherwise
+/// some loads are useless, but nothing waits for them.
 #[inline]
 pub(crate) fn prefetch_record(bytes: &[u8], main: u64, mains: Range<u64>) {
-    let (above, width) = (main.wrapping_sub(mains.start), mains.end.wrapping_sub(mains.start));
-    if above >= width || width > (bytes.len() / SLOT_BYTES) as u64 {
+    let (index, count) = (main.wrapping_sub(mains.start), mains.end.wrapping_sub(mains.start));
+    if index >= count || count > (bytes.len() / SLOT_BYTES) as u64 {
         return;
     }
-    let (above, width) = (above as usize, width as usize);
-    let slot = HEADER_BYTES + SLOT_BYTES * above;
+    let (index, count) = (index as usize, count as usize);
+    let slot = HEADER_BYTES + SLOT_BYTES * index;
     // On average, half a record's space at the end is unused.
-    let cells = HEADER_BYTES + SLOT_BYTES * width;
-    let len = bytes.len().saturating_sub(cells) * 2 / (width * 2 + 1);
-    let (start, end) = (cells + len * above, cells + len * (above + 1));
+    let cells = HEADER_BYTES + SLOT_BYTES * count;
+    let len = bytes.len().saturating_sub(cells) * 2 / (count * 2 + 1);
+    let (start, end) = (cells + len * index, cells + len * (index + 1));
     let previous_line = |at: usize| at.saturating_sub(CACHE_LINE_BYTES);
+    // Ordinary loads serve as the prefetch. `black_box` keeps the compiler from removing them.
     let mut sum = 0;
     for at in
         [0, slot, previous_line(start), start, start + CACHE_LINE_BYTES, previous_line(end), end]
@@ -590,10 +596,10 @@ pub(crate) fn prefetch_record(bytes: &[u8], main: u64, mains: Range<u64>) {
 pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, LeafSize), Error> {
     let first = view.record(0, pages)?.key;
     let mut size = LeafSize::new(first);
-    let mut segment = LeafPart::default();
+    let mut part = LeafPart::default();
     for index in 0..view.count() {
         let record = view.record(index, pages)?;
-        if segment.slots.last().is_some_and(|slot| slot.key >= record.key) {
+        if part.slots.last().is_some_and(|slot| slot.key >= record.key) {
             return Err(pages.corrupt(
                 0,
                 "the keys of the newest leaf are out of order",
@@ -602,10 +608,10 @@ pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, Leaf
             ));
         }
         size.add(record.encoded_len());
-        segment.push(&record);
+        part.push(&record);
     }
     let leaf = MemLeaf::new(first);
-    leaf.segments.push(segment);
+    leaf.parts.push(part);
     Ok((leaf, size))
 }
 
@@ -615,13 +621,13 @@ mod tests {
 
     fn disk_leaf(mains: &[u64]) -> Vec<u8> {
         let first = Key::new(mains[0], 0, 0);
-        let mut segment = LeafPart::default();
+        let mut part = LeafPart::default();
         for (sub, &main) in mains.iter().enumerate() {
             let key = Key::new(main, sub as u64, 1);
-            segment.push(&RawRecord { key, head: b"head", value: Value::Inline(b"value") });
+            part.push(&RawRecord { key, head: b"head", value: Value::Inline(b"value") });
         }
         let mut bytes = Vec::new();
-        MemLeaf::closed(first, segment).encode(1, &mut bytes);
+        MemLeaf::from_sweep(first, part).encode(1, &mut bytes);
         bytes
     }
 
@@ -647,9 +653,9 @@ mod tests {
     }
 
     #[test]
-    fn records_round_trip_through_a_segment() {
+    fn records_round_trip_through_a_part() {
         let extent = Extent::new(&[5; 9000]);
-        let mut segment = LeafPart::default();
+        let mut part = LeafPart::default();
         let records = [
             RawRecord { key: Key::new(1, 0, 0), head: b"", value: Value::Inline(b"") },
             RawRecord { key: Key::new(1, 1, 9), head: b"a", value: Value::Memory(&extent) },
@@ -657,15 +663,15 @@ mod tests {
         ];
         let mut len = 0;
         for record in &records {
-            segment.push(record);
+            part.push(record);
             len += record.encoded_len();
         }
-        assert_eq!(len, segment.cell_bytes() + SLOT_BYTES * 3);
+        assert_eq!(len, part.cell_bytes() + SLOT_BYTES * 3);
         for (index, record) in records.iter().enumerate() {
-            let found = segment.record(index);
+            let found = part.record(index);
             assert_eq!((found.key, found.head), (record.key, record.head));
             assert_eq!(found.value.len(), record.value.len());
-            assert_eq!(segment.lower_bound(record.key), index);
+            assert_eq!(part.lower_bound(record.key), index);
         }
     }
 }

@@ -307,7 +307,7 @@ fn assemble(
     let open = open.map(|((leaf, _), size)| OpenLeaf { leaf: leaf.clone(), size });
     let open_snapshot = open.as_ref().zip(commit.open).map(|(open, pointer)| OpenLeafSnapshot {
         leaf: open.leaf.clone(),
-        segments: 1,
+        parts: 1,
         location: Arc::new(DiskLocation::of(pointer)),
     });
     let pending = LeafPart::after(open.as_ref().map_or(0, |open| open.size.count));

@@ -1,7 +1,8 @@
 //! Readahead for scans and for batches of lookups.
 //!
-//! The kernel's readahead follows the file's layout. In an aged file that is not the order of the
-//! keys, and for a point read it is waste. So the tree requests exactly the blocks that it needs.
+//! The kernel's readahead follows the file's layout. In a fragmented file that is not the order of
+//! the keys, and a point read does not need it. So the tree requests exactly the blocks that it
+//! needs.
 
 use crate::Key;
 use crate::format::Pointer;
@@ -9,8 +10,8 @@ use crate::inner::Child;
 use crate::leaf::{LeafView, Value};
 use crate::view::{Seek, View, descend};
 
-/// The maximum number of leaves that a scan requests at once. It is at most twice as many ahead: 4
-/// MiB.
+/// The maximum number of leaves that a scan requests at once. Readahead stays within twice as many
+/// leaves (4 MiB) of the scan.
 const WINDOW_LEAVES_MAX: usize = 128;
 
 /// No further large value is requested after this many bytes.

@@ -36,7 +36,7 @@ impl State {
             base: &self.base,
             recent: &self.recent,
             recent_len: self.recent_len,
-            open: self.open.as_ref().map(|(leaf, segments)| (&**leaf, *segments)),
+            open: self.open.as_ref().map(|(leaf, parts)| (&**leaf, *parts)),
             pending: None,
             tables: &self.tables,
         }

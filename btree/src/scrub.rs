@@ -76,11 +76,11 @@ struct Scrubber<'a> {
 impl Scrubber<'_> {
     /// Reads the leaf of the history that holds `key`. Returns the separator of the next leaf.
     fn history(&mut self, view: View<'_>, key: Key) -> Result<Option<Key>, Error> {
-        let open = view.open.filter(|(_, segments)| *segments > 0);
-        if let Some((leaf, segments)) = open
+        let open = view.open.filter(|(_, parts)| *parts > 0);
+        if let Some((leaf, parts)) = open
             && leaf.first <= key
         {
-            self.values(leaf.view_of(segments))?;
+            self.values(leaf.view_of(parts))?;
             return Ok(None);
         }
         let listed = |index| if index < view.recent_len { view.recent.get(index) } else { None };

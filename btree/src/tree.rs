@@ -8,14 +8,13 @@ use std::sync::Arc;
 use revd_disk::Lock;
 
 use crate::allocator::Allocator;
-use crate::append_only_vec::AppendOnlyVec;
 use crate::checkpoint::{OpenLeafSnapshot, PendingCheckpoint};
 use crate::cursor::{Record, Rows};
 use crate::format::{
     BLOCK_BYTES, HEAD_BYTES_MAX, INLINE_ROW_BYTES, INLINE_VALUE_BYTES, LeafTotals, ROW_BYTES_MAX,
     Run, VALUE_BYTES_MAX, blocks_of,
 };
-use crate::leaf::{Extent, LeafPart, LeafSize, MemLeaf, RawRecord, Value};
+use crate::leaf::{Extent, LeafPart, LeafParts, LeafSize, MemLeaf, RawRecord, Value};
 use crate::link::{Changes, Link};
 use crate::pages::{Epoch, Pages};
 use crate::reader::{PublishedState, Reader, State};
@@ -45,8 +44,8 @@ pub(crate) const OVERHEAD_BLOCKS: u64 = 32;
 /// Invariants:
 ///
 /// 1. All keys of `base` < those of `recent` < those of `open` < those of `pending` <= `last_key`.
-/// 2. Published and frozen state never changes. Nodes are shared by `Arc` and copied before a
-///    change. For lists that grow in place, each state records a fixed length.
+/// 2. State that readers or a checkpoint share never changes. Nodes are shared by `Arc` and copied
+///    before a change. For lists that grow in place, each state records a fixed length.
 /// 3. Each block is in exactly one state of `Allocator`. The blocks in use are those of the last
 ///    durable checkpoint and of the one in progress.
 ///
@@ -58,10 +57,12 @@ pub struct Tree {
     pub(crate) published: Arc<PublishedState>,
     /// Prevents a second writer from opening the file.
     pub(crate) lock: Arc<Lock>,
+    /// Shared with readers, so that their blocks are not reused; see [`pages`](crate::pages).
     pub(crate) epoch: Arc<Epoch>,
     pub(crate) store_id: [u8; 16],
     /// The root of the history's inner nodes. [`view`](crate::view) describes the history's parts.
     pub(crate) base: Link,
+    /// Closed leaves that `base` does not include yet.
     pub(crate) recent: Arc<RecentLeaves>,
     pub(crate) open: Option<OpenLeaf>,
     /// Records appended to the open leaf since the last [`Tree::publish`].
@@ -86,14 +87,15 @@ pub struct Tree {
     pub(crate) metadata: Vec<u8>,
     /// The blocks of the last durable checkpoint's commit record.
     pub(crate) commit: Run,
+    /// The part of the open leaf that the last checkpoint stored.
     pub(crate) open_snapshot: Option<OpenLeafSnapshot>,
     pub(crate) in_progress: Option<PendingCheckpoint>,
 }
 
 impl Drop for Tree {
-    /// Marks the file for readers that outlive this tree, so that the next writer does not reuse
-    /// their blocks. If the file system has no marks, the next writer assumes that there are
-    /// readers.
+    /// Takes a reader's advisory lock on checkpoint 0, which lasts while readers keep the file
+    /// open. The next writer then reuses none of their blocks (fact 6 of the pin rule in
+    /// [`pages`](crate::pages)). Without file system support, only this process sees the lock.
     fn drop(&mut self) {
         let _ = self.pages.file.mark(0);
     }
@@ -151,7 +153,7 @@ impl Tree {
     ///
     /// - [`Error::OutOfOrder`]: `key` is not greater than every key appended before.
     /// - [`Error::TooLarge`]: the head has more than 64 KiB, or the value more than 64 MiB.
-    /// - [`Error::Full`], [`Error::Poisoned`].
+    /// - [`Error::Full`], [`Error::Disk`], [`Error::Poisoned`].
     pub fn append(&mut self, key: Key, head: &[u8], value: &[u8]) -> Result<(), Error> {
         self.append_record(key, head, value, false)
     }
@@ -186,6 +188,7 @@ impl Tree {
         check_size("the `head` field of a record", head, HEAD_BYTES_MAX)?;
         check_size("a value", value, VALUE_BYTES_MAX)?;
         let bytes = (head.len() + value.len()) as u64;
+        // Two more blocks cover rounding and the record's overhead.
         let dirty = self.dirty_blocks() + bytes / BLOCK_BYTES as u64 + 2;
         let is_large = value.len() > INLINE_VALUE_BYTES;
         if from_reserve {
@@ -305,7 +308,7 @@ impl Tree {
     /// a copy of at most one leaf's new records, however many changes there are.
     pub fn publish(&mut self) {
         if self.unpublished {
-            self.flush();
+            self.flush_pending();
             self.unpublished = false;
             self.published.replace(self.state());
         }
@@ -341,6 +344,7 @@ impl Tree {
 
     /// A conservative estimate of the blocks that the next checkpoint needs.
     pub(crate) fn dirty_blocks(&self) -> u64 {
+        // The extra 1/16 allows for page headers.
         let bytes = self.dirty.bytes + self.dirty.bytes / 16;
         OVERHEAD_BLOCKS + self.changes.dirty_blocks + bytes / BLOCK_BYTES as u64
     }
@@ -352,13 +356,13 @@ impl Tree {
             base: &self.base,
             recent: &self.recent,
             recent_len: self.recent.len(),
-            open: self.open.as_ref().map(|open| (&*open.leaf, open.leaf.segments.len())),
+            open: self.open.as_ref().map(|open| (&*open.leaf, open.leaf.parts.len())),
             pending: Some(&self.pending),
             tables: &self.tables,
         }
     }
 
-    /// The state for readers. It excludes `pending`, so [`Tree::flush`] must come first.
+    /// The state for readers. It excludes `pending`, so [`Tree::flush_pending`] must come first.
     pub(crate) fn state(&self) -> State {
         State {
             pages: self.pages.clone(),
@@ -366,36 +370,35 @@ impl Tree {
             base: self.base.clone(),
             recent: self.recent.clone(),
             recent_len: self.recent.len(),
-            open: self.open.as_ref().map(|open| (open.leaf.clone(), open.leaf.segments.len())),
+            open: self.open.as_ref().map(|open| (open.leaf.clone(), open.leaf.parts.len())),
             tables: self.tables.clone(),
         }
     }
 
     /// Closes the open leaf, the pending records included.
     pub(crate) fn close_leaf(&mut self) {
-        self.move_pending();
+        self.move_pending_to_leaf();
         if let Some(OpenLeaf { leaf, .. }) = self.open.take() {
-            self.leaves.add(leaf.encoded_len(leaf.segments.len()));
+            self.leaves.add(leaf.encoded_len(leaf.parts.len()));
             self.recent.push(RecentLeaf { first: leaf.first, link: Link::Leaf(leaf) });
         }
     }
 
-    /// Moves the pending records into the open leaf, and closes it if it can take no more segments.
-    pub(crate) fn flush(&mut self) {
-        self.move_pending();
-        let is_full =
-            |open: &OpenLeaf| open.leaf.segments.len() == AppendOnlyVec::<LeafPart, 9>::CAPACITY;
+    /// Moves the pending records into the open leaf, and closes it if it can take no more parts.
+    pub(crate) fn flush_pending(&mut self) {
+        self.move_pending_to_leaf();
+        let is_full = |open: &OpenLeaf| open.leaf.parts.len() == LeafParts::CAPACITY;
         if self.open.as_ref().is_some_and(is_full) {
             self.close_leaf();
         }
     }
 
-    fn move_pending(&mut self) {
+    fn move_pending_to_leaf(&mut self) {
         let Some(open) = &mut self.open else { return };
         if self.pending.len() == 0 {
             return;
         }
-        open.leaf.segments.push(self.pending.take(open.size.count));
+        open.leaf.parts.push(self.pending.take(open.size.count));
     }
 
     fn push(&mut self, record: &RawRecord<'_>) {

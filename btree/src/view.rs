@@ -4,7 +4,7 @@
 //! The history (the append-only B+tree of records) has four parts, in ascending key order:
 //!
 //! 1. `base`: the leaves that are reachable through inner nodes;
-//! 2. `recent`: finished leaves that have not been added to an inner node yet;
+//! 2. `recent`: closed leaves that have not been added to an inner node yet;
 //! 3. the *open* leaf, to which records are being appended;
 //! 4. the records that the writer has appended but not yet made visible to readers.
 
@@ -40,7 +40,7 @@ pub(crate) struct View<'a> {
     pub(crate) base: &'a Link,
     pub(crate) recent: &'a RecentLeaves,
     pub(crate) recent_len: usize,
-    /// The open leaf, and the number of its segments that belong to this state.
+    /// The open leaf, and the number of its parts that belong to this state.
     pub(crate) open: Option<(&'a MemLeaf, usize)>,
     /// The unpublished records. Only the writer's own reads see them.
     pub(crate) pending: Option<&'a LeafPart>,
@@ -122,22 +122,21 @@ impl<'a> View<'a> {
     /// The first key of the recent and open leaves, which the inner nodes do not list.
     fn first_unindexed_key(self) -> Option<Key> {
         let recent = self.recent.iter(self.recent_len.min(1)).next().map(|recent| recent.first);
-        recent
-            .or_else(|| self.open.filter(|(_, segments)| *segments > 0).map(|(leaf, _)| leaf.first))
+        recent.or_else(|| self.open.filter(|(_, parts)| *parts > 0).map(|(leaf, _)| leaf.first))
     }
 
     /// Finds a leaf of the history by its separator. `None` if there is none.
     pub(crate) fn leaf(self, seek: Seek) -> Result<Option<BoundedLeaf<'a>>, Error> {
-        let open = self.open.filter(|(_, segments)| *segments > 0);
+        let open = self.open.filter(|(_, parts)| *parts > 0);
         let open_first = open.map(|(leaf, _)| leaf.first);
         let is_at = |first: Key| match seek {
             Seek::At(key) => first <= key,
             Seek::Before(key) => first < key,
         };
-        if let Some((leaf, segments)) = open
+        if let Some((leaf, parts)) = open
             && is_at(leaf.first)
         {
-            let bounded = BoundedLeaf { leaf: leaf.view_of(segments), low: leaf.first, high: None };
+            let bounded = BoundedLeaf { leaf: leaf.view_of(parts), low: leaf.first, high: None };
             return Ok(Some(bounded));
         }
         let recent_first = self.recent.iter(self.recent_len.min(1)).next().map(|r| r.first);
@@ -158,8 +157,8 @@ impl<'a> View<'a> {
         match seek {
             Seek::Before(_) => Ok(None),
             Seek::At(_) if recent_first.is_some() => self.recent_leaf(0, open_first).map(Some),
-            Seek::At(_) => Ok(open.map(|(leaf, segments)| BoundedLeaf {
-                leaf: leaf.view_of(segments),
+            Seek::At(_) => Ok(open.map(|(leaf, parts)| BoundedLeaf {
+                leaf: leaf.view_of(parts),
                 low: leaf.first,
                 high: None,
             })),

@@ -1,6 +1,6 @@
 //! Hand-written protobuf encoding of `mvccpb.KeyValue` and `mvccpb.Event`.
 //!
-//! A record is copied once, from its B-tree page into the response. `HashKV` covers exactly these
+//! A record is copied once, from its B+tree page into the response. `HashKV` covers exactly these
 //! bytes, so the encoding is canonical: fields in ascending order, and defaults omitted. Encoding
 //! cannot fail. The `*_len` functions compute the size in advance.
 

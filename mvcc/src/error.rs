@@ -152,7 +152,7 @@ pub enum Fatal {
         /// The memory that was denied.
         bytes: usize,
     },
-    /// A B-tree operation failed.
+    /// A B+tree operation failed.
     #[error("the store's B-tree failed: {0}")]
     Tree(#[from] revd_btree::Error),
     /// A record that is in the index is missing from the tree.

@@ -1,7 +1,7 @@
 //! The in-memory lease table, and the keys attached to each lease.
 //!
 //! Here a lease is an id, a TTL and a set of keys. The application that embeds the store decides
-//! when a lease expires. Leases are stored in table 1 of the on-disk B-tree. The list of keys
+//! when a lease expires. Leases are stored in table 1 of the on-disk B+tree. The list of keys
 //! attached to a lease is not stored on disk, because the newest record of each key names its
 //! lease.
 //!

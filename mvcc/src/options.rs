@@ -9,8 +9,8 @@ pub struct Options {
     /// Address space to reserve for the tree, which limits the size of its file. Unused address
     /// space costs nothing. Default: 64 GiB.
     pub map_bytes: u64,
-    /// The minimum disk space reserved for deletions, sweeps and checkpoints on a full disk.
-    /// Default: 64 MiB, as in the tree.
+    /// The size limit of the disk space that is reserved for deletions, sweeps and checkpoints; see
+    /// [`revd_btree::Options::reserve_bytes`]. Default: 64 MiB.
     pub reserve_bytes: u64,
     /// The maximum bytes that one sweep job reads, which bounds its duration. Default: 1 MiB, a few
     /// milliseconds of disk time.

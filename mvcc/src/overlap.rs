@@ -1,9 +1,10 @@
 //! The duplicate-key check for transactions: no key may be put twice, or both put and deleted.
 //!
-//! The algorithm is exactly etcd's, including two quirks. The result depends on the order of nested
-//! transactions. And a deletion whose `range_end` is a single zero byte is taken literally, as an
-//! empty interval, so it never conflicts. Deletions are merged into disjoint intervals, so even a
-//! hostile transaction takes only O(n log n) time.
+//! The result is that of etcd's `checkIntervals`, including two quirks. A deletion in a nested
+//! transaction does not conflict with a put in an earlier nested transaction. And a deletion whose
+//! `range_end` is a single zero byte is taken literally, as an empty interval, so it never
+//! conflicts. Deletions are merged into disjoint intervals, so the time is O(n log n) for each
+//! level of nesting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -28,7 +29,7 @@ pub(crate) fn check(ops: &[Op]) -> Result<(), Invalid> {
     }
     puts.sort_unstable();
     let has_duplicate = puts.windows(2).any(|pair| pair[0] == pair[1]);
-    let conflicts = has_duplicate || puts.iter().any(|key| deletes.contain(key));
+    let conflicts = has_duplicate || puts.iter().any(|key| deletes.contains(key));
     if conflicts { Err(Invalid::DuplicateKey) } else { Ok(()) }
 }
 
@@ -48,7 +49,7 @@ fn write_set(ops: &[Op]) -> Result<WriteSet<'_>, Invalid> {
     }
     for op in ops {
         if let Op::Txn(txn) = op {
-            all.join_nested(write_set(&txn.success)?, write_set(&txn.failure)?)?;
+            all.add_nested(write_set(&txn.success)?, write_set(&txn.failure)?)?;
         }
     }
     for op in ops {
@@ -64,20 +65,21 @@ fn write_set(ops: &[Op]) -> Result<WriteSet<'_>, Invalid> {
 
 impl<'a> WriteSet<'a> {
     fn conflicts(&self, key: &[u8]) -> bool {
-        self.puts.contains(key) || self.deletes.contain(key)
+        self.puts.contains(key) || self.deletes.contains(key)
     }
 
     /// Adds both branches of a nested transaction. Only one of them will run, so they do not
-    /// conflict with each other. Their deletions count only against later operations in the list.
-    fn join_nested(&mut self, success: Self, failure: Self) -> Result<(), Invalid> {
+    /// conflict with each other. Their deletions conflict only with the puts that are added
+    /// afterwards: those of later nested transactions, and all of the parent's own.
+    fn add_nested(&mut self, success: Self, failure: Self) -> Result<(), Invalid> {
         let has_conflict = success.puts.iter().chain(&failure.puts).any(|key| self.conflicts(key));
         if has_conflict {
             return Err(Invalid::DuplicateKey);
         }
         self.puts.extend(success.puts);
         self.puts.extend(failure.puts);
-        self.deletes.join(success.deletes);
-        self.deletes.join(failure.deletes);
+        self.deletes.merge(success.deletes);
+        self.deletes.merge(failure.deletes);
         Ok(())
     }
 }
@@ -85,29 +87,32 @@ impl<'a> WriteSet<'a> {
 /// The upper end of a deleted interval.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum End<'a> {
-    /// This key is the first one after the interval.
-    Before(&'a [u8]),
-    /// This key is the last one in the interval.
-    At(&'a [u8]),
+    Exclusive(&'a [u8]),
+    Inclusive(&'a [u8]),
 }
 
 impl End<'_> {
     fn key(&self) -> &[u8] {
         match self {
-            Self::Before(key) | Self::At(key) => key,
+            Self::Exclusive(key) | Self::Inclusive(key) => key,
         }
     }
 
-    fn is_beyond(&self, key: &[u8]) -> bool {
+    /// Whether `key` is within this upper bound.
+    fn covers(&self, key: &[u8]) -> bool {
         match self {
-            Self::Before(end) => key < *end,
-            Self::At(last) => key <= *last,
+            Self::Exclusive(end) => key < *end,
+            Self::Inclusive(last) => key <= *last,
         }
     }
 
     fn max(self, other: Self) -> Self {
-        let at = |end: &Self| matches!(end, Self::At(_));
-        if (self.key(), at(&self)) >= (other.key(), at(&other)) { self } else { other }
+        let is_inclusive = |end: &Self| matches!(end, Self::Inclusive(_));
+        if (self.key(), is_inclusive(&self)) >= (other.key(), is_inclusive(&other)) {
+            self
+        } else {
+            other
+        }
     }
 }
 
@@ -120,37 +125,38 @@ struct Intervals<'a> {
 impl<'a> Intervals<'a> {
     fn add(&mut self, delete: &'a DeleteRange) {
         if delete.range_end.is_empty() {
-            self.insert(&delete.key, End::At(&delete.key));
+            self.insert(&delete.key, End::Inclusive(&delete.key));
         } else if delete.key < delete.range_end {
-            self.insert(&delete.key, End::Before(&delete.range_end));
+            self.insert(&delete.key, End::Exclusive(&delete.range_end));
         }
     }
 
-    fn join(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         for (start, end) in other.by_start {
             self.insert(start, end);
         }
     }
 
+    /// Adds an interval, and merges it with all that it overlaps.
     fn insert(&mut self, mut start: &'a [u8], mut end: End<'a>) {
-        if let Some((&before, &its_end)) = self.at_or_before(start)
-            && its_end.is_beyond(start)
+        if let Some((&before, &other_end)) = self.at_or_before(start)
+            && other_end.covers(start)
         {
             start = before;
-            end = end.max(its_end);
+            end = end.max(other_end);
         }
         let after = (Bound::Included(start), Bound::Unbounded);
-        while let Some((&next, &its_end)) = self.by_start.range::<[u8], _>(after).next()
-            && end.is_beyond(next)
+        while let Some((&next, &other_end)) = self.by_start.range::<[u8], _>(after).next()
+            && end.covers(next)
         {
             self.by_start.remove(next);
-            end = end.max(its_end);
+            end = end.max(other_end);
         }
         self.by_start.insert(start, end);
     }
 
-    fn contain(&self, key: &[u8]) -> bool {
-        self.at_or_before(key).is_some_and(|(_, end)| end.is_beyond(key))
+    fn contains(&self, key: &[u8]) -> bool {
+        self.at_or_before(key).is_some_and(|(_, end)| end.covers(key))
     }
 
     fn at_or_before(&self, key: &[u8]) -> Option<(&&'a [u8], &End<'a>)> {

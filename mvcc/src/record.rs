@@ -1,7 +1,7 @@
-//! The on-disk encoding of a key's versions (records) in the B-tree that holds the store's history.
+//! The on-disk encoding of a key's versions (records) in the B+tree that holds the store's history.
 //!
-//! A record's B-tree key is (main, sub, kind): its revision, its sub-revision, and whether it is a
-//! put or a tombstone. The record's *head* holds all other fields except the value. The B-tree
+//! A record's B+tree key is (main, sub, kind): its revision, its sub-revision, and whether it is a
+//! put or a tombstone. The record's *head* holds all other fields except the value. The B+tree
 //! stores a large value apart from its head, so rebuilding the index, removing compacted records
 //! and keys-only reads do not touch large values:
 //!

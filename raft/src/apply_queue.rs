@@ -19,14 +19,14 @@ pub(crate) struct ApplyQueue {
     /// The last applied entry.
     applied: Index,
     /// The last entry returned to the driver.
-    handed: Index,
+    handed_out: Index,
     /// Batches that were returned but not applied yet: the last index and size of each.
     in_flight: VecDeque<(Index, usize)>,
     /// The total size of these batches.
     in_flight_bytes: usize,
     /// A configuration change that was returned, and whose result the driver has not reported yet.
-    changing: Option<Index>,
-    /// Fetched entries to return next, starting right after `handed`.
+    pending_change: Option<Index>,
+    /// Fetched entries to return next, starting right after `handed_out`.
     fetched: VecDeque<Entry>,
     /// The outstanding fetch.
     fetching: Option<Fetch>,
@@ -37,10 +37,10 @@ impl ApplyQueue {
     pub(crate) fn new(applied: Index, max_bytes: usize) -> ApplyQueue {
         ApplyQueue {
             applied,
-            handed: applied,
+            handed_out: applied,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            changing: None,
+            pending_change: None,
             fetched: VecDeque::new(),
             fetching: None,
             max_bytes,
@@ -51,18 +51,18 @@ impl ApplyQueue {
         self.applied
     }
 
-    pub(crate) fn handed(&self) -> Index {
-        self.handed
+    pub(crate) fn handed_out(&self) -> Index {
+        self.handed_out
     }
 
     /// Fills the empty `batch` with the next entries up to `commit`, if any may be returned.
     pub(crate) fn take(&mut self, log: &Log, commit: Index, batch: &mut Vec<Entry>) {
-        if self.handed >= commit || self.changing.is_some() {
+        if self.handed_out >= commit || self.pending_change.is_some() {
             return;
         }
         let bytes = if self.fetched.is_empty() {
-            let due = usize::try_from(commit.0 - self.handed.0).unwrap_or(usize::MAX);
-            let entries = || log.in_memory(self.handed.next()).map(|entries| entries.take(due));
+            let due = usize::try_from(commit.0 - self.handed_out.0).unwrap_or(usize::MAX);
+            let entries = || log.in_memory(self.handed_out.next()).map(|entries| entries.take(due));
             let Some(ahead) = entries() else { return };
             let (count, bytes) = self.batch_size(ahead);
             // Count first, so that the batch is allocated only once.
@@ -98,22 +98,22 @@ impl ApplyQueue {
 
     fn hand_out(&mut self, batch: &[Entry], bytes: usize, commit: Index) {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
-        let (handed, index) = (self.handed, first.index);
+        let (handed_out, index) = (self.handed_out, first.index);
         invariant!(
-            index == handed.next(),
-            "entries must be applied consecutively, but entry {index} follows {handed}"
+            index == handed_out.next(),
+            "entries must be applied consecutively, but entry {index} follows {handed_out}"
         );
         invariant!(last.index <= commit, "entry {} is past commit index {commit}", last.index);
-        self.handed = last.index;
+        self.handed_out = last.index;
         self.in_flight.push_back((last.index, bytes));
         self.in_flight_bytes += bytes;
-        self.changing = (last.kind == EntryKind::Configuration).then_some(last.index);
+        self.pending_change = (last.kind == EntryKind::Configuration).then_some(last.index);
     }
 
     /// Starts a fetch for the next entries, if they are no longer in memory and not being fetched
     /// yet.
     pub(crate) fn fetch(&mut self, log: &Log, commit: Index, number: FetchNumber) -> Option<Fetch> {
-        let (first, tail) = (self.handed.next(), log.tail_first());
+        let (first, tail) = (self.handed_out.next(), log.tail_first());
         let wanted = first <= commit && first < tail;
         if !wanted || self.fetching.is_some() || !self.fetched.is_empty() {
             return None;
@@ -145,12 +145,12 @@ impl ApplyQueue {
 
     /// Whether all returned entries have been applied and no fetch is outstanding.
     pub(crate) fn is_idle(&self) -> bool {
-        self.applied == self.handed && self.fetching.is_none()
+        self.applied == self.handed_out && self.fetching.is_none()
     }
 
     /// Records that the state machine has applied all entries up to `index`.
     pub(crate) fn applied_to(&mut self, index: Index) -> Result<(), RaftError> {
-        let to = self.changing.map_or(self.handed, Index::previous);
+        let to = self.pending_change.map_or(self.handed_out, Index::previous);
         if index < self.applied || index > to {
             return Err(RaftError::NotHandedOut { found: index, from: self.applied, to });
         }
@@ -166,17 +166,17 @@ impl ApplyQueue {
     }
 
     /// Checks that `index` is the pending configuration change.
-    pub(crate) fn check_changing(&self, index: Index) -> Result<(), RaftError> {
-        if self.changing == Some(index) {
+    pub(crate) fn check_pending_change(&self, index: Index) -> Result<(), RaftError> {
+        if self.pending_change == Some(index) {
             return Ok(());
         }
-        Err(RaftError::NotChanging { waiting: self.changing, found: index })
+        Err(RaftError::NotChanging { waiting: self.pending_change, found: index })
     }
 
     /// Records that the driver has applied or rejected the configuration change at `index`.
-    pub(crate) fn changed(&mut self, index: Index) -> Result<(), RaftError> {
-        self.check_changing(index)?;
-        self.changing = None;
+    pub(crate) fn finish_change(&mut self, index: Index) -> Result<(), RaftError> {
+        self.check_pending_change(index)?;
+        self.pending_change = None;
         self.applied_to(index)
     }
 }

@@ -75,7 +75,7 @@ pub enum StartError {
     OutOfRange(u64),
 }
 
-/// Why an input was rejected. The member's state is unchanged.
+/// Why an input was rejected. See [`Raft::handle`](crate::Raft::handle) for its effects.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RaftError {

@@ -85,7 +85,7 @@ impl InitialState {
     /// Declares that the durable log starts at `first`, before the pushed entries. A leader can
     /// then catch up followers from that index without a snapshot.
     pub fn set_first_index(&mut self, first: Index) {
-        self.log.begins_at(first);
+        self.log.set_first(first);
     }
 
     /// Declares that the entry at `position` was committed, so that the member applies its log up

@@ -43,7 +43,7 @@ pub(crate) struct Log {
     persisted: Index,
     /// Entries from this index on were truncated after being returned in a persist. The next
     /// persist must truncate them on disk.
-    cut: Option<Index>,
+    truncate_from: Option<Index>,
     /// Indexes of the unapplied configuration changes, in ascending order.
     configurations: VecDeque<Index>,
 }
@@ -59,7 +59,7 @@ impl Log {
             terms: Terms::from(position),
             sent: position.index,
             persisted: position.index,
-            cut: None,
+            truncate_from: None,
             configurations: VecDeque::new(),
         }
     }
@@ -117,7 +117,7 @@ impl Log {
 
     /// Returns the last position in this log that a log containing `other` may share: neither its
     /// index nor its term exceeds that of `other`. `None` if the terms there are no longer known.
-    pub(crate) fn may_agree(&self, other: Position) -> Option<Position> {
+    pub(crate) fn last_possible_match(&self, other: Position) -> Option<Position> {
         self.terms.last_at_most(Position::new(other.index.min(self.last.index), other.term))
     }
 
@@ -177,7 +177,7 @@ impl Log {
         }
         if from <= self.sent {
             self.sent = end;
-            self.cut = Some(self.cut.map_or(from, |cut| cut.min(from)));
+            self.truncate_from = Some(self.truncate_from.map_or(from, |cut| cut.min(from)));
         }
         self.persisted = self.persisted.min(end);
     }
@@ -219,7 +219,7 @@ impl Log {
     }
 
     /// Records that the durable log starts at `first`, before the restored entries.
-    pub(crate) fn begins_at(&mut self, first: Index) {
+    pub(crate) fn set_first(&mut self, first: Index) {
         self.first = self.first.min(first);
     }
 
@@ -234,12 +234,12 @@ impl Log {
         let unsent = self.in_memory(self.sent.next()).expect("unwritten entries are in memory");
         entries.extend(unsent.cloned());
         self.sent = self.last.index;
-        (self.cut.take(), entries)
+        (self.truncate_from.take(), entries)
     }
 
     /// Whether entries wait to be made durable.
     pub(crate) fn has_unsent(&self) -> bool {
-        self.sent < self.last.index || self.cut.is_some()
+        self.sent < self.last.index || self.truncate_from.is_some()
     }
 
     /// Marks the entries up to `index` as durable. They must have been returned in a persist.

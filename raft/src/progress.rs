@@ -37,7 +37,7 @@ pub(crate) struct Progress {
     /// When the leader last heard from the follower, in ticks of
     /// [`LeaderState::now`](crate::protocol::leader::LeaderState::now). `None` if it never has, or
     /// not since the follower was reported unreachable.
-    pub(crate) heard: Option<u64>,
+    pub(crate) last_heard_at: Option<u64>,
     /// Whether the follower's acknowledgements count towards a quorum. False while it is
     /// recovering.
     pub(crate) counts_for_quorum: bool,
@@ -61,7 +61,7 @@ pub(crate) struct Progress {
     /// The value of `matched` at the previous heartbeat.
     pub(crate) matched_before: Index,
     /// A position learned from a fetch, for an index whose term the leader's log no longer knows.
-    pub(crate) known: Option<Position>,
+    pub(crate) fetched_position: Option<Position>,
     /// The outstanding fetch of old entries for this follower.
     pub(crate) fetching: Option<Fetch>,
     /// The follower is installing a snapshot up to this index. Lower acknowledgements still refer
@@ -86,7 +86,7 @@ impl Progress {
             state: ProgressState::Probe,
             paused: false,
             active: false,
-            heard: None,
+            last_heard_at: None,
             counts_for_quorum: true,
             round: 0,
             removed: false,
@@ -97,7 +97,7 @@ impl Progress {
             withheld: Withheld::Nothing,
             stall_check_due: false,
             matched_before: Index(0),
-            known: None,
+            fetched_position: None,
             fetching: None,
             installing: Index(0),
             stride: 0,
@@ -109,7 +109,7 @@ impl Progress {
 
     /// Whether the leader has heard from the member within the last `ticks` before `now`.
     pub(crate) fn was_heard(&self, now: u64, ticks: u32) -> bool {
-        self.heard.is_some_and(|at| now - at < u64::from(ticks))
+        self.last_heard_at.is_some_and(|at| now - at < u64::from(ticks))
     }
 
     pub(crate) fn status(&self, now: u64, election_ticks: u32) -> PeerStatus {
@@ -155,7 +155,7 @@ impl Progress {
     }
 
     /// Records a probe with entries up to `last`.
-    pub(crate) fn probed(&mut self, last: Index, bytes: usize) {
+    pub(crate) fn record_probe(&mut self, last: Index, bytes: usize) {
         self.paused = true;
         self.probed = (last, bytes);
     }

@@ -64,9 +64,10 @@ pub struct Raft {
     pub(crate) votes: Votes,
     /// State that only a leader uses.
     pub(crate) leader_state: LeaderState,
-    /// Ticks since the election timer was reset. The timer fires when they reach `timeout`.
-    pub(crate) elapsed: u32,
-    pub(crate) timeout: u32,
+    /// Ticks since the election timer was reset. A leader uses them to time its quorum check.
+    pub(crate) election_elapsed: u32,
+    /// The randomized election timeout, in ticks.
+    pub(crate) election_timeout: u32,
     /// Set if a campaign was postponed. The value is true if the campaign is part of a leadership
     /// transfer, and so overrides the voters' leader lease.
     pub(crate) campaign_due: Option<bool>,
@@ -78,13 +79,14 @@ pub struct Raft {
     pub(crate) last_change_index: Index,
     /// Set until this member has recovered from log corruption.
     pub(crate) recovery: Option<Recovery>,
-    /// The snapshot to install, and whether the driver has been told to install it.
+    /// The received snapshot that is to be installed.
     pub(crate) install: Option<Install>,
+    /// The driver has been told to install it.
     pub(crate) install_requested: bool,
     /// Members to which the driver is sending a snapshot.
     pub(crate) snapshots_in_flight: Vec<NodeId>,
     pub(crate) last_fetch: FetchNumber,
-    /// Contents of the next [`Raft::take_output`].
+    /// With `fetches` and `snapshots`, the contents of the next [`Raft::take_output`].
     pub(crate) outbox: Vec<RaftMessage>,
     pub(crate) fetches: Vec<Fetch>,
     pub(crate) snapshots: Vec<SnapshotRequest>,
@@ -128,8 +130,8 @@ impl Raft {
             applies_only_persisted: false,
             votes: Votes::default(),
             leader_state: LeaderState::default(),
-            elapsed: 0,
-            timeout: 0,
+            election_elapsed: 0,
+            election_timeout: 0,
             campaign_due: None,
             sealed,
             last_change_index: Index(1),
@@ -170,7 +172,7 @@ impl Raft {
             last: self.log.last(),
             persisted: self.log.persisted(),
             commit: self.commit,
-            handed_out: self.apply_queue.handed(),
+            handed_out: self.apply_queue.handed_out(),
             applied: self.apply_queue.applied(),
             installing: self.install.as_ref().map(|install| install.position),
             uncommitted_bytes: self.leader_state.uncommitted_bytes,
@@ -217,8 +219,9 @@ impl Raft {
     /// may be handled before that.
     ///
     /// # Errors
-    /// If the input is rejected, which leaves the member unchanged. Some variants of [`RaftError`]
-    /// are meant for clients. The others indicate a bug in the driver, which should then stop.
+    /// If the input is rejected. That leaves the member unchanged, except that it may have learned
+    /// a rejected message's term, and that its sender is alive. Some variants of [`RaftError`] are
+    /// meant for clients. The others indicate a bug in the driver, which should then stop.
     pub fn handle(&mut self, input: RaftInput) -> Result<(), RaftError> {
         match input {
             RaftInput::Tick => self.tick(),
@@ -270,6 +273,8 @@ impl Raft {
             return Err(RaftError::Malformed { from, what });
         }
         let term = message.term;
+        // Pre-votes and vote requests have their own rules for terms: the leader lease or a
+        // pre-vote must be able to keep this member from adopting a later term.
         match &mut message.body {
             Rpc::PreVote { campaign, last, committed } => {
                 self.learn_committed(*committed);
@@ -294,15 +299,15 @@ impl Raft {
                 if term > self.hard_state.term {
                     self.become_follower(term, None);
                 }
-                self.receive_in_term(from, body)
+                self.handle_in_term(from, body)
             }
         }
     }
 
     /// Handles a message from the current term.
-    fn receive_in_term(&mut self, from: NodeId, body: &mut Rpc) -> Result<(), RaftError> {
+    fn handle_in_term(&mut self, from: NodeId, body: &mut Rpc) -> Result<(), RaftError> {
         if self.role == Role::Leader {
-            return self.receive_as_leader(from, body);
+            return self.handle_as_leader(from, body);
         }
         if self.leader == Some(from) {
             self.suspicion = None;
@@ -316,7 +321,7 @@ impl Raft {
                 self.handle_snapshot(from, *position, std::mem::take(configuration));
                 Ok(())
             }
-            // Its only effect is to end a suspicion, above.
+            // A pulse only ends a suspicion, which was done above.
             Rpc::Pulse { .. } if self.leader == Some(from) => Ok(()),
             Rpc::TimeoutNow => self.handle_timeout_now(from),
             Rpc::ReadIndexResponse { reads } => {
@@ -335,7 +340,7 @@ impl Raft {
         }
     }
 
-    fn receive_as_leader(&mut self, from: NodeId, body: &mut Rpc) -> Result<(), RaftError> {
+    fn handle_as_leader(&mut self, from: NodeId, body: &mut Rpc) -> Result<(), RaftError> {
         let now = self.leader_state.now;
         let Some(peer) = self.leader_state.peer_mut(from) else {
             // The sender is unknown or a former member.
@@ -343,7 +348,7 @@ impl Raft {
             return Ok(());
         };
         peer.active = true;
-        peer.heard = Some(now);
+        peer.last_heard_at = Some(now);
         match body {
             Rpc::AppendResponse { matched, counts_for_quorum } => {
                 self.handle_append_response(from, *matched, *counts_for_quorum)
@@ -362,7 +367,7 @@ impl Raft {
             Rpc::Propose { proposals } => {
                 let first = self.log.last().index.next();
                 self.handle_forwarded_proposals(proposals);
-                self.leader_state.awaits(from, first, self.log.last().index);
+                self.leader_state.record_awaited(from, first, self.log.last().index);
                 Ok(())
             }
             Rpc::Append { .. } | Rpc::Heartbeat { .. } | Rpc::TimeoutNow => {
@@ -423,9 +428,9 @@ impl Raft {
         let ticks = if self.role == Role::Leader {
             let since_heartbeat = self.leader_state.heartbeat_elapsed;
             let heartbeat = self.config.heartbeat_ticks.saturating_sub(since_heartbeat);
-            heartbeat.min(self.config.election_ticks.saturating_sub(self.elapsed))
+            heartbeat.min(self.config.election_ticks.saturating_sub(self.election_elapsed))
         } else {
-            self.timeout.saturating_sub(self.elapsed)
+            self.election_timeout.saturating_sub(self.election_elapsed)
         };
         ticks.max(1)
     }
@@ -463,8 +468,9 @@ impl Raft {
 }
 
 /// Returns the commit index that the log itself proves, or `known` if that is higher. (The commit
-/// index may be lost.) A leader proposes a configuration change only after it has applied all
-/// earlier changes in its log. So if a log holds several changes, all but the last are committed.
+/// index is not stored, so a restart loses it.) A leader proposes a configuration change only after
+/// it has applied all earlier changes in its log. So if a log holds several changes, all but the
+/// last are committed.
 ///
 /// Election safety depends on this. A member that still used the configuration before the first of
 /// these changes could win an election with that configuration's votes, and its majorities need not
@@ -484,18 +490,18 @@ pub(crate) fn is_sealed(me: NodeId, index: Index, configuration: &Configuration)
 /// Checks that all numbers in a message are in range and its entries are consecutive, so that later
 /// arithmetic cannot overflow.
 fn validate_message(message: &RaftMessage) -> Result<(), &'static str> {
-    let number = |number: u64| number <= NUMBER_MAX;
-    let position =
-        |at: Position, term: Term| number(at.index.0) && number(at.term.0) && at.term <= term;
-    if !number(message.term.0) {
+    let in_range = |number: u64| number <= NUMBER_MAX;
+    let is_valid =
+        |at: Position, term: Term| in_range(at.index.0) && in_range(at.term.0) && at.term <= term;
+    if !in_range(message.term.0) {
         return Err("term out of range");
     }
     let term = message.term;
-    let fits = match &message.body {
+    let all_valid = match &message.body {
         Rpc::PreVote { campaign, last, committed } => {
-            *campaign == term.next() && position(*last, term) && position(*committed, term)
+            *campaign == term.next() && is_valid(*last, term) && is_valid(*committed, term)
         }
-        Rpc::Vote { last, committed, .. } => position(*last, term) && position(*committed, term),
+        Rpc::Vote { last, committed, .. } => is_valid(*last, term) && is_valid(*committed, term),
         Rpc::Append { previous, entries, commit } => {
             let mut last = *previous;
             for entry in entries {
@@ -504,23 +510,23 @@ fn validate_message(message: &RaftMessage) -> Result<(), &'static str> {
                 }
                 last = entry.position();
             }
-            position(*previous, term) && position(last, term) && number(commit.0)
+            is_valid(*previous, term) && is_valid(last, term) && in_range(commit.0)
         }
-        Rpc::AppendResponse { matched, .. } => number(matched.0),
-        Rpc::AppendRejected { previous, hint } => number(previous.0) && position(*hint, term),
-        Rpc::Pulse { silence_ns_min } => number(*silence_ns_min),
-        Rpc::Heartbeat { commit, .. } => number(commit.0),
-        Rpc::ReadIndexResponse { reads } => reads.iter().all(|read| number(read.index.0)),
-        Rpc::Snapshot { position: at, .. } => position(*at, term) && at.index > Index(0),
+        Rpc::AppendResponse { matched, .. } => in_range(matched.0),
+        Rpc::AppendRejected { previous, hint } => in_range(previous.0) && is_valid(*hint, term),
+        Rpc::Pulse { silence_ns_min } => in_range(*silence_ns_min),
+        Rpc::Heartbeat { commit, .. } => in_range(commit.0),
+        Rpc::ReadIndexResponse { reads } => reads.iter().all(|read| in_range(read.index.0)),
+        Rpc::Snapshot { position: at, .. } => is_valid(*at, term) && at.index > Index(0),
         Rpc::PreVoteResponse { committed, .. } | Rpc::VoteResponse { committed, .. } => {
-            position(*committed, term)
+            is_valid(*committed, term)
         }
         Rpc::HeartbeatResponse { .. }
         | Rpc::ReadIndex { .. }
         | Rpc::Propose { .. }
         | Rpc::TimeoutNow => true,
     };
-    if fits { Ok(()) } else { Err("an index, term or other number is out of range") }
+    if all_valid { Ok(()) } else { Err("an index, term or other number is out of range") }
 }
 
 /// The payload of an entry without data.

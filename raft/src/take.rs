@@ -63,7 +63,7 @@ impl Raft {
             return;
         }
         let commit = if self.applies_only_persisted {
-            self.commit.min(self.log.persisted()).max(self.apply_queue.handed())
+            self.commit.min(self.log.persisted()).max(self.apply_queue.handed_out())
         } else {
             self.commit
         };
@@ -100,10 +100,11 @@ impl Raft {
         self.log.evict(self.config.tail_bytes, keep);
         let (now, ticks) = (self.leader_state.now, self.config.election_ticks);
         let responsive = self.leader_state.peers.iter().filter(|peer| peer.was_heard(now, ticks));
-        let done = responsive.map(|peer| peer.matched).fold(self.apply_queue.handed(), Index::min);
+        let done =
+            responsive.map(|peer| peer.matched).fold(self.apply_queue.handed_out(), Index::min);
         if self.configuration.is_single_member(self.config.id) {
             // There are no followers that could need these entries.
-            self.log.evict(0, self.apply_queue.handed().next().min(keep));
+            self.log.evict(0, self.apply_queue.handed_out().next().min(keep));
         } else {
             self.log.evict(self.config.idle_tail_bytes, done.next().min(keep));
         }

@@ -391,7 +391,7 @@ impl FrameHeader {
 
 /// The checksum of the frame of `entry`. `chain` is the checksum before it.
 ///
-/// The checksum covers neither length nor index. A wrong length takes other bytes for the entry,
+/// The checksum covers neither length nor index. A wrong length selects other bytes as the entry,
 /// which changes the checksum. The index is known wherever a frame is read. The hash of an entry
 /// does not depend on other entries, so several can be computed at the same time.
 pub(crate) fn frame_checksum(entry: &[u8], chain: u32) -> u32 {

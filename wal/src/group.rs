@@ -15,10 +15,10 @@ use crate::error::Error;
 
 /// The size limit of a group. A larger one would gain nothing, because the next group forms while
 /// this one is written.
-const SHARED_BYTES_MAX: u64 = 8 << 20;
+const GROUP_BYTES_MAX: u64 = 8 << 20;
 
 /// Larger appends do not join a group. They are written in chunks that fit in the CPU cache.
-const JOIN_BYTES_MAX: u64 = SHARED_BYTES_MAX / 3;
+const JOIN_BYTES_MAX: u64 = GROUP_BYTES_MAX / 3;
 
 /// The open group, which appenders join.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Group {
 
 impl Group {
     fn has_space(&self, bytes: u64) -> bool {
-        self.pending.count == 0 || self.pending.bytes() + bytes <= SHARED_BYTES_MAX
+        self.pending.count == 0 || self.pending.bytes() + bytes <= GROUP_BYTES_MAX
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
         let group_commit = GroupCommit::new(0);
         let large = vec![7; JOIN_BYTES_MAX as usize];
         assert!(matches!(join(&group_commit, b"first"), Role::Leader));
-        for _ in 1..SHARED_BYTES_MAX / JOIN_BYTES_MAX {
+        for _ in 1..GROUP_BYTES_MAX / JOIN_BYTES_MAX {
             assert!(matches!(join(&group_commit, &large), Role::Follower { .. }));
         }
         thread::scope(|scope| {
@@ -198,7 +198,7 @@ mod tests {
                 (0..2).map(|_| scope.spawn(|| join(&group_commit, &large))).collect();
             let mut pending = GroupBuffer::default();
             group_commit.take(&mut pending).complete(&Ok(1));
-            assert_eq!(u64::from(pending.count), SHARED_BYTES_MAX / JOIN_BYTES_MAX);
+            assert_eq!(u64::from(pending.count), GROUP_BYTES_MAX / JOIN_BYTES_MAX);
             let leads = |role: &Role| matches!(role, Role::Leader);
             let roles: Vec<Role> =
                 waiting.into_iter().map(|waiting| waiting.join().unwrap()).collect();

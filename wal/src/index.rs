@@ -46,7 +46,7 @@ pub(crate) struct Index {
 pub(crate) struct SeekPoints {
     sorted: VecDeque<SeekPoint>,
     /// True if the last batch was a truncation.
-    truncated: bool,
+    after_truncation: bool,
 }
 
 impl SeekPoints {
@@ -57,15 +57,15 @@ impl SeekPoints {
                 let near = |last: &SeekPoint| {
                     last.sequence == sequence && offset - last.offset < POINT_SPACING_BYTES
                 };
-                if self.truncated || !self.sorted.back().is_some_and(near) {
+                if self.after_truncation || !self.sorted.back().is_some_and(near) {
                     self.sorted.push_back(SeekPoint { index: header.first, sequence, offset });
                 }
-                self.truncated = false;
+                self.after_truncation = false;
             }
             BatchKind::Truncation => {
                 let kept = self.sorted.partition_point(|point| point.index < header.first);
                 self.sorted.truncate(kept);
-                self.truncated = true;
+                self.after_truncation = true;
             }
         }
     }
@@ -132,7 +132,7 @@ impl Index {
         if index < next {
             let point = SeekPoint { index, sequence: segment.sequence(), offset };
             self.points.sorted.push_back(point);
-            self.points.truncated = false;
+            self.points.after_truncation = false;
         }
         self.next = next;
     }

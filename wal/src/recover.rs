@@ -114,7 +114,7 @@ pub(crate) fn recover(
     if last.end == active.end() {
         rewrite_last_batch(&*active.newest_file(), last)?;
     }
-    // The bytes that were just read may be in the page cache only, too.
+    // The bytes that were just read may also be only in the page cache.
     active.newest_file().sync_data()?;
     let pool = recover_pool(Arc::clone(&directory), options, &listing)?;
     let segments = listing.segments.len();

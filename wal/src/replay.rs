@@ -205,7 +205,7 @@ impl Replay {
             if self.position.index == self.position.next_point_index
                 || self.position.offset == self.position.end
             {
-                self.enter()?;
+                self.enter_next_batch()?;
             }
             if self.position.index == index {
                 return Ok(());
@@ -217,7 +217,7 @@ impl Replay {
     }
 
     /// Moves to the next batch: the one after the current batch, or the one at the next point.
-    fn enter(&mut self) -> Result<(), Error> {
+    fn enter_next_batch(&mut self) -> Result<(), Error> {
         let Position { index, batch, number, end, chain, next_point_index, offset, .. } =
             self.position;
         if index != next_point_index {

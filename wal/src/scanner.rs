@@ -84,7 +84,7 @@ impl<'a> Scanner<'a> {
             BatchKind::Truncation => header.first,
         };
         if header.kind == BatchKind::Truncation {
-            self.segment.set_truncated();
+            self.segment.record_truncation();
         }
         let (offset, batch) = (offset + header.padded(), header.batch + 1);
         self.boundary = BatchBoundary { offset, batch, chain, next };
@@ -145,8 +145,8 @@ impl<'a> Scanner<'a> {
     /// missing here had been durable, and the log is corrupt.
     pub(crate) fn tail(&mut self, found: NextBatch) -> Result<Tail, ScanError> {
         let (start, batch) = (self.boundary.offset, self.boundary.batch);
-        // The lowest batch number that shows corruption if a header after `start` has it.
-        let missing = match found {
+        // A header after `start` with this batch number or a higher one proves corruption.
+        let later_min = match found {
             NextBatch::Batch(_) => unreachable!("tail() is called only after the last valid batch"),
             NextBatch::Incomplete(_) => batch + 1,
             NextBatch::Absent => batch,
@@ -165,7 +165,7 @@ impl<'a> Scanner<'a> {
                     torn = Some(BLOCK as u64);
                 }
                 let (header, footer) = batch_numbers(block, self.segment.salt());
-                let later = header.filter(|&later| later >= missing && offset > start);
+                let later = header.filter(|&later| later >= later_min && offset > start);
                 if let Some(later) = later.or(footer.filter(|&later| later > batch)) {
                     let what = "batch number (a batch is missing, but a later one exists)";
                     return Err(self.corruption(what, batch, later).into());

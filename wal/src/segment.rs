@@ -29,7 +29,7 @@ pub(crate) struct Segment {
     /// True if all batches were read and found valid, or were written, since the log was opened.
     verified: AtomicBool,
     /// True if one of the batches is a truncation.
-    truncated: AtomicBool,
+    has_truncation: AtomicBool,
 }
 
 impl Segment {
@@ -47,7 +47,7 @@ impl Segment {
             filled: AtomicU64::new(filled.max(SEGMENT_HEADER_BYTES)),
             has_dirty_tail: AtomicBool::new(false),
             verified: AtomicBool::new(true),
-            truncated: AtomicBool::new(false),
+            has_truncation: AtomicBool::new(false),
         }
     }
 
@@ -150,12 +150,12 @@ impl Segment {
     }
 
     /// True if one of the batches is a truncation.
-    pub(crate) fn is_truncated(&self) -> bool {
-        self.truncated.load(Ordering::Acquire)
+    pub(crate) fn has_truncation(&self) -> bool {
+        self.has_truncation.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_truncated(&self) {
-        self.truncated.store(true, Ordering::Release);
+    pub(crate) fn record_truncation(&self) {
+        self.has_truncation.store(true, Ordering::Release);
     }
 
     /// Records that non-zero bytes may follow the end of the log.

@@ -226,7 +226,7 @@ impl Wal {
         }
         drop(index);
         while pool.reclaim_one()? {
-            // Each file takes a sync, and an append that needs a segment must not wait for all.
+            // Each file takes a sync, so let an append that needs a segment go in between.
             MutexGuard::bump(&mut pool);
         }
         Ok(())
@@ -491,7 +491,7 @@ impl Wal {
     /// Continues the log in a new segment, which has space for a batch of `bytes`.
     fn roll(&self, writer: &mut Writer, bytes: u64) -> Result<(), Error> {
         let mut pool = self.pool.lock();
-        let before = if writer.segment.is_truncated() {
+        let before = if writer.segment.has_truncation() {
             Predecessor::Truncations
         } else {
             Predecessor::Entries
@@ -510,7 +510,7 @@ impl Wal {
         index.appended.bytes += header.padded();
         index.appended.writes += writes;
         if header.kind == BatchKind::Truncation {
-            writer.segment.set_truncated();
+            writer.segment.record_truncation();
         }
         writer.segment.set_end(writer.boundary.offset);
         index.record(header, writer.segment.sequence(), offset);

@@ -44,8 +44,8 @@ const OPEN_EXTENT_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct OpenLeafSnapshot {
     pub(crate) leaf: Arc<MemLeaf>,
-    /// The number of the leaf's segments when the checkpoint began.
-    pub(crate) segments: usize,
+    /// The number of the leaf's parts when the checkpoint began.
+    pub(crate) parts: usize,
     pub(crate) location: Arc<DiskLocation>,
 }
 
@@ -120,8 +120,8 @@ impl DirtyItem {
     fn blocks(&self) -> u32 {
         match self {
             DirtyItem::Extent(extent) => extent.blocks(),
-            DirtyItem::Leaf(leaf) => blocks_of(leaf.encoded_len(leaf.segments.len())),
-            DirtyItem::Open(snapshot) => blocks_of(snapshot.leaf.encoded_len(snapshot.segments)),
+            DirtyItem::Leaf(leaf) => blocks_of(leaf.encoded_len(leaf.parts.len())),
+            DirtyItem::Open(snapshot) => blocks_of(snapshot.leaf.encoded_len(snapshot.parts)),
             DirtyItem::Rows(rows) => blocks_of(rows.encoded_len()),
             DirtyItem::Inner(inner) => blocks_of(inner.encoded_len()),
         }
@@ -136,8 +136,8 @@ impl DirtyItem {
     fn encode(&self, out: &mut impl Encode) {
         match self {
             DirtyItem::Extent(extent) => out.bytes(&extent.bytes),
-            DirtyItem::Leaf(leaf) => leaf.encode(leaf.segments.len(), out),
-            DirtyItem::Open(snapshot) => snapshot.leaf.encode(snapshot.segments, out),
+            DirtyItem::Leaf(leaf) => leaf.encode(leaf.parts.len(), out),
+            DirtyItem::Open(snapshot) => snapshot.leaf.encode(snapshot.parts, out),
             DirtyItem::Rows(rows) => rows.encode(out),
             DirtyItem::Inner(inner) => inner.encode(out),
         }
@@ -323,7 +323,7 @@ impl Tree {
     /// Assigns blocks to everything that exists only in memory.
     pub(crate) fn freeze(&mut self, metadata: &[u8]) -> Result<Checkpoint, Error> {
         let open_extents = self.open.as_ref().map_or(0, |open| {
-            open.leaf.extents(open.leaf.segments.len()).map(|e| e.bytes.len()).sum()
+            open.leaf.extents(open.leaf.parts.len()).map(|e| e.bytes.len()).sum()
         });
         if open_extents > OPEN_EXTENT_BYTES_MAX {
             self.close_leaf();
@@ -390,14 +390,14 @@ impl Tree {
     /// was appended, which saves writing it again.
     fn snapshot_open_leaf(&self) -> Option<OpenLeafSnapshot> {
         let open = self.open.as_ref()?;
-        let segments = open.leaf.segments.len();
+        let parts = open.leaf.parts.len();
         let is_same = |snapshot: &&OpenLeafSnapshot| {
-            Arc::ptr_eq(&snapshot.leaf, &open.leaf) && snapshot.segments == segments
+            Arc::ptr_eq(&snapshot.leaf, &open.leaf) && snapshot.parts == parts
         };
         let last = self.open_snapshot.as_ref().filter(is_same).cloned();
         Some(last.unwrap_or_else(|| OpenLeafSnapshot {
             leaf: open.leaf.clone(),
-            segments,
+            parts,
             location: Arc::new(DiskLocation::default()),
         }))
     }
@@ -413,7 +413,7 @@ impl Tree {
         if let Some(snapshot) = open_snapshot
             && !snapshot.location.is_assigned()
         {
-            collect_dirty_extents(snapshot.leaf.extents(snapshot.segments), &mut items);
+            collect_dirty_extents(snapshot.leaf.extents(snapshot.parts), &mut items);
             items.push(DirtyItem::Open(snapshot.clone()));
         }
         items
@@ -443,7 +443,7 @@ impl Tree {
             retired.extend(old.location.run().filter(|_| !is_kept));
         }
         for run in &retired {
-            self.allocator.mark(*run, false);
+            self.allocator.set_used(*run, false);
         }
         retired
     }
@@ -526,7 +526,7 @@ fn collect_dirty(link: &Link, items: &mut Vec<DirtyItem>) {
     match link {
         Link::Empty | Link::Disk(_) => {}
         Link::Leaf(leaf) => {
-            collect_dirty_extents(leaf.extents(leaf.segments.len()), items);
+            collect_dirty_extents(leaf.extents(leaf.parts.len()), items);
             items.push(DirtyItem::Leaf(leaf.clone()));
         }
         Link::Rows(rows) => {

@@ -110,7 +110,7 @@ impl Tree {
         }
         let is_new = |link: &&(Key, Link)| !kept.iter().any(|kept| kept.is_same(&link.1));
         let blocks = swept.new.iter().filter(is_new).map(|(_, link)| match link {
-            Link::Leaf(leaf) => u64::from(blocks_of(leaf.encoded_len(leaf.segments.len()))),
+            Link::Leaf(leaf) => u64::from(blocks_of(leaf.encoded_len(leaf.parts.len()))),
             _ => 0,
         });
         edit.changes.dirty_blocks += blocks.sum::<u64>();
@@ -327,21 +327,21 @@ impl LeafPacker {
         if self.filling.as_ref().is_some_and(|(size, _)| !size.has_space(record.key, len)) {
             self.finish();
         }
-        let (size, segment) =
+        let (size, part) =
             self.filling.get_or_insert_with(|| (LeafSize::new(record.key), LeafPart::default()));
         size.add(len);
-        segment.push(record);
+        part.push(record);
         self.unchanged = None;
     }
 
     /// Closes the leaf that is being filled.
     fn finish(&mut self) {
-        let Some((size, segment)) = self.filling.take() else { return };
+        let Some((size, part)) = self.filling.take() else { return };
         self.after.add(size.bytes);
         self.last_partial = (size.bytes <= SMALL_LEAF_BYTES).then_some(size.first);
         let new = self.unchanged.take();
         self.done.push(
-            new.unwrap_or_else(|| (size.first, Link::Leaf(MemLeaf::closed(size.first, segment)))),
+            new.unwrap_or_else(|| (size.first, Link::Leaf(MemLeaf::from_sweep(size.first, part)))),
         );
     }
 }

@@ -141,7 +141,7 @@ impl Tree {
 
 fn leaf_bytes(link: &Link) -> usize {
     match link {
-        Link::Leaf(leaf) => leaf.encoded_len(leaf.segments.len()),
+        Link::Leaf(leaf) => leaf.encoded_len(leaf.parts.len()),
         link => link.run().map_or(0, |run| run.bytes() as usize),
     }
 }

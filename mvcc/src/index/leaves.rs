@@ -113,7 +113,7 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, on_omitted: Omitted<'_>)
     // The lists are sorted, so the prefix that their ends share (`prefix_len` bytes) is common to
     // all keys, and comparisons can skip it.
     let ends = lists.iter().flat_map(|list| [list.first_key(), list.last_key()]);
-    let prefix_len = common(ends.flatten());
+    let prefix_len = common_prefix_len(ends.flatten());
     let heads = lists.into_iter().enumerate();
     let heads =
         heads.filter_map(|(list_index, list)| MergeCursor::new(list, list_index, prefix_len));
@@ -139,7 +139,7 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, on_omitted: Omitted<'_>)
 }
 
 /// The length of the prefix that all keys have in common.
-fn common<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> usize {
+fn common_prefix_len<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> usize {
     let Some(first) = keys.next() else { return 0 };
     keys.fold(first.len(), |common, key| common_len(&first[..common], key))
 }

@@ -79,15 +79,15 @@ impl IndexBuilder {
         let list = self.lists.last_mut().expect("a list exists or was pushed above");
         // The sorted records are scattered across the batch. A tight copy loop overlaps their cache
         // misses; adding them to the leaves directly would stall on each one.
-        let mut row = Batch::default();
+        let mut chunk = Batch::default();
         for slots in sorted.chunks(COPY_RECORDS) {
-            row.clear();
+            chunk.clear();
             for slot in slots {
                 let at = slot.at as usize;
-                row.push(self.batch.key(at), self.batch.records[at].written);
+                chunk.push(self.batch.key(at), self.batch.records[at].written);
             }
-            for (at, record) in row.records.iter().enumerate() {
-                list.add(row.key(at), record.written, self.floor, omitted);
+            for (at, record) in chunk.records.iter().enumerate() {
+                list.add(chunk.key(at), record.written, self.floor, omitted);
             }
         }
         self.batch.clear();
@@ -157,7 +157,7 @@ impl Batch {
     /// Sorts keys that share their first `depth` bytes: sorts by the next 16 bytes, then recurses
     /// into groups that share those too.
     fn sort(&self, slots: &mut [Slot], depth: usize, rounds: usize) {
-        if slots.len() < COMPARED_MAX || rounds == 0 {
+        if slots.len() < SMALL_GROUP_LEN || rounds == 0 {
             // Compare whole keys, because zero-padded words do not show which key is shorter.
             let key = |slot: &Slot| self.key(slot.at as usize);
             slots.sort_unstable_by(|a, b| key(a).cmp(key(b)).then(a.at.cmp(&b.at)));
@@ -168,10 +168,10 @@ impl Batch {
         }
         slots.sort_unstable_by_key(|slot| (slot.word, slot.at));
         for equal in slots.chunk_by_mut(|a, b| a.word == b.word) {
-            let is_over = |slot: &Slot| self.rest(*slot, depth).len() <= size_of::<u128>();
+            let ends_in_word = |slot: &Slot| self.rest(*slot, depth).len() <= size_of::<u128>();
             if equal.len() > 1 {
                 // Trailing zeros in a key are indistinguishable from padding.
-                let rounds = if equal.iter().all(is_over) { 0 } else { rounds - 1 };
+                let rounds = if equal.iter().all(ends_in_word) { 0 } else { rounds - 1 };
                 let depth = if rounds == 0 { depth } else { depth + size_of::<u128>() };
                 self.sort(equal, depth, rounds);
             }
@@ -180,7 +180,7 @@ impl Batch {
 }
 
 /// Groups smaller than this are sorted by comparing whole keys.
-const COMPARED_MAX: usize = 16;
+const SMALL_GROUP_LEN: usize = 16;
 /// The maximum recursion depth, after which whole keys are compared.
 const ROUNDS_MAX: usize = 8;
 

@@ -1,6 +1,6 @@
 //! The encoding of a *cell*: one table row or one version of a key in a snapshot stream.
 //!
-//! The fields are, in order: the table number (u8); the B-tree key, which consists of `main`
+//! The fields are, in order: the table number (u8); the B+tree key, which consists of `main`
 //! (varint), `sub` (varint) and `kind` (u8); the lengths of the head and of the value (varints);
 //! the head; and the value. The *head* holds the metadata of a key's version, and is empty in a
 //! table row.
@@ -30,9 +30,9 @@ pub(super) fn tables() -> impl Iterator<Item = Table> {
 
 impl<'a> Cell<'a> {
     /// How many bytes [`Cell::encode`] appends.
-    pub(super) fn len(key: Key, head: usize, value: usize) -> usize {
-        let numbers = [key.main, key.sub, head as u64, value as u64];
-        2 + numbers.map(varint_len).iter().sum::<usize>() + head + value
+    pub(super) fn encoded_len(key: Key, head_len: usize, value_len: usize) -> usize {
+        let numbers = [key.main, key.sub, head_len as u64, value_len as u64];
+        2 + numbers.map(varint_len).iter().sum::<usize>() + head_len + value_len
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -46,19 +46,20 @@ impl<'a> Cell<'a> {
         out.extend_from_slice(self.value);
     }
 
-    /// Consumes a cell from the front of `bytes`; `None` if it is truncated.
+    /// Consumes a cell from the front of `bytes`; `None` if it is truncated or a varint overflows.
     pub(super) fn decode(bytes: &mut &'a [u8]) -> Option<Self> {
         let table = take_byte(bytes)?;
         let (main, sub) = (take_varint(bytes)?, take_varint(bytes)?);
         let key = Key { main, sub, kind: take_byte(bytes)? };
-        let (head, value) = (take_varint(bytes)?, take_varint(bytes)?);
-        let (head, rest) = bytes.split_at_checked(usize::try_from(head).ok()?)?;
-        let (value, rest) = rest.split_at_checked(usize::try_from(value).ok()?)?;
+        let (head_len, value_len) = (take_varint(bytes)?, take_varint(bytes)?);
+        let (head, rest) = bytes.split_at_checked(usize::try_from(head_len).ok()?)?;
+        let (value, rest) = rest.split_at_checked(usize::try_from(value_len).ok()?)?;
         *bytes = rest;
         Some(Self { table, key, head, value })
     }
 
-    /// Validates the cell. A store that contained an invalid cell could not be opened.
+    /// Validates a cell of a snapshot at `revision`. Importing an invalid cell would produce a
+    /// store that cannot be opened.
     pub(super) fn check(&self, revision: i64) -> Result<(), &'static str> {
         if self.table == HISTORY {
             if self.key.main == 0 || self.key.main > revision as u64 {

@@ -99,7 +99,8 @@ impl Export {
         }
         let snapshot = view.snapshot();
         let (revision, compacted) = (snapshot.revision, snapshot.compacted);
-        let hold = floors.hold(compacted, view.hold()).ok_or(ExportError::TooMany(EXPORTS_MAX))?;
+        let hold =
+            floors.hold(compacted, view.pin_owned()).ok_or(ExportError::TooMany(EXPORTS_MAX))?;
         let opening = Opening { revision, compacted, metadata: metadata.to_vec() };
         let (keys, id) = (snapshot.keys.clone(), opening.id());
         let (edit, next) = (None, Next::Opening);
@@ -212,7 +213,7 @@ impl Export {
                     value = edited;
                 }
                 let cell = Cell { table: table.0, key, head: &[], value };
-                if !chunk.has_space(Cell::len(key, 0, value.len())) {
+                if !chunk.has_space(Cell::encoded_len(key, 0, value.len())) {
                     return Ok(Some(Next::Row(table.0, key)));
                 }
                 chunk.push(&cell);
@@ -230,7 +231,7 @@ impl Export {
     ) -> Result<(Next, bool), ExportError> {
         let (next, is_full) = self.scan(from, true, &mut |stored| {
             let (head, len) = (stored.head, stored.value_len());
-            if !chunk.has_space(Cell::len(stored.key, head.len(), len)) {
+            if !chunk.has_space(Cell::encoded_len(stored.key, head.len(), len)) {
                 return Ok(false);
             }
             let value = stored.value()?;

@@ -1,4 +1,4 @@
-//! Snapshot import: verifies chunks and writes their content to a temporary B-tree file, which then
+//! Snapshot import: verifies chunks and writes their content to a temporary B+tree file, which then
 //! replaces the store's file.
 
 use std::path::Path;
@@ -142,7 +142,7 @@ impl Import {
         }
         let chunk = Chunk::open(bytes)?;
         match (&self.stage, chunk.kind) {
-            (Stage::Empty, Kind::Opening) => self.stage = Stage::Open(opened(&chunk)?),
+            (Stage::Empty, Kind::Opening) => self.stage = Stage::Open(verify_opening(&chunk)?),
             (Stage::Empty, _) => {
                 let found = chunk.before.cells;
                 return Err(ChunkError::OutOfOrder { expected: 0, found }.into());
@@ -278,7 +278,7 @@ impl ImportedSnapshot {
 }
 
 /// Checks the first chunk of a stream.
-fn opened(chunk: &Chunk<'_>) -> Result<Progress, ChunkError> {
+fn verify_opening(chunk: &Chunk<'_>) -> Result<Progress, ChunkError> {
     let malformed = |what| ChunkError::Malformed { cell: 0, what };
     let opening = Opening::decode(chunk.payload).map_err(malformed)?;
     let id = opening.id();

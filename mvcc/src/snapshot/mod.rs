@@ -5,11 +5,11 @@
 //! layout. First come the leases and the application's own table rows. Then comes the history: all
 //! records (versions of keys) above the compact revision, and the newest record of each key at or
 //! below that revision. Records are in revision order, which is also the key order of the store's
-//! B-tree. Two replicas with the same state therefore produce the same stream, however far each has
+//! B+tree. Two replicas with the same state therefore produce the same stream, however far each has
 //! got with writing checkpoints and removing compacted records. An import only appends to its
-//! B-tree. FORMAT.md specifies the encoding.
+//! B+tree. FORMAT.md specifies the encoding.
 //!
-//! An export holds no long-lived read of the B-tree, which would keep disk pages from being reused.
+//! An export holds no long-lived read of the B+tree, which would keep disk pages from being reused.
 //! It reads each chunk separately. So that the snapshot's records still exist when their chunk is
 //! read, the store postpones removing them until the export ends, even if they are compacted
 //! meanwhile ([`Store::export`](crate::Store::export)).

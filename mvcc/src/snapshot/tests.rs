@@ -44,7 +44,7 @@ fn rejected(cells: &[Cell<'_>]) -> Option<&'static str> {
     for cell in cells {
         let mut bytes = Vec::new();
         cell.encode(&mut bytes);
-        assert_eq!(bytes.len(), Cell::len(cell.key, cell.head.len(), cell.value.len()));
+        assert_eq!(bytes.len(), Cell::encoded_len(cell.key, cell.head.len(), cell.value.len()));
         match import.push(&framed(&bytes, Kind::Cells, stream_pos)) {
             Ok(()) => {}
             Err(ImportError::Chunk(ChunkError::Malformed { what, .. })) => return Some(what),

@@ -9,7 +9,7 @@
 //! floor is visible to readers. A read that started earlier can still use the old leaves, because
 //! their pages are not reused until it ends.
 //!
-//! The B-tree has one metadata row for the floor, and one for the last floor whose pass has
+//! The B+tree has one metadata row for the floor, and one for the last floor whose pass has
 //! finished. If the two differ when the store is opened, or it has compacted records, a new pass
 //! starts. That pass has no hash, because some of its records may be gone.
 
@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use revd_btree::{Key, Reserve, SpaceEstimate};
 
-use super::tables::{FINISHED_ROW, META, SCHEDULED_ROW};
+use super::tables::{FINISHED_COMPACTION_ROW, META, SCHEDULED_COMPACTION_ROW};
 use super::{Outcome, Store};
 use crate::compaction::{
     Floor, Garbage, IndexCursor, Phase, Scan, Spans, Step, StepResult, SweepJob, SweepJobResult,
@@ -30,7 +30,7 @@ use crate::key_value::Revision;
 use crate::planted::{Bug, planted};
 use crate::view::{COMPACTION_HASHES_MAX, HashState, push_compaction_hash};
 
-/// The most that a sweep of one leaf adds to a checkpoint: three leaves, and the nodes above them.
+/// The most that the smallest sweep, of one leaf, writes: three leaves, and the nodes above them.
 const SWEEP_BYTES_MIN: u64 = 128 << 10;
 
 /// The progress of compaction.
@@ -80,7 +80,8 @@ impl Compaction {
     }
 
     fn raise_floor(&mut self, revision: i64) {
-        // The next pass also removes the oldest one's records, and its hash would not be kept.
+        // Skip the oldest waiting pass: the next one also removes its records, and its hash would
+        // be evicted anyway.
         if self.waiting.len() == COMPACTION_HASHES_MAX {
             self.waiting.pop_front();
         }
@@ -121,7 +122,7 @@ impl Store {
                 store.compaction.scheduled = revision;
             }
             let row = revision.to_le_bytes();
-            let put = store.tree.put_row_from_reserve(META, SCHEDULED_ROW, &row);
+            let put = store.tree.put_row_from_reserve(META, SCHEDULED_COMPACTION_ROW, &row);
             put.map_err(Fatal::before_change)?;
             store.compaction.raise_floor(revision);
             store.is_changed = true;
@@ -289,7 +290,7 @@ impl Store {
     }
 
     fn finish_pass(&mut self, floor: i64, hash: Option<HashState>) -> Result<(), Fatal> {
-        match self.tree.put_row_from_reserve(META, FINISHED_ROW, &floor.to_le_bytes()) {
+        match self.tree.put_row_from_reserve(META, FINISHED_COMPACTION_ROW, &floor.to_le_bytes()) {
             // Without the row, the next open starts a pass that finds nothing to remove.
             Ok(()) | Err(revd_btree::Error::Full { .. }) => {}
             Err(error) => return Err(error.into()),

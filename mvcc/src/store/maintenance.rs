@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Store;
 use crate::error::Fatal;
 
-/// The minimum time between two checkpoints.
+/// The minimum time between two checkpoints that [`Store::maintain`] writes.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Store {
@@ -25,8 +25,9 @@ impl Store {
     }
 
     /// Performs one bounded step of maintenance. It removes compacted records, reading up to about
-    /// `budget` bytes, and writes a checkpoint with `metadata` if the last one is at least 100 ms
-    /// old. Returns the time for the next call, or `None` if none is needed before the next write.
+    /// `budget` bytes, and writes a checkpoint with `metadata` unless it tried to write one in the
+    /// last 100 ms. Returns the time for the next call, or `None` if none is needed before the next
+    /// write.
     ///
     /// `now` may come from any monotonic clock. The call blocks on the disk. To avoid that, use
     /// [`Store::plan_sweep`] and [`Store::checkpoint`], whose jobs run on any thread.
@@ -40,33 +41,33 @@ impl Store {
         budget: usize,
         metadata: &[u8],
     ) -> Result<Option<Duration>, Fatal> {
-        let usual = std::mem::replace(&mut self.options.sweep_bytes, budget);
+        let configured = std::mem::replace(&mut self.options.sweep_bytes, budget);
         let job = self.plan_sweep();
-        self.options.sweep_bytes = usual;
+        self.options.sweep_bytes = configured;
         let has_job = job.is_some();
         if let Some(job) = job {
             let done = job.run()?;
             self.apply_sweep(done)?;
             self.publish();
         }
-        let mut next = Some(self.checkpoint_at);
-        if now >= self.checkpoint_at {
-            self.checkpoint_at = now + CHECKPOINT_INTERVAL;
-            // The next checkpoint may free the space that this one no longer needs.
-            next = match self.checkpoint(metadata) {
+        let mut next_call = Some(self.next_checkpoint_at);
+        if now >= self.next_checkpoint_at {
+            self.next_checkpoint_at = now + CHECKPOINT_INTERVAL;
+            next_call = match self.checkpoint(metadata) {
                 Ok(Some(checkpoint)) => {
                     let written = checkpoint.write().map_err(Fatal::before_change)?;
                     self.finish_checkpoint(written);
-                    Some(self.checkpoint_at)
+                    // Only a further checkpoint frees the blocks that this one has replaced.
+                    Some(self.next_checkpoint_at)
                 }
                 Ok(None) => None,
                 // Another thread is writing a checkpoint.
-                Err(Fatal::CheckpointPending) => Some(self.checkpoint_at),
+                Err(Fatal::CheckpointPending) => Some(self.next_checkpoint_at),
                 Err(fatal) => return Err(fatal),
             };
         }
         // Without a job, compaction waits for a checkpoint or for an export to end.
-        let sweep_at = if has_job { now } else { self.checkpoint_at };
-        Ok(if self.is_compacting() { Some(sweep_at) } else { next })
+        let sweep_at = if has_job { now } else { self.next_checkpoint_at };
+        Ok(if self.is_compacting() { Some(sweep_at) } else { next_call })
     }
 }

@@ -1,6 +1,6 @@
 //! [`Store`], the single writer of a key space.
 //!
-//! A write adds a record (a new version of a key) to the on-disk B-tree, an entry to the in-memory
+//! A write adds a record (a new version of a key) to the on-disk B+tree, an entry to the in-memory
 //! index, and an event to the list of pending changes. Readers see none of this until
 //! [`Store::publish`] makes it all visible atomically. Until then the writer reads its own
 //! unpublished records from that list.
@@ -12,7 +12,7 @@
 //! 2. The field `pending` lists, in order, exactly the records written since the last `publish`,
 //!    which readers cannot see yet.
 //! 3. For each key, the index has every record newer than the compact revision, and the newest of
-//!    the key's other records. The B-tree may also have compacted records that have not been
+//!    the key's other records. The B+tree may also have compacted records that have not been
 //!    removed yet.
 //! 4. The keys of a lease are the keys whose newest record names that lease.
 //! 5. After a [`Fatal`] for which [`Fatal::is_recoverable`] is false, every further write returns
@@ -87,7 +87,7 @@ pub struct Store {
     /// A buffer for encoding heads.
     head: Vec<u8>,
     /// When [`Store::maintain`] writes its next checkpoint.
-    checkpoint_at: std::time::Duration,
+    next_checkpoint_at: std::time::Duration,
     options: crate::Options,
 }
 
@@ -180,7 +180,7 @@ impl Store {
     /// The cost is the same for one write as for 1,000, so publish once per batch.
     pub fn publish(&mut self) {
         if self.pending.is_empty() && !self.is_changed {
-            return self.release_reads();
+            return self.pin_deferred_reads();
         }
         // The revision can advance without a change, when a compaction from another store is
         // replayed.
@@ -194,7 +194,7 @@ impl Store {
             hashes: Arc::clone(&self.hashes),
         };
         self.view.publish(snapshot, || self.tree.publish());
-        self.release_reads();
+        self.pin_deferred_reads();
         self.compaction.published = self.compaction.scheduled;
         self.is_changed = false;
         let changes = std::mem::take(&mut self.pending);
@@ -226,8 +226,8 @@ impl Store {
         self.tree.is_checkpointing()
     }
 
-    /// Completes a checkpoint with the result of its `write`. If the write failed, drop the store
-    /// instead: it must no longer be used.
+    /// Completes a checkpoint with the result of its `write`. If the write found the disk full, the
+    /// next [`Store::checkpoint`] retries it. After any other failure, drop the store.
     pub fn finish_checkpoint(&mut self, written: CheckpointResult) {
         self.tree.finish_checkpoint(written);
     }

@@ -12,7 +12,9 @@ use revd_disk::{Disk, Real};
 
 use super::compact::Compaction;
 use super::space::INLINE_VALUE_BYTES_MAX;
-use super::tables::{FINISHED_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_ROW};
+use super::tables::{
+    FINISHED_COMPACTION_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_COMPACTION_ROW,
+};
 use super::{Store, lease};
 use crate::Options;
 use crate::compaction::Spans;
@@ -99,8 +101,8 @@ impl Store {
     ) -> Result<(Self, OpenReport), OpenError> {
         let (tree, opened) = Tree::open(disk, path, options.tree())?;
         check_format(&tree)?;
-        let scheduled = read_revision(&tree, SCHEDULED_ROW)?;
-        let finished = read_revision(&tree, FINISHED_ROW)?;
+        let scheduled = read_revision(&tree, SCHEDULED_COMPACTION_ROW)?;
+        let finished = read_revision(&tree, FINISHED_COMPACTION_ROW)?;
         let mut numbers = LeaseNumbers::default();
         let mut leases = read_leases(&tree, &mut numbers)?;
         let (keys, spans, records) = read_keys(&tree, &leases, scheduled, &options)?;
@@ -149,7 +151,7 @@ impl Store {
             prefetched: None,
             is_poisoned: false,
             head: Vec::new(),
-            checkpoint_at: std::time::Duration::ZERO,
+            next_checkpoint_at: std::time::Duration::ZERO,
             options,
         }
     }

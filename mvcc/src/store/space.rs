@@ -1,7 +1,7 @@
 //! Disk space admission: the space for a write is computed and reserved before anything is changed.
 //!
 //! On a full disk a write returns [`Fatal::Full`]. Nothing was changed, the store remains usable,
-//! and the write can be retried when there is space. The B-tree keeps some free disk space as a
+//! and the write can be retried when there is space. The B+tree keeps some free disk space as a
 //! *reserve*. How much of it a write may use depends on the kind of write:
 //!
 //! | kind of write | part of the reserve that must stay free |
@@ -27,7 +27,7 @@ use crate::request::{Op, Put, Range, Txn};
 use crate::view::Branch;
 
 /// The maximum size of a record head, excluding the key.
-const HEAD_BYTES: usize = 40;
+const HEAD_OVERHEAD_BYTES: usize = 40;
 /// The tree stores larger values in separate blocks.
 pub(super) const INLINE_VALUE_BYTES_MAX: usize = 4096;
 
@@ -45,7 +45,7 @@ struct BranchWrites {
 
 /// The space for one record.
 pub(super) fn record_space(key: usize, value: usize) -> SpaceEstimate {
-    let bytes = (HEAD_BYTES + key + value) as u64;
+    let bytes = (HEAD_OVERHEAD_BYTES + key + value) as u64;
     SpaceEstimate { records: 1, bytes, long: u64::from(key + value > INLINE_VALUE_BYTES_MAX) }
 }
 

@@ -1,4 +1,4 @@
-//! The tables that the store's B-tree holds in addition to the key history: one for the store's
+//! The tables that the store's B+tree holds in addition to the key history: one for the store's
 //! metadata, one for leases, and eight for the application that embeds the store.
 
 use revd_btree::{Key, Reserve, SpaceEstimate, Table, Tree};
@@ -7,20 +7,19 @@ use super::Store;
 use super::space::PAGE_BYTES;
 use crate::error::Fatal;
 
-/// The store's own settings and progress.
+/// The store's format version and compaction progress.
 pub(super) const META: Table = Table(0);
 /// The leases.
 pub(crate) const LEASES: Table = Table(1);
 /// The number of the first table that belongs to the application; the last is 15.
 pub const FIRST_APPLICATION_TABLE: u8 = 8;
-const TABLES: u8 = 16;
 
 /// A row of [`META`]: the one-byte version of this crate's on-disk format.
 pub(super) const FORMAT_ROW: Key = Key { main: 0, sub: 0, kind: 0 };
-/// A row of [`META`]: the compaction floor, an i64.
-pub(super) const SCHEDULED_ROW: Key = Key { main: 1, sub: 0, kind: 0 };
+/// A row of [`META`]: the compaction floor (etcd's `scheduledCompactRev`), an i64.
+pub(super) const SCHEDULED_COMPACTION_ROW: Key = Key { main: 1, sub: 0, kind: 0 };
 /// A row of [`META`]: the last compaction whose sweep is finished, an i64.
-pub(super) const FINISHED_ROW: Key = Key { main: 2, sub: 0, kind: 0 };
+pub(super) const FINISHED_COMPACTION_ROW: Key = Key { main: 2, sub: 0, kind: 0 };
 
 /// The format that this version writes and reads.
 pub(super) const FORMAT: u8 = 1;
@@ -33,7 +32,9 @@ pub(crate) fn write_meta_rows(
     finished: i64,
 ) -> Result<(), revd_btree::Error> {
     tree.put_row(META, FORMAT_ROW, &[FORMAT])?;
-    for (row, revision) in [(SCHEDULED_ROW, compacted), (FINISHED_ROW, finished)] {
+    for (row, revision) in
+        [(SCHEDULED_COMPACTION_ROW, compacted), (FINISHED_COMPACTION_ROW, finished)]
+    {
         if revision >= 0 {
             tree.put_row(META, row, &revision.to_le_bytes())?;
         }
@@ -44,7 +45,7 @@ pub(crate) fn write_meta_rows(
 /// # Panics
 /// If the table is not one of the application's.
 fn assert_application_table(table: Table) {
-    let is_application_table = (FIRST_APPLICATION_TABLE..TABLES).contains(&table.0);
+    let is_application_table = (FIRST_APPLICATION_TABLE..Table::COUNT).contains(&table.0);
     assert!(
         is_application_table,
         "table {} is not one of the application's tables (8 to 15)",
@@ -71,8 +72,9 @@ impl Store {
     }
 
     /// Reserves space for rows that are written right afterwards, so that none of the writes fails.
-    /// Half of the reserve stays free for operations that free space. For applications that store
-    /// larger amounts of data.
+    /// Half of the reserve stays free for operations that free space. Use this for writes that add
+    /// data. It counts the bytes of the rows, but not the existing pages that they copy; see
+    /// [`Store::reserve_rows`].
     ///
     /// # Errors
     /// [`Fatal::Full`]; nothing was changed. After any other [`Fatal`] the store must no longer be
@@ -89,8 +91,8 @@ impl Store {
     /// [`Fatal::Full`]; nothing was changed. After any other [`Fatal`] the store must no longer be
     /// used.
     pub fn reserve_rows(&mut self, estimate: SpaceEstimate) -> Result<(), Fatal> {
-        // A row may copy its page, split it, and round its value up to a block. The inner pages are
-        // shared by the rows.
+        // A row may copy its page, split it, and round its value up to a block. Four more pages
+        // cover the inner nodes, which the rows share.
         let bytes = estimate.bytes + (3 * estimate.records + 4) * PAGE_BYTES;
         self.poison_on_error(|store| {
             store.admit(SpaceEstimate { bytes, ..estimate }, Reserve::None)
@@ -104,9 +106,9 @@ impl Store {
     pub fn delete_row(&mut self, table: Table, key: Key) -> Result<bool, Fatal> {
         assert_application_table(table);
         self.poison_on_error(|store| {
-            let was_there = store.tree.delete_row(table, key)?;
-            store.is_changed |= was_there;
-            Ok(was_there)
+            let existed = store.tree.delete_row(table, key)?;
+            store.is_changed |= existed;
+            Ok(existed)
         })
     }
 

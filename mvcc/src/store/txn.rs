@@ -26,8 +26,8 @@ impl Store {
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must no longer be used.
     pub fn txn(&mut self, txn: &Txn) -> Outcome<TxnResponse> {
-        let ran = self.run_txn(txn)?;
-        self.complete(ran, OpResponse::Txn, |op| {
+        let result = self.run_txn(txn)?;
+        self.run_reads(result, OpResponse::Txn, |op| {
             if let OpResponse::Txn(response) = op { Some(response) } else { None }
         })
     }
@@ -38,7 +38,7 @@ impl Store {
     /// # Errors
     /// As [`Store::txn`].
     pub fn txn_deferred(&mut self, txn: &Txn) -> Outcome<(TxnResponse, Option<DeferredReads>)> {
-        Ok(self.run_txn(txn)?.map(|(response, reads)| (response, self.deferred(reads))))
+        Ok(self.run_txn(txn)?.map(|(response, reads)| (response, self.defer_reads(reads))))
     }
 
     fn run_txn(&mut self, txn: &Txn) -> Outcome<(TxnResponse, Vec<Read>)> {
@@ -57,7 +57,7 @@ impl Store {
             store.finish(&pending);
             let revision = pending.revision();
             let response = TxnResponse { revision, succeeded: branch.succeeded, responses };
-            Ok(Ok((response, store.recorded(&pending, reads))))
+            Ok(Ok((response, store.finish_reads(&pending, reads))))
         })
     }
 
@@ -72,7 +72,7 @@ impl Store {
         for op in branch.ops {
             match op {
                 Op::Put(put) => self.check_put(put)?,
-                Op::Txn(_) => self.check_puts(inner(&mut nested))?,
+                Op::Txn(_) => self.check_puts(next_branch(&mut nested))?,
                 _ => {}
             }
         }
@@ -90,7 +90,7 @@ impl Store {
         for op in branch.ops {
             responses.push(match op {
                 Op::Range(range) => {
-                    self.defer(pending, reads, range.clone());
+                    self.record_read(pending, reads, range.clone());
                     OpResponse::Range(RangeResponse {
                         revision: pending.revision(),
                         ..RangeResponse::default()
@@ -101,7 +101,7 @@ impl Store {
                     OpResponse::Deleted(self.apply_delete(pending, reads, delete)?)
                 }
                 Op::Txn(_) => {
-                    OpResponse::Txn(self.run_nested(pending, reads, inner(&mut nested))?)
+                    OpResponse::Txn(self.run_nested(pending, reads, next_branch(&mut nested))?)
                 }
                 // Already rejected by `check_form`.
                 Op::Empty => continue,
@@ -126,7 +126,7 @@ impl Store {
     }
 }
 
-fn inner<'b, 't>(nested: &mut impl Iterator<Item = &'b Branch<'t>>) -> &'b Branch<'t>
+fn next_branch<'b, 't>(nested: &mut impl Iterator<Item = &'b Branch<'t>>) -> &'b Branch<'t>
 where
     't: 'b,
 {

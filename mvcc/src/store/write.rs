@@ -44,8 +44,8 @@ impl Store {
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must no longer be used.
     pub fn put(&mut self, put: &Put) -> Outcome<PutResponse> {
-        let ran = self.run_put(put)?;
-        self.complete(ran, OpResponse::Put, |op| {
+        let result = self.run_put(put)?;
+        self.run_reads(result, OpResponse::Put, |op| {
             if let OpResponse::Put(response) = op { Some(response) } else { None }
         })
     }
@@ -55,7 +55,7 @@ impl Store {
     /// # Errors
     /// As [`Store::put`].
     pub fn put_deferred(&mut self, put: &Put) -> Outcome<(PutResponse, Option<DeferredReads>)> {
-        Ok(self.run_put(put)?.map(|(response, reads)| (response, self.deferred(reads))))
+        Ok(self.run_put(put)?.map(|(response, reads)| (response, self.defer_reads(reads))))
     }
 
     fn run_put(&mut self, put: &Put) -> Outcome<(PutResponse, Vec<Read>)> {
@@ -70,7 +70,7 @@ impl Store {
             let (mut pending, mut reads) = (store.begin(), Reads::default());
             let response = store.apply_put(&mut pending, &mut reads, put)?;
             store.finish(&pending);
-            Ok(Ok((response, store.recorded(&pending, reads))))
+            Ok(Ok((response, store.finish_reads(&pending, reads))))
         })
     }
 
@@ -81,8 +81,8 @@ impl Store {
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
     /// [`Fatal`] the store must no longer be used.
     pub fn delete_range(&mut self, delete: &DeleteRange) -> Outcome<DeleteRangeResponse> {
-        let ran = self.run_delete(delete)?;
-        self.complete(ran, OpResponse::Deleted, |op| {
+        let result = self.run_delete(delete)?;
+        self.run_reads(result, OpResponse::Deleted, |op| {
             if let OpResponse::Deleted(response) = op { Some(response) } else { None }
         })
     }
@@ -95,7 +95,7 @@ impl Store {
         &mut self,
         delete: &DeleteRange,
     ) -> Outcome<(DeleteRangeResponse, Option<DeferredReads>)> {
-        Ok(self.run_delete(delete)?.map(|(response, reads)| (response, self.deferred(reads))))
+        Ok(self.run_delete(delete)?.map(|(response, reads)| (response, self.defer_reads(reads))))
     }
 
     fn run_delete(&mut self, delete: &DeleteRange) -> Outcome<(DeleteRangeResponse, Vec<Read>)> {
@@ -106,7 +106,7 @@ impl Store {
             let (mut pending, mut reads) = (store.begin(), Reads::default());
             let response = store.apply_delete(&mut pending, &mut reads, delete)?;
             store.finish(&pending);
-            Ok(Ok((response, store.recorded(&pending, reads))))
+            Ok(Ok((response, store.finish_reads(&pending, reads))))
         })
     }
 
@@ -137,7 +137,7 @@ impl Store {
         put: &Put,
     ) -> Result<PutResponse, Fatal> {
         if put.prev_kv {
-            self.defer(pending, reads, Range { key: put.key.clone(), ..Range::default() });
+            self.record_read(pending, reads, Range { key: put.key.clone(), ..Range::default() });
         }
         let mut value = put.value.clone();
         if put.ignore_value
@@ -167,7 +167,7 @@ impl Store {
             Ok(true)
         })?;
         if delete.prev_kv && !keys.is_empty() {
-            self.defer(pending, reads, range);
+            self.record_read(pending, reads, range);
         }
         if pending.changes == 0 {
             self.admit_tombstones(&keys)?;

@@ -34,8 +34,8 @@ impl View {
     /// The hashes of the last 10 compactions that this process has finished are cached. They cover
     /// the records as they were before the compaction, and report the previous floor as
     /// `compact_revision`. For any other revision the call reads the whole history, and pins its
-    /// pages until it returns. So it does for the first compactions after opening a store with more
-    /// than 32 MiB of large values; the README has the reason.
+    /// pages until it returns. The same holds for the first compactions after opening a store with
+    /// more than 32 MiB of large values; the README has the reason.
     ///
     /// # Errors
     /// [`Rejected::FutureRevision`] or [`Rejected::Compacted`]; [`ReadError::Fatal`] if storage
@@ -54,12 +54,12 @@ impl View {
         }
         let at = u64::try_from(revision).unwrap_or(0);
         let counts_live = |entry: Entry<'_>| entry.visible_at(at).is_some();
-        let is_filtered = if revision == snapshot.revision {
+        let has_live_keys = if revision == snapshot.revision {
             snapshot.keys.weight().live > 0
         } else {
             snapshot.keys.range(b"", None).any(|(_, entry)| counts_live(entry))
         };
-        let mut hashing = HashState::new(snapshot.compacted, revision, is_filtered);
+        let mut hashing = HashState::new(snapshot.compacted, revision, has_live_keys);
         hashing.read(self, &snapshot.keys, &pin, 0..u64::MAX)?;
         Ok(hashing.hashed())
     }
@@ -101,9 +101,9 @@ pub(crate) struct HashState {
 }
 
 impl HashState {
-    /// Starts a hash. `is_filtered` says whether compaction to `revision` would keep any record.
-    pub(crate) fn new(compacted: i64, revision: i64, is_filtered: bool) -> Self {
-        let visible = if is_filtered { revision } else { compacted }.max(0) as u64;
+    /// Starts a hash. `has_live_keys` says whether compaction to `revision` would keep any record.
+    pub(crate) fn new(compacted: i64, revision: i64, has_live_keys: bool) -> Self {
+        let visible = if has_live_keys { revision } else { compacted }.max(0) as u64;
         Self { compacted, revision, visible, crc: crc32c::crc32c(b"key") }
     }
 

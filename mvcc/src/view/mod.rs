@@ -2,7 +2,7 @@
 //! visible to readers.
 //!
 //! Each call uses one [`Snapshot`] of the in-memory state, and a *pin*, which keeps the matching
-//! B-tree pages from being reused. The call obtains both under one short lock, which
+//! B+tree pages from being reused. The call obtains both under one short lock, which
 //! [`publish`](crate::Store::publish) also takes, so the index, the revision, the compact revision
 //! and the pages are always consistent. While the call runs, no write, compaction or checkpoint
 //! removes or changes anything that it can see.
@@ -154,12 +154,12 @@ impl View {
     }
 
     /// A pin that does not depend on this handle.
-    pub(crate) fn hold(&self) -> Pin<'static> {
+    pub(crate) fn pin_owned(&self) -> Pin<'static> {
         self.shared.published.read().reader.pin_owned()
     }
 
     pub(crate) fn pin(&self) -> Pin<'_> {
-        self.hold()
+        self.pin_owned()
     }
 
     /// The store's revision.

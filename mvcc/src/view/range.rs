@@ -1,8 +1,8 @@
 //! Range queries: find the records in the index, sort them, apply the limit, and copy them once,
-//! from their B-tree page into the response.
+//! from their B+tree page into the response.
 //!
 //! Counts, existence and mod revisions come from the index, as do the create revision and version
-//! of a key's newest record. A record's metadata is read from the B-tree only to get the lease, or
+//! of a key's newest record. A record's metadata is read from the B+tree only to get the lease, or
 //! the create revision and version of an older record. A value is read only if the query returns
 //! values or sorts by value.
 //!
@@ -27,7 +27,7 @@ use crate::request::{Range, SortOrder, SortTarget};
 use crate::response::RangeResponse;
 
 /// A sorted range does not drop excess records until it has found at least this many.
-const FOUND_MIN: usize = 1024;
+const TRIM_LEN_MIN: usize = 1024;
 
 /// How many keys a range looks ahead after a page cache miss.
 const PREFETCH_KEYS_MAX: usize = 256;
@@ -124,7 +124,7 @@ impl<'a> ReadContext<'a> {
         if !self.may_proceed(ReadCost::Visit) {
             found.clear();
         }
-        order(range, &mut found);
+        sort_candidates(range, &mut found);
         let more = found.len() > limit(range);
         found.truncate(limit(range));
         Ok((found, count.unwrap_or(visible as i64), more))
@@ -227,10 +227,10 @@ impl<'a> ReadContext<'a> {
         is_counted: bool,
     ) -> Result<IndexScan<'s>, Fatal> {
         let mut walked = IndexScan { found: Vec::new(), visible: 0 };
-        let cap = cap(range);
+        let len_max = candidates_max(range);
         self.visit(range, at, &mut |key, version| {
             let walk =
-                self.step(range, cap, &mut walked, Candidate { key, version, value: &[] })?;
+                self.step(range, len_max, &mut walked, Candidate { key, version, value: &[] })?;
             Ok(walk == Walk::Continue || !is_counted)
         })?;
         Ok(walked)
@@ -239,12 +239,12 @@ impl<'a> ReadContext<'a> {
     fn step<'s>(
         &'s self,
         range: &Range,
-        cap: usize,
+        len_max: usize,
         walked: &mut IndexScan<'s>,
         found: Candidate<'s>,
     ) -> Result<Walk, Fatal> {
         walked.visible += 1;
-        if walked.found.len() >= cap {
+        if walked.found.len() >= len_max {
             return Ok(Walk::Stop);
         }
         if let Some(mut found) = self.filter(range, found)? {
@@ -262,7 +262,7 @@ impl<'a> ReadContext<'a> {
             walked.found.push(found);
             drop_beyond_limit(range, &mut walked.found);
         }
-        Ok(if walked.found.len() >= cap { Walk::Stop } else { Walk::Continue })
+        Ok(if walked.found.len() >= len_max { Walk::Stop } else { Walk::Continue })
     }
 
     /// Applies the revision filters to a record, loading its create revision and version if needed.
@@ -296,7 +296,7 @@ impl<'a> ReadContext<'a> {
         mut found: Vec<Candidate<'_>>,
         bytes_max: usize,
     ) -> Result<(Bytes, usize, bool), Fatal> {
-        order(range, &mut found);
+        sort_candidates(range, &mut found);
         let mut more = found.len() > limit(range);
         found.truncate(limit(range));
         let mut records = Vec::with_capacity(found.len());
@@ -374,8 +374,10 @@ impl<'a> ReadContext<'a> {
 /// Drops records beyond the limit, once a sorted range has found twice as many.
 fn drop_beyond_limit(range: &Range, found: &mut Vec<Candidate<'_>>) {
     let kept = limit(range).saturating_add(1);
-    if cap(range) == usize::MAX && found.len() >= kept.saturating_mul(2).max(FOUND_MIN) {
-        order(range, found);
+    if candidates_max(range) == usize::MAX
+        && found.len() >= kept.saturating_mul(2).max(TRIM_LEN_MIN)
+    {
+        sort_candidates(range, found);
         found.truncate(kept);
         // Restore ascending key order, because later records are appended in that order.
         if is_descending_by_key(range) {
@@ -403,7 +405,7 @@ pub(super) fn is_in_order(range: &Range) -> bool {
 /// The number of records to collect: one more than the limit shows whether there are more. An
 /// explicit sort order needs all records. As in etcd, with order NONE and a target other than the
 /// key, only the collected records are sorted, unless there are filters.
-fn cap(range: &Range) -> usize {
+fn candidates_max(range: &Range) -> usize {
     let unordered = range.sort_order == SortOrder::None && !range.has_filters();
     if is_in_order(range) || unordered { limit(range).saturating_add(1) } else { usize::MAX }
 }
@@ -418,7 +420,7 @@ fn passes_filters(range: &Range, version: Version) -> bool {
 }
 
 /// Sorts the records stably. They arrive in key order.
-fn order(range: &Range, found: &mut [Candidate<'_>]) {
+fn sort_candidates(range: &Range, found: &mut [Candidate<'_>]) {
     let generation = |found: &Candidate<'_>| found.version.generation.unwrap_or_default();
     match range.sort_target {
         SortTarget::Key if is_descending_by_key(range) => found.reverse(),

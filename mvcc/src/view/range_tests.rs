@@ -126,7 +126,7 @@ fn an_ordered_range_holds_no_more_than_twice_its_limit() {
             for limit in [1, 7, 600, 3_999, 4_000] {
                 let range = Range { limit, ..whole.clone() };
                 let found = context.walk(&range, at, true).unwrap().found.len();
-                assert!(found <= FOUND_MIN.max(2 * limit as usize + 2), "{found} of {limit}");
+                assert!(found <= TRIM_LEN_MIN.max(2 * limit as usize + 2), "{found} of {limit}");
                 let response = context.range(&range, at).unwrap();
                 let is_front = expected.kvs.starts_with(&response.kvs);
                 assert!(is_front, "{sort_target:?} {sort_order:?} limit {limit}");

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::event::{EventEncodings, Reserve, reserve};
+use super::event::{EventEncodings, ReserveFn, reserve};
 use super::history::{History, HistoryProgress, PastEvent, ReadLimits};
 use super::key_index::{KeyIndex, Span};
 use super::request::WatchOptions;
@@ -65,7 +65,7 @@ pub(super) fn read_chunk(
     history: &dyn History,
     unsynced: &mut [UnsyncedWatcher],
     options: &WatchOptions,
-    memory: Reserve<'_>,
+    memory: ReserveFn<'_>,
 ) -> Result<Chunk, Fatal> {
     let from = unsynced[0].next;
     let mut index = KeyIndex::new();

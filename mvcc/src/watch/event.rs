@@ -15,10 +15,10 @@ use crate::key_value::KeyValueRef;
 const PREV_KV_TAG: u8 = 3 << 3 | 2;
 
 /// Decides whether the events of one poll may use this many bytes in total.
-pub(super) type Reserve<'a> = &'a mut dyn FnMut(usize) -> bool;
+pub(super) type ReserveFn<'a> = &'a mut dyn FnMut(usize) -> bool;
 
 /// Fails with [`Fatal::EventsTooLarge`] unless `reserve` allows `bytes`.
-pub(super) fn reserve(reserve: Reserve<'_>, revision: i64, bytes: usize) -> Result<(), Fatal> {
+pub(super) fn reserve(reserve: ReserveFn<'_>, revision: i64, bytes: usize) -> Result<(), Fatal> {
     if reserve(bytes) { Ok(()) } else { Err(Fatal::EventsTooLarge { revision, bytes }) }
 }
 
@@ -103,7 +103,7 @@ impl RevisionEvents {
         &self,
         event_indexes: &[u32],
         history: Option<&dyn History>,
-        memory: Reserve<'_>,
+        memory: ReserveFn<'_>,
     ) -> Result<Vec<Bytes>, Fatal> {
         let events = event_indexes.iter().map(|index| &self.events[*index as usize]);
         let Some(history) = history else { return Ok(events.map(Event::plain).collect()) };

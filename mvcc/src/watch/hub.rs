@@ -47,7 +47,8 @@ pub struct Hub {
 pub(super) struct HubState {
     /// The history of the store; replaced only by [`Hub::reset`].
     pub(super) history: Arc<dyn History>,
-    pub(super) cached_history: Arc<dyn History>,
+    /// The same history, with reads that fail instead of waiting for the disk.
+    pub(super) cached_only_history: Arc<dyn History>,
     /// The last distributed revision. Every synced watcher was offered everything up to it.
     pub(super) published: i64,
     /// All watchers by key, both synced and unsynced.
@@ -99,7 +100,7 @@ impl Hub {
     pub(super) fn with_history(history: Arc<dyn History>) -> Hub {
         let hub = HubState {
             published: history.revision(),
-            cached_history: Arc::clone(&history).cached_only(),
+            cached_only_history: Arc::clone(&history).cached_only(),
             history,
             watchers: KeyIndex::new(),
             streams: BTreeMap::new(),
@@ -210,7 +211,7 @@ impl Hub {
             let mut hub = self.lock();
             let before = hub.published;
             hub.published = history.revision();
-            hub.cached_history = Arc::clone(&history).cached_only();
+            hub.cached_only_history = Arc::clone(&history).cached_only();
             hub.history = history;
             for mailbox in hub.streams.values() {
                 let mut state = mailbox.lock();

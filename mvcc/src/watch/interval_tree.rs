@@ -67,7 +67,7 @@ impl<T: Serial> IntervalTree<T> {
     }
 
     /// Calls `visit` with every value whose range contains `key`.
-    pub(super) fn stab<'a>(&'a self, key: &[u8], visit: &mut dyn FnMut(&'a T)) {
+    pub(super) fn visit_containing<'a>(&'a self, key: &[u8], visit: &mut dyn FnMut(&'a T)) {
         self.stab_below(self.root, key, visit);
     }
 
@@ -324,7 +324,7 @@ mod tests {
             }
             let probe = key(next(&mut state) % 100);
             let mut found = Vec::new();
-            tree.stab(&probe, &mut |value| found.push(*value));
+            tree.visit_containing(&probe, &mut |value| found.push(*value));
             found.sort_unstable();
             let mut expected: Vec<u64> = model
                 .iter()

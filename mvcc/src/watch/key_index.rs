@@ -70,7 +70,7 @@ impl<T: Serial> KeyIndex<T> {
         if let Some(values) = self.exact.get(key) {
             values.iter().for_each(&mut *visit);
         }
-        self.ranges.stab(key, visit);
+        self.ranges.visit_containing(key, visit);
     }
 
     pub(super) fn insert(&mut self, span: &Span, value: T) {

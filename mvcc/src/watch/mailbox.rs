@@ -378,7 +378,7 @@ impl State {
 
     /// The number of responses and of bytes in the live items of the queue.
     #[cfg(test)]
-    pub(super) fn load(&self) -> (usize, usize) {
+    pub(super) fn queue_size(&self) -> (usize, usize) {
         (self.live, self.live_bytes)
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::budget::QueueBudget;
 use super::catch_up::{CHUNK_WATCHERS, Chunk, UnsyncedWatcher, read_chunk};
-use super::event::Reserve;
+use super::event::ReserveFn;
 use super::history::{History, HistoryProgress};
 use super::hub::{Hub, HubState, wake};
 use super::key_index::Span;
@@ -27,8 +27,8 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// The number of responses dequeued between two history reads. Unsynced markers do not count, so
-/// one read serves the watchers that fell behind together.
+/// The number of responses dequeued between two history reads. The queue items that mark a watcher
+/// as unsynced (*markers*) do not count, so one read serves the watchers that fell behind together.
 const RESPONSES_PER_CATCH_UP: usize = 128;
 
 /// A stream of watchers. It accepts requests, and returns all responses in a single order.
@@ -79,7 +79,7 @@ pub struct WatchStream {
     reader: Mutex<Reader>,
 }
 
-/// The state that only `poll_next` uses.
+/// The state of the task that polls for responses.
 #[derive(Debug, Default)]
 struct Reader {
     /// The remaining fragments of a split response. They come before everything else.
@@ -92,8 +92,9 @@ struct Reader {
     ready_bytes: usize,
     /// Unsynced watchers whose marker has been dequeued, longest-waiting first.
     unsynced: VecDeque<WatcherHandle>,
-    /// Responses dequeued since the last history read, used to alternate fairly between the two.
-    taken: usize,
+    /// Responses dequeued since the last history read, so that neither the queue nor the catch-up
+    /// starves the other.
+    dequeued: usize,
     /// Events that were dequeued, but whose previous versions were not in the page cache.
     postponed: Option<Box<Delivery>>,
 }
@@ -300,27 +301,28 @@ impl WatchStream {
         waker: &Waker,
         bytes: usize,
         others: &mut Vec<i64>,
-        reserve: Reserve<'_>,
+        reserve: ReserveFn<'_>,
         may_wait: bool,
     ) -> Poll<Result<WatchResponse, Fatal>> {
         let mut reader = self.reader.lock();
-        let mut has_read = false;
+        let mut has_read_history = false;
         loop {
             if let Some(response) = self.take_ready(&mut reader) {
                 return Poll::Ready(Ok(response));
             }
-            if reader.is_history_due() {
-                if has_read {
+            if reader.is_catch_up_due() {
+                if has_read_history {
+                    // Yield, so that other streams on this thread can run.
                     waker.wake_by_ref();
                     return Poll::Pending;
                 }
-                has_read = true;
+                has_read_history = true;
                 if let Err(fatal) = self.catch_up(&mut reader, reserve, may_wait) {
                     return Poll::Ready(Err(fatal));
                 }
                 continue;
             }
-            match self.take(&mut reader, waker) {
+            match self.dequeue(&mut reader, waker) {
                 Dequeued::Response(response) => return Poll::Ready(Ok(response)),
                 Dequeued::Delivery(delivery) => {
                     let response = match self.encode(&delivery, reserve, may_wait) {
@@ -332,9 +334,9 @@ impl WatchStream {
                     };
                     let count_max = (bytes / response.bytes()).saturating_sub(1);
                     if count_max > 0 && !delivery.fragment() {
-                        let taken =
+                        let coalesced =
                             self.mailbox.lock().take_coalesced(&delivery, count_max, others);
-                        reader.taken = reader.taken.saturating_add(taken);
+                        reader.dequeued = reader.dequeued.saturating_add(coalesced);
                     }
                     let response = self.first_fragment(&mut reader, response, delivery.fragment());
                     if let Some(response) = response {
@@ -343,7 +345,7 @@ impl WatchStream {
                 }
                 Dequeued::Unsynced(handle) => reader.unsynced.push_back(handle),
                 Dequeued::Nothing if reader.unsynced.is_empty() => return Poll::Pending,
-                Dequeued::Nothing => reader.taken = usize::MAX,
+                Dequeued::Nothing => reader.force_catch_up(),
                 Dequeued::Closed => return Poll::Ready(Err(Fatal::Closed)),
             }
         }
@@ -351,8 +353,8 @@ impl WatchStream {
 
     /// The number of responses and of bytes in the queue.
     #[cfg(test)]
-    pub(super) fn load(&self) -> (usize, usize) {
-        self.mailbox.lock().load()
+    pub(super) fn queue_size(&self) -> (usize, usize) {
+        self.mailbox.lock().queue_size()
     }
 
     /// Registers a watcher and queues the reply. If it starts in the past, also queues its unsynced
@@ -396,17 +398,17 @@ impl WatchStream {
 
     /// Dequeues the first item. If the queue is empty and all watchers are synced, registers
     /// `waker`.
-    fn take(&self, reader: &mut Reader, waker: &Waker) -> Dequeued {
+    fn dequeue(&self, reader: &mut Reader, waker: &Waker) -> Dequeued {
         if let Some(delivery) = reader.postponed.take() {
             return Dequeued::Delivery(*delivery);
         }
-        let waits = reader.unsynced.is_empty().then_some(waker);
-        let (taken, requester) = self.mailbox.lock().take(waits);
+        let waker = reader.unsynced.is_empty().then_some(waker);
+        let (item, requester) = self.mailbox.lock().take(waker);
         wake(requester);
-        if !matches!(taken, Dequeued::Unsynced(_)) {
-            reader.taken = reader.taken.saturating_add(1);
+        if !matches!(item, Dequeued::Unsynced(_)) {
+            reader.dequeued = reader.dequeued.saturating_add(1);
         }
-        taken
+        item
     }
 
     /// Returns the next prepared response. If its watcher has been cancelled meanwhile, it is still
@@ -426,11 +428,11 @@ impl WatchStream {
         }
     }
 
-    /// Encodes live events. The header carries the revision of the events.
+    /// Encodes live events. The response header carries their revision.
     fn encode(
         &self,
         delivery: &Delivery,
-        reserve: Reserve<'_>,
+        reserve: ReserveFn<'_>,
         may_wait: bool,
     ) -> Result<WatchResponse, Fatal> {
         let published = &delivery.published;
@@ -456,17 +458,17 @@ impl WatchStream {
 
     fn history(&self, may_wait: bool) -> Arc<dyn History> {
         let hub = self.hub.lock();
-        Arc::clone(if may_wait { &hub.history } else { &hub.cached_history })
+        Arc::clone(if may_wait { &hub.history } else { &hub.cached_only_history })
     }
 
     /// Reads one chunk of the history, for the watchers that have waited longest.
     fn catch_up(
         &self,
         reader: &mut Reader,
-        reserve: Reserve<'_>,
+        reserve: ReserveFn<'_>,
         may_wait: bool,
     ) -> Result<(), Fatal> {
-        reader.taken = 0;
+        reader.dequeued = 0;
         let mut unsynced = self.choose_unsynced(reader);
         if unsynced.is_empty() {
             return Ok(());
@@ -479,7 +481,7 @@ impl WatchStream {
                 unsynced.iter().rev().for_each(|entry| reader.unsynced.push_front(entry.handle));
                 if fatal.is_not_cached() {
                     // The next poll, which may wait, must repeat this read.
-                    reader.taken = usize::MAX;
+                    reader.force_catch_up();
                 }
                 return Err(fatal);
             }
@@ -523,6 +525,7 @@ impl WatchStream {
         for UnsyncedWatcher { handle, next, events, .. } in unsynced {
             let Some(watcher) = state.watchers.get_mut(handle) else { continue };
             watcher.next = watcher.next.max(scanned.next);
+            // 0, unless a test has planted this bug.
             let skipped = i64::from(planted(Bug::SkipRevisionAtCatchUp));
             if hub.published < scanned.next + skipped {
                 watcher.is_unsynced = false;
@@ -564,11 +567,16 @@ impl WatchStream {
 }
 
 impl Reader {
+    /// Makes the next history read due, however few responses were dequeued.
+    fn force_catch_up(&mut self) {
+        self.dequeued = usize::MAX;
+    }
+
     /// Whether there are unsynced watchers, and enough responses were dequeued since the last
     /// history read.
-    fn is_history_due(&self) -> bool {
+    fn is_catch_up_due(&self) -> bool {
         !self.unsynced.is_empty()
-            && self.taken >= RESPONSES_PER_CATCH_UP
+            && self.dequeued >= RESPONSES_PER_CATCH_UP
             && self.postponed.is_none()
     }
 }

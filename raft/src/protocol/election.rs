@@ -62,8 +62,8 @@ impl Raft {
     /// Advances the election timer of a non-leader. The member campaigns when it has not heard from
     /// a leader for an election timeout, or when an election has been undecided for that long.
     pub(crate) fn tick_election(&mut self) -> Result<(), RaftError> {
-        self.elapsed = self.elapsed.saturating_add(1);
-        if self.elapsed < self.timeout || !self.can_campaign() {
+        self.election_elapsed = self.election_elapsed.saturating_add(1);
+        if self.election_elapsed < self.election_timeout || !self.can_campaign() {
             return Ok(());
         }
         self.reset_election_timer();
@@ -78,8 +78,8 @@ impl Raft {
     /// (section 5.2).
     pub(crate) fn reset_election_timer(&mut self) {
         let ticks = self.config.election_ticks;
-        self.elapsed = 0;
-        self.timeout = ticks.saturating_add(self.rng.below(ticks));
+        self.election_elapsed = 0;
+        self.election_timeout = ticks.saturating_add(self.rng.below(ticks));
     }
 
     /// Handles [`RaftInput::Campaign`](crate::RaftInput::Campaign).
@@ -226,7 +226,7 @@ impl Raft {
     /// Whether the leader lease is in effect: this member is the leader, or has heard from it
     /// within an election timeout and does not suspect it.
     fn has_lease(&self) -> bool {
-        let heard = self.leader.is_some() && self.elapsed < self.config.election_ticks;
+        let heard = self.leader.is_some() && self.election_elapsed < self.config.election_ticks;
         self.config.check_quorum
             && ((heard && self.suspicion.is_none()) || self.role == Role::Leader)
     }
@@ -310,10 +310,11 @@ impl Raft {
             }
             // Only granting a vote resets the election timer (figure 2). Otherwise candidates with
             // shorter logs could keep postponing the campaign of the only member that can win.
-            let clock = (self.role != Role::Leader).then_some((self.elapsed, self.timeout));
+            let timer = (self.role != Role::Leader)
+                .then_some((self.election_elapsed, self.election_timeout));
             self.become_follower(term, None);
-            if let Some(clock) = clock {
-                (self.elapsed, self.timeout) = clock;
+            if let Some(timer) = timer {
+                (self.election_elapsed, self.election_timeout) = timer;
             }
         }
         let vote = self.hard_state.vote;

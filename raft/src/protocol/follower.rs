@@ -59,7 +59,7 @@ impl Raft {
     /// and turns a candidate into a follower.
     pub(crate) fn record_leader_contact(&mut self, from: NodeId) {
         if self.role == Role::Follower && self.leader == Some(from) {
-            self.elapsed = 0;
+            self.election_elapsed = 0;
         } else {
             self.become_follower(self.hard_state.term, Some(from));
         }
@@ -179,7 +179,7 @@ impl Raft {
         let committed = || self.log.position(self.commit);
         let hint = self
             .log
-            .may_agree(previous)
+            .last_possible_match(previous)
             .filter(|hint| hint.index >= self.commit)
             .or_else(committed)
             .unwrap_or_default();

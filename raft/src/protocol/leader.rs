@@ -58,7 +58,7 @@ impl LeaderState {
 
     /// Records that a client of follower `id` is waiting until the entries from `first` to
     /// `last` are applied there.
-    pub(crate) fn awaits(&mut self, id: NodeId, first: Index, last: Index) {
+    pub(crate) fn record_awaited(&mut self, id: NodeId, first: Index, last: Index) {
         let Some(peer) = self.peer_mut(id) else { return };
         let (from, to) = peer.awaited;
         let is_served = to <= peer.commit_sent;
@@ -73,7 +73,7 @@ impl Raft {
         self.role = Role::Leader;
         self.leader = Some(self.config.id);
         self.stats.elections_won += 1;
-        self.elapsed = 0;
+        self.election_elapsed = 0;
         // A removed member may hold the seal without having been told that its removal is
         // committed.
         self.commit = proven_commit(&self.log, self.commit);
@@ -101,9 +101,9 @@ impl Raft {
         }
         self.leader_state.now += 1;
         self.leader_state.heartbeat_elapsed += 1;
-        self.elapsed += 1;
-        if self.elapsed >= self.config.election_ticks {
-            self.elapsed = 0;
+        self.election_elapsed += 1;
+        if self.election_elapsed >= self.config.election_ticks {
+            self.election_elapsed = 0;
             self.check_quorum();
         }
         let due = self.leader_state.heartbeat_elapsed >= self.config.heartbeat_ticks;

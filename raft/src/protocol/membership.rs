@@ -187,7 +187,7 @@ impl Raft {
         index: Index,
         configuration: Configuration,
     ) -> Result<(), RaftError> {
-        self.apply_queue.check_changing(index)?;
+        self.apply_queue.check_pending_change(index)?;
         let before = std::mem::take(&mut self.configuration);
         let voters_changed = before.is_joint() || before.voters() != configuration.voters();
         self.sealed = !voters_changed || configuration.is_joint();
@@ -199,14 +199,14 @@ impl Raft {
     /// Handles [`RaftInput::ConfigurationRejected`](crate::RaftInput::ConfigurationRejected). Even
     /// a rejected change seals the previous one.
     pub(crate) fn configuration_rejected(&mut self, index: Index) -> Result<(), RaftError> {
-        self.apply_queue.check_changing(index)?;
+        self.apply_queue.check_pending_change(index)?;
         self.sealed = true;
         self.prune_removed_peers();
         self.finish_configuration_change(index)
     }
 
     fn finish_configuration_change(&mut self, index: Index) -> Result<(), RaftError> {
-        self.apply_queue.changed(index)?;
+        self.apply_queue.finish_change(index)?;
         self.log.forget_configurations(index);
         self.finish_transfer();
         self.campaign_if_due();
@@ -274,7 +274,7 @@ impl Raft {
         // A seal changes nothing, so it may be advertised to every member.
         let is_seal = !self.configuration.is_joint() && entry.is_some_and(Entry::is_leave);
         let known = due.filter(|_| !is_seal).map_or(self.commit, |due| due.previous());
-        // The last applied change (at `self.changed`) may have removed `id`, so stay below it.
+        // The last applied change may have removed `id`, so stay below it.
         let is_removed = !self.sealed && !self.configuration.contains(id);
         if is_removed && !is_seal { known.min(self.last_change_index.previous()) } else { known }
     }

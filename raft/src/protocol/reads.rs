@@ -174,7 +174,7 @@ impl Raft {
         ids: impl Iterator<Item = ReadId>,
         index: Index,
     ) {
-        self.leader_state.awaits(to, index, index);
+        self.leader_state.record_awaited(to, index, index);
         let reads = ids.map(|id| ReadReady { id, index }).collect();
         self.send(to, Rpc::ReadIndexResponse { reads });
     }

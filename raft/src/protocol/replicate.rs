@@ -90,7 +90,7 @@ impl Raft {
             return;
         }
         let before = previous.previous();
-        let agrees = match self.log.may_agree(hint) {
+        let may_match = match self.log.last_possible_match(hint) {
             Some(position) => position.index.min(before),
             // All terms that the log still knows are later than the hint's.
             None => {
@@ -98,7 +98,7 @@ impl Raft {
                 peer.step_back(highest, self.log.first())
             }
         };
-        peer.become_probe(agrees.next());
+        peer.become_probe(may_match.next());
     }
 
     /// Called on a heartbeat response, which shows that the follower is reachable. If its match
@@ -129,7 +129,7 @@ impl Raft {
     /// Handles [`RaftInput::Unreachable`](crate::RaftInput::Unreachable).
     pub(crate) fn unreachable(&mut self, id: NodeId) {
         let Some(peer) = self.leader_state.peer_mut(id) else { return };
-        peer.heard = None;
+        peer.last_heard_at = None;
         if peer.state == ProgressState::Replicate {
             peer.become_probe(Index(0));
         }
@@ -166,7 +166,7 @@ impl Replicator<'_> {
             return self.fetch(peer);
         };
         let (entries, bytes) = self.batch(peer.next, self.config.max_append_bytes);
-        peer.probed(entries.last().map_or(previous.index, |entry| entry.index), bytes);
+        peer.record_probe(entries.last().map_or(previous.index, |entry| entry.index), bytes);
         self.append(peer, previous, entries);
     }
 
@@ -235,7 +235,7 @@ impl Replicator<'_> {
     }
 
     fn position(&self, peer: &Progress, index: Index) -> Option<Position> {
-        self.log.position(index).or(peer.known.filter(|known| known.index == index))
+        self.log.position(index).or(peer.fetched_position.filter(|known| known.index == index))
     }
 
     /// Requests a follower's next entries from the driver, or a snapshot if they have been
@@ -272,7 +272,7 @@ impl Replicator<'_> {
         };
         let mut entries = entries;
         if first.index.next() == peer.next {
-            peer.known = Some(first.position());
+            peer.fetched_position = Some(first.position());
             entries = &entries[1..];
         }
         let sendable = peer.state == ProgressState::Replicate
@@ -282,7 +282,7 @@ impl Replicator<'_> {
             let mut list = self.pool.get(entries.len());
             list.extend(entries.iter().cloned());
             let bytes = list.iter().map(Entry::bytes).sum();
-            peer.known = Some(last.position());
+            peer.fetched_position = Some(last.position());
             peer.sent(last.index, bytes);
             self.append(peer, previous, list);
         }

@@ -322,7 +322,7 @@ fn a_queue_stays_within_its_budget_and_its_watchers_miss_nothing() {
     for _ in 0..10 {
         world.put("a", &"v".repeat(300));
     }
-    assert_eq!(stream.load(), (2, used.load(Ordering::Relaxed)));
+    assert_eq!(stream.queue_size(), (2, used.load(Ordering::Relaxed)));
     let sizes: Vec<usize> = drain(&stream).iter().map(|r| r.events.len()).collect();
     assert_eq!((sizes, used.load(Ordering::Relaxed)), (vec![1, 1, 8], 0));
 }

@@ -138,7 +138,7 @@ impl Client {
 
     /// Reads up to `count` responses.
     fn read(&mut self, world: &World, count: u64) {
-        let (live, bytes) = self.stream.load();
+        let (live, bytes) = self.stream.queue_size();
         assert!(live < self.options.queue_responses + 12 + 1, "{live} responses queued");
         assert!(bytes <= self.options.queue_bytes.max(4 * 300), "{bytes} bytes queued");
         for _ in 0..count {
