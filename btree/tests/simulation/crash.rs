@@ -222,8 +222,8 @@ fn mix(a: u64, b: u64) -> u64 {
     Rng(a.rotate_left(17) ^ b).next()
 }
 
-fn open(disk: &Watched) -> Result<(Tree, OpenReport), OpenError> {
-    Tree::open(Arc::new(disk.clone()), Path::new(PATH), options())
+fn open(watched: &Watched) -> Result<(Tree, OpenReport), OpenError> {
+    Tree::open(watched.disk(), Path::new(PATH), options())
 }
 
 fn is_missing<T>(opened: &Result<T, OpenError>) -> bool {
@@ -381,7 +381,7 @@ struct Workload<'p> {
 impl Workload<'_> {
     fn go(mut self, steps: u64) {
         self.watched.take();
-        let tree = Tree::create(Arc::new(self.watched.clone()), Path::new(PATH), options());
+        let tree = Tree::create(self.watched.disk(), Path::new(PATH), options());
         let mut run = Run::new(tree.unwrap(), self.seed);
         run.big = self.seed % 10 == 3;
         let empty = Model::default();

@@ -230,7 +230,7 @@ fn after_a_failed_sync(seed: u64, checked: &mut u64) {
     drop(run.tree);
     sim.kill();
     let watched = Watched::new(sim);
-    let (tree, _) = Tree::open(Arc::new(watched.clone()), Path::new(PATH), options()).unwrap();
+    let (tree, _) = Tree::open(watched.disk(), Path::new(PATH), options()).unwrap();
     let found = states.iter().find(|state| state.metadata == tree.checkpoint_metadata()).unwrap();
     // Until the open returns, either state may be found again.
     for moment in watched.take() {

@@ -1,18 +1,20 @@
 //! Tests that `Server::start` is cancel safe.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use revd_api::etcdserverpb::PutRequest;
 use revd_api::etcdserverpb::kv_client::KvClient;
-use revd_disk::{Disk, Error, File, Lock, Open, Real};
+use revd_disk::{Operation, Real};
 use revd_server::config::Urls;
 use revd_server::{Config, Server};
+use revd_sim::disk::HookedDisk;
 use tokio::sync::Notify;
 
-/// Wraps the real disk and stalls one call, during which the test cancels the startup.
+/// Stalls one call of the real disk, during which the test cancels the startup. Calls on open files
+/// and `absolute` are not counted.
 #[derive(Debug, Default)]
 struct Stalling {
     stall_at: usize,
@@ -22,39 +24,17 @@ struct Stalling {
 }
 
 impl Stalling {
-    fn real(&self) -> Real {
-        if self.calls.fetch_add(1, SeqCst) == self.stall_at {
-            self.is_stalled.store(true, SeqCst);
-            self.stalls.notify_one();
-            std::thread::sleep(Duration::from_millis(20));
-            self.is_stalled.store(false, SeqCst);
-        }
-        Real::without_sync()
-    }
-}
-
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $name(&self, $($argument: $type),*) -> Result<$result, Error> {
-            self.real().$name($($argument),*)
-        })*
-    };
-}
-
-impl Disk for Stalling {
-    forward! {
-        open(path: &Path, how: Open) -> Arc<dyn File>;
-        create_dir(path: &Path) -> ();
-        rename(from: &Path, to: &Path) -> ();
-        rename_dir(from: &Path, to: &Path) -> ();
-        remove(path: &Path) -> ();
-        remove_dir(path: &Path) -> ();
-        list(dir: &Path) -> Vec<String>;
-        exists(path: &Path) -> bool;
-        sync_dir(dir: &Path) -> ();
-        lock(path: &Path) -> Lock;
-        link_dir(at: &Path, to: &Path) -> Option<PathBuf>;
-        link_target(path: &Path) -> Option<PathBuf>;
+    fn disk(self: Arc<Self>) -> HookedDisk {
+        HookedDisk::before(Real::without_sync(), move |call| {
+            let is_counted = !call.is_on_file() && call.operation != Operation::Absolute;
+            if is_counted && self.calls.fetch_add(1, SeqCst) == self.stall_at {
+                self.is_stalled.store(true, SeqCst);
+                self.stalls.notify_one();
+                std::thread::sleep(Duration::from_millis(20));
+                self.is_stalled.store(false, SeqCst);
+            }
+            Ok(())
+        })
     }
 }
 
@@ -68,19 +48,20 @@ fn config(dir: &Path) -> Config {
 /// Cancels a startup during disk call number `stall_at`, and starts again at once. Returns false if
 /// the startup finished before that call.
 async fn cancel_and_start(config: &Config, stall_at: usize) -> bool {
-    let disk = Arc::new(Stalling { stall_at, ..Stalling::default() });
+    let stalling = Arc::new(Stalling { stall_at, ..Stalling::default() });
+    let disk = Arc::new(Arc::clone(&stalling).disk());
     let is_cancelled = tokio::select! {
-        started = Server::start_on(disk.clone(), config.clone()) => started.map(|_| false).unwrap(),
-        () = disk.stalls.notified() => true,
+        started = Server::start_on(disk, config.clone()) => started.map(|_| false).unwrap(),
+        () = stalling.stalls.notified() => true,
     };
-    assert!(!disk.is_stalled.load(SeqCst), "call {stall_at} has outlived the start");
-    let calls = disk.calls.load(SeqCst);
+    assert!(!stalling.is_stalled.load(SeqCst), "call {stall_at} has outlived the start");
+    let calls = stalling.calls.load(SeqCst);
     let server = Server::start(config.clone()).await;
     let server = server.unwrap_or_else(|error| panic!("after call {stall_at}: {error}"));
     let put = PutRequest { key: "k".into(), ..Default::default() };
     KvClient::new(server.channel()).put(put).await.unwrap();
     server.stop().await;
-    assert_eq!(disk.calls.load(SeqCst), calls, "startup continued after call {stall_at}");
+    assert_eq!(stalling.calls.load(SeqCst), calls, "startup continued after call {stall_at}");
     is_cancelled
 }
 

@@ -15,9 +15,11 @@
 //!
 //! Randomized tests that simulate no cluster use [`runs::each`] to run many seeds. Large tests call
 //! [`sample`] to run only a fraction of their seeds, unless `REVD_LONG` is set.
+//! [`disk::HookedDisk`] lets a test record, delay, block or fail the operations of any disk.
 
 mod chance;
 mod choices;
+pub mod disk;
 mod network;
 mod queue;
 mod reduce;

@@ -2,12 +2,11 @@
 //! operation. A test can then use each copy to try many outcomes of a power loss during that
 //! operation.
 
-use std::ops::Range;
-use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
-use revd_disk::{Create, Disk, Error, File, Lock, Mapping, Open, Operation, Sim};
+use revd_disk::{Disk, Error, Operation, Sim};
+use revd_sim::disk::{Call, Forward, HookedDisk};
 
 use super::layout::{BLOCK, has_commit, is_slot};
 
@@ -34,8 +33,8 @@ type Between = Box<dyn FnMut() + Send>;
 #[derive(Default)]
 struct Log {
     number: AtomicU64,
-    moments: std::sync::Mutex<Vec<Moment>>,
-    between: std::sync::Mutex<Option<Between>>,
+    moments: Mutex<Vec<Moment>>,
+    between: Mutex<Option<Between>>,
 }
 
 /// A [`Sim`] that keeps a copy of itself at each change.
@@ -60,12 +59,22 @@ impl Watched {
         *self.log.between.lock().unwrap() = f;
     }
 
-    fn change<T>(
-        &self,
-        operation: Operation,
-        purpose: Purpose,
-        work: impl FnOnce() -> Result<T, Error>,
-    ) -> Result<T, Error> {
+    /// The disk whose changes are watched.
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        let watched = self.clone();
+        let hook = move |call: &Call, forward: Forward| watched.watch(call, forward);
+        Arc::new(HookedDisk::around(self.sim.clone(), hook))
+    }
+
+    fn watch(&self, call: &Call, forward: Forward) -> Result<(), Error> {
+        let operation = call.operation;
+        if operation == Operation::CreateDir || !call.is_change(&self.sim)? {
+            return forward();
+        }
+        let is_root = operation == Operation::Write
+            && !call.is_unsynced
+            && (is_slot(call.offset / BLOCK) || has_commit(call.data.get(..8)));
+        let purpose = if is_root { Purpose::Root } else { Purpose::Other };
         let between = self.log.between.lock().unwrap().take();
         if let Some(mut f) = between {
             f();
@@ -80,123 +89,10 @@ impl Watched {
         // may be complete.
         if matches!(operation, Operation::Sync | Operation::SyncDir) {
             keep(self.sim.fork());
-            return work();
+            return forward();
         }
-        let done = work();
+        let done = forward();
         keep(self.sim.fork());
         done
-    }
-}
-
-impl std::fmt::Debug for Watched {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.sim.fmt(f)
-    }
-}
-
-impl Disk for Watched {
-    fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>, Error> {
-        let is_new = how.create != Create::Existing && !self.sim.exists(path)?;
-        let file = if is_new {
-            self.change(Operation::Open, Purpose::Other, || self.sim.open(path, how))?
-        } else {
-            self.sim.open(path, how)?
-        };
-        Ok(Arc::new(WatchedFile { file, disk: self.clone() }))
-    }
-
-    fn create_dir(&self, path: &Path) -> Result<(), Error> {
-        self.sim.create_dir(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
-        self.change(Operation::Rename, Purpose::Other, || self.sim.rename(from, to))
-    }
-
-    fn remove(&self, path: &Path) -> Result<(), Error> {
-        self.change(Operation::Remove, Purpose::Other, || self.sim.remove(path))
-    }
-
-    fn list(&self, dir: &Path) -> Result<Vec<String>, Error> {
-        self.sim.list(dir)
-    }
-
-    fn exists(&self, path: &Path) -> Result<bool, Error> {
-        self.sim.exists(path)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
-        self.change(Operation::SyncDir, Purpose::Other, || self.sim.sync_dir(dir))
-    }
-
-    fn lock(&self, path: &Path) -> Result<Lock, Error> {
-        self.sim.lock(path)
-    }
-}
-
-#[derive(Debug)]
-struct WatchedFile {
-    file: Arc<dyn File>,
-    disk: Watched,
-}
-
-impl File for WatchedFile {
-    fn len(&self) -> Result<u64, Error> {
-        self.file.len()
-    }
-
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize, Error> {
-        self.file.read_at(buf, offset)
-    }
-
-    fn unexpected_end(&self, offset: u64) -> Error {
-        self.file.unexpected_end(offset)
-    }
-
-    fn write_at(&self, buf: &[u8], offset: u64) -> Result<(), Error> {
-        let root = is_slot(offset / BLOCK) || has_commit(buf.get(..8));
-        let purpose = if root { Purpose::Root } else { Purpose::Other };
-        self.disk.change(Operation::Write, purpose, || self.file.write_at(buf, offset))
-    }
-
-    fn write_unsynced_at(&self, buf: &[u8], offset: u64) -> Result<(), Error> {
-        let write = || self.file.write_unsynced_at(buf, offset);
-        self.disk.change(Operation::Write, Purpose::Other, write)
-    }
-
-    fn is_direct(&self) -> bool {
-        self.file.is_direct()
-    }
-
-    fn sync_data(&self) -> Result<(), Error> {
-        self.disk.change(Operation::Sync, Purpose::Other, || self.file.sync_data())
-    }
-
-    fn allocate(&self, offset: u64, len: u64) -> Result<(), Error> {
-        self.disk.change(Operation::Allocate, Purpose::Other, || self.file.allocate(offset, len))
-    }
-
-    fn punch_hole(&self, offset: u64, len: u64) -> Result<(), Error> {
-        self.disk.change(Operation::PunchHole, Purpose::Other, || self.file.punch_hole(offset, len))
-    }
-
-    fn truncate(&self, len: u64) -> Result<(), Error> {
-        self.disk.change(Operation::Truncate, Purpose::Other, || self.file.truncate(len))
-    }
-
-    fn allocated(&self) -> Result<u64, Error> {
-        self.file.allocated()
-    }
-
-    fn mark(&self, at: u64) -> Result<(), Error> {
-        self.file.mark(at)
-    }
-
-    fn is_marked(&self, range: Range<u64>) -> Result<bool, Error> {
-        self.file.is_marked(range)
-    }
-
-    fn map(&self, len: u64) -> Result<Mapping, Error> {
-        self.file.map(len)
     }
 }

@@ -73,7 +73,7 @@ fn power_fails_at_every_write() {
     for seed in 0..8 / revd_sim::sample(4) {
         let case = Case::new(seed, 150, 2 + seed as usize);
         let disk = RecordingDisk::new(case.disk.clone());
-        let mut store = open(Arc::new(disk.clone())).unwrap().0;
+        let mut store = open(disk.files()).unwrap().0;
         while step(&mut store) {
             store.save(b"").unwrap();
             for point in disk.take() {

@@ -88,7 +88,7 @@ impl Coverage {
         let is_watched = random.one_in(12);
         let watched = RecordingDisk::new(disk.clone());
         let files: Arc<dyn Disk> =
-            if is_watched { Arc::new(watched.clone()) } else { Arc::new(disk.clone()) };
+            if is_watched { watched.files() } else { Arc::new(disk.clone()) };
         let (store, opened) = workload::open(files).unwrap();
         self.fell_back += u64::from(opened.fell_back);
         let metadata = workload::metadata(&store);
@@ -150,7 +150,7 @@ fn run(seed: u64) -> Coverage {
     let sim = Sim::new(seed);
     sim.create_dir(Path::new("/data")).unwrap();
     let disk = RecordingDisk::new(sim);
-    let store = workload::create(Arc::new(disk.clone())).unwrap();
+    let store = workload::create(disk.files()).unwrap();
     disk.take();
     let mut workload = Workload::new(store, seed);
     for _ in 0..STEPS {
@@ -200,7 +200,7 @@ fn power_fails_while_a_store_is_created() {
         let sim = Sim::new(seed);
         sim.create_dir(Path::new("/data")).unwrap();
         let disk = RecordingDisk::new(sim);
-        drop(workload::create(Arc::new(disk.clone())).unwrap());
+        drop(workload::create(disk.files()).unwrap());
         let model = Model::new();
         for point in disk.take() {
             for subset in 0..12 {
@@ -229,7 +229,7 @@ fn the_recording_disk_records_every_change() {
     sim.create_dir(Path::new("/data")).unwrap();
     let disk = RecordingDisk::new(sim.clone());
     let before = sim.operations();
-    drop(workload::create(Arc::new(disk.clone())).unwrap());
+    drop(workload::create(disk.files()).unwrap());
     let points = disk.take();
     assert_eq!(points.len() as u64, sim.operations() - before);
     assert!(points.iter().any(|point| point.operation == Operation::Sync));

@@ -13,7 +13,7 @@ use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_disk::Sim;
 use revd_replica::Identity;
 
-use crate::api_semantics::gated_disk::{Gate, GatedDisk};
+use crate::api_semantics::gated_disk::{Gate, gated};
 use crate::api_semantics::requests;
 
 const IDENTITY: Identity = Identity { cluster: 0xc, member: 0x8e9e_05c5_2164_694d };
@@ -54,11 +54,7 @@ impl Member {
 
     fn open(config: Config, disk: Sim, gate: Arc<Gate>) -> Self {
         let reads = Gate::new();
-        let gated = GatedDisk {
-            disk: Arc::new(disk.clone()),
-            gate: Arc::clone(&gate),
-            reads: Arc::clone(&reads),
-        };
+        let gated = gated(disk.clone(), Arc::clone(&gate), Arc::clone(&reads));
         let founder = revd_replica::Member { id: IDENTITY.member, ..Default::default() };
         let started = Driver::start(
             config.server.member_config(),

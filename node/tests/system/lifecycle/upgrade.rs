@@ -2,14 +2,15 @@
 //! revd's files directly in the data directory instead of in `member/revd`.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use revd_disk::{Disk, Error, File, Kind, Lock, Open, Operation, Real};
+use revd_disk::{Disk, Error, Kind, Operation, Real};
 use revd_replica::Lost;
 use revd_replica::recovery::from_peers;
 use revd_requires::requires;
+use revd_sim::disk::HookedDisk;
 
 use super::member::{Member, REVD, Restorer, read, save, succeeds};
 use crate::support;
@@ -18,58 +19,31 @@ use crate::support::cluster::{Cluster, get, put_with_retry};
 use crate::support::etcds::{Release, release_0_1_1};
 
 /// Fault injection: a real disk that fails the first call after each change to the file names under
-/// `root`.
-#[derive(Debug)]
-struct Interrupting {
-    root: PathBuf,
-    seen: Mutex<BTreeSet<Vec<PathBuf>>>,
-}
-
-impl Interrupting {
-    fn real(&self) -> Result<Real, Error> {
-        let mut names = vec![self.root.clone()];
+/// `root`. Calls on open files and `absolute` never fail.
+fn interrupting_disk(root: PathBuf) -> HookedDisk {
+    let seen = Mutex::new(BTreeSet::new());
+    HookedDisk::before(Real::new(), move |call| {
+        if call.is_on_file() || call.operation == Operation::Absolute {
+            return Ok(());
+        }
+        let mut names = vec![root.clone()];
         for next in 0.. {
             let Some(dir) = names.get(next).cloned() else { break };
             names.extend(Real::new().list(&dir).into_iter().flatten().map(|name| dir.join(name)));
         }
         names.retain(|name| !name.ends_with(".touch"));
-        let is_done = self.root.join("data/member/revd").exists();
-        if self.seen.lock().unwrap().insert(names) || is_done {
-            return Err(Error::new(Operation::Write, &self.root, Kind::Crashed));
+        let is_done = root.join("data/member/revd").exists();
+        if seen.lock().unwrap().insert(names) || is_done {
+            return Err(Error::new(Operation::Write, &root, Kind::Crashed));
         }
-        Ok(Real::new())
-    }
-}
-
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $name(&self, $($argument: $type),*) -> Result<$result, Error> {
-            self.real()?.$name($($argument),*)
-        })*
-    };
-}
-
-impl Disk for Interrupting {
-    forward! {
-        open(path: &Path, how: Open) -> Arc<dyn File>;
-        create_dir(path: &Path) -> ();
-        rename(from: &Path, to: &Path) -> ();
-        rename_dir(from: &Path, to: &Path) -> ();
-        remove(path: &Path) -> ();
-        remove_dir(path: &Path) -> ();
-        list(dir: &Path) -> Vec<String>;
-        exists(path: &Path) -> bool;
-        sync_dir(dir: &Path) -> ();
-        lock(path: &Path) -> Lock;
-        link_dir(at: &Path, to: &Path) -> Option<PathBuf>;
-        link_target(path: &Path) -> Option<PathBuf>;
-    }
+        Ok(())
+    })
 }
 
 /// Upgrades one step at a time. After each step, etcd and release 0.1.1 must fail or serve
 /// `value`. Returns the number of steps.
 async fn upgrade_in_steps(member: &Member, wal_dir: Option<&str>, value: &str) -> usize {
-    let disk = Arc::new(Interrupting { root: member.path(""), seen: Mutex::default() });
+    let disk = Arc::new(interrupting_disk(member.path("")));
     let mut config = revd_server::Config::new("m0", member.path("data"));
     config.wal_dir = wal_dir.map(|dir| member.path(dir));
     let (mut steps, mut is_etcd_stopped) = (0, false);

@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex};
 
 use revd_disk::Sim;
 use revd_wal::{End, Options, Wal};
 
 use super::phase::{Histogram, Phase, Phases};
-use super::trace::{Moment, Traced};
+use super::trace::{Moment, Recorder};
 use crate::model::{Model, Step, apply, open, options, workload};
 
 /// A workload, and the number of outcomes to check.
@@ -41,21 +40,6 @@ pub(crate) struct Explorer<'a> {
     /// Hashes of the points: workload, operation and survivors of all power cuts so far.
     seen: HashSet<u64>,
     histogram: &'a mut Histogram,
-}
-
-/// Collects the moments of the current call.
-#[derive(Clone, Debug, Default)]
-struct Recorder(Arc<Mutex<Vec<Moment>>>);
-
-impl Recorder {
-    fn trace(&self, disk: Sim) -> Traced {
-        let kept = Arc::clone(&self.0);
-        Traced::new(disk, move |moment| kept.lock().unwrap().push(moment))
-    }
-
-    fn take(&self) -> Vec<Moment> {
-        std::mem::take(&mut self.0.lock().unwrap())
-    }
 }
 
 impl Explorer<'_> {

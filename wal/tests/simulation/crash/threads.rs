@@ -7,7 +7,7 @@ use revd_disk::Sim;
 use revd_wal::Wal;
 
 use super::phase::{Histogram, Phase};
-use super::trace::{Moment, Traced};
+use super::trace::{Moment, Recorder};
 use crate::model::{Random, open, options};
 
 const THREADS: u64 = 4;
@@ -42,15 +42,13 @@ pub(crate) fn explore(seed: u64, histogram: &mut Histogram) {
     if seed % 2 == 1 {
         disk.refuse_direct();
     }
-    let (moments, count) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicUsize::new(0)));
-    let kept = Arc::clone(&moments);
-    let traced = Traced::new(disk, move |moment| kept.lock().unwrap().push(moment));
-    let (wal, _) = open(traced.counting(&count), &options(seed)).unwrap();
-    moments.lock().unwrap().clear();
+    let recorder = Recorder::default();
+    let (wal, _) = open(recorder.trace(disk), &options(seed)).unwrap();
+    recorder.take();
     let acknowledged = Acknowledged::default();
     std::thread::scope(|scope| {
         for thread in 0..THREADS {
-            let (wal, acknowledged, count) = (&wal, &acknowledged, &count);
+            let (wal, acknowledged, count) = (&wal, &acknowledged, &recorder.acknowledged);
             scope.spawn(move || push(wal, thread, seed, acknowledged, count));
         }
     });
@@ -58,7 +56,7 @@ pub(crate) fn explore(seed: u64, histogram: &mut Histogram) {
     assert_eq!(wal.bounds().1, THREADS * PUSHES * 2, "SEED={seed}");
     let acknowledged = acknowledged.lock().unwrap();
     let mut seen = std::collections::HashSet::new();
-    for moment in moments.lock().unwrap().iter() {
+    for moment in &recorder.take() {
         for outcome in 0..4 {
             let disk = moment.disk.fork();
             let survivors = disk.recover(outcome);

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jitter::JitterDisk;
+use jitter::with_jitter;
 use load::Load;
 use revd_disk::{Disk, Real, Sim};
 use revd_wal::{Options, Wal};
@@ -29,7 +29,7 @@ fn open(disk: &Arc<dyn Disk>, dir: &Path, seed: u64) -> Wal {
 fn stress(disk: impl Disk + 'static, dir: &Path) {
     let seed = std::env::var("SEED").map_or_else(|_| rand_seed(), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
-    let disk: Arc<dyn Disk> = Arc::new(JitterDisk::new(disk, seed));
+    let disk: Arc<dyn Disk> = Arc::new(with_jitter(disk, seed));
     let wal = open(&disk, dir, seed);
     let load = Load::new(seed);
     let done = load.run(&wal, TIME).unwrap_or_else(|found| panic!("SEED={seed}: {found}"));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use revd_disk::{Disk, Sim};
 use revd_wal::Bug::{self, *};
 
-use crate::threads::jitter::JitterDisk;
+use crate::threads::jitter::with_jitter;
 use crate::threads::load::Load;
 use crate::threads::open;
 
@@ -23,7 +23,7 @@ const PLANTED: [(Bug, &str); 2] = [
 const SEEDS: u64 = 20;
 
 fn find(bug: Bug, seed: u64) -> Option<String> {
-    let disk: Arc<dyn Disk> = Arc::new(JitterDisk::new(Sim::new(seed), seed));
+    let disk: Arc<dyn Disk> = Arc::new(with_jitter(Sim::new(seed), seed));
     let mut wal = open(&disk, Path::new("/log"), seed);
     wal.plant(bug);
     Load::new(seed).run(&wal, Duration::from_secs(1)).err()
