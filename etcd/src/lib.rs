@@ -187,7 +187,8 @@ impl Directory {
         &self,
         disk: &Arc<dyn Disk>,
         wal: &Wal,
-        (source, summary): (&EtcdDatabase, &WalSummary),
+        source: &EtcdDatabase,
+        summary: &WalSummary,
         applied: u64,
     ) -> Result<Replay, Error> {
         // Until a restored member has run, its database may name the members of the old cluster.
@@ -249,7 +250,7 @@ fn import_member(
     if last == 0 {
         return Err(Error::EmptyLog(from.wal.clone()));
     }
-    let mut replay = from.replay(disk, &wal, (&source, &summary), index)?;
+    let mut replay = from.replay(disk, &wal, &source, &summary, index)?;
     if replay.roster.members.is_empty() {
         let what = "neither the WAL nor a snapshot lists the cluster's members".to_owned();
         return Err(Error::Damaged { path: from.wal.clone(), what });

@@ -41,6 +41,12 @@ enum Fault {
     StalledClient,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Security {
+    has_tls: bool,
+    has_users: bool,
+}
+
 type Checked<T = ()> = Result<T, String>;
 
 /// What the tasks of a run share.
@@ -312,11 +318,11 @@ fn runtime() -> Runtime {
 }
 
 /// One run, on one thread, which has the planted bug. Returns how often the lock was acquired.
-fn run(seed: u64, (tls, users): (bool, bool), faults: &[Fault], bug: Option<Bug>) -> Checked<u64> {
+fn run(seed: u64, security: Security, faults: &[Fault], bug: Option<Bug>) -> Checked<u64> {
     plant(bug);
     LocalSet::new().block_on(&runtime(), async {
-        let mut cluster = Cluster::start(3, tls).await;
-        if users {
+        let mut cluster = Cluster::start(3, security.has_tls).await;
+        if security.has_users {
             cluster.add_root().await;
         }
         let observer = Rc::new(Observer {
@@ -340,7 +346,12 @@ fn run(seed: u64, (tls, users): (bool, bool), faults: &[Fault], bug: Option<Bug>
     })
 }
 
-const SECURITY: [(bool, bool); 4] = [(false, false), (true, false), (false, true), (true, true)];
+const SECURITY: [Security; 4] = [
+    Security { has_tls: false, has_users: false },
+    Security { has_tls: true, has_users: false },
+    Security { has_tls: false, has_users: true },
+    Security { has_tls: true, has_users: true },
+];
 
 #[test]
 #[ignore = "full tier: cargo xtask full"]
@@ -353,7 +364,7 @@ fn no_operation_hangs_and_no_lock_has_two_holders() {
             faults.sort_by_cached_key(|_| rng.next());
             let seed = rng.next();
             std::thread::spawn(move || {
-                let failed = |what| panic!("(TLS, users) = {security:?}, {faults:?}: {what}");
+                let failed = |what| panic!("{security:?}, {faults:?}: {what}");
                 run(seed, security, &faults, None).unwrap_or_else(failed)
             })
         });

@@ -44,7 +44,7 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
     let after = context.arguments.optional("after", Arguments::revision)?.unwrap_or(last);
     let mut is_complete = after == last;
     if after < last {
-        let read = read(context, keys, (after, last), matches, &mut found);
+        let read = read(context, keys, after, last, matches, &mut found);
         is_complete = match timeout(TIMEOUT, read).await {
             // A revision that exceeds the memory budget would fail every later poll too.
             Ok(Err(error)) if error.kind == Kind::Busy => false,
@@ -63,7 +63,8 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
 async fn read(
     context: &Context,
     keys: Keys,
-    (after, last): (i64, i64),
+    after: i64,
+    last: i64,
     matches: impl Fn(&[u8]) -> bool,
     found: &mut Found,
 ) -> Result<bool> {

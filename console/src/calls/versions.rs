@@ -37,9 +37,7 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
             None if at == first => at - 1,
             // The browser can show these while a long replay runs.
             None if from.is_none() && !page.items.is_empty() => break,
-            None => {
-                replay(context, &key, (first.max(at - WINDOW_REVISIONS), at), &mut page).await?
-            }
+            None => replay(context, &key, first.max(at - WINDOW_REVISIONS), at, &mut page).await?,
         };
         if page.is_finished() {
             break;
@@ -53,7 +51,8 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
 async fn replay(
     context: &Context,
     key: &Bytes,
-    (mut after, last): (i64, i64),
+    mut after: i64,
+    last: i64,
     page: &mut Page,
 ) -> Result<i64> {
     let replay = Replay::new(&context.client, Keys::one(key.clone()), store::limits()).await;

@@ -42,7 +42,8 @@ pub(super) const fn is_closed_by_peer(kind: ErrorKind) -> bool {
 /// An outgoing stream has closed, or could not be established. `outage` is `None` at the first
 /// failure. An error that a peer restart could explain becomes a warning only if it persists.
 pub(super) fn outgoing_failed(
-    (to, stream): (u64, StreamKind),
+    to: u64,
+    stream: StreamKind,
     error: &str,
     may_be_restart: bool,
     outage: &mut Option<Outage>,

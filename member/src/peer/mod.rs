@@ -294,8 +294,9 @@ impl Peers {
             return;
         };
         let listener = self.traffic.of(to.0).track_outgoing_snapshot(Arc::clone(&self.listener));
-        let feedback = (listener, Arc::clone(&self.commit_latency));
-        peer.snapshot = Some(snapshot_sender::start(&self.runtime, target, outgoing, feedback));
+        let latency = Arc::clone(&self.commit_latency);
+        let task = snapshot_sender::start(&self.runtime, target, outgoing, listener, latency);
+        peer.snapshot = Some(task);
     }
 
     /// Records the commit latency of an entry, which throttles the snapshots in flight.

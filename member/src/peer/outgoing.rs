@@ -235,7 +235,7 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
                 }
                 Err(error) => (error.to_string(), error.may_be_restart()),
             };
-        logging::outgoing_failed((to, kind), &error, may_be_restart, &mut outage);
+        logging::outgoing_failed(to, kind, &error, may_be_restart, &mut outage);
         queue.shared.stats.record_send_failure();
         if !listener(PeerEvent::Unreachable(NodeId(to))) {
             return;

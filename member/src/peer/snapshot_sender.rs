@@ -110,7 +110,8 @@ pub(super) fn start(
     runtime: &tokio::runtime::Handle,
     target: Target,
     outgoing: Outgoing,
-    (listener, commit_latency): (EventHandler, Arc<CommitLatency>),
+    listener: EventHandler,
+    commit_latency: Arc<CommitLatency>,
 ) -> SnapshotTask {
     let guard = OutcomeGuard { listener, to: outgoing.to(), outcome: SnapshotOutcome::Failed };
     let transfer = Transfer::new(outgoing, Throttle::new(commit_latency));

@@ -145,8 +145,10 @@ mod tests {
     /// client gets, and the number of requests.
     async fn call(
         ordering: &Ordering,
-        (path, request): (&str, &Bytes),
-        (local, current): (i64, i64),
+        path: &str,
+        request: &Bytes,
+        local: i64,
+        current: i64,
     ) -> (Option<i64>, usize) {
         let requests = Mutex::new(0);
         let send = |request: Bytes| {
@@ -175,14 +177,14 @@ mod tests {
         };
         let (get, put) = (RequestRange(range.clone()), RequestPut(PutRequest::default()));
         let (range, write) = (Bytes::from(range.encode_to_vec()), txn(&[get.clone(), put]));
-        for read in [(RANGE, &range), (TXN, &txn(&[get]))] {
+        for (path, read) in [(RANGE, &range), (TXN, &txn(&[get]))] {
             let ordering = Ordering::default();
-            assert_eq!(call(&ordering, read, (3, 5)).await, (Some(5), 1), "the first read");
-            assert_eq!(call(&ordering, read, (5, 9)).await, (Some(5), 1), "recent enough");
-            assert_eq!(call(&ordering, read, (4, 9)).await, (Some(9), 2), "stale");
-            assert_eq!(call(&ordering, (TXN, &txn(&[])), (4, 9)).await, (None, 1));
-            assert_eq!(call(&ordering, (TXN, &write), (2, 2)).await, (Some(2), 1), "restored");
-            assert_eq!(call(&ordering, read, (2, 3)).await, (Some(2), 1));
+            assert_eq!(call(&ordering, path, read, 3, 5).await, (Some(5), 1), "the first read");
+            assert_eq!(call(&ordering, path, read, 5, 9).await, (Some(5), 1), "recent enough");
+            assert_eq!(call(&ordering, path, read, 4, 9).await, (Some(9), 2), "stale");
+            assert_eq!(call(&ordering, TXN, &txn(&[]), 4, 9).await, (None, 1));
+            assert_eq!(call(&ordering, TXN, &write, 2, 2).await, (Some(2), 1), "restored");
+            assert_eq!(call(&ordering, path, read, 2, 3).await, (Some(2), 1));
         }
     }
 }

@@ -68,7 +68,8 @@ impl Unsaved {
         &mut self,
         store: &mut Store,
         touched: &ChangedRow,
-        (number, len): (u64, usize),
+        number: u64,
+        len: usize,
     ) -> Result<bool, Fatal> {
         let (bytes, records) = (self.bytes + len, self.rows.size() as u64 + 1);
         let can_wait = len > WRITE_THROUGH_BYTES_MAX
@@ -324,7 +325,7 @@ impl Auth {
         let mut rows = Vec::new();
         for (touched, (number, len)) in touched.iter().zip(sizes) {
             next.unsaved.remove(number);
-            if !next.unsaved.defer(store, touched, (number, len))? {
+            if !next.unsaved.defer(store, touched, number, len)? {
                 rows.push(next.row(touched));
             }
         }

@@ -174,8 +174,9 @@ fn open_once(
         None => LogStore::open(Arc::clone(disk), dir, vote, settings.log.clone()),
     };
     let commit = CommitFile::new(Arc::clone(disk), dir, identity).read();
-    let started = log.and_then(|log| {
-        start_consensus(log, &settings, &meta, &mut machine, commit, peer_recovery)
+    let started = log.and_then(|(log, recovery)| {
+        let consensus = start_consensus(log, &settings, &meta, &mut machine, commit, peer_recovery);
+        Ok((consensus?, recovery))
     });
     let (consensus, log) = started.map_err(|error| require_peer_quorum(error, &settings, &meta))?;
     let report = Report {
@@ -220,13 +221,13 @@ fn require_peer_quorum(error: OpenError, settings: &Settings, meta: &CheckpointM
 
 /// Starts Raft from the entries after the last applied one.
 fn start_consensus(
-    (log, recovery): (LogStore, revd_wal::Recovery),
+    log: LogStore,
     settings: &Settings,
     meta: &CheckpointMeta,
     machine: &mut Machine,
     commit: Option<Position>,
     peer_recovery: Option<PeerRecovery>,
-) -> Result<(Consensus, revd_wal::Recovery), OpenError> {
+) -> Result<Consensus, OpenError> {
     match join(&log, meta) {
         // The WAL is new, and must start after the tree's last applied entry.
         Err(error) if peer_recovery.is_some() && error.lost().is_some() => {
@@ -262,7 +263,7 @@ fn start_consensus(
         restart.recovering_until_confirmed();
     }
     let raft = Raft::new(config, restart, settings.seed)?;
-    Ok((Consensus::new(raft, Arc::new(log), settings.retention, peer_recovery), recovery))
+    Ok(Consensus::new(raft, Arc::new(log), settings.retention, peer_recovery))
 }
 
 /// Applies log entries. Here a full disk is an error, because startup needs all of them applied.

@@ -47,7 +47,7 @@ impl World {
         let What::Read { range, linearizable } = &call.what else { return Ok(()) };
         let mut reading = self.readings(idx).remove(&id).unwrap_or_default();
         let end = loop {
-            if let Some(end) = self.read_step(idx, (&call.caller, range), &mut reading)? {
+            if let Some(end) = self.read_step(idx, &call.caller, range, &mut reading)? {
                 break end;
             }
             if self.rng.permille(300) {
@@ -61,7 +61,7 @@ impl World {
         self.clients.calls.remove(&id);
         match end {
             End::Failed => self.totals.reads_rejected += 1,
-            End::Read(result) => self.has_read(idx, &call, (range, *linearizable), result)?,
+            End::Read(result) => self.has_read(idx, &call, range, *linearizable, result)?,
         }
         self.acknowledged(idx, &call);
         Ok(())
@@ -74,7 +74,8 @@ impl World {
     fn read_step(
         &mut self,
         idx: usize,
-        (caller, range): (&Caller, &Range),
+        caller: &Caller,
+        range: &Range,
         reading: &mut AuthorizedRead,
     ) -> Checked<Option<End>> {
         let machine = &self.members[idx].driver().machine;
@@ -88,7 +89,7 @@ impl World {
                     decision
                 };
                 let decision = pass.auth().map_or(Ok(()), authorize);
-                self.oracle.authorized(index, (caller, range), decision).map_err(by(idx))?;
+                self.oracle.authorized(index, caller, range, decision).map_err(by(idx))?;
                 self.totals.authorized += 1;
                 let newest = self.oracle.model.users.revision;
                 self.totals.authorized_lagging +=
@@ -107,8 +108,8 @@ impl World {
                 failed => return Ok(Some(End::Read(failed))),
             },
             (Some(pass), Some(found)) if permissions.hold(pass, found.revision.0) => {
-                let told = self.oracle.told(index, (caller, range), found.revision.0);
-                told.map_err(by(idx))?;
+                let checked = self.oracle.may_return(index, caller, range, found.revision.0);
+                checked.map_err(by(idx))?;
                 return Ok(Some(End::Read(Ok(found.clone()))));
             }
             _ => {

@@ -395,7 +395,7 @@ impl World {
             }
             (What::Read { range, linearizable }, Response::MayRead) => {
                 let result = self.members[idx].driver().machine.view().range(range);
-                self.has_read(idx, &call, (range, *linearizable), result)?;
+                self.has_read(idx, &call, range, *linearizable, result)?;
             }
             // A deposed leader or a lagging member may not know a lease that exists.
             (What::Renew { lease, is_sure: false }, Response::Renewed(None)) => {
@@ -501,7 +501,8 @@ impl World {
         &mut self,
         idx: usize,
         call: &Call,
-        (range, linearizable): (&Range, bool),
+        range: &Range,
+        linearizable: bool,
         result: Result<RangeResponse, ReadError>,
     ) -> Checked {
         let result = match result {

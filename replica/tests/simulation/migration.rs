@@ -90,7 +90,7 @@ impl SourceHistory {
         for _ in 0..rng.between(1, 8) {
             let key = Bytes::from(format!("key {:02}", rng.below(keys)));
             if changes.iter().all(|change| change.kv.key != key) {
-                changes.push(change(model, rng, key, (main, sub), lease.0));
+                changes.push(change(model, rng, key, main, sub, lease.0));
                 (main, sub) = if rng.permille(600) { (main, sub + 1) } else { (main + 1, 0) };
             }
         }
@@ -103,7 +103,8 @@ fn change(
     model: &Model,
     rng: &mut Chance,
     key: Bytes,
-    (main, sub): (i64, u64),
+    main: i64,
+    sub: u64,
     lease: LeaseId,
 ) -> Change {
     let held = model.range(&key, b"", model.revision).pop();

@@ -82,7 +82,7 @@ fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {
 }
 
 /// Looks for a bug. Returns a line about the result, and whether the bug was found.
-fn search((bug, seeds, why): (Bug, u64, &str)) -> (String, bool) {
+fn search(bug: Bug, seeds: u64, why: &str) -> (String, bool) {
     let mut others = 0;
     let known = KNOWN_SEEDS.iter().find(|(known, _)| *known == bug).map(|(_, seed)| *seed);
     for seed in known.into_iter().chain(0..seeds) {
@@ -112,8 +112,8 @@ fn planted_bugs_are_found() {
     let (next, mut report) = (AtomicUsize::new(0), String::new());
     let work = || {
         let mut found = Vec::new();
-        while let Some(&planted) = planted.get(next.fetch_add(1, Relaxed)) {
-            found.push(search(planted));
+        while let Some(&(bug, seeds, why)) = planted.get(next.fetch_add(1, Relaxed)) {
+            found.push(search(bug, seeds, why));
         }
         found
     };

@@ -44,7 +44,8 @@ const CONNECTIONS_MAX: usize = 256;
 pub(crate) fn start(
     config: &Config,
     listeners: Vec<Listener>,
-    (backend, gate): (&Arc<Backend>, &Gate),
+    backend: &Arc<Backend>,
+    gate: &Gate,
     clients: &Bounds,
     stopper: &Stopper,
 ) -> std::io::Result<Option<Arc<Workers>>> {

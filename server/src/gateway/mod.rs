@@ -240,7 +240,7 @@ async fn call_with_one_request(
         body.read_to_end(json_bytes_max(services), &account).await.map_err(body_error_status)?;
     let request = framed(method.request, &json, &account)?;
     drop(json);
-    let mut call = LocalCall::begin((services, &account), call_head, request, None);
+    let mut call = LocalCall::begin(services, &account, call_head, request, None);
     if method.is_server_streaming {
         return Ok(responses::stream(call, method.response, account, held).await);
     }
@@ -279,6 +279,6 @@ async fn call_with_request_stream(
     let mut requests = RequestStream::new(method.request, body, json_bytes_max(services), &account);
     let first = requests.next().await.transpose()?.unwrap_or_default();
     let requests: BoxedBody = Box::pin(requests);
-    let call = LocalCall::begin((services, &account), call_head, first, Some(requests));
+    let call = LocalCall::begin(services, &account, call_head, first, Some(requests));
     Ok(responses::stream(call, method.response, account, None).await)
 }

@@ -68,7 +68,8 @@ impl std::fmt::Debug for Answer {
 impl LocalCall {
     /// Starts a call that reads its requests from `request_body`.
     pub(crate) fn start(
-        (services, account): (&Services, &Account),
+        services: &Services,
+        account: &Account,
         request_head: &RequestHead,
         request_body: Option<BoxedBody>,
     ) -> Self {
@@ -82,13 +83,14 @@ impl LocalCall {
 
     /// Starts a call with its first request. `request_body` supplies any further ones.
     pub(crate) fn begin(
-        context: (&Services, &Account),
+        services: &Services,
+        account: &Account,
         request_head: &RequestHead,
         first: Bytes,
         request_body: Option<BoxedBody>,
     ) -> Self {
         let is_only = request_body.is_none();
-        let mut call = Self::start(context, request_head, request_body);
+        let mut call = Self::start(services, account, request_head, request_body);
         call.exchange.receive(first, is_only);
         call
     }

@@ -89,7 +89,7 @@ pub struct Counts {
 }
 
 impl Method {
-    fn new(service: &'static str, (info, shape): (&'static MethodInfo, Shape), row: usize) -> Self {
+    fn new(service: &'static str, info: &'static MethodInfo, shape: Shape, row: usize) -> Self {
         Self {
             service,
             name: info.name,
@@ -175,7 +175,7 @@ impl Traffic {
     pub fn new(takes_times: bool) -> Self {
         let mut rows = 0..;
         let of_service = |(service, methods): &Listed| {
-            let method = |(listed, row): (&_, _)| Arc::new(Method::new(service, *listed, row));
+            let method = |(&(info, shape), row)| Arc::new(Method::new(service, info, shape, row));
             (*service, methods.iter().zip(&mut rows).map(method).collect())
         };
         let services = METHODS.iter().map(of_service).collect();

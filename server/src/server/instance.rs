@@ -62,9 +62,6 @@ const LEADER_WAIT_ELECTIONS: u32 = 3;
 /// How often shutdown checks whether a quorum is still connected.
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The configuration, and the dialler for peer connections with its TLS settings.
-type Settings<'a> = (&'a Config, &'a Dialler);
-
 /// One run of a server's member, with its ports and background tasks.
 pub(super) struct ServerInstance {
     config: Arc<Config>,
@@ -91,7 +88,8 @@ impl ServerInstance {
     pub(super) async fn start(
         disk: Arc<dyn Disk>,
         config: Config,
-        (participant, restart): (Option<&Participant>, Option<Restart>),
+        participant: Option<&Participant>,
+        restart: Option<Restart>,
     ) -> Result<ServerInstance, StartError> {
         let root_password = RootPassword::read(&config)?;
         let archive = config.archive.as_ref().map(|it| Archive::open(&it.location)).transpose();
@@ -107,16 +105,16 @@ impl ServerInstance {
         let ports = Ports::open(&config, security.clone(), limit, participant).await?;
         report::config(&config, &directory);
         let mut background = JoinSet::new();
-        let (settings, opened) = ((&*config, &dialler), (&directory, &ports));
-        let running = async {
-            let located = match participant {
-                Some(it) => locate::self_managed(settings, opened, (it, restart)).await?,
-                None => locate::configured(settings, opened).await?,
-            };
-            let extras = (participant, root_password.as_ref());
-            bring_up(disk, settings, opened, located, extras, &mut background).await
+        let startup = Startup {
+            disk: &disk,
+            config: &config,
+            dialler: &dialler,
+            directory: &directory,
+            ports: &ports,
+            participant,
+            root_password: root_password.as_ref(),
         };
-        let (member, driver, membership) = match running.await {
+        let (member, driver, membership) = match startup.bring_up(restart, &mut background).await {
             Ok(running) => running,
             Err(error) => {
                 // The next instance needs the ports.
@@ -208,88 +206,152 @@ impl ServerInstance {
     }
 }
 
-/// Opens the member, attaches it to the ports, and publishes it to its cluster.
-async fn bring_up(
-    disk: Arc<dyn Disk>,
-    (config, dialler): Settings<'_>,
-    (directory, ports): (&DataDir, &Ports),
-    (files, initial): locate::Located,
-    (participant, root_password): (Option<&Participant>, Option<&RootPassword>),
-    background: &mut JoinSet<()>,
-) -> Result<(Handle, Driver, BoxFuture<'static, ()>), StartError> {
-    let origin = Origin::load(&*disk, &files).map_err(|e| DriverError::Open(e.into()))?;
-    if let Some(origin @ Origin::Snapshot(_)) = origin
-        && !config.force_new_cluster
-        && participant.is_none()
-    {
-        check_restored((config, dialler), directory, &files, origin).await?;
-    }
-    let is_joining = !initial.met.is_empty();
-    ports.set_startup_step("opening the data directory");
-    let (member, mut driver, report) = open((config, dialler), disk, &files, initial).await?;
-    if participant.is_some() {
-        locate::check_owner(config, &member)?;
-    }
-    let migration = Migration::new(&member, config, ports.source_tls(), &files);
-    let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
-    if migration.conflicts_with_own_data() {
-        return Err(own_data());
-    }
-    background.spawn(migration.clone().run());
-    let mut membership: BoxFuture<'static, ()> = match participant {
-        Some(participant) => Box::pin(participant.run(member.clone(), origin)),
-        None => Box::pin(std::future::pending()),
-    };
-    let services = ports.attach(&member, migration.clone());
-    ports.set_startup_step("waiting for the other members");
-    report::serving(config, &member);
-    // A member that is joining or recovering from peers has no data to serve yet.
-    let has_data = !is_joining && !report.is_refilled;
-    let is_protected = root_password.is_none() || member.permissions().is_enabled();
-    let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
-    let ready = async {
-        publish(&member, &mut driver).await?;
-        let Some(password) = root_password else { return Ok(()) };
-        tokio::select! {
-            () = password.enable(&services) => Ok(()),
-            ended = driver.ended() => Err(stopped(ended)),
-        }
-    };
-    tokio::select! {
-        ready = ready => ready?,
-        conflict = &mut peer_check => return Err(conflict.into()),
-        () = &mut membership => return Err(StartError::Lost),
-        never = serve_without_leader(&member, ports), if has_data && is_protected => match never {},
-    }
-    // A member that has been part of a quorum keeps running, and only logs what the check finds.
-    background.spawn(async { drop(peer_check.await) });
-    // Only now does the member have everything that its cluster has committed.
-    if migration.conflicts_with_own_data() {
-        return Err(own_data());
-    }
-    #[cfg(feature = "console")]
-    crate::console::check_exposure(config, &services).await?;
-    report::alarms(&member);
-    report::enabled_downgrade(&member);
-    Ok((member, driver, membership))
+/// What the startup steps share, once the data directory is locked and the ports are open.
+pub(super) struct Startup<'a> {
+    disk: &'a Arc<dyn Disk>,
+    pub(super) config: &'a Config,
+    /// Opens peer connections, with their TLS settings.
+    pub(super) dialler: &'a Dialler,
+    pub(super) directory: &'a DataDir,
+    pub(super) ports: &'a Ports,
+    participant: Option<&'a Participant>,
+    root_password: Option<&'a RootPassword>,
 }
 
-/// Checks before a restored member first takes part that its previous cluster has stopped. The
-/// members of that cluster may have no origin, so the stream handshake is not enough.
-async fn check_restored(
-    (config, dialler): Settings<'_>,
-    directory: &DataDir,
-    files: &Path,
-    origin: Origin,
-) -> Result<(), StartError> {
-    if import::has_seen_election(directory.layout(), files).map_err(DriverError::Open)? {
-        return Ok(());
+impl Startup<'_> {
+    /// Locates and opens the member, attaches it to the ports, and publishes it to its cluster.
+    async fn bring_up(
+        &self,
+        restart: Option<Restart>,
+        background: &mut JoinSet<()>,
+    ) -> Result<(Handle, Driver, BoxFuture<'static, ()>), StartError> {
+        let Self { disk, config, directory, ports, participant, root_password, .. } = *self;
+        let (files, initial) = match participant {
+            Some(participant) => locate::self_managed(self, participant, restart).await?,
+            None => locate::configured(self).await?,
+        };
+        let origin = Origin::load(&**disk, &files).map_err(|e| DriverError::Open(e.into()))?;
+        if let Some(origin @ Origin::Snapshot(_)) = origin
+            && !config.force_new_cluster
+            && participant.is_none()
+        {
+            self.check_restored(&files, origin).await?;
+        }
+        let is_joining = !initial.met.is_empty();
+        ports.set_startup_step("opening the data directory");
+        let (member, mut driver, report) = self.open(&files, initial).await?;
+        if participant.is_some() {
+            locate::check_owner(config, &member)?;
+        }
+        let migration = Migration::new(&member, config, ports.source_tls(), &files);
+        let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
+        if migration.conflicts_with_own_data() {
+            return Err(own_data());
+        }
+        background.spawn(migration.clone().run());
+        let mut membership: BoxFuture<'static, ()> = match participant {
+            Some(participant) => Box::pin(participant.run(member.clone(), origin)),
+            None => Box::pin(std::future::pending()),
+        };
+        let services = ports.attach(&member, migration.clone());
+        ports.set_startup_step("waiting for the other members");
+        report::serving(config, &member);
+        // A member that is joining or recovering from peers has no data to serve yet.
+        let has_data = !is_joining && !report.is_refilled;
+        let is_protected = root_password.is_none() || member.permissions().is_enabled();
+        let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
+        let ready = async {
+            publish(&member, &mut driver).await?;
+            let Some(password) = root_password else { return Ok(()) };
+            tokio::select! {
+                () = password.enable(&services) => Ok(()),
+                ended = driver.ended() => Err(stopped(ended)),
+            }
+        };
+        tokio::select! {
+            ready = ready => ready?,
+            conflict = &mut peer_check => return Err(conflict.into()),
+            () = &mut membership => return Err(StartError::Lost),
+            never = serve_without_leader(&member, ports), if has_data && is_protected => {
+                match never {}
+            }
+        }
+        // A member that has been part of a quorum keeps running, and only logs what the check
+        // finds.
+        background.spawn(async { drop(peer_check.await) });
+        // Only now does the member have everything that its cluster has committed.
+        if migration.conflicts_with_own_data() {
+            return Err(own_data());
+        }
+        #[cfg(feature = "console")]
+        crate::console::check_exposure(config, &services).await?;
+        report::alarms(&member);
+        report::enabled_downgrade(&member);
+        Ok((member, driver, membership))
     }
-    // A member with data does not need valid bootstrap flags.
-    let Ok(initial) = bootstrap::found(config) else { return Ok(()) };
-    let identity = VoteFile::open(&**directory.layout().disk(), files);
-    let identity = identity.map_err(DriverError::Open)?.identity();
-    Ok(bootstrap::check_first_start(&Bootstrap { identity, ..initial }, origin, dialler).await?)
+
+    /// Checks before a restored member first takes part that its previous cluster has stopped. The
+    /// members of that cluster may have no origin, so the stream handshake is not enough.
+    async fn check_restored(&self, files: &Path, origin: Origin) -> Result<(), StartError> {
+        let Self { config, dialler, directory, .. } = *self;
+        if import::has_seen_election(directory.layout(), files).map_err(DriverError::Open)? {
+            return Ok(());
+        }
+        // A member with data does not need valid bootstrap flags.
+        let Ok(initial) = bootstrap::found(config) else { return Ok(()) };
+        let identity = VoteFile::open(&**directory.layout().disk(), files);
+        let identity = identity.map_err(DriverError::Open)?.identity();
+        let initial = Bootstrap { identity, ..initial };
+        Ok(bootstrap::check_first_start(&initial, origin, dialler).await?)
+    }
+
+    /// Opens the member's files and starts its threads. A corrupt database is set aside if the
+    /// member can recover from its peers.
+    async fn open(
+        &self,
+        files: &Path,
+        initial: Bootstrap,
+    ) -> Result<(Handle, Driver, Report), StartError> {
+        match self.open_files(files, initial.clone()).await {
+            Err(StartError::Driver(DriverError::Open(damage)))
+                if damage.lost() == Some(Lost::Tree) && !self.config.force_new_cluster =>
+            {
+                self.begin_recovery_from_peers(files, damage).await?;
+                self.open_files(files, initial).await
+            }
+            opened => opened,
+        }
+    }
+
+    /// Marks the database as lost, so that the next open sets it aside and recovers from the peers.
+    async fn begin_recovery_from_peers(
+        &self,
+        files: &Path,
+        damage: OpenError,
+    ) -> Result<(), StartError> {
+        tracing::error!(error = %damage, "the database is corrupt; trying to recover from peers");
+        let disk = &**self.disk;
+        let identity = VoteFile::open(disk, files).map_err(DriverError::from)?.identity();
+        if let Err(why) = bootstrap::check_spare(self.config, identity, self.dialler).await {
+            return Err(StartError::Damaged { damage, why });
+        }
+        from_peers::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
+        Ok(())
+    }
+
+    /// Opens the files on a blocking thread: replaying the WAL can take seconds, and the runtime
+    /// must stay responsive meanwhile.
+    async fn open_files(
+        &self,
+        files: &Path,
+        initial: Bootstrap,
+    ) -> Result<(Handle, Driver, Report), StartError> {
+        let (mut member, path) = (self.config.member_config(), files.to_owned());
+        member.dialler = self.dialler.clone();
+        let disk = Arc::clone(self.disk);
+        let start = move || Driver::start(member, disk, &path, initial);
+        Ok(blocking::run_to_completion(start).await??)
+    }
 }
 
 /// Admits clients if there is no leader for [`LEADER_WAIT_ELECTIONS`] election timeouts.
@@ -355,56 +417,6 @@ async fn transfer_leadership(handle: &Handle) {
 fn too_few_descriptors() -> StartError {
     let limit = listen::descriptor_limit().unwrap_or_default();
     StartError::Descriptors { limit, reserved: listen::RESERVED_DESCRIPTORS }
-}
-
-/// Opens the member's files and starts its threads. A corrupt database is set aside if the member
-/// can recover from its peers.
-async fn open(
-    (config, dialler): Settings<'_>,
-    disk: Arc<dyn Disk>,
-    files: &Path,
-    initial: Bootstrap,
-) -> Result<(Handle, Driver, Report), StartError> {
-    let settings = (config, dialler);
-    match open_files(settings, Arc::clone(&disk), files, initial.clone()).await {
-        Err(StartError::Driver(DriverError::Open(damage)))
-            if damage.lost() == Some(Lost::Tree) && !config.force_new_cluster =>
-        {
-            begin_recovery_from_peers(settings, &*disk, files, damage).await?;
-            open_files(settings, disk, files, initial).await
-        }
-        opened => opened,
-    }
-}
-
-/// Marks the database as lost, so that the next open sets it aside and recovers from the peers.
-async fn begin_recovery_from_peers(
-    (config, dialler): Settings<'_>,
-    disk: &dyn Disk,
-    files: &Path,
-    damage: OpenError,
-) -> Result<(), StartError> {
-    tracing::error!(error = %damage, "the database is corrupt; trying to recover from peers");
-    let identity = VoteFile::open(disk, files).map_err(DriverError::from)?.identity();
-    if let Err(why) = bootstrap::check_spare(config, identity, dialler).await {
-        return Err(StartError::Damaged { damage, why });
-    }
-    from_peers::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
-    Ok(())
-}
-
-/// Opens the files on a blocking thread: replaying the WAL can take seconds, and the runtime must
-/// stay responsive meanwhile.
-async fn open_files(
-    (config, dialler): Settings<'_>,
-    disk: Arc<dyn Disk>,
-    files: &Path,
-    initial: Bootstrap,
-) -> Result<(Handle, Driver, Report), StartError> {
-    let (mut member, path) = (config.member_config(), files.to_owned());
-    member.dialler = dialler.clone();
-    let start = move || Driver::start(member, disk, &path, initial);
-    Ok(blocking::run_to_completion(start).await??)
 }
 
 /// Publishes the member's attributes to the cluster, retrying until that succeeds or the member

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use revd_member::peer::Origin;
 use revd_member::{Bootstrap, Handle, names};
 use revd_net::fields::causes;
-use revd_net::tls::Dialler;
 
-use super::ports::Ports;
+use super::instance::Startup;
 use super::{StartError, blocking, import};
-use crate::bootstrap::{self, Contents, DataDir, Layout};
+use crate::bootstrap::{self, Contents, Layout};
 use crate::config::{ClusterState, Config, InitialCluster};
 use crate::restore::{self, Snapshot};
 use crate::self_managed::{NewMember, Participant, Restart, RestoreSource};
@@ -19,10 +18,8 @@ use crate::self_managed::{NewMember, Participant, Restart, RestoreSource};
 pub(super) type Located = (PathBuf, Bootstrap);
 
 /// Locates a member whose cluster an operator configures.
-pub(super) async fn configured(
-    (config, dialler): (&Config, &Dialler),
-    (directory, ports): (&DataDir, &Ports),
-) -> Result<Located, StartError> {
+pub(super) async fn configured(startup: &Startup<'_>) -> Result<Located, StartError> {
+    let Startup { config, dialler, directory, ports, .. } = *startup;
     record_initial_names(config);
     if let Some(files) = import::convert(config, directory, ports).await? {
         return Ok((files, Bootstrap::default()));
@@ -43,10 +40,11 @@ pub(super) async fn configured(
 
 /// Locates a self-managed member. `restart` is why the previous instance has stopped.
 pub(super) async fn self_managed(
-    (config, dialler): (&Config, &Dialler),
-    (directory, ports): (&DataDir, &Ports),
-    (participant, restart): (&Participant, Option<Restart>),
+    startup: &Startup<'_>,
+    participant: &Participant,
+    restart: Option<Restart>,
 ) -> Result<Located, StartError> {
+    let Startup { config, dialler, directory, ports, .. } = *startup;
     let settings = config.self_managed.as_ref().expect("a participant has its settings");
     participant.reject_force("the member has just started; run the command again");
     let must_set_aside = match restart {

@@ -118,9 +118,9 @@ impl Ports {
         let bounds = ports.bounds(connections);
         #[cfg(feature = "console")]
         let ports = {
-            let target = (&ports.backend, &ports.gate);
+            let Self { backend, gate, stopper, .. } = &ports;
             let console_thread =
-                crate::console::start(config, console, target, &bounds, &ports.stopper)?;
+                crate::console::start(config, console, backend, gate, &bounds, stopper)?;
             Self { console_thread, ..ports }
         };
         ports.serve_metrics(metrics);
@@ -264,23 +264,19 @@ impl Ports {
 
     /// Serves a client listener on the I/O threads.
     fn serve_clients(&self, listener: Listener, offer: Offer, bounds: Bounds) {
-        let (access, gate) = (Access::of(&self.config), self.gate.clone());
+        let router = self.router(offer, Access::of(&self.config), self.gate.clone());
         let place = self.workers.clone().map_or(Place::Here, Place::Workers);
-        self.serve_with(listener, offer, (access, gate), bounds, place);
+        self.serve_with(listener, router, bounds, place);
     }
 
-    fn serve_with(
-        &self,
-        listener: Listener,
-        offer: Offer,
-        (access, gate): (Access, Gate),
-        bounds: Bounds,
-        place: Place,
-    ) {
+    fn router(&self, offer: Offer, access: Access, gate: Gate) -> Router {
         let (access, backend) = (Arc::new(access), Arc::clone(&self.backend));
         let gateway = self.config.json_gateway.then(|| Arc::new(Gateway::new()));
         let has_v2 = self.config.enable_v2;
-        let router = Router { offer, access, backend, gate, gateway, has_v2 };
+        Router { offer, access, backend, gate, gateway, has_v2 }
+    }
+
+    fn serve_with(&self, listener: Listener, router: Router, bounds: Bounds, place: Place) {
         let plain = ClientPort { router, settings: Arc::new(self.http2_settings()) };
         let secure = plain.with_tls();
         let serve = move |stream: Connection, account, stopping| {
@@ -323,8 +319,8 @@ impl Ports {
         for listener in listeners {
             let open = Gate::default();
             open.open();
-            let access = (Access::default(), open);
-            self.serve_with(listener, Offer::Monitoring, access, bounds.clone(), Place::Here);
+            let router = self.router(Offer::Monitoring, Access::default(), open);
+            self.serve_with(listener, router, bounds.clone(), Place::Here);
         }
     }
 }

@@ -46,7 +46,7 @@ impl Supervisor {
             let (disk, mut config) = (Arc::clone(&self.disk), self.config.clone());
             let forced = participant.filter(|_| matches!(restart, Some(Restart::Forced)));
             config.force_new_cluster |= forced.is_some();
-            let outcome = ServerInstance::start(disk, config, (participant, restart)).await;
+            let outcome = ServerInstance::start(disk, config, participant, restart).await;
             if let Some(participant) = forced {
                 let error = outcome.as_ref().err().map(|error| causes(error));
                 participant.respond_to_force(error.as_deref().map_or(Ok(()), Err));

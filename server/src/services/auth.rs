@@ -45,7 +45,8 @@ impl AuthService {
     /// Proposes a change and records it in the audit log under `method` and `subject`.
     async fn change(
         &self,
-        (method, subject): (&'static str, &str),
+        method: &'static str,
+        subject: &str,
         caller: &Caller,
         change: Change,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
@@ -114,7 +115,7 @@ impl AuthService {
             Some(tokens) => tokens.initial_secret().await,
             None => Secret::default(),
         };
-        self.change(("AuthEnable", ""), caller, Change::Enable { secret }).await
+        self.change("AuthEnable", "", caller, Change::Enable { secret }).await
     }
 
     pub(crate) async fn auth_disable(
@@ -126,7 +127,7 @@ impl AuthService {
             self.context.check_admin(&caller, call.method.name)?;
             return Err(Status::new(Code::FailedPrecondition, root_password::STAYS_ENABLED));
         }
-        let header = self.change(("AuthDisable", ""), &caller, Change::Disable).await?;
+        let header = self.change("AuthDisable", "", &caller, Change::Disable).await?;
         Ok(pb::AuthDisableResponse { header })
     }
 
@@ -182,7 +183,7 @@ impl AuthService {
             false => self.hash(&call.account, &password).await?,
         };
         let add = Change::AddUser { name: name.clone(), hash, no_password };
-        let header = self.change(("UserAdd", &name), &caller, add).await?;
+        let header = self.change("UserAdd", &name, &caller, add).await?;
         Ok(pb::AuthUserAddResponse { header })
     }
 
@@ -216,7 +217,7 @@ impl AuthService {
         let caller = self.context.admit(&call)?;
         let name = call.message.name;
         let delete = Change::DeleteUser { name: name.clone() };
-        let header = self.change(("UserDelete", &name), &caller, delete).await?;
+        let header = self.change("UserDelete", &name, &caller, delete).await?;
         Ok(pb::AuthUserDeleteResponse { header })
     }
 
@@ -231,7 +232,7 @@ impl AuthService {
             false => self.hash(&call.account, &password).await?,
         };
         let set = Change::SetPassword { name: name.clone(), hash };
-        let header = self.change(("UserChangePassword", &name), &caller, set).await?;
+        let header = self.change("UserChangePassword", &name, &caller, set).await?;
         Ok(pb::AuthUserChangePasswordResponse { header })
     }
 
@@ -243,7 +244,7 @@ impl AuthService {
         let pb::AuthUserGrantRoleRequest { user, role } = call.message;
         let subject = format!("{user}: {role}");
         let grant = Change::GrantRole { user, role };
-        let header = self.change(("UserGrantRole", &subject), &caller, grant).await?;
+        let header = self.change("UserGrantRole", &subject, &caller, grant).await?;
         Ok(pb::AuthUserGrantRoleResponse { header })
     }
 
@@ -255,7 +256,7 @@ impl AuthService {
         let pb::AuthUserRevokeRoleRequest { name: user, role } = call.message;
         let subject = format!("{user}: {role}");
         let revoke = Change::RevokeRole { user, role };
-        let header = self.change(("UserRevokeRole", &subject), &caller, revoke).await?;
+        let header = self.change("UserRevokeRole", &subject, &caller, revoke).await?;
         Ok(pb::AuthUserRevokeRoleResponse { header })
     }
 
@@ -266,7 +267,7 @@ impl AuthService {
         let caller = self.context.admit(&call)?;
         let name = call.message.name;
         let add = Change::AddRole { name: name.clone() };
-        let header = self.change(("RoleAdd", &name), &caller, add).await?;
+        let header = self.change("RoleAdd", &name, &caller, add).await?;
         Ok(pb::AuthRoleAddResponse { header })
     }
 
@@ -304,7 +305,7 @@ impl AuthService {
         let caller = self.context.admit(&call)?;
         let name = call.message.role;
         let delete = Change::DeleteRole { name: name.clone() };
-        let header = self.change(("RoleDelete", &name), &caller, delete).await?;
+        let header = self.change("RoleDelete", &name, &caller, delete).await?;
         Ok(pb::AuthRoleDeleteResponse { header })
     }
 
@@ -319,7 +320,7 @@ impl AuthService {
         let keys = permission_subject(&role, &permission.key, &permission.range_end);
         let subject = format!("{keys} {access}");
         let grant = Change::Grant { role, permission };
-        let header = self.change(("RoleGrantPermission", &subject), &caller, grant).await?;
+        let header = self.change("RoleGrantPermission", &subject, &caller, grant).await?;
         Ok(pb::AuthRoleGrantPermissionResponse { header })
     }
 
@@ -331,7 +332,7 @@ impl AuthService {
         let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = call.message;
         let subject = permission_subject(&role, &key, &range_end);
         let revoke = Change::Revoke { role, key, range_end };
-        let header = self.change(("RoleRevokePermission", &subject), &caller, revoke).await?;
+        let header = self.change("RoleRevokePermission", &subject, &caller, revoke).await?;
         Ok(pb::AuthRoleRevokePermissionResponse { header })
     }
 }

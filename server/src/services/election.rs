@@ -40,8 +40,8 @@ impl ElectionService {
     ) -> Result<pb::CampaignResponse, Status> {
         self.queues.context.admit(&call)?;
         let pb::CampaignRequest { name, lease, value } = &call.message;
-        let entry = (&name[..], *lease, Some(value.clone()));
-        let (place, _) = self.queues.wait(&call, entry, EtcdError::ElectionNotLeader).await?;
+        let (value, lost) = (Some(value.clone()), EtcdError::ElectionNotLeader);
+        let (place, _) = self.queues.wait(&call, name, *lease, value, lost).await?;
         let (key, rev, lease) = (place.key().clone(), place.revision(), place.lease());
         let header = Some(place.entered());
         place.keep();

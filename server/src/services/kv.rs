@@ -148,7 +148,7 @@ impl KvService {
                     break 'done done;
                 }
             }
-            Box::pin(self.read(query.clone(), account)).await
+            Box::pin(self.read(caller.clone(), range.clone(), account)).await
         };
         self.context.member.durations().ranged(done.is_ok(), started.elapsed());
         done
@@ -156,7 +156,8 @@ impl KvService {
 
     async fn read(
         &self,
-        (caller, range): (CallerIdentity, Range),
+        caller: CallerIdentity,
+        range: Range,
         account: &Account,
     ) -> Result<(RangeResponse, Option<RemainingRecords>), Status> {
         let (context, owned_account) = (self.context.clone(), account.clone());
@@ -301,7 +302,7 @@ impl KvService {
         self.context.member.counters().ranges.add(1);
         let term = self.context.member.status().term;
         let header = self.context.header.at(done.revision.0, term);
-        large_response::ranged((&self.context.member, &account), header, done, rest)
+        large_response::ranged(&self.context.member, &account, header, done, rest)
     }
 
     pub(crate) async fn range_stream(
@@ -316,7 +317,7 @@ impl KvService {
         }
         // One authorization covers all chunks, because they are read at the same revision.
         let pass = self.context.authorize(&caller, "RangeStream", &range)?;
-        Ok(range_stream::start(&self.context, (range, pass), leader_loss, call.account))
+        Ok(range_stream::start(&self.context, range, pass, leader_loss, call.account))
     }
 
     // The write handlers confine the request to an inner scope. Everything in scope at an `await`

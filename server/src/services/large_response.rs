@@ -65,7 +65,8 @@ pub(super) fn shrink_to_fit(mut chunk: Vec<u8>) -> Bytes {
 ///
 /// The client's memory budget cannot cover the next chunk.
 pub(super) fn ranged(
-    (member, account): (&Handle, &Account),
+    member: &Handle,
+    account: &Account,
     header: Option<pb::ResponseHeader>,
     mut done: RangeResponse,
     rest: Option<RemainingRecords>,

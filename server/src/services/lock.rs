@@ -29,8 +29,8 @@ impl LockService {
     ) -> Result<pb::LockResponse, Status> {
         self.queues.context.admit(&call)?;
         let pb::LockRequest { name, lease } = &call.message;
-        let entry = (&name[..], *lease, None);
-        let (place, header) = self.queues.wait(&call, entry, EtcdError::SessionExpired).await?;
+        let lost = EtcdError::SessionExpired;
+        let (place, header) = self.queues.wait(&call, name, *lease, None, lost).await?;
         let key = place.key().clone();
         place.keep();
         Ok(pb::LockResponse { header: Some(header), key })

@@ -50,12 +50,13 @@ pub(super) fn check(range: &Range) -> Result<(), Status> {
 /// Serves a validated request in a separate task.
 pub(super) fn start(
     context: &ServiceContext,
-    (range, pass): (Range, Pass),
+    range: Range,
+    pass: Pass,
     leader_loss: LeaderLoss,
     account: Account,
 ) -> ReceiverStream<Chunk> {
     let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    let reader = Reader::new(context.member.clone(), context.header, (range, pass), account);
+    let reader = Reader::new(context.member.clone(), context.header, range, pass, account);
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -87,12 +88,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(
-        handle: Handle,
-        header: Header,
-        (mut range, pass): (Range, Pass),
-        account: Account,
-    ) -> Self {
+    fn new(handle: Handle, header: Header, mut range: Range, pass: Pass, account: Account) -> Self {
         range.sort_order = SortOrder::None;
         range.sort_target = SortTarget::Key;
         let remaining = (range.limit > 0).then_some(range.limit);

@@ -87,7 +87,9 @@ impl WaitQueues {
     pub(super) async fn wait<T>(
         &self,
         call: &Call<T>,
-        (name, lease, value): (&[u8], i64, Option<Bytes>),
+        name: &[u8],
+        lease: i64,
+        value: Option<Bytes>,
         lost: EtcdError,
     ) -> Result<(Place<InternalChannel>, ResponseHeader), Status> {
         let client = self.client(call, Access::Queue, name)?;

@@ -82,12 +82,12 @@ impl Network {
         if !self.reaches(from, to) || chance.permille(self.conditions.loss) {
             return [None, None];
         }
-        let first = self.arrival(chance, now, (from, to));
+        let first = self.arrival(chance, now, from, to);
         let repeated = chance.permille(self.conditions.repeats);
         [Some(first), repeated.then(|| now + self.delay(chance) * 4)]
     }
 
-    fn arrival(&mut self, chance: &mut Chance, now: Time, (from, to): (usize, usize)) -> Time {
+    fn arrival(&mut self, chance: &mut Chance, now: Time, from: usize, to: usize) -> Time {
         let time = now + self.delay(chance);
         if !self.conditions.in_order {
             return time;

@@ -94,7 +94,7 @@ impl Undo {
             };
             let plan = self.plan(out, &mut *source, live.reopen()?, goal)?;
             let resume = self.resume_command(&globals, revision, plan.summary.revision);
-            undo_output::plan(out, &plan.summary, self.show, (&source.name(), revision))?;
+            undo_output::plan(out, &plan.summary, self.show, &source.name(), revision)?;
             if !self.dry_run && !self.yes && plan.summary.writes() > 0 {
                 confirm(plan.summary.writes())?;
             }

@@ -49,7 +49,8 @@ pub(super) fn plan(
     out: &mut Output,
     summary: &Summary,
     shown: u64,
-    (source, revision): (&str, i64),
+    source: &str,
+    revision: i64,
 ) -> Outcome {
     if out.format == Format::Json {
         let counts = summary.counts.iter();

@@ -173,7 +173,7 @@ impl Oracle {
         let decoded = revd_replica::DecodedEntry::decode(data)
             .map_err(|error| Violation(format!("commits {at}, unreadable: {error}")))?;
         let caller = Caller::from(&decoded.author);
-        self.execute(at, decoded.request, (&decoded.command, &caller), now)
+        self.execute(at, decoded.request, &decoded.command, &caller, now)
     }
 
     /// Checks the bootstrap entry, which a new member receives like any other entry.
@@ -190,7 +190,8 @@ impl Oracle {
         &mut self,
         at: Position,
         request: RequestId,
-        (command, caller): (&RaftCommand, &Caller),
+        command: &RaftCommand,
+        caller: &Caller,
         now: Time,
     ) -> Checked {
         self.check_expiry(command, at.term.0, now)?;
@@ -327,7 +328,8 @@ impl Oracle {
     pub(crate) fn authorized(
         &self,
         index: u64,
-        (caller, range): (&Caller, &Range),
+        caller: &Caller,
+        range: &Range,
         decision: Result<(), auth::Refused>,
     ) -> Checked {
         let expected = self.users.after(index).authorize_read(caller, range);
@@ -342,10 +344,11 @@ impl Oracle {
     /// Checks that a read's result may be returned to the caller. The caller must have had
     /// permission at some point while `revision` was the newest, and must still have it after entry
     /// `index`, the last one that the member has applied.
-    pub(crate) fn told(
+    pub(crate) fn may_return(
         &self,
         index: u64,
-        (caller, range): (&Caller, &Range),
+        caller: &Caller,
+        range: &Range,
         revision: i64,
     ) -> Checked {
         let may_read = |users: &Users| users.authorize_read(caller, range).is_ok();

@@ -145,7 +145,7 @@ impl Layout {
         }
         self.write_etcd_notice()?;
         for (dir, aside) in self.etcd_wal_dirs()? {
-            files::move_files(&*self.disk, (&dir, &aside), is_etcd_wal)?;
+            files::move_files(&*self.disk, &dir, &aside, is_etcd_wal)?;
         }
         self.unblock_etcd()
     }
@@ -154,7 +154,7 @@ impl Layout {
     /// directories remain.
     pub(super) fn move_etcd_back(&self) -> Result<(), Error> {
         for (dir, aside) in self.etcd_wal_dirs()? {
-            files::move_files(&*self.disk, (&aside, &dir), is_etcd_wal)?;
+            files::move_files(&*self.disk, &aside, &dir, is_etcd_wal)?;
         }
         if self.has_etcd_aside()? {
             self.block_etcd()?;

@@ -120,7 +120,8 @@ pub(super) fn move_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), E
 /// Moves the files in `from` whose names are selected into `to`, which is created if needed.
 pub(super) fn move_files(
     disk: &dyn Disk,
-    (from, to): (&Path, &Path),
+    from: &Path,
+    to: &Path,
     is_selected: impl Fn(&str) -> bool,
 ) -> Result<(), Error> {
     for name in list(disk, from)? {
@@ -143,7 +144,7 @@ pub(super) fn move_dir(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Er
             renamed => return renamed,
         }
     }
-    move_files(disk, (from, to), |_| true)?;
+    move_files(disk, from, to, |_| true)?;
     remove_if_empty(disk, from)
 }
 

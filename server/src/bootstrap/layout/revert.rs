@@ -73,7 +73,7 @@ impl Layout {
         // finds that directory free.
         let (log, moving) = (staging.join(WAL), staging.join(MOVING_WAL));
         if let Some(target) = disk.link_target(&log)? {
-            files::move_files(disk, (&target, &moving), |name| !is_etcd_wal(name))?;
+            files::move_files(disk, &target, &moving, |name| !is_etcd_wal(name))?;
             files::remove(disk, &log)?;
         }
         files::move_dir(disk, &moving, &log)?;

@@ -36,7 +36,7 @@ impl Layout {
         let (disk, aside, import) = (&*self.disk, self.member(SET_ASIDE), self.member(IMPORT));
         let clear = || {
             if disk.link_target(&aside.join(WAL))?.is_some() {
-                files::move_files(disk, (&aside.join(WAL), &aside.join(MOVED_WAL)), |_| true)?;
+                files::move_files(disk, &aside.join(WAL), &aside.join(MOVED_WAL), |_| true)?;
                 files::remove(disk, &aside.join(WAL))?;
             }
             for name in files::list(disk, &import.join(WAL))? {

@@ -58,6 +58,6 @@ impl AuthService {
             }
             Some(_) => return self.enable(&Caller::Internal).await.map(|_| false),
         };
-        self.change((method, ROOT), &Caller::Internal, change).await.map(|_| false)
+        self.change(method, ROOT, &Caller::Internal, change).await.map(|_| false)
     }
 }

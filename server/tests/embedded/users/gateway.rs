@@ -57,7 +57,8 @@ fn open_body() -> (mpsc::Sender<&'static str>, Body) {
 async fn send(
     address: SocketAddr,
     is_http2: bool,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     headers: Headers<'_>,
     body: Body,
 ) -> Response<Incoming> {
@@ -88,7 +89,7 @@ async fn text(response: Response<Incoming>) -> String {
 /// Posts JSON, and returns the status and the response body.
 async fn post(address: SocketAddr, path: &str, headers: Headers<'_>, body: &str) -> (u16, Value) {
     let body = full_body(body.to_owned());
-    let response = send(address, false, ("POST", path), headers, body).await;
+    let response = send(address, false, "POST", path, headers, body).await;
     let status = response.status().as_u16();
     let text = text(response).await;
     (status, serde_json::from_str(&text).unwrap_or(Value::String(text)))
@@ -123,7 +124,7 @@ async fn responses_and_errors_match_etcd() {
         ("POST", "/v3/kv/put/", put, 404, error_json(5, "Not Found")),
         ("POST", "/v3/KV/put", put, 404, error_json(5, "Not Found")),
     ] {
-        let response = send(address, false, (method, path), &[], full_body(body)).await;
+        let response = send(address, false, method, path, &[], full_body(body)).await;
         assert_eq!(response.status().as_u16(), status);
         assert_eq!(response.headers()["content-type"], "application/json");
         assert_eq!(serde_json::from_str::<Value>(&text(response).await).unwrap(), expected);
@@ -132,17 +133,17 @@ async fn responses_and_errors_match_etcd() {
     assert_eq!((status, &response["code"]), (400, &json!(3)), "{response}");
     for is_http2 in [false, true] {
         let (at_once, body) = ([("grpc-timeout", "0m")], full_body(r#"{"key":"YQ"}"#));
-        let late = send(address, is_http2, ("POST", "/v3/kv/range"), &at_once, body).await;
+        let late = send(address, is_http2, "POST", "/v3/kv/range", &at_once, body).await;
         assert_eq!(late.status().as_u16(), 504);
         assert!(text(late).await.contains("context deadline exceeded"));
     }
     let wrong = post(address, "/v3/kv/range", &[("grpc-timeout", "5x")], "").await;
     assert_eq!(wrong, (400, error_json(3, "invalid grpc-timeout: 5x")));
-    let options = send(address, false, ("OPTIONS", "/v3/nope"), &[], full_body("")).await;
+    let options = send(address, false, "OPTIONS", "/v3/nope", &[], full_body("")).await;
     assert_eq!((options.status().as_u16(), text(options).await), (200, String::new()));
     // The gateway also serves HTTP/2 requests that are not gRPC.
     let response =
-        send(address, true, ("POST", "/v3/kv/range"), &[], full_body(r#"{"key":"YQ"}"#)).await;
+        send(address, true, "POST", "/v3/kv/range", &[], full_body(r#"{"key":"YQ"}"#)).await;
     assert!(text(response).await.contains(r#""value":"Yg==""#));
     world.server.stop().await;
 }
@@ -158,7 +159,7 @@ async fn oversized_requests_are_rejected() {
     assert_eq!(post(address, "/v3/kv/put", &[], &value(110_000)).await, (400, too_large));
     for (is_http2, length) in [(false, 700_000), (false, 6_000_000), (true, 6_000_000)] {
         let body = full_body(value(length));
-        let response = send(address, is_http2, ("POST", "/v3/kv/put"), &[], body).await;
+        let response = send(address, is_http2, "POST", "/v3/kv/put", &[], body).await;
         assert_eq!(response.status().as_u16(), 429);
         assert!(text(response).await.starts_with("{\"code\":8,"));
     }
@@ -175,7 +176,7 @@ async fn a_range_larger_than_one_chunk_is_valid_json() {
     }
     let all = r#"{"key":"AA==","range_end":"AA=="}"#;
     for is_http2 in [false, true] {
-        let response = send(address, is_http2, ("POST", "/v3/kv/range"), &[], full_body(all)).await;
+        let response = send(address, is_http2, "POST", "/v3/kv/range", &[], full_body(all)).await;
         let response: Value = serde_json::from_str(&text(response).await).unwrap();
         let kvs = response["kvs"].as_array().unwrap();
         assert_eq!((&response["count"], kvs.len()), (&json!("5"), 5));
@@ -188,7 +189,7 @@ async fn a_range_larger_than_one_chunk_is_valid_json() {
 async fn a_watch_sends_one_chunk_per_message_until_disconnect() {
     let (world, address) = start_server(|_| {}).await;
     let watchers = async || {
-        let metrics = send(address, false, ("GET", "/metrics"), &[], full_body("")).await;
+        let metrics = send(address, false, "GET", "/metrics", &[], full_body("")).await;
         let metrics = text(metrics).await;
         let line =
             metrics.lines().find(|line| line.starts_with("etcd_debugging_mvcc_watcher_total"));
@@ -198,7 +199,7 @@ async fn a_watch_sends_one_chunk_per_message_until_disconnect() {
         // The second request arrives later, split across two chunks.
         let (pieces, body) = open_body();
         pieces.send(r#"{"create_request":{"key":"YQ=="}}"#).await.unwrap();
-        let mut watch = send(address, is_http2, ("POST", "/v3/watch"), &[], body).await;
+        let mut watch = send(address, is_http2, "POST", "/v3/watch", &[], body).await;
         assert_eq!(line(&mut watch).await["result"]["created"], true);
         pieces.send(r#" {"create_request":{"ke"#).await.unwrap();
         pieces.send(r#"y":"Yg==","watch_id":"7"}}"#).await.unwrap();
@@ -231,8 +232,8 @@ async fn the_last_request_ends_a_stream_of_renewals() {
     let id = granted["ID"].as_str().unwrap();
     let body = format!("{{\"ID\":\"{id}\"}}{{\"ID\":{id}}}\n{{\"ID\":5}}");
     for is_http2 in [false, true] {
-        let path = ("POST", "/v3/lease/keepalive");
-        let mut response = send(address, is_http2, path, &[], full_body(body.clone())).await;
+        let (path, body) = ("/v3/lease/keepalive", full_body(body.clone()));
+        let mut response = send(address, is_http2, "POST", path, &[], body).await;
         assert_eq!(line(&mut response).await["result"]["TTL"], "60");
         assert_eq!(line(&mut response).await["result"]["TTL"], "60");
         assert_eq!(
@@ -257,13 +258,13 @@ async fn a_stop_does_not_wait_for_watches() {
     for is_http2 in [false, true] {
         let (pieces, body) = open_body();
         pieces.send(r#"{"create_request":{"key":"YQ=="}}"#).await.unwrap();
-        let mut watch = send(address, is_http2, ("POST", "/v3/watch"), &[], body).await;
+        let mut watch = send(address, is_http2, "POST", "/v3/watch", &[], body).await;
         line(&mut watch).await;
         streams.push((pieces, watch));
     }
     // A watch call that has not sent its request yet.
     let (_pieces, body) = open_body();
-    let waits = tokio::spawn(send(address, false, ("POST", "/v3/watch"), &[], body));
+    let waits = tokio::spawn(send(address, false, "POST", "/v3/watch", &[], body));
     let limit = revd_server::Config::default().request_timeout();
     let stopped = tokio::time::timeout(limit / 2, world.server.stop()).await;
     assert!(stopped.is_ok(), "the server waits for a watch");
@@ -292,7 +293,8 @@ async fn tokens_come_by_header_sub_protocol_or_cookie() {
     let response = send(
         address,
         false,
-        ("POST", "/v3/auth/user/list"),
+        "POST",
+        "/v3/auth/user/list",
         &[("authorization", "x")],
         full_body(""),
     )
