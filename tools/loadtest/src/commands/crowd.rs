@@ -93,9 +93,9 @@ async fn measure(binary: &Path, arguments: &Arguments) -> Result<Vec<Figure>, St
     for _ in 0..arguments.starts {
         crowd.working.set(0);
         crowd.told.set(0);
-        server.kill()?;
+        server.kill();
         let start = Instant::now();
-        server.restart()?;
+        server.launch()?;
         crowd.reach(&crowd.working, arguments.clients).await?;
         figures.extend([
             Figure::median("from SIGKILL to full recovery, ms", milliseconds(start.elapsed())),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use revd_loadtest::client::Connection;
 use revd_loadtest::interrupt::block_on;
-use revd_loadtest::servers::process::{MemberConfig, Server, isolated_command};
+use revd_loadtest::servers::process::Server;
 use revd_loadtest::workloads::fill;
 use revd_loadtest::workloads::keys::PacedPuts;
 use revd_measure::comparison::{Comparison, Figure};
@@ -57,12 +57,9 @@ async fn migrate(arguments: &Arguments) -> Result<(), String> {
     let (length, mut table) = (Duration::from_secs(*seconds), Comparison::default());
     for round in 1..=*rounds {
         table.add(0, &measure(PHASES[0], &etcd, &connections, |took| Ok(took > length)).await?);
-        let dir = tempfile::tempdir_in(revd_dir.as_ref().unwrap_or(&sides.dir));
-        let dir = dir.map_err(|error| format!("cannot create a directory: {error}"))?;
-        let flags = vec![format!("--follow={}", etcd.address)];
-        let config = MemberConfig { flags, ..MemberConfig::new("m0", dir.path())? };
-        let mut follower = config.start(revd, &config.cluster_entry(), "new")?;
-        follower.wait_until_listening()?;
+        let mut follower = Server::new(revd, revd_dir.as_ref().unwrap_or(&sides.dir))?;
+        follower.member.flags.push(format!("--follow={}", etcd.address));
+        follower.launch()?;
         let mut copy = command(revd, "follow-status", &follower);
         let copy = copy.arg("--wait").stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let mut copy = copy.map_err(|error| error.to_string())?;
@@ -83,7 +80,7 @@ async fn migrate(arguments: &Arguments) -> Result<(), String> {
 }
 
 fn command(revd: &Path, name: &str, server: &Server) -> Command {
-    let mut command = isolated_command(revd);
+    let mut command = revd_launcher::command(revd);
     command.args([name, "--endpoints", &server.address]);
     command
 }

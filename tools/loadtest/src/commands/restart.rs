@@ -47,9 +47,9 @@ async fn measure(program: &Path, arguments: &Arguments) -> Result<Vec<Figure>, S
     tokio::time::sleep(Duration::from_secs(3)).await;
     let mut figures = vec![mebibytes("RssAnon after loading", server.anonymous_memory()?)];
     for _ in 0..arguments.starts {
-        server.kill()?;
+        server.kill();
         let start = Instant::now();
-        server.restart()?;
+        server.launch()?;
         first_put(&server.address).await?;
         figures.push(Figure::median("restart to first put, ms", milliseconds(start.elapsed())));
     }

@@ -39,14 +39,18 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let files = tempfile::tempdir().map_err(|e| e.to_string())?;
-    let certificate = certify(files.path()).map_err(|e| e.to_string())?;
+    let (certificate, key) = certify(files.path()).map_err(|e| e.to_string())?;
     let (dir, duration) = (&arguments.sides.dir, Duration::from_secs(arguments.seconds));
     arguments.sides.compare(arguments.rounds, |program| {
         let plain = Server::start(program, dir)?;
         let mut figures = puts_and_gets("plain", &plain, &plain.address, duration)?;
         drop(plain);
-        let server = Server::start_with(program, dir, Some(certificate.clone()))?;
-        let address = format!("https://{}", server.address);
+        let mut server = Server::new(program, dir)?;
+        server.member.client_scheme = "https";
+        server.member.flags.push(format!("--cert-file={}", certificate.display()));
+        server.member.flags.push(format!("--key-file={}", key.display()));
+        server.launch()?;
+        let address = server.member.client_url();
         figures.extend(puts_and_gets("TLS", &server, &address, duration)?);
 
         let get = |_| pb::RangeRequest { key: "a".into(), ..Default::default() };

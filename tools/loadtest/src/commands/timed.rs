@@ -4,13 +4,12 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 
-use revd_loadtest::servers::process::isolated_command;
 use revd_measure::comparison::Figure;
 
 /// Runs a tool with its output discarded. Returns its wall time, which includes the start of
 /// `time`, and its peak resident memory.
 pub(crate) fn run(tool: &Path, words: &[&str]) -> Result<[Figure; 2], String> {
-    let mut command = isolated_command(Path::new("time"));
+    let mut command = revd_launcher::command("time");
     command.arg("--format=%M").arg(tool).args(words).stdout(Stdio::null());
     let start = Instant::now();
     let output = command.output().map_err(|e| format!("cannot start GNU time: {e}"))?;

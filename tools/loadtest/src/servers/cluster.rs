@@ -1,18 +1,19 @@
 //! Runs a cluster of revd or etcd processes on loopback, whose members can be killed, frozen and
 //! added.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use prost::Message;
 use revd_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, PutRequest, StatusRequest, StatusResponse,
 };
+use revd_launcher::{Member, Process};
 use rustix::process::Signal;
 
 use crate::client::Connection;
 use crate::interrupt::{self, block_on};
-use crate::servers::process::{MemberConfig, Server};
+use crate::servers::process::{self, configure, wait_until_listening};
 
 /// The timeout for all members to agree on a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,10 +26,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A running cluster. Dropping it kills its members.
 pub struct Cluster {
-    binary: PathBuf,
-    configs: Vec<MemberConfig>,
-    members: Vec<Server>,
-    initial_cluster: String,
+    servers: revd_launcher::Cluster,
+    addresses: Vec<String>,
     dir: tempfile::TempDir,
 }
 
@@ -51,30 +50,24 @@ impl Cluster {
         size: usize,
         flags: &[String],
     ) -> Result<Self, String> {
-        let dir =
-            tempfile::tempdir_in(base).map_err(|e| format!("cannot create a directory: {e}"))?;
-        let mut configs: Vec<MemberConfig> = (0..size)
-            .map(|n| MemberConfig::new(&format!("m{n}"), dir.path()))
-            .collect::<Result<_, _>>()?;
-        configs.iter_mut().for_each(|config| config.flags = flags.to_vec());
-        let initial_cluster: Vec<String> =
-            configs.iter().map(MemberConfig::cluster_entry).collect();
-        let initial_cluster = initial_cluster.join(",");
-        let members = configs
-            .iter()
-            .map(|config| config.start(binary, &initial_cluster, "new"))
-            .collect::<Result<_, _>>()?;
-        let mut cluster =
-            Self { binary: binary.to_owned(), configs, members, initial_cluster, dir };
+        let dir = process::data_base(base)?;
+        let mut servers = revd_launcher::Cluster::new(binary, &process::log_base(), size)?;
+        for member in &mut servers.members {
+            configure(member, &dir);
+            member.flags.extend_from_slice(flags);
+        }
+        servers.start_rest()?;
         // A member that rejects a flag exits, which is noticed here without a timeout.
-        cluster.members.iter_mut().try_for_each(Server::wait_until_listening)?;
+        servers.members.iter_mut().try_for_each(wait_until_listening)?;
+        let addresses = servers.members.iter().map(Member::client_address).collect();
+        let cluster = Self { servers, addresses, dir };
         cluster.leader()?;
         Ok(cluster)
     }
 
     /// The client addresses of the members, in order.
     pub fn addresses(&self) -> Vec<&str> {
-        self.configs.iter().map(|config| config.address.as_str()).collect()
+        self.addresses.iter().map(String::as_str).collect()
     }
 
     /// The leader. Waits until all members agree on it.
@@ -86,7 +79,7 @@ impl Cluster {
         while start.elapsed() < ELECTION_TIMEOUT {
             interrupt::check()?;
             let known: Option<Vec<StatusResponse>> =
-                self.configs.iter().map(|config| block_on(status(&config.address)).ok()).collect();
+                self.addresses.iter().map(|address| block_on(status(address)).ok()).collect();
             if let Some(known) = known
                 && known.iter().all(|one| one.leader == known[0].leader)
                 && let Some(leader) = known.iter().position(|one| member_id(one) == one.leader)
@@ -95,7 +88,7 @@ impl Cluster {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        Err(format!("the members of {} elected no leader in 60 s", self.binary.display()))
+        Err(format!("the members of {} elected no leader in 60 s", self.servers.program.display()))
     }
 
     /// The highest Raft term of any member.
@@ -103,13 +96,17 @@ impl Cluster {
     /// # Errors
     /// If a member does not respond.
     pub fn term(&self) -> Result<u64, String> {
-        let mut statuses = self.configs.iter().map(|config| block_on(status(&config.address)));
+        let mut statuses = self.addresses.iter().map(|address| block_on(status(address)));
         statuses.try_fold(0, |term, status| Ok(status?.raft_term.max(term)))
     }
 
     /// The process ids of the members.
     pub fn processes(&self) -> Vec<u32> {
-        self.members.iter().map(Server::id).collect()
+        (0..self.addresses.len()).map(|n| self.process(n).id()).collect()
+    }
+
+    fn process(&self, n: usize) -> &Process {
+        self.servers.members[n].server.as_ref().expect("all members were started")
     }
 
     /// The anonymous resident memory (`RssAnon`) of each member, in bytes.
@@ -117,7 +114,7 @@ impl Cluster {
     /// # Errors
     /// If a member has exited.
     pub fn anonymous_memory(&self) -> Result<Vec<u64>, String> {
-        self.members.iter().map(Server::anonymous_memory).collect()
+        self.processes().into_iter().map(process::anonymous_memory).collect()
     }
 
     /// Measures a failover: sends a signal to the leader, and returns the time until another member
@@ -134,12 +131,12 @@ impl Cluster {
             .filter(|(n, _)| *n != leader)
             .map(|(_, a)| a)
             .collect();
-        let took = block_on(first_put_after(&others, || self.members[leader].signal(signal)))?;
+        let took = block_on(first_put_after(&others, || self.process(leader).signal(signal)))?;
         if signal == Signal::STOP {
-            self.members[leader].signal(Signal::CONT)?;
+            self.process(leader).signal(Signal::CONT)?;
         } else {
-            self.members[leader].kill()?;
-            self.members[leader].restart()?;
+            self.servers.start(leader, &[])?;
+            wait_until_listening(&mut self.servers.members[leader])?;
         }
         Ok(took)
     }
@@ -149,18 +146,16 @@ impl Cluster {
     /// # Errors
     /// If the cluster rejects the member, or the member does not start.
     pub async fn join(&mut self) -> Result<&str, String> {
-        let config = MemberConfig::new(&format!("m{}", self.configs.len()), self.dir.path())?;
-        let request = MemberAddRequest {
-            peer_urls: vec![format!("http://{}", config.peer)],
-            ..MemberAddRequest::default()
-        };
+        let (n, mut member) = (self.addresses.len(), self.servers.next_member()?);
+        configure(&mut member, &self.dir);
+        let request = MemberAddRequest { peer_urls: vec![member.peer_url()], is_learner: false };
         let path = "/etcdserverpb.Cluster/MemberAdd";
-        let response: MemberAddResponse = call(&self.configs[0].address, path, &request).await?;
+        let response: MemberAddResponse = call(&self.addresses[0], path, &request).await?;
         assert!(response.member.is_some(), "the new member is named");
-        self.initial_cluster = format!("{},{}", self.initial_cluster, config.cluster_entry());
-        self.members.push(config.start(&self.binary, &self.initial_cluster, "existing")?);
-        self.configs.push(config);
-        Ok(&self.configs[self.configs.len() - 1].address)
+        self.addresses.push(member.client_address());
+        self.servers.members.push(member);
+        self.servers.start(n, &[])?;
+        Ok(&self.addresses[n])
     }
 }
 

@@ -1,169 +1,95 @@
 //! Starts, monitors and kills the revd or etcd processes under test. Each listens on loopback and
 //! has its own data directory.
 
-use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader};
-use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal};
+use revd_launcher::{Member, Process, command};
+use tempfile::TempDir;
 
 /// The timeout for a server to start listening.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The directory and the addresses of a member.
-#[derive(Clone, Debug)]
-pub struct MemberConfig {
-    /// The member's name in the cluster.
-    pub name: String,
-    /// The member's data directory.
-    pub data: PathBuf,
-    /// `host:port` for clients.
-    pub address: String,
-    /// `host:port` for other members.
-    pub peer: String,
-    /// The files of the certificate and key with which the member serves clients over TLS.
-    pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Further flags.
-    pub flags: Vec<String>,
+/// Where the servers' logs go: to memory if possible, so that they do not count as disk writes.
+pub(super) fn log_base() -> PathBuf {
+    Some(PathBuf::from("/dev/shm")).filter(|dir| dir.is_dir()).unwrap_or_else(std::env::temp_dir)
 }
 
-impl MemberConfig {
-    /// A new member with a directory below `dir`, and with ports that are free at this moment.
-    ///
-    /// # Errors
-    /// If loopback has no free port.
-    pub fn new(name: &str, dir: &Path) -> Result<Self, String> {
-        Ok(Self {
-            name: name.to_owned(),
-            data: dir.join(name),
-            address: format!("127.0.0.1:{}", free_port()?),
-            peer: format!("127.0.0.1:{}", free_port()?),
-            certificate: None,
-            flags: Vec::new(),
-        })
-    }
-
-    /// The member's entry for `--initial-cluster`.
-    pub fn cluster_entry(&self) -> String {
-        format!("{}=http://{}", self.name, self.peer)
-    }
-
-    /// Starts the member, with this `--initial-cluster`. Does not wait until it
-    /// listens.
-    ///
-    /// # Errors
-    /// If the member cannot be started.
-    pub fn start(
-        &self,
-        binary: &Path,
-        initial_cluster: &str,
-        state: &str,
-    ) -> Result<Server, String> {
-        let scheme = if self.certificate.is_some() { "https" } else { "http" };
-        let (client, peer) =
-            (format!("{scheme}://{}", self.address), format!("http://{}", self.peer));
-        let mut command = isolated_command(binary);
-        if let Some((certificate, key)) = &self.certificate {
-            command.arg("--cert-file").arg(certificate).arg("--key-file").arg(key);
-        }
-        command
-            .args(["--name", &self.name, "--data-dir"])
-            .arg(&self.data)
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", initial_cluster, "--initial-cluster-state", state])
-            .args(["--quota-backend-bytes", "8589934592"])
-            .args(&self.flags)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
-        let (child, last_line) = spawn(&mut command)?;
-        Ok(Server { command, child, last_line, address: self.address.clone(), _dir: None })
-    }
+/// A new directory for the data of members.
+pub(super) fn data_base(base: &Path) -> Result<TempDir, String> {
+    tempfile::tempdir_in(base)
+        .map_err(|e| format!("cannot create a directory in {}: {e}", base.display()))
 }
 
-/// A running server that accepts etcd's flags.
+/// Puts a member's data into `dir`, and raises its quota to 8 GiB.
+pub(super) fn configure(member: &mut Member, dir: &TempDir) {
+    member.data_dir = dir.path().join(&member.name);
+    member.flags.push("--quota-backend-bytes=8589934592".to_owned());
+}
+
+/// Waits until a member that was started accepts connections.
+pub(super) fn wait_until_listening(member: &mut Member) -> Result<(), String> {
+    let address = member.client_address();
+    let process = member.server.as_mut().expect("it was started");
+    process.wait_until_listening(&address, START_TIMEOUT, crate::interrupt::check)
+}
+
+/// A single-member cluster of revd or etcd. Dropping it kills the process and removes the data.
 pub struct Server {
-    /// The command line, which a restart uses again.
-    command: Command,
-    child: Child,
-    /// Reads the server's log, and returns its last line.
-    last_line: Option<JoinHandle<String>>,
+    program: PathBuf,
+    /// The configuration for the next launch, and the process.
+    pub member: Member,
     /// `host:port` for clients.
     pub address: String,
-    /// The server's directory, if it has one of its own. It is removed when the server is dropped.
-    _dir: Option<tempfile::TempDir>,
+    _dir: TempDir,
 }
 
 impl Server {
-    /// Starts a server with an empty directory below `base`, and waits until it listens.
+    /// Configures a server with an empty directory below `base`, without launching it.
     ///
     /// # Errors
-    /// If the server cannot be started, or does not listen in time.
-    pub fn start(binary: &Path, base: &Path) -> Result<Self, String> {
-        Self::start_with(binary, base, None)
+    /// If a directory cannot be created, or no port is free.
+    pub fn new(program: &Path, base: &Path) -> Result<Self, String> {
+        let (mut member, dir) = (Member::temporary("m0", &log_base())?, data_base(base)?);
+        configure(&mut member, &dir);
+        Ok(Self {
+            program: program.to_owned(),
+            address: member.client_address(),
+            member,
+            _dir: dir,
+        })
     }
 
-    /// As [`Server::start`], over TLS if there is a certificate with its key.
+    /// Configures and launches a server.
     ///
     /// # Errors
-    /// As [`Server::start`].
-    pub fn start_with(
-        binary: &Path,
-        base: &Path,
-        certificate: Option<(PathBuf, PathBuf)>,
-    ) -> Result<Self, String> {
-        let dir =
-            tempfile::tempdir_in(base).map_err(|e| format!("cannot create a directory: {e}"))?;
-        let config = MemberConfig { certificate, ..MemberConfig::new("m0", dir.path())? };
-        let mut server = config.start(binary, &config.cluster_entry(), "new")?;
-        server._dir = Some(dir);
-        server.wait_until_listening()?;
+    /// As [`Server::new`] and [`Server::launch`].
+    pub fn start(program: &Path, base: &Path) -> Result<Self, String> {
+        let mut server = Self::new(program, base)?;
+        server.launch()?;
         Ok(server)
     }
 
-    /// Kills the server.
+    /// Starts the process of a new or killed server, and waits until it listens.
     ///
     /// # Errors
-    /// If the system call fails.
-    pub fn kill(&mut self) -> Result<(), String> {
-        self.child.kill().and_then(|()| self.child.wait()).map_err(|e| e.to_string())?;
-        Ok(())
+    /// If the server cannot be started, exits, or does not listen in time.
+    pub fn launch(&mut self) -> Result<(), String> {
+        self.member.start(command(&self.program), &[])?;
+        wait_until_listening(&mut self.member)
     }
 
-    /// Restarts a killed server, and waits until it listens.
-    ///
-    /// # Errors
-    /// If the server cannot be started, or does not listen in time.
-    pub fn restart(&mut self) -> Result<(), String> {
-        (self.child, self.last_line) = spawn(&mut self.command)?;
-        self.wait_until_listening()
+    /// Kills the process, and waits for its exit.
+    pub fn kill(&mut self) {
+        self.member.server = None;
     }
 
-    /// Waits until the server accepts connections.
+    /// The process id.
     ///
-    /// # Errors
-    /// If the server exits or the wait times out.
-    pub fn wait_until_listening(&mut self) -> Result<(), String> {
-        let start = Instant::now();
-        while TcpStream::connect(&self.address).is_err() {
-            crate::interrupt::check()?;
-            let program = self.command.get_program().display();
-            if let Some(status) = self.child.try_wait().map_err(|e| e.to_string())? {
-                let line = self.last_line.take().and_then(|reader| reader.join().ok());
-                return Err(format!("{program} ended with {status}: {}", line.unwrap_or_default()));
-            }
-            if start.elapsed() > START_TIMEOUT {
-                return Err(format!("{program} does not listen after {START_TIMEOUT:?}"));
-            }
-            std::thread::sleep(Duration::from_micros(200));
-        }
-        Ok(())
+    /// # Panics
+    /// If the server has not been launched since it was configured or killed.
+    pub fn id(&self) -> u32 {
+        self.member.server.as_ref().map(Process::id).expect("the server was launched")
     }
 
     /// The CPU time of the server so far.
@@ -171,22 +97,7 @@ impl Server {
     /// # Errors
     /// If the process has exited.
     pub fn cpu_time(&self) -> Result<Duration, String> {
-        cpu_time(self.child.id())
-    }
-
-    /// The process id.
-    pub fn id(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Sends a signal to the server.
-    ///
-    /// # Errors
-    /// If the process has exited.
-    pub fn signal(&self, signal: Signal) -> Result<(), String> {
-        let gone = || format!("process {} is gone", self.child.id());
-        let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).ok_or_else(gone)?;
-        rustix::process::kill_process(id, signal).map_err(|e| format!("{}: {e}", gone()))
+        cpu_time(self.id())
     }
 
     /// The peak resident memory of the server, in bytes.
@@ -194,7 +105,7 @@ impl Server {
     /// # Errors
     /// If the process has exited.
     pub fn peak_memory(&self) -> Result<u64, String> {
-        memory(self.child.id(), "VmHWM:")
+        memory(self.id(), "VmHWM:")
     }
 
     /// The resident memory of the server in bytes, including mapped files.
@@ -202,7 +113,7 @@ impl Server {
     /// # Errors
     /// If the process has exited.
     pub fn resident_memory(&self) -> Result<u64, String> {
-        memory(self.child.id(), "VmRSS:")
+        memory(self.id(), "VmRSS:")
     }
 
     /// The resident memory of the server in bytes, without mapped files.
@@ -210,42 +121,7 @@ impl Server {
     /// # Errors
     /// If the process has exited.
     pub fn anonymous_memory(&self) -> Result<u64, String> {
-        anonymous_memory(self.child.id())
-    }
-}
-
-/// A command without the user's `ETCD_*` and `ETCDCTL_*` variables, which belong to another
-/// cluster.
-pub fn isolated_command(program: &Path) -> Command {
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if name.as_encoded_bytes().starts_with(b"ETCD") {
-            command.env_remove(name);
-        }
-    }
-    command
-}
-
-fn spawn(command: &mut Command) -> Result<(Child, Option<JoinHandle<String>>), String> {
-    let child = command.spawn();
-    let mut child = child.map_err(|e| format!("cannot start {:?}: {e}", command.get_program()))?;
-    let last_line = child.stderr.take().map(|log| {
-        let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
-        // A rejected flag is followed by the usage.
-        let is_usage = |line: &[u8]| {
-            [" ", "Usage", "For more"].iter().any(|it| line.starts_with(it.as_bytes()))
-        };
-        let lines = lines.filter(move |line| !line.is_empty() && !is_usage(line));
-        std::thread::spawn(|| String::from_utf8_lossy(&lines.last().unwrap_or_default()).into())
-    });
-    Ok((child, last_line))
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // The process may already have exited, which is harmless.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        anonymous_memory(self.id())
     }
 }
 
@@ -280,17 +156,4 @@ fn memory(process: u32, field: &str) -> Result<u64, String> {
     let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.and_then(|rest| rest.split_whitespace().next()).and_then(|n| n.parse().ok());
     kib.map(|kib: u64| kib * 1024).ok_or_else(|| format!("process {process} shows no {field}"))
-}
-
-/// A port on loopback that is free at this moment, and that no other member was given.
-fn free_port() -> Result<u16, String> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    for _ in 0..1_000 {
-        let address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let port = address.map_err(|e| format!("no free port: {e}"))?.port();
-        if GIVEN.lock().expect("no holder of the lock panics").insert(port) {
-            return Ok(port);
-        }
-    }
-    Err("no free port".to_owned())
 }

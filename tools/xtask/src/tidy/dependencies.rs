@@ -4,7 +4,7 @@ use super::Finding;
 use super::workspace::{Crate, Workspace};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
-const ALLOWED: [(&str, &[&str]); 26] = [
+const ALLOWED: [(&str, &[&str]); 27] = [
     ("disk", &[]),
     ("raft", &[]),
     ("api", &[]),
@@ -44,13 +44,14 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     ),
     // Other crates use these two only in tests.
     ("tools/requires", &[]),
-    ("tools/sim", &[]),
+    ("tools/sim", &["disk"]),
     // The load tests run the server only as a process.
-    ("tools/loadtest", &["api", "tools/measure"]),
+    ("tools/loadtest", &["api", "tools/launcher", "tools/measure"]),
     ("tools/loadtest/compat", &[]),
+    ("tools/launcher", &[]),
     ("tools/measure", &[]),
-    // xtask writes the descriptor set of the API.
-    ("tools/xtask", &["api"]),
+    // xtask writes the descriptor set of the API, and runs a local cluster.
+    ("tools/xtask", &["api", "tools/launcher"]),
 ];
 
 /// These crates may use everything, because no other crate uses them.

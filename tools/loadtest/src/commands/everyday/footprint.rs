@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use revd_loadtest::interrupt::{self, block_on};
-use revd_loadtest::servers::process::MemberConfig;
+use revd_loadtest::servers::process::Server;
 use revd_loadtest::servers::usage::{allocated_bytes, written_bytes};
 use revd_loadtest::workloads::keys::first_put;
 use revd_measure::comparison::{Comparison, Figure, alternating};
@@ -27,21 +27,16 @@ pub(crate) fn compare(arguments: &Arguments, options: &Options) -> Result<(), St
     let (programs, mut comparison) = (arguments.sides.programs()?, Comparison::default());
     let volume = volume(&arguments.sides.dir)?;
     for side in alternating(arguments.rounds, programs.len()) {
-        let dir = tempfile::tempdir_in(&arguments.sides.dir);
-        let dir = dir.map_err(|e| format!("cannot create a directory: {e}"))?;
-        let config = MemberConfig {
-            flags: arguments.flags(side).to_vec(),
-            ..MemberConfig::new("m0", dir.path())?
-        };
+        let mut server = Server::new(programs[side], &arguments.sides.dir)?;
+        server.member.flags.extend_from_slice(arguments.flags(side));
         let written = volume.written_bytes();
-        let (server, startup) = block_on(async {
+        let startup = block_on(async {
             let start = Instant::now();
-            let mut server = config.start(programs[side], &config.cluster_entry(), "new")?;
-            server.wait_until_listening()?;
-            first_put(&config.address).await?;
-            Ok((server, start.elapsed()))
+            server.launch()?;
+            first_put(&server.address).await?;
+            Ok(start.elapsed())
         })?;
-        let allocated = settled_bytes(&config.data, server.id(), options.settle)?;
+        let allocated = settled_bytes(&server.member.data_dir, server.id(), options.settle)?;
         let figures = [
             Figure::median("from spawn to the first put, ms", milliseconds(startup)),
             Figure::median("allocated disk space, MB", allocated as f64 / 1e6),

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use revd_loadtest::interrupt;
 use revd_loadtest::servers::metrics;
-use revd_loadtest::servers::process::{MemberConfig, Server};
+use revd_loadtest::servers::process::Server;
 use revd_measure::comparison::Figure;
 use tempfile::TempDir;
 
@@ -29,39 +29,32 @@ impl Archive {
     pub(crate) fn write(arguments: &Arguments) -> Result<Self, String> {
         let Arguments { keys: count, changes, value_bytes, .. } = *arguments;
         let keys = Keys { prefix: "/app/", count, value_bytes };
-        let (data, dir) = (directory(arguments)?, directory(arguments)?);
-        let mut config = MemberConfig::new("m0", data.path())?;
-        let server = start(arguments, &config)?;
-        let revision = keys.write(&config.address, count)?;
+        let dir = directory(arguments)?;
+        let mut server = Server::start(&arguments.revd, &arguments.dir)?;
+        let revision = keys.write(&server.address, count)?;
         // The archive is enabled only now, so that its first base has all keys.
-        drop(server);
-        config.flags.push(format!("--archive-url={}", url(&dir)));
-        let server = start(arguments, &config)?;
-        wait_until_restorable(&config.address, revision)?;
+        server.kill();
+        server.member.flags.push(format!("--archive-url={}", url(&dir)));
+        server.launch()?;
+        wait_until_restorable(&server.address, revision)?;
         let failed = |e| format!("cannot prepare the archive in {}: {e}", dir.path().display());
         let first_files = files(dir.path()).map_err(failed)?;
-        wait_until_restorable(&config.address, keys.write(&config.address, changes)?)?;
-        let hash = keys.hash(&config.address)?;
-        drop(server);
+        wait_until_restorable(&server.address, keys.write(&server.address, changes)?)?;
+        let hash = keys.hash(&server.address)?;
+        server.kill();
         let bytes = remove_later_bases(dir.path(), &first_files).map_err(failed)?;
         Ok(Self { dir, keys, hash, bytes })
     }
 
     /// One round into a new directory. Returns the seconds and the peak MiB of `revd restore`.
     pub(crate) fn restore(&self, arguments: &Arguments) -> Result<[Figure; 2], String> {
-        let data = directory(arguments)?;
-        let config = MemberConfig::new("m0", data.path())?;
-        let words = [
-            "restore",
-            &url(&self.dir),
-            "--at=latest",
-            &format!("--name={}", config.name),
-            &format!("--data-dir={}", config.data.display()),
-            &format!("--initial-cluster={}", config.cluster_entry()),
-            &format!("--initial-advertise-peer-urls=http://{}", config.peer),
-        ];
+        let mut server = Server::new(&arguments.revd, &arguments.dir)?;
+        let (url, identity) = (url(&self.dir), server.member.identity_flags());
+        let data_dir = format!("--data-dir={}", server.member.data_dir.display());
+        let mut words = vec!["restore", &url, "--at=latest", &data_dir];
+        words.extend(identity.iter().map(String::as_str));
         let figures = timed::run(&arguments.revd, &words)?;
-        let server = start(arguments, &config)?;
+        server.launch()?;
         self.keys.verify(&server.address, self.hash)?;
         Ok(figures)
     }
@@ -74,12 +67,6 @@ fn directory(Arguments { dir, .. }: &Arguments) -> Result<TempDir, String> {
 
 fn url(dir: &TempDir) -> String {
     format!("file://{}", dir.path().display())
-}
-
-fn start(arguments: &Arguments, config: &MemberConfig) -> Result<Server, String> {
-    let mut server = config.start(&arguments.revd, &config.cluster_entry(), "new")?;
-    server.wait_until_listening()?;
-    Ok(server)
 }
 
 fn wait_until_restorable(address: &str, revision: i64) -> Result<(), String> {
