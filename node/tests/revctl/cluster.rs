@@ -1,8 +1,8 @@
 //! Tests of the commands for members, endpoints, alarms, maintenance, users and roles.
 
 use std::net::TcpListener;
-use std::process::Stdio;
 
+use revd_launcher::Process;
 use revd_requires::requires;
 
 use crate::compare;
@@ -76,7 +76,7 @@ fn the_status_of_an_idle_member_matches_etcdctl() {
 
 #[test]
 fn a_learner_starts_with_the_printed_variables_and_is_promoted() {
-    let mut cluster = Plan::new(Kind::Revd, 1).start();
+    let cluster = Plan::new(Kind::Revd, 1).start();
     let [peer, client] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
     let added = cluster.revctl(&["member", "add", "m1", "--learner", "--peer-urls", &peer]);
     let added = text(&added.stdout);
@@ -84,8 +84,8 @@ fn a_learner_starts_with_the_printed_variables_and_is_promoted() {
     let mut learner = cluster.command(env!("CARGO_BIN_EXE_revd"));
     learner.envs(variables.map(|(name, value)| (name, value.trim_matches('"'))));
     learner.args(["--listen-peer-urls", &peer, "--listen-client-urls", &client]);
-    learner.args(["--advertise-client-urls", &client]).stderr(Stdio::null());
-    cluster.members.push(Some(learner.spawn().unwrap()));
+    learner.args(["--advertise-client-urls", &client]);
+    let _learner = Process::spawn(&mut learner, &cluster.dir().join("m1.log")).unwrap();
 
     let doctor = || cluster.revctl(&["doctor"]);
     wait_until("doctor passes a cluster with a learner", || doctor().status.success());

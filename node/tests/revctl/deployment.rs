@@ -1,9 +1,11 @@
 //! Starts a revd or etcd cluster for a test, optionally with mutual TLS and authentication.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
+
+use revd_launcher::{Cluster, Member, Process};
+use rustix::process::Signal;
 
 use crate::support::certificates::Authority;
 use crate::support::etcds::Release;
@@ -100,7 +102,8 @@ pub struct Deployment {
     pub endpoints: Vec<String>,
     /// The `ETCDCTL_*` variables with which a client reaches the cluster.
     pub variables: Vec<(&'static str, String)>,
-    pub members: Vec<Option<Child>>,
+    pub members: Vec<Option<Process>>,
+    /// Dropped after the processes.
     dir: tempfile::TempDir,
 }
 
@@ -130,22 +133,23 @@ impl Deployment {
             Kind::Etcd => Release::Newest.program("etcd"),
             Kind::DebianEtcd => Release::Debian.program("etcd"),
         };
-        let peer = |member: usize| format!("http://127.0.0.1:{}", self.plan.ports[member].1);
-        let cluster: Vec<_> =
-            (0..self.members.len()).map(|n| format!("m{n}={}", peer(n))).collect();
-        let (name, url) = (format!("m{member}"), &self.endpoints[member]);
-        let log = self.dir().join(format!("{name}.log"));
-        let child = support::command(program)
-            .current_dir(self.dir())
-            .args(["--name", &name, "--data-dir", &name, "--bcrypt-cost=4"])
-            .args(["--listen-client-urls", url, "--advertise-client-urls", url])
-            .args(["--listen-peer-urls", &peer(member)])
-            .args(["--initial-advertise-peer-urls", &peer(member)])
-            .args(["--initial-cluster", &cluster.join(",")])
-            .args(&self.plan.server_flags)
-            .stderr(File::options().create(true).append(true).open(log).unwrap())
-            .spawn();
-        self.members[member] = Some(child.unwrap());
+        self.start_program(member, &program, &format!("m{member}"));
+    }
+
+    /// Starts a member with any server, on a data directory in the deployment's directory.
+    pub fn start_program(&mut self, member: usize, program: &Path, data_dir: &str) {
+        let new = |(n, ports): (usize, &_)| Member::new(&format!("m{n}"), *ports, self.dir());
+        let members = self.plan.ports.iter().enumerate().map(new).collect();
+        let mut cluster: Cluster = Cluster::with_members(program, self.dir(), members);
+        cluster.flags = [&["--bcrypt-cost=4".to_owned()], &self.plan.server_flags[..]].concat();
+        let own = &mut cluster.members[member];
+        own.client_scheme = if self.plan.has_tls { "https" } else { "http" };
+        own.data_dir = data_dir.into();
+        own.log = self.dir().join(format!("{}.log", own.name));
+        let mut command = support::command(program);
+        command.current_dir(self.dir());
+        cluster.start_command(member, command, &[]).unwrap();
+        self.members[member] = cluster.members[member].server.take();
     }
 
     /// Waits until the member serves a linearizable read.
@@ -159,10 +163,11 @@ impl Deployment {
     }
 
     pub fn kill_member(&mut self, member: usize) {
-        if let Some(mut child) = self.members[member].take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        self.members[member] = None;
+    }
+
+    pub fn signal(&self, member: usize, signal: Signal) {
+        self.members[member].as_ref().expect("it runs").signal(signal).unwrap();
     }
 
     /// A command that runs in the deployment's directory, with its variables and no other
@@ -193,12 +198,6 @@ impl Deployment {
         let output = self.client().envs(timeouts).args(arguments).output().unwrap();
         assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
         text(&output.stdout)
-    }
-}
-
-impl Drop for Deployment {
-    fn drop(&mut self) {
-        (0..self.members.len()).for_each(|member| self.kill_member(member));
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use revd_client::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
 use revd_client::{Client, Connection, Options};
 use revd_requires::requires;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::deployment::{Deployment, Kind, Plan, REVCTL, TIMEOUT, kinds, text, wait_until};
@@ -91,10 +91,6 @@ fn set(cluster: &mut Deployment, variable: &'static str, value: Option<&str>) {
     cluster.variables.extend(value.map(|value| (variable, value.to_owned())));
 }
 
-fn signal(cluster: &Deployment, member: usize, signal: Signal) {
-    kill_process(Pid::from_child(cluster.members[member].as_ref().unwrap()), signal).unwrap();
-}
-
 fn restart(cluster: &mut Deployment, member: usize) {
     cluster.kill_member(member);
     cluster.start_member(member);
@@ -114,20 +110,10 @@ pub fn with_client<T>(cluster: &Deployment, work: impl AsyncFnOnce(Client<Connec
 fn start_programs(programs: &[&Path]) -> Deployment {
     let mut cluster = Plan::new(Kind::Etcd, 0).start();
     cluster.plan = Plan::new(Kind::Etcd, programs.len());
-    let url = |port| format!("http://127.0.0.1:{port}");
-    let ports = cluster.plan.ports.clone();
-    let peers = ports.iter().enumerate().map(|(n, (_, peer))| format!("m{n}={}", url(*peer)));
-    let peers = peers.collect::<Vec<_>>().join(",");
-    for (n, (program, (client, peer))) in programs.iter().zip(ports).enumerate() {
-        let (name, client, peer) = (format!("m{n}"), url(client), url(peer));
-        let mut command = support::command(program);
-        command.current_dir(cluster.dir()).args(["--name", &name, "--data-dir", &name]);
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &peers]);
-        command.stderr(File::create(cluster.dir().join(name + ".log")).unwrap());
-        cluster.members.push(Some(command.spawn().unwrap()));
-        cluster.endpoints.push(client);
+    for (n, program) in programs.iter().enumerate() {
+        cluster.endpoints.push(format!("http://127.0.0.1:{}", cluster.plan.ports[n].0));
+        cluster.members.push(None);
+        cluster.start_program(n, program, &format!("m{n}"));
     }
     (0..programs.len()).for_each(|member| cluster.wait_for_member(member));
     let first = cluster.endpoints[0].clone();
@@ -222,7 +208,7 @@ fn a_loaded_cluster_is_healthy_until_members_fail() {
         }
 
         let expected = ["warning members: m2 is unreachable", "2 of 3 voters work"];
-        signal(&cluster, 2, Signal::STOP);
+        cluster.signal(2, Signal::STOP);
         assert_skipped(&await_findings(&cluster, &expected), "disk", "does not respond");
         cluster.kill_member(2);
         await_findings(&cluster, &expected);
@@ -356,8 +342,7 @@ fn a_diverged_member_is_named() {
     let mut cluster = Plan::new(Kind::Etcd, 3).start();
     cluster.succeed(&["put", "key", "original"]);
     cluster.wait_for_member(2);
-    signal(&cluster, 2, Signal::TERM);
-    cluster.members[2].take().unwrap().wait().unwrap();
+    cluster.members[2].take().unwrap().stop(Signal::TERM).unwrap();
     let path = cluster.dir().join("m2/member/snap/db");
     let mut bytes = std::fs::read(&path).unwrap();
     while let Some(start) = bytes.windows(8).position(|window| window == b"original") {

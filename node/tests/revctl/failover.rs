@@ -1,13 +1,13 @@
 //! Tests of commands with several endpoints, some of which are frozen or down.
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use crate::deployment::{Kind, Plan, text, wait_until};
 
 #[test]
 fn a_frozen_first_endpoint_delays_neither_the_login_nor_the_request() {
     let frozen = Plan::new(Kind::Revd, 1).start();
-    kill_process(Pid::from_child(frozen.members[0].as_ref().unwrap()), Signal::STOP).unwrap();
+    frozen.signal(0, Signal::STOP);
     for plan in [Plan::new(Kind::Revd, 1), Plan::new(Kind::Etcd.or_revd(), 1).secure()] {
         let mut cluster = plan.start();
         let scheme = if plan.has_tls { "https" } else { "http" };

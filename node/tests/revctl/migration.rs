@@ -1,11 +1,11 @@
 //! Tests of the commands that revctl shares with revd.
 
-use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Output;
 
+use revd_launcher::{Member, Process};
 use revd_requires::requires;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use crate::deployment::{Deployment, Kind, Plan, REVCTL, text, wait_until};
 use crate::support::free_port;
@@ -16,21 +16,14 @@ fn assert_ends(output: &Output, code: i32, expected: &str) {
     assert!(output.status.code() == Some(code) && text(stream).contains(expected), "{output:?}");
 }
 
-/// Starts `revctl follow`, which the deployment then owns, and returns its client URL.
-fn follow(source: &mut Deployment) -> String {
-    let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
+/// Starts `revctl follow`, and returns the process and its client URL.
+fn follow(source: &Deployment) -> (Process, String) {
     std::fs::write(source.dir().join("password"), "secret \n").unwrap();
-    let member = source
-        .command(REVCTL)
-        .args(["follow", &source.endpoints[0], "--name=new", "--data-dir", "new"])
-        .args(["--follow-user=root", "--follow-password-file=password"])
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-        .arg(format!("--initial-cluster=new={peer}"))
-        .stderr(File::create(source.dir().join("new.log")).unwrap())
-        .spawn();
-    source.members.push(Some(member.unwrap()));
-    client
+    let mut command = source.command(REVCTL);
+    command.args(["follow", &source.endpoints[0]]);
+    let mut member: Member = Member::new("new", (free_port(), free_port()), source.dir());
+    member.start(command, &["--follow-user=root", "--follow-password-file=password"]).unwrap();
+    (member.server.take().unwrap(), member.client_url())
 }
 
 #[requires(newest_etcd)]
@@ -42,7 +35,7 @@ fn a_live_migration_from_etcd_needs_only_revctl() {
     assert_ends(&cluster.revctl(&["rotate-token-keys"]), 1, "cannot rotate token keys");
 
     // The first endpoint is down, as a member may be.
-    let url = follow(&mut cluster);
+    let (mut member, url) = follow(&cluster);
     cluster.variables[0].1 = format!("http://127.0.0.1:{},{url}", free_port());
     wait_until("the copy is verified", || {
         let output = cluster.revctl(&["follow-status", "--wait"]);
@@ -64,10 +57,8 @@ fn a_live_migration_from_etcd_needs_only_revctl() {
     cluster.succeed(&["put", "l", "w"]);
     assert_eq!(cluster.succeed(&["get", "k", "m"]), "k\nv\nl\nw\n");
 
-    let mut member = cluster.members[1].take().unwrap();
-    kill_process(Pid::from_child(&member), Signal::TERM).unwrap();
-    assert_eq!(member.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
-    let log = std::fs::read_to_string(cluster.dir().join("new.log")).unwrap();
+    assert_eq!(member.stop(Signal::TERM).unwrap().signal(), Some(Signal::TERM.as_raw()));
+    let log = member.read_log();
     assert!(log.contains("received signal; shutting down"), "{log}");
 }
 

@@ -5,7 +5,7 @@ use std::io::{Read, copy};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
+use std::process::Output;
 
 use revd_requires::requires;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
@@ -186,13 +186,7 @@ fn stopped_directories_are_read_with_their_wal_and_left_unchanged() {
 fn directories_of_release_0_1_1_are_read() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     cluster.kill_member(0);
-    let (url, peer) = (&cluster.endpoints[0], cluster.plan.ports[0].1);
-    let flags = format!(
-        "--data-dir old --listen-client-urls {url} --advertise-client-urls {url} \
-         --listen-peer-urls http://127.0.0.1:{peer}"
-    );
-    let old = cluster.command(release_0_1_1()).args(words(&flags)).stderr(Stdio::null()).spawn();
-    cluster.members[0] = Some(old.unwrap());
+    cluster.start_program(0, &release_0_1_1(), "old");
     cluster.wait_for_member(0);
     write_history(&cluster);
     let hash = live_hash(&cluster);

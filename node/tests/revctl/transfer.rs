@@ -5,10 +5,9 @@ use std::io::{Read, Write};
 use std::process::{Child, Stdio};
 
 use revd_requires::requires;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text, wait_until};
-use crate::support;
 use crate::support::etcds::Minor;
 use crate::terminal::{CTRL_C, Terminal};
 
@@ -58,13 +57,7 @@ pub fn add_reader(cluster: &mut Deployment, prefix: &str) {
 pub fn older_etcd(minor: u64) -> Deployment {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     cluster.kill_member(0);
-    let (url, peer) =
-        (&cluster.endpoints[0], format!("http://127.0.0.1:{}", cluster.plan.ports[0].1));
-    let mut etcd = support::command(Minor(minor).etcd());
-    etcd.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
-    etcd.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-    etcd.args(["--initial-cluster", &format!("default={peer}")]);
-    cluster.members[0] = etcd.current_dir(cluster.dir()).stderr(Stdio::null()).spawn().ok();
+    cluster.start_program(0, &Minor(minor).etcd(), "default.etcd");
     cluster.wait_for_member(0);
     cluster
 }
@@ -297,7 +290,7 @@ fn ctrl_c_leaves_the_previous_export_and_no_temporary_file() {
     let mut terminal = Terminal::revctl(&cluster, "export --output exports/out");
     wait_until("the export starts", || files() == 2);
     // Pausing the server keeps the export from finishing.
-    kill_process(Pid::from_child(cluster.members[0].as_ref().unwrap()), Signal::STOP).unwrap();
+    cluster.signal(0, Signal::STOP);
     terminal.expect("Exporting");
     terminal.type_in(CTRL_C);
     assert_eq!(terminal.exit_code(), 5);

@@ -20,7 +20,7 @@ async fn peer_urls(cluster: &mut Cluster, through: usize, id: u64) -> Vec<String
 }
 
 fn log(cluster: &Cluster, n: usize) -> String {
-    std::fs::read_to_string(cluster.members[n].dir.path().join("server.log")).expect("a log")
+    std::fs::read_to_string(cluster.members[n].dir.join("server.log")).expect("a log")
 }
 
 #[tokio::test]

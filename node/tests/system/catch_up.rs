@@ -5,181 +5,54 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use revd_api::etcdserverpb::kv_client::KvClient;
-use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
-use revd_api::etcdserverpb::{
-    HashKvRequest, PutRequest, StatusRequest, WatchCreateRequest, WatchRequest, WatchResponse,
-};
+use revd_api::etcdserverpb::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use revd_api::mvccpb::Event;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::support;
-use crate::support::Server;
-
-/// The timeout for any wait in a test.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::cluster::{Cluster, Member, WAIT_TIMEOUT};
+use crate::support::free_port;
 
 /// The MiB to write while a member is unavailable. With less it would not need a snapshot: the
 /// leader sends entries that it still has in memory, and some are already in flight.
 const BULK: usize = 96;
 const MEBIBYTE: usize = 1 << 20;
 
-struct Member {
-    ports: (u16, u16),
-    dir: tempfile::TempDir,
-    /// None while the member is down.
-    server: Option<Server>,
+fn start() -> Cluster {
+    let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10", "--log-level=debug"];
+    Cluster::start_with(3, &flags)
 }
 
-struct Cluster {
-    members: Vec<Member>,
-    initial: String,
+/// Writes until the other members have released all entries that are in the log now.
+async fn release_log(cluster: &mut Cluster, away: usize) {
+    let others: Vec<usize> = (0..3).filter(|n| *n != away).collect();
+    let mut kv = cluster.kv(others[0]).await;
+    let last = cluster.status(others[0]).await.raft_index;
+    let start = Instant::now();
+    while !others.iter().all(|n| released(&cluster.members[*n]) >= last) {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "up to {last}");
+        put(&mut kv, "another", 1).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
-impl Cluster {
-    fn start() -> Self {
-        let member = |_| Member {
-            ports: (support::free_port(), support::free_port()),
-            dir: support::scratch(),
-            server: None,
-        };
-        let members: Vec<Member> = (0..3).map(member).collect();
-        let one =
-            |(n, member): (usize, &Member)| format!("m{n}=http://127.0.0.1:{}", member.ports.1);
-        let initial = members.iter().enumerate().map(one).collect::<Vec<_>>().join(",");
-        let mut cluster = Self { members, initial };
-        (0..3).for_each(|n| cluster.start_member(n));
-        cluster
-    }
+/// The last entry that a member has removed from its log.
+fn released(member: &Member) -> u64 {
+    let log = member.read_log();
+    let lines = log.lines().filter_map(|line| line.split_once("\"compact-index\":"));
+    let number = |(_, rest): (&str, &str)| {
+        rest.split(|c: char| !c.is_ascii_digit()).next().and_then(|n| n.parse().ok())
+    };
+    lines.filter_map(number).max().unwrap_or(0)
+}
 
-    fn start_member(&mut self, n: usize) {
-        self.start_member_with(n, &[]);
-    }
-
-    /// Starts a member on a peer port that the other members do not know.
-    fn start_member_hidden(&mut self, n: usize) {
-        let hidden = format!("http://127.0.0.1:{}", support::free_port());
-        self.start_member_with(n, &["--listen-peer-urls", &hidden]);
-    }
-
-    fn start_member_with(&mut self, n: usize, flags: &[&str]) {
-        let member = &mut self.members[n];
-        let name = format!("m{n}");
-        let mut more = vec![
-            "--name",
-            &name,
-            "--initial-cluster",
-            &self.initial,
-            "--snapshot-count=50",
-            "--snapshot-catchup-entries",
-            "10",
-            "--log-level",
-            "debug",
-        ];
-        more.extend(flags);
-        let command = support::revd();
-        member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &more));
-    }
-
-    fn server(&mut self, n: usize) -> &mut Server {
-        self.members[n].server.as_mut().expect("it runs")
-    }
-
-    fn signal(&mut self, n: usize, signal: Signal) {
-        let id = i32::try_from(self.server(n).id()).expect("a process id");
-        kill_process(Pid::from_raw(id).expect("not 0"), signal).expect("it runs");
-    }
-
-    fn kill(&mut self, n: usize) {
-        self.members[n].server.take().expect("it runs").kill();
-    }
-
-    async fn kv(&mut self, n: usize) -> KvClient<Channel> {
-        KvClient::new(self.server(n).connect().await)
-    }
-
-    /// How often a member has logged this line.
-    fn logged(&self, n: usize, line: &str) -> usize {
-        let log = std::fs::read_to_string(self.members[n].dir.path().join("server.log"));
-        log.expect("a log").lines().filter(|text| text.contains(line)).count()
-    }
-
-    async fn wait_for_log(&self, n: usize, line: &str) {
-        let start = Instant::now();
-        while self.logged(n, line) == 0 {
-            let log = || std::fs::read_to_string(self.members[n].dir.path().join("server.log"));
-            assert!(
-                start.elapsed() < WAIT_TIMEOUT,
-                "m{n} never says {line:?}; its log:\n{:?}",
-                log()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    }
-
-    /// Writes until the other members have released all entries that are in the log now.
-    async fn let_the_log_go(&mut self, away: usize) {
-        let others: Vec<usize> = (0..3).filter(|n| *n != away).collect();
-        let mut kv = self.kv(others[0]).await;
-        let mut client = MaintenanceClient::new(self.server(others[0]).connect().await);
-        let status = client.status(StatusRequest {}).await.expect("a status").into_inner();
-        let start = Instant::now();
-        while !others.iter().all(|n| self.released(*n) >= status.raft_index) {
-            assert!(start.elapsed() < WAIT_TIMEOUT, "up to {}", status.raft_index);
-            put(&mut kv, "another", 1).await;
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    /// The last entry that a member has removed from its log.
-    fn released(&self, n: usize) -> u64 {
-        let log = std::fs::read_to_string(self.members[n].dir.path().join("server.log"));
-        let log = log.expect("a log");
-        let lines = log.lines().filter_map(|line| line.split_once("\"compact-index\":"));
-        let number = |(_, rest): (&str, &str)| {
-            rest.split(|c: char| !c.is_ascii_digit()).next().and_then(|n| n.parse().ok())
-        };
-        lines.filter_map(number).max().unwrap_or(0)
-    }
-
-    /// The index of a follower.
-    async fn follower(&mut self) -> usize {
-        let mut client = MaintenanceClient::new(self.server(0).connect().await);
-        let start = Instant::now();
-        loop {
-            let status = client.status(StatusRequest {}).await.expect("a status").into_inner();
-            let own = status.header.expect("a header").member_id;
-            if status.leader != 0 {
-                return if status.leader == own { 1 } else { 0 };
-            }
-            assert!(start.elapsed() < WAIT_TIMEOUT, "no leader");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    /// Waits until all members have this revision, and compares their data.
-    async fn assert_alike(&mut self, revision: i64) {
-        let mut hashes = Vec::new();
-        for n in 0..3 {
-            let mut client = MaintenanceClient::new(self.server(n).connect().await);
-            let start = Instant::now();
-            loop {
-                let hash = client.hash_kv(HashKvRequest { revision }).await;
-                match hash.map(tonic::Response::into_inner) {
-                    Ok(response) => {
-                        hashes.push((response.hash, response.compact_revision));
-                        break;
-                    }
-                    Err(status) => assert!(start.elapsed() < WAIT_TIMEOUT, "m{n}: {status}"),
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        }
-        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
-    }
+/// Waits until all members have this revision, and compares their data.
+async fn assert_equal_data(cluster: &mut Cluster, revision: i64) {
+    let hashes = cluster.hashes(revision).await;
+    assert_eq!(hashes, [hashes[0]; 3]);
 }
 
 /// Puts a key, retrying until it is acknowledged: the leader may change while a member is down.
@@ -228,8 +101,8 @@ async fn events(stream: &mut Streaming<WatchResponse>, count: usize) -> Vec<Stri
 
 #[tokio::test]
 async fn a_frozen_member_gets_a_snapshot_and_keeps_its_watchers() {
-    let mut cluster = Cluster::start();
-    let victim = cluster.follower().await;
+    let mut cluster = start();
+    let victim = (cluster.leader().await + 1) % 3;
     let mut kv = cluster.kv((victim + 1) % 3).await;
     put(&mut kv, "w/00", 1).await;
     let channel = cluster.server(victim).connect().await;
@@ -241,7 +114,7 @@ async fn a_frozen_member_gets_a_snapshot_and_keeps_its_watchers() {
     }
     assert_eq!(events(&mut stream, 5).await, expected);
 
-    cluster.signal(victim, Signal::STOP);
+    cluster.server(victim).signal(Signal::STOP);
     let mut written = Vec::new();
     for n in 0..BULK {
         put(&mut kv, &format!("bulk/{}", n % 8), MEBIBYTE).await;
@@ -250,39 +123,40 @@ async fn a_frozen_member_gets_a_snapshot_and_keeps_its_watchers() {
             put(&mut kv, &written[n / 3], 10).await;
         }
     }
-    cluster.let_the_log_go(victim).await;
-    cluster.signal(victim, Signal::CONT);
-    cluster.wait_for_log(victim, "applied snapshot").await;
+    release_log(&mut cluster, victim).await;
+    cluster.server(victim).signal(Signal::CONT);
+    cluster.server(victim).logs("applied snapshot").await;
     written.push("w/3".to_owned());
     let revision = put(&mut kv, "w/3", 10).await;
     assert_eq!(events(&mut stream, written.len()).await, written, "no gap and no repeat");
-    cluster.assert_alike(revision).await;
+    assert_equal_data(&mut cluster, revision).await;
 }
 
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
 async fn a_member_killed_while_it_receives_a_snapshot_gets_another() {
-    let mut cluster = Cluster::start();
-    let victim = cluster.follower().await;
+    let mut cluster = start();
+    let victim = (cluster.leader().await + 1) % 3;
     let mut kv = cluster.kv((victim + 1) % 3).await;
     put(&mut kv, "first", 1).await;
     cluster.kill(victim);
     for n in 0..BULK {
         put(&mut kv, &format!("bulk/{n}"), MEBIBYTE).await;
     }
-    cluster.let_the_log_go(victim).await;
+    release_log(&mut cluster, victim).await;
     cluster.start_member(victim);
-    cluster.wait_for_log(victim, "receiving database snapshot").await;
+    cluster.server(victim).logs("receiving database snapshot").await;
     cluster.kill(victim);
     // No peer can dial it now, so the snapshot must use a reverse connection.
-    cluster.start_member_hidden(victim);
+    let hidden = format!("--listen-peer-urls=http://127.0.0.1:{}", free_port());
+    cluster.start_member_with(victim, &[&hidden]);
     let revision = put(&mut kv, "last", 1).await;
-    cluster.assert_alike(revision).await;
-    assert!(cluster.logged(victim, "applied snapshot") > 0);
+    assert_equal_data(&mut cluster, revision).await;
+    assert!(cluster.members[victim].read_log().contains("applied snapshot"));
     cluster.kill(victim);
     cluster.start_member(victim);
-    cluster.assert_alike(revision).await;
-    assert_eq!(leftovers(cluster.members[victim].dir.path()), Vec::<String>::new());
+    assert_equal_data(&mut cluster, revision).await;
+    assert_eq!(leftovers(&cluster.members[victim].dir), Vec::<String>::new());
 }
 
 /// The files that an unfinished snapshot transfer has left in a directory tree.

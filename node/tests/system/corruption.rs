@@ -100,7 +100,7 @@ async fn comes_back(cluster: &mut Cluster, n: usize) {
     assert_eq!(written.as_deref(), Some("something"));
     let expected = hash(cluster, others[0]).await;
     assert_eq!(hash(cluster, n).await, expected);
-    let marker = data(cluster.members[n].dir.path()).join("refill");
+    let marker = data(&cluster.members[n].dir).join("refill");
     let start = Instant::now();
     while marker.exists() {
         assert!(start.elapsed() < WAIT_TIMEOUT, "the member is still recovering");
@@ -115,7 +115,7 @@ async fn comes_back(cluster: &mut Cluster, n: usize) {
 async fn a_corrupt_database_is_recovered_from_peers() {
     let mut cluster = cluster_with_keys().await;
     cluster.kill(2);
-    let dir = cluster.members[2].dir.path().to_owned();
+    let dir = cluster.members[2].dir.clone();
     let corrupted = corrupt_database(&dir);
     let as_found = fs::read(&corrupted).expect("the tree");
     cluster.start_member(2);
@@ -130,7 +130,7 @@ async fn a_corrupt_wal_is_recovered_from_peers() {
     let mut cluster = cluster_with_keys().await;
     let leader = cluster.leader().await;
     cluster.kill(leader);
-    let dir = cluster.members[leader].dir.path().to_owned();
+    let dir = cluster.members[leader].dir.clone();
     let corrupted = corrupt_wal(&dir);
     let as_found = fs::read(&corrupted).expect("the segment");
     cluster.start_member(leader);
@@ -167,7 +167,7 @@ async fn a_read_that_finds_corruption_starts_recovery_once_the_peers_form_a_quor
     get(&mut cluster.kv(2).await, "long", false).await;
     let mut maintenance = MaintenanceClient::new(cluster.connect(2).await);
     maintenance.defragment(pb::DefragmentRequest {}).await.expect("a checkpoint");
-    let dir = cluster.members[2].dir.path().to_owned();
+    let dir = cluster.members[2].dir.clone();
     let place = offset_of_value(&dir, b'v').await;
     for n in 0..100 {
         put_with_retry(&mut cluster.kv(0).await, &format!("after {n}"), &"x".repeat(3_000)).await;
@@ -227,7 +227,7 @@ async fn a_diverged_member_detects_it_and_recovers_from_peers() {
     let mut cluster = cluster_with_keys().await;
     let diverges = cluster.leader().await;
     cluster.kill(diverges);
-    let dir = cluster.members[diverges].dir.path().to_owned();
+    let dir = cluster.members[diverges].dir.clone();
     let before = hash(&mut cluster, (diverges + 1) % 3).await;
     // Changes a key without an entry in the log.
     let (disk, data) = (Arc::new(Real::new()), data(&dir));

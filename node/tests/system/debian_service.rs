@@ -9,20 +9,18 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
 use revd_api::etcdserverpb::MemberListRequest;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_launcher::OwnedChild;
 use revd_requires::requires;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::cluster::{get, put};
 use crate::support::{self, free_port, scratch};
-
-/// The timeout for any wait in a test.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const UNIT: &str = "/lib/systemd/system/etcd.service";
 
@@ -92,7 +90,7 @@ impl Machine {
     }
 
     /// Starts the service as systemd does, and waits for its readiness notification.
-    fn start(&self, service: &Service) -> Running {
+    fn start(&self, service: &Service) -> OwnedChild {
         let path = self.dir.path().join("run/systemd/notify");
         let _ = fs::remove_file(&path);
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -111,7 +109,7 @@ impl Machine {
             .stderr(log)
             .spawn()
             .unwrap();
-        let running = Running(child);
+        let running = OwnedChild(child);
         let mut message = [0; 64];
         let length = socket.recv(&mut message).unwrap_or_else(|error| {
             panic!("{error}: {}", fs::read_to_string(self.dir.path().join("log")).unwrap())
@@ -125,23 +123,11 @@ impl Machine {
     }
 }
 
-/// A child process that is killed on drop.
-struct Running(Child);
-
-impl Running {
-    /// Stops the process as systemd does, and returns the signal that terminated it.
-    fn stop(mut self) -> Option<i32> {
-        let pid = rustix::process::Pid::from_child(&self.0);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        self.0.wait().unwrap().signal()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Stops the process as systemd does, and returns the signal that terminated it.
+fn stop(mut process: OwnedChild) -> Option<i32> {
+    let pid = rustix::process::Pid::from_child(&process.0);
+    rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+    process.0.wait().unwrap().signal()
 }
 
 /// The user, environment and command line of a systemd unit.
@@ -211,12 +197,12 @@ async fn debians_unit_starts_revd_and_stops_it() {
     let data = fs::metadata(machine.dir.path().join("state/default")).unwrap();
     assert_eq!((process.uid(), data.uid(), data.mode() & 0o777), (owner, owner, 0o700));
     // systemd counts this as a clean exit, so `Restart=on-abnormal` leaves the service down.
-    assert_eq!(running.stop(), Some(15));
+    assert_eq!(stop(running), Some(15));
 
     let running = machine.start(&service);
     let mut kv = KvClient::new(machine.connect().await);
     assert_eq!(get(&mut kv, "colour", false).await.as_deref(), Some("green"));
-    assert_eq!(running.stop(), Some(15));
+    assert_eq!(stop(running), Some(15));
 }
 
 #[requires(etcd, etcd_service, mounts)]

@@ -12,12 +12,10 @@ use revd_server::bootstrap::{self, DiscoveryError};
 use revd_server::config::{Discovery, Service, Urls};
 use tonic::transport::Channel;
 
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::users::{PASSWORD, add_users};
 use crate::support::v2::{send, wait_for_v2};
 use crate::support::{self, Server, free_port, revd, scratch};
-
-/// The timeout for any wait in a test.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn put(kv: &mut KvClient<Channel>, key: &str, value: &str) {
     let start = Instant::now();

@@ -10,7 +10,6 @@ use std::path::Path;
 use revd_requires::requires;
 
 use crate::support;
-use crate::support::Server;
 use crate::support::cluster::{Cluster, put_with_retry};
 
 const PUTS: usize = 300;
@@ -99,9 +98,8 @@ async fn put_traced(size: usize, expressions: &[&str]) -> String {
         // With -D, the traced server is the test's direct child, so the test can signal it.
         command.args(["-D", "-f", "-qq", "-s", "8"]);
         command.args(expressions.iter().flat_map(|expression| ["-e", expression]));
-        command.arg("-o").arg(member.dir.path().join("trace")).arg(env!("CARGO_BIN_EXE_revd"));
-        let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-        member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
+        command.arg("-o").arg(member.dir.join("trace")).arg(env!("CARGO_BIN_EXE_revd"));
+        member.start(command, &[]).unwrap();
     }
     let mut kv = cluster.kv(0).await;
     for n in 0..PUTS {
@@ -114,7 +112,7 @@ async fn put_traced(size: usize, expressions: &[&str]) -> String {
         logs += &std::fs::read_to_string(&server.log).expect("the server's log");
         // The runtime must keep running to close the client's connection.
         tokio::task::spawn_blocking(|| server.terminate()).await.expect("it ends");
-        let syncs = log_syncs(&read_when_complete(&member.dir.path().join("trace")));
+        let syncs = log_syncs(&read_when_complete(&member.dir.join("trace")));
         println!("{PUTS} sequential puts were acknowledged, {syncs} syncs of the log seen");
         assert!(syncs >= PUTS, "{PUTS} puts were acknowledged after only {syncs} syncs");
     }

@@ -234,6 +234,14 @@ async fn rejection(dir: &std::path::Path, ports: (u16, u16), flags: &[&str]) -> 
     log.lines().last().unwrap_or_default().to_owned()
 }
 
+/// Like [`rejection`], for a member that is down and has lost its data directory.
+async fn rejection_without_data(cluster: &Cluster, n: usize) -> String {
+    let (member, dir) = (&cluster.members[n], support::scratch());
+    let identity = member.identity_flags();
+    let flags: Vec<&str> = identity.iter().chain(&member.flags).map(String::as_str).collect();
+    rejection(dir.path(), member.ports, &flags).await
+}
+
 #[tokio::test]
 async fn common_join_mistakes_each_have_a_specific_error() {
     let mut cluster = Cluster::start_with(1, UNCHECKED);
@@ -262,17 +270,12 @@ async fn common_join_mistakes_each_have_a_specific_error() {
         assert!(start.elapsed() < WAIT_TIMEOUT, "it never starts");
     }
     cluster.kill(n);
-    let (ports, flags) = (cluster.members[n].ports, cluster.members[n].flags.clone());
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let line = rejection(dir.path(), ports, &flags).await;
+    let line = rejection_without_data(&cluster, n).await;
     assert!(line.contains("has already been started once"), "{line}");
     let mut founders = Cluster::start(2);
     put_with_retry(&mut founders.kv(1).await, "k", "v").await;
     founders.kill(1);
-    let lost = &founders.members[1];
-    let flags: Vec<&str> = lost.flags.iter().map(String::as_str).collect();
-    let dir = support::scratch();
-    let line = rejection(dir.path(), lost.ports, &flags).await;
+    let line = rejection_without_data(&founders, 1).await;
     assert!(line.contains("has already been bootstrapped"), "{line}");
 }
 

@@ -26,7 +26,7 @@ impl Pods {
     fn new(count: usize, size: u32) -> Self {
         let mut pods = Self { cluster: Cluster::configure(count, "http", &[]), shared: scratch() };
         let urls: Vec<String> = pods.cluster.members.iter().map(|it| it.peer_url()).collect();
-        pods.cluster.more = vec![
+        pods.cluster.flags = vec![
             "--initial-cluster=".to_owned(),
             format!("--cluster-peers={}", urls.join(",")),
             format!("--cluster-size-file={}", pods.write("size", &size.to_string())),
@@ -48,7 +48,7 @@ impl Pods {
     }
 
     fn data(&self, n: usize) -> PathBuf {
-        self.cluster.members[n].dir.path().join("data")
+        self.cluster.members[n].data_dir.clone()
     }
 
     /// Kills a process, and deletes its data.
@@ -158,7 +158,7 @@ async fn silence_founds_no_cluster_and_a_lost_volume_is_replaced() {
 #[tokio::test]
 async fn the_cluster_follows_its_size_and_a_removed_member_starts_over() {
     let mut pods = Pods::new(3, 1);
-    let wal_dir = pods.cluster.members[2].dir.path().join("wal");
+    let wal_dir = pods.cluster.members[2].dir.join("wal");
     pods.cluster.members[2].flags.push(format!("--wal-dir={}", wal_dir.display()));
     pods.start(0..3);
     pods.settle(1).await;
@@ -222,7 +222,7 @@ async fn a_misconfigured_process_is_reported_and_replaces_nobody() {
     let mut pods = Pods::new(3, 3);
     let before = pods.found().await;
     pods.cluster.kill(2);
-    let own = pods.cluster.members[2].dir.path().join("own");
+    let own = pods.cluster.members[2].dir.join("own");
     std::fs::rename(pods.data(2), &own).unwrap();
     let leader = pods.cluster.leader().await;
     let (secret, size) = (pods.write("other", "other"), pods.write("two", "2"));
@@ -282,11 +282,11 @@ async fn an_empty_member_with_a_size_of_one_finds_the_cluster_beyond_it() {
 async fn an_old_copy_recovers_from_its_peers() {
     let mut pods = Pods::new(3, 3);
     // A new leader would not know what the member has acknowledged.
-    pods.cluster.more.push("--election-timeout=10000".to_owned());
+    pods.cluster.flags.push("--election-timeout=10000".to_owned());
     let before = pods.found().await;
     let n = if pods.cluster.leader().await == 1 { 2 } else { 1 };
     pods.cluster.kill(n);
-    let copy = pods.cluster.members[n].dir.path().join("copy");
+    let copy = pods.cluster.members[n].dir.join("copy");
     assert!(Command::new("cp").arg("-a").args([&pods.data(n), &copy]).status().unwrap().success());
     pods.start([n]);
     // With the other follower down, this write needs the member's acknowledgement.
@@ -308,7 +308,7 @@ async fn an_old_copy_recovers_from_its_peers() {
 async fn after_the_loss_of_all_volumes_the_founders_restore_the_newest_snapshot() {
     let mut pods = Pods::new(3, 3);
     let backups = pods.shared.path().join("backups");
-    pods.cluster.more.push(format!("--cluster-restore-from={}", backups.display()));
+    pods.cluster.flags.push(format!("--cluster-restore-from={}", backups.display()));
     pods.start(0..3);
     pods.is_not_ready(0, "cannot read --cluster-restore-from").await;
     std::fs::create_dir(&backups).unwrap();
@@ -348,8 +348,8 @@ async fn after_the_loss_of_all_volumes_the_founders_restore_the_newest_snapshot(
 async fn with_mutual_tls_no_secret_is_needed_and_another_authority_is_not_admitted() {
     let mut pods = Pods::new(2, 1);
     let [own, other] = ["own", "other"].map(|name| Authority::new(pods.shared.path(), name));
-    pods.cluster.more[1] = pods.cluster.more[1].replace("http:", "https:");
-    pods.cluster.more[3] = format!("--peer-trusted-ca-file={}", own.file);
+    pods.cluster.flags[1] = pods.cluster.flags[1].replace("http:", "https:");
+    pods.cluster.flags[3] = format!("--peer-trusted-ca-file={}", own.file);
     let start = |pods: &mut Pods, n: usize, authority: &Authority| {
         let url = pods.cluster.members[n].peer_url().replace("http:", "https:");
         let pair = authority.issue(&format!("m{n}"));
@@ -399,7 +399,7 @@ fn one_dns_name_leads_to_all_members() {
 async fn with_a_root_password_no_anonymous_request_ever_succeeds() {
     let mut pods = Pods::new(3, 3);
     let flag = format!("--root-password-file={}", pods.write("password", "pa55\n"));
-    pods.cluster.more.push(flag);
+    pods.cluster.flags.push(flag);
     pods.start(0..3);
     // Each request is sent before its member admits clients, and waits for that.
     let mut writes = tokio::task::JoinSet::new();
@@ -428,7 +428,7 @@ async fn a_root_password_protects_existing_data_even_without_a_quorum() {
     pods.revctl(0, "user add root:earlier").unwrap();
     (0..2).for_each(|n| pods.cluster.kill(n));
     let flag = format!("--root-password-file={}", pods.write("password", ""));
-    pods.cluster.more = vec![flag, "--election-timeout=500".to_owned()];
+    pods.cluster.flags = vec![flag, "--election-timeout=500".to_owned()];
     pods.start([0]);
     assert!(pods.cluster.server(0).ended().await.1.contains("it is empty"));
 

@@ -15,12 +15,10 @@ use revd_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest};
 use revd_requires::requires;
 
 use crate::addresses::dns::{Hosts, WAITING};
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::cluster::{get, put_with_retry};
 use crate::support::proxies::Proxy;
 use crate::support::{self, Server, free_port, scratch};
-
-/// The timeout for any wait in a test.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Service, port and target.
 type Service = (&'static str, u16, &'static str);

@@ -1,6 +1,5 @@
 //! Tests the storage quota, and the NOSPACE and CORRUPT alarms.
 
-use revd::config::Config;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::auth_client::AuthClient;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -10,6 +9,7 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::request_op::Request;
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
+use revd_server::Config;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

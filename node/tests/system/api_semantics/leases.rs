@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use revd::config::Config;
 use revd_api::etcdserverpb as pb;
+use revd_server::Config;
 
 use crate::api_semantics::member::Member;
 

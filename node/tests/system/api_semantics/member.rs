@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use revd::config::Config;
-use revd::driver::{Bootstrap, Driver, Handle};
-use revd::rpc::{Services, routes};
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_disk::Sim;
 use revd_replica::Identity;
+use revd_server::Config;
+use revd_server::grpc::Services;
+use revd_server::member::{Bootstrap, Driver, Handle};
 
 use crate::api_semantics::gated_disk::{Gate, gated};
 use crate::api_semantics::requests;
@@ -57,13 +57,13 @@ impl Member {
         let gated = gated(disk.clone(), Arc::clone(&gate), Arc::clone(&reads));
         let founder = revd_replica::Member { id: IDENTITY.member, ..Default::default() };
         let started = Driver::start(
-            config.server.member_config(),
+            config.member_config(),
             Arc::new(gated),
             Path::new("data"),
             Bootstrap { identity: IDENTITY, founders: vec![founder], ..Bootstrap::default() },
         );
         let (handle, driver, _) = started.unwrap();
-        let services = routes(handle.clone());
+        let services = revd_server::rpc::routes(handle.clone());
         Self { handle, gate, reads, services, config, disk, driver: Some(driver) }
     }
 

@@ -1,8 +1,8 @@
 //! Tests `RangeStream`, which returns a range in several pieces.
 
 use prost::Message;
-use revd::config::Config;
 use revd_api::etcdserverpb as pb;
+use revd_server::Config;
 use tonic::{Code, Status};
 
 use crate::api_semantics::member::Member;

@@ -167,6 +167,22 @@ async fn rule_2_23_errors_are_checked_in_the_order_fields_leader_revision() {
     assert_rejected(read(&member, future()).await, FUTURE);
 }
 
+#[tokio::test]
+async fn rule_6_17_and_6_27_lease_calls_fail_without_a_leader() {
+    let member = Member::start().await;
+    member.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 1000 }).await.unwrap();
+    let member = member.restart_before_election().await;
+    let mut lease = member.lease();
+    let renewals = tokio_stream::iter([pb::LeaseKeepAliveRequest { id: 7 }; 2]);
+    let mut responses = lease.lease_keep_alive(renewals).await.unwrap().into_inner();
+    let query = lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 7, keys: false });
+    let (remaining, renewal) = tokio::join!(query, responses.message());
+    assert_rejected(remaining, NO_LEADER);
+    assert_rejected(renewal, NO_LEADER);
+    member.gate.open();
+    assert_eq!(responses.message().await.unwrap(), None, "the error has ended the stream");
+}
+
 /// A learner also rejects this, but testing that needs several members.
 #[tokio::test]
 async fn rule_2_32_a_range_stream_that_requires_a_leader_is_rejected_without_one() {

@@ -8,7 +8,7 @@ fn configure(store: &Store, size: usize) -> Cluster {
     let mut cluster = Cluster::configure(size, "http", &["--initial-cluster=", &store.flag()]);
     let urls: Vec<String> = cluster.members.iter().map(|it| it.peer_url()).collect();
     fs::write(store.path("secret"), "s3cret").unwrap();
-    cluster.more.extend([
+    cluster.flags.extend([
         format!("--cluster-peers={}", urls.join(",")),
         format!("--cluster-size={size}"),
         format!("--cluster-secret-file={}", store.path("secret").display()),
@@ -45,7 +45,7 @@ async fn three_founders_restore_a_revision_and_a_replacement_needs_no_archive() 
     set(&mut source, "mistake").await;
     destroy(&mut source);
     let mut cluster = configure(&store, 3);
-    cluster.more.push(format!("--cluster-restore-at={wanted}"));
+    cluster.flags.push(format!("--cluster-restore-at={wanted}"));
     (0..3).for_each(|n| cluster.start_member(n));
     for n in 0..3 {
         assert_eq!(value(&mut cluster, n).await, "wanted");

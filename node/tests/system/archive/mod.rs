@@ -56,8 +56,8 @@ impl Store {
 
     fn restore(&self, cluster: &Cluster, n: usize, line: &str) -> Result<String, String> {
         let (mut command, member) = (self.command(line), &cluster.members[n]);
-        command.args(&member.flags).args(&cluster.more).arg("--data-dir").arg(data(cluster, n));
-        run(command.args(["--initial-advertise-peer-urls", &member.peer_url()]))
+        command.args(member.identity_flags()).args(&member.flags).args(&cluster.flags);
+        run(command.arg("--data-dir").arg(&member.data_dir))
     }
 
     /// Starts a single member without an archive, from a state of this one.
@@ -94,7 +94,7 @@ fn assert_has(text: &str, expected: &str) {
 }
 
 fn data(cluster: &Cluster, n: usize) -> PathBuf {
-    cluster.members[n].dir.path().join("data")
+    cluster.members[n].data_dir.clone()
 }
 
 /// All files below `path`, in order.

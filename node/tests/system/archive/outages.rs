@@ -88,8 +88,7 @@ async fn a_hanging_store_shows_as_lag_and_does_not_block_shutdown() {
     let ((_listener, url), mut command) = (silent_store(), revd());
     let mut cluster = Cluster::configure(1, "http", &[]);
     command.envs(CREDENTIALS);
-    let server =
-        Server::start_with(command, cluster.members[0].dir.path(), &["--archive-url", &url]);
+    let server = Server::start_with(command, &cluster.members[0].dir, &["--archive-url", &url]);
     cluster.members[0].server = Some(server);
     set(&mut cluster, "v").await;
     wait_for_metric(&cluster.client_urls(), "revd_archive_lag_seconds", |lag| lag > 0).await;
@@ -124,7 +123,7 @@ async fn a_member_that_loses_its_archive_flag_warns() {
     let mut cluster = store.cluster(1, &[]).await;
     cluster.server(0).signal(rustix::process::Signal::TERM);
     cluster.server(0).ended().await;
-    cluster.more.clear();
+    cluster.flags.clear();
     cluster.start_member(0);
     set(&mut cluster, "v").await;
     cluster.server(0).signal(rustix::process::Signal::TERM);

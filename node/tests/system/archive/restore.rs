@@ -93,7 +93,7 @@ async fn an_encrypted_archive_needs_its_key_and_a_failed_restore_can_be_repeated
     for file in files(&store.path("archive")) {
         assert!(!String::from_utf8_lossy(&fs::read(file).unwrap()).contains(secret));
     }
-    cluster.more = vec![format!("--wal-dir={}", store.path("wal").display())];
+    cluster.flags = vec![format!("--wal-dir={}", store.path("wal").display())];
     for line in ["--at latest", "--at latest --archive-key-file wrong"] {
         assert_has(&store.restore(&cluster, 0, line).unwrap_err(), "cannot read the archive file");
     }
@@ -146,12 +146,9 @@ async fn etcd_restores_a_snapshot_of_an_archived_state() {
     assert_eq!(store.0.path().read_dir().unwrap().count(), 2);
     for minor in [Minor(4), Minor(7)] {
         let (mut restore, member) = (support::command(minor.etcdutl()), &cluster.members[0]);
-        restore.args(["snapshot", "restore"]).arg(store.path("a.db")).args(&member.flags);
-        restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
+        restore.args(["snapshot", "restore"]).arg(store.path("a.db")).args(member.identity_flags());
         run(restore.arg("--data-dir").arg(data(&cluster, 0))).unwrap();
-        let etcd =
-            Server::start_on(member.ports, support::command(minor.etcd()), member.dir.path(), &[]);
-        cluster.members[0].server = Some(etcd);
+        cluster.members[0].start(support::command(minor.etcd()), &[]).unwrap();
         assert_eq!(value(&mut cluster, 0).await, "wanted");
         assert_eq!(set(&mut cluster, "next").await, RESTORED_REVISION + 1);
         assert_has(

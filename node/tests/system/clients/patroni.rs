@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use revd_api::etcdserverpb::StatusRequest;
-use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_requires::requires;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -19,10 +17,10 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use crate::clients::{Running, wait_until_ready};
-use crate::support::cluster::WAIT_TIMEOUT;
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::support::etcds::Release;
+use crate::support::free_port;
 use crate::support::http::{Client, Request};
-use crate::support::{self, Server, free_port, scratch};
 
 /// The seconds after which an unresponsive primary loses its leader key.
 const TTL: u32 = 16;
@@ -55,50 +53,11 @@ fn signal(id: u32, signal: Signal) {
     let _ = kill_process(id, signal);
 }
 
-/// The etcd or revd cluster that Patroni uses.
-struct Members {
-    servers: Vec<Server>,
-    ports: Vec<(u16, u16)>,
-    dirs: Vec<TempDir>,
-}
-
-impl Members {
-    async fn start(program: &Path) -> Self {
-        let ports = (0..3).map(|_| (free_port(), free_port())).collect();
-        let dirs = (0..3).map(|_| scratch()).collect();
-        let mut members = Self { servers: Vec::new(), ports, dirs };
-        members.run(program).await;
-        members
-    }
-
-    /// Stops all members, and starts `program` on their directories.
-    async fn run(&mut self, program: &Path) {
-        for server in std::mem::take(&mut self.servers) {
-            server.terminate();
-        }
-        let entry = |(n, ports): (usize, &(u16, u16))| format!("m{n}=http://127.0.0.1:{}", ports.1);
-        let all = self.ports.iter().enumerate().map(entry).collect::<Vec<_>>().join(",");
-        for (n, (ports, dir)) in self.ports.iter().zip(&self.dirs).enumerate() {
-            let flags = [format!("--name=m{n}"), format!("--initial-cluster={all}")];
-            let flags = flags.each_ref().map(String::as_str);
-            let server = Server::start_on(*ports, support::command(program), dir.path(), &flags);
-            self.servers.push(server);
-        }
-        for server in &mut self.servers {
-            wait_until_ready(server).await;
-        }
-    }
-
-    /// The process id of the leader.
-    async fn leader(&mut self) -> u32 {
-        for server in &mut self.servers {
-            let mut client = MaintenanceClient::new(server.connect().await);
-            let status = client.status(StatusRequest {}).await.unwrap().into_inner();
-            if status.header.unwrap().member_id == status.leader {
-                return server.id();
-            }
-        }
-        panic!("there is no leader");
+/// Stops all members, and starts `program` on their directories.
+async fn run_members(members: &mut Cluster, program: &Path) {
+    members.run(program).await;
+    for n in 0..3 {
+        wait_until_ready(members.server(n)).await;
     }
 }
 
@@ -112,14 +71,13 @@ struct Node {
 }
 
 impl Node {
-    fn start(name: &'static str, dir: &Path, members: &Members, programs: &Path) -> Self {
+    fn start(name: &'static str, dir: &Path, members: &Cluster, programs: &Path) -> Self {
         let (dir_path, rest, postgres) = (dir.join(name), free_port(), free_port().to_string());
         std::fs::create_dir(&dir_path).unwrap();
-        let address = |server: &Server| server.client_url.replace("http://", "");
         let text = include_str!("patroni/node.yml")
             .replace("NAME", name)
             .replace("REST", &rest.to_string())
-            .replace("MEMBERS", &members.servers.iter().map(address).collect::<Vec<_>>().join(","))
+            .replace("MEMBERS", &members.client_urls().join(",").replace("http://", ""))
             .replace("TTL", &TTL.to_string())
             .replace("POSTGRES", &postgres)
             .replace("FOLDER", dir_path.to_str().unwrap())
@@ -200,7 +158,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn start(members: &Members, programs: &Path) -> Self {
+    fn start(members: &Cluster, programs: &Path) -> Self {
         // Other users may have no access to the build directory.
         let dir = tempfile::tempdir().unwrap();
         if let Some((user, group)) = other_user() {
@@ -311,12 +269,13 @@ async fn roles(rest: &Client) -> BTreeMap<String, String> {
 /// The scenario: bootstrap, replacement of the members' binary, switchover, failover, and a frozen
 /// Raft leader.
 async fn run_session(from: &Path, to: &Path, programs: &Path) {
-    let mut members = Members::start(from).await;
+    let mut members = Cluster::configure(3, "http", &[]);
+    run_members(&mut members, from).await;
     let mut nodes = Nodes::start(&members, programs);
     let first = nodes.leader().await;
     let timeline = nodes.writes(first, 0, 0).await;
     nodes.pause(true).await;
-    members.run(to).await;
+    run_members(&mut members, to).await;
     nodes.pause(false).await;
     let after = nodes.writes(first, timeline - 1, TTL + 1).await;
     assert_eq!(after, timeline, "the primary has changed:\n{}", nodes.logs());
@@ -336,6 +295,7 @@ async fn run_session(from: &Path, to: &Path, programs: &Path) {
     assert_eq!(nodes.leader().await, first, "{}", nodes.logs());
 
     let leader = members.leader().await;
+    let leader = members.server(leader).id();
     signal(leader, Signal::STOP);
     let during = nodes.writes(first, timeline - 1, TTL + 1).await;
     signal(leader, Signal::CONT);

@@ -188,7 +188,7 @@ async fn leadership_moves_on_demand() {
 }
 
 #[tokio::test]
-async fn leases_are_kept_alive_through_any_member() {
+async fn rule_6_12_leases_are_kept_alive_through_any_member() {
     let mut cluster = Cluster::start(3);
     let mut lease = LeaseClient::new(cluster.connect(0).await);
     let grant = LeaseGrantRequest { id: 7, ttl: 60 };

@@ -1,21 +1,15 @@
 //! Tests what members store and report between checkpoints, and across restarts.
 
-use std::time::{Duration, Instant};
-
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_requires::requires;
 
-use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
+use crate::support::cluster::{Cluster, eventually, get, put, put_with_retry};
 use crate::support::etcds::last_release;
 
 async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    let start = Instant::now();
-    while !is_done().await {
-        assert!(start.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually(async || is_done().await.then_some(()).ok_or(what)).await;
 }
 
 #[tokio::test]
@@ -28,7 +22,7 @@ async fn a_killed_member_without_a_quorum_serves_its_last_write() {
     cluster.kill(2);
     put_with_retry(&mut cluster.kv(0).await, "key", "last").await;
     let applied = cluster.status(0).await.raft_applied_index;
-    let file = cluster.members[0].dir.path().join("data/member/revd/wal/commit");
+    let file = cluster.members[0].dir.join("data/member/revd/wal/commit");
     let stored = || Some(u64::from_le_bytes(*std::fs::read(&file).ok()?.first_chunk()?));
     until("the commit file", async || stored() >= Some(applied)).await;
     (0..2).for_each(|n| cluster.kill(n));

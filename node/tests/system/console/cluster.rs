@@ -51,7 +51,7 @@ async fn logins_and_reads_work_without_a_quorum_and_after_a_restart() {
 async fn the_source_of_a_live_migration_decides_until_cutover() {
     let (mut source, [at_source]) = start(&[]).await;
     let channel = enable_auth(&mut source).await;
-    let password = source.members[0].dir.path().join("password");
+    let password = source.members[0].dir.join("password");
     std::fs::write(&password, PASSWORD).unwrap();
     let (mut cluster, [console]) = start(&[
         &format!("--follow={}", source.server(0).client_url),

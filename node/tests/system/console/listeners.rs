@@ -62,7 +62,7 @@ async fn auto_tls_and_a_root_password_protect_a_new_member() {
     let password = format!("--root-password-file={}", password.display());
     let (mut cluster, [_]) = start(&[&console.flag(), "--auto-tls", &password]).await;
     assert!(cluster.server(0).logs("serving the web console").await.contains(&console.url));
-    let generated = cluster.members[0].dir.path().join("data/fixtures/client/cert.pem");
+    let generated = cluster.members[0].dir.join("data/fixtures/client/cert.pem");
     let unverified = Authority::new(dir.path(), "ca").issue("root");
     console.dialler = unverified.dialler(generated.to_str().unwrap());
     console.expect(401, "session", json!({})).await;

@@ -94,9 +94,6 @@ impl Server {
 
     /// The last 20 lines of log output.
     pub fn log(&self) -> String {
-        let text = std::fs::read(&self.process.log).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(20)..].join("\n")
+        revd_launcher::log_tail(&self.process.read_log(), 20)
     }
 }

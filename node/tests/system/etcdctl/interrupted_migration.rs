@@ -2,20 +2,15 @@
 //! cutover. No acknowledged write may be lost or applied twice.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use revd_api::etcdserverpb::{HashKvRequest, StatusRequest};
 use revd_client::Keys;
 use revd_requires::requires;
 use revd_sim::Chance;
 
-use super::live_migration::{Seen, client, urls, watch};
-use super::offline_migration::ThreeMembers;
-use crate::support::Server;
+use super::live_migration::{Seen, client, follow, start, watch};
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
 use crate::support::revd;
@@ -40,66 +35,6 @@ enum Victim {
     Source,
     /// The leader of etcd.
     SourceLeader,
-}
-
-/// Three servers that come back when they are killed.
-struct Cluster {
-    trio: ThreeMembers,
-    program: PathBuf,
-    flags: Vec<String>,
-    servers: Vec<Server>,
-}
-
-impl Cluster {
-    async fn start(program: &Path, flags: Vec<String>) -> Self {
-        let trio = ThreeMembers::new();
-        let all: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let servers = trio.start(program, &all).await;
-        Self { trio, program: program.to_owned(), flags, servers }
-    }
-
-    /// Waits for a leader, and returns its index.
-    async fn leader(&mut self) -> usize {
-        let begun = Instant::now();
-        while begun.elapsed() < WAIT_TIMEOUT {
-            for (n, server) in self.servers.iter_mut().enumerate() {
-                let mut asked = MaintenanceClient::new(server.connect().await);
-                if let Ok(status) = asked.status(StatusRequest {}).await {
-                    let status = status.into_inner();
-                    if status.header.is_some_and(|header| header.member_id == status.leader) {
-                        return n;
-                    }
-                }
-            }
-        }
-        panic!("no leader in the cluster of {}", self.program.display());
-    }
-
-    fn kill_and_start(&mut self, n: usize) {
-        self.servers.remove(n).kill();
-        let flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
-        self.servers.insert(n, self.trio.start_one(n, &self.program, &flags));
-    }
-
-    /// The hash of each member's history, once it has everything up to a revision.
-    async fn hashes(&mut self, revision: i64) -> Vec<(u32, i64)> {
-        let mut hashes = Vec::new();
-        for server in &mut self.servers {
-            let begun = Instant::now();
-            let mut asked = MaintenanceClient::new(server.connect().await);
-            hashes.push(loop {
-                match asked.hash_kv(HashKvRequest { revision }).await {
-                    Ok(response) => {
-                        let response = response.into_inner();
-                        break (response.hash, response.compact_revision);
-                    }
-                    Err(status) => assert!(begun.elapsed() < WAIT_TIMEOUT, "{status}"),
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            });
-        }
-        hashes
-    }
 }
 
 /// Puts increasing numbers until it is stopped, without retrying. Returns the key, and the revision
@@ -154,10 +89,9 @@ fn check(written: &[(String, Vec<Option<i64>>)], seen: &[Seen]) {
 }
 
 async fn round(release: Release, victim: Victim, rng: &mut Chance) {
-    let mut etcd = Cluster::start(&release.program("etcd"), Vec::new()).await;
-    let follow = format!("--follow={}", urls(&etcd.servers).join(","));
-    let mut revd = Cluster::start(env!("CARGO_BIN_EXE_revd").as_ref(), vec![follow]).await;
-    let revd_urls = urls(&revd.servers);
+    let mut etcd = start(release.program("etcd"), &[]).await;
+    let mut revd = follow(&etcd, &[]).await;
+    let revd_urls = revd.client_urls();
     let writers = Writers::start(WRITERS, |n, work| write(n, revd_urls.clone(), work));
     writers.until(PUTS).await;
 
@@ -174,7 +108,8 @@ async fn round(release: Release, victim: Victim, rng: &mut Chance) {
     let moment = Duration::from_millis(rng.below(KILL_DELAY_MS_MAX));
     let changed = tokio::spawn(take_over_with_retry(revd_urls.clone()));
     tokio::time::sleep(moment).await;
-    cluster.kill_and_start(n);
+    cluster.kill(n);
+    cluster.start_member(n);
     let printed = changed.await.unwrap();
     println!("{release:?}, {victim:?} after {moment:?}: {printed:?}");
 
@@ -184,7 +119,7 @@ async fn round(release: Release, victim: Victim, rng: &mut Chance) {
     here.put("w/last", "").await.unwrap();
     check(&written, &watch(revd_urls, 1).await);
 
-    let last = client(&urls(&etcd.servers)).await.list(Keys::prefix("w/")).await.unwrap().revision;
+    let last = client(&etcd.client_urls()).await.list(Keys::prefix("w/")).await.unwrap().revision;
     let (ours, theirs) = (revd.hashes(last).await, etcd.hashes(last).await);
     assert_eq!(ours, theirs, "the same history up to the change");
     assert_eq!(ours, [ours[0]; 3]);

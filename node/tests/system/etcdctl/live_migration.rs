@@ -16,8 +16,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
 use super::backup::run;
-use super::offline_migration::ThreeMembers;
-use crate::support::Server;
+use crate::support::cluster::Cluster;
 use crate::support::etcds::Release;
 use crate::support::revd;
 use crate::support::writers::{Work, Writers};
@@ -41,8 +40,17 @@ pub type Seen = (i64, String, String);
 /// Long timeouts: six servers and all clients may share two CPUs, which must not cause an election.
 const LONG_ELECTION_TIMEOUT: [&str; 2] = ["--election-timeout=4000", "--heartbeat-interval=400"];
 
-pub fn urls(servers: &[Server]) -> Vec<String> {
-    servers.iter().map(|server| server.client_url.clone()).collect()
+/// Starts three members of `program`, and waits until they listen.
+pub async fn start(program: impl AsRef<Path>, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::configure(3, "http", flags);
+    cluster.run(program).await;
+    cluster
+}
+
+/// Starts three revd members that migrate from `source`.
+pub async fn follow(source: &Cluster, flags: &[&str]) -> Cluster {
+    let follow = format!("--follow={}", source.client_urls().join(","));
+    start(env!("CARGO_BIN_EXE_revd"), &[&[&*follow], flags].concat()).await
 }
 
 pub async fn client(urls: &[String]) -> Client<Connection> {
@@ -122,15 +130,12 @@ async fn take_over(urls: &[String]) -> i64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_migration_under_load_loses_no_writes_events_or_leases() {
     let release = Release::Newest;
-    let (from, to) = (ThreeMembers::new(), ThreeMembers::new());
-    let mut etcds = from.start(&release.program("etcd"), &LONG_ELECTION_TIMEOUT).await;
-    let (etcd_urls, channel) = (urls(&etcds), etcds[0].connect().await);
+    let mut etcds = start(release.program("etcd"), &LONG_ELECTION_TIMEOUT).await;
+    let (etcd_urls, channel) = (etcds.client_urls(), etcds.connect(0).await);
     fill(&etcd_urls, &channel).await;
 
-    let follow = format!("--follow={}", etcd_urls.join(","));
-    let program: &Path = env!("CARGO_BIN_EXE_revd").as_ref();
-    let mut revds = to.start(program, &[&[&*follow], &LONG_ELECTION_TIMEOUT[..]].concat()).await;
-    let revd_urls = urls(&revds);
+    let mut revds = follow(&etcds, &LONG_ELECTION_TIMEOUT).await;
+    let revd_urls = revds.client_urls();
     let start = revision(channel.clone()).await + 1;
     let watchers: Vec<_> =
         (0..WATCHERS).map(|_| tokio::spawn(watch(revd_urls.clone(), start))).collect();
@@ -148,7 +153,7 @@ async fn live_migration_under_load_loses_no_writes_events_or_leases() {
         assert_eq!(seen.len(), written.len());
         assert!(seen == written, "a watcher has a gap, a repetition, or another order");
     }
-    let here = revds[0].connect().await;
+    let here = revds.connect(0).await;
     let (ours, theirs) = (hash(here.clone(), last).await, hash(channel.clone(), last).await);
     assert_eq!(ours, theirs, "the same history up to the change");
     assert_eq!(revision(channel).await, last, "etcd accepts no more writes");
@@ -161,34 +166,20 @@ async fn live_migration_under_load_loses_no_writes_events_or_leases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_migration_resumes_after_the_leader_is_killed() {
     let release = Release::Debian;
-    let (from, to) = (ThreeMembers::new(), ThreeMembers::new());
-    let mut etcds = from.start(&release.program("etcd"), &LONG_ELECTION_TIMEOUT).await;
-    let (etcd_urls, channel) = (urls(&etcds), etcds[0].connect().await);
+    let mut etcds = start(release.program("etcd"), &LONG_ELECTION_TIMEOUT).await;
+    let (etcd_urls, channel) = (etcds.client_urls(), etcds.connect(0).await);
     let writers = Writers::start(WRITERS, |n, work| write(n, etcd_urls.clone(), work));
-    let follow = format!("--follow={}", etcd_urls.join(","));
-    let program: &Path = env!("CARGO_BIN_EXE_revd").as_ref();
-    let mut revds = to.start(program, &[&follow]).await;
+    let mut revds = follow(&etcds, &[]).await;
     for kill in 1..=2 {
         writers.until(kill * PUTS / 2).await;
-        let channel = revds[kill].connect().await;
-        let status = MaintenanceClient::new(channel).status(StatusRequest {}).await.unwrap();
-        let leader = status.into_inner().leader;
-        let mut victim = None;
-        for (n, server) in revds.iter_mut().enumerate() {
-            let channel = server.connect().await;
-            let status = MaintenanceClient::new(channel).status(StatusRequest {}).await.unwrap();
-            if status.into_inner().header.unwrap().member_id == leader {
-                victim = Some(n);
-            }
-        }
-        let victim = victim.expect("there is a leader");
-        revds.remove(victim).kill();
-        revds.insert(victim, to.start_one(victim, program, &[&follow]));
+        let leader = revds.leader().await;
+        revds.kill(leader);
+        revds.start_member(leader);
     }
     writers.until(2 * PUTS).await;
     writers.stop().await;
-    let last = take_over(&urls(&revds)).await;
+    let last = take_over(&revds.client_urls()).await;
     assert_eq!(revision(channel.clone()).await, last);
-    let ours = hash(revds[2].connect().await, last).await;
+    let ours = hash(revds.connect(2).await, last).await;
     assert_eq!(ours, hash(channel, last).await, "the same history");
 }

@@ -1,7 +1,6 @@
 //! Tests offline migration from etcd: starting revd on etcd's data directory, and restoring a new
 //! cluster from a snapshot.
 
-use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use revd_client::{Client, Keys};
 use revd_requires::requires;
 use serde_json::Value;
-use tempfile::TempDir;
 
 use super::backup::{assert_same, etcdctl, fill, run, state};
+use crate::support::cluster::Cluster;
 use crate::support::etcds::Release;
 use crate::support::{self, Server, free_port, revd, scratch};
 
@@ -78,52 +77,18 @@ async fn revd_starts_on_the_data_directory_of_the_newest_etcd() {
     revd_starts_on_a_killed_etcd(Release::Newest).await;
 }
 
-/// Three members, each with ports and a directory that stay the same.
-pub struct ThreeMembers {
-    ports: Vec<(u16, u16)>,
-    dirs: Vec<TempDir>,
-}
-
-impl ThreeMembers {
-    pub fn new() -> Self {
-        let ports = (0..3).map(|_| (free_port(), free_port())).collect();
-        Self { ports, dirs: (0..3).map(|_| scratch()).collect() }
-    }
-
-    fn initial_cluster(&self) -> String {
-        let entry = |(n, ports): (usize, &(u16, u16))| format!("m{n}=http://127.0.0.1:{}", ports.1);
-        self.ports.iter().enumerate().map(entry).collect::<Vec<_>>().join(",")
-    }
-
-    /// Starts one member.
-    pub fn start_one(&self, n: usize, program: &Path, more: &[&str]) -> Server {
-        let all = format!("--initial-cluster={}", self.initial_cluster());
-        let name = format!("--name=m{n}");
-        let flags = [&[&*name, &all], more].concat();
-        Server::start_on(self.ports[n], support::command(program), self.dirs[n].path(), &flags)
-    }
-
-    pub async fn start(&self, program: &Path, more: &[&str]) -> Vec<Server> {
-        let mut servers: Vec<Server> = (0..3).map(|n| self.start_one(n, program, more)).collect();
-        for server in &mut servers {
-            server.connect().await;
-        }
-        servers
-    }
-}
-
 /// All etcd members are killed while clients write. revd must have every acknowledged write,
 /// wherever each member's WAL ends.
 #[requires(newest_etcd)]
 #[tokio::test]
 async fn a_killed_etcd_cluster_migrates_with_every_acknowledged_write() {
     let release = Release::Newest;
-    let trio = ThreeMembers::new();
-    let mut servers = trio.start(&release.program("etcd"), &[]).await;
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    cluster.run(release.program("etcd")).await;
     let ends = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for n in 0..12 {
-        let (client, ends) = (Client::new(servers[n % 3].connect().await), Arc::clone(&ends));
+        let (client, ends) = (Client::new(cluster.connect(n % 3).await), Arc::clone(&ends));
         writers.push(tokio::spawn(async move {
             let mut written = 0;
             while !ends.load(Ordering::Relaxed) {
@@ -135,19 +100,19 @@ async fn a_killed_etcd_cluster_migrates_with_every_acknowledged_write() {
             written
         }));
     }
-    let client = Client::new(servers[0].connect().await);
+    let client = Client::new(cluster.connect(0).await);
     while client.list(Keys::prefix("w")).await.unwrap().revision < 3_000 {
         tokio::task::yield_now().await;
     }
-    servers.into_iter().for_each(Server::kill);
+    (0..3).for_each(|n| cluster.kill(n));
     ends.store(true, Ordering::Relaxed);
     let mut written: Vec<u32> = Vec::new();
     for writer in writers {
         written.push(writer.await.unwrap());
     }
 
-    let mut servers = trio.start(env!("CARGO_BIN_EXE_revd").as_ref(), &[]).await;
-    let client = Client::new(servers[1].connect().await);
+    cluster.run(env!("CARGO_BIN_EXE_revd")).await;
+    let client = Client::new(cluster.connect(1).await);
     for (n, written) in written.into_iter().enumerate() {
         let found = client.get(format!("w{n}")).await.unwrap().expect("it was written");
         let found: u32 = String::from_utf8(found.value.to_vec()).unwrap().parse().unwrap();
@@ -166,8 +131,8 @@ async fn a_cluster_is_restored_from_etcd_and_revd_snapshots() {
     let lease = fill(release, &source.client_url);
     let expected = state(release, &source.client_url, &lease, "");
     // The directories must outlast each round, because one of its members is the next source.
-    let trios = [(); 3].map(|()| ThreeMembers::new());
-    for (in_own_form, trio) in [false, false, true].into_iter().zip(&trios) {
+    let mut clusters = [(); 3].map(|()| Cluster::configure(3, "http", &[]));
+    for (in_own_form, cluster) in [false, false, true].into_iter().zip(&mut clusters) {
         let file = here.path().join("backup.db");
         if in_own_form {
             let endpoint = format!("--endpoints={}", source.client_url);
@@ -176,21 +141,15 @@ async fn a_cluster_is_restored_from_etcd_and_revd_snapshots() {
             let save = format!("snapshot save {}", file.display());
             etcdctl(release, &source.client_url, &save);
         }
-        for (n, dir) in trio.dirs.iter().enumerate() {
-            run(revd()
-                .arg("restore")
-                .arg(&file)
-                .arg(format!("--name=m{n}"))
-                .arg(format!("--data-dir={}", dir.path().join("data").display()))
-                .arg(format!("--initial-cluster={}", trio.initial_cluster()))
-                .arg(format!(
-                    "--initial-advertise-peer-urls=http://127.0.0.1:{}",
-                    trio.ports[n].1
-                )));
+        for member in &cluster.members {
+            let mut restore = revd();
+            restore.arg("restore").arg(&file).args(member.identity_flags());
+            run(restore.arg("--data-dir").arg(&member.data_dir));
         }
-        let mut servers = trio.start(env!("CARGO_BIN_EXE_revd").as_ref(), &[]).await;
-        assert_same(&state(release, &servers[2].client_url, &lease, ""), &expected);
+        cluster.run(env!("CARGO_BIN_EXE_revd")).await;
+        assert_same(&state(release, &cluster.server(2).client_url, &lease, ""), &expected);
         // The next round takes its snapshot from revd.
-        source = servers.remove(0);
+        source = cluster.members[0].server.take().unwrap();
+        (1..3).for_each(|n| cluster.kill(n));
     }
 }

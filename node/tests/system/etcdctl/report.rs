@@ -109,7 +109,7 @@ impl Report {
                     |lines: &[String]| lines.get(i).map_or(ABSENT, String::as_str).to_owned();
                 let (etcd, revd) = (line(&etcd), line(&revd));
                 lines += usize::from(!(etcd.is_empty() && revd.is_empty()));
-                self.compare_line(place, command, (stream, i), &etcd, &revd);
+                self.compare_line(place, command, &format!("{stream} {}", i + 1), &etcd, &revd);
             }
         }
         let tally = self.compared.entry(verb).or_default();
@@ -151,7 +151,7 @@ impl Report {
         &mut self,
         place: &Location,
         command: &str,
-        (stream, number): (&str, usize),
+        line: &str,
         etcd: &str,
         revd: &str,
     ) {
@@ -161,10 +161,9 @@ impl Report {
         match explain(&rows_for(self.rows, &place.heading, command), etcd, revd) {
             Some(rows) => self.rows_used.extend(rows),
             None => {
-                let number = number + 1;
                 self.fail(
                     place,
-                    format!("`{command}` {stream} {number}:\n   etcd `{etcd}`\n   revd `{revd}`"),
+                    format!("`{command}` {line}:\n   etcd `{etcd}`\n   revd `{revd}`"),
                 );
             }
         }

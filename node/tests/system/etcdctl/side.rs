@@ -9,31 +9,28 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use revd::bootstrap::member_id;
-use revd::config::Urls;
 use revd_api::etcdserverpb::alarm_request::AlarmAction;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::{AlarmRequest, AlarmType, MemberListRequest, StatusRequest};
-use tempfile::TempDir;
+use revd_server::bootstrap::member_id;
+use revd_server::config::Urls;
 use tokio::runtime::Runtime;
 use tonic::transport::Endpoint;
 
 use crate::etcdctl::normalize::Facts;
 use crate::etcdctl::process::{Outcome, Process};
 use crate::etcdctl::script::Call;
+use crate::support;
 use crate::support::certificates::Authority;
+use crate::support::cluster::{Member, WAIT_TIMEOUT};
 use crate::support::etcds::Release;
-use crate::support::{self, Server, free_port, scratch};
 
 /// How long a server may take from its start to its first response.
 const START_LIMIT: Duration = Duration::from_secs(20);
-
-/// How long a cluster may take to reach the state that a script waits for.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Overrides the default flags: the last value of a repeated flag wins.
 const SAME_IDENTITY: &[&str] = &[
@@ -50,52 +47,26 @@ const MEMBERS_MAX: usize = 5;
 /// A member in the list of a cluster: its id, its name and its first peer URL.
 type Listed = (u64, String, String);
 
-/// The ports and directory of a server that may not be running yet.
-struct Slot {
-    /// None while the server does not run.
-    server: Option<Server>,
-    ports: (u16, u16),
-    // Removed after the process has gone: fields are dropped in order.
-    dir: TempDir,
+/// Waits until an `etcdctl endpoint` command succeeds.
+fn wait(member: &mut Member, release: Release, command: &str) {
+    let (endpoint, started) = (member.client_address(), Instant::now());
+    let words = [b"endpoint".to_vec(), command.as_bytes().to_vec()];
+    let server = member.server.as_mut().expect("it was started");
+    // Connecting first saves time: after a failure `etcdctl` waits for a second.
+    while TcpStream::connect(&endpoint).is_err()
+        || Process::start(release, &endpoint, &words, b"").join().exit != "0"
+    {
+        std::thread::sleep(Duration::from_millis(5));
+        assert!(
+            server.is_alive() && started.elapsed() < START_LIMIT,
+            "the server does not respond; its log:\n{}",
+            server.read_log()
+        );
+    }
 }
 
-impl Slot {
-    fn new() -> Self {
-        Self { server: None, ports: (free_port(), free_port()), dir: scratch() }
-    }
-
-    fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.ports.0)
-    }
-
-    fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.ports.1)
-    }
-
-    fn spawn(&mut self, binary: &Path, flags: &[String]) {
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let server =
-            Server::start_on(self.ports, support::command(binary), self.dir.path(), &flags);
-        self.server = Some(server);
-    }
-
-    /// Waits until an `etcdctl endpoint` command succeeds.
-    fn wait(&mut self, release: Release, command: &str) {
-        let (endpoint, started) = (self.endpoint(), Instant::now());
-        let words = [b"endpoint".to_vec(), command.as_bytes().to_vec()];
-        let server = self.server.as_mut().expect("it was started");
-        // Connecting first saves time: after a failure `etcdctl` waits for a second.
-        while TcpStream::connect(&endpoint).is_err()
-            || Process::start(release, &endpoint, &words, b"").join().exit != "0"
-        {
-            std::thread::sleep(Duration::from_millis(5));
-            assert!(
-                server.is_alive() && started.elapsed() < START_LIMIT,
-                "the server does not respond; its log:\n{}",
-                std::fs::read_to_string(&server.log).unwrap_or_default()
-            );
-        }
-    }
+fn new_member() -> Member {
+    Member::temporary("m0", env!("CARGO_TARGET_TMPDIR").as_ref()).unwrap()
 }
 
 /// A server or a cluster, with the state of the script that runs against it.
@@ -103,7 +74,7 @@ pub struct Side {
     /// The release whose `etcdctl` is used.
     release: Release,
     binary: PathBuf,
-    slots: Vec<Slot>,
+    members: Vec<Member>,
     /// The address of the single member, or those of all initial members.
     endpoint: String,
     pub leases: BTreeMap<String, i64>,
@@ -116,14 +87,19 @@ pub struct Side {
 }
 
 impl Side {
-    fn new(release: Release, binary: PathBuf, slots: Vec<Slot>, initial_members: usize) -> Self {
+    fn new(
+        release: Release,
+        binary: PathBuf,
+        members: Vec<Member>,
+        initial_members: usize,
+    ) -> Self {
         let endpoints: Vec<String> =
-            slots.iter().take(initial_members).map(Slot::endpoint).collect();
+            members.iter().take(initial_members).map(Member::client_address).collect();
         Self {
             release,
             binary,
             endpoint: endpoints.join(","),
-            slots,
+            members,
             leases: BTreeMap::new(),
             revisions: BTreeMap::new(),
             ids: BTreeMap::new(),
@@ -135,73 +111,68 @@ impl Side {
     /// Starts a single member with certificates in its directory. It accepts clients with and
     /// without TLS.
     pub fn start(release: Release, binary: PathBuf) -> Self {
-        let slot = Slot::new();
-        let authority = Authority::new(slot.dir.path(), "ca");
+        let member = new_member();
+        let authority = Authority::new(&member.dir, "ca");
         for name in ["server", "root", "ada"] {
             authority.issue(name);
         }
-        let mut side = Self::new(release, binary, vec![slot], 1);
+        let mut side = Self::new(release, binary, vec![member], 1);
         side.launch();
         side
     }
 
     fn launch(&mut self) {
-        let (endpoint, dir) = (self.slots[0].endpoint(), self.slots[0].dir.path().display());
-        let mut flags: Vec<String> = SAME_IDENTITY.iter().map(|flag| (*flag).to_owned()).collect();
-        flags.extend([
+        let (endpoint, dir) = (self.members[0].client_address(), self.members[0].dir.display());
+        self.members[0].flags = vec![
             format!("--listen-client-urls=http://{endpoint},https://{endpoint}"),
             format!("--cert-file={dir}/server.crt"),
             format!("--key-file={dir}/server.key"),
             format!("--trusted-ca-file={dir}/ca.pem"),
             "--client-cert-auth".to_owned(),
-        ]);
-        self.slots[0].spawn(&self.binary, &flags);
-        self.slots[0].wait(self.release, "health");
+        ];
+        self.members[0].start(support::command(&self.binary), SAME_IDENTITY).unwrap();
+        wait(&mut self.members[0], self.release, "health");
     }
 
     /// Kills and restarts the single member.
     pub fn restart(&mut self) {
-        self.slots[0].server.take().expect("it runs").kill();
         self.launch();
     }
 
     /// Starts a cluster of three.
     pub fn start_cluster(release: Release, binary: PathBuf) -> Self {
-        let mut slots: Vec<Slot> = (0..MEMBERS_MAX).map(|_| Slot::new()).collect();
-        slots[..INITIAL_MEMBERS]
-            .sort_by_key(|slot| member_id(&Urls::parse(&slot.peer_url()).unwrap(), "etcdctl"));
-        let mut side = Self::new(release, binary, slots, INITIAL_MEMBERS);
-        let initial_members = side.peers().take(INITIAL_MEMBERS);
-        let initial: Vec<String> =
-            initial_members.enumerate().map(|(n, (_, url))| format!("m{n}={url}")).collect();
-        for n in 0..INITIAL_MEMBERS {
-            side.spawn_member(n, &initial.join(","), "new");
+        let mut members: Vec<Member> = (0..MEMBERS_MAX).map(|_| new_member()).collect();
+        members[..INITIAL_MEMBERS]
+            .sort_by_key(|member| member_id(&Urls::parse(&member.peer_url()).unwrap(), "etcdctl"));
+        let mut side = Self::new(release, binary, members, INITIAL_MEMBERS);
+        for (n, member) in side.members.iter_mut().enumerate() {
+            member.name = format!("m{n}");
         }
-        side.slots.iter_mut().take(INITIAL_MEMBERS).for_each(|slot| slot.wait(release, "health"));
+        let initial = revd_launcher::initial_cluster(&side.members[..INITIAL_MEMBERS]);
+        for n in 0..INITIAL_MEMBERS {
+            side.spawn_member(n, &initial, "new");
+        }
+        side.members.iter_mut().take(INITIAL_MEMBERS).for_each(|it| wait(it, release, "health"));
         side.learn_names();
         side
     }
 
     fn spawn_member(&mut self, n: usize, initial: &str, state: &str) {
-        let flags = [
-            format!("--name=m{n}"),
-            format!("--initial-cluster={initial}"),
-            format!("--initial-cluster-state={state}"),
-            "--initial-cluster-token=etcdctl".to_owned(),
-            "--logger=zap".to_owned(),
-        ];
-        self.slots[n].spawn(&self.binary, &flags);
+        let state = format!("--initial-cluster-state={state}");
+        let flags = [&state, "--initial-cluster-token=etcdctl", "--logger=zap"];
+        self.members[n].initial_cluster = initial.to_owned();
+        self.members[n].start(support::command(&self.binary), &flags).unwrap();
     }
 
     /// The peer URLs, with their names in scripts.
     fn peers(&self) -> impl Iterator<Item = (String, String)> {
-        self.slots.iter().enumerate().map(|(n, slot)| (format!("PEER{n}"), slot.peer_url()))
+        self.members.iter().enumerate().map(|(n, member)| (format!("PEER{n}"), member.peer_url()))
     }
 
     /// Starts a member that was added to the cluster.
     pub fn enter(&mut self, n: usize) {
         let listed = self.listed().expect("a cluster lists its members").1;
-        let own = self.slots[n].peer_url();
+        let own = self.members[n].peer_url();
         let entry = |(name, url): &(String, String)| match *url == own {
             true => format!("m{n}={url}"),
             false => format!("{name}={url}"),
@@ -210,7 +181,7 @@ impl Side {
             listed.iter().map(|(_, name, url)| entry(&(name.clone(), url.clone()))).collect();
         self.spawn_member(n, &initial.join(","), "existing");
         // `endpoint health` fails on a learner.
-        self.slots[n].wait(self.release, "status");
+        wait(&mut self.members[n], self.release, "status");
     }
 
     /// Transfers the leadership to a member.
@@ -262,12 +233,12 @@ impl Side {
 
     /// Updates the placeholders for ids and addresses.
     pub fn learn_names(&mut self) {
-        if self.slots.len() == 1 {
+        if self.members.len() == 1 {
             return;
         }
         let Some((cluster, listed)) = self.listed() else { return };
-        for (n, slot) in self.slots.iter().enumerate() {
-            let url = slot.peer_url();
+        for (n, member) in self.members.iter().enumerate() {
+            let url = member.peer_url();
             if let Some((id, ..)) = listed.iter().find(|(.., listed)| *listed == url) {
                 self.ids.insert(format!("m{n}"), *id);
             }
@@ -284,15 +255,16 @@ impl Side {
         let numbers = numbers
             .flat_map(|(id, name)| [(format!("{id:x}"), name.clone()), (id.to_string(), name)]);
         let peers = self.peers().map(|(name, url)| (url, name));
-        let slots = self.slots.iter().enumerate();
-        let endpoints = slots.map(|(n, slot)| (slot.endpoint(), format!("ENDPOINT{n}")));
+        let members = self.members.iter().enumerate();
+        let endpoints =
+            members.map(|(n, member)| (member.client_address(), format!("ENDPOINT{n}")));
         self.names = numbers.chain(padded).chain(peers).chain(endpoints).collect();
         self.names.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     }
 
     /// Raises the alarm NOSPACE over gRPC.
     pub fn raise_alarm(&mut self) {
-        let server = self.slots[0].server.as_mut().expect("it runs");
+        let server = self.members[0].server.as_mut().expect("it runs");
         runtime().block_on(async {
             let channel = server.connect().await;
             let mut cluster = ClusterClient::new(channel.clone());
@@ -344,11 +316,12 @@ impl Side {
         let leases = self.leases.iter().map(|(name, id)| (name.as_str(), format!("{id:x}")));
         let revisions = self.revisions.iter();
         let revisions = revisions.map(|(name, revision)| (name.as_str(), revision.to_string()));
-        let dir = self.slots[0].dir.path().to_string_lossy().into_owned();
+        let dir = self.members[0].dir.to_string_lossy().into_owned();
         let places = [("ENDPOINT", self.endpoint.clone()), ("DIR", dir)];
         let ids = self.ids.iter().map(|(name, id)| (name.as_str(), format!("{id:x}")));
-        let slots = self.slots.iter().enumerate();
-        let endpoints = slots.map(|(n, slot)| (format!("ENDPOINT{n}"), slot.endpoint()));
+        let members = self.members.iter().enumerate();
+        let endpoints =
+            members.map(|(n, member)| (format!("ENDPOINT{n}"), member.client_address()));
         let addresses: Vec<(String, String)> = self.peers().chain(endpoints).collect();
         let addresses = addresses.iter().map(|(name, text)| (name.as_str(), text.clone()));
         let members = ids.chain(addresses);

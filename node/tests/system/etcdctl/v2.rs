@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use revd_requires::requires;
 
-use super::offline_migration::ThreeMembers;
 use crate::support::cluster::Cluster;
 use crate::support::v2::{Response, WAIT_TIMEOUT, send, wait_for_v2};
 use crate::support::{self, Server, free_port, scratch};
@@ -348,26 +347,21 @@ async fn v2_keys_are_imported_from_a_snapshot_and_the_wal_after_it() {
 #[requires(etcd)]
 #[tokio::test]
 async fn three_members_import_the_same_v2_keys() {
-    let (trio, mut urls) = (ThreeMembers::new(), Vec::new());
-    let counts = ["--snapshot-count=20", "--snapshot-count=35", "--snapshot-count=100000"];
-    let start = |program: &str, n: usize| {
-        trio.start_one(n, program.as_ref(), &["--enable-v2=true", counts[n]])
-    };
-    let mut etcds: Vec<Server> = (0..3).map(|n| start("etcd", n)).collect();
-    for etcd in &mut etcds {
-        etcd.connect().await;
-        wait_for_v2(&etcd.client_url);
-        urls.push(etcd.client_url.clone());
+    let mut cluster = Cluster::configure(3, "http", &["--enable-v2=true"]);
+    for (member, count) in cluster.members.iter_mut().zip([20, 35, 100_000]) {
+        member.flags.push(format!("--snapshot-count={count}"));
     }
+    cluster.run("etcd").await;
+    let urls = cluster.client_urls();
+    urls.iter().for_each(|url| wait_for_v2(url));
     for (n, line) in listed().into_iter().enumerate() {
         send(&urls[n % 3], line).rest();
     }
     let expected = nodes(&urls[0]);
-    etcds.into_iter().for_each(Server::kill);
+    (0..3).for_each(|n| cluster.kill(n));
 
-    let mut revds: Vec<Server> = (0..3).map(|n| start(env!("CARGO_BIN_EXE_revd"), n)).collect();
-    for (revd, url) in revds.iter_mut().zip(&urls) {
-        revd.connect().await;
+    cluster.run(env!("CARGO_BIN_EXE_revd")).await;
+    for url in &urls {
         wait_for_v2(url);
         assert_eq!(nodes(url), expected);
     }
@@ -376,14 +370,13 @@ async fn three_members_import_the_same_v2_keys() {
     }
     // A member compares itself with the others when it starts.
     for n in 0..3 {
-        revds.remove(n).kill();
-        revds.insert(n, start(env!("CARGO_BIN_EXE_revd"), n));
-        revds[n].connect().await;
+        cluster.start_member(n);
+        cluster.connect(n).await;
         wait_for_v2(&urls[n]);
         assert_eq!(nodes(&urls[n]), nodes(&urls[(n + 1) % 3]));
     }
-    for revd in &mut revds {
-        let log = std::fs::read_to_string(&revd.log).unwrap();
-        assert!(revd.is_alive() && !log.contains("diverged"), "{log}");
+    for n in 0..3 {
+        let log = cluster.server(n).read_log();
+        assert!(cluster.server(n).is_alive() && !log.contains("diverged"), "{log}");
     }
 }

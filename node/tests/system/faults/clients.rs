@@ -23,8 +23,9 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use super::cluster::{Cluster, WAIT_TIMEOUT};
+use super::cluster::Cluster;
 use super::history::{self, Act, Event, Op, Outcome, Tally};
+use crate::support::cluster::WAIT_TIMEOUT;
 
 const KEYS: u64 = 8;
 const ROAMING: usize = 5;

@@ -1,5 +1,6 @@
 //! Process fault injection: a cluster whose members can be killed, frozen, stopped and restarted.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -9,49 +10,24 @@ use revd_api::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, MemberRemoveRequest, MoveLeaderRequest, StatusRequest,
     StatusResponse, alarm_request::AlarmAction,
 };
+use revd_launcher::log_tail;
 use revd_replica::entry::Tag;
 use rustix::process::Signal;
 use serde_json::Value;
 use tonic::transport::{Channel, Endpoint};
 
 use super::network::Network;
-use crate::support::{self, Server, v2};
-
-/// The timeout for any wait in a test.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::cluster::{Member, WAIT_TIMEOUT, eventually};
+use crate::support::{self, v2};
 
 /// A member that does not respond within this time counts as down for now.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-struct Member {
-    host: String,
-    ports: (u16, u16),
-    /// The directory for log output, and for the data unless `data` is set.
-    dir: tempfile::TempDir,
-    data: Option<PathBuf>,
-    /// The member's binary, if it is not this build.
-    program: Option<PathBuf>,
-    /// None while the member is down.
-    server: Option<Server>,
-    is_frozen: bool,
-}
-
-impl Member {
-    fn client_url(&self) -> String {
-        format!("http://{}:{}", self.host, self.ports.0)
-    }
-
-    fn peer_url(&self) -> String {
-        format!("http://{}:{}", self.host, self.ports.1)
-    }
-
-    fn signal(&self, signal: Signal) {
-        self.server.as_ref().expect("it runs").signal(signal);
-    }
-}
-
 pub struct Cluster {
-    members: Vec<Member>,
+    processes: support::cluster::Cluster,
+    /// Each member's binary.
+    programs: Vec<PathBuf>,
+    frozen: BTreeSet<usize>,
     pub network: Option<Network>,
 }
 
@@ -77,93 +53,78 @@ impl Cluster {
         first: Option<PathBuf>,
         program: Option<PathBuf>,
     ) -> Self {
-        let member = |n| Member {
-            host: network.as_ref().map_or("127.0.0.1".to_owned(), |network| network.address(n)),
-            ports: (support::free_port(), support::free_port()),
-            dir: support::scratch(),
-            data: first.clone().filter(|_| n == 0),
-            program: program.clone(),
-            server: None,
-            is_frozen: false,
-        };
-        let members = (0..size).map(member).collect();
-        let mut cluster = Self { members, network };
+        let mut processes = support::cluster::Cluster::configure(size, "http", &["--enable-v2"]);
+        if let Some(network) = &network {
+            (0..size).for_each(|n| processes.members[n].host = network.address(n));
+            processes.update_initial_cluster();
+        }
+        if let Some(data_dir) = first {
+            processes.members[0].data_dir = data_dir;
+        }
+        let programs = vec![program.unwrap_or(processes.program.clone()); size];
+        let mut cluster = Self { processes, programs, frozen: BTreeSet::new(), network };
         (0..size).for_each(|n| cluster.start_member(n));
         cluster
     }
 
     pub fn size(&self) -> usize {
-        self.members.len()
+        self.processes.members.len()
     }
 
     /// Starts a member that is down.
     pub fn start_member(&mut self, n: usize) {
-        let entry = |(n, member): (usize, &Member)| format!("m{n}={}", member.peer_url());
-        let initial: Vec<String> = self.members.iter().enumerate().map(entry).collect();
-        let program = env!("CARGO_BIN_EXE_revd");
-        let command = match (&self.network, &self.members[n].program) {
-            (Some(network), _) => network.command(n, program),
-            (None, Some(other)) => support::command(other),
-            (None, None) => support::command(program),
+        let command = match &self.network {
+            Some(network) => network.command(n, env!("CARGO_BIN_EXE_revd")),
+            None => support::command(&self.programs[n]),
         };
-        let member = &mut self.members[n];
-        let (client, peer) = (member.client_url(), member.peer_url());
-        let (name, initial) = (format!("m{n}"), initial.join(","));
-        let data = member.data.as_ref().map(|data| data.to_string_lossy().into_owned());
-        let mut more = vec!["--name", &name, "--initial-cluster", &initial];
-        more.extend(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        more.extend(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        more.push("--enable-v2=true");
-        more.extend(data.iter().flat_map(|data| ["--data-dir", data]));
-        let mut server = Server::start_on(member.ports, command, member.dir.path(), &more);
-        server.client_url = client;
-        member.server = Some(server);
+        self.processes.start_command(n, command, &[]).unwrap();
     }
 
     /// Starts a member that is down, upgrading it to this build.
     pub fn start_upgraded(&mut self, n: usize) {
-        self.members[n].program = None;
+        self.programs[n] = self.processes.program.clone();
         self.start_member(n);
     }
 
     /// Sends SIGKILL, which also ends a frozen member.
     pub fn kill(&mut self, n: usize) {
-        self.members[n].is_frozen = false;
-        self.members[n].server.take().expect("it runs").kill();
+        self.frozen.remove(&n);
+        self.processes.kill(n);
     }
 
     /// Sends SIGKILL to all members before any of them has ended.
     pub fn kill_all(&mut self) {
-        self.members.iter().for_each(|member| member.signal(Signal::KILL));
+        (0..self.size()).for_each(|n| self.processes.server(n).signal(Signal::KILL));
         (0..self.size()).for_each(|n| self.kill(n));
     }
 
     /// Sends SIGSTOP. The member stops running, but its connections stay open.
     pub fn freeze(&mut self, n: usize) {
-        self.members[n].signal(Signal::STOP);
-        self.members[n].is_frozen = true;
+        self.processes.server(n).signal(Signal::STOP);
+        self.frozen.insert(n);
     }
 
     /// Sends SIGCONT.
     pub fn thaw(&mut self, n: usize) {
-        self.members[n].signal(Signal::CONT);
-        self.members[n].is_frozen = false;
+        self.processes.server(n).signal(Signal::CONT);
+        self.frozen.remove(&n);
     }
 
     /// Sends SIGTERM, and waits for the process to exit.
     pub fn stop(&mut self, n: usize) {
-        let status = self.members[n].server.take().expect("it runs").terminate();
+        let status = self.processes.members[n].server.take().expect("it runs").terminate();
         assert!(status.code().is_none(), "m{n} has ended by itself: {status}");
     }
 
     /// The client URLs of all members.
     pub fn client_urls(&self) -> Vec<String> {
-        self.members.iter().map(Member::client_url).collect()
+        self.processes.members.iter().map(Member::client_url).collect()
     }
 
     /// A channel to a member. It connects when it is used, and again after a connection is lost.
     pub fn channel(&self, n: usize) -> Channel {
-        let endpoint = Endpoint::from_shared(self.members[n].client_url()).expect("a URL");
+        let endpoint =
+            Endpoint::from_shared(self.processes.members[n].client_url()).expect("a URL");
         endpoint.connect_timeout(Duration::from_millis(500)).connect_lazy()
     }
 
@@ -180,7 +141,7 @@ impl Cluster {
 
     /// Whether a member can decode v2 API entries, the newest kind that a client can cause.
     pub fn knows_v2(&self, n: usize) -> bool {
-        let response = v2::send(&self.members[n].peer_url(), "POST /revd/entries").rest();
+        let response = v2::send(&self.processes.members[n].peer_url(), "POST /revd/entries").rest();
         let response: Value = serde_json::from_str(&response).expect("a JSON response");
         response["newest"].as_u64() >= Some(Tag::V2 as u64)
     }
@@ -188,13 +149,12 @@ impl Cluster {
     /// Puts a v2 key through a member.
     pub fn put_in_v2(&self, n: usize, name: &str) -> Result<(), String> {
         let put = format!("PUT /v2/keys/{name} value=1");
-        let mut response = v2::send(&self.members[n].client_url(), &put);
+        let mut response = v2::send(&self.processes.members[n].client_url(), &put);
         if response.status == 201 { Ok(()) } else { Err(response.rest()) }
     }
 
     async fn status(&self, n: usize) -> Option<StatusResponse> {
-        let member = &self.members[n];
-        if member.server.is_none() || member.is_frozen {
+        if self.processes.members[n].server.is_none() || self.frozen.contains(&n) {
             return None;
         }
         let mut client = self.maintenance(n);
@@ -275,38 +235,19 @@ impl Cluster {
 
     /// The hash of all history up to a revision. Waits until the member has that revision.
     pub async fn hash_at(&self, n: usize, revision: i64) -> u32 {
-        let start = Instant::now();
-        loop {
-            let mut client = self.maintenance(n);
-            match client.hash_kv(HashKvRequest { revision }).await {
-                Ok(response) => return response.into_inner().hash,
-                Err(status) => assert!(
-                    start.elapsed() < WAIT_TIMEOUT,
-                    "m{n} does not get to revision {revision}: {status}; {}",
-                    self.logs()
-                ),
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let hash = async || self.maintenance(n).hash_kv(HashKvRequest { revision }).await;
+        eventually(hash).await.into_inner().hash
     }
 
     /// How many streams between members have broken so far.
     pub fn broken_streams(&self) -> usize {
-        let logs = self.members.iter().map(|member| member.dir.path().join("server.log"));
-        let logs = logs.map(|log| std::fs::read_to_string(log).expect("a log"));
+        let logs = self.processes.members.iter().map(Member::read_log);
         logs.map(|log| log.matches("peer became inactive").count()).sum()
     }
 
     /// The last lines of each member's log.
     pub fn logs(&self) -> String {
-        let mut text = String::new();
-        for (n, member) in self.members.iter().enumerate() {
-            let log = std::fs::read_to_string(member.dir.path().join("server.log"));
-            let log = log.unwrap_or_default();
-            let lines: Vec<&str> = log.lines().rev().take(20).collect();
-            text += &format!("\n-- m{n}:\n");
-            lines.iter().rev().for_each(|line| text += &format!("{line}\n"));
-        }
-        text
+        let tail = |it: &Member| format!("\n-- {}:\n{}", it.name, log_tail(&it.read_log(), 20));
+        self.processes.members.iter().map(tail).collect()
     }
 }

@@ -9,7 +9,8 @@ use revd_api::etcdserverpb::PutRequest;
 use revd_client::{Client, Connection, Error, Options, Txn};
 use tokio::task::JoinSet;
 
-use crate::faults::cluster::{Cluster, WAIT_TIMEOUT};
+use crate::faults::cluster::Cluster;
+use crate::support::cluster::WAIT_TIMEOUT;
 
 const WORKERS: usize = 4;
 

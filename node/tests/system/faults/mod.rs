@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 
 use revd_requires::requires;
 
+use crate::support::cluster::WAIT_TIMEOUT;
 use clients::Clients;
-use cluster::{Cluster, WAIT_TIMEOUT};
+use cluster::Cluster;
 use locks::Workers;
 use network::Network;
 
@@ -276,7 +277,7 @@ async fn a_cluster_survives_the_full_disk_of_one_member() {
         let written = clients.write_until_rejected(&cluster).await;
         let start = Instant::now();
         while !cluster.has_space_alarm().await {
-            assert!(start.elapsed() < cluster::WAIT_TIMEOUT, "no alarm; {}", cluster.logs());
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no alarm; {}", cluster.logs());
         }
         let role = if leads { "the leader" } else { "a follower" };
         println!("full disk of {role}: rejected after {written} large values, and alarm");
@@ -284,7 +285,7 @@ async fn a_cluster_survives_the_full_disk_of_one_member() {
         let (start, before) = (Instant::now(), clients.acknowledged());
         while clients.acknowledged() < before + PROGRESS_WRITES {
             cluster.clear_space_alarm().await;
-            assert!(start.elapsed() < cluster::WAIT_TIMEOUT, "no growth; {}", cluster.logs());
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no growth; {}", cluster.logs());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

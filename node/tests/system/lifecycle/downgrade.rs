@@ -114,10 +114,7 @@ async fn roll_back(mut cluster: Cluster, release: &std::path::Path) {
     for n in 0..3 {
         cluster.members[n].server.take().unwrap().terminate();
         put_with_retry(&mut cluster.kv((n + 1) % 3).await, &format!("without {n}"), "v").await;
-        let member = &mut cluster.members[n];
-        let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-        let program = support::command(release);
-        member.server = Some(Server::start_on(member.ports, program, member.dir.path(), &flags));
+        cluster.start_program(n, release);
         put_with_retry(&mut cluster.kv(n).await, &format!("through {n}"), "v").await;
     }
     for n in 0..3 {

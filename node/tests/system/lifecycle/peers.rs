@@ -7,7 +7,6 @@ use revd_requires::requires;
 
 use super::member::{Member, REVD, Restorer, read, save, write};
 use crate::support;
-use crate::support::Server;
 use crate::support::cluster::{Cluster, get};
 use crate::support::etcds::{Release, release_0_1_1};
 
@@ -25,17 +24,11 @@ async fn snapshots() -> (Member, [PathBuf; 2]) {
 
 fn restore(cluster: &Cluster, n: usize, restorer: Restorer, snapshot: &std::path::Path) {
     let member = &cluster.members[n];
-    let mut flags = member.flags.clone();
-    flags.push(format!("--initial-advertise-peer-urls={}", member.peer_url()));
-    restorer.run(snapshot, &member.dir.path().join("data"), &flags);
+    restorer.run(snapshot, &member.data_dir, &member.identity_flags());
 }
 
 fn start_program(cluster: &mut Cluster, n: usize, program: PathBuf) {
-    let member = &mut cluster.members[n];
-    let flags: Vec<&str> = member.flags.iter().map(String::as_str).chain(TIMEOUTS).collect();
-    let server =
-        Server::start_on(member.ports, support::command(program), member.dir.path(), &flags);
-    member.server = Some(server);
+    cluster.members[n].start(support::command(program), &TIMEOUTS).unwrap();
 }
 
 async fn assert_fails(cluster: &mut Cluster, n: usize, words: &str) {
@@ -72,7 +65,7 @@ async fn empty_members_never_replace_restored_data(restorer: Restorer) {
 
     // Apply the remedy that the error names.
     for n in 1..3 {
-        std::fs::remove_dir_all(cluster.members[n].dir.path().join("data")).unwrap();
+        std::fs::remove_dir_all(cluster.members[n].data_dir.clone()).unwrap();
         restore(&cluster, n, restorer, &snapshot);
         cluster.start_member(n);
     }
@@ -127,7 +120,7 @@ async fn a_member_that_misses_a_second_restore_of_the_same_snapshot_stays_out() 
     cluster.members[0].server.take().unwrap().terminate();
     (1..3).for_each(|n| cluster.kill(n));
     for n in 1..3 {
-        std::fs::remove_dir_all(cluster.members[n].dir.path().join("data/member")).unwrap();
+        std::fs::remove_dir_all(cluster.members[n].dir.join("data/member")).unwrap();
         restore(&cluster, n, Restorer::Revd, &snapshot);
     }
     (1..3).for_each(|n| cluster.start_member(n));
@@ -145,7 +138,7 @@ async fn a_restored_member_does_not_rejoin_its_running_cluster() {
     let mut cluster = Cluster::configure(3, "http", &TIMEOUTS);
     // Members of release 0.1.1 record no origin.
     (0..3).for_each(|n| start_program(&mut cluster, n, release_0_1_1()));
-    let dir = cluster.members[0].dir.path().to_owned();
+    let dir = cluster.members[0].dir.clone();
     save(cluster.server(0), "saved", &dir.join("snapshot")).await;
     write(cluster.server(1), "later").await;
     cluster.kill(0);
@@ -166,7 +159,7 @@ async fn etcd_peers_are_reported(release: Release) {
     assert!(cluster.server(0).logs(REMEDY).await.contains(r#""level":"error""#));
     cluster.kill(0);
 
-    let data = cluster.members[0].dir.path().join("data");
+    let data = cluster.members[0].data_dir.clone();
     std::fs::rename(&data, data.with_file_name("converted")).unwrap();
     for state in ["--initial-cluster-state=new", "--initial-cluster-state=existing"] {
         cluster.start_member_with(0, &[state]);
@@ -179,7 +172,7 @@ async fn etcd_peers_are_reported(release: Release) {
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(data.with_file_name("converted"), &data).unwrap();
     for n in 1..3 {
-        std::fs::remove_dir_all(cluster.members[n].dir.path().join("data")).unwrap();
+        std::fs::remove_dir_all(cluster.members[n].data_dir.clone()).unwrap();
         cluster.start_member(n);
     }
     write(cluster.server(1), "written to the empty cluster").await;

@@ -35,10 +35,9 @@ async fn a_member_whose_directory_was_deleted_joins_again() {
     let id = cluster.id(1).await;
     cluster.remove_with_retry(0, id).await;
     cluster.kill(1);
-    fs::remove_dir_all(cluster.members[1].dir.path().join("data/member")).unwrap();
+    fs::remove_dir_all(cluster.members[1].dir.join("data/member")).unwrap();
     let (n, new_id) = cluster.add(0, true).await.unwrap();
-    cluster.members[n].dir =
-        std::mem::replace(&mut cluster.members[1].dir, crate::support::scratch());
+    cluster.members[n].data_dir = cluster.members[1].data_dir.clone();
     cluster.start_member(n);
     assert_eq!(get(&mut cluster.kv(n).await, "k", true).await.as_deref(), Some("v"));
     assert_eq!(cluster.id(n).await, new_id);

@@ -13,8 +13,6 @@ use revd_requires::requires;
 use revd_sim::disk::HookedDisk;
 
 use super::member::{Member, REVD, Restorer, read, save, succeeds};
-use crate::support;
-use crate::support::Server;
 use crate::support::cluster::{Cluster, get, put_with_retry};
 use crate::support::etcds::{Release, release_0_1_1};
 
@@ -125,20 +123,14 @@ async fn a_member_of_the_first_release_opens() {
 #[tokio::test]
 async fn a_recovery_from_peers_that_release_0_1_1_started_completes() {
     let mut cluster = Cluster::configure(3, "http", &[]);
-    let start_last = |cluster: &mut Cluster| {
-        let member = &mut cluster.members[0];
-        let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-        let command = support::command(release_0_1_1());
-        member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
-    };
-    start_last(&mut cluster);
+    cluster.start_program(0, release_0_1_1());
     (1..3).for_each(|n| cluster.start_member(n));
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     (0..3).for_each(|n| cluster.kill(n));
-    let data = cluster.members[0].dir.path().join("data");
+    let data = cluster.members[0].data_dir.clone();
     from_peers::begin(&Real::new(), &data, Lost::Tree).unwrap();
     std::fs::write(data.with_file_name("server.log"), "").unwrap();
-    start_last(&mut cluster);
+    cluster.start_program(0, release_0_1_1());
     cluster.server(0).logs("now serving peer/client/metrics").await;
     cluster.kill(0);
     assert!(data.join("refill").exists() && data.join("damaged/tree").exists());

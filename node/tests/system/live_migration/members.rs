@@ -117,7 +117,7 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
     let root = format!("root:{PASSWORD}");
     fails_with(&cluster, &promote(&root), "still responds").await;
     cluster.kill(0);
-    cluster.more.clear();
+    cluster.flags.clear();
     cluster.start_member(0);
     fails_with(&cluster, &promote(&root), "accepts connections").await;
     etcd.server = None;
@@ -135,12 +135,7 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
 async fn a_migration_of_release_0_1_1_continues_through_a_rolling_upgrade() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
     let mut cluster = Cluster::configure(2, "http", &[&etcd.follow()]);
-    for member in &mut cluster.members {
-        let flags: Vec<&str> =
-            member.flags.iter().chain(&cluster.more).map(String::as_str).collect();
-        let old = support::command(release_0_1_1());
-        member.server = Some(Server::start_on(member.ports, old, member.dir.path(), &flags));
-    }
+    (0..2).for_each(|n| cluster.start_program(n, release_0_1_1()));
     let leader = cluster.leader().await;
     cluster.server(leader).logs("copied the state").await;
     cluster.kill(1);

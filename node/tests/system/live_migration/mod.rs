@@ -14,7 +14,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry};
+use crate::support::cluster::{Cluster, eventually, put_with_retry};
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
 use crate::support::http::{Client, Request};
 use crate::support::users::PASSWORD;
@@ -94,18 +94,6 @@ async fn revd(cluster: &Cluster, line: &str) -> Result<String, String> {
     let mut command = support::revd();
     command.args(line.split(' ')).args(["--endpoints", &cluster.client_urls().join(",")]);
     run(command).await
-}
-
-/// Repeats an attempt until it succeeds.
-async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let start = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(done) => return done,
-            Err(why) => assert!(start.elapsed() < WAIT_TIMEOUT, "{why}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }
 
 /// Repeats a command until its error contains `text`. It must never succeed.

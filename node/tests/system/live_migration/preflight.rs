@@ -26,7 +26,7 @@ async fn the_quota_and_the_request_limits_must_be_large_enough() {
             assert!(error.contains(remedy), "{error}");
         }
         cluster.kill(0);
-        cluster.more.pop();
+        cluster.flags.pop();
         cluster.start_member_with(0, &limits);
         let output = cut_over(&cluster, "--dry-run").await;
         assert!(output.contains("ok: the histories are equal up to revision 3"), "{output}");

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::fmt::Display;
 use std::io::{Read, Seek};
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -11,14 +12,13 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_client::{Connection, Options};
-use rustix::process::{Pid, Signal};
-use tempfile::TempDir;
+use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::support::cluster::WAIT_TIMEOUT;
+use crate::support;
+use crate::support::cluster::{self, WAIT_TIMEOUT};
 use crate::support::http::{Client, Request};
-use crate::support::{self, Server, free_port, scratch};
 
 /// The password of `root`.
 pub const PASSWORD: &str = "secret";
@@ -112,35 +112,21 @@ pub enum Start {
 }
 
 pub struct Member {
-    pub name: String,
-    pub ports: (u16, u16),
-    pub dir: TempDir,
+    process: cluster::Member,
     pub is_learner: bool,
-    pub server: Option<Server>,
+}
+
+impl Deref for Member {
+    type Target = cluster::Member;
+
+    fn deref(&self) -> &Self::Target {
+        &self.process
+    }
 }
 
 impl Member {
-    pub fn client_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.ports.0)
-    }
-
-    pub fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.ports.1)
-    }
-
-    pub fn data_dir(&self) -> PathBuf {
-        self.dir.path().join("data")
-    }
-
-    /// The log output of all runs in this directory.
-    pub fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("server.log")).unwrap_or_default()
-    }
-
     pub fn log_tail(&self, lines: usize) -> String {
-        let log = self.log();
-        let all: Vec<_> = log.lines().map(|line| format!("{line:.500}\n")).collect();
-        all[all.len().saturating_sub(lines)..].concat()
+        revd_launcher::log_tail(&self.read_log(), lines)
     }
 
     /// A connection that logs in as `root` whenever authentication is on.
@@ -167,7 +153,7 @@ impl Member {
 
     /// The end of the log, if the process has exited. It must have reported a failure.
     pub async fn failure(&mut self) -> Option<String> {
-        let (status, _) = self.server.take_if(|server| !server.is_alive())?.ended().await;
+        let (status, _) = self.process.server.take_if(|server| !server.is_alive())?.ended().await;
         assert!(matches!(status.code(), Some(1 | 2)), "{} has ended with {status}", self.name);
         Some(self.log_tail(3))
     }
@@ -187,7 +173,7 @@ impl Member {
     pub async fn started_or_rejected(&mut self) -> Start {
         let what = format!("the start or rejection of {}", self.name);
         eventually(&what, async || {
-            let log = self.log();
+            let log = self.read_log();
             let is_rejection = |line: &&str| line.contains("cluster ID mismatch");
             let rejection = log.lines().find(is_rejection).map(str::to_owned);
             match self.failure().await.or(rejection) {
@@ -199,14 +185,13 @@ impl Member {
     }
 
     pub fn kill(&mut self) {
-        self.server = None;
+        self.process.server = None;
     }
 
     /// Sends SIGTERM, and waits for the exit.
     pub async fn stop(&mut self) {
-        if let Some(mut server) = self.server.take() {
-            let pid = Pid::from_raw(server.id() as i32).unwrap();
-            rustix::process::kill_process(pid, Signal::TERM).unwrap();
+        if let Some(mut server) = self.process.server.take() {
+            server.signal(Signal::TERM);
             server.ended().await;
         }
     }
@@ -231,9 +216,10 @@ impl Group {
 
     /// Adds a member with new ports and an empty directory. Returns its index.
     pub fn push(&mut self) -> usize {
-        let (name, ports) = (format!("m{}", self.names_used), (free_port(), free_port()));
+        let (name, base) = (format!("m{}", self.names_used), env!("CARGO_TARGET_TMPDIR"));
         self.names_used += 1;
-        self.members.push(Member { name, ports, dir: scratch(), is_learner: false, server: None });
+        let process = cluster::Member::temporary(&name, base.as_ref()).unwrap();
+        self.members.push(Member { process, is_learner: false });
         self.members.len() - 1
     }
 
@@ -247,20 +233,20 @@ impl Group {
         urls.collect::<Vec<_>>().join(",")
     }
 
-    fn identity_flags(&self, n: usize) -> [String; 2] {
-        let all = self.members.iter().map(|one| format!("{}={}", one.name, one.peer_url()));
-        let all = all.collect::<Vec<_>>().join(",");
-        [format!("--name={}", self.members[n].name), format!("--initial-cluster={all}")]
+    /// Lists the current members, which change between runs.
+    fn initial_cluster_flag(&self) -> String {
+        let all = revd_launcher::initial_cluster(self.members.iter().map(|it| &it.process));
+        format!("--initial-cluster={all}")
     }
 
     /// Starts a member. `more` overrides the flags of the group for this run.
     pub fn start(&mut self, n: usize, more: &[&str]) {
-        let identity = self.identity_flags(n);
-        let own = identity.iter().chain(&self.flags).map(String::as_str);
+        let all = self.initial_cluster_flag();
+        let own = [&all].into_iter().chain(&self.flags).map(String::as_str);
         let flags: Vec<&str> = FAST.into_iter().chain(own).chain(more.iter().copied()).collect();
-        let (member, command) = (&mut self.members[n], support::command(&self.program));
+        let member = &mut self.members[n].process;
         assert!(member.server.is_none(), "{} runs already", member.name);
-        member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
+        member.start(support::command(&self.program), &flags).unwrap();
     }
 
     /// Starts the members that are down.
@@ -334,9 +320,8 @@ impl Group {
     pub fn restore_command(&self, n: usize, program: &Path, snapshot: &Path) -> Command {
         let mut command = support::command(program);
         command.env("ETCDCTL_API", "3").args((program != revd()).then_some("snapshot"));
-        command.arg("restore").arg(snapshot).args(self.identity_flags(n));
-        command.arg("--data-dir").arg(self.members[n].data_dir());
-        command.args(["--initial-advertise-peer-urls", &self.members[n].peer_url()]);
+        command.arg("restore").arg(snapshot).args(self.members[n].identity_flags());
+        command.arg(self.initial_cluster_flag()).arg("--data-dir").arg(&self.members[n].data_dir);
         command
     }
 

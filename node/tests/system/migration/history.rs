@@ -151,7 +151,8 @@ impl Source {
 
     async fn catch_up(&mut self) {
         let n = self.follower().await;
-        let snapshots = |group: &Group| group.members[n].log().matches("applied snapshot").count();
+        let snapshots =
+            |group: &Group| group.members[n].read_log().matches("applied snapshot").count();
         let before = snapshots(&self.group);
         self.kill_all_when_settled().await;
         for other in (0..self.group.members.len()).filter(|other| *other != n) {

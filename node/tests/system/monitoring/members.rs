@@ -7,20 +7,11 @@ use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_requires::requires;
 
 use super::get;
-use crate::support;
-use crate::support::Server;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
 use crate::support::etcds::{Release, release_0_1_1};
 use crate::support::users::add_users;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-fn start_other(cluster: &mut Cluster, n: usize, program: impl AsRef<std::ffi::OsStr>) {
-    let member = &mut cluster.members[n];
-    let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-    let command = support::command(program);
-    member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
-}
 
 /// A member's nonzero samples with this prefix.
 fn samples(cluster: &Cluster, n: usize, start: &str) -> Vec<String> {
@@ -46,7 +37,7 @@ async fn wait_for_version(cluster: &Cluster, name: &str, version: &str) {
 async fn the_version_of_each_member_is_visible_during_an_upgrade() {
     let mut cluster = Cluster::configure(3, "http", &[]);
     (0..2).for_each(|n| cluster.start_member(n));
-    start_other(&mut cluster, 2, release_0_1_1());
+    cluster.start_program(2, release_0_1_1());
     for n in 0..3 {
         put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
     }
@@ -100,7 +91,7 @@ async fn failed_promotions_are_counted_as_in_etcd() {
     };
     let (mut etcd, mut revd) = (found(), found());
     for n in 0..2 {
-        start_other(&mut etcd, n, Release::Newest.program("etcd"));
+        etcd.start_program(n, Release::Newest.program("etcd"));
         revd.start_member(n);
     }
     let (theirs, ours) = tokio::join!(fail_promotions(etcd), fail_promotions(revd));

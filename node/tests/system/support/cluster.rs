@@ -1,5 +1,8 @@
 //! A cluster of server processes, with client calls for keys and membership changes.
 
+use std::fmt::Display;
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb as pb;
@@ -14,41 +17,23 @@ use super::Server;
 /// The timeout for any wait in a test.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One member of the cluster.
-pub struct Member {
-    /// The client port and the peer port.
-    pub ports: (u16, u16),
-    /// The flags of the server, without ports and directory.
-    pub flags: Vec<String>,
-    /// None while the member is down.
-    pub server: Option<Server>,
-    /// Dropped after the server, which prints its log from here if the test has failed.
-    pub dir: tempfile::TempDir,
-}
-
-impl Member {
-    /// Configures a member without starting it.
-    fn new(name: &str) -> Self {
-        let ports = (super::free_port(), super::free_port());
-        let flags = vec!["--name".to_owned(), name.to_owned()];
-        Self { ports, dir: super::scratch(), flags, server: None }
-    }
-
-    /// The peer URL of the member.
-    pub fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.ports.1)
-    }
-
-    fn flag(&mut self, name: &str, value: &str) {
-        self.flags.push(format!("--{name}={value}"));
-    }
-}
+pub type Member = revd_launcher::Member<Server>;
 
 /// A cluster. Members are addressed by index: member 1 is named `m1`.
-pub struct Cluster {
-    pub members: Vec<Member>,
-    /// Flags for all members.
-    pub more: Vec<String>,
+pub struct Cluster(revd_launcher::Cluster<Server>);
+
+impl Deref for Cluster {
+    type Target = revd_launcher::Cluster<Server>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
 }
 
 impl Cluster {
@@ -66,15 +51,23 @@ impl Cluster {
 
     /// Configures the initial members, with peer URLs of the given scheme, without starting them.
     pub fn configure(size: usize, scheme: &str, more: &[&str]) -> Self {
-        let mut members: Vec<Member> = (0..size).map(|n| Member::new(&format!("m{n}"))).collect();
-        let entry =
-            |(n, member): (usize, &Member)| format!("m{n}={scheme}://127.0.0.1:{}", member.ports.1);
-        let initial = members.iter().enumerate().map(entry).collect::<Vec<_>>().join(",");
-        for member in &mut members {
-            member.flag("initial-cluster", &initial);
+        let (revd, base) = (env!("CARGO_BIN_EXE_revd"), env!("CARGO_TARGET_TMPDIR"));
+        let mut cluster = revd_launcher::Cluster::new(revd.as_ref(), base.as_ref(), size).unwrap();
+        for member in &mut cluster.members {
+            member.initial_cluster = member.initial_cluster.replace("http", scheme);
         }
-        let more = more.iter().map(|flag| (*flag).to_owned()).collect();
-        Self { members, more }
+        cluster.flags.extend(more.iter().map(|flag| (*flag).to_owned()));
+        Self(cluster)
+    }
+
+    /// Stops the members that run, starts `program` on all directories, and waits until it listens.
+    pub async fn run(&mut self, program: impl AsRef<Path>) {
+        self.members.iter_mut().for_each(|it| _ = it.server.take().map(Server::terminate));
+        self.program = program.as_ref().to_owned();
+        self.start_rest().unwrap();
+        for n in 0..self.members.len() {
+            self.connect(n).await;
+        }
     }
 
     /// Starts a member that is down.
@@ -84,19 +77,12 @@ impl Cluster {
 
     /// Starts a member that is down, with extra flags for this run only.
     pub fn start_member_with(&mut self, n: usize, more: &[&str]) {
-        self.start_command(n, super::revd(), more);
+        self.0.start(n, more).unwrap();
     }
 
     /// Starts a member that is down with another program, such as an earlier release.
     pub fn start_program(&mut self, n: usize, program: impl AsRef<std::ffi::OsStr>) {
-        self.start_command(n, super::command(program), &[]);
-    }
-
-    fn start_command(&mut self, n: usize, command: std::process::Command, more: &[&str]) {
-        let member = &mut self.members[n];
-        let flags = member.flags.iter().chain(&self.more).map(String::as_str);
-        let flags: Vec<&str> = flags.chain(more.iter().copied()).collect();
-        member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
+        self.start_command(n, super::command(program), &[]).unwrap();
     }
 
     pub fn kill(&mut self, n: usize) {
@@ -153,6 +139,18 @@ impl Cluster {
         panic!("no leader within {WAIT_TIMEOUT:?}");
     }
 
+    /// Each member's hash and compacted revision, once it has the history up to `revision`.
+    pub async fn hashes(&mut self, revision: i64) -> Vec<(u32, i64)> {
+        let mut hashes = Vec::new();
+        for n in 0..self.members.len() {
+            let mut client = MaintenanceClient::new(self.connect(n).await);
+            let request = pb::HashKvRequest { revision };
+            let response = eventually(async || client.hash_kv(request).await).await.into_inner();
+            hashes.push((response.hash, response.compact_revision));
+        }
+        hashes
+    }
+
     /// Lists the members with a linearizable read.
     pub async fn list(&mut self, through: usize) -> Vec<pb::Member> {
         self.list_as(through, true).await
@@ -177,7 +175,7 @@ impl Cluster {
     /// Adds a member without starting it. Returns its index and its id.
     pub async fn add(&mut self, through: usize, is_learner: bool) -> Result<(usize, u64), Status> {
         let n = self.members.len();
-        let mut member = Member::new(&format!("m{n}"));
+        let mut member = self.next_member().unwrap();
         let peer_urls = vec![member.peer_url()];
         let mut client = ClusterClient::new(self.connect(through).await);
         let added = client.member_add(pb::MemberAddRequest { peer_urls, is_learner }).await?;
@@ -189,8 +187,7 @@ impl Cluster {
         };
         let entry = |listed: &pb::Member| format!("{}={}", name(listed), listed.peer_urls[0]);
         let initial: Vec<String> = added.members.iter().map(entry).collect();
-        member.flag("initial-cluster", &initial.join(","));
-        member.flag("initial-cluster-state", "existing");
+        member.initial_cluster = initial.join(",");
         self.members.push(member);
         Ok((n, id))
     }
@@ -229,6 +226,18 @@ impl Cluster {
         let mut client = ClusterClient::new(self.connect(through).await);
         let promoted = client.member_promote(pb::MemberPromoteRequest { id }).await?;
         Ok(promoted.into_inner().members)
+    }
+}
+
+/// Repeats an attempt until it succeeds. Panics with its last error after the timeout.
+pub async fn eventually<T, E: Display>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
+    let start = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(done) => return done,
+            Err(error) => assert!(start.elapsed() < WAIT_TIMEOUT, "timed out: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

@@ -1,14 +1,16 @@
 //! Runs nginx or HAProxy as a reverse proxy in front of a server.
 
-use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+
+use revd_launcher::Process;
 
 use super::cluster::WAIT_TIMEOUT;
 
 /// A running reverse proxy.
-pub struct ReverseProxy(Child);
+pub struct ReverseProxy {
+    _process: Process,
+}
 
 impl ReverseProxy {
     /// Starts nginx with these `server` blocks, and waits until it listens on `port`.
@@ -37,22 +39,9 @@ impl ReverseProxy {
     fn start(mut command: Command, dir: &Path, port: u16, configuration: &str) -> Self {
         let (file, log) = (dir.join(format!("{port}.conf")), dir.join(format!("{port}.log")));
         std::fs::write(&file, configuration).unwrap();
-        command.arg(file).stdin(Stdio::null()).stdout(Stdio::null());
-        let mut proxy = Self(command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
-        let start = Instant::now();
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            let is_starting =
-                proxy.0.try_wait().unwrap().is_none() && start.elapsed() < WAIT_TIMEOUT;
-            assert!(is_starting, "{command:?}: {}", std::fs::read_to_string(&log).unwrap());
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        proxy
-    }
-}
-
-impl Drop for ReverseProxy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let mut process = Process::spawn(command.arg(file), &log).unwrap();
+        let address = format!("127.0.0.1:{port}");
+        process.wait_until_listening(&address, WAIT_TIMEOUT, || Ok(())).unwrap();
+        Self { _process: process }
     }
 }

@@ -157,7 +157,7 @@ async fn members_encrypt_with_self_signed_certificates() {
     put(&mut cluster, 0, "a").await;
     for n in 0..3 {
         has(&mut cluster, n, "a").await;
-        let fixtures = cluster.members[n].dir.path().join("data/fixtures/peer");
+        let fixtures = cluster.members[n].dir.join("data/fixtures/peer");
         assert!(fixtures.join("cert.pem").exists() && fixtures.join("key.pem").exists());
     }
 }

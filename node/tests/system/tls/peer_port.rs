@@ -9,8 +9,6 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_client::{Connection, Options};
 use revd_requires::requires;
 
-use crate::support;
-use crate::support::Server;
 use crate::support::cluster::{Cluster, wait_or_fail};
 use crate::support::etcds::release_0_1_1;
 use crate::support::http::{Client, Request};
@@ -84,11 +82,7 @@ async fn headers_that_name_root_change_nothing_unless_a_member_confirms_them() {
 #[tokio::test]
 async fn members_of_two_releases_forward_membership_changes_to_each_other() {
     let mut cluster = Cluster::configure(3, "http", &FLAGS);
-    let flags: Vec<&str> =
-        cluster.members[0].flags.iter().map(String::as_str).chain(FLAGS).collect();
-    let (ports, dir) = (cluster.members[0].ports, cluster.members[0].dir.path());
-    cluster.members[0].server =
-        Some(Server::start_on(ports, support::command(release_0_1_1()), dir, &flags));
+    cluster.start_program(0, release_0_1_1());
     [1, 2].into_iter().for_each(|n| cluster.start_member(n));
     let mut leader = cluster.leader().await;
     let ids = [cluster.id(0).await, cluster.id(1).await];

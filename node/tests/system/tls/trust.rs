@@ -9,6 +9,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose as Eku,
     IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
+use revd_launcher::OwnedChild;
 use revd_requires::requires;
 use revd_server::member::connection::Connection;
 use revd_server::member::tls::{Protocol, Settings, TlsContext, TlsRole};
@@ -259,16 +260,6 @@ async fn handshake(pair: &Pair, client: impl AsyncFnOnce(String)) -> bool {
     tokio::time::timeout(crate::support::cluster::WAIT_TIMEOUT, outcome).await.unwrap()
 }
 
-/// A child process that is killed on drop.
-struct Running(std::process::Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Runs a command with etcdctl's flags against a port that presents each chain in turn.
 async fn check_command(program: &Path, command: &[&str]) {
     let dir = scratch();
@@ -278,7 +269,7 @@ async fn check_command(program: &Path, command: &[&str]) {
             let mut process = support::command(program);
             process.args(command).args(["--cacert", &ca_file, "--endpoints", &url]);
             let process = process.current_dir(dir.path()).stderr(std::process::Stdio::null());
-            let _running = Running(process.spawn().unwrap());
+            let _running = OwnedChild(process.spawn().unwrap());
             std::future::pending().await
         };
         assert_eq!(handshake(&pair, client).await, accepted.1, "{name}");

@@ -1,9 +1,10 @@
 //! A TLS client and a TLS server that present any chain with any key, and verify nothing.
 
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 
+use revd_launcher::OwnedChild;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -149,16 +150,6 @@ pub(super) async fn responds(
         && response == *b"HTTP/"
 }
 
-/// Kills a process when it is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Whether a command with etcdctl's flags completes a handshake with a server that has this chain.
 pub(super) async fn accepts_server(program: &Path, command: &[&str], issued: &Issued) -> bool {
     let dir = tempfile::tempdir().unwrap();
@@ -168,7 +159,7 @@ pub(super) async fn accepts_server(program: &Path, command: &[&str], issued: &Is
     let mut process = support::command(program);
     process.args(command).args(["--cacert=ca.pem", &endpoint]);
     let process = process.current_dir(dir.path()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut process = Running(process.spawn().unwrap());
+    let mut process = OwnedChild(process.spawn().unwrap());
     let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let mut config = builder.with_cert_resolver(resolver(issued));
