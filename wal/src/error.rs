@@ -54,9 +54,9 @@ pub enum OpenError {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// An operation of the disk failed. After [`Error::is_full`], or if a file could not be opened,
-    /// the log is as it was before, and the same call may succeed later. After any other error all
-    /// changes fail with [`Error::Poisoned`].
+    /// An operation of the disk failed. After [`Error::is_full`], or if a file could not be
+    /// created, the log is as it was before, and the same call may succeed later. After any other
+    /// error all changes may fail with [`Error::Poisoned`].
     #[error("{0}")]
     Disk(#[from] disk::Error),
     /// An earlier write or sync failed, so it is unknown what is on the disk. The log must be

@@ -47,7 +47,7 @@ pub(crate) struct Spare {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn File>,
     pub(crate) capacity: u64,
-    /// The file system has written blocks up to this offset.
+    /// Blocks below this offset have been written, so overwriting them changes no metadata.
     pub(crate) filled: u64,
     /// True if the file may hold bytes of an earlier use.
     pub(crate) recycled: bool,
@@ -96,21 +96,21 @@ impl Pool {
     ///
     /// The header is durable before the file is renamed to a segment, and the name is durable
     /// before anything is appended. So after a crash this segment is either absent or empty.
-    pub(crate) fn begin(
+    pub(crate) fn create_segment(
         &mut self,
         sequence: u64,
         boundary: BatchBoundary,
-        before: Predecessor,
+        predecessor: Predecessor,
         bytes: u64,
     ) -> Result<Arc<Segment>, BeginError> {
         // A reset uses a spare if there is one, because that also works on a full disk.
-        let capacity = if before == Predecessor::None && self.spares.is_empty() {
+        let capacity = if predecessor == Predecessor::None && self.spares.is_empty() {
             self.options.origin_bytes()
         } else {
             self.options.segment_bytes.max(capacity_for(bytes))
         };
         let (header, spare) = self
-            .prepare(sequence, boundary, before, capacity)
+            .write_header(sequence, boundary, predecessor, capacity)
             .map_err(|error| BeginError { is_log_usable: leaves_log_usable(&error), error })?;
         let path = self.directory.dir.join(segment_name(sequence));
         if let Err(error) = self.directory.disk.rename(&spare.path, &path) {
@@ -119,11 +119,11 @@ impl Pool {
             return Err(BeginError { is_log_usable, error });
         }
         // Until the rest has succeeded, it is unknown whether the name would survive a crash.
-        self.install(path, header, spare)
+        self.open_renamed(path, header, spare)
             .map_err(|error| BeginError { error, is_log_usable: false })
     }
 
-    fn install(
+    fn open_renamed(
         &self,
         path: PathBuf,
         header: SegmentHeader,
@@ -139,11 +139,11 @@ impl Pool {
     }
 
     /// Writes the header of a new segment into a spare file.
-    fn prepare(
+    fn write_header(
         &mut self,
         sequence: u64,
         boundary: BatchBoundary,
-        before: Predecessor,
+        predecessor: Predecessor,
         capacity: u64,
     ) -> Result<(SegmentHeader, Spare), DiskError> {
         let position = self.spares.iter().position(|spare| spare.capacity == capacity);
@@ -153,31 +153,33 @@ impl Pool {
             }
             None => self.create(capacity)?,
         };
+        // An unreadable spare that stayed would fail again after each restart.
+        let salt = self.new_salt(sequence, &spare).inspect_err(|_| self.discard(&spare))?;
         let header = SegmentHeader {
             store_id: self.options.owner,
             sequence,
-            salt: self.new_salt(sequence, &spare)?,
+            salt,
             first_index: boundary.next,
             first_batch: boundary.batch,
             capacity,
             first_chain: boundary.chain,
-            origin: before == Predecessor::None,
+            origin: predecessor == Predecessor::None,
             recycled: spare.recycled,
-            entries_before: before == Predecessor::Entries,
+            entries_before: predecessor == Predecessor::Entries,
             written: spare.filled,
         };
         // In a recycled file, a block of zeros after the header shows that there is no batch yet.
         let mut block = Buffer::zeroed(if spare.recycled { 2 * BLOCK } else { BLOCK });
         header.encode(&mut block);
-        let is_new = position.is_none();
-        let written = if spare.file.is_direct() && !is_new {
+        let is_new_file = position.is_none();
+        let written = if spare.file.is_direct() && !is_new_file {
             spare.file.write_at(&block, 0)
         } else {
             // This sync also makes the length of a new file durable.
             spare.file.write_unsynced_at(&block, 0).and_then(|()| spare.file.sync_data())
         };
         if let Err(error) = written {
-            if leaves_file_usable(&error) && !is_new {
+            if leaves_file_usable(&error) && !is_new_file {
                 self.put_back(spare);
             } else {
                 self.discard(&spare);
@@ -239,10 +241,10 @@ impl Pool {
         let Some(mut segment) = self.retired.pop_front() else {
             return Ok(false);
         };
-        let wanted = self.spares.len() < self.options.spares_max
+        let keeps_file = self.spares.len() < self.options.spares_max
             && segment.capacity() == self.options.segment_bytes;
         let reclaimed = match Arc::get_mut(&mut segment) {
-            Some(unshared) if wanted => self.recycle(unshared).map(|()| true),
+            Some(unshared) if keeps_file => self.recycle(unshared).map(|()| true),
             Some(unshared) => self.remove(unshared).map(|()| true),
             None if self.planted.is(Bug::ReuseWhileRead) => self.recycle(&segment).map(|()| true),
             None => Ok(false),
@@ -285,14 +287,14 @@ impl Pool {
     /// segment when the current one is nearly full. Returns false if nothing was due.
     ///
     /// The zeros only make appends faster. Correctness does not depend on them.
-    pub(crate) fn prepare_step(&mut self, active: &Segment) -> Result<bool, DiskError> {
-        // This comes first, so that a full disk is found even if the zeros never catch up.
-        let is_new = active.is_origin() && active.end() < self.options.origin_bytes() / 8;
-        if !is_new && self.spares.len() < self.options.spares_min.min(self.options.spares_max) {
+    pub(crate) fn maintenance_step(&mut self, active: &Segment) -> Result<bool, DiskError> {
+        // Spares come first, so that a full disk is detected even if zero-filling never catches up.
+        let is_new_log = active.is_origin() && active.end() < self.options.origin_bytes() / 8;
+        if !is_new_log && self.spares.len() < self.options.spares_min.min(self.options.spares_max) {
             return self.add_spare().map(|()| true);
         }
-        let wanted = active.end().saturating_add(self.options.fill_ahead_bytes);
-        if active.filled() < wanted.min(active.capacity()) {
+        let fill_end = active.end().saturating_add(self.options.fill_ahead_bytes);
+        if active.filled() < fill_end.min(active.capacity()) {
             let from = active.filled();
             let filled = self.zero_fill(&active.newest_file(), from, active.capacity())?;
             assert!(
@@ -302,14 +304,15 @@ impl Pool {
             active.set_filled(filled);
             return Ok(true);
         }
-        let wanted = wanted.saturating_sub(active.capacity()).min(self.options.segment_bytes);
-        if wanted == 0 {
+        let spare_fill_bytes =
+            fill_end.saturating_sub(active.capacity()).min(self.options.segment_bytes);
+        if spare_fill_bytes == 0 {
             return Ok(false);
         }
         let Some(spare) = self.spares.front() else {
             return self.add_spare().map(|()| true);
         };
-        if wanted <= spare.filled {
+        if spare_fill_bytes <= spare.filled {
             return Ok(false);
         }
         let (file, from, capacity) = (Arc::clone(&spare.file), spare.filled, spare.capacity);
@@ -331,7 +334,7 @@ impl Pool {
 
     /// Removes the spares beyond `spares_min`. If a crash undoes that, the next open finds them.
     pub(crate) fn trim(&mut self) -> Result<(), DiskError> {
-        // Zero-filling would create the last one again.
+        // One spare stays, because maintenance would create it again.
         while self.spares.len() > self.options.spares_min.max(1)
             && let Some(spare) = self.spares.pop_back()
         {

@@ -268,7 +268,8 @@ fn create(
     let next = options.first_index;
     let mut pool = recover_pool(Arc::clone(&directory), options, &listing)?;
     let start = BatchBoundary { offset: 0, batch: 1, chain: 0, next };
-    let segment = pool.begin(1, start, Predecessor::None, 0).map_err(|failure| failure.error)?;
+    let segment =
+        pool.create_segment(1, start, Predecessor::None, 0).map_err(|failure| failure.error)?;
     let boundary = segment.start();
     let index = Index::new(VecDeque::from([segment]));
     let (first, last, end) = (next, next - 1, End::Clean);

@@ -263,7 +263,7 @@ impl Wal {
         let boundary = BatchBoundary { offset: 0, chain: 0, next, ..writer.boundary };
         let mut pool = self.pool.lock();
         let sequence = writer.segment.sequence() + 1;
-        let begun = pool.begin(sequence, boundary, Predecessor::None, 0);
+        let begun = pool.create_segment(sequence, boundary, Predecessor::None, 0);
         let origin = begun.map_err(|failure| begin_error(&mut writer, failure))?;
         writer.switch_to(&origin);
         let obsolete = self.index.lock().restart(origin);
@@ -328,7 +328,7 @@ impl Wal {
         if pool.reclaim_one()? {
             return Ok(true);
         }
-        let filled = pool.prepare_step(&active);
+        let filled = pool.maintenance_step(&active);
         self.index.lock().appended.zeroed_bytes = pool.zeroed_bytes;
         match filled {
             // The file that the log appends to is poisoned. The caller must not see "disk full",
@@ -496,7 +496,8 @@ impl Wal {
         } else {
             Predecessor::Entries
         };
-        let begun = pool.begin(writer.segment.sequence() + 1, writer.boundary, before, bytes);
+        let begun =
+            pool.create_segment(writer.segment.sequence() + 1, writer.boundary, before, bytes);
         let segment = begun.map_err(|failure| begin_error(writer, failure))?;
         writer.switch_to(&segment);
         self.index.lock().push(segment);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{BLOCK, Disk, Effect, Fault, Open, Operation, Sim};
-use revd_wal::{End, Options, Wal};
+use revd_wal::{End, Error, Options, Wal};
 
 const DIR: &str = "/data/wal";
 const FIRST_BYTES: u64 = 128 << 10;
@@ -44,6 +44,17 @@ fn run(wal: &Wal, batches: usize) -> usize {
         }
     }
     steps
+}
+
+#[test]
+fn a_spare_that_cannot_be_read_is_removed() {
+    let disk = Sim::new(1);
+    let wal = open(&disk, options());
+    run(&wal, 300);
+    disk.inject(Fault::new(Operation::Read, Effect::Io).on(".spare"));
+    let failure = (0..1_000).find_map(|_| wal.push(&["entry"]).err());
+    let Some(Error::Disk(error)) = failure else { panic!("no spare was read: {failure:?}") };
+    assert!(!disk.exists(error.path()).unwrap(), "{error}");
 }
 
 #[test]
