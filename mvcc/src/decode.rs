@@ -11,7 +11,7 @@ use crate::key_value::KeyValue;
 
 /// The value of a field, by its wire type.
 enum Field {
-    Number(i64),
+    Varint(i64),
     /// Any length-delimited field: a nested message or plain bytes.
     LengthDelimited(Bytes),
 }
@@ -29,7 +29,7 @@ pub(crate) fn event(mut message: Bytes) -> Option<Event> {
     let mut event = Event { is_put: true, kv: KeyValue::default(), prev_kv: None };
     while !message.is_empty() {
         match take_field(&mut message)? {
-            (1, Field::Number(kind)) => event.is_put = kind == 0,
+            (1, Field::Varint(kind)) => event.is_put = kind == 0,
             (2, Field::LengthDelimited(kv)) => event.kv = key_value(kv)?,
             (3, Field::LengthDelimited(kv)) => event.prev_kv = Some(key_value(kv)?),
             _ => {}
@@ -43,11 +43,11 @@ fn key_value(mut message: Bytes) -> Option<KeyValue> {
     while !message.is_empty() {
         match take_field(&mut message)? {
             (1, Field::LengthDelimited(key)) => kv.key = key,
-            (2, Field::Number(revision)) => kv.create_revision = revision,
-            (3, Field::Number(revision)) => kv.mod_revision = revision,
-            (4, Field::Number(version)) => kv.version = version,
+            (2, Field::Varint(revision)) => kv.create_revision = revision,
+            (3, Field::Varint(revision)) => kv.mod_revision = revision,
+            (4, Field::Varint(version)) => kv.version = version,
             (5, Field::LengthDelimited(value)) => kv.value = value,
-            (6, Field::Number(lease)) => kv.lease = lease,
+            (6, Field::Varint(lease)) => kv.lease = lease,
             _ => {}
         }
     }
@@ -55,16 +55,16 @@ fn key_value(mut message: Bytes) -> Option<KeyValue> {
 }
 
 /// Consumes the first field of a message, and returns its number and value.
-fn take_field(message: &mut Bytes) -> Option<(u8, Field)> {
-    // All field numbers of these messages are below 16, so a tag is one byte.
-    let (&tag, mut rest) = message.split_first()?;
+fn take_field(message: &mut Bytes) -> Option<(u64, Field)> {
+    let mut rest = &message[..];
+    let tag = take_varint(&mut rest)?;
     // The value (wire type 0) or its length (wire type 2).
-    let number = take_varint(&mut rest)?;
+    let varint = take_varint(&mut rest)?;
     let begin = message.len() - rest.len();
     let (end, field) = match tag & 7 {
-        0 => (begin, Field::Number(number as i64)),
+        0 => (begin, Field::Varint(varint as i64)),
         2 => {
-            let end = begin.checked_add(usize::try_from(number).ok()?)?;
+            let end = begin.checked_add(usize::try_from(varint).ok()?)?;
             message.get(begin..end)?;
             (end, Field::LengthDelimited(message.slice(begin..end)))
         }
@@ -88,6 +88,13 @@ mod tests {
             value: vec![7; 300].into(),
             lease,
         }
+    }
+
+    #[test]
+    fn an_unknown_field_with_a_long_tag_is_skipped() {
+        // Field 16 with the value 1, then version 5.
+        let decoded = key_value(Bytes::from_static(&[0x80, 0x01, 1, 0x20, 5]));
+        assert_eq!(decoded, Some(KeyValue { version: 5, ..KeyValue::default() }));
     }
 
     #[test]

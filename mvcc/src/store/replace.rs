@@ -15,7 +15,7 @@ impl Store {
     /// revision, such as an installed snapshot. Handles from [`Store::view`] and [`Store::hub`]
     /// stay valid, and switch to `other` atomically. Watchers continue from the history of `other`,
     /// or are cancelled if their revision is compacted there. The old store's exports are released,
-    /// and its unpublished writes are lost.
+    /// and its unpublished writes are lost; their deferred reads must not be run.
     ///
     /// No job of the old store may be in flight, because its result would be invalid for both
     /// stores.
