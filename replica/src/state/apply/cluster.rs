@@ -7,7 +7,7 @@ use crate::downgrade::DowngradeChange;
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, Machine, alarm_key};
-use crate::state::members::{ALARMS, Member};
+use crate::state::members::{self, ALARMS, Member};
 
 type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
 
@@ -77,7 +77,7 @@ pub(super) fn version(machine: &mut Machine, version: &str, result: &mut ApplyRe
     Ok(Ok(CommandResponse::Done))
 }
 
-/// Always succeeds, as the entry does on releases that ignore it. Both writes can be repeated.
+/// Always succeeds, as the entry does on releases that ignore it.
 pub(super) fn downgrade(
     machine: &mut Machine,
     change: DowngradeChange,
@@ -88,6 +88,8 @@ pub(super) fn downgrade(
         DowngradeChange::Cancel => None,
     };
     if target.is_some() && machine.auth.token_keys().is_in_use() {
+        // On a full disk, the tokens must stay valid until the target can be stored too.
+        members::reserve(&mut machine.store, &[], 2)?;
         machine.auth = Arc::new(machine.auth.abandon_token_keys(&mut machine.store)?);
         machine.is_auth_new = true;
     }

@@ -12,10 +12,10 @@ use revd_replica::auth::{Change, KeyChange, PasswordHash, ROOT, Secret, TokenKey
 use revd_replica::downgrade::DowngradeChange;
 use revd_replica::migration::step::Batch;
 use revd_replica::v2::{self, Operation, Rule};
-use revd_replica::{AlarmAction, AlarmType, Follow, Membership, RaftCommand};
+use revd_replica::{AlarmAction, Follow, Membership, RaftCommand};
 
 use super::kinds::NOW;
-use super::kinds::Step::{self, Migration, NewTerm, Plain, V2};
+use super::kinds::Step::{self, Alarm, Auth, Members, Migration, NewTerm, Plain, V2};
 use super::member::{self, Member, OWN, TERM};
 
 pub(super) struct Case {
@@ -57,7 +57,7 @@ pub(super) fn all() -> Vec<Case> {
     let rich = after(&imported, &history());
     let found = Membership::Found((1..=20).map(|id| peer(2 * id - 1)).collect());
     let groups = [
-        on(&after(&Sim::new(1), &[]), vec![("found", Plain(RaftCommand::Membership(found)))]),
+        on(&after(&Sim::new(1), &[]), vec![("found", Members(found))]),
         on(&imported, vec![("first term", NewTerm), ("v2 inherit", V2(inherit))]),
         on(&imported, vec![("first migration state", migration_state())]),
         keys(&rich),
@@ -137,53 +137,47 @@ pub(super) fn peer(id: u64) -> revd_replica::Member {
 }
 
 fn cluster(rich: &Sim) -> Vec<Case> {
-    let alarm = |action| Plain(RaftCommand::Alarm { action, member: 3, alarm: AlarmType::NoSpace });
-    let membership = |change| Plain(RaftCommand::Membership(change));
     let (name, client_urls) = ("name".to_owned(), vec!["http://client".to_owned()]);
     let steps = vec![
-        ("raise alarm", alarm(AlarmAction::Activate)),
+        ("raise alarm", Alarm(AlarmAction::Activate)),
         ("attributes", Plain(RaftCommand::Attributes { member: 3, name, client_urls })),
         ("version", Plain(RaftCommand::ClusterVersion("3.6.0".to_owned()))),
         (
             "update member",
             Plain(RaftCommand::MemberUpdate { member: 3, peer_urls: peer(9).peer_urls }),
         ),
-        ("add member", membership(Membership::Add(peer(5)))),
-        ("remove member", membership(Membership::Remove(3))),
-        ("promote member", membership(Membership::Promote(4))),
-        ("survive", membership(Membership::Survive(peer(OWN)))),
+        ("add member", Members(Membership::Add(peer(5)))),
+        ("remove member", Members(Membership::Remove(3))),
+        ("promote member", Members(Membership::Promote(4))),
+        ("survive", Members(Membership::Survive(peer(OWN)))),
     ];
-    let alarmed = after(rich, &[alarm(AlarmAction::Activate)]);
-    let (list, clear) = (alarm(AlarmAction::Get), alarm(AlarmAction::Deactivate));
+    let alarmed = after(rich, &[Alarm(AlarmAction::Activate)]);
+    let (list, clear) = (Alarm(AlarmAction::Get), Alarm(AlarmAction::Deactivate));
     let mut cases = on(rich, steps);
     cases.extend(on(&alarmed, vec![("list alarms", list), ("clear alarm", clear)]));
     cases
 }
 
-fn change(change: Change) -> Step {
-    Plain(RaftCommand::Auth(change))
-}
-
 fn enable(secret: u8) -> Step {
-    change(Change::Enable { secret: Secret([secret; 32]) })
+    Auth(Change::Enable { secret: Secret([secret; 32]) })
 }
 
 fn add_user(name: &str) -> Step {
     let hash = PasswordHash("hash".to_owned());
-    change(Change::AddUser { name: name.to_owned(), hash, no_password: false })
+    Auth(Change::AddUser { name: name.to_owned(), hash, no_password: false })
 }
 
 pub(super) fn add_role(name: &str) -> Step {
-    change(Change::AddRole { name: long(name) })
+    Auth(Change::AddRole { name: long(name) })
 }
 
 fn grant_role(user: &str, role: &str) -> Step {
-    change(Change::GrantRole { user: user.to_owned(), role: role.to_owned() })
+    Auth(Change::GrantRole { user: user.to_owned(), role: role.to_owned() })
 }
 
 fn grant(key: &'static str) -> Step {
     let permission = Permission { key: key.into(), ..Permission::default() };
-    change(Change::Grant { role: long("role"), permission })
+    Auth(Change::Grant { role: long("role"), permission })
 }
 
 fn register(key: u8) -> Step {
@@ -194,25 +188,26 @@ fn auth(rich: &Sim) -> Vec<Case> {
     let (ada, role, hash) = (|| long("ada"), || long("role"), PasswordHash("new".to_owned()));
     let revoke = Change::Revoke { role: role(), key: "a".into(), range_end: "".into() };
     let steps = vec![
-        ("disable auth", change(Change::Disable)),
+        ("disable auth", Auth(Change::Disable)),
         ("add user", add_user(&long("joe"))),
-        ("delete user", change(Change::DeleteUser { name: ada() })),
-        ("set password", change(Change::SetPassword { name: ada(), hash })),
+        ("delete user", Auth(Change::DeleteUser { name: ada() })),
+        ("set password", Auth(Change::SetPassword { name: ada(), hash })),
         ("grant role", grant_role(&ada(), &long("idle"))),
-        ("revoke role", change(Change::RevokeRole { user: ada(), role: role() })),
+        ("revoke role", Auth(Change::RevokeRole { user: ada(), role: role() })),
         ("add role", add_role("new")),
-        ("delete role", change(Change::DeleteRole { name: role() })),
+        ("delete role", Auth(Change::DeleteRole { name: role() })),
         ("grant permission", grant("b")),
-        ("revoke permission", change(revoke)),
+        ("revoke permission", Auth(revoke)),
         ("register token key", register(3)),
         ("expire token key", Plain(RaftCommand::TokenKey(KeyChange::Expire([1; 32])))),
         ("retire secret", Plain(RaftCommand::TokenKey(KeyChange::RetireSecret))),
         ("rotate token keys", Plain(RaftCommand::TokenKey(KeyChange::Rotate))),
+        ("enable downgrade", Plain(RaftCommand::Downgrade(DowngradeChange::Enable([0, 1, 1])))),
         ("cancel downgrade", Plain(RaftCommand::Downgrade(DowngradeChange::Cancel))),
         ("no-op", Plain(RaftCommand::Noop)),
     ];
     let mut cases = on(rich, steps);
-    cases.extend(on(&after(rich, &[change(Change::Disable)]), vec![("enable auth", enable(2))]));
+    cases.extend(on(&after(rich, &[Auth(Change::Disable)]), vec![("enable auth", enable(2))]));
     cases
 }
 

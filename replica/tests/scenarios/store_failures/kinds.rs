@@ -3,15 +3,18 @@
 use revd_replica::auth::Change;
 use revd_replica::downgrade::DowngradeChange;
 use revd_replica::v2::{self, Operation, Rule, Write};
-use revd_replica::{AlarmAction, Follow, Membership, RaftCommand};
+use revd_replica::{AlarmAction, AlarmType, Follow, Membership, RaftCommand};
 
-/// A log entry. The commands that [`RaftCommand`] boxes are unboxed, so that patterns can match
-/// them.
+/// A log entry. Commands with variants of their own are separate from [`RaftCommand`], which is
+/// non-exhaustive, so that the compiler can check that each variant has a kind.
 #[derive(Clone)]
 pub(super) enum Step {
     /// The empty entry of a new leader.
     NewTerm,
     Plain(RaftCommand),
+    Alarm(AlarmAction),
+    Members(Membership),
+    Auth(Change),
     V2(Operation),
     Migration(Follow),
 }
@@ -24,6 +27,11 @@ impl Step {
         match self.clone() {
             Self::NewTerm => None,
             Self::Plain(command) => Some(command),
+            Self::Alarm(action) => {
+                Some(RaftCommand::Alarm { action, member: 3, alarm: AlarmType::NoSpace })
+            }
+            Self::Members(change) => Some(RaftCommand::Membership(change)),
+            Self::Auth(change) => Some(RaftCommand::Auth(change)),
             Self::V2(operation) => {
                 Some(RaftCommand::V2(Box::new(v2::Change { at: NOW, operation })))
             }
@@ -49,8 +57,8 @@ pub(super) struct Kind {
     pub(super) failures: Failures,
 }
 
-/// Defines `KINDS`, and fails to compile unless the patterns cover v2 and the migration steps.
-/// `every_kind_of_command_has_a_case` checks the other commands.
+/// Defines `KINDS`, and fails to compile unless the patterns cover each step but `Plain`.
+/// `every_kind_of_command_has_a_case` checks those.
 macro_rules! kinds {
     ($($pattern:pat => $failures:ident,)*) => {
         pub(super) const KINDS: &[Kind] = &[$(Kind {
@@ -65,7 +73,7 @@ macro_rules! kinds {
     };
 }
 
-use Step::{Migration, NewTerm, Plain, V2};
+use Step::{Alarm, Auth, Members, Migration, NewTerm, Plain, V2};
 
 // For a new command, add a line here and a case in `cases.rs`.
 kinds! {
@@ -79,31 +87,32 @@ kinds! {
     Plain(RaftCommand::LeaseExpire { .. }) => Reservation,
     Plain(RaftCommand::LeaseCheckpoint { .. }) => Reservation,
     Plain(RaftCommand::TokenKey(_)) => EachWrite,
+    Plain(RaftCommand::Downgrade(DowngradeChange::Enable(_))) => Reservation,
     Plain(RaftCommand::Downgrade(DowngradeChange::Cancel)) => Never,
     Plain(RaftCommand::MigrationState(_)) => Reservation,
     Plain(RaftCommand::Noop) => Never,
-    Plain(RaftCommand::Alarm { action: AlarmAction::Get, .. }) => Never,
-    Plain(RaftCommand::Alarm { action: AlarmAction::Activate, .. }) => EachWrite,
-    Plain(RaftCommand::Alarm { action: AlarmAction::Deactivate, .. }) => Never,
+    Alarm(AlarmAction::Get) => Never,
+    Alarm(AlarmAction::Activate) => EachWrite,
+    Alarm(AlarmAction::Deactivate) => Never,
     Plain(RaftCommand::Attributes { .. }) => EachWrite,
     Plain(RaftCommand::ClusterVersion(_)) => EachWrite,
     Plain(RaftCommand::MemberUpdate { .. }) => EachWrite,
-    Plain(RaftCommand::Membership(Membership::Found(_))) => Reservation,
-    Plain(RaftCommand::Membership(Membership::Add(_))) => EachWrite,
-    Plain(RaftCommand::Membership(Membership::Remove(_))) => EachWrite,
-    Plain(RaftCommand::Membership(Membership::Promote(_))) => EachWrite,
-    Plain(RaftCommand::Membership(Membership::Survive(_))) => Reservation,
-    Plain(RaftCommand::Auth(Change::Enable { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::Disable)) => EachWrite,
-    Plain(RaftCommand::Auth(Change::AddUser { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::DeleteUser { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::SetPassword { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::GrantRole { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::RevokeRole { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::AddRole { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::DeleteRole { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::Grant { .. })) => EachWrite,
-    Plain(RaftCommand::Auth(Change::Revoke { .. })) => EachWrite,
+    Members(Membership::Found(_)) => Reservation,
+    Members(Membership::Add(_)) => EachWrite,
+    Members(Membership::Remove(_)) => EachWrite,
+    Members(Membership::Promote(_)) => EachWrite,
+    Members(Membership::Survive(_)) => Reservation,
+    Auth(Change::Enable { .. }) => EachWrite,
+    Auth(Change::Disable) => EachWrite,
+    Auth(Change::AddUser { .. }) => EachWrite,
+    Auth(Change::DeleteUser { .. }) => EachWrite,
+    Auth(Change::SetPassword { .. }) => EachWrite,
+    Auth(Change::GrantRole { .. }) => EachWrite,
+    Auth(Change::RevokeRole { .. }) => EachWrite,
+    Auth(Change::AddRole { .. }) => EachWrite,
+    Auth(Change::DeleteRole { .. }) => EachWrite,
+    Auth(Change::Grant { .. }) => EachWrite,
+    Auth(Change::Revoke { .. }) => EachWrite,
     V2(Operation::Write(Write { is_refresh: true, .. })) => EachWrite,
     V2(Operation::Write(Write { is_refresh: false, rule: Rule::Any, .. })) => Reservation,
     V2(Operation::Write(Write { is_refresh: false, rule: Rule::Absent, .. })) => Reservation,

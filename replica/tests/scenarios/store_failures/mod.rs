@@ -23,7 +23,7 @@ use std::slice;
 
 use revd_raft::Index;
 use revd_replica::entry::Tag;
-use revd_replica::{ApplyResult, CommandResponse, RaftCommand};
+use revd_replica::{ApplyResult, CommandResponse, CommandType, RaftCommand};
 
 use cases::Case;
 use kinds::{Failures, KINDS, Step};
@@ -184,6 +184,9 @@ fn every_kind_of_command_has_a_case() {
         let has_case = cases.iter().any(|case| (kind.matches)(&case.step));
         assert!(has_case, "add a case for {} to cases.rs", kind.pattern);
     }
+    let commands = cases.iter().filter_map(|case| case.step.command());
+    let types: BTreeSet<usize> = commands.map(|command| command.kind() as usize).collect();
+    assert_eq!(types, (0..CommandType::COUNT).collect(), "a `CommandType` has no case");
     let number = |case: &Case| member::entry(1, &case.step).data.get(1).copied();
     let numbers: BTreeSet<u8> = cases.iter().filter_map(number).collect();
     assert_eq!(numbers, (1..=Tag::NEWEST as u8).collect(), "an entry kind has no case");
