@@ -142,7 +142,7 @@ fn learners_are_added_and_removed() {
 }
 
 #[test]
-fn a_removed_id_is_never_reused() {
+fn rule_1_23_a_removed_id_is_never_reused() {
     let disk = Sim::new(2);
     let mut voter = SingleVoter::open(&disk);
     voter.change(Membership::Add(member(2, 2, true))).unwrap();

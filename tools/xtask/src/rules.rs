@@ -3,11 +3,10 @@
 //! `rules.txt` lists the rule numbers, each with a short summary. A test's name says which
 //! rules it covers: `rule_2_9_more_is_set` covers 2.9, and both `rule_2_9_and_2_10_limits` and
 //! `rule_2_9_2_10_limits` cover two. An etcdctl script, whose output is compared with etcd's, lists
-//! the rules that it covers in a comment: `# rule 6.15 6.16`. A rule may be marked as waiting for
-//! an unimplemented feature. Then it counts as untested, even if a test covers part of it.
+//! the rules that it covers in a comment: `# rule 6.15 6.16`.
 //!
-//! The command fails unless each rule has a test, is waiting, or is listed with the reason why it
-//! does not apply.
+//! The command fails unless each rule has a test, or is listed with the reason why it does not
+//! apply.
 
 use std::collections::BTreeMap;
 use std::num::ParseIntError;
@@ -30,14 +29,14 @@ pub(crate) fn run(root: &Path) -> Outcome {
     let list = List::parse(LIST).map_err(|error| format!("xtask/rules.txt: {error}"))?;
     let workspace = Workspace::load(root)?;
     let mut tests: BTreeMap<Rule, Vec<String>> = BTreeMap::new();
-    let mut strangers = Vec::new();
+    let mut unknown = Vec::new();
     let mut claim = |place: String, rules: Option<Vec<Rule>>| match rules
         .filter(|rules| rules.iter().all(|rule| list.has(*rule)))
     {
         Some(rules) => rules.into_iter().for_each(|rule| {
             tests.entry(rule).or_default().push(place.clone());
         }),
-        None => strangers.push(place),
+        None => unknown.push(place),
     };
     for source in workspace.sources() {
         for (line, name) in functions_with_rules(&source.text) {
@@ -50,10 +49,10 @@ pub(crate) fn run(root: &Path) -> Outcome {
         }
     }
     let is_complete = print(&list, &tests);
-    for place in &strangers {
+    for place in &unknown {
         println!("names a rule that does not exist: {place}");
     }
-    Ok(is_complete && strangers.is_empty())
+    Ok(is_complete && unknown.is_empty())
 }
 
 /// The path and the text of each script.
@@ -79,15 +78,12 @@ fn print(list: &List, tests: &BTreeMap<Rule, Vec<String>>) -> bool {
     let mut is_complete = true;
     println!();
     for (group, (count, subject)) in &list.groups {
-        let Split { tested, open, waiting, free } = list.split(*group, *count, tests);
+        let Split { tested, open, free } = list.split(*group, *count, tests);
         let all = *count as usize - free.len();
         println!("{group} {subject}: {tested} of {all} rules are tested");
         if !open.is_empty() {
             println!("  FAILED, not tested: {}", open.join(" "));
             is_complete = false;
-        }
-        for (what, rules) in waiting {
-            println!("  {} waiting for {what}: {}", rules.len(), rules.join(", "));
         }
         for (rule, why) in free {
             println!("  {rule} does not apply: {why}");
@@ -105,8 +101,6 @@ struct List {
     words: BTreeMap<Rule, String>,
     /// Rules that do not apply, with the reason.
     free: BTreeMap<Rule, String>,
-    /// Rules that cannot be tested completely yet, with what they wait for.
-    waiting: BTreeMap<Rule, String>,
 }
 
 /// The rules of one group, by their state.
@@ -116,8 +110,6 @@ struct Split {
     tested: usize,
     /// The rules that should have a test, but have none.
     open: Vec<String>,
-    /// The rules that wait, by what they wait for.
-    waiting: BTreeMap<String, Vec<String>>,
     /// The rules that do not apply, with the reason.
     free: Vec<(String, String)>,
 }
@@ -130,7 +122,6 @@ impl List {
             let (second, last) = rest.split_once(' ').unwrap_or((rest, ""));
             match first {
                 "free" => drop(list.free.insert(rule(second)?, last.to_owned())),
-                "waits" => drop(list.waiting.insert(rule(second)?, last.to_owned())),
                 number if number.contains('.') => {
                     list.words.insert(rule(number)?, rest.to_owned());
                 }
@@ -150,13 +141,9 @@ impl List {
         let mut split = Split::default();
         for rule in (1..=count).map(|number| (group, number)) {
             let name = format!("{}.{}", rule.0, rule.1);
-            let has_test = tests.contains_key(&rule);
-            if let Some(what) = self.waiting.get(&rule) {
-                let name = if has_test { format!("{name} (partly tested)") } else { name };
-                split.waiting.entry(what.clone()).or_default().push(name);
-            } else if let Some(why) = self.free.get(&rule) {
+            if let Some(why) = self.free.get(&rule) {
                 split.free.push((name, why.clone()));
-            } else if has_test {
+            } else if tests.contains_key(&rule) {
                 split.tested += 1;
             } else {
                 split.open.push(name);
@@ -244,7 +231,7 @@ mod tests {
         assert_eq!(list.groups.len(), 7);
         assert!(list.has((1, 1)) && list.has((7, 41)));
         assert!(!list.has((7, 42)) && !list.has((1, 0)));
-        let named = list.words.keys().chain(list.free.keys()).chain(list.waiting.keys());
+        let named = list.words.keys().chain(list.free.keys());
         assert!(named.into_iter().all(|rule| list.has(*rule)));
         for (group, (count, _)) in &list.groups {
             for rule in (1..=*count).map(|number| (*group, number)) {
@@ -252,7 +239,6 @@ mod tests {
                 assert!(words.is_some_and(|words| !words.is_empty()), "{rule:?}");
             }
         }
-        assert!(list.waiting.values().all(|what| !what.is_empty()));
     }
 
     #[test]
@@ -261,19 +247,8 @@ mod tests {
         let tests = BTreeMap::from([((1, 1), vec!["here".to_owned()])]);
         let open = vec!["1.3".to_owned()];
         let free = vec![("1.2".to_owned(), "no files".to_owned())];
-        let expected = Split { tested: 1, open, free, ..Split::default() };
+        let expected = Split { tested: 1, open, free };
         assert_eq!(list.split(1, 3, &tests), expected);
         assert!(!print(&list, &tests));
-    }
-
-    #[test]
-    fn rules_that_wait_count_as_neither_tested_nor_missing() {
-        let list = List::parse("1 3 history\nwaits 1.1 two words\nwaits 1.3 two words\n").unwrap();
-        let tests = BTreeMap::from([((1, 1), vec!["a part".to_owned()])]);
-        let rules = ["1.1 (partly tested)", "1.3"].map(str::to_owned).to_vec();
-        let waiting = BTreeMap::from([("two words".to_owned(), rules)]);
-        let open = vec!["1.2".to_owned()];
-        let expected = Split { open, waiting, ..Split::default() };
-        assert_eq!(list.split(1, 3, &tests), expected);
     }
 }
