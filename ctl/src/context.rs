@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use revd_client::{Client, Connection};
+use revd_etcd::RestoreHandle;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::Target;
@@ -15,7 +16,7 @@ use crate::output::Output;
 #[derive(Clone, Copy, Debug)]
 pub struct ServerCommands {
     pub(crate) run: fn(&[OsString]) -> ExitCode,
-    pub(crate) restore: fn(&[OsString]) -> Result<(), String>,
+    pub(crate) restore: fn(&[OsString], &RestoreHandle) -> Result<(), String>,
 }
 
 impl ServerCommands {
@@ -24,7 +25,7 @@ impl ServerCommands {
     #[must_use]
     pub const fn new(
         run: fn(&[OsString]) -> ExitCode,
-        restore: fn(&[OsString]) -> Result<(), String>,
+        restore: fn(&[OsString], &RestoreHandle) -> Result<(), String>,
     ) -> Self {
         Self { run, restore }
     }

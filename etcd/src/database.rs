@@ -17,7 +17,7 @@ use revd_replica::maintenance::backup::LeaseRow;
 
 use crate::members::Roster;
 use crate::replay::Version;
-use crate::{Error, INDEX_MAX, Progress, follow};
+use crate::{Error, INDEX_MAX, Progress, RestoreHandle, follow};
 
 /// Progress is reported after this many records.
 const PROGRESS_INTERVAL_RECORDS: u64 = 1 << 16;
@@ -205,6 +205,7 @@ impl EtcdDatabase {
         bump: Option<u64>,
         keys: &mut BulkLoader,
         progress: &mut dyn FnMut(Progress),
+        handle: &RestoreHandle,
     ) -> Result<CompactionProgress, Error> {
         for (id, lease) in self.leases()? {
             keys.lease(id, lease)?;
@@ -212,6 +213,7 @@ impl EtcdDatabase {
         let mut compactions = self.meta.compactions;
         let (mut copied, mut last) = (0, 1);
         let bumped = self.changes(&mut |record, Change { is_put, sub, kv }| {
+            handle.advance(kv.key.len() + kv.value.len())?;
             last = kv.mod_revision;
             let added = match is_put {
                 true => keys.put(sub, kv.as_ref()),

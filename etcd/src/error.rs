@@ -99,6 +99,9 @@ pub enum Error {
     /// The caller aborted the operation, for example after a leader change.
     #[error("replication from the source cluster was aborted: {0}")]
     Ended(String),
+    /// The caller has cancelled a restore.
+    #[error("the restore was cancelled")]
+    Cancelled,
     /// The new member's files cannot be created.
     #[error("cannot create the new member's files: {0}")]
     Write(#[from] revd_replica::OpenError),

@@ -31,6 +31,7 @@ mod database;
 mod entry;
 mod error;
 pub mod follow;
+mod handle;
 mod members;
 mod native_snapshot;
 mod replay;
@@ -50,6 +51,7 @@ use revd_replica::{Beginning, Identity, Member, NewMember, RaftCommand};
 #[doc(hidden)]
 pub use compat::*;
 pub use error::Error;
+pub use handle::RestoreHandle;
 
 use database::EtcdDatabase;
 use members::Roster;
@@ -263,7 +265,7 @@ fn import_member(
         removed: replay.roster.removed.iter().copied().collect(),
         alarms: source.alarms()?,
         accounts: source.accounts()?,
-        compactions: source.copy(None, member.keys(), progress)?,
+        compactions: source.copy(None, member.keys(), progress, &RestoreHandle::default())?,
     };
     if let Some(keys) = &replay.v2_keys {
         member.v2_nodes(keys)?;
@@ -299,8 +301,26 @@ pub fn restore(
     cluster: NewCluster,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<(), Error> {
+    restore_with(disk, snapshot, dir, cluster, progress, &RestoreHandle::default())
+}
+
+/// Like [`restore`], with a handle through which another thread can cancel it.
+///
+/// # Errors
+/// As [`restore`].
+///
+/// # Panics
+/// As [`restore`].
+pub fn restore_with(
+    disk: &Arc<dyn Disk>,
+    snapshot: &Path,
+    dir: &Path,
+    cluster: NewCluster,
+    progress: &mut dyn FnMut(Progress),
+    handle: &RestoreHandle,
+) -> Result<(), Error> {
     if native_snapshot::is_native(&**disk, snapshot)? {
-        return native_snapshot::restore(disk, snapshot, dir, cluster);
+        return native_snapshot::restore(disk, snapshot, dir, cluster, handle);
     }
     let NewCluster { identity, founders, bump, skip_hash_check } = cluster;
     let source = EtcdDatabase::open(disk, snapshot)?;
@@ -317,7 +337,7 @@ pub fn restore(
         removed: Vec::new(),
         alarms,
         accounts: source.accounts()?,
-        compactions: source.copy(bump, member.keys(), progress)?,
+        compactions: source.copy(bump, member.keys(), progress, handle)?,
     };
     Ok(member.log(beginning)?.finish(HardState::default())?)
 }

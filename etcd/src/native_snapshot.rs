@@ -9,7 +9,7 @@ use revd_mvcc::{ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
 use revd_raft::HardState;
 use revd_replica::{Beginning, NewMember, OpenError};
 
-use crate::{Error, NewCluster, position};
+use crate::{Error, NewCluster, RestoreHandle, position};
 
 /// The first bytes of a native snapshot.
 const MAGIC: &[u8] = b"revdsnap";
@@ -25,6 +25,7 @@ pub(crate) fn restore(
     snapshot: &Path,
     dir: &Path,
     cluster: NewCluster,
+    handle: &RestoreHandle,
 ) -> Result<(), Error> {
     let (file, mut at) = (disk.open(snapshot, Open::read())?, 0);
     let len = file.len()?;
@@ -38,9 +39,11 @@ pub(crate) fn restore(
         let mut chunk = vec![0; needed.min((len - at) as usize)];
         file.read_exact_at(&mut chunk, at)?;
         at += chunk.len() as u64;
-        Ok(Some(chunk))
+        // A cancellation ends the input early, and is reported below.
+        Ok(handle.advance(chunk.len()).is_ok().then_some(chunk))
     };
     let begun = NewMember::begin_with(Arc::clone(disk), dir, cluster.identity, &mut next);
+    handle.advance(0)?;
     let (mut member, mut compactions) = begun.map_err(|error| match error {
         OpenError::Fill(
             error @ (ImportError::Chunk(_)

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Open, Real};
+pub use revd_etcd::RestoreHandle;
 use revd_etcd::{NewCluster, Progress};
 use revd_member::Bootstrap;
 use revd_member::peer::Origin;
@@ -110,11 +111,23 @@ setting_names::impl_error!(RestoreError {
 /// [`RestoreError`]. The data directory then has either no member, or a complete one that the next
 /// start moves into place.
 pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> {
+    restore_with(config, snapshot, &RestoreHandle::default())
+}
+
+/// Like [`restore`], with a handle through which another thread can cancel it.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_with(
+    config: &Config,
+    snapshot: Snapshot,
+    handle: &RestoreHandle,
+) -> Result<(), RestoreError> {
     if snapshot.bump_revision.is_some_and(|bump| bump > REVISION_BUMP_MAX) {
         return Err(RestoreError::BumpTooLarge);
     }
     let initial = bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
-    restore_into(lock_empty(config)?.layout(), initial, snapshot)
+    restore_into(lock_empty(config)?.layout(), initial, snapshot, handle)
 }
 
 fn lock_empty(config: &Config) -> Result<DataDir, RestoreError> {
@@ -131,6 +144,7 @@ pub(crate) fn restore_into(
     layout: &Layout,
     Bootstrap { identity, founders, .. }: Bootstrap,
     Snapshot { file, bump_revision: bump, skip_hash_check }: Snapshot,
+    handle: &RestoreHandle,
 ) -> Result<(), RestoreError> {
     let (disk, data_dir) = (Arc::clone(layout.disk()), layout.root().display());
     // A mistyped name must not leave an unfinished restore, which would block the next start.
@@ -139,7 +153,7 @@ pub(crate) fn restore_into(
     let cluster = NewCluster { identity, founders, bump, skip_hash_check };
     let staging = layout.begin_import(false)?;
     let (mut copied, mut logged_at) = (0, Instant::now());
-    revd_etcd::restore(&disk, &file, &staging, cluster, &mut |progress| {
+    let mut log = |progress| {
         if let Progress::Records(records) = progress {
             copied = records;
             if logged_at.elapsed() >= PROGRESS_INTERVAL {
@@ -147,8 +161,9 @@ pub(crate) fn restore_into(
                 tracing::info!(records, "still restoring the snapshot");
             }
         }
-    })
-    .inspect_err(|_| layout.discard_import())?;
+    };
+    revd_etcd::restore_with(&disk, &file, &staging, cluster, &mut log, handle)
+        .inspect_err(|_| layout.discard_import())?;
     let fingerprint = import::fingerprint(disk, &staging).map_err(revd_etcd::Error::from)?;
     layout.commit_import(Origin::Snapshot(fingerprint))?;
     tracing::info!(

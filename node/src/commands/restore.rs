@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, Command};
-use revd_server::restore::{RestoreError, Snapshot, restore};
+use revd_server::restore::{RestoreError, RestoreHandle, Snapshot, restore, restore_with};
 
 use super::process;
 use crate::config::{self, Config, Parsed};
@@ -83,13 +83,13 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
 }
 
 /// Restores a snapshot for `revctl snapshot restore`, which like etcdutl reads no variables.
-pub(super) fn silently(arguments: &[OsString]) -> Result<(), String> {
+pub(super) fn silently(arguments: &[OsString], handle: &RestoreHandle) -> Result<(), String> {
     let (parsed, snapshot) = read(arguments.iter().cloned(), []).map_err(|stop| match stop {
         Stop::Usage(message) | Stop::Settings(config::Stop::Usage(message)) => message,
         Stop::Settings(config::Stop::Refused(error)) => log::causes(&error),
         Stop::Help | Stop::Settings(_) => "the arguments do not request a restore".to_owned(),
     })?;
-    restore(&parsed.config.server, snapshot).map_err(|error| log::causes(&error))
+    restore_with(&parsed.config.server, snapshot, handle).map_err(|error| log::causes(&error))
 }
 
 /// Runs a restore, and prints the text that it returns.

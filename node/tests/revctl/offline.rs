@@ -7,8 +7,10 @@ use std::os::unix::fs::{FileExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
+use revd_launcher::OwnedChild;
 use revd_requires::requires;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::compare;
@@ -295,6 +297,43 @@ fn a_failed_restore_removes_only_what_it_created() {
     assert!(!cluster.dir().join("new").exists() && cluster.dir().join("old").exists());
     let line = "snapshot restore bad.db --bump-revision 4611686018427387905 --mark-compacted";
     fail(&cluster, line, 1, "Error: --bump-revision is so large");
+}
+
+#[test]
+fn an_interrupted_restore_is_either_complete_or_can_be_repeated() {
+    let cluster = Plan::new(Kind::Revd, 1).start();
+    for n in 0..20 {
+        cluster.succeed(&["put", &n.to_string(), &"x".repeat(100_000)]);
+    }
+    succeed(&cluster, "snapshot save a.db");
+    let [data, wal] = ["data", "wal"].map(|name| cluster.dir().join(name));
+    let line = "snapshot restore a.db --data-dir data --wal-dir wal";
+    for moment in ["lock", "member/revd.import", "member/revd.import/vote"] {
+        for existed in [false, true] {
+            if existed {
+                fs::create_dir(&data).unwrap();
+            }
+            let mut restore =
+                OwnedChild(cluster.command(REVCTL).args(words(line)).spawn().unwrap());
+            while !data.join(moment).exists() && !data.join("member/revd").exists() {
+                assert!(restore.0.try_wait().unwrap().is_none_or(|status| status.success()));
+                std::thread::yield_now();
+            }
+            // The restore may have ended already.
+            if restore.0.try_wait().unwrap().is_none() {
+                kill_process(Pid::from_child(&restore.0), Signal::TERM).unwrap();
+            }
+            let status = restore.0.wait().unwrap();
+            if !status.success() {
+                assert_eq!(status.code(), Some(5));
+                let is_blocked = data.join("member/revd.import").exists();
+                assert_eq!((data.exists(), is_blocked, wal.exists()), (existed, existed, false));
+                succeed(&cluster, line);
+            }
+            assert_eq!(json(&cluster, "snapshot status data")["revision"], 21, "{moment}");
+            [&data, &wal].into_iter().for_each(|dir| fs::remove_dir_all(dir).unwrap());
+        }
+    }
 }
 
 #[test]

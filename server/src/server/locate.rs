@@ -98,7 +98,7 @@ fn restore_founder(
     match source {
         RestoreSource::File(file) => {
             let snapshot = Snapshot { file: file.clone(), bump_revision, skip_hash_check: false };
-            restore::restore_into(layout, bootstrap, snapshot).map_err(|error| {
+            restore::restore_into(layout, bootstrap, snapshot, &Default::default()).map_err(|error| {
                 let (file, error) = (file.display(), causes(&error));
                 format!(
                     "cannot found the cluster from {file}: {error}. To use another snapshot, move \

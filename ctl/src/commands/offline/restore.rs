@@ -4,13 +4,16 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use revd_etcd::RestoreHandle;
+
 use super::convert::write_snapshot;
-use super::input::{Access, Input, Kind, Work, in_background, with_spinner};
+use super::input::{Access, Input, Kind, Work, with_spinner};
 use super::only_path;
 use super::status::note_missing_hash;
-use crate::context::ServerCommands;
+use crate::context::{ServerCommands, interruption};
 use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::{Unit, note, progress};
 
@@ -18,13 +21,6 @@ use crate::output::terminal::{Unit, note, progress};
 /// deleted.
 const OWN_NAMES: [&str; 3] = ["lock", "vote", "member"];
 
-/// The directory that a restore fills and then renames, and its name after [`abort`].
-const STAGING: &str = "member/revd.import";
-const ABORTED_STAGING: &str = "member/revd.aborted";
-
-/// The database in a data directory while `revd restore` writes it, and while it reads it back.
-const WRITTEN_DATABASE: &str = "member/revd.import/tree.import";
-const COMPLETE_DATABASE: &str = "member/revd.import/tree";
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Create the revd data directory of a member of a new cluster from a snapshot
@@ -93,11 +89,8 @@ impl Restore {
         let arguments = self.arguments(snapshot, &data_dir, wal_dir.as_deref());
         let new_data = missing_directories(&data_dir);
         let new_wal = wal_dir.as_deref().map(missing_directories).unwrap_or_default();
-        if let Err(failure) = run_with_progress(server, arguments, &data_dir).await {
-            // In a directory that stays, the unfinished restore must remain: it blocks a start.
-            let is_aborted =
-                failure.code == code::INTERRUPTED && !new_data.is_empty() && abort(&data_dir);
-            remove_created(&new_data, &new_wal, is_aborted);
+        if let Err(failure) = run_with_progress(server, arguments).await {
+            remove_created(&data_dir, &new_data, &new_wal);
             return Err(failure);
         }
         let is_database = path.metadata().is_ok_and(|file| file.len().is_multiple_of(512));
@@ -131,30 +124,33 @@ impl Restore {
     }
 }
 
-/// Runs the restore, and shows how much of the database it has written.
-async fn run_with_progress(
-    server: ServerCommands,
-    arguments: Vec<OsString>,
-    data_dir: &Path,
-) -> Outcome {
+/// Runs the restore, and shows its progress. After a signal, it waits until the restore has stopped
+/// writing, so that the caller can clean up. A second signal ends that wait.
+async fn run_with_progress(server: ServerCommands, arguments: Vec<OsString>) -> Outcome {
     let bar = progress("Restoring", Unit::Bytes, None);
-    let mut restore = std::pin::pin!(in_background(move || (server.restore)(&arguments)));
+    let (handle, mut interrupted) = (Arc::new(RestoreHandle::default()), Box::pin(interruption()?));
+    let shared = Arc::clone(&handle);
+    let mut restore = tokio::task::spawn_blocking(move || (server.restore)(&arguments, &shared));
     loop {
-        if let Ok(outcome) = tokio::time::timeout(PROGRESS_INTERVAL, &mut restore).await {
-            return outcome?.map_err(Failure::error);
-        }
-        if let Ok(file) = data_dir.join(WRITTEN_DATABASE).metadata() {
-            bar.set_position(file.len());
-        } else if data_dir.join(COMPLETE_DATABASE).exists() {
-            bar.set_prefix("Verifying");
+        tokio::select! {
+            done = &mut restore => {
+                return done.map_err(Failure::error)?.map_err(|why| match handle.is_cancelled() {
+                    true => Failure::new(code::INTERRUPTED, "interrupted; nothing was restored"),
+                    false => Failure::error(why),
+                });
+            }
+            () = &mut interrupted => {
+                if handle.is_cancelled() {
+                    let message = "interrupted twice; delete the data directory's contents";
+                    return Err(Failure::new(code::INTERRUPTED, message));
+                }
+                handle.cancel();
+                bar.set_prefix("Cancelling");
+                interrupted = Box::pin(interruption()?);
+            }
+            () = tokio::time::sleep(PROGRESS_INTERVAL) => bar.set_position(handle.bytes()),
         }
     }
-}
-
-/// Keeps a restore, whose thread cannot be stopped, from completing. Returns whether one was in
-/// progress.
-fn abort(data_dir: &Path) -> bool {
-    std::fs::rename(data_dir.join(STAGING), data_dir.join(ABORTED_STAGING)).is_ok()
 }
 
 /// Runs before `revd restore`, which creates lock files even in a directory that it rejects. If
@@ -196,19 +192,18 @@ fn missing_directories(dir: &Path) -> Vec<PathBuf> {
     if missing.iter().any(|path| path.ends_with("..")) { Vec::new() } else { missing }
 }
 
-/// Removes the [`missing_directories`] that a failed restore has created. Errors are ignored,
-/// because the restore's own error matters more. An aborted restore still holds the lock.
-fn remove_created(data: &[PathBuf], wal: &[PathBuf], is_aborted: bool) {
-    if let Some(data_dir) = data.first() {
-        // A server or another restore may have taken the directory in the meantime.
-        let lock = File::open(data_dir.join("lock"));
-        let is_held = |lock: &File| matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
-        if (!is_aborted && lock.as_ref().is_ok_and(is_held)) || has_member(data_dir) {
-            return;
-        }
-        for dir in wal.first().into_iter().chain([data_dir]) {
-            let _ = std::fs::remove_dir_all(dir);
-        }
+/// Removes the [`missing_directories`] that a failed restore has created. In a data directory that
+/// stays, the unfinished restore remains and blocks a start. Errors are ignored, because the
+/// restore's own error matters more.
+fn remove_created(data_dir: &Path, data: &[PathBuf], wal: &[PathBuf]) {
+    // A server or a restore may be using the directory.
+    let lock = File::open(data_dir.join("lock"));
+    let is_held = |lock: &File| matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
+    if lock.as_ref().is_ok_and(is_held) || has_member(data_dir) {
+        return;
+    }
+    for dir in wal.first().into_iter().chain(data.first()) {
+        let _ = std::fs::remove_dir_all(dir);
     }
     for dir in wal.iter().chain(data) {
         let _ = std::fs::remove_dir(dir);
@@ -227,17 +222,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_locked_directory_is_removed_only_after_its_restore_was_aborted() {
+    fn a_locked_directory_is_not_removed() {
         let parent = tempfile::tempdir().unwrap();
         let data_dir = parent.path().join("data");
         let created = missing_directories(&data_dir);
         std::fs::create_dir(&data_dir).unwrap();
         let lock = File::create(data_dir.join("lock")).unwrap();
         lock.lock().unwrap();
-        remove_created(&created, &[], abort(&data_dir));
+        remove_created(&data_dir, &created, &[]);
         assert!(data_dir.exists());
-        std::fs::create_dir_all(data_dir.join(STAGING)).unwrap();
-        remove_created(&created, &[], abort(&data_dir));
+        lock.unlock().unwrap();
+        remove_created(&data_dir, &created, &[]);
         assert!(!data_dir.exists());
     }
 }
