@@ -82,11 +82,13 @@ pub fn size(bytes: u64) -> String {
 pub fn duration(duration: Duration) -> String {
     let (hours, minutes) = (duration.as_secs() / 3600, duration.as_secs() / 60 % 60);
     let rest = duration - Duration::from_secs(duration.as_secs() / 60 * 60);
+    // Unlike `as_secs_f64`, one division rounds to the shortest decimal.
+    let seconds = rest.as_nanos() as f64 / 1e9;
     match (hours, minutes) {
         _ if duration.is_zero() => "0s".to_owned(),
         (0, 0) => format!("{rest:?}"),
-        (0, _) => format!("{minutes}m{}s", rest.as_secs_f64()),
-        _ => format!("{hours}h{minutes}m{}s", rest.as_secs_f64()),
+        (0, _) => format!("{minutes}m{seconds}s"),
+        _ => format!("{hours}h{minutes}m{seconds}s"),
     }
 }
 
@@ -96,6 +98,7 @@ mod tests {
 
     #[test]
     fn texts_match_gos() {
+        assert_eq!(duration(Duration::from_millis(65_972)), "1m5.972s");
         assert_eq!(quote(b"a\"'\\\n\x07\x00\x7f\xff"), r#""a\"'\\\n\a\x00\x7f\xff""#);
         assert_eq!(quote("e\u{301}\u{a0}\u{feff}".as_bytes()), "\"e\u{301}\\u00a0\\ufeff\"");
         assert_eq!(

@@ -44,7 +44,7 @@ pub(crate) const FORMATS: [(Kind, &str, &str, &str); 12] = [
     (Kind::Text, "TEXT", "any text", "n1"),
     (Kind::Secret, "SECRET", "a password (spaces and quotes are kept)", "pa55 word"),
     (Kind::Urls, "URLS", "comma-separated URLs with a scheme and a port", "http://10.0.0.1:2379"),
-    (Kind::Count, "NUMBER", "a whole number", "10000"),
+    (Kind::Count, "NUMBER", "a whole number from 0 to 4294967295", "10000"),
     (
         Kind::Size,
         "SIZE",

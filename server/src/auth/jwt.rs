@@ -73,7 +73,7 @@ pub(crate) enum JwtError {
     /// A key file contains no key, or a key of the wrong type.
     #[error(
         "auth: invalid auth options: {option}={} has no key that {method} can use; it needs \
-         {needed} in an unencrypted PEM file",
+         {needed} in an unencrypted PEM file, with matching BEGIN and END labels",
         path.display()
     )]
     NoKey {
