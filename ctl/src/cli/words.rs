@@ -13,7 +13,7 @@ pub(super) struct Line {
     pub(super) path: Vec<String>,
     /// The arguments, with the full names of the commands, moved to the front where possible.
     arguments: Vec<OsString>,
-    /// Whether `path` ends at a group of commands, in a way that etcdctl answers with the help.
+    /// Whether `path` ends at a group of commands, in a way for which etcdctl prints the help.
     pub(super) lacks_subcommand: bool,
 }
 

@@ -111,7 +111,7 @@ pub(crate) fn lock_holder(file: &File) -> Option<u32> {
     let metadata = file.metadata().ok()?;
     let (major, minor) = (rustix::fs::major(metadata.dev()), rustix::fs::minor(metadata.dev()));
     let wanted = format!("{major:02x}:{minor:02x}:{}", metadata.ino());
-    // The kernel generates the list anew for each read call, so a reader misses a line when an
+    // The kernel generates the list again for each read call, so a reader misses a line when an
     // earlier lock is released between two calls. Large reads and retries make that unlikely.
     (0..LOCK_LIST_ATTEMPTS).find_map(|_| {
         let list = BufReader::with_capacity(64 << 10, File::open("/proc/locks").ok()?);

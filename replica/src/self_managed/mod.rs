@@ -23,7 +23,7 @@
 //! 3. **An id founds at most one cluster.** Every founder first accepts the list of founders, and
 //!    draws a new id before it accepts another list. So two processes with one name cannot found
 //!    two clusters with the same peers.
-//! 4. **Silence alone removes nobody**, and a member that the leader hears from is not replaced.
+//! 4. **Silence alone removes no member**, and one that the leader hears from is not replaced.
 //! 5. **Processes that disagree change nothing.**
 //! 6. **A member sets its data aside only if it is redundant**: a cluster with a leader has removed
 //!    the member, or no leader has ever written to its log.

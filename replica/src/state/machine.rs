@@ -323,8 +323,8 @@ impl Machine {
         let drops_response = done.is_err() && planted(Bug::ForgetRejected);
         if decoded.request != RequestId(0) && !drops_response {
             let revision = self.store.revision().0;
-            let answer = done.map(|answer| Applied { answer, revision, term: at.term.0 });
-            result.responses.push((decoded.request, answer));
+            let applied = done.map(|answer| Applied { answer, revision, term: at.term.0 });
+            result.responses.push((decoded.request, applied));
         }
         Ok(Outcome { changes_only_keys, rejected, v2 })
     }

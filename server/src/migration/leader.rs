@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use revd_member::peer_rpc::entries;
-use revd_replica::{MigrationPhase, MigrationState};
+use revd_replica::{MigrationPhase, MigrationState, RaftCommand};
 use tokio::sync::mpsc;
 
 use super::cutover::Request;
@@ -88,7 +88,7 @@ impl Migration {
             // The earlier release may not have completed its copy.
             state.phase = MigrationPhase::Recopying;
         }
-        self.propose_state(state.clone()).await?;
+        self.execute(RaftCommand::MigrationState(Box::new(state.clone()))).await?;
         tracing::info!(source = state.endpoints, "began a live migration");
         Ok(())
     }

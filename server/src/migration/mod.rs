@@ -198,8 +198,11 @@ impl Migration {
 
     /// Proposes a step, and waits until it is applied.
     async fn propose(&self, step: Follow) -> Result<(), Error> {
-        let applied = self.0.member.execute(RaftCommand::Migration(Box::new(step))).await;
-        applied.map(drop).map_err(Error::Member)
+        self.execute(RaftCommand::Migration(Box::new(step))).await
+    }
+
+    async fn execute(&self, command: RaftCommand) -> Result<(), Error> {
+        self.0.member.execute(command).await.map(drop).map_err(Error::Member)
     }
 
     /// Changes the replicated state, if the migration has one.
@@ -216,11 +219,6 @@ impl Migration {
             return Ok(());
         }
         new.sequence += 1;
-        self.propose_state(new).await
-    }
-
-    async fn propose_state(&self, state: MigrationState) -> Result<(), Error> {
-        let applied = self.0.member.execute(RaftCommand::MigrationState(Box::new(state))).await;
-        applied.map(drop).map_err(Error::Member)
+        self.execute(RaftCommand::MigrationState(Box::new(new))).await
     }
 }

@@ -106,9 +106,9 @@ impl Collector {
         // A dial timeout of 0 means none.
         let dial_timeout = Some(globals.dial_timeout).filter(|limit| !limit.is_zero());
         let dial_timeout = dial_timeout.unwrap_or(request_timeout).min(request_timeout);
-        let mut nobody = globals.clone();
-        (nobody.cert, nobody.key, nobody.user, nobody.password) = (None, None, None, None);
-        let anonymous = Target::new(&nobody).await?.dialler;
+        let mut bare = globals.clone();
+        (bare.cert, bare.key, bare.user, bare.password) = (None, None, None, None);
+        let anonymous = Target::new(&bare).await?.dialler;
         let failovers = dial_timeout.saturating_mul(endpoints.len().saturating_sub(1) as u32);
         let limit = request_timeout.saturating_add(failovers);
         let mut trusted = endpoints.clone();

@@ -23,7 +23,7 @@ use crate::output::{Format, Output};
 
 impl Output {
     /// Runs `work` on another thread. While it waits for a slow reader or a child process, this
-    /// thread must keep answering the connection's pings.
+    /// thread must keep responding to the connection's pings.
     pub(crate) async fn in_background(
         &mut self,
         work: impl FnOnce(&mut Self) -> Outcome + Send + 'static,

@@ -33,11 +33,11 @@ pub(super) fn txn(machine: &mut Machine, txn: &mvcc::Txn) -> Done {
 fn respond<T>(
     machine: &mut Machine,
     done: Result<(T, Option<mvcc::DeferredReads>), mvcc::Rejected>,
-    answer: fn(T) -> CommandResponse,
+    respond: fn(T) -> CommandResponse,
 ) -> Done {
     Ok(done.map_err(Rejected::KeySpace).map(|(done, reads)| {
         machine.responses.defer(reads);
-        answer(done)
+        respond(done)
     }))
 }
 

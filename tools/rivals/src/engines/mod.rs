@@ -95,7 +95,7 @@ pub(crate) trait Log: Send + Sync {
     /// # Errors
     ///
     /// A disk operation fails.
-    fn upkeep(&self) -> Result<()> {
+    fn maintain(&self) -> Result<()> {
         Ok(())
     }
 }

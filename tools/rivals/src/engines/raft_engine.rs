@@ -75,7 +75,7 @@ impl Log for RaftEngine {
         Box::new(RaftAppender { log: self, number, entries, batch: LogBatch::default() })
     }
 
-    fn upkeep(&self) -> Result<()> {
+    fn maintain(&self) -> Result<()> {
         if self.keep {
             return Ok(());
         }

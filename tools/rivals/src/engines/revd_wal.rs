@@ -43,7 +43,7 @@ impl Log for RevdWal {
         }
     }
 
-    fn upkeep(&self) -> Result<()> {
+    fn maintain(&self) -> Result<()> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let segments = self.wal.stats().segments;
         if !self.shape.keep && segments > seen.segments {

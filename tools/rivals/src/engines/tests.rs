@@ -64,7 +64,7 @@ fn logs_replay_what_was_appended() {
         let mut appender = log.appender(0, &records);
         for _ in 0..50 {
             appender.append().unwrap();
-            log.upkeep().unwrap();
+            log.maintain().unwrap();
         }
         drop(appender);
         drop(log);

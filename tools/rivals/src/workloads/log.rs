@@ -175,8 +175,8 @@ fn append_for(
 
 fn keep_up(log: &dyn Log, stopped: &AtomicBool) {
     while !stopped.load(Ordering::Relaxed) {
-        if let Err(error) = log.upkeep() {
-            eprintln!("upkeep: {error}");
+        if let Err(error) = log.maintain() {
+            eprintln!("maintenance failed: {error}");
         }
         thread::sleep(UPKEEP_EVERY);
     }

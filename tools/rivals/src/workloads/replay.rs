@@ -68,7 +68,7 @@ pub(super) fn fill(task: &Task) -> Result<()> {
     let mut appender = log.appender(0, &records);
     for _ in 0..task.count.div_ceil(task.batch as u64) {
         appender.append()?;
-        log.upkeep()?;
+        log.maintain()?;
     }
     Ok(fs::write(task.dir.join(RECORD_BYTES_FILE), task.bytes.to_string())?)
 }
