@@ -11,7 +11,7 @@ use super::instance::Startup;
 use super::{StartError, blocking, import};
 use crate::bootstrap::{self, Contents, Layout};
 use crate::config::{ClusterState, Config, InitialCluster};
-use crate::restore::{self, Snapshot};
+use crate::restore::{self, RestoreHandle, Snapshot};
 use crate::self_managed::{NewMember, Participant, Restart, RestoreSource};
 
 /// The directory with the member's files, and what a new member is created from.
@@ -98,7 +98,8 @@ fn restore_founder(
     match source {
         RestoreSource::File(file) => {
             let snapshot = Snapshot { file: file.clone(), bump_revision, skip_hash_check: false };
-            restore::restore_into(layout, bootstrap, snapshot, &Default::default()).map_err(|error| {
+            let handle = RestoreHandle::default();
+            restore::restore_into(layout, bootstrap, snapshot, &handle).map_err(|error| {
                 let (file, error) = (file.display(), causes(&error));
                 format!(
                     "cannot found the cluster from {file}: {error}. To use another snapshot, move \

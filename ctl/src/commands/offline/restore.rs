@@ -21,6 +21,9 @@ use crate::output::terminal::{Unit, note, progress};
 /// deleted.
 const OWN_NAMES: [&str; 3] = ["lock", "vote", "member"];
 
+/// An unfinished restore's link to `--wal-dir`.
+const WAL_LINK: &str = "member/revd.import/wal";
+
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Create the revd data directory of a member of a new cluster from a snapshot
@@ -201,6 +204,10 @@ fn remove_created(data_dir: &Path, data: &[PathBuf], wal: &[PathBuf]) {
     let is_held = |lock: &File| matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
     if lock.as_ref().is_ok_and(is_held) || has_member(data_dir) {
         return;
+    }
+    if !wal.is_empty() {
+        // The retry would take a dangling link for a disk that is not mounted.
+        let _ = std::fs::remove_file(data_dir.join(WAL_LINK));
     }
     for dir in wal.first().into_iter().chain(data.first()) {
         let _ = std::fs::remove_dir_all(dir);
