@@ -57,7 +57,7 @@ pub struct Tree {
     pub(crate) published: Arc<PublishedState>,
     /// Prevents a second writer from opening the file.
     pub(crate) lock: Arc<Lock>,
-    /// Shared with readers, so that their blocks are not reused; see [`pages`](crate::pages).
+    /// Shared with readers, so that their blocks are not reused; see `pages.rs`.
     pub(crate) epoch: Arc<Epoch>,
     pub(crate) store_id: [u8; 16],
     /// The root of the history's inner nodes. [`view`](crate::view) describes the history's parts.
@@ -95,7 +95,7 @@ pub struct Tree {
 impl Drop for Tree {
     /// Takes a reader's advisory lock on checkpoint 0, which lasts while readers keep the file
     /// open. The next writer then reuses none of their blocks (fact 6 of the pin rule in
-    /// [`pages`](crate::pages)). Without file system support, only this process sees the lock.
+    /// `pages.rs`). Without file system support, only this process sees the lock.
     fn drop(&mut self) {
         let _ = self.pages.file.mark(0);
     }
