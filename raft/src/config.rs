@@ -61,6 +61,9 @@ pub struct Config {
     /// quorum, as they do with up to three voters. A read then takes one round trip instead of two,
     /// and still depends on no clock. Members may differ in this setting. Disabled by default.
     pub short_reads: bool,
+    /// Makes a leader that steps down for lack of a quorum ask a silent voter to campaign. If only
+    /// the messages *to* the leader are lost, that saves an election timeout. Disabled by default.
+    pub resigns_without_quorum: bool,
     /// Maximum number of reads waiting for their read index.
     pub max_reads: usize,
 }
@@ -84,6 +87,7 @@ impl Config {
             tail_bytes: 64 << 20,
             idle_tail_bytes: usize::MAX,
             short_reads: false,
+            resigns_without_quorum: false,
             max_reads: 65_536,
         }
     }

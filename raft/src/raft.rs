@@ -60,6 +60,8 @@ pub struct Raft {
     pub(crate) is_deferring: bool,
     /// See [`Raft::apply_only_persisted`].
     pub(crate) applies_only_persisted: bool,
+    /// See [`Raft::delay_campaigns`].
+    pub(crate) delays_campaigns: bool,
     /// State that only a candidate or a suspecting follower uses.
     pub(crate) votes: Votes,
     /// State that only a leader uses.
@@ -128,6 +130,7 @@ impl Raft {
             suspicion: None,
             is_deferring: false,
             applies_only_persisted: false,
+            delays_campaigns: false,
             votes: Votes::default(),
             leader_state: LeaderState::default(),
             election_elapsed: 0,
@@ -430,7 +433,7 @@ impl Raft {
             let heartbeat = self.config.heartbeat_ticks.saturating_sub(since_heartbeat);
             heartbeat.min(self.config.election_ticks.saturating_sub(self.election_elapsed))
         } else {
-            self.election_timeout.saturating_sub(self.election_elapsed)
+            self.campaign_timeout().saturating_sub(self.election_elapsed)
         };
         ticks.max(1)
     }

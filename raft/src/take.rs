@@ -1,5 +1,6 @@
 //! [`Raft::take_output`]: collects the pending work into a [`RaftOutput`].
 
+use crate::message::RaftMessage;
 use crate::number::{FetchNumber, Index};
 use crate::output::{RaftOutput, Role, RoleChange};
 use crate::planted::{invariant, planted};
@@ -41,6 +42,12 @@ impl Raft {
         output.role = self.take_role();
         self.evict();
         self.assert_order();
+    }
+
+    /// Returns only the messages that are ready to be sent. With [`Raft::send_heartbeats`], this
+    /// lets a driver keep its leader or followers while it is too busy for other work.
+    pub fn take_messages(&mut self) -> Vec<RaftMessage> {
+        std::mem::take(&mut self.outbox)
     }
 
     /// Empties `output` for its next use.

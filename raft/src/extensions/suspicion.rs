@@ -54,6 +54,7 @@ impl Raft {
         self.configuration.is_voter(self.config.id)
             && !is_recovering
             && !has_change
+            && !self.delays_campaigns
             && self.install.is_none()
             && self.hard_state.term.0 < NUMBER_MAX
     }

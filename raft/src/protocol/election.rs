@@ -27,7 +27,7 @@ pub(crate) struct Votes {
     requested: bool,
     /// The vote requests override the voters' leader lease, as in a leadership transfer.
     ignore_lease: bool,
-    /// This election began because a majority suspected the leader.
+    /// This election began because a majority suspected the leader, or the leader asked for it.
     pub(crate) is_early: bool,
     /// This member has lost its campaign, and has learned of no leader or later term since.
     pub(crate) is_lost: bool,
@@ -63,7 +63,7 @@ impl Raft {
     /// a leader for an election timeout, or when an election has been undecided for that long.
     pub(crate) fn tick_election(&mut self) -> Result<(), RaftError> {
         self.election_elapsed = self.election_elapsed.saturating_add(1);
-        if self.election_elapsed < self.election_timeout || !self.can_campaign() {
+        if self.election_elapsed < self.campaign_timeout() || !self.can_campaign() {
             return Ok(());
         }
         self.reset_election_timer();
@@ -113,7 +113,8 @@ impl Raft {
             return Ok(());
         }
         self.become_follower(self.hard_state.term, None);
-        if self.can_campaign() { self.start_election(false) } else { Ok(()) }
+        let is_due = self.can_campaign() && !self.delays_campaigns;
+        if is_due { self.start_election(false) } else { Ok(()) }
     }
 
     /// Handles `TimeoutNow`, the last step of a leadership transfer (dissertation section 3.10).
@@ -143,6 +144,7 @@ impl Raft {
             self.become_pre_candidate();
         } else {
             self.become_candidate(ignore_lease);
+            self.votes.is_early = ignore_lease;
         }
         Ok(())
     }
@@ -198,7 +200,7 @@ impl Raft {
         match (outcome, self.role) {
             (VoteResult::Won, Role::PreCandidate) => self.become_candidate(false),
             (VoteResult::Won, _) => self.become_leader(),
-            // The suspected leader has appended more entries meanwhile, but is deposed now. The
+            // The old leader has replicated more entries to other members, but is deposed now. The
             // pre-vote makes the members that have those entries campaign at once.
             (VoteResult::Lost, _) if self.votes.is_early && self.can_campaign_early() => {
                 self.become_pre_candidate();

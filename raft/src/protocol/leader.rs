@@ -124,6 +124,9 @@ impl Raft {
         let me = self.config.id;
         let heard = |id| id == me || self.leader_state.peer(id).is_some_and(|peer| peer.active);
         let quorum = self.joint_config().is_quorum(heard);
+        let silent = self.leader_state.peers.iter().filter(|peer| !peer.active);
+        let silent = silent.filter(|peer| self.configuration.is_voter(peer.id));
+        let successor = silent.max_by_key(|peer| peer.matched).map(|peer| peer.id);
         for peer in &mut self.leader_state.peers {
             peer.active = false;
         }
@@ -131,7 +134,17 @@ impl Raft {
             return;
         }
         planted!(self, StayWithoutQuorum => return self.complete_reads(u64::MAX));
+        if let Some(successor) = successor.filter(|_| self.config.resigns_without_quorum) {
+            self.send(successor, Rpc::TimeoutNow);
+        }
         self.become_follower(self.hard_state.term, None);
+    }
+
+    /// Makes a leader send heartbeats now, without a tick. Other members ignore the call.
+    pub fn send_heartbeats(&mut self) {
+        if self.role == Role::Leader {
+            self.begin_round();
+        }
     }
 
     /// Starts a heartbeat round to all other members.

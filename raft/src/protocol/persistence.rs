@@ -63,8 +63,15 @@ impl Raft {
     pub(crate) fn take_persist(&mut self) -> Option<Persist> {
         planted!(self, ForgetTerm => self.persistence.skip_unless_voted(self.hard_state));
         let hard_state = (self.hard_state != self.persistence.sent).then_some(self.hard_state);
-        // The snapshot will replace the log.
-        let entries_due = self.log.has_unsent() && self.install.is_none() && !self.defers_persist();
+        let is_wanted = match self.install {
+            None => !self.defers_persist(),
+            // The snapshot will replace the log. But the driver may first have to finish a
+            // checkpoint, which needs the applied entries.
+            Some(_) => {
+                !self.install_requested && self.log.persisted() < self.apply_queue.handed_out()
+            }
+        };
+        let entries_due = self.log.has_unsent() && is_wanted;
         if !self.persistence.is_idle() || (hard_state.is_none() && !entries_due) {
             return None;
         }

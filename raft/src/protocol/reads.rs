@@ -207,20 +207,29 @@ impl Raft {
         }
     }
 
+    /// On the leader, the number of its latest heartbeat round, and of the latest one that a quorum
+    /// has acknowledged. No later leader was elected before that round started. The numbers restart
+    /// in each term, and for a single voter the second is `u64::MAX`.
+    #[must_use]
+    pub fn heartbeat_rounds(&self) -> Option<(u64, u64)> {
+        let confirmed = || if self.is_sole_voter() { u64::MAX } else { self.confirmed_round() };
+        (self.role == Role::Leader).then(|| (self.leader_state.round, confirmed()))
+    }
+
+    fn confirmed_round(&self) -> u64 {
+        let (me, leader_state) = (self.config.id, &self.leader_state);
+        self.joint_config().reached(|id| match leader_state.peer(id) {
+            _ if id == me => leader_state.round,
+            peer => peer.map_or(0, |peer| peer.round),
+        })
+    }
+
     /// Records which rounds a quorum has acknowledged, and completes their reads.
     pub(crate) fn confirm_rounds(&mut self) {
         if self.reads.rounds.is_empty() && self.leader_state.pending_round.is_none() {
             return;
         }
-        let (me, leader_state) = (self.config.id, &self.leader_state);
-        let acknowledged = |id| {
-            if id == me {
-                leader_state.round
-            } else {
-                leader_state.peer(id).map_or(0, |peer| peer.round)
-            }
-        };
-        let confirmed = self.joint_config().reached(acknowledged);
+        let confirmed = self.confirmed_round();
         if let Some((_, begun)) =
             self.leader_state.pending_round.take_if(|(round, _)| *round <= confirmed)
         {

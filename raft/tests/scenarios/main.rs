@@ -9,6 +9,7 @@ mod format;
 mod leader_lost;
 mod models;
 mod paper;
+mod resignation;
 mod scripts;
 mod short_reads;
 mod support;
