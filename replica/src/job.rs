@@ -155,7 +155,24 @@ pub struct CheckpointJob {
     pub(crate) applied: Index,
 }
 
+/// The queues of a driver. Each runs its jobs in order, and independently of the other.
+///
+/// Exhaustive, because a driver needs a thread for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobQueue {
+    /// Reads that a follower or the state machine waits for. A slow write must not delay them.
+    Fetch,
+    /// All other jobs.
+    Maintenance,
+}
+
 impl Job {
+    /// The queue for a job other than [`Job::Persist`], which must wait in neither.
+    #[must_use]
+    pub fn queue(&self) -> JobQueue {
+        if matches!(self, Self::Fetch(_)) { JobQueue::Fetch } else { JobQueue::Maintenance }
+    }
+
     /// Runs the job, blocking on disk I/O.
     ///
     /// # Errors

@@ -51,9 +51,11 @@
 #[doc(hidden)]
 pub mod command;
 
-// Raft: pending proposals and reads, and the stable storage for entries, term and vote.
+// Raft: pending proposals and reads, member health, and the storage for entries, term and vote.
 #[doc(hidden)]
 pub mod consensus;
+#[doc(hidden)]
+pub mod health;
 #[doc(hidden)]
 pub mod raft_log;
 
@@ -105,9 +107,10 @@ pub use self::{
     consensus::single_member::SingleMemberReads,
     consensus::{Committed, Consensus, ConsensusOutput, Retention},
     error::{Fatal, OpenError},
-    job::{Job, JobDone, LogDone, Prepared, TreeDone},
+    job::{Job, JobDone, JobQueue, LogDone, Prepared, TreeDone},
     lease::leader::{Leases, NotLeader, Renewed},
     lease::lessor::{self, Due, Lessor, Now, Renewal},
+    lease::trust::RevocationDelay,
     raft_log::store::LogStore,
     raft_log::vote::Identity,
     recovery::from_peers::Lost,
@@ -126,7 +129,6 @@ pub use self::{
 pub use self::{
     auth::{Auth, PublishedPermissions},
     compat::*,
-    consensus::slow_disk::SlowDisk,
     maintenance::auto_compaction::{AutoCompaction, Retain},
     maintenance::backup::Backup,
     maintenance::space_alarm::{SpaceAlarm, Verdict},

@@ -116,6 +116,20 @@ pub enum Bug {
     JournalSweepsChange,
     /// After a restart, the journal lacks the changes to leases and users before the checkpoint.
     JournalForgetsNotes,
+    /// A checkpoint starts only at a moment when the WAL has every applied entry.
+    CheckpointOnlyWhenDurable,
+    /// A leader whose own work has stalled keeps leading.
+    LeadWhileStalled,
+    /// A leader whose heartbeats arrive, but not its entries, keeps leading.
+    LeadWithoutAppends,
+    /// A leader stays although another voter reaches a member that is cut off from it.
+    IgnoreStranded,
+    /// A member with a full disk raises its alarm, and keeps it, although the others are a quorum.
+    AlarmForOwnDisk,
+    /// A revocation is acknowledged while a deposed leader may still renew the lease.
+    AcknowledgeRevokeEarly,
+    /// A leader renews a lease whose revocation it has replicated, but not applied yet.
+    RenewWhileRevoking,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -324,6 +324,17 @@ impl DecodedEntry {
     }
 }
 
+/// The lease that an entry revokes, if it is a revocation. Cheap for any other entry.
+pub(crate) fn revoked_lease(data: &Bytes) -> Option<i64> {
+    if data.get(1) != Some(&(Tag::LeaseRevoke as u8)) {
+        return None;
+    }
+    match DecodedEntry::decode(data).ok()?.command {
+        RaftCommand::LeaseRevoke { id } => Some(id),
+        _ => None,
+    }
+}
+
 fn read<M: Message + Default>(kind: u8, payload: Bytes) -> Result<M, EntryError> {
     M::decode(payload).map_err(|e| EntryError::Payload { kind, what: e.to_string() })
 }

@@ -7,14 +7,16 @@ pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod consensus;
 pub(crate) mod entry;
+pub mod slow_disk;
 
 pub use self::apply::Application;
 pub use self::command::{Answer, Command, CommandKind};
 pub use self::consensus::{Output, wire};
 pub use self::entry::Decoded;
 pub use self::lost::LostProposal;
+pub use self::slow_disk::SlowDisk;
 pub use crate::command::{caller, convert};
-pub use crate::consensus::{proposals, reads, slow_disk};
+pub use crate::consensus::{proposals, reads};
 pub use crate::lease::leader as leases;
 pub use crate::maintenance::{auto_compaction, backup, space_alarm};
 pub use crate::migration::step as follow;

@@ -85,8 +85,8 @@ impl Deferral {
         self.deadline.or(self.catch_up_until)
     }
 
-    /// Reports whether a checkpoint is due. It can start only when the WAL has all applied entries,
-    /// so a follower then lets its WAL catch up.
+    /// Reports whether a checkpoint is due, so that a follower lets its WAL catch up. Only a driver
+    /// that uses [`Machine::checkpoint`](crate::Machine::checkpoint) needs this.
     pub fn set_checkpoint_due(&mut self, is_due: bool, status: &Status, now: Now) {
         let must_catch_up = is_due
             && status.role == Role::Follower

@@ -13,7 +13,6 @@ pub mod failover;
 pub mod proposals;
 pub mod reads;
 pub mod single_member;
-pub mod slow_disk;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,16 +20,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revd_raft::{
     Configuration, Entry, EntryKind, Index, Install, NodeId, PeerStatus, Position, ProgressState,
-    Raft, RaftError, RaftInput, RaftMessage, ReadId, ReadReady, Role, RoleChange, SnapshotOutcome,
-    SnapshotRequest, Status,
+    Raft, RaftError, RaftInput, RaftMessage, ReadId, ReadReady, Role, RoleChange, Rpc,
+    SnapshotOutcome, SnapshotRequest, Status,
 };
 
 use crate::command::caller::Caller;
-use crate::command::entry::{Author, DecodedEntry, EntryError};
+use crate::command::entry::{self, Author, DecodedEntry, EntryError};
 use crate::command::{RaftCommand, RequestId, shared_tags};
 use crate::error::Fatal;
 use crate::job::{
-    EndRefillJob, FetchJob, Job, LogDone, LogUpkeepJob, PersistJob, Prepared, ReleaseJob,
+    CheckpointJob, EndRefillJob, FetchJob, Job, LogDone, LogUpkeepJob, PersistJob, Prepared,
+    ReleaseJob,
 };
 use crate::planted::{Bug, planted};
 use crate::raft_log::store::LogStore;
@@ -39,7 +39,7 @@ use crate::snapshot::Outgoing;
 use crate::state::machine::Reconfigured;
 
 #[doc(hidden)]
-pub use crate::compat::consensus::*;
+pub use crate::compat::{consensus::*, slow_disk};
 
 /// How much of the Raft log to retain, and how often to preallocate WAL space.
 #[derive(Clone, Copy, Debug)]
@@ -148,6 +148,22 @@ pub struct ConsensusOutput {
     pub install: Option<Install>,
     /// The new term, role and leader, if one of them has changed.
     pub role: Option<RoleChange>,
+    /// The lease revocations in `messages`, each with its index. Pass them to
+    /// [`Leases::revoking`](crate::Leases::revoking) before sending the messages.
+    pub revocations: Vec<(i64, Index)>,
+}
+
+/// How many jobs of one kind were returned to the driver, and how many it has finished.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct JobCount {
+    started: u64,
+    pub(crate) finished: u64,
+}
+
+impl JobCount {
+    pub(crate) fn is_running(self) -> bool {
+        self.finished < self.started
+    }
 }
 
 /// One member's Raft state and log.
@@ -173,6 +189,10 @@ pub struct Consensus {
     /// Set while this member is recovering from its peers.
     peer_recovery: Option<PeerRecovery>,
     jobs: Vec<Job>,
+    /// A checkpoint that waits until the WAL has its entries.
+    checkpoint: Option<CheckpointJob>,
+    writes: JobCount,
+    fetches: JobCount,
 }
 
 impl Consensus {
@@ -200,6 +220,9 @@ impl Consensus {
             transfers: BTreeMap::new(),
             peer_recovery,
             jobs: Vec::new(),
+            checkpoint: None,
+            writes: JobCount::default(),
+            fetches: JobCount::default(),
         }
     }
 
@@ -265,6 +288,17 @@ impl Consensus {
         self.raft.suspect_leader();
     }
 
+    /// See [`Raft::send_heartbeats`].
+    pub fn send_heartbeats(&mut self) {
+        self.raft.send_heartbeats();
+    }
+
+    /// See [`Raft::take_messages`]. After any input other than a heartbeat or its response, use
+    /// [`Consensus::take_output`], which also reports revocations.
+    pub fn take_messages(&mut self) -> Vec<RaftMessage> {
+        self.raft.take_messages()
+    }
+
     /// See [`Raft::ticks_until_due`].
     pub fn ticks_until_due(&self) -> u32 {
         self.raft.ticks_until_due()
@@ -276,8 +310,14 @@ impl Consensus {
     /// [`Fatal`] if no such job is in flight.
     pub fn done(&mut self, done: LogDone) -> Result<(), Fatal> {
         let input = match done {
-            LogDone::Persisted(number) => RaftInput::Persisted(number),
-            LogDone::Fetched(fetched) => RaftInput::Fetched(fetched),
+            LogDone::Persisted(number) => {
+                self.writes.finished += 1;
+                RaftInput::Persisted(number)
+            }
+            LogDone::Fetched(fetched) => {
+                self.fetches.finished += 1;
+                RaftInput::Fetched(fetched)
+            }
             LogDone::Released => return Ok(()),
             LogDone::Refilled => {
                 self.raft.recovered();
@@ -311,6 +351,35 @@ impl Consensus {
             }
             Some(Reconfigured::Rejected) => RaftInput::ConfigurationRejected { index },
         })
+    }
+
+    /// Returns a checkpoint's job if the WAL has all of its entries. Otherwise a later
+    /// [`Consensus::take_output`] does, because the tree must never be ahead of the WAL.
+    pub fn schedule_checkpoint(&mut self, job: CheckpointJob) -> Option<Job> {
+        assert!(self.checkpoint.is_none(), "two checkpoints are in flight");
+        self.checkpoint = Some(job);
+        self.take_checkpoint()
+    }
+
+    fn take_checkpoint(&mut self) -> Option<Job> {
+        let raft = &self.raft;
+        let is_durable = |job: &mut CheckpointJob| {
+            let status = raft.status();
+            let is_missed =
+                planted(Bug::CheckpointOnlyWhenDurable) && status.applied > status.persisted;
+            (job.applied <= status.persisted && !is_missed) || planted(Bug::CheckpointAheadOfLog)
+        };
+        self.checkpoint.take_if(is_durable).map(Job::Checkpoint)
+    }
+
+    /// Whether a checkpoint waits for the WAL.
+    pub fn is_checkpoint_waiting(&self) -> bool {
+        self.checkpoint.is_some()
+    }
+
+    /// The counts of WAL writes and of WAL reads.
+    pub(crate) fn log_jobs(&self) -> (JobCount, JobCount) {
+        (self.writes, self.fetches)
     }
 
     /// Reports that no checkpoint on disk needs the entries up to `index` any more. They are
@@ -435,6 +504,9 @@ impl Consensus {
         if let Some(peer_recovery) = self.peer_recovery.take_if(|_| self.raft.has_recovered()) {
             jobs.push(Job::EndRefill(EndRefillJob { peer_recovery }));
         }
+        jobs.extend(self.take_checkpoint());
+        self.writes.started += u64::from(output.persist.is_some());
+        self.fetches.started += output.fetches.len() as u64;
         let log = &self.log;
         jobs.extend(
             output
@@ -451,6 +523,7 @@ impl Consensus {
         ConsensusOutput {
             persist,
             jobs,
+            revocations: revocations(&output.messages),
             messages: output.messages,
             committed,
             reads: output.reads,
@@ -502,14 +575,30 @@ impl Consensus {
     /// Like [`Consensus::successor`], among the members for which `is_connected` is true. The
     /// driver may learn before Raft does that a member has stopped.
     pub fn successor_among(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let configuration = self.configuration();
-        let is_eligible = |peer: &PeerStatus| {
-            let is_voter = configuration.is_voter(peer.id) && !configuration.is_joint();
-            peer.active && is_voter && is_connected(peer.id)
-        };
-        let best = self.peers().filter(is_eligible);
+        let best = self.successors().filter(|peer| peer.active && is_connected(peer.id));
         best.max_by_key(|peer| (peer.state == ProgressState::Replicate, peer.matched))
             .map(|peer| peer.id)
+    }
+
+    /// The members to which this leader could transfer leadership.
+    pub(crate) fn successors(&self) -> impl Iterator<Item = PeerStatus> + '_ {
+        let configuration = self.configuration();
+        self.peers().filter(|peer| configuration.is_voter(peer.id) && !configuration.is_joint())
+    }
+
+    /// See [`Raft::resign`].
+    pub(crate) fn resign(&mut self, successor: NodeId) -> Result<(), RaftError> {
+        self.raft.resign(successor)
+    }
+
+    /// See [`Raft::delay_campaigns`].
+    pub(crate) fn delay_campaigns(&mut self, is_enabled: bool) {
+        self.raft.delay_campaigns(is_enabled);
+    }
+
+    /// See [`Raft::heartbeat_rounds`].
+    pub(crate) fn heartbeat_rounds(&self) -> Option<(u64, u64)> {
+        self.raft.heartbeat_rounds()
     }
 
     /// Injects a bug into the Raft core, for tests.
@@ -564,4 +653,13 @@ impl Consensus {
         self.bytes_since_prepare = None;
         Some(Job::LogUpkeep(LogUpkeepJob { trims_spares, log: Arc::clone(&self.log) }))
     }
+}
+
+/// A follower may apply and acknowledge these before the leader has applied them.
+fn revocations(messages: &[RaftMessage]) -> Vec<(i64, Index)> {
+    let appended = messages.iter().filter_map(|message| match &message.body {
+        Rpc::Append { entries, .. } => Some(entries),
+        _ => None,
+    });
+    appended.flatten().filter_map(|it| Some((entry::revoked_lease(&it.data)?, it.index))).collect()
 }

@@ -3,17 +3,19 @@
 //!
 //! [`Lessor`] keeps the deadlines. [`Leases`] connects the lessor to Raft and holds the renewals
 //! that cannot complete yet. A renewal waits while leadership is being confirmed. It also waits
-//! while a proposed entry that affects its lease is not yet applied: the lease's expiry, or a lease
-//! checkpoint (which records the remaining TTL for the next leader).
+//! while a proposed entry that affects its lease is not yet applied: the lease's expiry or
+//! revocation, or a lease checkpoint (which records the remaining TTL for the next leader).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use revd_mvcc::{Lease, LeaseId, Store};
-use revd_raft::{Position, RaftInput, ReadId, Role, RoleChange};
+use revd_raft::{Index, Position, RaftInput, ReadId, Role, RoleChange};
 
 use crate::command::RaftCommand;
 use crate::consensus::Consensus;
 use crate::lease::lessor::{Due, Lessor, Now, Options, Renewal};
+use crate::lease::trust::Trust;
 use crate::planted::{Bug, planted};
 use crate::state::machine::LeaseChange;
 
@@ -35,9 +37,12 @@ pub struct Leases<C> {
     options: Options,
     lessor: Lessor,
     /// Renewals, by lease, that wait until the lease is revoked or its checkpoint is reset.
-    waiting: BTreeMap<i64, Vec<C>>,
+    waiting: BTreeMap<i64, Vec<Pending<C>>>,
     /// Renewals that wait until leadership is confirmed.
-    unconfirmed: Vec<(i64, C)>,
+    unconfirmed: Vec<Pending<C>>,
+    /// Leases whose revocation was replicated but is not applied, each with that entry's index.
+    revoking: BTreeMap<i64, Index>,
+    trust: Trust,
     /// The pending read index request that will confirm leadership, and when it was made.
     confirmation: Option<(ReadId, Now)>,
     confirmations: u64,
@@ -49,6 +54,13 @@ pub struct Leases<C> {
     responses: Vec<(C, Renewed)>,
 }
 
+#[derive(Debug)]
+struct Pending<C> {
+    id: i64,
+    arrival: Now,
+    call: C,
+}
+
 impl<C> Leases<C> {
     /// Creates the lease tracker of a member that was just opened.
     pub fn new(options: Options, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
@@ -57,6 +69,8 @@ impl<C> Leases<C> {
             lessor: Lessor::new(options, leases),
             waiting: BTreeMap::new(),
             unconfirmed: Vec::new(),
+            revoking: BTreeMap::new(),
+            trust: Trust::default(),
             confirmation: None,
             confirmations: 0,
             is_confirmed: false,
@@ -82,29 +96,73 @@ impl<C> Leases<C> {
 
     /// Renews a lease for a call. The result is delivered through [`Leases::answers`].
     pub fn renew(&mut self, consensus: &mut Consensus, id: i64, call: C, now: Now) {
-        match self.lessor.renew(id, now) {
-            Renewal::Renewed(ttl) => self.responses.push((call, Ok(Some(ttl)))),
-            Renewal::Unknown => self.responses.push((call, Ok(None))),
-            Renewal::Expired => self.waiting.entry(id).or_default().push(call),
+        self.renew_since(consensus, id, call, now..now);
+    }
+
+    /// Like [`Leases::renew`], for a call that has `waited` from its arrival until now.
+    pub fn renew_since(&mut self, consensus: &mut Consensus, id: i64, call: C, waited: Range<Now>) {
+        self.process(consensus, Pending { id, arrival: waited.start, call }, waited.end);
+    }
+
+    fn process(&mut self, consensus: &mut Consensus, renewal: Pending<C>, now: Now) {
+        let Pending { id, arrival, .. } = renewal;
+        // The countdown restarts even if the response must wait, so that waiting ends no lease.
+        match self.lessor.renew_since(id, arrival, now) {
+            Renewal::Renewed(_) if self.revoking.contains_key(&id) => self.wait(renewal),
+            Renewal::Renewed(ttl) if self.trust.covers(arrival) => {
+                self.responses.push((renewal.call, Ok(Some(ttl))));
+            }
+            Renewal::Unknown => self.responses.push((renewal.call, Ok(None))),
+            Renewal::Expired => self.wait(renewal),
             Renewal::Checkpointed { term } => {
-                self.waiting.entry(id).or_default().push(call);
+                self.wait(renewal);
                 let remaining = vec![(id, 0)];
                 // If the proposal is rejected or lost, the client retries the renewal.
                 let _ = consensus.submit_internal(RaftCommand::LeaseCheckpoint { remaining, term });
             }
-            Renewal::Unconfirmed => {
-                self.unconfirmed.push((id, call));
+            Renewal::Renewed(_) | Renewal::Unconfirmed => {
+                self.unconfirmed.push(renewal);
                 self.confirm(consensus, now);
             }
-            Renewal::Following => self.responses.push((call, Err(NotLeader))),
+            Renewal::Following => self.responses.push((renewal.call, Err(NotLeader))),
         }
+    }
+
+    fn wait(&mut self, renewal: Pending<C>) {
+        self.waiting.entry(renewal.id).or_default().push(renewal);
     }
 
     /// Fast path: renews a lease if that needs no waiting. On `None`, call [`Leases::renew`].
     pub fn renew_at_once(&mut self, id: i64, now: Now) -> Option<i64> {
-        match self.lessor.renew(id, now) {
-            Renewal::Renewed(ttl) => Some(ttl),
-            _ => None,
+        let Renewal::Renewed(ttl) = self.lessor.renew(id, now) else { return None };
+        (self.trust.covers(now) && !self.revoking.contains_key(&id)).then_some(ttl)
+    }
+
+    /// Reports that this member is the only one, and therefore certainly the leader at `now`. The
+    /// fast path then works even while the driver is blocked.
+    pub fn confirm_single_member(&mut self, now: Now) {
+        self.lessor.confirm(now);
+        self.trust.confirmed(now, &self.options);
+    }
+
+    /// Keeps the fast path working while the driver cannot call [`Leases::expire`], but still sends
+    /// heartbeats. Call it before each round.
+    pub fn observe_quorum(&mut self, consensus: &Consensus, now: Now) {
+        self.trust.observe(consensus, &self.options, now);
+        if self.trust.covers(now) {
+            self.lessor.confirm(now);
+        }
+    }
+
+    /// Reports [`ConsensusOutput::revocations`](crate::ConsensusOutput::revocations).
+    pub fn revoking(&mut self, consensus: &Consensus, revocations: &[(i64, Index)]) {
+        let status = consensus.status();
+        let is_open = |(_, index): &&(i64, Index)| *index > status.applied;
+        if status.role == Role::Leader && !planted(Bug::RenewWhileRevoking) {
+            for &(id, index) in revocations.iter().filter(is_open) {
+                let last = self.revoking.entry(id).or_insert(index);
+                *last = index.max(*last);
+            }
         }
     }
 
@@ -133,6 +191,11 @@ impl<C> Leases<C> {
                 LeaseChange::Resumed => self.lessor.resume(now),
             }
         }
+        let applied = consensus.status().applied;
+        let done: Vec<_> = self.revoking.extract_if(.., |_, index| *index <= applied).collect();
+        for (id, _) in done {
+            self.retry_renewals(consensus, id, now);
+        }
         // This must come after the changes, since those from earlier terms predate this term.
         if let Some(term_start) = term_start
             && role.role == Role::Leader
@@ -145,21 +208,21 @@ impl<C> Leases<C> {
     }
 
     fn retry_renewals(&mut self, consensus: &mut Consensus, id: i64, now: Now) {
-        for call in self.waiting.remove(&id).into_iter().flatten() {
-            self.renew(consensus, id, call, now);
+        for renewal in self.waiting.remove(&id).into_iter().flatten() {
+            self.process(consensus, renewal, now);
         }
     }
 
     /// Proposes the expiries and lease checkpoints that are due.
     pub fn expire(&mut self, consensus: &mut Consensus, now: Now) {
-        self.check_quorum(consensus);
+        self.check_quorum(consensus, now);
         let due = self.lessor.due(now);
         self.handle_due(consensus, due, now);
     }
 
     /// Like [`Leases::expire`], but with smaller batches if the leases have many keys in `store`.
     pub fn expire_by_keys(&mut self, consensus: &mut Consensus, store: &Store, now: Now) {
-        self.check_quorum(consensus);
+        self.check_quorum(consensus, now);
         let due = self.lessor.due_by_keys(now, |id| store.lease_key_count(LeaseId(id)));
         self.handle_due(consensus, due, now);
     }
@@ -168,7 +231,8 @@ impl<C> Leases<C> {
     /// be elected as soon as this one is partitioned, and would not know about renewals made here.
     /// A fresh confirmation is trusted once even if it was slow; otherwise no lease would ever
     /// expire in a cluster with high latency.
-    fn check_quorum(&mut self, consensus: &Consensus) {
+    fn check_quorum(&mut self, consensus: &Consensus, now: Now) {
+        self.trust.observe(consensus, &self.options, now);
         let is_confirmed = std::mem::take(&mut self.is_confirmed) && !planted(Bug::DoubtAgain);
         if !is_confirmed && (self.was_slow || !consensus.has_quorum()) {
             self.lessor.doubt();
@@ -228,8 +292,12 @@ impl<C> Leases<C> {
         self.lessor.confirm(now);
         self.is_confirmed = true;
         self.was_slow = took > self.options.longest_gap;
-        for (lease, call) in std::mem::take(&mut self.unconfirmed) {
-            self.renew(consensus, lease, call, now);
+        self.trust.confirmed(requested, &self.options);
+        if self.was_slow {
+            self.lessor.paused(requested, now);
+        }
+        for renewal in std::mem::take(&mut self.unconfirmed) {
+            self.process(consensus, renewal, now);
         }
     }
 
@@ -237,6 +305,12 @@ impl<C> Leases<C> {
     /// Raft believes, so leadership must be confirmed again.
     pub fn ticks_dropped(&mut self) {
         self.lessor.doubt();
+    }
+
+    /// Reports that the driver could not process renewals from `since` until `now`, because it was
+    /// blocked or paused. Call it before [`Leases::expire`].
+    pub fn paused(&mut self, since: Now, now: Now) {
+        self.lessor.paused(since, now);
     }
 
     /// Reports that a read index request has failed.
@@ -249,13 +323,15 @@ impl<C> Leases<C> {
     /// Reports that this member is not the leader, and fails all pending renewals.
     pub fn follow(&mut self) {
         self.lessor.follow();
+        self.revoking.clear();
+        self.trust = Trust::default();
         self.fail_all();
     }
 
     fn fail_all(&mut self) {
-        let unconfirmed = std::mem::take(&mut self.unconfirmed).into_iter().map(|(_, call)| call);
+        let unconfirmed = std::mem::take(&mut self.unconfirmed).into_iter();
         let waiting = std::mem::take(&mut self.waiting).into_values().flatten();
-        self.responses.extend(unconfirmed.chain(waiting).map(|call| (call, Err(NotLeader))));
+        self.responses.extend(unconfirmed.chain(waiting).map(|it| (it.call, Err(NotLeader))));
     }
 
     /// Drains the results of completed renewals.

@@ -10,7 +10,9 @@
 //! long leases, and a new leader starts from that value.
 //!
 //! A leader whose thread was paused, or that has not heard from a quorum, may have been deposed. It
-//! neither expires nor renews a lease until it has confirmed its leadership.
+//! neither expires nor renews a lease until it has confirmed its leadership. That time does not
+//! count against a lease: a renewal is in time if it arrived before the deadline, and a lease that
+//! ran out during a pause gets a grace period.
 //!
 //! Many leases can expire at once, for example after a network failure or a leader change. Expiries
 //! are then proposed only as fast as earlier ones are applied. The number of leases and keys in
@@ -24,6 +26,7 @@
 //! periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use revd_mvcc::Lease;
 
@@ -32,6 +35,17 @@ use crate::planted::{Bug, planted};
 /// A time in nanoseconds on the driver's monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Now(pub u64);
+
+impl Now {
+    pub(crate) fn plus(self, nanoseconds: u64) -> Self {
+        Self(self.0.saturating_add(nanoseconds))
+    }
+
+    /// The time since `earlier`, or 0 if that is later.
+    pub(crate) fn since(self, earlier: Self) -> u64 {
+        self.0.saturating_sub(earlier.0)
+    }
+}
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -52,7 +66,7 @@ pub struct Options {
     /// The election timeout. A new leader adds it to each lease's TTL.
     pub election_timeout: u64,
     /// The longest pause between two steps that does not require confirming leadership (three
-    /// heartbeat intervals).
+    /// heartbeat intervals). A confirmation is trusted for the same time.
     pub longest_gap: u64,
     /// The time after which a proposal that was not applied is retried.
     pub retry: u64,
@@ -72,6 +86,8 @@ struct Countdown {
     /// The time of this lease's entry in `timers`. `None` on a follower, or while the expiry is in
     /// flight.
     timer: Option<Now>,
+    /// This leader has proposed the expiry, so no renewal can undo it.
+    has_expired: bool,
 }
 
 impl Countdown {
@@ -160,12 +176,15 @@ pub struct Lessor {
     checkpointing: BTreeSet<i64>,
     /// When to stop waiting for that checkpoint.
     checkpoint_retry: Now,
+    /// The last time in which renewals could not be processed, and the grace period after it. A
+    /// deadline within it takes effect at its end.
+    grace: Range<Now>,
 }
 
 impl Lessor {
     /// Creates a lessor with these leases, in the follower state.
     pub fn new(options: Options, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
-        let countdown = |lease| Countdown { lease, at: Now(0), timer: None };
+        let countdown = |lease| Countdown { lease, at: Now(0), timer: None, has_expired: false };
         Self {
             options,
             leading: None,
@@ -178,6 +197,7 @@ impl Lessor {
             in_flight: 0,
             checkpointing: BTreeSet::new(),
             checkpoint_retry: Now(0),
+            grace: Now(0)..Now(0),
         }
     }
 
@@ -204,7 +224,7 @@ impl Lessor {
             }
             let checkpoint = countdown.next_checkpoint(self.options.checkpoint_interval, now);
             let timer = checkpoint.unwrap_or(countdown.at);
-            countdown.timer = Some(timer);
+            (countdown.timer, countdown.has_expired) = (Some(timer), false);
             timers.push((timer, id));
         }
         self.timers = timers.into_iter().collect();
@@ -248,7 +268,7 @@ impl Lessor {
     /// Adds a lease that was granted.
     pub fn granted(&mut self, id: i64, ttl: i64, now: Now) {
         let lease = Lease::new(ttl);
-        let countdown = Countdown { lease, at: after(now, ttl), timer: None };
+        let countdown = Countdown { lease, at: after(now, ttl), timer: None, has_expired: false };
         let old = self.leases.insert(id, countdown);
         assert!(old.is_none(), "lease {id} was granted twice");
         if self.leading.is_some() && !self.is_stopped {
@@ -285,6 +305,17 @@ impl Lessor {
 
     /// Restarts the countdown of a lease.
     pub fn renew(&mut self, id: i64, now: Now) -> Renewal {
+        self.renew_since(id, now, now)
+    }
+
+    /// Reports that renewals could not be processed from `since` until `now`. Some may not even
+    /// have been read from their connections, so the leases that ran out get some time for them.
+    pub(crate) fn paused(&mut self, since: Now, now: Now) {
+        self.grace = since..now.plus(now.since(since).min(self.options.election_timeout));
+    }
+
+    /// Restarts the countdown of a lease that had not run out when the renewal arrived.
+    pub(crate) fn renew_since(&mut self, id: i64, arrival: Now, now: Now) -> Renewal {
         let Some(term) = self.leading else { return Renewal::Following };
         if !self.is_confirmed(now) {
             return Renewal::Unconfirmed;
@@ -295,7 +326,7 @@ impl Lessor {
         if self.is_stopped {
             return Renewal::Renewed(countdown.lease.ttl);
         }
-        if countdown.at <= now {
+        if countdown.has_expired || with_grace(countdown.at, &self.grace) <= arrival {
             return Renewal::Expired;
         }
         let is_checkpointed = countdown.lease.remaining > 0 || self.checkpointing.contains(&id);
@@ -442,12 +473,20 @@ impl Lessor {
             let countdown =
                 self.leases.get_mut(&id).expect("every timer refers to an existing lease");
             if countdown.at <= now {
+                let deadline = with_grace(countdown.at, &self.grace);
+                if now < deadline {
+                    // Only the timer moves, so that the next pause does not extend the lease again.
+                    countdown.timer = Some(deadline);
+                    self.timers.remove(&(timer, id));
+                    self.timers.insert((deadline, id));
+                    continue;
+                }
                 if self.in_flight >= EXPIRING_ITEMS_MAX {
                     break;
                 }
                 let (size, retry) = (1 + keys(id), Now(now.0.saturating_add(self.options.retry)));
                 self.timers.remove(&(timer, id));
-                countdown.timer = None;
+                (countdown.timer, countdown.has_expired) = (None, true);
                 self.expiring.insert(id, Expiry { retry, size });
                 self.in_flight += size;
                 expired.push(id);
@@ -470,6 +509,10 @@ impl Lessor {
         }
         (expired, checkpoints)
     }
+}
+
+fn with_grace(deadline: Now, grace: &Range<Now>) -> Now {
+    if grace.contains(&deadline) { grace.end } else { deadline }
 }
 
 /// The TTL in seconds with which a new leader starts a lease.
@@ -526,6 +569,30 @@ mod tests {
         assert_eq!(run(&mut lessor, 0, 30), [(20, 5)]);
         lessor.revoked(5);
         assert_eq!(lessor.next_deadline(), None);
+    }
+
+    #[test]
+    fn a_renewal_that_arrived_in_time_succeeds_until_the_expiry_is_proposed() {
+        let mut lessor = leader();
+        lessor.granted(5, 2, at(0));
+        lessor.confirm(at(80));
+        assert_eq!(lessor.renew_since(5, at(20), at(80)), Renewal::Expired);
+        assert_eq!(lessor.renew_since(5, at(19), at(80)), Renewal::Renewed(2));
+        assert_eq!(run(&mut lessor, 80, 100), [(100, 5)]);
+        assert_eq!(lessor.renew_since(5, at(99), at(100)), Renewal::Expired);
+    }
+
+    #[test]
+    fn a_lease_that_runs_out_during_a_pause_gets_one_grace_period() {
+        let mut lessor = leader();
+        [5, 6].into_iter().for_each(|id| lessor.granted(id, 2, at(0)));
+        lessor.granted(7, 1, at(0));
+        lessor.paused(at(15), at(50));
+        lessor.confirm(at(50));
+        assert_eq!(run(&mut lessor, 50, 55), [(50, 7)]);
+        assert_eq!(lessor.renew(5, at(55)), Renewal::Renewed(2));
+        lessor.paused(at(56), at(60));
+        assert_eq!(run(&mut lessor, 60, 80), [(60, 6), (75, 5)]);
     }
 
     #[test]

@@ -3,3 +3,4 @@
 
 pub mod leader;
 pub mod lessor;
+pub mod trust;

@@ -46,6 +46,11 @@ impl SpaceAlarm {
         self.next_check = Now(0);
     }
 
+    /// Stops trying to raise the alarm, because the cluster does not need this member.
+    pub fn withdraw(&mut self) {
+        self.is_wanted = false;
+    }
+
     /// Whether it is time to call [`SpaceAlarm::look`]. `is_active` is the state of this member's
     /// alarm.
     #[must_use]

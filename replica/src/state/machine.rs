@@ -378,8 +378,7 @@ impl Machine {
     /// Whether a checkpoint may start: none is in flight, no snapshot is being installed, and the
     /// log is durable up to the last applied entry. The tree must never be ahead of the local WAL.
     pub fn can_checkpoint(&self, durable: Index) -> bool {
-        let is_ahead = durable < self.applied.index && !planted(Bug::CheckpointAheadOfLog);
-        !self.is_checkpointing() && !is_ahead && self.installing.is_none()
+        self.can_begin_checkpoint() && durable >= self.applied.index
     }
 
     /// Returns a job that checkpoints the published state. `None` if a checkpoint may not start
@@ -393,15 +392,31 @@ impl Machine {
         if !self.can_checkpoint(durable) {
             return Ok(None);
         }
+        Ok(self.begin_checkpoint()?.map(Job::Checkpoint))
+    }
+
+    /// Whether [`Machine::begin_checkpoint`] may start a checkpoint.
+    pub fn can_begin_checkpoint(&self) -> bool {
+        !self.is_checkpointing() && self.installing.is_none()
+    }
+
+    /// Like [`Machine::checkpoint`], but also while the WAL lacks applied entries, as it always
+    /// does on a busy member with a slow disk. Pass the job to
+    /// [`Consensus::schedule_checkpoint`](crate::Consensus::schedule_checkpoint).
+    ///
+    /// # Errors
+    /// As [`Machine::checkpoint`].
+    pub fn begin_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Fatal> {
+        if !self.can_begin_checkpoint() {
+            return Ok(None);
+        }
         Auth::save(&mut self.auth, &mut self.store)?;
         self.save_journal()?;
         let applied = self.applied.index;
         // Even if the tree came from a snapshot, the WAL has been reset to follow it by now.
         let meta = self.checkpoint_meta(Origin::Grown);
-        Ok(self.store.checkpoint(&meta.encode())?.map(|checkpoint| {
-            let checkpoint = Box::new(checkpoint);
-            Job::Checkpoint(CheckpointJob { checkpoint, applied })
-        }))
+        let checkpoint = self.store.checkpoint(&meta.encode())?;
+        Ok(checkpoint.map(|it| CheckpointJob { checkpoint: Box::new(it), applied }))
     }
 
     /// Returns the next bounded job for removing compacted history, unless one is in flight.

@@ -1,5 +1,5 @@
-//! Slow disk detection: decides when a leader should transfer leadership because its disk is slower
-//! than its followers'. The inputs are the time and the progress of the log.
+//! The slow disk detector of earlier releases, which [`crate::health`] replaces. It decides when a
+//! leader should transfer leadership, from the time and the progress of the log.
 //!
 //! A leader's own disk does not delay writes while a quorum of other members is faster, since
 //! entries commit without the leader's copy. But entries stay in memory until they are durable
@@ -64,6 +64,7 @@ struct TrackedEntry {
 }
 
 /// Tracks how far the leader's disk lags behind the commit index.
+#[deprecated(note = "use `health::Monitor`")]
 #[derive(Clone, Debug)]
 pub struct SlowDisk {
     options: Options,

@@ -1,0 +1,387 @@
+//! Decides when a leader gives up leadership, and to whom. The reasons, in order:
+//!
+//! 1. It has a fault. If a transfer cannot complete, the leader resigns: a healthy majority has
+//!    every committed entry, so it can elect one of its own.
+//! 2. Its own work has stalled, but the quorum needs it. It transfers leadership to a healthy voter
+//!    once that has its log, and keeps acknowledging entries.
+//! 3. A healthy voter is cut off from it, and another voter reaches both.
+//! 4. A healthy voter has a higher priority.
+//!
+//! A member that has given up leadership for one of the first three backs off: for a growing time,
+//! it takes over only from a degraded leader, or from one that reaches fewer voters.
+
+use revd_raft::{Index, NodeId, PeerStatus, ProgressState, RaftInput, Role};
+
+use super::report::{Cause, Report};
+use super::timing::{Backoff, Sustained};
+use super::work::STALLED;
+use super::{Actions, Monitor, is_healthier};
+use crate::consensus::Consensus;
+use crate::lease::lessor::Now;
+use crate::planted::{Bug, planted};
+
+/// In election timeouts: the first backoff, which is also the time before a failed transfer is
+/// retried, and for which a member that has resigned delays its campaigns.
+const BACKOFF_TIMEOUTS: u64 = 4;
+
+/// In election timeouts: how long a member must be without trouble before its priority counts.
+const SETTLE_TIMEOUTS: u64 = 5;
+
+/// The same after an operator has transferred leadership away, or a shutdown has.
+const REQUESTED_TRANSFER_TIMEOUTS: u64 = 60;
+
+/// In election timeouts: for how long a voter must be silent, so that packet loss is not the cause.
+const INCOMPLETE_TIMEOUTS: u64 = 2;
+
+/// Each resignation doubles the time for which replication may stall, up to this many times. All
+/// links may be equally slow, and some leader must then be patient enough.
+const PATIENCE_DOUBLINGS_MAX: u32 = 5;
+
+/// Why a leader gives up leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reason {
+    /// It makes no progress.
+    Stalled(Cause),
+    /// The successor reaches a voter that is cut off from this leader.
+    Connectivity,
+    /// The successor has a higher priority.
+    Priority,
+}
+
+/// A decision to give up leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Transfer {
+    /// The successor.
+    pub to: NodeId,
+    /// The reason.
+    pub reason: Reason,
+}
+
+#[derive(Debug)]
+pub(super) struct Leadership {
+    timeout: u64,
+    replication: Replication,
+    is_wanted: Sustained,
+    /// Whether an earlier report suggests a better leader.
+    has_candidate: bool,
+    /// The transfer in progress, and its deadline.
+    attempt: Option<(Transfer, Now)>,
+    /// The target of the last transfer that failed, and when to try again.
+    failed: Option<(NodeId, Now)>,
+    backoff: Backoff,
+    resignations: Backoff,
+    settled_at: Now,
+    delays_campaigns_until: Now,
+}
+
+/// The leader's progress in replicating its entries.
+#[derive(Debug, Default)]
+struct Replication {
+    /// The commit index, and how close the voters are to it.
+    position: (Index, u64),
+    /// Since when entries have waited without a change of `position`.
+    stalled_since: Option<Now>,
+    /// The voters that lack entries, and need no snapshot.
+    behind: Vec<NodeId>,
+    /// A voter is receiving a snapshot, which a new leader would have to start over.
+    sends_snapshot: bool,
+    /// The number of other voters that respond, and since when one has not.
+    active: u32,
+    incomplete_since: Option<Now>,
+}
+
+impl Leadership {
+    pub(super) fn new(timeout: u64, now: Now) -> Self {
+        Self {
+            timeout,
+            replication: Replication::default(),
+            is_wanted: Sustained::default(),
+            has_candidate: false,
+            attempt: None,
+            failed: None,
+            backoff: Backoff::default(),
+            resignations: Backoff::default(),
+            settled_at: now.plus(SETTLE_TIMEOUTS * timeout),
+            delays_campaigns_until: Now(0),
+        }
+    }
+
+    pub(super) fn role_changed(&mut self) {
+        self.replication = Replication::default();
+        (self.is_wanted, self.has_candidate) = (Sustained::default(), false);
+        (self.attempt, self.failed) = (None, None);
+    }
+
+    pub(super) fn unsettle(&mut self, now: Now) {
+        self.settled_at = self.settled_at.max(now.plus(SETTLE_TIMEOUTS * self.timeout));
+    }
+
+    pub(super) fn is_settled(&self, now: Now) -> bool {
+        now >= self.settled_at
+    }
+
+    pub(super) fn is_backing_off(&self, now: Now) -> bool {
+        self.backoff.is_active(now)
+    }
+
+    pub(super) fn needs_reports(&self, allowance: u64, now: Now) -> bool {
+        self.has_candidate || self.replication_delay(allowance, now) >= STALLED / 2
+    }
+
+    /// For how long replication has stalled beyond `allowance`, in thousandths of the limit.
+    fn replication_delay(&self, allowance: u64, now: Now) -> u64 {
+        let Some(since) = self.replication.stalled_since else { return 0 };
+        let doublings = self.resignations.attempts(now).min(PATIENCE_DOUBLINGS_MAX);
+        now.since(since.plus(allowance)).saturating_mul(STALLED) / ((self.timeout / 2) << doublings)
+    }
+}
+
+impl Replication {
+    fn observe(&mut self, consensus: &Consensus, now: Now) {
+        let (status, mut matched) = (consensus.status(), 0_u64);
+        self.behind.clear();
+        (self.sends_snapshot, self.active) = (false, 0);
+        let mut is_incomplete = false;
+        for peer in consensus.peers().filter(|peer| consensus.configuration().is_voter(peer.id)) {
+            matched = matched.wrapping_add(peer.matched.min(status.commit).0);
+            self.active += u32::from(peer.active);
+            is_incomplete |= !peer.active;
+            if peer.state == ProgressState::Snapshot {
+                self.sends_snapshot |= peer.active;
+            } else if peer.matched < status.last.index {
+                self.behind.push(peer.id);
+            }
+        }
+        self.incomplete_since = is_incomplete.then(|| self.incomplete_since.unwrap_or(now));
+        let position = (status.commit, matched);
+        let has_moved = std::mem::replace(&mut self.position, position) != position;
+        let since = self.stalled_since.filter(|_| !has_moved).unwrap_or(now);
+        self.stalled_since = (status.commit < status.last.index).then_some(since);
+    }
+}
+
+impl Monitor {
+    /// The best successor for a leader that is about to stop, among the members for which
+    /// `is_connected` is true.
+    pub fn successor(
+        &self,
+        consensus: &Consensus,
+        is_connected: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let rank = |peer: &PeerStatus| {
+            let report = self.peers.last(peer.id).copied().unwrap_or_default();
+            let is_replicating = peer.state == ProgressState::Replicate;
+            (!report.is_degraded, is_replicating, report.priority, peer.matched)
+        };
+        let candidates = consensus.successors().filter(|peer| peer.active && is_connected(peer.id));
+        candidates.max_by_key(rank).map(|peer| peer.id)
+    }
+
+    /// Whether this leader's links are at fault: a healthy majority gets none of its entries, or is
+    /// cut off from it.
+    pub(super) fn is_replication_stalled(&self, now: Now) -> bool {
+        if self.role.role != Role::Leader || planted(Bug::LeadWithoutAppends) {
+            return false;
+        }
+        let (replication, peers) = (&self.leadership.replication, &self.peers);
+        let delay = self.leadership.replication_delay(self.check.allowance(), now);
+        let is_ready = |report: &Report| report.is_healthier_than(delay);
+        let is_waiting = |id: &NodeId| peers.current(*id, now).is_some_and(is_ready);
+        let is_stalled = delay >= STALLED
+            && peers.others_are_quorum(now, is_ready)
+            && replication.behind.iter().any(is_waiting);
+        let is_cut_off = !replication.sends_snapshot
+            && !self.leadership.resignations.is_active(now)
+            && peers.others_are_quorum(now, Report::is_stranded);
+        (is_stalled || is_cut_off) && !peers.voters(now).any(|report| report.is_receiving)
+    }
+
+    pub(super) fn step_leadership(
+        &mut self,
+        consensus: &mut Consensus,
+        actions: &mut Actions,
+        now: Now,
+    ) {
+        let is_unfit = self.fault.is_some() || now < self.leadership.delays_campaigns_until;
+        consensus.delay_campaigns(is_unfit && self.options.resigns);
+        if self.role.role != Role::Leader {
+            return;
+        }
+        self.leadership.replication.observe(consensus, now);
+        let timeout = self.options.election_timeout;
+        if let Some((transfer, deadline)) = self.leadership.attempt {
+            if now >= deadline {
+                self.give_up_transfer(consensus, transfer, now);
+                actions.has_output = true;
+            }
+            return;
+        }
+        if consensus.status().transferring.is_some() {
+            self.leadership.settled_at = now.plus(REQUESTED_TRANSFER_TIMEOUTS * timeout);
+            return;
+        }
+        let Some(transfer) = self.decide(consensus, now) else { return };
+        (actions.has_output, actions.transfer) = (true, Some(transfer));
+        if transfer.reason != Reason::Priority {
+            self.leadership.backoff.start(BACKOFF_TIMEOUTS * timeout, now);
+        }
+        if matches!(transfer.reason, Reason::Connectivity | Reason::Stalled(Cause::Network)) {
+            self.links.cut_off(now);
+        }
+        if transfer.reason == Reason::Stalled(Cause::Network) {
+            self.leadership.resignations.start(BACKOFF_TIMEOUTS * timeout, now);
+        }
+        // A transfer needs the leader's links and its event loop.
+        let is_unable =
+            matches!(transfer.reason, Reason::Stalled(Cause::Network | Cause::EventLoop));
+        if is_unable && self.fault.is_some() {
+            self.resign(consensus, transfer.to, now);
+        } else if consensus.handle(RaftInput::Transfer(transfer.to)).is_ok() {
+            self.leadership.attempt = Some((transfer, now.plus(timeout / 2)));
+        }
+    }
+
+    /// Ends a transfer that takes too long, because the leader accepts no proposals meanwhile.
+    fn give_up_transfer(&mut self, consensus: &mut Consensus, transfer: Transfer, now: Now) {
+        self.leadership.attempt = None;
+        if let Some(Transfer { to, .. }) = self.transfer_for_fault(consensus, now) {
+            return self.resign(consensus, to, now);
+        }
+        // The leader's links to two voters are bad, then.
+        if transfer.reason == Reason::Connectivity
+            && self.peers.is_quorum(|id| self.peers.last(id).is_some_and(Report::is_healthy))
+            && consensus.configuration().is_voter(transfer.to)
+        {
+            return self.resign(consensus, transfer.to, now);
+        }
+        let retry_at = now.plus(BACKOFF_TIMEOUTS * self.options.election_timeout);
+        self.leadership.failed = Some((transfer.to, retry_at));
+        let cancelled = consensus.handle(RaftInput::Transfer(self.peers.me));
+        // A leader that is no longer a voter resigns by itself.
+        debug_assert!(cancelled.is_ok() || !consensus.configuration().is_voter(self.peers.me));
+    }
+
+    fn resign(&mut self, consensus: &mut Consensus, to: NodeId, now: Now) {
+        let time = BACKOFF_TIMEOUTS * self.options.election_timeout;
+        self.leadership.delays_campaigns_until = now.plus(time);
+        consensus.delay_campaigns(true);
+        let resigned = consensus.resign(to);
+        debug_assert!(resigned.is_ok(), "this member leads, and {to} is another voter");
+    }
+
+    fn decide(&mut self, consensus: &Consensus, now: Now) -> Option<Transfer> {
+        if let Some(transfer) = self.transfer_for_fault(consensus, now) {
+            return Some(transfer);
+        }
+        let may_try = self.leadership.failed.is_none_or(|(_, retry_at)| now >= retry_at);
+        let is_better = |it: &Report| self.is_preferred(it) || self.reaches_more(it, now);
+        let is_candidate =
+            |peer: PeerStatus| peer.active && self.peers.last(peer.id).is_some_and(is_better);
+        self.leadership.has_candidate = may_try && consensus.successors().any(is_candidate);
+        let wanted =
+            self.transfer_for_stall(consensus, now).or_else(|| self.better(consensus, now));
+        let time = self.options.election_timeout / 4;
+        let is_due = self.leadership.is_wanted.update(may_try && wanted.is_some(), time, now);
+        wanted.filter(|_| is_due)
+    }
+
+    /// The first reason. The successor must win an election, so it has the longest log.
+    fn transfer_for_fault(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
+        let cause = self.fault.filter(|_| self.options.resigns)?.cause;
+        let work = self.stalled_work(now);
+        let is_spare = match work {
+            Some(work) => self.are_others_healthier(work, now) && !planted(Bug::LeadWhileStalled),
+            None => self.is_replication_stalled(now),
+        };
+        let is_able = |report: &Report| match work {
+            Some(work) => is_healthier(report, work),
+            None => !report.is_catching_up,
+        };
+        let rank = |(peer, report): &(PeerStatus, Report)| {
+            (report.is_healthy(), peer.matched, !report.is_backing_off, report.priority)
+        };
+        let able =
+            self.candidates(consensus, now).filter(|(_, report)| is_spare && is_able(report));
+        let to = able.max_by_key(rank)?.0.id;
+        Some(Transfer { to, reason: Reason::Stalled(cause) })
+    }
+
+    /// The second reason. A leader whose WAL is slow stays: it is needed for every commit anyway,
+    /// and might take long to store its vote for the successor.
+    fn transfer_for_stall(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
+        let work = self.stalled_work(now).filter(|_| self.options.resigns)?;
+        if self.work.is_wal_slow(now) || planted(Bug::LeadWhileStalled) {
+            return None;
+        }
+        let to = self.best(consensus, now, |report| is_healthier(report, work))?;
+        Some(Transfer { to, reason: Reason::Stalled(work.cause) })
+    }
+
+    /// The third and the fourth reason.
+    fn better(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
+        if self.leadership.replication.sends_snapshot {
+            return None;
+        }
+        let reached = self.peers.voters(now).count() as u32;
+        let is_able = |it: &Report| is_fit(it) && it.reached >= reached;
+        let connects = |it: &Report| {
+            (is_able(it) && it.stranded > 0) || (it.reached > reached && self.reaches_more(it, now))
+        };
+        if let Some(to) =
+            self.best(consensus, now, connects).filter(|_| !planted(Bug::IgnoreStranded))
+        {
+            return Some(Transfer { to, reason: Reason::Connectivity });
+        }
+        let to =
+            self.best(consensus, now, |it| is_able(it) && it.is_served && self.is_preferred(it))?;
+        Some(Transfer { to, reason: Reason::Priority })
+    }
+
+    /// Whether a member reaches more voters than this leader has for a while. Such a transfer needs
+    /// no backoff, because it cannot be undone for the same reason.
+    fn reaches_more(&self, report: &Report, now: Now) -> bool {
+        let Replication { active, incomplete_since, .. } = self.leadership.replication;
+        let time = INCOMPLETE_TIMEOUTS * self.options.election_timeout;
+        incomplete_since.is_some_and(|since| now.since(since) >= time)
+            && report.reached > active
+            && report.is_healthy()
+            && !report.is_cut_off
+    }
+
+    fn is_preferred(&self, report: &Report) -> bool {
+        report.priority > self.options.priority && report.is_settled && is_fit(report)
+    }
+
+    /// The best of the voters that receive entries normally, and whose report passes `test`.
+    fn best(
+        &self,
+        consensus: &Consensus,
+        now: Now,
+        test: impl Fn(&Report) -> bool,
+    ) -> Option<NodeId> {
+        let failed = self.leadership.failed.map(|(id, _)| id);
+        let able = self.candidates(consensus, now).filter(|(peer, report)| {
+            peer.active && peer.state == ProgressState::Replicate && test(report)
+        });
+        let rank = |(peer, report): &(PeerStatus, Report)| {
+            (Some(peer.id) != failed, report.priority, peer.matched)
+        };
+        able.max_by_key(rank).map(|(peer, _)| peer.id)
+    }
+
+    fn candidates(
+        &self,
+        consensus: &Consensus,
+        now: Now,
+    ) -> impl Iterator<Item = (PeerStatus, Report)> {
+        let with_report = move |peer: PeerStatus| Some((peer, *self.peers.current(peer.id, now)?));
+        consensus.successors().filter_map(with_report)
+    }
+}
+
+/// Whether a member may take over from a leader that has no fault.
+fn is_fit(report: &Report) -> bool {
+    report.is_healthy() && !report.is_degraded && !report.is_cut_off && !report.is_backing_off
+}

@@ -1,0 +1,353 @@
+//! Member health: a member finds out whether it makes progress, and whether the others do.
+//!
+//! A member times its own work (`work`), and makes a linearizable read from time to time (`check`).
+//! While anything is late, it *surveys* its peers, which respond with a [`Report`] (`peers`). It
+//! has a [`Fault`] only if the others are clearly better off, so a cluster that is slow as a whole
+//! stays as it is. A member with a fault
+//!
+//! - gives up leadership, and lets the others campaign first (`leadership`);
+//! - raises no alarm for its own disk (`space`);
+//! - rejects calls, if it cannot serve them.
+//!
+//! The [`Monitor`] works from timestamps, so that another thread gets current results while the
+//! event loop is blocked. A wrong report or decision costs time or an election, never data.
+//!
+//! All times are multiples of the election timeout.
+
+mod check;
+mod leadership;
+mod links;
+mod peers;
+mod report;
+mod space;
+mod timing;
+mod work;
+
+use revd_raft::{NodeId, ReadReady, Role, RoleChange};
+
+pub use self::leadership::{Reason, Transfer};
+pub use self::report::{Cause, Fault, Report};
+pub use self::space::Scope;
+
+use self::check::ReadCheck;
+use self::leadership::Leadership;
+use self::links::Links;
+use self::peers::Peers;
+use self::space::Space;
+use self::timing::Sustained;
+use self::work::{Delay, STALLED, Work};
+use crate::consensus::Consensus;
+use crate::lease::lessor::Now;
+use crate::state::machine::Machine;
+
+/// The settings of a [`Monitor`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    /// The election timeout in nanoseconds.
+    pub election_timeout: u64,
+    /// Leadership goes to a healthy voter with the highest priority.
+    pub priority: i32,
+    /// Whether a leader gives up leadership because of a fault.
+    pub resigns: bool,
+    /// The storage quota in bytes.
+    pub quota: Option<u64>,
+}
+
+impl Options {
+    /// The default settings for this election timeout.
+    #[must_use]
+    pub fn new(election_timeout: u64) -> Self {
+        Self { election_timeout, priority: 0, resigns: true, quota: None }
+    }
+}
+
+/// How often a member asks its peers for their reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The time between two requests to a peer, in nanoseconds.
+    pub interval: u64,
+    /// Whether the peers are to survey theirs; see [`Monitor::surveyed`].
+    pub is_urgent: bool,
+}
+
+/// What [`Monitor::end_iteration`] has done.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Actions {
+    /// It has passed inputs to Raft, so there is output to take.
+    pub has_output: bool,
+    /// It has started to give up leadership.
+    pub transfer: Option<Transfer>,
+    /// It has proposed to clear the NOSPACE alarm of this member, which the quorum does not need.
+    pub cleared_alarm: Option<NodeId>,
+}
+
+/// One member's view of its own health and of its peers'.
+#[derive(Debug)]
+pub struct Monitor {
+    options: Options,
+    work: Work,
+    check: ReadCheck,
+    peers: Peers,
+    links: Links,
+    space: Space,
+    leadership: Leadership,
+    role: RoleChange,
+    is_catching_up: bool,
+    /// Until when a large message counts as arriving.
+    receiving_until: Now,
+    /// Until when this member surveys its peers for another member's sake.
+    surveys_until: Now,
+    /// See [`Monitor::proposals_lost`].
+    cut_off_until: Now,
+    updated_at: Now,
+    /// Until when a fault stays, although there is no current evidence for it.
+    awaits_reports_until: Now,
+    is_degraded: Sustained,
+    is_unavailable: Sustained,
+    fault: Option<Fault>,
+}
+
+impl Monitor {
+    /// Creates the monitor of a member that starts at `now`.
+    #[must_use]
+    pub fn new(options: Options, consensus: &Consensus, now: Now) -> Self {
+        let timeout = options.election_timeout;
+        Self {
+            options,
+            work: Work::new(timeout / 2),
+            check: ReadCheck::new(timeout, now),
+            peers: Peers::new(consensus, timeout / 2),
+            links: Links::new(timeout),
+            space: Space::default(),
+            leadership: Leadership::new(timeout, now),
+            role: RoleChange::default(),
+            is_catching_up: false,
+            receiving_until: Now(0),
+            surveys_until: Now(0),
+            cut_off_until: Now(0),
+            updated_at: now,
+            awaits_reports_until: now,
+            is_degraded: Sustained::default(),
+            is_unavailable: Sustained::default(),
+            fault: None,
+        }
+    }
+
+    /// Reports that an iteration of the event loop starts, `late` nanoseconds after it was due.
+    pub fn begin_iteration(&mut self, late: u64, now: Now) {
+        self.work.begin_iteration(late, now);
+        self.notice_pause(now);
+    }
+
+    /// Reports that the iteration has ended, and acts on the member's health. `has_calls` says
+    /// whether clients are waiting.
+    pub fn end_iteration(
+        &mut self,
+        consensus: &mut Consensus,
+        machine: &Machine,
+        has_calls: bool,
+        now: Now,
+    ) -> Actions {
+        self.work.end_iteration(consensus, machine, now);
+        self.observe_raft(consensus, now);
+        self.observe_space(consensus, machine, now);
+        let timeout = self.options.election_timeout;
+        if consensus.is_lone() {
+            self.check.skip(now);
+            (self.fault, self.leadership) = (None, Leadership::new(timeout, now));
+            return Actions::default();
+        }
+        let is_hurried = has_calls || self.is_surveying(now);
+        let interval = timeout / if is_hurried { 4 } else { 1 };
+        let has_output = self.check.step(consensus, interval, now);
+        let mut actions = Actions { has_output, ..Actions::default() };
+        self.update(now);
+        self.step_leadership(consensus, &mut actions, now);
+        self.clear_needless_alarm(consensus, machine, &mut actions, now);
+        actions
+    }
+
+    /// Gives up leadership, if that is due, during an iteration that takes long.
+    pub fn while_blocked(&mut self, consensus: &mut Consensus, now: Now) -> Option<Transfer> {
+        let mut actions = Actions::default();
+        self.observe_raft(consensus, now);
+        self.update(now);
+        if self.fault.is_some() {
+            self.step_leadership(consensus, &mut actions, now);
+        }
+        actions.transfer
+    }
+
+    fn observe_raft(&mut self, consensus: &Consensus, now: Now) {
+        let status = consensus.status();
+        self.peers.set_configuration(consensus.configuration());
+        self.is_catching_up = status.recovering || status.installing.is_some();
+        let role = RoleChange { term: status.term, role: status.role, leader: status.leader };
+        if std::mem::replace(&mut self.role, role) != role {
+            self.check.retry();
+            self.cut_off_until = Now(0);
+            self.links.leader_changed(role.leader, now);
+            self.leadership.role_changed();
+            if role.role == Role::Leader {
+                // A member with a higher priority takes over without waiting for the next survey.
+                self.surveyed(now);
+            }
+        }
+    }
+
+    /// Reports a read index. It may be the one that the monitor has requested.
+    pub fn read_known(&mut self, read: ReadReady) {
+        self.check.read_known(read);
+    }
+
+    /// Reports that part of a message has arrived: the link is slow, but works.
+    pub fn receiving(&mut self, now: Now) {
+        self.receiving_until = now.plus(self.options.election_timeout / 2);
+        self.check.receiving(now);
+    }
+
+    /// Reports that proposals for the leader may have been lost with a connection. Only a new
+    /// leader makes it safe to retry them, so this member counts as cut off for a while.
+    pub fn proposals_lost(&mut self, now: Now) {
+        self.cut_off_until = now.plus(self.options.election_timeout);
+    }
+
+    /// How to ask the peers for their reports now, if at all. Call it at least four times per
+    /// election timeout, on a thread that the disk cannot block.
+    #[must_use]
+    pub fn survey(&self, now: Now) -> Option<Survey> {
+        let (timeout, is_urgent) = (self.options.election_timeout, self.needs_reports(now));
+        if is_urgent || now < self.surveys_until {
+            return Some(Survey { interval: timeout / 8, is_urgent });
+        }
+        (self.role.role == Role::Leader).then_some(Survey { interval: 2 * timeout, is_urgent })
+    }
+
+    fn is_surveying(&self, now: Now) -> bool {
+        now < self.surveys_until || self.needs_reports(now)
+    }
+
+    /// Surveys start at half of each limit, so that the reports are there when it is reached.
+    fn needs_reports(&self, now: Now) -> bool {
+        self.own_delay(now).delay >= STALLED / 2
+            || self.check.overdue(now) >= self.options.election_timeout / 4
+            || now < self.cut_off_until
+            || self.peers.voters(now).any(Report::is_stranded)
+            || self.leadership.needs_reports(self.check.allowance(), now)
+            || self.space.has_foreign_alarm()
+    }
+
+    /// Reports an urgent survey by a peer, which needs to know whom this member reaches.
+    pub fn surveyed(&mut self, now: Now) {
+        self.surveys_until = now.plus(self.options.election_timeout);
+    }
+
+    /// Records a peer's report. `None` means that the peer is down.
+    pub fn record(&mut self, from: NodeId, report: Option<Report>, now: Now) {
+        self.peers.record(from, report, now);
+    }
+
+    /// This member's response to a survey.
+    #[must_use]
+    pub fn report(&self, now: Now) -> Report {
+        let half_timeout = self.options.election_timeout / 2;
+        let count =
+            |test: fn(&Report) -> bool| self.peers.voters(now).filter(|it| test(it)).count();
+        Report {
+            priority: self.options.priority,
+            delay: self.work.reported(now).max(self.own_delay(now).delay),
+            is_degraded: self.fault.is_some(),
+            is_served: self.check.passed().is_some_and(|at| now.since(at) <= half_timeout),
+            is_cut_off: self.is_cut_off(now),
+            has_bad_links: self.links.are_bad(now),
+            is_catching_up: self.is_catching_up,
+            is_receiving: now < self.receiving_until,
+            has_ample_quota: self.space.has_ample_quota,
+            is_backing_off: self.leadership.is_backing_off(now),
+            is_settled: self.leadership.is_settled(now) && self.check.passed().is_some(),
+            reached: count(|_| true) as u32,
+            stranded: count(|it| it.is_stranded() && !it.has_bad_links) as u32,
+        }
+    }
+
+    /// The member's own work that has stalled, whether or not the others share the problem.
+    #[must_use]
+    pub fn stall(&self, now: Now) -> Option<Cause> {
+        self.stalled_work(now).map(|work| work.cause)
+    }
+
+    /// The member's fault, as of the last iteration or [`Monitor::update`].
+    #[must_use]
+    pub fn fault(&self) -> Option<Fault> {
+        self.fault
+    }
+
+    /// Decides whether this member has a fault. Call it after [`Monitor::record`], and with each
+    /// [`Monitor::survey`].
+    pub fn update(&mut self, now: Now) {
+        let timeout = self.options.election_timeout;
+        self.notice_pause(now);
+        let stalled = self.stalled_work(now);
+        let own = stalled.filter(|work| self.are_others_healthier(*work, now));
+        let are_others_served = self.peers.voters(now).any(|report| report.is_served);
+        let is_left_out = self.check.overdue(now) >= timeout && are_others_served;
+        if self.is_cut_off(now) && are_others_served && stalled.is_none() {
+            self.links.cut_off(now);
+        }
+        let is_degraded = own.is_some() || is_left_out || self.is_replication_stalled(now);
+        if !is_degraded && now < self.awaits_reports_until {
+            return;
+        }
+        // Such a member may still serve for a moment, but soon gets no more entries.
+        let is_stuck = |work: Delay| work.is_hung && work.cause == Cause::WalWrite;
+        let was_unavailable = self.fault.is_some_and(|fault| fault.is_unavailable);
+        let is_unavailable = is_left_out
+            || own.is_some_and(|work| is_stuck(work) || self.space.is_short() || was_unavailable);
+        let is_unavailable = self.is_unavailable.update(is_unavailable, timeout / 4, now);
+        self.fault = self.is_degraded.update(is_degraded, timeout / 4, now).then(|| Fault {
+            cause: stalled.map_or(Cause::Network, |work| work.cause),
+            is_unavailable,
+        });
+        self.space.update(own.is_some(), now);
+        if stalled.is_some() || self.fault.is_some() {
+            self.leadership.unsettle(now);
+        }
+    }
+
+    /// After a pause of this process all reports are old, which says nothing about the peers.
+    fn notice_pause(&mut self, now: Now) {
+        let timeout = self.options.election_timeout;
+        let gap = now.since(std::mem::replace(&mut self.updated_at, now));
+        if gap > timeout / 3 {
+            self.awaits_reports_until = now.plus(timeout / 8);
+            self.space.paused(gap, now);
+        }
+    }
+
+    fn is_cut_off(&self, now: Now) -> bool {
+        self.check.overdue(now) >= self.options.election_timeout / 2 || now < self.cut_off_until
+    }
+
+    fn own_delay(&self, now: Now) -> Delay {
+        self.space.delay().unwrap_or_else(|| self.work.worst(now))
+    }
+
+    fn stalled_work(&self, now: Now) -> Option<Delay> {
+        Some(self.own_delay(now)).filter(|work| work.delay >= STALLED)
+    }
+
+    fn are_others_healthier(&self, work: Delay, now: Now) -> bool {
+        self.peers.others_are_quorum(now, |report| is_healthier(report, work))
+    }
+}
+
+fn is_healthier(report: &Report, work: Delay) -> bool {
+    match work.cause {
+        Cause::DiskFull => report.has_space(),
+        Cause::Compaction => report.has_space() && report.has_ample_quota,
+        _ => report.is_healthier_than(work.delay),
+    }
+}

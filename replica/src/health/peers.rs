@@ -1,0 +1,93 @@
+//! The reports that a member has from its peers, and what follows from them.
+
+use std::collections::BTreeMap;
+
+use revd_raft::{Configuration, NodeId};
+
+use super::report::Report;
+use super::work::STALLED;
+use crate::lease::lessor::Now;
+
+/// A peer is healthier than this member if its delay is smaller by this factor. With a smaller
+/// margin, leadership would move between members that are about equally slow.
+const HEALTHIER_FACTOR: u64 = 4;
+
+impl Report {
+    /// Whether the member is clearly better off than one whose work has this delay.
+    pub(super) fn is_healthier_than(&self, delay: u64) -> bool {
+        self.delay.saturating_mul(HEALTHIER_FACTOR) <= delay && !self.is_catching_up
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        self.is_healthier_than(STALLED)
+    }
+
+    /// Whether only its link to the leader keeps the member from serving.
+    pub(super) fn is_stranded(&self) -> bool {
+        self.is_cut_off && self.is_healthy()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Peers {
+    pub(super) me: NodeId,
+    configuration: Configuration,
+    /// For how long a report counts as current.
+    lifetime: u64,
+    /// The last report of each member, and when it arrived.
+    reports: BTreeMap<NodeId, (Report, Now)>,
+}
+
+impl Peers {
+    pub(super) fn new(consensus: &crate::Consensus, lifetime: u64) -> Self {
+        let (me, configuration) = (consensus.status().id, consensus.configuration().clone());
+        Self { me, configuration, lifetime, reports: BTreeMap::new() }
+    }
+
+    pub(super) fn set_configuration(&mut self, configuration: &Configuration) {
+        if self.configuration != *configuration {
+            self.configuration = configuration.clone();
+            self.reports.retain(|id, _| configuration.contains(*id));
+        }
+    }
+
+    pub(super) fn record(&mut self, id: NodeId, report: Option<Report>, now: Now) {
+        match report.filter(|_| self.configuration.contains(id)) {
+            Some(report) => self.reports.insert(id, (report, now)),
+            None => self.reports.remove(&id),
+        };
+    }
+
+    /// The last report of a member, however old.
+    pub(super) fn last(&self, id: NodeId) -> Option<&Report> {
+        self.reports.get(&id).map(|(report, _)| report)
+    }
+
+    pub(super) fn current(&self, id: NodeId, now: Now) -> Option<&Report> {
+        let report = self.reports.get(&id).filter(|(_, at)| now.since(*at) < self.lifetime);
+        report.map(|(report, _)| report)
+    }
+
+    /// The current reports of the other voters.
+    pub(super) fn voters(&self, now: Now) -> impl Iterator<Item = &Report> {
+        self.configuration.voters().iter().filter_map(move |id| self.current(*id, now))
+    }
+
+    /// Whether the other voters could form a quorum, if all of them were healthy.
+    pub(super) fn can_do_without_me(&self) -> bool {
+        self.is_quorum(|id| id != self.me)
+    }
+
+    /// Whether the other voters whose current report passes `test` form a quorum.
+    pub(super) fn others_are_quorum(&self, now: Now, test: impl Fn(&Report) -> bool) -> bool {
+        self.is_quorum(|id| self.current(id, now).is_some_and(&test))
+    }
+
+    pub(super) fn is_quorum(&self, includes: impl Fn(NodeId) -> bool) -> bool {
+        let is_majority = |voters: &[NodeId]| {
+            2 * voters.iter().filter(|id| includes(**id)).count() > voters.len()
+        };
+        let outgoing = self.configuration.outgoing();
+        is_majority(self.configuration.voters()) && (outgoing.is_empty() || is_majority(outgoing))
+    }
+}

@@ -1,0 +1,97 @@
+//! What a member says about its own health, to its peers and to its operator.
+
+/// What keeps a member from making progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// Writes to the WAL are slow or hang.
+    WalWrite,
+    /// Reads of old entries from the WAL are slow or hang.
+    WalRead,
+    /// Committed entries wait to be applied.
+    Apply,
+    /// Checkpoints are slow or hang.
+    Checkpoint,
+    /// The event loop is blocked, by the disk or by a lack of CPU time.
+    EventLoop,
+    /// The disk is full.
+    DiskFull,
+    /// The database has reached the quota before a compaction has freed its space.
+    Compaction,
+    /// Entries or read index requests do not reach the other members.
+    Network,
+}
+
+impl Cause {
+    /// All causes.
+    pub const ALL: &[Self] = &[
+        Self::WalWrite,
+        Self::WalRead,
+        Self::Apply,
+        Self::Checkpoint,
+        Self::EventLoop,
+        Self::DiskFull,
+        Self::Compaction,
+        Self::Network,
+    ];
+
+    /// The name in logs, metrics and peer RPCs. Names never change.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::WalWrite => "wal_write",
+            Self::WalRead => "wal_read",
+            Self::Apply => "apply",
+            Self::Checkpoint => "checkpoint",
+            Self::EventLoop => "event_loop",
+            Self::DiskFull => "disk_full",
+            Self::Compaction => "compaction",
+            Self::Network => "network",
+        }
+    }
+}
+
+/// A lack of progress that the other members do not share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Fault {
+    /// What the member waits for.
+    pub cause: Cause,
+    /// Whether the member rejects calls, so that its clients use other members.
+    pub is_unavailable: bool,
+}
+
+/// A member's response to a survey. The default stands for a release that has no reports: it is
+/// taken to be healthy, and is no evidence of anything else.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The leader priority.
+    pub priority: i32,
+    /// The longest recent delay of the member's own work, in thousandths of the limit for that
+    /// kind of work.
+    pub delay: u64,
+    /// It has a [`Fault`].
+    pub is_degraded: bool,
+    /// It has recently served a linearizable read, so the cluster works.
+    pub is_served: bool,
+    /// A linearizable read is overdue there.
+    pub is_cut_off: bool,
+    /// It has been cut off from two leaders, so a third one would not help.
+    pub has_bad_links: bool,
+    /// It is installing a snapshot or recovering lost data, and so cannot help a quorum yet.
+    pub is_catching_up: bool,
+    /// It is in the middle of receiving a large message.
+    pub is_receiving: bool,
+    /// At least 10% of its quota is free.
+    pub has_ample_quota: bool,
+    /// It has recently given up leadership, and takes it back only from a degraded leader.
+    pub is_backing_off: bool,
+    /// It has been running without trouble for long enough that its priority counts.
+    pub is_settled: bool,
+    /// The number of other voters whose reports it receives.
+    pub reached: u32,
+    /// How many of those are cut off, although their own work is on time and their links are not
+    /// known to be bad.
+    pub stranded: u32,
+}
