@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use revd_replica::health::Cause;
 use revd_replica::job::PersistJob;
 use revd_replica::{
     Alarm, AlarmAction, AlarmType, Demand, Fatal, Now, RaftCommand, SpaceAlarm, Verdict,
@@ -36,7 +37,7 @@ impl Admission {
 
 impl Driver {
     /// Whether a proposal with this demand may be admitted. If not, this member will raise its
-    /// NOSPACE alarm.
+    /// NOSPACE alarm, or become unavailable.
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop.
@@ -58,9 +59,22 @@ impl Driver {
     }
 
     fn report_no_space(&mut self) {
-        if !self.has_space_alarm() {
-            self.admission.alarm.refused();
+        self.monitor.ran_short(Cause::DiskFull, self.ran_at);
+    }
+
+    fn review_shortage(&mut self, now: Now) -> Result<(), Fatal> {
+        match self.monitor.take_alarm(now) {
+            Some(true) if !self.has_space_alarm() => self.admission.alarm.refused(),
+            Some(false) => self.admission.alarm.withdraw(),
+            Some(true) | None => {}
         }
+        if self.monitor.shortage_to_recheck(now).is_some() {
+            self.consensus.shrink_log()?;
+            if self.has_ample_space()? {
+                self.monitor.end_shortage();
+            }
+        }
+        Ok(())
     }
 
     /// Runs the first pending persist job. If the disk is full, all jobs keep waiting.
@@ -96,6 +110,7 @@ impl Driver {
         if self.admission.retry_at.is_some_and(|at| at <= now) {
             self.retry(now)?;
         }
+        self.review_shortage(now)?;
         let stands = self.has_space_alarm();
         if !self.admission.alarm.is_due(now, stands) {
             return Ok(());

@@ -8,6 +8,7 @@ use revd_replica::raft_log::commit::CommitFile;
 use revd_replica::recovery::recover::TREE_FILE;
 use revd_replica::{Fatal, Now};
 
+use crate::lasting::Lasting;
 use crate::member::DIR;
 use crate::world::World;
 
@@ -21,6 +22,9 @@ impl World {
         if self.rng.permille(20) {
             let mut file = CommitFile::new(Arc::new(member.disk.clone()), dir, member.identity());
             let _ = file.write(member.driver().machine.applied());
+        }
+        if member.lasting == Some(Lasting::HungDisk) {
+            return Ok(());
         }
         let driver = member.driver_mut();
         let Some(job) = driver.machine.prefetch() else { return Ok(()) };

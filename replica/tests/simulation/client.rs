@@ -1,10 +1,11 @@
 //! The simulated clients. Each makes one call at a time and waits for the response. If the call
 //! fails or times out, the client switches to another member. All written values are unique.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Range, RangeResponse, ReadError, Txn};
+use revd_raft::NodeId;
 use revd_replica::auth::{Change, Refused};
 use revd_replica::{
     Alarm, AlarmAction, Applied, Caller, Fatal, Membership, RaftCommand, Rejected, RequestId,
@@ -13,7 +14,7 @@ use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
 use crate::driver::{CallId, Proposal, Response};
 use crate::event::{Event, MS, SECOND};
-use crate::member;
+use crate::member::{self, Member};
 use crate::oracle::Floor;
 use crate::world::{Actor, World, by, note};
 
@@ -36,8 +37,31 @@ pub(crate) struct Clients {
     pub(crate) quiet: bool,
     /// The number of calls that each member has served.
     pub(crate) served: BTreeMap<usize, u64>,
-    /// The time of each acknowledged write, and how long the write took.
-    pub(crate) writes: Vec<(Time, Time)>,
+    /// The operations that have succeeded at each member.
+    pub(crate) completed: BTreeSet<(usize, Operation)>,
+    /// Since when calls have waited at a member without any success of their operation.
+    pub(crate) waiting_since: BTreeMap<(usize, Operation), Time>,
+    /// When the revocation of each lease was acknowledged.
+    revoked: BTreeMap<i64, Time>,
+}
+
+/// The operations whose liveness is checked while faults last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Operation {
+    Put,
+    Read,
+    Renew,
+}
+
+impl What {
+    fn operation(&self) -> Option<Operation> {
+        match self {
+            Self::Write { command: RaftCommand::Put(_), .. } => Some(Operation::Put),
+            Self::Read { linearizable: true, .. } => Some(Operation::Read),
+            Self::Renew { .. } => Some(Operation::Renew),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -49,6 +73,8 @@ pub(crate) struct Call {
     begun: Time,
     /// Whether a missing response is a violation.
     must_respond: bool,
+    /// How many leaders had been elected when the call began.
+    leaders: u64,
     floor: Floor,
     pub(crate) caller: Caller,
     pub(crate) what: What,
@@ -83,7 +109,9 @@ impl Clients {
             settled: None,
             quiet: false,
             served: BTreeMap::new(),
-            writes: Vec::new(),
+            completed: BTreeSet::new(),
+            waiting_since: BTreeMap::new(),
+            revoked: BTreeMap::new(),
         }
     }
 
@@ -113,6 +141,10 @@ impl World {
         let random_member = self.rng.place(self.members.len());
         let is_settled = self.clients.settled.is_some();
         let idx = self.leader().filter(|_| is_settled).unwrap_or(random_member);
+        self.operator_call_at(idx, command)
+    }
+
+    pub(crate) fn operator_call_at(&mut self, idx: usize, command: RaftCommand) -> bool {
         if !self.members[idx].is_up() {
             return false;
         }
@@ -137,7 +169,12 @@ impl World {
         // A member that has just joined must first catch up.
         let serves = self.clients.served.get(&idx).is_some_and(|&served| served > 0);
         let (begun, must_respond) = (self.time, serves && self.clients.settled.is_some());
-        let call = Call { client, member: idx, life, begun, must_respond, floor, caller, what };
+        if let Some(operation) = what.operation().filter(|it| *it != Operation::Renew) {
+            self.clients.waiting_since.entry((idx, operation)).or_insert(begun);
+        }
+        let leaders = self.totals.leaders;
+        let call =
+            Call { client, member: idx, life, begun, must_respond, leaders, floor, caller, what };
         let id = self.clients.next_call;
         self.clients.next_call += 1;
         self.clients.calls.insert(id, call);
@@ -150,6 +187,8 @@ impl World {
     pub(crate) fn client_later(&mut self, client: usize) {
         if client == self.plan.clients {
             self.operator.is_busy = false;
+        }
+        if client >= self.plan.clients {
             return;
         }
         let time = self.time + 1 + self.rng.below(self.plan.think);
@@ -169,6 +208,10 @@ impl World {
         if self.clients.at[client] >= count || self.healing || self.rng.permille(50) {
             self.clients.at[client] = self.rng.place(count);
         }
+        // Clients that wait at a member with a lasting fault would leave the others idle.
+        if client > 0 && !self.is_healthy(self.clients.at[client]) && !self.serving().is_empty() {
+            self.clients.at[client] = self.rng.pick(&self.serving());
+        }
         let idx = self.clients.at[client];
         if !self.members[idx].is_up() {
             self.clients.at[client] = self.rng.place(count);
@@ -178,6 +221,18 @@ impl World {
         let what = self.next_call(idx);
         self.call(client, idx, what);
         Ok(())
+    }
+
+    /// Renews a lease that was just revoked, at each member that believes it leads.
+    fn renew_revoked(&mut self, lease: i64) {
+        self.clients.revoked.entry(lease).or_insert(self.time);
+        for idx in 0..self.members.len() {
+            if self.members[idx].leads() && !self.clients.quiet {
+                self.totals.renewals_of_revoked += 1;
+                // This client makes no other calls.
+                self.call(self.plan.clients + 1, idx, What::Renew { lease, is_sure: false });
+            }
+        }
     }
 
     fn next_call(&mut self, idx: usize) -> What {
@@ -230,8 +285,15 @@ impl World {
 
     /// The operator clears the alarms once every disk has space.
     fn clear_alarm(&mut self) -> Option<RaftCommand> {
-        let full = self.members.iter().any(|member| member.is_faulty);
-        let standing = self.oracle.model.alarms.first().copied();
+        let is_full = |member: &Member| member.is_faulty && member.lasting.is_none();
+        let full = self.members.iter().any(is_full);
+        // The alarm of a member with a lasting fault is the leader's to clear.
+        let mut alarms = self.oracle.model.alarms.iter().copied();
+        let standing = alarms.find(|it| {
+            let owner = NodeId(it.member);
+            self.is_healthy(member::idx_of(owner))
+                || !self.oracle.model.configuration.contains(owner)
+        });
         let Alarm { member, alarm } = standing.filter(|_| !full && self.rng.permille(300))?;
         Some(RaftCommand::Alarm { action: AlarmAction::Deactivate, member, alarm })
     }
@@ -315,11 +377,12 @@ impl World {
         let now = self.members[idx].clock(self.time);
         let driver = self.members[idx].driver_mut();
         match what {
+            What::Read { linearizable: false, .. } => driver.respond(id, Response::MayRead),
+            _ if driver.is_unavailable() && !is_forwarded => driver.respond(id, Response::Failed),
             What::Write { request, command } => {
                 driver.propose(Proposal { call: id, request, caller, command })?;
             }
             What::Read { linearizable: true, .. } => driver.barrier(id),
-            What::Read { linearizable: false, .. } => driver.respond(id, Response::MayRead),
             // A leader uses its own lessor.
             What::Renew { lease, .. } if is_forwarded || driver.leases.lessor().is_leading() => {
                 driver.keep_alive(lease, id, now);
@@ -335,11 +398,7 @@ impl World {
 
     /// Forwards a renewal to the leader, because only the leader tracks lease deadlines.
     fn forward(&mut self, idx: usize, leader: Option<usize>, id: CallId) {
-        let arrival = leader.and_then(|leader| {
-            let way = (idx, leader);
-            let [first, _] = self.network.arrivals(&mut self.rng, self.time, way);
-            Some((leader, first?))
-        });
+        let arrival = leader.and_then(|leader| Some((leader, self.rpc_arrival(idx, leader)?)));
         match arrival.filter(|(leader, _)| self.members[*leader].is_up()) {
             Some((leader, time)) => {
                 self.queue.push(time, Event::Call(self.members[leader].life, id, true));
@@ -353,8 +412,11 @@ impl World {
         let Some(call) = self.clients.calls.remove(&id) else { return Ok(()) };
         self.totals.timed_out += 1;
         let member = &self.members[call.member];
+        // The server sends such a change to the new leader itself, which then responds.
+        let is_forwarded = call.leaders != self.totals.leaders
+            && matches!(call.what, What::Write { command: RaftCommand::Membership(_), .. });
         ensure!(
-            !call.must_respond || !member.is_up() || member.life != call.life,
+            !call.must_respond || is_forwarded || !member.is_up() || member.life != call.life,
             "member {} has not responded to a call for {} ms: {:?}; members {:#?}",
             call.member + 1,
             (self.time - call.begun) / MS,
@@ -413,7 +475,13 @@ impl World {
                 return Ok(());
             }
             (What::Renew { lease, .. }, Response::Renewed(Some(ttl))) => {
+                ensure!(
+                    self.clients.revoked.get(lease).is_none_or(|at| *at > call.begun),
+                    "member {} renews lease {lease} after its revocation was acknowledged",
+                    idx + 1
+                );
                 self.totals.renewals += 1;
+                self.clients.completed.insert((call.member, Operation::Renew));
                 self.oracle.promised(*lease, ttl, call.begun);
             }
             (What::Renew { lease, is_sure: true }, Response::Renewed(None)) => {
@@ -431,6 +499,10 @@ impl World {
     /// A call has completed, and its client continues.
     pub(crate) fn acknowledged(&mut self, idx: usize, call: &Call) {
         self.totals.acknowledged += 1;
+        if call.what.operation() == Some(Operation::Read) {
+            self.clients.completed.insert((idx, Operation::Read));
+            self.clients.waiting_since.remove(&(idx, Operation::Read));
+        }
         self.totals.settled += u64::from(self.clients.settled.is_some());
         // A member serves these even before it has caught up.
         let is_easy =
@@ -440,13 +512,18 @@ impl World {
     }
 
     fn written(&mut self, call: &Call, command: &RaftCommand, result: &Result<Applied, Rejected>) {
+        if matches!(command, RaftCommand::Put(_))
+            && result.as_ref().err() != Some(&Rejected::NoSpace)
+        {
+            self.clients.completed.insert((call.member, Operation::Put));
+            self.clients.waiting_since.remove(&(call.member, Operation::Put));
+        }
         let applied = match result {
             Ok(applied) => applied,
             Err(rejected) => return self.count_rejected(*rejected),
         };
         self.totals.writes += 1;
         self.totals.written_by_users += u64::from(call.caller != Caller::Anonymous);
-        self.clients.writes.push((self.time, self.time - call.begun));
         match (command, &applied.answer) {
             (RaftCommand::LeaseGrant { id, ttl }, _) => {
                 self.totals.grants += 1;
@@ -459,6 +536,7 @@ impl World {
             (RaftCommand::LeaseRevoke { id }, _) => {
                 self.totals.revoked += 1;
                 self.clients.leases.retain(|known| known != id);
+                self.renew_revoked(*id);
             }
             (RaftCommand::Compact { revision, .. }, _) => {
                 self.totals.compactions += 1;

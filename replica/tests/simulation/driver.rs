@@ -13,20 +13,21 @@ use revd_raft::{
 };
 use revd_replica::consensus::deferral::{self, Deferral};
 use revd_replica::consensus::failover::{self, Detector};
-use revd_replica::consensus::slow_disk;
+use revd_replica::health::{self, Monitor, Scope, Transfer};
 use revd_replica::job::PersistJob;
 use revd_replica::v2::{Expiry, Moment};
 use revd_replica::{
     Applied, ApplyResult, Author, Caller, Committed, Consensus, DecodedEntry, Demand, Fatal,
     Installation, Installed, Job, JobDone, Leases, LostEntry, Machine, NotLeader, Now, Opened,
-    Proposals, RaftCommand, Reads, Received, Rejected, RequestId, SingleMemberReads, SlowDisk,
-    lessor,
+    Proposals, RaftCommand, Reads, Received, Rejected, RequestId, RevocationDelay,
+    SingleMemberReads, lessor,
 };
 
 use crate::admission::Admission;
 use crate::archive::MemberArchiver;
 use crate::authorized_read::AuthorizedRead;
 use crate::event::SECOND;
+use crate::plan::TICK;
 
 /// The id of a call.
 pub(crate) type CallId = usize;
@@ -60,8 +61,8 @@ pub(crate) struct Outbox {
     pub(crate) waits: u64,
     /// How often leadership had to be confirmed.
     pub(crate) confirmations: u64,
-    /// How often this leader started a leadership transfer because its disk was slow.
-    pub(crate) slow_disk_transfers: u64,
+    /// This leader's decisions to give up leadership.
+    pub(crate) transfers: Vec<Transfer>,
     /// How often this follower suspected its leader.
     pub(crate) suspicions: u64,
     /// How many outputs of consensus left work deferred.
@@ -88,8 +89,6 @@ pub(crate) struct Timing {
     pub(crate) scrub: u64,
     /// The lessor's options.
     pub(crate) lessor: lessor::Options,
-    /// The thresholds for slow disk detection.
-    pub(crate) slow_disk: slow_disk::Options,
     pub(crate) deferral: deferral::Options,
     pub(crate) failover: failover::Options,
     /// Whether a leader sends pulses, without which it is never suspected.
@@ -103,6 +102,8 @@ pub(crate) struct Waiting {
     pub(crate) proposals: Proposals<(CallId, Demand)>,
     /// Proposals that wait for a leader, or for an earlier membership change to complete.
     pub(crate) early: VecDeque<Proposal>,
+    /// The calls that revoke a lease, each with its response once that only waits for its delay.
+    revocations: BTreeMap<CallId, Option<Response>>,
     /// Authorized reads in progress.
     pub(crate) readings: BTreeMap<CallId, AuthorizedRead>,
 }
@@ -118,7 +119,10 @@ pub(crate) struct Driver {
     pub(crate) role: RoleChange,
     pub(crate) waiting: Waiting,
     pub(crate) admission: Admission,
-    slow_disk: SlowDisk,
+    pub(crate) monitor: Monitor,
+    revocation_delay: RevocationDelay,
+    /// When the last iteration ran.
+    pub(crate) ran_at: Now,
     deferral: Deferral,
     pub(crate) detector: Detector,
     pulse_at: Now,
@@ -137,8 +141,13 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(crate) fn new(opened: Opened, pace: Timing, now: Now) -> Driver {
+    pub(crate) fn new(opened: Opened, pace: Timing, priority: i32, now: Now) -> Driver {
+        let mut options = health::Options::new(pace.lessor.election_timeout);
+        options.priority = priority;
         Driver {
+            monitor: Monitor::new(options, &opened.consensus, now),
+            revocation_delay: RevocationDelay::default(),
+            ran_at: now,
             consensus: opened.consensus,
             machine: opened.machine,
             leases: Leases::new(pace.lessor, opened.leases),
@@ -148,7 +157,6 @@ impl Driver {
             role: RoleChange::default(),
             waiting: Waiting::default(),
             admission: Admission::default(),
-            slow_disk: SlowDisk::new(pace.slow_disk),
             deferral: Deferral::new(pace.deferral),
             detector: Detector::new(pace.failover, now),
             pulse_at: now,
@@ -176,11 +184,7 @@ impl Driver {
     /// The member's clock ticks.
     pub(crate) fn tick(&mut self, now: Now) {
         self.input(RaftInput::Tick);
-        let (status, successor) = (self.consensus.status(), self.consensus.successor());
-        if let Some(slow) = self.slow_disk.look(now, &status, successor) {
-            self.out.slow_disk_transfers += 1;
-            self.input(RaftInput::Transfer(slow.to));
-        }
+        let status = self.consensus.status();
         self.reads.overdue(now);
         if self.detector.poll(now) {
             self.out.suspicions += 1;
@@ -211,8 +215,14 @@ impl Driver {
         }
         let demand = proposal.command.demand();
         if !self.admit(demand)? {
-            self.respond(proposal.call, Response::Failed);
+            match self.monitor.scope(self.ran_at) {
+                Scope::Member => self.waiting.early.push_back(proposal),
+                Scope::Cluster => self.respond(proposal.call, Response::Failed),
+            }
             return Ok(());
+        }
+        if matches!(proposal.command, RaftCommand::LeaseRevoke { .. }) {
+            self.waiting.revocations.insert(proposal.call, None);
         }
         let Proposal { call, request, caller, command } = proposal.clone();
         let author = Author::from(&caller);
@@ -249,13 +259,17 @@ impl Driver {
         self.waiting.early.retain(|proposal| proposal.call != call);
         self.reads.forget(|&waiting| waiting == call);
         self.waiting.readings.remove(&call);
+        self.waiting.revocations.remove(&call);
         for (_, demand) in self.waiting.proposals.forget(|(waiting, _)| *waiting == call) {
             self.admission.release(demand);
         }
     }
 
     pub(crate) fn respond(&mut self, call: CallId, response: Response) {
-        self.out.responses.push((call, response));
+        match self.waiting.revocations.get_mut(&call) {
+            Some(delayed) => *delayed = Some(response),
+            None => self.out.responses.push((call, response)),
+        }
     }
 
     pub(crate) fn keep_alive(&mut self, id: i64, call: CallId, now: Now) {
@@ -267,6 +281,7 @@ impl Driver {
     /// # Errors
     /// [`Fatal`]: the member must stop.
     pub(crate) fn run(&mut self, now: Now) -> Result<(), Fatal> {
+        self.begin_iteration(now);
         self.drive(now)?;
         self.leases.expire_by_keys(&mut self.consensus, self.machine.store(), now);
         if self.leads()
@@ -279,9 +294,30 @@ impl Driver {
         self.out.confirmations += confirmations - self.confirmations;
         self.confirmations = confirmations;
         self.check_space(now)?;
-        let is_due = self.checkpoint_at.is_some_and(|at| at <= now);
-        self.deferral.set_checkpoint_due(is_due, &self.consensus.status(), now);
-        self.start_work(now)
+        self.start_work(now)?;
+        self.end_iteration(now)
+    }
+
+    fn begin_iteration(&mut self, now: Now) {
+        let since = std::mem::replace(&mut self.ran_at, now);
+        let late = (now.0 - since.0).saturating_sub(2 * TICK);
+        self.monitor.begin_iteration(late, now);
+        if late > self.pace.lessor.longest_gap / 3 {
+            self.leases.paused(since, now);
+        }
+    }
+
+    fn end_iteration(&mut self, now: Now) -> Result<(), Fatal> {
+        let has_calls = !self.waiting.proposals.is_empty() || self.reads.held() > 0;
+        let actions =
+            self.monitor.end_iteration(&mut self.consensus, &self.machine, has_calls, now);
+        self.out.transfers.extend(actions.transfer);
+        if actions.has_output { self.drive(now) } else { Ok(()) }
+    }
+
+    /// Whether the member rejects writes, linearizable reads and renewals.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.monitor.fault().is_some_and(|fault| fault.is_unavailable)
     }
 
     /// Handles the output of consensus until there is none left.
@@ -299,16 +335,19 @@ impl Driver {
             let idle = output.committed.is_empty() && output.reads.is_empty();
             if let Some(role) = output.role {
                 self.detector.role_changed(role, now);
+                self.revocation_delay.role_changed(role, &self.pace.lessor, now);
                 self.changed_role(role);
             }
             for read in output.reads {
                 self.leases.read_known(&mut self.consensus, read.id, now);
+                self.monitor.read_known(read);
                 self.reads.known(read);
             }
             for id in output.reads_failed {
                 self.read_failed(id);
             }
             self.jobs.extend(output.jobs);
+            self.leases.revoking(&self.consensus, &output.revocations);
             self.out.messages.extend(output.messages);
             self.out.snapshots.extend(output.snapshots);
             self.admission.unwritten.extend(output.persist);
@@ -329,6 +368,10 @@ impl Driver {
             Err(NotLeader) => (call, Response::Failed),
         });
         self.out.responses.extend(renewed);
+        if now >= self.revocation_delay.until() {
+            let due = self.waiting.revocations.extract_if(.., |_, response| response.is_some());
+            self.out.responses.extend(due.filter_map(|(call, response)| Some((call, response?))));
+        }
         Ok(())
     }
 
@@ -434,8 +477,8 @@ impl Driver {
         }
         if self.checkpoint_at.is_some_and(|at| at <= now) && !self.machine.is_checkpointing() {
             self.checkpoint_at = None;
-            match self.machine.checkpoint(self.consensus.status().persisted) {
-                Ok(Some(checkpoint)) => self.jobs.push(checkpoint),
+            match self.machine.begin_checkpoint() {
+                Ok(Some(job)) => self.jobs.extend(self.consensus.schedule_checkpoint(job)),
                 Ok(None) if self.machine.applied().index > self.machine.checkpointed() => {
                     self.checkpoint_at = Some(Now(now.0 + self.pace.checkpoint));
                 }

@@ -1,6 +1,8 @@
 //! The events of the simulation, and the units of virtual time.
 
 use revd_raft::{NodeId, RaftMessage};
+use revd_replica::JobQueue;
+use revd_replica::health::Report;
 use revd_sim::{Life, Time};
 
 pub(crate) const MS: Time = 1_000_000;
@@ -18,8 +20,12 @@ pub(crate) enum Event {
     Call(Life, usize, bool),
     /// The disk runs the next persist job.
     Persist(Life),
-    /// The disk runs one of the other jobs.
-    Work(Life),
+    /// The disk runs a job from one of the other queues.
+    Work(Life, JobQueue),
+    /// A member's survey arrives at a peer. The flag is true if it is urgent.
+    Survey(Life, usize, bool),
+    /// A peer's report arrives, or the news that the peer is down.
+    Report(Life, NodeId, Option<Report>),
     /// A member learns that its connection to the leader broke.
     LeaderLost(Life, NodeId),
     /// A member learns that its messages were lost.
@@ -63,7 +69,8 @@ impl Event {
                 | Deliver(_)
                 | Call(..)
                 | Persist(_)
-                | Work(_)
+                | Work(..)
+                | Report(..)
                 | LeaderLost(..)
                 | Unreachable(..)
                 | Read(..)

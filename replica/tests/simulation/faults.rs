@@ -52,7 +52,7 @@ impl World {
                 }
             }
             Some(2) => self.fail_a_write(idx),
-            Some(3) => self.fill_disk(idx),
+            Some(3) => self.fill_disks(idx),
             Some(4) => {
                 self.totals.slow_disks += 1;
                 let outage = 2 * self.outage();
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Another process fills the disk for a while.
-    fn fill_disk(&mut self, idx: usize) {
+    fn fill_disk(&mut self, idx: usize, outage: Time) {
         let member = &mut self.members[idx];
         if !member.is_up() || member.is_faulty || member.will_crash {
             return;
@@ -188,8 +188,17 @@ impl World {
         member.disk.set_capacity(member.disk.allocated() + left);
         member.is_faulty = true;
         note!(self, "{}: has {left} bytes free", idx + 1);
-        let outage = 2 * self.outage();
         self.queue.push(self.time + outage, Event::FreeSpace(idx));
+    }
+
+    /// Fills one disk or all. Only a shortage that a quorum has for some time raises an alarm.
+    fn fill_disks(&mut self, idx: usize) {
+        let outage = 2 * self.outage();
+        if self.rng.permille(600) {
+            return self.fill_disk(idx, outage);
+        }
+        let outage = outage + 2 * self.plan.pace.lessor.election_timeout;
+        (0..self.members.len()).for_each(|idx| self.fill_disk(idx, outage));
     }
 
     /// The disk has space and works again.

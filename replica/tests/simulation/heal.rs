@@ -19,10 +19,8 @@ const SERVE_DEADLINE: Time = 60 * SECOND;
 const IDLE_DEADLINE: Time = 90 * SECOND;
 
 impl World {
-    /// Ends all faults, waits until every member serves calls and then until no events are left,
-    /// and compares everything.
-    pub(crate) fn heal(&mut self) -> Checked {
-        note!(self, "everything is healed");
+    pub(crate) fn end_faults(&mut self) {
+        note!(self, "all faults end");
         self.healing = true;
         self.network.heal();
         // A late message could still depose a leader, and a slow disk could still delay one.
@@ -31,6 +29,7 @@ impl World {
             let member = &mut self.members[idx];
             member.paused_until = 0;
             member.slow_until = 0;
+            member.lasting = None;
             member.is_faulty = false;
             member.will_crash = false;
             member.disk.crash_at(u64::MAX);
@@ -41,6 +40,12 @@ impl World {
                 self.kill(idx);
             }
         }
+    }
+
+    /// Ends all faults, waits until every member serves calls and then until no events are left,
+    /// and compares everything.
+    pub(crate) fn heal(&mut self) -> Checked {
+        self.end_faults();
         let begun = self.time;
         // A leadership transfer in flight may still start an election.
         self.pass(2 * self.plan.pace.lessor.election_timeout)?;
@@ -82,7 +87,12 @@ impl World {
         })
     }
 
-    fn until(&mut self, what: &str, most: Time, is_so: impl Fn(&World) -> bool) -> Checked {
+    pub(crate) fn until(
+        &mut self,
+        what: &str,
+        most: Time,
+        is_so: impl Fn(&World) -> bool,
+    ) -> Checked {
         let begun = self.time;
         while self.time < begun + most {
             self.pass(50 * MS)?;
@@ -108,10 +118,12 @@ impl World {
     pub(crate) fn diagnostics(&self) -> Vec<String> {
         let running = self.members.iter().filter(|member| member.is_up());
         let standing = running.map(|member| {
-            let Driver { consensus, machine, .. } = member.driver();
+            let Driver { consensus, machine, monitor, .. } = member.driver();
             let (stalled, applied) = (machine.is_stalled(), machine.applied());
             let peers: Vec<_> = consensus.peers().collect();
-            format!("{:?} {applied} {stalled} {peers:?}", consensus.status())
+            let (lasting, now) = (member.lasting, member.clock(self.time));
+            let health = (monitor.fault(), monitor.report(now));
+            format!("{lasting:?} {:?} {applied} {stalled} {health:?} {peers:?}", consensus.status())
         });
         standing.collect()
     }

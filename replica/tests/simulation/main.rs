@@ -12,18 +12,18 @@
 //!
 //! Start reading at `world`, whose event queue drives everything else:
 //!
-//! - `member`, `driver` and `admission` simulate a member. `plan` configures the members and the
-//!   network.
+//! - `member`, `driver`, `jobs` and `admission` simulate a member. `plan` configures the members
+//!   and the network.
 //! - `client` and `watcher` use the cluster, `operator` administers it, and `snapshot` transfers
-//!   snapshots.
+//!   snapshots. `survey` carries the members' health reports.
 //! - Some runs have authentication (`users`, `authorized_read`, `publish_probe`), the v2 API (`v2`)
 //!   or a live migration (`migration`).
-//! - `faults` injects faults, and `corruption` corrupts disks. `heal` stops all faults and checks
-//!   liveness.
+//! - `faults` injects faults, and `corruption` corrupts disks. `degraded` checks liveness while a
+//!   minority has `lasting` faults. `heal` stops all faults and checks liveness again.
 //! - `oracle` has the invariants, and `compare` checks the members' state against the oracle's
 //!   model.
 //!
-//! `slow_disk` is a separate experiment on leadership and write latency with slow disks as the only
+//! `health` has separate experiments on leadership and interruptions, with one lasting
 //! fault. `power_loss` is a separate crash test of a single member. `self_managed` has its own
 //! world, in which the members found and change their cluster themselves. `archive` adds continuous
 //! backup to its own runs.
@@ -38,10 +38,14 @@ mod background;
 mod client;
 mod compare;
 mod corruption;
+mod degraded;
 mod driver;
 mod event;
 mod faults;
 mod heal;
+mod health;
+mod jobs;
+mod lasting;
 mod member;
 mod migration;
 mod operator;
@@ -51,8 +55,8 @@ mod planted;
 mod power_loss;
 mod publish_probe;
 mod self_managed;
-mod slow_disk;
 mod snapshot;
+mod survey;
 mod totals;
 mod users;
 mod v2;
@@ -157,7 +161,9 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.waits, 20, "times that work waited for disk space"),
         (totals.alarms, 80, "NOSPACE alarms cleared"),
         (totals.slow_disks, 180, "slow disks"),
-        (totals.slow_disk_transfers, 30, "leadership transfers due to a slow disk"),
+        (totals.automatic_transfers, 200, "times that a leader gave up leadership"),
+        (totals.degraded_runs, 150, "runs in which a majority served beside lasting faults"),
+        (totals.renewals_of_revoked, 4_000, "renewals sent after a revocation"),
         (totals.lost_proposals, 7_000, "proposals retried after a leader change"),
         (totals.cuts, 700, "partitions"),
         (totals.pauses, 450, "pauses"),

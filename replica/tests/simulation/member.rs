@@ -11,6 +11,7 @@ use revd_sim::{Chance, Life, Time};
 
 use crate::driver::Driver;
 use crate::event::MS;
+use crate::lasting::Lasting;
 use crate::plan::{Plan, TICK};
 
 /// The member's data directory.
@@ -25,9 +26,12 @@ pub(crate) struct Member {
     pub(crate) driver: Option<Driver>,
     /// True if the member's next loop iteration is scheduled.
     pub(crate) drive_due: bool,
-    /// True while the disk runs a persist job; the second flag is for other jobs.
+    /// True while the disk runs a persist job, and a job from each `JobQueue`.
     pub(crate) writing: bool,
-    pub(crate) working: bool,
+    pub(crate) working: [bool; 2],
+    /// When the member last asked its peers for their reports.
+    pub(crate) surveyed_at: Time,
+    pub(crate) lasting: Option<Lasting>,
     /// The process is paused until this time.
     pub(crate) paused_until: Time,
     /// The disk is slow until this time.
@@ -76,7 +80,9 @@ impl Member {
             driver: None,
             drive_due: false,
             writing: false,
-            working: false,
+            working: [false; 2],
+            surveyed_at: 0,
+            lasting: None,
             paused_until: 0,
             slow_until: 0,
             is_faulty: false,
@@ -181,7 +187,7 @@ impl Member {
         self.driver = None;
         self.drive_due = false;
         self.writing = false;
-        self.working = false;
+        self.working = [false; 2];
         self.paused_until = 0;
     }
 }

@@ -3,7 +3,7 @@
 
 use revd_raft::{Config, NodeId};
 use revd_replica::Retention;
-use revd_replica::consensus::{deferral, failover, slow_disk};
+use revd_replica::consensus::{deferral, failover};
 use revd_sim::{Chance, Conditions, Time};
 
 use crate::driver::{Driver, Timing};
@@ -29,6 +29,11 @@ pub(crate) struct Plan {
     pub(crate) retention: Retention,
     pub(crate) segment_bytes: u64,
     pub(crate) pace: Timing,
+    /// The leader priorities of the first members. The others have 0.
+    pub(crate) priorities: Vec<i32>,
+    /// True if each job queue runs its jobs in order, as the server's do. A driver may also run
+    /// them in any order.
+    pub(crate) keeps_job_order: bool,
 
     /// The message loss and duplication rates, per thousand.
     pub(crate) loss: u64,
@@ -138,16 +143,12 @@ impl Plan {
                 checkpoint: rng.pick(&[20 * MS, 100 * MS, 100 * MS, 500 * MS]),
                 scrub: rng.pick(&[SECOND, 10 * SECOND]),
                 lessor: Driver::lessor_options(election, heartbeat, lease_checkpoint),
-                // The limits are short, because faults are short.
-                slow_disk: slow_disk::Options {
-                    late: 50 * MS,
-                    patience: 300 * MS,
-                    rest: 2 * SECOND,
-                },
                 deferral: deferral_options(rng),
                 failover: failover_options(rng, election),
                 sends_pulses: rng.permille(500),
             },
+            priorities: if rng.permille(250) { vec![-1, 0, 2, 0, 2] } else { Vec::new() },
+            keeps_job_order: rng.permille(500),
             loss: rng.pick(&[0, 0, 2, 10, 50]),
             repeats: rng.pick(&[0, 5, 30]),
             delay,
@@ -209,6 +210,7 @@ fn raft(rng: &mut Chance, is_far: bool) -> Config {
     config.tail_bytes = rng.pick(&[1_000, 20_000, 1 << 20]);
     config.idle_tail_bytes = rng.pick(&[0, 5_000, usize::MAX]);
     config.short_reads = rng.permille(800);
+    config.resigns_without_quorum = rng.permille(800);
     config
 }
 

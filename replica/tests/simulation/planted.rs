@@ -1,7 +1,6 @@
 //! Adds deliberate bugs to members, to show that the simulation's invariant checker (the oracle)
 //! finds them. Raft's internal assertions are disabled in these runs.
 
-use std::fmt::Write;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use revd_mvcc::Bug::*;
@@ -23,7 +22,7 @@ pub(crate) enum Bug {
 
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
-const PLANTED: [(Bug, u64, &str); 37] = [
+const PLANTED: [(Bug, u64, &str); 44] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 600, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
@@ -53,6 +52,13 @@ const PLANTED: [(Bug, u64, &str); 37] = [
     (Replica(PassOldRevision), 20, "a write by a caller of an old auth revision"),
     (Replica(ForgetSource), 60, "a write accepted during live migration"),
     (Replica(TakeOvertaken), 20, "a batch that was proposed twice"),
+    (Replica(CheckpointOnlyWhenDurable), 100, "a member with a slow disk that never checkpoints"),
+    (Replica(LeadWhileStalled), 100, "a healthy majority that does not serve"),
+    (Replica(LeadWithoutAppends), 100, "a healthy majority that does not serve"),
+    (Replica(IgnoreStranded), 100, "a healthy member that does not serve"),
+    (Replica(AlarmForOwnDisk), 100, "a healthy majority that rejects puts"),
+    (Replica(AcknowledgeRevokeEarly), 100, "a renewal after a revocation"),
+    (Replica(RenewWhileRevoking), 100, "a renewal after a revocation"),
     (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
     (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
     (KeySpace(ProgressWhileBehind), 20, "a progress notification before the events"),
@@ -109,21 +115,19 @@ fn planted_bugs_are_found() {
     let wanted = std::env::var("REVD_SIM_BUG").unwrap_or_default();
     let is_wanted = |(bug, ..): &&(Bug, u64, &str)| format!("{bug:?}").contains(&wanted);
     let planted: Vec<_> = PLANTED.iter().filter(is_wanted).copied().collect();
-    let (next, mut report) = (AtomicUsize::new(0), String::new());
+    let next = AtomicUsize::new(0);
     let work = || {
-        let mut found = Vec::new();
+        let mut missed = Vec::new();
         while let Some(&(bug, seeds, why)) = planted.get(next.fetch_add(1, Relaxed)) {
-            found.push(search(bug, seeds, why));
+            let (line, is_found) = search(bug, seeds, why);
+            println!("{line}");
+            missed.extend((!is_found).then_some(line));
         }
-        found
+        missed
     };
-    let found: Vec<(String, bool)> = std::thread::scope(|scope| {
+    let missed: Vec<String> = std::thread::scope(|scope| {
         let threads = [scope.spawn(work), scope.spawn(work)];
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
-    for (line, _) in &found {
-        writeln!(report, "{line}").unwrap();
-    }
-    println!("{report}");
-    assert!(found.iter().all(|(_, is_found)| *is_found), "{report}");
+    assert!(missed.is_empty(), "{missed:#?}");
 }

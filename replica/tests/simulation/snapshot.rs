@@ -5,6 +5,7 @@ use revd_replica::{Incoming, Outgoing};
 use revd_sim::{Checked, Life, Time};
 
 use crate::event::{Event, MS, SECOND};
+use crate::lasting::Lasting;
 use crate::member::{id, idx_of};
 use crate::world::{World, note};
 
@@ -14,6 +15,9 @@ const CHUNK: usize = 8 << 10;
 /// The longest pause between two chunks, unless one is lost.
 const CHUNK_PAUSE: Time = 30 * MS;
 
+/// The server's limit for a small snapshot.
+const TIMEOUT: Time = 30 * SECOND;
+
 /// A transfer from one incarnation of a member to one incarnation of another.
 pub(crate) struct Transfer {
     number: u64,
@@ -21,6 +25,7 @@ pub(crate) struct Transfer {
     to: Life,
     outgoing: Outgoing,
     incoming: Incoming,
+    begun: Time,
 }
 
 impl World {
@@ -50,7 +55,8 @@ impl World {
         driver.consensus.sending(&outgoing);
         self.totals.snapshots_sent += 1;
         let number = self.totals.snapshots_sent;
-        Some(Transfer { number, from: self.members[from].life, to, outgoing, incoming })
+        let (from, begun) = (self.members[from].life, self.time);
+        Some(Transfer { number, from, to, outgoing, incoming, begun })
     }
 
     fn snapshot_failed(&mut self, from: usize, to: NodeId) {
@@ -65,6 +71,22 @@ impl World {
         member.is_up() && member.life == life
     }
 
+    /// Whether a lasting fault keeps every chunk from being read, sent or written.
+    fn is_stuck(&self, transfer: &Transfer) -> bool {
+        use Lasting::{HungDisk, HungWrites, SmallMtu};
+        let [from, to] = [transfer.from, transfer.to].map(|it| self.members[it.member].lasting);
+        matches!(from, Some(HungDisk | SmallMtu))
+            || matches!(to, Some(HungDisk | HungWrites | SmallMtu))
+    }
+
+    /// Whether the server would have ended a transfer that a lasting fault delays. Other transfers
+    /// go on, so that stale snapshots arrive too.
+    fn gives_up(&self, transfer: &Transfer) -> bool {
+        let (from, to) = (transfer.from.member, transfer.to.member);
+        let is_over = self.time >= transfer.begun + TIMEOUT || !self.members[from].leads();
+        is_over && !(self.is_healthy(from) && self.is_healthy(to))
+    }
+
     /// The next chunk of a snapshot arrives or is lost.
     pub(crate) fn chunk(&mut self, number: u64) -> Checked {
         let at = self.transfers.iter().position(|transfer| transfer.number == number);
@@ -74,7 +96,8 @@ impl World {
         let (from, to) = (transfer.from.member, transfer.to.member);
         let way = (from, to);
         let [arrival, _] = self.network.arrivals(&mut self.rng, self.time, way);
-        let is_cut = arrival.is_none() && !self.network.reaches(from, to);
+        let is_cut =
+            (arrival.is_none() && !self.network.reaches(from, to)) || self.gives_up(&transfer);
         if !self.lives(transfer.from) || !self.lives(transfer.to) || is_cut {
             if self.lives(transfer.from) {
                 self.snapshot_failed(from, id(to));
@@ -82,9 +105,10 @@ impl World {
             return Ok(());
         }
         let paused = self.members[from].paused_until.max(self.members[to].paused_until);
-        let Some(arrival) = arrival.filter(|_| paused <= self.time) else {
-            // The chunk was lost, or the receiver is down or paused. It is sent again.
-            let time = paused.max(self.time + SECOND / 10);
+        let is_stuck = paused > self.time || self.is_stuck(&transfer);
+        let Some(arrival) = arrival.filter(|_| !is_stuck) else {
+            // The chunk was lost, or one side cannot handle it now. It is sent again.
+            let time = paused.clamp(self.time + SECOND / 10, self.time + SECOND);
             self.transfers.push(transfer);
             self.queue.push(time, Event::Chunk(number));
             return Ok(());

@@ -9,6 +9,7 @@ use revd_sim::{
 use crate::archive::Archiving;
 use crate::client::Clients;
 use crate::event::{Event, MS, SECOND};
+use crate::lasting::{Lasting, Streams};
 use crate::member::{self, Member};
 use crate::operator::Operator;
 use crate::oracle::{Model, Oracle};
@@ -48,6 +49,7 @@ pub(crate) struct World {
     pub(crate) queue: Queue<Event>,
     pub(crate) members: Vec<Member>,
     pub(crate) network: Network,
+    pub(crate) streams: Streams,
     pub(crate) clients: Clients,
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) operator: Operator,
@@ -55,7 +57,7 @@ pub(crate) struct World {
     pub(crate) transfers: Vec<Transfer>,
     pub(crate) oracle: Oracle,
     pub(crate) totals: Totals,
-    /// True once faults have ended.
+    /// True once faults have ended, except for the lasting ones.
     pub(crate) healing: bool,
     pub(crate) bug: Option<Bug>,
     /// The last events, if they are recorded.
@@ -94,6 +96,7 @@ impl runs::World for World {
     fn run(&mut self) -> Checked {
         let begun = self.time;
         self.pass(self.plan.length)?;
+        self.degrade()?;
         self.heal()?;
         self.totals.milliseconds = (self.time - begun) / MS;
         self.totals.expired = self.oracle.expired;
@@ -134,6 +137,7 @@ impl World {
             queue: Queue::default(),
             members: Vec::new(),
             network: Network::new(plan.conditions()),
+            streams: Streams::default(),
             clients: Clients::new(plan.clients),
             watchers: Vec::new(),
             operator: Operator::default(),
@@ -205,6 +209,8 @@ impl World {
             Event::Archive => self.with_archive(Archiving::step),
             Event::Compare => self.compare(),
             Event::Chunk(number) => self.chunk(number),
+            // Lasting faults have replaced these.
+            Event::Reconnect | Event::FreeSpace(_) if self.healing => Ok(()),
             Event::Reconnect => {
                 note!(self, "all links work again");
                 self.network.reconnect();
@@ -215,12 +221,17 @@ impl World {
                 Ok(())
             }
             Event::Deliver(message) => self.deliver(message),
+            Event::Survey(asker, idx, is_urgent) => {
+                self.respond_to_survey(asker, idx, is_urgent);
+                Ok(())
+            }
             Event::Tick(life)
             | Event::Drive(life)
             | Event::Call(life, ..)
             | Event::Read(life, _)
             | Event::Persist(life)
-            | Event::Work(life)
+            | Event::Work(life, _)
+            | Event::Report(life, ..)
             | Event::LeaderLost(life, _)
             | Event::Unreachable(life, _) => self.handle_member_event(life, event),
         }
@@ -264,6 +275,8 @@ impl World {
                     .and_then(|()| self.members[idx].driver_mut().run(now));
                 let again = self.time + self.members[idx].tick();
                 self.queue.push(again, Event::Tick(life));
+                self.survey(idx);
+                self.continue_lasting(idx);
                 done
             }
             Event::Drive(_) => {
@@ -276,42 +289,25 @@ impl World {
                 self.members[idx].writing = false;
                 self.members[idx].driver_mut().write(now)
             }
-            Event::Work(_) => self.work(idx),
+            Event::Work(_, queue) => self.work(idx, queue),
+            Event::Report(_, from, report) => {
+                driver.monitor.record(from, report, now);
+                Ok(())
+            }
             Event::LeaderLost(_, leader) => {
                 driver.input(RaftInput::LeaderLost(leader));
                 Ok(())
             }
             Event::Unreachable(_, node) => {
+                if driver.role.leader == Some(node) && !driver.waiting.proposals.is_empty() {
+                    driver.monitor.proposals_lost(now);
+                }
                 driver.input(RaftInput::Unreachable(node));
                 Ok(())
             }
             _ => Ok(()),
         };
         self.after(idx, done)
-    }
-
-    /// Runs a random job from those that wait. They may run in any order.
-    fn work(&mut self, idx: usize) -> Result<(), Fatal> {
-        self.members[idx].working = false;
-        let now = self.members[idx].clock(self.time);
-        let driver = self.members[idx].driver.as_mut().expect("the member is up");
-        if driver.jobs.is_empty() {
-            return Ok(());
-        }
-        let job = driver.jobs.swap_remove(self.rng.place(driver.jobs.len()));
-        match job {
-            revd_replica::Job::Checkpoint(_) => self.totals.checkpoints += 1,
-            revd_replica::Job::Sweep(_) => self.totals.sweeps += 1,
-            revd_replica::Job::Scrub(_) => self.totals.scrubs += 1,
-            revd_replica::Job::Fetch(_) => self.totals.fetches += 1,
-            revd_replica::Job::Install(_) => {
-                self.totals.snapshots += 1;
-                self.totals.snapshots_with_users += u64::from(self.plan.has_users);
-                self.totals.snapshots_with_v2 += u64::from(self.plan.has_v2);
-            }
-            _ => {}
-        }
-        driver.work(job, now)
     }
 
     /// Handles the result of a member's step: messages, responses and jobs, or the member stopping.
@@ -337,9 +333,9 @@ impl World {
         self.totals.deferrals += out.deferrals;
         self.totals.confirmations += out.confirmations;
         self.totals.lost_proposals += out.lost;
-        if out.slow_disk_transfers > 0 {
-            self.totals.slow_disk_transfers += out.slow_disk_transfers;
-            note!(self, "{}: transfers leadership due to its disk", idx + 1);
+        for transfer in out.transfers {
+            self.totals.automatic_transfers += 1;
+            note!(self, "{}: gives up leadership: {transfer:?}", idx + 1);
         }
         for role in out.roles {
             self.role_changed(idx, role);
@@ -367,30 +363,6 @@ impl World {
         Ok(())
     }
 
-    /// Schedules the disk's next jobs.
-    fn schedule(&mut self, idx: usize) {
-        let slow = self.members[idx].slow_until > self.time;
-        let (write, work) = if self.healing { (MS, MS) } else { (self.plan.write, self.plan.work) };
-        let stretch = 1 + 40 * u64::from(slow);
-        // The tree may be on another disk than the log.
-        let stretch_work = if self.rng.permille(500) { stretch } else { 1 };
-        let member = &mut self.members[idx];
-        let life = member.life;
-        let driver = member.driver.as_ref().expect("it has not stopped");
-        let writes = !driver.admission.unwritten.is_empty() && !driver.admission.is_waiting;
-        let works = !driver.jobs.is_empty();
-        if writes && !member.writing {
-            member.writing = true;
-            let time = self.time + 1 + self.rng.below(write) * stretch;
-            self.queue.push(time, Event::Persist(life));
-        }
-        if works && !member.working {
-            member.working = true;
-            let time = self.time + 1 + self.rng.below(work) * stretch_work;
-            self.queue.push(time, Event::Work(life));
-        }
-    }
-
     /// Schedules an iteration of the member's loop, because it has a new input.
     pub(crate) fn drive_later(&mut self, idx: usize) {
         let member = &mut self.members[idx];
@@ -416,7 +388,8 @@ impl World {
     }
 
     fn start(&mut self, idx: usize) -> Checked {
-        if self.members[idx].is_up() || self.members[idx].retired {
+        let member = &self.members[idx];
+        if member.is_up() || member.retired || member.lasting == Some(Lasting::Down) {
             return Ok(());
         }
         let skew = if self.healing { 0 } else { self.plan.skew };
@@ -436,7 +409,8 @@ impl World {
             self.totals.lost_logs += 1;
         }
         member.is_recovering |= opened.report.is_refilled;
-        let mut driver = crate::driver::Driver::new(opened, self.plan.pace.clone(), now);
+        let priority = self.plan.priorities.get(idx).copied().unwrap_or(0);
+        let mut driver = crate::driver::Driver::new(opened, self.plan.pace.clone(), priority, now);
         driver.machine.enable_prefetch();
         if let Some(Bug::Consensus(bug)) = self.bug {
             driver.consensus.plant(bug);
@@ -502,6 +476,7 @@ impl World {
         let (from, to) = (member::idx_of(message.from), member::idx_of(message.to));
         let way = (from, to);
         let [first, second] = self.network.arrivals(&mut self.rng, self.time, way);
+        let first = first.and_then(|at| self.on_stream(&message, at));
         // The streams between members may duplicate any message except forwarded proposals: the
         // leader could not tell a duplicate from a new proposal.
         if let Some(time) = second

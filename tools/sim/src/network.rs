@@ -38,6 +38,8 @@ pub enum Cut {
     Deaf(usize),
     /// One member that receives, but whose messages do not arrive.
     Mute(usize),
+    /// The link between two members, in both directions.
+    Link(usize, usize),
 }
 
 /// The links from each member to each other member.
@@ -75,11 +77,14 @@ impl Network {
         now: Time,
         (from, to): (usize, usize),
     ) -> [Option<Time>; 2] {
+        if !self.reaches(from, to) {
+            return [None, None];
+        }
         if self.healed {
             let Conditions { delay: (least, _), healed, .. } = self.conditions;
             return [Some(now + least + 1 + chance.below(healed)), None];
         }
-        if !self.reaches(from, to) || chance.permille(self.conditions.loss) {
+        if chance.permille(self.conditions.loss) {
             return [None, None];
         }
         let first = self.arrival(chance, now, from, to);
@@ -117,11 +122,15 @@ impl Network {
                 Cut::Full => group,
                 Cut::OneWay if inside => 0,
                 Cut::OneWay => group,
-                Cut::Partial => 0,
+                Cut::Partial | Cut::Link(..) => 0,
                 Cut::Alone(member) | Cut::Mute(member) if from == member => all,
                 Cut::Alone(member) | Cut::Deaf(member) if from != member => 1 << member,
                 Cut::Alone(_) | Cut::Mute(_) | Cut::Deaf(_) => 0,
             };
+        }
+        if let Cut::Link(one, other) = cut {
+            self.cut[one] |= 1 << other;
+            self.cut[other] |= 1 << one;
         }
         if let Cut::Partial = cut {
             for _ in 0..=count {
@@ -142,7 +151,8 @@ impl Network {
         self.cut = [0; MEMBERS_MAX];
     }
 
-    /// Ends the fault phase: from now on every message arrives promptly.
+    /// Ends the fault phase: from now on every message arrives promptly, unless its link is cut
+    /// again.
     pub fn heal(&mut self) {
         self.reconnect();
         self.healed = true;

@@ -9,7 +9,6 @@ use revd_mvcc::Put;
 use revd_raft::{
     NodeId, Position, RaftError, RaftInput, RaftMessage, SnapshotOutcome, SnapshotRequest,
 };
-use revd_replica::consensus::slow_disk;
 use revd_replica::self_managed::{
     Action, Candidate, CandidateStep, MemberView, Planner, Process, RemovedStep, Report,
     after_removal,
@@ -227,7 +226,6 @@ fn timing() -> Timing {
         checkpoint: 500 * MS,
         scrub: 1_000 * SECOND,
         lessor: Driver::lessor_options(u64::from(ELECTION_TICKS) * TICK, 2 * TICK, None),
-        slow_disk: slow_disk::Options { late: SECOND, patience: 10 * SECOND, rest: 10 * SECOND },
     }
 }
 
@@ -280,7 +278,7 @@ impl World {
         if is_new {
             self.oracle.created(view.identity)?;
         }
-        let mut driver = Driver::new(opened, timing(), Now(self.time));
+        let mut driver = Driver::new(opened, timing(), 0, Now(self.time));
         if driver.consensus.is_lone() {
             driver.input(RaftInput::Campaign);
         }

@@ -1,0 +1,148 @@
+//! Experiments with default timeouts, in which only one fault or a priority disturbs a cluster.
+
+use revd_sim::{Chance, Time};
+
+use crate::driver::Driver;
+use crate::event::{MS, SECOND};
+use crate::lasting::Lasting;
+use crate::plan::Plan;
+use crate::world::World;
+
+const ELECTION_TIMEOUT: Time = SECOND;
+
+/// Members on a good network with fast disks, which have run for 6 s.
+fn world(seed: u64, priorities: &[i32]) -> World {
+    world_with(seed, priorities, MS / 10)
+}
+
+fn world_with(seed: u64, priorities: &[i32], delay: Time) -> World {
+    let mut rng = Chance::new(seed);
+    let mut plan = Plan::new(&mut rng, 0);
+    plan.voters = priorities.len() as u64;
+    plan.priorities = priorities.to_vec();
+    (plan.loss, plan.repeats, plan.stragglers, plan.skew, plan.restarts) = (0, 0, 0, 0, 0);
+    (plan.delay, plan.in_order) = ((delay, delay + MS), true);
+    (plan.write, plan.work, plan.batch_delay) = (2 * MS, 2 * MS, MS / 5);
+    (plan.clients, plan.think, plan.call_timeout) = (8, 150 * MS, 7 * SECOND);
+    (plan.faults, plan.operations) = (3_600 * SECOND, 3_600 * SECOND);
+    // The server's settings.
+    plan.raft = revd_raft::Config::new(plan.raft.id);
+    (plan.raft.election_ticks, plan.raft.short_reads, plan.raft.idle_tail_bytes) = (90, true, 0);
+    (plan.watchers, plan.pace.checkpoint) = (1, 500 * MS);
+    plan.raft.resigns_without_quorum = true;
+    plan.retention = revd_replica::Retention::default();
+    plan.pace.lessor = Driver::lessor_options(ELECTION_TIMEOUT, ELECTION_TIMEOUT / 10, None);
+    plan.pace.failover = revd_replica::consensus::failover::Options::new(ELECTION_TIMEOUT);
+    plan.pace.sends_pulses = false;
+    let mut world = World::planned(plan, rng, None).expect("a world begins");
+    world.pass(6 * SECOND).unwrap();
+    world.totals.leaders = 0;
+    world
+}
+
+fn seeds() -> std::ops::Range<u64> {
+    0..8 / revd_sim::sample(8)
+}
+
+fn is_unavailable(world: &World, idx: usize) -> bool {
+    world.members[idx].driver.as_ref().is_some_and(Driver::is_unavailable)
+}
+
+#[test]
+fn no_fault_of_one_member_interrupts_the_others_for_long() {
+    let mut too_long = Vec::new();
+    for (seed, offset) in seeds().flat_map(|seed| [(seed, 0), (seed, 1)]) {
+        for kind in 0..Lasting::all(0, 0).len() {
+            let mut world = world(seed, &[0; 3]);
+            let sick = (world.leader().unwrap() + offset) % 3;
+            let fault = Lasting::all((sick + 2) % 3, ELECTION_TIMEOUT)[kind];
+            world.begin_lasting(sick, fault);
+            let longest = world.longest_interruption(10 * SECOND).unwrap();
+            let (role, elections) = (["leader", "follower"][offset], world.totals.leaders);
+            let line = format!(
+                "seed {seed}, {role}, {fault:?}: {} ms, {elections} elections",
+                longest / MS
+            );
+            println!("{line}");
+            assert!(world.oracle.model.alarms.is_empty() && elections <= 2, "{line}");
+            too_long.extend((longest > 2 * ELECTION_TIMEOUT).then_some(line));
+        }
+    }
+    assert!(too_long.is_empty(), "{too_long:#?}");
+}
+
+#[test]
+fn a_member_that_cannot_serve_rejects_calls_until_its_fault_ends() {
+    for (seed, offset) in seeds().flat_map(|seed| [(seed, 0), (seed, 1)]) {
+        for fault in [Lasting::HungDisk, Lasting::FullDisk, Lasting::SmallMtu] {
+            let mut world = world(seed, &[0; 3]);
+            let sick = (world.leader().unwrap() + offset) % 3;
+            world.begin_lasting(sick, fault);
+            let what = format!("seed {seed}: {fault:?} makes member {} unavailable", sick + 1);
+            world.until(&what, 30 * SECOND, |world| is_unavailable(world, sick)).unwrap();
+            assert!((0..3).all(|idx| idx == sick || !is_unavailable(&world, idx)), "{what}");
+            world.end_faults();
+            world.until(&what, 10 * SECOND, |world| !is_unavailable(world, sick)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn leadership_stays_if_no_other_quorum_is_faster() {
+    for seed in seeds() {
+        for slow in [&[0, 1, 2][..], &[0, 1], &[0, 2], &[1], &[1, 2]] {
+            for time in [200 * MS, 500 * MS, 1_500 * MS] {
+                let mut world = world(seed, &[0; 3]);
+                let leader = world.leader().unwrap();
+                for offset in slow {
+                    world.begin_lasting((leader + offset) % 3, Lasting::SlowDisk(time));
+                }
+                let writes = world.totals.writes;
+                world.pass(12 * SECOND).unwrap();
+                let case = format!("seed {seed}, {slow:?} take {} ms", time / MS);
+                assert_eq!((world.leader(), world.totals.leaders), (Some(leader), 0), "{case}");
+                assert!(world.totals.writes > writes + 5, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn leadership_stays_if_all_members_are_far_apart() {
+    for seed in seeds() {
+        let mut world = world_with(seed, &[0; 5], 200 * MS);
+        world.pass(20 * SECOND).unwrap();
+        assert_eq!(world.totals.automatic_transfers, 0, "seed {seed}");
+        assert!(world.totals.writes > 20, "seed {seed}");
+    }
+}
+
+#[test]
+fn leadership_follows_priority_among_the_healthy_members() {
+    for seed in seeds() {
+        let mut world = world(seed, &[-1, 5, 0]);
+        let leads = |idx| move |world: &World| world.leader() == Some(idx);
+        world.until("the highest priority leads", 5 * SECOND, leads(1)).unwrap();
+        world.begin_lasting(1, Lasting::SlowDisk(SECOND));
+        world.until("the second highest leads", 10 * SECOND, leads(2)).unwrap();
+        world.totals.leaders = 0;
+        world.pass(20 * SECOND).unwrap();
+        assert_eq!(world.totals.leaders, 0, "seed {seed}: a slow member has taken over");
+        world.end_faults();
+        world.until("the highest priority leads again", 30 * SECOND, leads(1)).unwrap();
+        world.begin_lasting(1, Lasting::Down);
+        world.until("the second highest leads again", 5 * SECOND, leads(2)).unwrap();
+    }
+}
+
+#[test]
+fn priority_does_not_move_leadership_to_a_member_that_reaches_fewer_voters() {
+    for seed in seeds() {
+        let mut world = world(seed, &[0, 5, 0]);
+        world.pass(5 * SECOND).unwrap();
+        world.totals.leaders = 0;
+        world.begin_lasting(1, Lasting::CutFrom(0));
+        world.pass(40 * SECOND).unwrap();
+        assert_eq!((world.leader(), world.totals.leaders), (Some(2), 1), "seed {seed}");
+    }
+}
