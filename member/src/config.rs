@@ -49,7 +49,7 @@ pub struct MemberConfig {
     pub max_learners: u32,
     /// Whether the leader automatically promotes learners that have caught up.
     pub promote_learners: bool,
-    /// Whether the leader transfers leadership when its disk is slower than those of its peers.
+    /// Whether the leader gives up leadership when it makes less progress than its peers.
     pub transfer_leadership_if_slow: bool,
     /// Whether to remove all other members at startup and continue as a single-member cluster with
     /// this member's data.
@@ -82,6 +82,8 @@ pub struct MemberConfig {
     /// Whether the member keeps its changes for an archiver, in its
     /// [journal](crate::Handle::journal).
     pub journal: bool,
+    /// Leadership goes to a healthy voter with the highest priority.
+    pub leader_priority: i32,
 }
 
 impl Default for MemberConfig {
@@ -115,6 +117,7 @@ impl Default for MemberConfig {
             initial_election_tick_advance: false,
             recover_lost_entries: false,
             journal: false,
+            leader_priority: 0,
         }
     }
 }

@@ -14,7 +14,7 @@
 //! | serve peers | [`Port::handle_request`], called from your HTTP/1.1 listener |
 //! | change the cluster | [`Handle::publish`], [`membership::change`], [`Handle::transfer`] |
 //! | maintain the data | [`auto_compaction`], [`backup`], [`consistency`] |
-//! | monitor | [`Handle::status`], [`Handle::metrics`], [`trace`] |
+//! | monitor | [`Handle::status`], [`Handle::fault`], [`Handle::metrics`], [`trace`] |
 //!
 //! Modules that are hidden from this documentation are public only for other revd crates and for
 //! compatibility with earlier releases.
@@ -28,7 +28,7 @@
 // - `membership`, `backup`
 // - `handle`
 // - `peer`
-// - `metric`, `config`
+// - `metric`, `config`, `health`
 // - all others
 
 pub mod auto_compaction;
@@ -54,11 +54,13 @@ pub mod peer_rpc;
 pub mod port;
 
 mod background;
+mod clock;
 #[doc(hidden)]
 mod compat;
 mod config;
 mod error;
 mod handle;
+mod health;
 mod outage;
 mod poller;
 mod progress;
@@ -70,6 +72,7 @@ pub use error::CallError;
 pub use handle::{Handle, Leader, Sizes, Status};
 #[doc(inline)]
 pub use port::Port;
+pub use revd_replica::health::{Cause, Fault};
 
 #[doc(hidden)]
 pub use compat::*;

@@ -95,11 +95,12 @@ impl Poller {
             .expect("the timer and its setting are valid");
     }
 
-    /// Reads the sources that have bytes, after waiting for any event if `may_block`. Returns
-    /// whether the timer has fired.
-    pub(crate) fn poll(&self, may_block: bool) -> bool {
+    /// Reads the sources that have bytes, after waiting for any event for at most `timeout`.
+    /// Returns whether the timer has fired.
+    pub(crate) fn poll(&self, timeout: Option<Duration>) -> bool {
+        let timeout = timeout.map(|it| Timespec::try_from(it).expect("the timeout is short"));
         let mut events = [MaybeUninit::uninit(); EVENTS_MAX];
-        let events = match epoll::wait(&self.epoll, &mut events, (!may_block).then_some(&ZERO)) {
+        let events = match epoll::wait(&self.epoll, &mut events, timeout.as_ref()) {
             Err(Errno::INTR) => return false,
             result => result.expect("the epoll instance and the buffer are valid").0,
         };

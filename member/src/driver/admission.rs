@@ -4,7 +4,8 @@
 //! and for all admitted writes that are not yet applied. The database file reserves that space from
 //! the file system immediately, so the space is still available at apply time. Rejecting a write
 //! raises this member's NOSPACE alarm, which is cleared once, for 60 s, at least 10% of the quota
-//! has been free and the disk has had space to spare.
+//! has been free and the disk has had space to spare. But if the shortage is this member's own and
+//! the others form a healthy quorum, it becomes unavailable instead ([`revd_replica::health`]).
 //!
 //! The disk can still fill up, because of another process or because a follower's disk is smaller
 //! than the leader's. Entries that were already accepted are then neither lost nor rejected: they
@@ -18,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use revd_disk::Disk;
 use revd_raft::Role;
+use revd_replica::health::{Cause, Scope};
 use revd_replica::job::PersistJob;
 use revd_replica::{
     Alarm, AlarmAction, AlarmType, Demand, Fatal, RaftCommand, SpaceAlarm, Verdict,
@@ -36,6 +38,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) enum Shortage {
     #[default]
     Quota,
+    /// The quota is reached, but a running compaction may free space.
+    Compaction,
     /// The file system of this directory is full.
     Disk(PathBuf),
     /// The database file has reached the limit of its memory mapping.
@@ -87,7 +91,7 @@ impl Core {
         let shortage = if self.admission.retry_at.is_some() {
             None
         } else if quota.is_some_and(|quota| used >= quota) {
-            Some(Shortage::Quota)
+            Some(self.quota_shortage())
         } else if !self.consensus.has_space(sum.cost) {
             Some(Shortage::Disk(self.admission.wal_dir.clone()))
         } else if !self.machine.has_space(sum, None)? {
@@ -114,6 +118,18 @@ impl Core {
         }
     }
 
+    pub(super) fn quota_shortage(&self) -> Shortage {
+        if self.machine.is_compacting() { Shortage::Compaction } else { Shortage::Quota }
+    }
+
+    /// Whom the last rejection concerns.
+    pub(super) fn shortage_scope(&self) -> Scope {
+        match self.admission.shortage {
+            Shortage::Quota => Scope::Cluster,
+            _ => self.shared.health.with(|monitor, now| monitor.scope(now)),
+        }
+    }
+
     fn tree_shortage(&self) -> Shortage {
         match self.machine.store().stats().tree.is_at_size_limit {
             true => Shortage::AddressSpace,
@@ -132,9 +148,47 @@ impl Core {
         if let Some(shortage) = shortage {
             self.admission.shortage = shortage;
         }
+        let cause = match self.admission.shortage {
+            Shortage::Quota => return self.want_space_alarm(),
+            Shortage::Compaction => Cause::Compaction,
+            Shortage::Disk(_) | Shortage::AddressSpace => Cause::DiskFull,
+        };
+        self.shared.health.with(|monitor, now| monitor.ran_short(cause, now));
+    }
+
+    fn want_space_alarm(&mut self) {
         if !self.has_space_alarm() {
             self.admission.alarm.refused();
         }
+    }
+
+    /// Finds out whether this member's own shortage has ended, and whether it needs the alarm.
+    fn review_shortage(&mut self, now: Instant) -> Result<(), Fatal> {
+        let (due, alarm) =
+            self.shared.health.with(|it, now| (it.shortage_to_recheck(now), it.take_alarm(now)));
+        match alarm {
+            Some(true) => self.want_space_alarm(),
+            Some(false) => self.admission.alarm.withdraw(),
+            None => {}
+        }
+        let has_ended = match due {
+            None => false,
+            Some(Cause::Compaction) => !self.machine.is_compacting(),
+            Some(_) => {
+                if matches!(self.admission.shortage, Shortage::Quota | Shortage::Compaction) {
+                    // The monitor has seen the WAL run low before any write was rejected.
+                    self.admission.shortage = Shortage::Disk(self.admission.wal_dir.clone());
+                }
+                self.consensus.shrink_log()?;
+                let has_space = self.has_ample_space(None)?;
+                self.process_ready(now)?;
+                has_space
+            }
+        };
+        if has_ended {
+            self.shared.health.with(|monitor, _| monitor.end_shortage());
+        }
+        Ok(())
     }
 
     /// Queues `next`, and writes the queued entries to the WAL in order until the disk is full. A
@@ -226,6 +280,7 @@ impl Core {
         if self.admission.retry_at.is_some_and(|at| at <= now) {
             self.retry_stalled_writes(now)?;
         }
+        self.review_shortage(now)?;
         let (at, is_raised) = (self.clock.at(now), self.has_space_alarm());
         if !self.admission.alarm.is_due(at, is_raised) {
             return Ok(());
@@ -234,7 +289,7 @@ impl Core {
             self.consensus.shrink_log()?;
             self.process_ready(now)?;
         }
-        let is_ample = is_raised && self.has_ample_space()?;
+        let is_ample = is_raised && self.has_ample_space(self.config.quota())?;
         let config = &self.config;
         let action = match self.admission.alarm.look(at, is_raised, is_ample) {
             Verdict::Nothing => return Ok(()),
@@ -300,10 +355,10 @@ impl Core {
         }
     }
 
-    fn has_ample_space(&mut self) -> Result<bool, Fatal> {
+    fn has_ample_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
         self.consensus.prepare();
         let has_wal_space = self.admission.retry_at.is_none() && self.consensus.has_space(0);
-        Ok(has_wal_space && self.machine.has_ample_space(self.config.quota())?)
+        Ok(has_wal_space && self.machine.has_ample_space(quota)?)
     }
 
     fn space_alarm(&self) -> Alarm {

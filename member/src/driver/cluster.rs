@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use revd_raft::{NodeId, RaftError, RaftInput, Role};
 
+use revd_replica::health::Scope;
 use revd_replica::{
     Applied, ApplyResult, Demand, Fatal, Membership, RaftCommand, Reconfigured, Rejected,
     reads::ASK_AGAIN,
@@ -75,7 +76,12 @@ impl Core {
                 Err(error) => tracing::debug!(error = %error, "Raft rejected a message"),
                 Ok(()) => {}
             },
-            PeerEvent::Unreachable(id) => self.input(RaftInput::Unreachable(id)),
+            PeerEvent::Unreachable(id) => {
+                if self.role.leader == Some(id) && !self.pending.proposals.is_empty() {
+                    self.shared.health.with(|monitor, now| monitor.proposals_lost(now));
+                }
+                self.input(RaftInput::Unreachable(id));
+            }
             PeerEvent::Gone(id) => self.on_peer_disconnected(id),
             PeerEvent::Snapshot { received, message } => {
                 self.on_snapshot_received(*received, message)
@@ -100,7 +106,8 @@ impl Core {
 
     /// Returns the connected voter that is best suited to become the leader.
     fn successor(&self) -> Option<NodeId> {
-        self.consensus.successor_among(|id| self.shared.connected_peers.of(id.0).is_some())
+        let is_connected = |id: NodeId| self.shared.connected_peers.of(id.0).is_some();
+        self.shared.health.with(|monitor, _| monitor.successor(&self.consensus, is_connected))
     }
 
     /// Proposes a command if there is space for it. While there is no leader, or during a
@@ -123,7 +130,12 @@ impl Core {
         }
         let demand = decoded.command.demand();
         if !self.admit(demand)? {
-            respond(responder, Err(CallError::Rejected(Rejected::NoSpace)));
+            match self.shortage_scope() {
+                Scope::Member => {
+                    self.queue_proposal(Proposal { entry, decoded, responder, memory })
+                }
+                Scope::Cluster => respond(responder, Err(CallError::Rejected(Rejected::NoSpace))),
+            }
             return Ok(());
         }
         let is_change = matches!(decoded.command, RaftCommand::Membership(_));
@@ -252,19 +264,6 @@ impl Core {
         match self.successor().filter(|_| self.role.role == Role::Leader) {
             Some(to) => self.transfer(to, responder),
             None => respond(responder, Err(CallError::NotLeader)),
-        }
-    }
-
-    /// Transfers leadership if this member's disk has been persistently slower than those of its
-    /// peers.
-    pub(super) fn transfer_if_disk_is_slow(&mut self, now: Instant) {
-        if !self.config.transfer_leadership_if_slow {
-            return;
-        }
-        let (at, status) = (self.clock.at(now), self.consensus.status());
-        if let Some(slow) = self.maintenance.slow_disk.look(at, &status, self.successor()) {
-            logging::slow_disk(status.id.0, &slow);
-            self.input(RaftInput::Transfer(slow.to));
         }
     }
 

@@ -19,10 +19,11 @@ use revd_replica::consensus::failover::Detector;
 use revd_replica::v2::Expiry;
 use revd_replica::{
     Applied, ApplyResult, Committed, Consensus, Fatal, Job, JobDone, LostEntry, Machine, NotLeader,
-    Proposals, RaftCommand, Reads, Received, Rejected, RequestId, SingleMemberReads,
+    Proposals, RaftCommand, Reads, Received, Rejected, RequestId, RevocationDelay,
+    SingleMemberReads,
 };
 
-use super::admission::{Admission, Shortage};
+use super::admission::Admission;
 use super::checkpoints::CheckpointSchedule;
 use super::cluster::UnsealedChange;
 use super::commit_writer::CommitWriter;
@@ -32,10 +33,12 @@ use super::jobs::Jobs;
 use super::logging;
 use super::maintenance::Maintenance;
 use super::snapshot::CommitProbe;
+use super::stand_in::{Lendable, StandIn};
 use super::ticks::{TICK, Ticks};
 use super::traces::ProposalTraces;
+use crate::clock::Clock;
 use crate::error::CallError;
-use crate::handle::{Clock, PendingCall, Proposal, Request, Responder, Shared, Status};
+use crate::handle::{PendingCall, Proposal, Request, Responder, Shared, Status};
 use crate::outage::Outage;
 use crate::peer::Peers;
 
@@ -59,14 +62,18 @@ const LINGER_MAX: Duration = Duration::from_millis(1);
 pub(super) struct Core {
     pub(super) config: crate::MemberConfig,
     pub(super) shared: Arc<Shared>,
-    pub(super) consensus: Consensus,
+    pub(super) consensus: Lendable<Consensus>,
     pub(super) machine: Machine,
     pub(super) reads: Reads<Responder<()>>,
     pub(super) single_member: SingleMemberReads,
     pub(super) jobs: Jobs,
-    pub(super) peers: Peers,
+    pub(super) peers: Lendable<Peers>,
+    pub(super) stand_in: Arc<StandIn>,
     pub(super) commit_writer: CommitWriter,
     pub(super) clock: Clock,
+    /// When the next iteration is due, unless a request arrives sooner.
+    pub(super) wake_at: Option<Instant>,
+    pub(super) revocation_delay: RevocationDelay,
     pub(super) pending: PendingRequests,
     pub(super) role: RoleChange,
     /// The current period without a leader, if there is no leader.
@@ -132,6 +139,7 @@ impl Core {
     /// [`Fatal`] if the member must stop. Unacknowledged writes may or may not have taken effect.
     pub(super) fn iterate(&mut self, batch: &mut Vec<Request>) -> Result<Option<Ended>, Fatal> {
         let now = Instant::now();
+        self.begin_iteration(now);
         self.tick(now);
         let mut stop = false;
         for request in batch.drain(..) {
@@ -154,6 +162,7 @@ impl Core {
         self.sample_commit_latency(now);
         self.check_space(now)?;
         self.start_due_jobs(now)?;
+        self.end_iteration(now)?;
         // The only member of a cluster commits its whole log when it starts.
         if !self.consensus.is_lone() {
             self.commit_writer.update(self.machine.applied(), self.consensus.status().persisted);
@@ -180,7 +189,7 @@ impl Core {
         let tick = (!self.is_sole_leader()).then(|| self.ticks.deadline());
         let lease = self.shared.leases.lock().next_deadline();
         let lease = lease.map(|at| self.clock.instant(at));
-        let checkpoint = self.checkpoints.due().filter(|_| self.can_checkpoint());
+        let checkpoint = self.checkpoints.due().filter(|_| self.machine.can_begin_checkpoint());
         let (admission, maintenance) = (self.space_deadline(), self.maintenance_deadline());
         let promotion = self.promote_at.filter(|_| self.has_learners());
         let expiry = self.expiry_deadline();
@@ -228,7 +237,6 @@ impl Core {
             (0..ticks).for_each(|_| self.input(RaftInput::Tick));
             self.report_quorum(now);
             self.advance_first_election(now);
-            self.transfer_if_disk_is_slow(now);
             self.check_own_urls(now);
             self.retry_read_indexes(now);
             self.drop_cancelled_calls(now);
@@ -253,7 +261,7 @@ impl Core {
                 }
             }
             Request::OutOfSpace { is_over_quota } => {
-                self.record_shortage(is_over_quota.then_some(Shortage::Quota));
+                self.record_shortage(is_over_quota.then(|| self.quota_shortage()));
                 // Propose the alarm now, because the caller's next request may list the alarms.
                 self.check_space(now)?;
             }
@@ -262,9 +270,9 @@ impl Core {
             Request::Transfer { to, responder } => self.transfer(to, responder),
             Request::TransferToBestVoter(responder) => self.transfer_to_best_voter(responder),
             Request::Barrier(responder) => self.reads.push(responder),
-            Request::KeepAlive { id, responder } => {
-                let at = self.clock.at(now);
-                self.shared.leases.lock().renew(&mut self.consensus, id, responder, at);
+            Request::KeepAlive { id, arrival, responder } => {
+                let waited = arrival..self.clock.at(now);
+                self.shared.leases.lock().renew_since(&mut self.consensus, id, responder, waited);
             }
             Request::TimeToLive { id, responder } => {
                 let at = self.clock.at(now);
@@ -349,6 +357,7 @@ impl Core {
             for read in output.reads {
                 let at = self.clock.at(now);
                 self.shared.leases.lock().read_known(&mut self.consensus, read.id, at);
+                self.shared.health.with(|monitor, _| monitor.read_known(read));
                 self.reads.known(read);
             }
             for id in output.reads_failed {
@@ -359,6 +368,9 @@ impl Core {
                     logging::compacted_log(release.before());
                 }
                 self.jobs.start(job);
+            }
+            if !output.revocations.is_empty() {
+                self.shared.leases.lock().revoking(&self.consensus, &output.revocations);
             }
             self.shared.statistics.sent(&output.messages);
             self.peers.send_all(output.messages);
@@ -401,7 +413,9 @@ impl Core {
         self.machine.set_journal_time(super::unix_milliseconds);
         let proposals = &self.pending.proposals;
         let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.responder.is_closed());
-        let mut application = self.machine.apply_entries(committed, &is_awaited)?;
+        let apply = || self.machine.apply_entries(committed, &is_awaited);
+        let mut application =
+            self.stand_in.during(&mut self.consensus, &mut self.peers, begun, apply)?;
         if let Some(job) = self.machine.prefetch() {
             self.shared.storage_meters.cold_applies.add(1);
             self.jobs.prefetch(job);
@@ -538,6 +552,12 @@ impl Core {
             self.shared.leases.lock().follow();
             self.peers.stop_snapshots();
         }
+        if !self.consensus.is_lone() {
+            let (options, at) =
+                (super::lessor_options(&self.config), self.clock.at(Instant::now()));
+            self.revocation_delay.role_changed(role, &options, at);
+            self.shared.revocations_from.set(self.revocation_delay.until().0);
+        }
         self.role = role;
         self.report_quorum(Instant::now());
         self.complete_transfers();
@@ -552,7 +572,8 @@ impl Core {
             self.process_ready(Instant::now())?;
             self.delegate_write();
             let is_busy = self.admission.is_writing
-                || self.machine.is_checkpointing()
+                // With no write in flight, a checkpoint waits for the WAL only if the disk is full.
+                || (self.machine.is_checkpointing() && !self.consensus.is_checkpoint_waiting())
                 || self.machine.is_sweeping()
                 || self.machine.is_prefetching()
                 || self.machine.is_installing();

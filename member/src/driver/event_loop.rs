@@ -7,7 +7,7 @@
 //! waking a second thread.
 //!
 //! At most one WAL write is in flight. So the other thread remains to handle events, and a hanging
-//! disk stops no heartbeat.
+//! disk stops no heartbeat. Neither does a long apply ([`super::stand_in`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -18,6 +18,7 @@ use revd_replica::job::PersistJob;
 
 use super::core::{Core, Ended};
 use super::jobs;
+use super::stand_in::{self, StandIn};
 use crate::handle::{Request, Shared};
 
 pub(super) const THREAD_NAME: &str = "revd-core";
@@ -34,6 +35,7 @@ struct EventLoop {
     /// Only the thread that has claimed the inbox takes this lock.
     state: Mutex<State>,
     next_write: NextWrite,
+    stand_in: Arc<StandIn>,
     has_ended: AtomicBool,
 }
 
@@ -48,6 +50,7 @@ pub(super) fn run(core: Core) -> Result<Ended, String> {
     let event_loop = EventLoop {
         shared: Arc::clone(&core.shared),
         next_write: Arc::clone(&core.next_write),
+        stand_in: Arc::clone(&core.stand_in),
         state: Mutex::new(State { core, batch: Vec::new(), timer: None }),
         has_ended: AtomicBool::new(false),
     };
@@ -68,20 +71,23 @@ impl EventLoop {
         let _end = EndOnDrop(self);
         let Shared { inbox, poller, .. } = &*self.shared;
         while !self.has_ended.load(SeqCst) {
-            let mut has_more = false;
+            let mut timeout = None;
             if inbox.claim() {
                 if let Some(ended) = self.state.lock().iterate() {
                     return Some(ended);
                 }
-                has_more = inbox.release();
+                timeout = inbox.release().then_some(Duration::ZERO);
+            } else if inbox.is_claimed() {
+                self.stand_in.step(&self.shared);
+                timeout = Some(stand_in::INTERVAL);
             }
             let write = self.next_write.lock().take();
             if let Some(job) = write {
-                if has_more {
+                if timeout == Some(Duration::ZERO) {
                     poller.notify();
                 }
                 self.push(Request::Persisted(jobs::write(job)));
-            } else if poller.poll(!has_more) {
+            } else if poller.poll(timeout) {
                 self.push(Request::Timer);
             }
         }
@@ -99,10 +105,19 @@ impl State {
     fn iterate(&mut self) -> Option<Result<Ended, String>> {
         let Self { core, batch, timer } = self;
         core.shared.inbox.take(batch);
+        if timer.is_some() && !core.consensus.is_lone() {
+            // If this iteration takes long, the timer must wake the other thread to stand in.
+            let now = Instant::now();
+            if timer.take_if(|at| *at <= now).is_some() {
+                *timer = Some(now + stand_in::INTERVAL);
+                core.shared.poller.set_timer(*timer);
+            }
+        }
         if let Some(ended) = core.iterate(batch).transpose() {
             return Some(core.finish(ended));
         }
         let deadline = core.deadline();
+        core.wake_at = deadline.map(|at| at.max(Instant::now()));
         let is_set = match (*timer, deadline) {
             (Some(set), Some(due)) => {
                 Instant::now() < set && (set..=set + TIMER_ADVANCE_MAX).contains(&due)

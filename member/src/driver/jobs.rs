@@ -5,9 +5,10 @@
 //! job at a time, in FIFO order, and sends each result to the core thread. Record removal and
 //! checksum scans are split into many jobs of limited size, so that other jobs can run in between.
 //! WAL writes must not queue after a long checkpoint, so the event loop performs them itself.
-//! For the same reason, `revd-prefetch` loads the pages that a committed entry waits for.
+//! For the same reason, `revd-fetch` reads the old entries that a follower lacks, and
+//! `revd-prefetch` loads the pages that a committed entry waits for.
 //!
-//! At most one job of each kind is in flight, which bounds the queue.
+//! At most one job of each kind is in flight, and one fetch per member, which bounds the queues.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -15,7 +16,7 @@ use std::time::Instant;
 
 use crossbeam::channel::{Receiver, Sender, bounded};
 use revd_replica::job::PersistJob;
-use revd_replica::{Job, PrefetchJob};
+use revd_replica::{Job, JobQueue, PrefetchJob};
 
 use super::logging;
 use crate::handle::{PersistResult, Request, Shared};
@@ -26,6 +27,7 @@ const QUEUE_CAPACITY: usize = 64;
 /// The worker threads and their queues. Dropping this stops and joins the threads.
 pub(super) struct Jobs {
     maintenance: Option<Sender<Job>>,
+    fetch: Option<Sender<Job>>,
     prefetch: Option<Sender<PrefetchJob>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -33,12 +35,11 @@ pub(super) struct Jobs {
 impl Jobs {
     /// Starts the threads.
     pub(super) fn new(shared: &Arc<Shared>) -> std::io::Result<Self> {
-        let (sender, receiver) = bounded(QUEUE_CAPACITY);
         let (prefetch, prefetches) = bounded(1);
         let mut jobs =
-            Self { maintenance: Some(sender), prefetch: Some(prefetch), threads: Vec::new() };
-        let core = Arc::clone(shared);
-        jobs.spawn("revd-jobs", move || run(&receiver, &core))?;
+            Self { maintenance: None, fetch: None, prefetch: Some(prefetch), threads: Vec::new() };
+        jobs.maintenance = Some(jobs.spawn_queue("revd-jobs", shared)?);
+        jobs.fetch = Some(jobs.spawn_queue("revd-fetch", shared)?);
         let core = Arc::clone(shared);
         jobs.spawn("revd-prefetch", move || {
             for job in prefetches {
@@ -50,6 +51,11 @@ impl Jobs {
             }
         })?;
         Ok(jobs)
+    }
+
+    fn spawn_queue(&mut self, name: &str, shared: &Arc<Shared>) -> std::io::Result<Sender<Job>> {
+        let ((sender, receiver), core) = (bounded(QUEUE_CAPACITY), Arc::clone(shared));
+        self.spawn(name, move || run(&receiver, &core)).map(|()| sender)
     }
 
     fn spawn(&mut self, name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
@@ -64,9 +70,13 @@ impl Jobs {
         drop(self.spawn("revd-aside", work));
     }
 
-    /// Queues a job for the job thread.
+    /// Queues a job for its thread.
     pub(super) fn start(&self, job: Job) {
-        let sender = self.maintenance.as_ref().expect("the sender is taken only on drop");
+        let sender = match job.queue() {
+            JobQueue::Fetch => &self.fetch,
+            JobQueue::Maintenance => &self.maintenance,
+        };
+        let sender = sender.as_ref().expect("the sender is taken only on drop");
         // Fails only if the thread has panicked, which is logged when it is joined.
         let _ = sender.send(job);
     }
@@ -101,7 +111,7 @@ pub(super) fn write(job: PersistJob) -> PersistResult {
 
 impl Drop for Jobs {
     fn drop(&mut self) {
-        (self.maintenance, self.prefetch) = (None, None);
+        (self.maintenance, self.fetch, self.prefetch) = (None, None, None);
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 tracing::error!("a job thread has panicked");

@@ -7,7 +7,6 @@ use std::time::Duration;
 use revd_mvcc::Revision;
 use revd_net::fields::{causes, list, took};
 use revd_raft::{Index, Position, RaftError, Role, RoleChange};
-use revd_replica::consensus::slow_disk::Slow;
 use revd_replica::recovery::force_new_cluster::Survival;
 use revd_replica::recovery::from_peers;
 use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
@@ -293,17 +292,6 @@ pub(super) fn synced(elapsed: Duration) {
     }
 }
 
-/// The leader's disk lags behind entries that its peers persisted long ago.
-pub(super) fn slow_disk(member: u64, slow: &Slow) {
-    tracing::warn!(
-        "local-member-id" = %format_args!("{member:x}"),
-        "transferee-member-id" = %format_args!("{:x}", slow.to.0),
-        took = took(Duration::from_nanos(slow.waited)),
-        "committed-entries-not-on-disk" = slow.entries,
-        "the disk is slower than those of the other members; transferring leadership"
-    );
-}
-
 /// Warns if applying a batch that ended at index `last` took longer than `limit`. Returns whether
 /// it did.
 pub(super) fn applied(elapsed: Duration, limit: Duration, entries: u64, last: u64) -> bool {
@@ -398,7 +386,7 @@ const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, Li
 /// The member proposes to raise its NOSPACE alarm.
 pub(super) fn raising_space_alarm(shortage: &Shortage, config: &MemberConfig, in_use: u64) {
     match shortage {
-        Shortage::Quota => tracing::warn!(
+        Shortage::Quota | Shortage::Compaction => tracing::warn!(
             "quota-size-bytes" = config.quota().unwrap_or(0),
             "db-size-in-use-bytes" = in_use,
             "message exceeded backend quota; raising alarm"

@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use revd_raft::{Index, Role};
-use revd_replica::consensus::slow_disk;
 use revd_replica::{
-    Applied, ApplyResult, Author, AutoCompaction, Caller, CommandType, DecodedEntry, Fatal, Job,
-    RaftCommand, Rejected, RequestId, SlowDisk, TreeDone,
+    Applied, ApplyResult, Author, AutoCompaction, Caller, CommandType, DecodedEntry, Fatal,
+    RaftCommand, Reconfigured, Rejected, RequestId, TreeDone,
 };
 
 use super::checkpoints::CheckpointSchedule;
@@ -39,8 +38,6 @@ pub(super) struct Maintenance {
     /// When to update the reported database size.
     sizes_at: Option<Instant>,
     journal_at: Option<Instant>,
-    /// Detects when leadership should move to a member with a faster disk.
-    pub(super) slow_disk: SlowDisk,
     auto: Option<AutoCompaction>,
     /// The request ID of the automatic compaction in flight, and when it was proposed.
     pending_compaction: Option<(RequestId, Instant)>,
@@ -53,7 +50,6 @@ impl Maintenance {
             scrub_at: Some(now + SCRUB_INITIAL_DELAY),
             sizes_at: None,
             journal_at: None,
-            slow_disk: SlowDisk::new(slow_disk::Options::default()),
             auto,
             pending_compaction: None,
         }
@@ -89,6 +85,10 @@ impl Core {
             self.checkpoints.make_prompt(now);
         }
         self.checkpoints.applied(bytes, now);
+        if matches!(applied.reconfigured, Some(Reconfigured::To(_))) {
+            // If the WAL is corrupt, the voters in the tree decide whether the member can recover.
+            self.checkpoints.no_later_than(now);
+        }
         self.maintenance.journal_at = self.maintenance.journal_at.map(|_| now);
         self.maintenance.sizes_at.get_or_insert(now + SIZES_DELAY);
     }
@@ -112,18 +112,19 @@ impl Core {
         let is_due = self.checkpoints.due().is_some_and(|at| at <= now)
             || ahead >= u64::from(self.config.checkpoint_entries.max(1))
             || self.is_checkpoint_awaited();
-        self.deferral.set_checkpoint_due(is_due, &self.consensus.status(), self.clock.at(now));
         // A checkpoint that cannot start yet stays due.
-        if is_due && self.can_checkpoint() {
+        if is_due && self.machine.can_begin_checkpoint() {
             let is_saturated = self.checkpoints.is_saturated(now);
             self.checkpoints = CheckpointSchedule::new(now);
-            match self.machine.checkpoint(self.consensus.status().persisted) {
+            match self.machine.begin_checkpoint() {
                 Ok(Some(mut checkpoint)) => {
                     // Clients and watchers mostly read recent records.
-                    if let (Job::Checkpoint(job), false) = (&mut checkpoint, is_saturated) {
-                        job.keep_cached();
+                    if !is_saturated {
+                        checkpoint.keep_cached();
                     }
-                    self.jobs.start(checkpoint);
+                    if let Some(job) = self.consensus.schedule_checkpoint(checkpoint) {
+                        self.jobs.start(job);
+                    }
                     self.count_checkpoint(true, now);
                     self.on_space_available();
                 }
@@ -137,11 +138,6 @@ impl Core {
             self.publish_sizes();
         }
         Ok(())
-    }
-
-    /// Returns whether a checkpoint can start, given how much of the WAL is durable.
-    pub(super) fn can_checkpoint(&self) -> bool {
-        self.machine.can_checkpoint(self.consensus.status().persisted)
     }
 
     pub(super) fn start_journal(&mut self, is_wanted: bool) -> Result<(), revd_mvcc::Fatal> {

@@ -4,7 +4,7 @@
 //! | thread | owns | waits for |
 //! |---|---|---|
 //! | `revd-core` (two) | Raft, the state machine, the lessor | calls, peers, timers, the WAL |
-//! | `revd-jobs` | nothing | jobs from the core thread |
+//! | `revd-jobs`, `revd-fetch`, `revd-prefetch` | nothing | jobs from the core thread |
 //! | tokio workers | connections and calls | the network, responses from the core thread |
 //!
 //! A call on a [`Handle`] reaches the core thread through a bounded queue (the *inbox*), and its
@@ -20,6 +20,7 @@ mod core;
 mod event_loop;
 mod failover;
 mod first_election;
+mod health;
 mod jobs;
 mod logging;
 mod maintenance;
@@ -27,6 +28,7 @@ mod own_urls;
 mod publish;
 mod quorum;
 mod snapshot;
+mod stand_in;
 mod ticks;
 mod traces;
 pub mod v2;
@@ -46,8 +48,8 @@ use revd_replica::raft_log::commit::CommitFile;
 use revd_replica::recovery::force_new_cluster;
 use revd_replica::v2::Expiry;
 use revd_replica::{
-    AutoCompaction, Fatal, Identity, Leases, Member, Now, OpenError, Reads, Report, Retention,
-    Settings, SingleMemberReads, lessor, recover,
+    AutoCompaction, Consensus, Fatal, Identity, Leases, Machine, Member, Now, OpenError, Reads,
+    Report, Retention, RevocationDelay, Settings, SingleMemberReads, lessor, recover,
 };
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
@@ -63,10 +65,12 @@ use self::cluster::UnsealedChange;
 use self::commit_writer::CommitWriter;
 use self::core::{Core, PendingRequests};
 use self::maintenance::Maintenance;
+use self::stand_in::Lendable;
 use self::ticks::{TICK, Ticks};
 use self::traces::ProposalTraces;
+use crate::clock::Clock;
 use crate::config::MemberConfig;
-use crate::handle::{Request, Shared};
+use crate::handle::{Request, Responder, Shared};
 use crate::peer::{Incarnations, Origin, PeerServices, Peers};
 use crate::port::Port;
 
@@ -159,21 +163,23 @@ impl Driver {
         logging::starting(report.identity, &config.version, machine.members().version());
         let now = Instant::now();
         let leases = Leases::new(lessor_options(&config), opened.leases);
-        let first_request = first_request_id(report.identity.member, unix_milliseconds());
-        let shared = Arc::new(Shared::new(&config, &machine, now, leases, first_request)?);
+        let shared = share(&config, &opened.consensus, &machine, leases, now)?;
         let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
         let auto = config.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
         let commit_file = CommitFile::new(disk, &root, report.identity);
         let mut core = Core {
             shared: Arc::clone(&shared),
-            consensus: opened.consensus,
+            consensus: Lendable::new(opened.consensus),
             machine,
             reads: Reads::default(),
             single_member: SingleMemberReads::default(),
             jobs: jobs::Jobs::new(&shared)?,
             commit_writer: CommitWriter::start(commit_file, &shared)?,
-            peers: peers(report.identity, met, generation, &shared),
+            peers: Lendable::new(peers(report.identity, met, generation, &shared)),
+            stand_in: Arc::default(),
             clock: shared.clock,
+            wake_at: None,
+            revocation_delay: RevocationDelay::default(),
             pending: PendingRequests::default(),
             role: RoleChange::default(),
             leaderless: None,
@@ -202,6 +208,19 @@ impl Driver {
         core.initialize(&report, now)?;
         Ok((Handle { shared }, spawn(core)?, report))
     }
+}
+
+fn share(
+    config: &MemberConfig,
+    consensus: &Consensus,
+    machine: &Machine,
+    leases: Leases<Responder<Option<i64>>>,
+    now: Instant,
+) -> std::io::Result<Arc<Shared>> {
+    let first_request = first_request_id(consensus.status().id.0, unix_milliseconds());
+    let clock = Clock::new(now);
+    let health = health::start(config, consensus, clock);
+    Shared::new(config, machine, clock, health, leases, first_request).map(Arc::new)
 }
 
 fn spawn(core: Core) -> std::io::Result<Driver> {
@@ -262,6 +281,7 @@ fn peers(identity: Identity, met: Vec<Member>, generation: u64, shared: &Arc<Sha
         handler: Port::new(handle.clone()).into_handler(),
         client: handle.peer_client().clone(),
         connected: handle.connected_peers().clone(),
+        health: shared.health.clone(),
     };
     let listener = Arc::new(move |event| handle.on_peer_event(event));
     Peers::with_handler(listener, identity, urls, Runtime::current(), traffic)
@@ -382,6 +402,7 @@ fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) ->
     raft.check_changes = config.strict_reconfig_check;
     raft.pre_vote = config.pre_vote;
     raft.short_reads = true;
+    raft.resigns_without_quorum = config.transfer_leadership_if_slow;
     raft.idle_tail_bytes = IDLE_LOG_CACHE_BYTES;
     let seed =
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64)

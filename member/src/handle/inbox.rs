@@ -116,6 +116,16 @@ impl<T> Inbox<T> {
         std::mem::swap(&mut state.items, items);
     }
 
+    /// Whether some thread is the receiver.
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.state.lock().receiver == Receiver::Busy
+    }
+
+    /// Removes the queued items that `is_wanted` selects, on behalf of a receiver that is busy.
+    pub(crate) fn extract(&self, is_wanted: impl Fn(&T) -> bool) -> Vec<T> {
+        self.state.lock().items.extract_if(.., |item| is_wanted(item)).collect()
+    }
+
     /// Ends the caller's claim. Returns true if more items have arrived; the caller must then claim
     /// the inbox again, or wake another thread.
     #[must_use]

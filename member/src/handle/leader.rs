@@ -34,7 +34,7 @@ impl Handle {
 
     /// Fails fast if no leader has been seen since startup and a request timeout has already
     /// passed. The other members are most likely down, so waiting would not help.
-    pub(crate) fn check_leader_seen(&self) -> Result<(), CallError> {
+    pub(super) fn check_leader_seen(&self) -> Result<(), CallError> {
         if self.has_had_leader() || self.shared.opened_at.elapsed() < self.request_timeout() {
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl Search {
     /// is known.
     pub async fn next(&mut self, handle: &Handle) -> Result<Leader, CallError> {
         loop {
-            handle.check_leader_seen()?;
+            handle.check_available()?;
             if self.is_retry {
                 if Instant::now() >= self.deadline {
                     let has_leader = handle.leader().is_some();

@@ -1,8 +1,12 @@
 //! Lease renewal and TTL queries. Only the leader tracks lease expiry, so other members forward
 //! these calls to it.
 
-use std::time::Instant;
+use std::sync::atomic::Ordering::Acquire;
+use std::time::{Duration, Instant};
 
+use revd_replica::Now;
+
+use super::request::{Response, ResponseReceiver};
 use super::timeout::timeout;
 use super::{Handle, Leader, Request, Responder};
 use crate::error::CallError;
@@ -15,12 +19,13 @@ impl Handle {
     /// # Errors
     /// [`CallError`] if no leader could be reached in time.
     pub async fn keep_alive(&self, id: i64) -> Result<Option<i64>, CallError> {
-        let mut search = self.search();
+        let (mut search, mut limit) = (self.search(), self.first_attempt_limit());
         loop {
             let response = match search.next(self).await? {
                 Leader::Here => self.renew_here(id).await,
                 Leader::At(urls) => {
-                    self.await_leader(&urls, self.shared.rpc_client.renew(&urls, id)).await
+                    let response = self.shared.rpc_client.renew(&urls, id);
+                    self.await_leader(&urls, &mut limit, response).await
                 }
             };
             if !matches!(response, Err(CallError::NotPrimary)) {
@@ -35,12 +40,13 @@ impl Handle {
     /// # Errors
     /// [`CallError`] if no leader could be reached in time.
     pub async fn time_to_live(&self, id: i64) -> Result<Option<(i64, i64)>, CallError> {
-        let mut search = self.search();
+        let (mut search, mut limit) = (self.search(), self.first_attempt_limit());
         loop {
             let response = match search.next(self).await? {
                 Leader::Here => self.remaining_here(id).await,
                 Leader::At(urls) => {
-                    self.await_leader(&urls, self.shared.rpc_client.remaining(&urls, id)).await
+                    let response = self.shared.rpc_client.remaining(&urls, id);
+                    self.await_leader(&urls, &mut limit, response).await
                 }
             };
             if !matches!(response, Err(CallError::NotPrimary)) {
@@ -57,7 +63,11 @@ impl Handle {
     pub fn keep_alive_at_once(&self, id: i64) -> Option<i64> {
         let now = self.shared.clock.at(Instant::now());
         // Do not block: a new leader with many leases holds this lock for a long time.
-        let ttl = self.shared.leases.try_lock()?.renew_at_once(id, now)?;
+        let mut leases = self.shared.leases.try_lock()?;
+        if self.shared.is_single_member.load(Acquire) {
+            leases.confirm_single_member(now);
+        }
+        let ttl = leases.renew_at_once(id, now)?;
         self.shared.meters.leases_renewed.add(1);
         Some(ttl)
     }
@@ -70,7 +80,8 @@ impl Handle {
         if let Some(ttl) = self.keep_alive_at_once(id) {
             return Ok(Some(ttl));
         }
-        self.query_lease(|responder| Request::KeepAlive { id, responder }).await
+        let arrival = self.shared.clock.at(Instant::now());
+        self.query_lease(|responder| Request::KeepAlive { id, arrival, responder }).await
     }
 
     /// Like [`Handle::time_to_live`], but never forwards the call.
@@ -104,18 +115,36 @@ impl Handle {
         self.call(&request).await
     }
 
-    /// Awaits the response of the leader at `urls`, unless it is replaced first. A frozen leader
-    /// keeps its connections open, and a lease could expire before the request times out.
+    /// Also waits until no deposed leader renews leases; see [`revd_replica::RevocationDelay`].
+    pub(super) async fn wait_for_revocation(
+        &self,
+        response: ResponseReceiver<Response>,
+    ) -> Result<Response, CallError> {
+        let result = self.wait_for_response(response).await;
+        let until = self.shared.clock.instant(Now(self.shared.revocations_from.get()));
+        if until > Instant::now() {
+            tokio::time::sleep_until(until.into()).await;
+        }
+        result
+    }
+
+    /// A third of the shortest TTL, so that a lease outlasts an attempt on a dead connection.
+    fn first_attempt_limit(&self) -> Duration {
+        self.shared.health.election_timeout() / 2
+    }
+
+    /// Awaits the response of the leader at `urls`, unless it is replaced first: a frozen leader
+    /// keeps its connections open. After `limit`, which then doubles, the caller tries again.
     async fn await_leader<T>(
         &self,
         urls: &[String],
+        limit: &mut Duration,
         response: impl Future<Output = Result<T, PeerRpcError>>,
     ) -> Result<T, CallError> {
+        let time = std::mem::replace(limit, (*limit * 2).min(self.request_timeout() / 2));
         tokio::select! {
             biased;
-            response = timeout(self.request_timeout(), response) => {
-                Ok(response.ok_or(CallError::Timeout)??)
-            }
+            response = timeout(time, response) => Ok(response.ok_or(CallError::NotPrimary)??),
             () = self.leader_left(urls) => Err(CallError::NotPrimary),
         }
     }

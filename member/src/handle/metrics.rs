@@ -2,6 +2,7 @@
 
 use revd_mvcc::HubStats;
 use revd_replica::Member;
+use revd_replica::health::Cause;
 
 use super::Handle;
 use crate::metric::{Durations, Family, Meters, Metric, PromotionFailures, Value, escaped};
@@ -32,6 +33,14 @@ const GAUGES: &[Gauge<Handle>] = &[
     ("revd_failover_enabled", "Whether fast failover is enabled on this member.", |member| {
         member.shared.has_fast_failover.load(std::sync::atomic::Ordering::Relaxed).into()
     }),
+    ("revd_leader_priority", "This member's --leader-priority.", |member| {
+        member.member_config().leader_priority.into()
+    }),
+    (
+        "revd_member_unavailable",
+        "Whether this member rejects calls, because it cannot serve them and other members can.",
+        |member| member.is_unavailable().into(),
+    ),
     ("etcd_debugging_mvcc_keys_total", "Live keys.", |member| member.sizes().keys),
     ("etcd_debugging_mvcc_current_revision", "Current revision.", |member| {
         member.view().revision().0
@@ -57,6 +66,13 @@ const WATCH_GAUGES: &[Gauge<HubStats>] = &[
 
 fn read<T>(rows: &[Gauge<T>], from: &T) -> impl Iterator<Item = Metric> {
     rows.iter().map(|&(name, help, read)| Metric { name, help, value: Value::Gauge(read(from)) })
+}
+
+fn by_cause(name: &'static str, help: &'static str, current: Option<Cause>) -> Family {
+    let row = |cause: &Cause| {
+        (format!("cause=\"{}\"", cause.name()), Value::Gauge((current == Some(*cause)).into()))
+    };
+    Family { name, help, rows: Cause::ALL.iter().map(row).collect() }
 }
 
 impl Handle {
@@ -96,6 +112,11 @@ impl Handle {
             help: "Early elections whose old leader was heard again within the election timeout.",
             value: Value::Counter(self.shared.needless_elections.get()),
         });
+        all.push(Metric {
+            name: "revd_leader_automatic_transfers_total",
+            help: "Times that this member gave up leadership for health, connectivity or priority.",
+            value: Value::Counter(self.shared.automatic_transfers.get()),
+        });
         let watch_stats = self.hub().stats();
         all.extend(read(WATCH_GAUGES, &watch_stats));
         all.push(Metric {
@@ -113,6 +134,16 @@ impl Handle {
         all.extend(self.peer_traffic().families());
         all.extend([self.promotion_failures().family(), self.member_versions()]);
         all.push(self.shared.storage_meters.family(&self.counters().wal_bytes));
+        all.push(by_cause(
+            "revd_member_degraded",
+            "1 for what keeps this member from making progress, if the other members do make it.",
+            self.fault().map(|fault| fault.cause),
+        ));
+        all.push(by_cause(
+            "revd_member_stalled",
+            "1 for this member's own work that has stalled, even if that of all members has.",
+            self.stall(),
+        ));
         all
     }
 

@@ -4,8 +4,8 @@
 //! The methods for each subject (proposals, reads, leases, leadership, storage, metrics) are in the
 //! submodules.
 
-mod clock;
 mod cluster_state;
+mod health;
 mod inbox;
 mod leader;
 mod leadership;
@@ -26,8 +26,7 @@ use std::time::Duration;
 use revd_replica::{Fatal, RequestId};
 use tokio::sync::oneshot;
 
-pub(crate) use clock::Clock;
-pub use clock::moment;
+pub use crate::clock::moment;
 pub use cluster_state::Status;
 pub(crate) use inbox::{Inbox, PushError};
 pub use leader::{Leader, Search};
@@ -44,6 +43,9 @@ use timeout::timeout;
 /// Backpressure limit: the maximum number of requests queued for the core thread. Further requests
 /// fail with [`CallError::TooManyRequests`].
 pub const WAITING_BOUND: usize = 65_536;
+
+/// After this time, a waiting call also fails if the member becomes unavailable.
+const SLOW_CALL_AFTER: Duration = Duration::from_millis(250);
 
 /// A handle to a running member. Cheap to clone.
 ///
@@ -94,11 +96,26 @@ impl Handle {
         Ok(response)
     }
 
-    async fn wait_for_response<T>(&self, response: ResponseReceiver<T>) -> Result<T, CallError> {
-        match timeout(self.request_timeout(), response).await {
-            Some(Ok(result)) => result,
-            Some(Err(_)) => Err(CallError::Stopped),
-            None => Err(CallError::Timeout),
+    async fn wait_for_response<T>(
+        &self,
+        mut response: ResponseReceiver<T>,
+    ) -> Result<T, CallError> {
+        match timeout(SLOW_CALL_AFTER, &mut response).await {
+            Some(result) => result.unwrap_or(Err(CallError::Stopped)),
+            // Boxed, to keep the future of every call small.
+            None => Box::pin(self.wait_while_available(response)).await,
+        }
+    }
+
+    /// Times out early if the member becomes unavailable. Only slow calls check that, because
+    /// subscribing takes a lock.
+    async fn wait_while_available<T>(&self, response: ResponseReceiver<T>) -> Result<T, CallError> {
+        tokio::select! {
+            biased;
+            result = timeout(self.request_timeout() - SLOW_CALL_AFTER, response) => {
+                result.ok_or(CallError::Timeout)?.unwrap_or(Err(CallError::Stopped))
+            }
+            () = self.wait_for_availability(false) => Err(CallError::Timeout),
         }
     }
 

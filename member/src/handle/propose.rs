@@ -60,11 +60,15 @@ impl Handle {
     ) -> impl Future<Output = Result<(Applied, Option<DeferredReads>), CallError>> + Send + use<'a>
     {
         let (start, operation) = (Instant::now(), RequestType::Command(command.kind()));
+        let is_revocation = matches!(command, RaftCommand::LeaseRevoke { .. });
         let sent = self.enqueue(caller, command);
         async move {
             let result = match sent {
                 Ok((response, pending)) => {
-                    let result = self.wait_for_response(response).await;
+                    let result = match is_revocation {
+                        true => Box::pin(self.wait_for_revocation(response)).await,
+                        false => self.wait_for_response(response).await,
+                    };
                     drop(pending);
                     self.record_outcome(result)
                 }
@@ -82,7 +86,7 @@ impl Handle {
         caller: &Caller,
         command: RaftCommand,
     ) -> Result<(ResponseReceiver<Response>, Held<'_>), CallError> {
-        self.check_leader_seen()?;
+        self.check_available()?;
         let author = Author::from(caller);
         let request = self.next_request_id();
         let entry = command.encode(request, &author);

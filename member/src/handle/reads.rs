@@ -17,7 +17,7 @@ impl Handle {
     /// # Errors
     /// [`CallError`] if the leader could not confirm its leadership in time.
     pub async fn barrier(&self) -> Result<(), CallError> {
-        self.check_leader_seen()?;
+        self.check_available()?;
         trace::stage("read_index", self.call(Request::Barrier)).await
     }
 

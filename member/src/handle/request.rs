@@ -7,7 +7,7 @@ use revd_mvcc::DeferredReads;
 use revd_raft::NodeId;
 use revd_replica::job::PersistJob;
 use revd_replica::maintenance::corruption_check::HashAt;
-use revd_replica::{Applied, DecodedEntry, Demand, Fatal, JobDone, LogDone, RequestId};
+use revd_replica::{Applied, DecodedEntry, Demand, Fatal, JobDone, LogDone, Now, RequestId};
 use tokio::sync::oneshot;
 
 use crate::error::CallError;
@@ -32,7 +32,7 @@ pub(crate) enum Request {
     /// Wait until this member has applied all previously acknowledged writes.
     Barrier(Responder<()>),
     /// Renew a lease.
-    KeepAlive { id: i64, responder: Responder<Option<i64>> },
+    KeepAlive { id: i64, arrival: Now, responder: Responder<Option<i64>> },
     /// Return the remaining and the granted TTL of a lease.
     TimeToLive { id: i64, responder: Responder<Option<(i64, i64)>> },
     /// Return the published state for a backup.

@@ -9,8 +9,10 @@ use revd_mvcc::{Hub, View};
 use revd_replica::{Alarm, Leases, Machine, Member, PublishedPermissions, RequestId, v2};
 use tokio::runtime::Handle as Runtime;
 
-use super::{Clock, Inbox, Request, Responder, Statistics, Status, WAITING_BOUND};
+use super::{Inbox, Request, Responder, Statistics, Status, WAITING_BOUND};
+use crate::clock::Clock;
 use crate::config::MemberConfig;
+use crate::health::Health;
 use crate::metric::storage::StorageMeters;
 use crate::metric::{Counter, Durations, Meters, PromotionFailures};
 use crate::peer::client::PeerClient;
@@ -24,6 +26,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     /// The core thread expires leases, but any thread may renew them.
     pub(crate) leases: Mutex<Leases<Responder<Option<i64>>>>,
+    pub(crate) health: Health,
     pub(crate) config: MemberConfig,
     pub(crate) view: View,
     pub(crate) hub: Hub,
@@ -62,6 +65,9 @@ pub(crate) struct Shared {
     pub(crate) failover_threshold: Counter,
     pub(crate) leader_suspicions: Counter,
     pub(crate) needless_elections: Counter,
+    pub(crate) automatic_transfers: Counter,
+    /// On `clock`: [`revd_replica::RevocationDelay::until`].
+    pub(crate) revocations_from: Counter,
     next_request: AtomicU64,
 }
 
@@ -93,7 +99,8 @@ impl Shared {
     pub(crate) fn new(
         config: &MemberConfig,
         machine: &Machine,
-        now: Instant,
+        clock: Clock,
+        health: Health,
         leases: Leases<Responder<Option<i64>>>,
         first_request: u64,
     ) -> std::io::Result<Self> {
@@ -102,7 +109,8 @@ impl Shared {
         Ok(Self {
             poller: Arc::clone(&poller),
             inbox: Inbox::new(WAITING_BOUND, move || poller.notify()),
-            clock: Clock::new(now),
+            clock,
+            health,
             leases: Mutex::new(leases),
             config: config.clone(),
             view: machine.view(),
@@ -134,6 +142,8 @@ impl Shared {
             failover_threshold: Counter::default(),
             leader_suspicions: Counter::default(),
             needless_elections: Counter::default(),
+            automatic_transfers: Counter::default(),
+            revocations_from: Counter::default(),
             next_request: AtomicU64::new(first_request),
         })
     }

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use revd_replica::health::Scope;
 use revd_replica::maintenance::corruption_check::HashAt;
 use tokio::sync::oneshot;
 
@@ -45,12 +46,16 @@ impl Handle {
     /// Returns whether a write that needs `cost` bytes appears to fit within the quota and on the
     /// disk. The core thread checks again when the write is proposed.
     ///
-    /// If the write does not fit, this also makes the member raise the NOSPACE alarm, which affects
-    /// the whole cluster.
+    /// If this returns false, the member raises the NOSPACE alarm, which affects the whole cluster.
     pub fn has_space(&self, cost: i64) -> bool {
         let used = self.shared.bytes_in_use.load(Relaxed).saturating_add(cost.unsigned_abs());
         let is_within_quota = self.shared.config.quota().is_none_or(|quota| used < quota);
         if cost == 0 || (is_within_quota && !self.shared.is_disk_full.load(Relaxed)) {
+            return true;
+        }
+        // The core thread finds out whether the other members can take over.
+        let may_be_own = is_within_quota || self.shared.storage_meters.compaction_backlog.get() > 0;
+        if may_be_own && self.shared.health.with(|it, now| it.scope(now)) == Scope::Member {
             return true;
         }
         // If the inbox is full, the next rejected write reports the shortage. If it is closed, the

@@ -25,7 +25,9 @@ impl Handle {
     pub(crate) fn polling(&self) -> Polling {
         let handle = self.clone();
         let deliver = Arc::new(move |message| handle.queue_message(message, Inbox::push_local));
-        Polling { poller: Arc::clone(&self.shared.poller), deliver }
+        let (poller, health) = (Arc::clone(&self.shared.poller), self.shared.health.clone());
+        let on_partial = Arc::new(move || health.with(|monitor, now| monitor.receiving(now)));
+        Polling { poller, deliver, on_partial }
     }
 
     fn queue_message(

@@ -106,9 +106,14 @@ impl FrameBuffer {
         Ok(Some((RaftMessage::decode(frame)?, bytes)))
     }
 
+    /// Whether part of a frame is buffered.
+    pub(super) fn is_partial(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
     /// Checks that the stream has ended between two frames.
     pub(super) fn finish(&self) -> Result<(), FrameError> {
-        if self.buffer.is_empty() { Ok(()) } else { Err(FrameError::Truncated) }
+        if self.is_partial() { Err(FrameError::Truncated) } else { Ok(()) }
     }
 
     /// Returns the payload of the next frame, if it is completely buffered.

@@ -221,12 +221,12 @@ async fn read(
         stats.received(bytes);
         message.from.0 == from && message.to.0 == to
     };
-    if let Some(Polling { poller, deliver }) = arrivals.polling.clone() {
+    if let Some(Polling { poller, deliver, on_partial }) = arrivals.polling.clone() {
         match upgraded.downcast::<TokioIo<Connection>>() {
             Ok(parts) => {
                 let connection = parts.io.into_inner().detach(&parts.read_buf)?;
                 let on_frame = move |message, bytes| !admit(&message, bytes) || deliver(message);
-                return polled::read(&poller, connection, on_frame).await;
+                return polled::read(&poller, on_partial, connection, on_frame).await;
             }
             // A reverse connection, or the application's own kind of connection.
             Err(other) => upgraded = other,

@@ -21,7 +21,8 @@
 //! Each snapshot uses its own connection (`snapshot_sender`, `snapshot_receiver`).
 //!
 //! Peer RPCs (`client`) need responses, so they use separate connections over the same routes. One
-//! of them measures the round-trip time every 3 s (`probe`).
+//! of them measures the round-trip time every 3 s (`probe`), and one asks for the peer's health
+//! (`survey`).
 //!
 //! When the last stream *from* a peer closes, the peer has exited or is partitioned. Raft is told
 //! immediately, so failover need not wait for an election timeout.
@@ -45,6 +46,7 @@ mod reverse;
 mod routes;
 mod snapshot_receiver;
 mod snapshot_sender;
+mod survey;
 mod throttle;
 mod traffic;
 
@@ -73,10 +75,12 @@ pub use snapshot_receiver::SnapshotReceiver;
 pub use traffic::{LinkCounts, Traffic};
 
 use client::PeerClient;
-use outgoing::{Stream, Target};
+use outgoing::{Delivery, Stream, Target};
 use pulse::Pulses;
 use snapshot_sender::SnapshotTask;
 use throttle::CommitLatency;
+
+use crate::health::Health;
 
 #[doc(hidden)]
 pub use crate::compat::peer::*;
@@ -127,6 +131,7 @@ pub(crate) struct PeerServices {
     pub(crate) handler: RequestHandler,
     pub(crate) client: PeerClient,
     pub(crate) connected: ConnectedPeers,
+    pub(crate) health: Health,
 }
 
 /// The outgoing streams to all peers.
@@ -255,10 +260,12 @@ impl Peers {
     }
 
     fn dial(&self, id: u64) -> Peer {
+        let election_timeout = self.services.as_ref().map(|it| it.health.election_timeout());
+        let delivery = Delivery::new(election_timeout);
         let start = |kind, capacity| {
             let listener = Arc::clone(&self.listener);
             let (target, stats) = (self.target(id, kind), self.traffic.of(id));
-            Stream::start(&self.runtime, target, capacity, listener, stats)
+            Stream::start(&self.runtime, target, capacity, listener, stats, delivery.clone())
         };
         let (append, rest) = (start(StreamKind::Append, 1_024), start(StreamKind::Rest, 4_096));
         let mut tasks = JoinSet::new();
@@ -272,6 +279,8 @@ impl Peers {
             let (client, connected) = (services.client.clone(), services.connected.clone());
             let probe = probe::run(id, self.routes.clone(), client, connected, stats);
             tasks.spawn_on(probe, &self.runtime);
+            let (client, health) = (services.client.clone(), services.health.clone());
+            tasks.spawn_on(survey::run(id, self.routes.clone(), client, health), &self.runtime);
         }
         let rest = Arc::new(Mutex::new(rest));
         Peer { is_removed: false, append, rest, snapshot: None, _tasks: tasks }

@@ -25,7 +25,7 @@ use revd_net::connection::Direct;
 use revd_raft::{NodeId, RaftMessage, Rpc};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::handshake::{Handshake, StreamKind, write_dialled};
 use super::routes::Routes;
@@ -33,7 +33,7 @@ use super::traffic::PeerStats;
 use super::{EventHandler, Origin, PeerEvent, frame, incoming, logging};
 
 /// The timeout for connecting, and for the handshake. [`WRITE_TIMEOUT`] closes a connection that
-/// accepts or acknowledges no bytes for that long. The values are etcd's dial timeout and its
+/// accepts no bytes for that long. The values are etcd's dial timeout and its
 /// default `--raft-write-timeout`.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,6 +54,25 @@ const BUFFER_RETAINED_BYTES: usize = 1 << 20;
 pub(super) struct Target {
     pub(super) handshake: Handshake,
     pub(super) routes: Routes,
+}
+
+/// Detects that the two streams to a peer are dead, although nothing has closed them.
+#[derive(Clone)]
+pub(super) struct Delivery {
+    /// A connection is closed when its bytes are not acknowledged for this long.
+    limit: Duration,
+    /// Tells the `append` stream that this has happened to the other one. It may be idle, and would
+    /// find out only with the next entry.
+    timed_out: Arc<Notify>,
+}
+
+impl Delivery {
+    /// A new connection recovers sooner than TCP's backoff, but needs time on a busy host.
+    pub(super) fn new(election_timeout: Option<Duration>) -> Self {
+        let limit =
+            election_timeout.map_or(WRITE_TIMEOUT, |it| it.clamp(DIAL_TIMEOUT, WRITE_TIMEOUT));
+        Self { limit, timed_out: Arc::default() }
+    }
 }
 
 /// The sending half of a stream. Dropping it closes the stream.
@@ -140,11 +159,12 @@ impl Stream {
         capacity: usize,
         listener: EventHandler,
         stats: Arc<PeerStats>,
+        delivery: Delivery,
     ) -> Self {
         let (queue, items) = mpsc::channel(capacity);
         let (queued, socket) = (AtomicUsize::new(0), Mutex::new(None));
         let shared = Arc::new(Shared { queued, socket, stats });
-        let receiver = Queue { items, shared: Arc::clone(&shared) };
+        let receiver = Queue { items, shared: Arc::clone(&shared), delivery };
         runtime.spawn(run(target, receiver, listener));
         Self { queue, shared, bytes: Vec::new(), direct: None }
     }
@@ -202,6 +222,7 @@ impl Stream {
 struct Queue {
     items: mpsc::Receiver<Item>,
     shared: Arc<Shared>,
+    delivery: Delivery,
 }
 
 /// Keeps the stream connected until its sending half is dropped.
@@ -220,7 +241,7 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
                         target.routes.on_outgoing_stream(to, route);
                     }
                     backoff.reset();
-                    let outcome = queue.drain_into(socket).await;
+                    let outcome = queue.drain_into(socket, kind).await;
                     if kind == StreamKind::Rest {
                         target.routes.on_outgoing_closed(to);
                     }
@@ -309,12 +330,25 @@ pub(super) fn into_connection(upgraded: Upgraded) -> Result<Connection, DialErro
 
 impl Queue {
     /// Writes queued messages until the sending half is dropped, or the connection fails.
-    async fn drain_into(&mut self, mut connection: Connection) -> std::io::Result<()> {
-        connection.set_delivery_limit(WRITE_TIMEOUT)?;
+    async fn drain_into(
+        &mut self,
+        mut connection: Connection,
+        kind: StreamKind,
+    ) -> std::io::Result<()> {
+        let (Delivery { limit, timed_out }, is_rest) =
+            (self.delivery.clone(), kind == StreamKind::Rest);
+        // The limit also applies to a full window, which only a large append causes.
+        connection.set_delivery_limit(if is_rest { limit } else { WRITE_TIMEOUT })?;
         let direct = connection.direct().map(Arc::new);
         self.shared.socket.lock().clone_from(&direct);
-        let outcome = self.write_all(&mut connection, direct).await;
+        let outcome = tokio::select! {
+            outcome = self.write_all(&mut connection, direct) => outcome,
+            () = timed_out.notified(), if !is_rest => Err(ErrorKind::TimedOut.into()),
+        };
         *self.shared.socket.lock() = None;
+        if is_rest && outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
+            timed_out.notify_waiters();
+        }
         outcome
     }
 
@@ -345,9 +379,9 @@ impl Queue {
                     Item::Remainder(..) => {}
                 }
             }
-            let written = write(connection, &bytes).await;
-            self.shared.queued.fetch_sub(count, Release);
-            written?;
+            let taken = Taken { queued: &self.shared.queued, count };
+            write(connection, &bytes).await?;
+            drop(taken);
             bytes.clear();
             bytes.shrink_to(BUFFER_RETAINED_BYTES);
         }
@@ -358,6 +392,19 @@ impl Queue {
         while self.items.try_recv().is_ok() {
             self.shared.queued.fetch_sub(1, Release);
         }
+    }
+}
+
+/// Items that the task holds. They no longer count as queued once their write has ended or was
+/// cancelled.
+struct Taken<'a> {
+    queued: &'a AtomicUsize,
+    count: usize,
+}
+
+impl Drop for Taken<'_> {
+    fn drop(&mut self) {
+        self.queued.fetch_sub(self.count, Release);
     }
 }
 
@@ -430,10 +477,8 @@ mod tests {
         let routes = Routes::default();
         routes.set_peer_urls(2, vec![format!("http://{}", listener.local_addr().unwrap())]);
         let target = Target { handshake, routes };
-        (
-            Stream::start(&Runtime::current(), target, 1_024, Arc::new(|_| true), Arc::default()),
-            listener,
-        )
+        let (events, stats, delivery) = (Arc::new(|_| true), Arc::default(), Delivery::new(None));
+        (Stream::start(&Runtime::current(), target, 1_024, events, stats, delivery), listener)
     }
 
     /// Waits until the stream has a socket.

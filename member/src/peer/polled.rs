@@ -15,12 +15,16 @@ use crate::poller::{Poller, Source};
 /// After this many bytes of one stream, the event loop attends to its other work.
 const BYTES_PER_EVENT_MAX: usize = 1 << 20;
 
+/// Called when bytes have arrived that do not complete a message.
+pub(crate) type OnPartial = Arc<dyn Fn() + Send + Sync>;
+
 /// The event loop that reads streams.
 #[derive(Clone)]
 pub(crate) struct Polling {
     pub(crate) poller: Arc<Poller>,
     /// Takes a message, on a thread of the event loop. Returns false to close the stream.
     pub(crate) deliver: Arc<dyn Fn(RaftMessage) -> bool + Send + Sync>,
+    pub(crate) on_partial: OnPartial,
 }
 
 struct PolledStream<F> {
@@ -28,6 +32,7 @@ struct PolledStream<F> {
     chunk: Vec<u8>,
     frames: FrameBuffer,
     on_frame: F,
+    on_partial: OnPartial,
     /// `None` once the stream has ended.
     ended: Option<oneshot::Sender<Result<(), FrameError>>>,
 }
@@ -36,12 +41,14 @@ struct PolledStream<F> {
 /// ends, or the future is dropped.
 pub(super) async fn read(
     poller: &Poller,
+    on_partial: OnPartial,
     connection: Detached,
     on_frame: impl Fn(RaftMessage, usize) -> bool + Send + 'static,
 ) -> Result<(), FrameError> {
     let (sender, ended) = oneshot::channel();
     let (chunk, frames) = (vec![0; READ_BUFFER_BYTES], FrameBuffer::default());
-    let stream = PolledStream { connection, chunk, frames, on_frame, ended: Some(sender) };
+    let stream =
+        PolledStream { connection, chunk, frames, on_frame, on_partial, ended: Some(sender) };
     let _registration = poller.register(stream)?;
     ended.await.unwrap_or(Ok(()))
 }
@@ -62,6 +69,9 @@ impl<F: Fn(RaftMessage, usize) -> bool> PolledStream<F> {
                 if !(self.on_frame)(message, bytes) {
                     return Ok(None);
                 }
+            }
+            if self.frames.is_partial() {
+                (self.on_partial)();
             }
             if self.connection.is_drained() && !is_closed {
                 return Ok(Some(false));
@@ -120,17 +130,18 @@ mod tests {
         let connection = Connection::accepted(Accepted::Unix(socket)).unwrap();
         let (poller, (sender, received)) = (Poller::new().unwrap(), mpsc::channel());
         let on_frame = move |message, _| sender.send(message).is_ok();
-        let mut reading = pin!(read(&poller, connection.detach(&buffered).unwrap(), on_frame));
+        let mut reading =
+            pin!(read(&poller, Arc::new(|| {}), connection.detach(&buffered).unwrap(), on_frame));
         let mut cx = Context::from_waker(Waker::noop());
         assert!(reading.as_mut().poll(&mut cx).is_pending());
         // The limit per event falls into the second message.
         for count in [1, 2] {
-            poller.poll(false);
+            poller.poll(Some(std::time::Duration::ZERO));
             assert_eq!(received.try_iter().filter(|got| *got == message).count(), count);
         }
         remote.write_all(&buffered[..20]).unwrap();
         drop(remote);
-        poller.poll(false);
+        poller.poll(Some(std::time::Duration::ZERO));
         assert!(matches!(reading.poll(&mut cx), Poll::Ready(Err(FrameError::Truncated))));
     }
 }

@@ -13,6 +13,7 @@ use revd_mvcc::{
 use revd_raft::{NodeId, Term};
 use revd_replica::{Incoming, ReceiveError, Received, TreeFile};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::watch;
 
 use super::handshake::Handshake;
 use super::{EventHandler, PeerEvent};
@@ -33,6 +34,8 @@ pub struct SnapshotReceiver {
     file: TreeFile,
     partial: Arc<Mutex<PartialSnapshot>>,
     in_progress: Arc<Counter>,
+    /// The term of the sender that has connected last.
+    sender_term: watch::Sender<Term>,
 }
 
 /// The received part of an interrupted snapshot.
@@ -53,6 +56,8 @@ pub(super) enum TransferError {
     Receive(#[from] ReceiveError),
     #[error(transparent)]
     Background(#[from] background::BackgroundError),
+    #[error("a later leader is sending a snapshot")]
+    Superseded,
 }
 
 impl From<ImportError> for TransferError {
@@ -71,7 +76,8 @@ impl SnapshotReceiver {
     /// Creates a receiver that stores snapshots next to this database file.
     #[must_use]
     pub fn new(file: TreeFile) -> Self {
-        Self { file, partial: Arc::default(), in_progress: Arc::default() }
+        let (partial, in_progress, sender_term) = Default::default();
+        Self { file, partial, in_progress, sender_term }
     }
 
     /// Returns whether a snapshot is being received.
@@ -114,6 +120,7 @@ impl SnapshotReceiver {
         listener: &EventHandler,
     ) -> Result<(), TransferError> {
         let term = Term(with_timeout(stream.read_u64_le()).await?);
+        self.sender_term.send_replace(term);
         let partial = self.partial.lock().incoming.take();
         let at = partial.as_ref().and_then(Incoming::position);
         let mut resume_offer = [0; 1 + SnapshotPosition::BYTES];
@@ -130,7 +137,7 @@ impl SnapshotReceiver {
                 background::run_to_completion(move || Incoming::begin(&file)).await??
             }
         };
-        let incoming = self.receive_chunks(incoming, &mut stream).await?;
+        let incoming = self.receive_chunks(incoming, term, &mut stream).await?;
         let received = background::run_to_completion(move || incoming.finish()).await??;
         tracing::info!(
             "remote-snapshot-sender-id" = %format_args!("{:x}", handshake.from),
@@ -160,11 +167,17 @@ impl SnapshotReceiver {
     async fn receive_chunks(
         &self,
         mut incoming: Incoming,
+        term: Term,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<Incoming, TransferError> {
-        let mut progress = Progress::start();
+        let (mut progress, mut terms) = (Progress::start(), self.sender_term.subscribe());
         while !incoming.is_complete() {
-            let chunk = match read_chunk(stream).await {
+            // A deposed leader may hang, and would keep its successor waiting until the timeout.
+            let chunk = tokio::select! {
+                chunk = read_chunk(stream) => chunk,
+                _ = terms.wait_for(|latest| *latest > term) => Err(TransferError::Superseded),
+            };
+            let chunk = match chunk {
                 Ok(chunk) => chunk,
                 Err(error) => {
                     self.retain_partial(incoming);

@@ -8,6 +8,7 @@
 //! | `POST /members/transfer/7` | the leader | [`transfer`] |
 //! | `POST /revd/confirm/members/…` | any member | `confirm` |
 //! | `POST /revd/hashes` | any member | [`hashes`] |
+//! | `POST /revd/health` | any member | `health` |
 //! | `POST /revd/entries` | any member | [`entries`] |
 //! | `POST /revd/migration` | any member | [`migration`] |
 //! | `POST /revd/report` | any member | [`report`] |
@@ -26,6 +27,7 @@ pub mod entries;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod hashes;
+mod health;
 pub mod lease;
 pub mod members;
 pub mod migration;
@@ -58,6 +60,7 @@ where
         return reply;
     }
     if let Some(reply) = entries::respond(handle, &request)
+        .or_else(|| health::respond(handle, &request))
         .or_else(|| migration::respond(handle, &request))
         .or_else(|| report::respond(handle, &request))
     {

@@ -1,12 +1,14 @@
 //! The HTTP client for peer RPCs, with a connection pool.
 //!
 //! It reaches peers over the same routes (peer URLs or reverse connections) as the Raft streams. It
-//! opens one connection per concurrent request, and keeps up to 16 idle connections per route.
+//! opens one connection per concurrent request, and keeps up to 16 idle connections per route. A
+//! firewall or a NAT device drops connections together, so all idle ones are closed when one hangs.
 //!
-//! The submodules have the client side of the lease, membership change and version RPCs. `peer_rpc`
-//! lists and serves all RPCs.
+//! The submodules have the client side of the health, lease, membership change and version RPCs.
+//! `peer_rpc` lists and serves all RPCs.
 
 pub(crate) mod change;
+pub(crate) mod health;
 pub(crate) mod lease;
 pub(crate) mod member_json;
 pub(crate) mod version;
@@ -33,6 +35,9 @@ use crate::error::CallError;
 
 /// The maximum number of idle connections per route.
 const IDLE_CONNECTIONS_MAX: usize = 16;
+
+/// A request that is cancelled sooner says nothing about its connection.
+const HUNG_AFTER: Duration = Duration::from_millis(100);
 
 /// The maximum size of a response body.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -150,8 +155,12 @@ impl PeerClient {
                     connecting.await.map_err(|error| unreachable(&error))??
                 }
             };
-            let start = Instant::now();
-            match exchange(&mut connection, build_request(&url)?).await {
+            let (request, start) = (build_request(&url)?, Instant::now());
+            let mut pending = Pending { client: self, url: &url, start: Some(start) };
+            let outcome = exchange(&mut connection, request).await;
+            pending.start.take_if(|_| outcome.is_ok());
+            drop(pending);
+            match outcome {
                 // The pooled connection was already closed. Nothing was sent, so retrying is safe.
                 Err(PeerRpcError::Unreachable(_)) if was_pooled => {}
                 Err(error) => return Err(error),
@@ -179,6 +188,22 @@ impl PeerClient {
         let connections = idle.entry(url).or_default();
         if connections.len() < IDLE_CONNECTIONS_MAX {
             connections.push(connection);
+        }
+    }
+}
+
+/// A request without a response. If it fails or is cancelled after [`HUNG_AFTER`], the idle
+/// connections on its route are closed.
+struct Pending<'a> {
+    client: &'a PeerClient,
+    url: &'a str,
+    start: Option<Instant>,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if self.start.is_some_and(|start| start.elapsed() >= HUNG_AFTER) {
+            self.client.idle.lock().remove(self.url);
         }
     }
 }
@@ -263,4 +288,40 @@ async fn http_handshake(stream: Connection) -> Result<PooledConnection, PeerRpcE
         let _ = driver.await;
     });
     Ok(connection)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// Responds to one request on each of `count` new connections, and returns them still open.
+    async fn respond_once(listener: &TcpListener, count: usize) -> Vec<TcpStream> {
+        let mut connections = Vec::new();
+        for _ in 0..count {
+            connections.push(listener.accept().await.unwrap().0);
+        }
+        for connection in &mut connections {
+            assert!(connection.read(&mut [0; 1024]).await.unwrap() > 0);
+            connection.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n7").await.unwrap();
+        }
+        connections
+    }
+
+    #[tokio::test]
+    async fn one_request_that_hangs_closes_all_idle_connections() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let urls = [format!("http://{}", listener.local_addr().unwrap())];
+        let client = PeerClient::default();
+        let call = || client.post_json(&urls, "/");
+        let (_silent, ..) = tokio::join!(respond_once(&listener, 3), call(), call(), call());
+        assert_eq!(client.idle.lock()[&urls[0]].len(), 3);
+
+        assert!(tokio::time::timeout(2 * HUNG_AFTER, call()).await.is_err());
+        assert!(client.idle.lock().is_empty());
+        let (_new, response) = tokio::join!(respond_once(&listener, 1), call());
+        assert_eq!(response.unwrap(), Some(7.into()));
+    }
 }
