@@ -115,8 +115,10 @@ pub struct Config {
     pub max_learners: u32,
     /// Whether the leader automatically promotes learners that have caught up.
     pub promote_learners: bool,
-    /// Whether the leader transfers leadership if its disk is slower than its peers' disks.
+    /// Whether the leader gives up leadership if it makes less progress than its peers.
     pub hand_over_if_slow: bool,
+    /// Leadership goes to a healthy voter with the highest priority.
+    pub leader_priority: i32,
     /// The cluster token, which is hashed into the initial member ids and the cluster id.
     pub initial_cluster_token: String,
     /// The maximum size of an encoded proposal, in bytes.
@@ -252,6 +254,7 @@ impl Default for Config {
             max_learners: 1,
             promote_learners: false,
             hand_over_if_slow: true,
+            leader_priority: 0,
             initial_cluster_token: "etcd-cluster".to_owned(),
             max_request_bytes: 1_572_864,
             max_txn_ops: 128,
@@ -339,6 +342,7 @@ impl Config {
         };
         member.promote_learners = self.promote_learners;
         member.transfer_leadership_if_slow = self.hand_over_if_slow;
+        member.leader_priority = self.leader_priority;
         member.force_new_cluster = self.force_new_cluster;
         member.checkpoint_entries = self.checkpoint_entries;
         member.pre_vote = self.pre_vote;

@@ -412,6 +412,11 @@ impl Exchange {
         self.metrics.method.as_ref().is_some_and(|method| method.ends_by_itself())
     }
 
+    /// See [`Method::has_priority`].
+    pub(crate) fn has_priority(&self) -> bool {
+        self.metrics.method.as_ref().is_some_and(|method| method.has_priority())
+    }
+
     /// Polls for the next step. Must not be called after [`Step::Done`] or [`Step::Failed`].
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         match self.memory.as_ref().and_then(CallMemory::request) {

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use revd_member::metric::{Counter, Histogram};
+
 use super::cost::RequestCost;
 use super::methods::{Listed, METHODS};
 use crate::auth::MethodInfo;
@@ -115,6 +117,13 @@ impl Method {
         self.shape != Shape::BidiStream && !waits.contains(&self.name)
     }
 
+    /// Whether a call keeps leases or the cluster alive, so that it must work on a connection that
+    /// other calls have filled.
+    pub(crate) fn has_priority(&self) -> bool {
+        matches!(self.name, "LeaseKeepAlive" | "Compact" | "Alarm" | "Status" | "Check")
+            || self.service == "etcdserverpb.Cluster"
+    }
+
     pub(crate) fn start(&self) {
         self.started.fetch_add(1, Relaxed);
     }
@@ -161,6 +170,15 @@ pub struct Traffic {
     pub takes_times: bool,
     /// Accepted calls, by the API version that the client reports.
     pub requests: Requests,
+    pub(crate) write_queue: WriteQueueMetrics,
+}
+
+/// The metrics of the writes that were not admitted immediately.
+#[derive(Debug, Default)]
+pub(crate) struct WriteQueueMetrics {
+    pub(crate) queued: Counter,
+    pub(crate) rejected: Counter,
+    pub(crate) waits: Histogram,
 }
 
 impl Default for Traffic {
@@ -179,7 +197,8 @@ impl Traffic {
             (*service, methods.iter().zip(&mut rows).map(method).collect())
         };
         let services = METHODS.iter().map(of_service).collect();
-        Self { services, takes_times, requests: Requests::default() }
+        let (requests, write_queue) = Default::default();
+        Self { services, takes_times, requests, write_queue }
     }
 
     /// Looks up a method by its path, `/package.Service/Method`.

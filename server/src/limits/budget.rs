@@ -16,8 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use revd_replica::Caller;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::fairness::{Admission, Capacity, ClientId, FairSemaphore, Permit};
 use super::long_reads_max;
 
 /// The fixed charge for the buffers and state of one connection.
@@ -36,12 +38,9 @@ pub(crate) enum ReadClass {
     ShortCold,
 }
 
-/// Indexed by [`ReadClass`].
-type ReadPermits = [Arc<Semaphore>; 3];
-
-fn read_permits(connections: usize) -> ReadPermits {
+/// The maximum number of concurrent reads of one connection, indexed by [`ReadClass`].
+fn reads_max() -> [usize; 3] {
     [long_reads_max(), long_reads_max(), SHORT_COLD_READS_MAX]
-        .map(|permits| Arc::new(Semaphore::new(connections * permits)))
 }
 
 /// The connection has used up its share of the memory budget.
@@ -60,7 +59,7 @@ pub struct Budget(Arc<Pool>);
 struct Pool {
     limit: i64,
     held: AtomicI64,
-    reads: ReadPermits,
+    reads: [FairSemaphore; 3],
 }
 
 impl Budget {
@@ -69,7 +68,7 @@ impl Budget {
     pub fn new(bytes: u64) -> Self {
         // Capped, so that adding two amounts cannot overflow.
         let limit = i64::try_from(bytes).unwrap_or(i64::MAX).min(i64::MAX / 4);
-        let reads = read_permits(2);
+        let reads = reads_max().map(|reads| FairSemaphore::new(Capacity::fixed(2 * reads as u64)));
         Self(Arc::new(Pool { limit, held: AtomicI64::new(0), reads }))
     }
 
@@ -90,11 +89,13 @@ impl Budget {
     /// # Errors
     /// [`Exhausted`] if there is no memory for another connection.
     pub fn open(&self) -> Result<Account, Exhausted> {
-        let account = Account(Arc::new(AccountState {
+        let state = Arc::new(AccountState {
             budget: self.clone(),
             held: AtomicI64::new(0),
-            reads: read_permits(1),
-        }));
+            reads: reads_max().map(|reads| Arc::new(Semaphore::new(reads))),
+        });
+        let client = ClientId(Arc::as_ptr(&state).addr() as u64);
+        let account = Account(state, client);
         account.take(CONNECTION_BYTES)?;
         Ok(account)
     }
@@ -102,20 +103,20 @@ impl Budget {
 
 /// The memory account of one connection, shared by all of its calls. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Account(Arc<AccountState>);
+pub struct Account(Arc<AccountState>, ClientId);
 
 #[derive(Debug)]
 struct AccountState {
     budget: Budget,
     held: AtomicI64,
-    reads: ReadPermits,
+    reads: [Arc<Semaphore>; 3],
 }
 
 /// A permit for one long read. Dropping it lets the next read start.
 #[derive(Debug)]
 pub struct ReadPermit {
     _connection: OwnedSemaphorePermit,
-    _global: OwnedSemaphorePermit,
+    _global: Permit,
 }
 
 impl Drop for AccountState {
@@ -134,6 +135,19 @@ impl Account {
     /// Identifies the connection among those that are open.
     pub(crate) fn id(&self) -> u64 {
         Arc::as_ptr(&self.0).addr() as u64
+    }
+
+    /// The client whose share of the fair queues this handle's requests use.
+    pub(crate) const fn client(&self) -> ClientId {
+        self.1
+    }
+
+    /// Makes this handle queue its requests as those of `caller`, if that is a user. Memory is
+    /// still charged to the connection.
+    pub(crate) fn queue_as(&mut self, caller: &Caller) {
+        if let Caller::User { name, .. } = caller {
+            self.1 = ClientId::of_user(name);
+        }
     }
 
     fn take(&self, bytes: i64) -> Result<(), Exhausted> {
@@ -181,21 +195,20 @@ impl Account {
 
     /// Waits for a permit to start a potentially long read. A response can be charged only once its
     /// size is known, so only a few such reads run concurrently. A call queues first within its
-    /// connection and then globally, so a client that sends many delays mainly itself.
+    /// connection and then in a fair queue, so a client that sends many delays mainly itself.
     pub async fn long_read(&self) -> ReadPermit {
         self.read_permit(ReadClass::LongCached).await
     }
 
     pub(crate) async fn read_permit(&self, class: ReadClass) -> ReadPermit {
-        let acquire = async |permits: &ReadPermits| {
-            let permits = Arc::clone(&permits[class as usize]);
-            permits.acquire_owned().await.expect("the semaphore is never closed")
+        let own = Arc::clone(&self.0.reads[class as usize]);
+        let own = own.acquire_owned().await.expect("the semaphore is never closed");
+        let global = match self.0.budget.0.reads[class as usize].acquire(self.client(), 1) {
+            Admission::Admitted(permit) => permit,
+            Admission::Queued(waiter) => waiter.await,
+            Admission::Rejected => unreachable!("a fixed capacity does not limit the queue"),
         };
-        let connection_permit = acquire(&self.0.reads).await;
-        ReadPermit {
-            _connection: connection_permit,
-            _global: acquire(&self.0.budget.0.reads).await,
-        }
+        ReadPermit { _connection: own, _global: global }
     }
 }
 
@@ -314,6 +327,24 @@ mod tests {
         }
         running.pop();
         waiting.await;
+    }
+
+    #[tokio::test]
+    async fn a_user_with_many_connections_delays_another_read_by_one_read() {
+        use futures_util::FutureExt;
+        let budget = Budget::new(1 << 30);
+        let read = |name: &str| {
+            let mut account = budget.open().unwrap();
+            account.queue_as(&Caller::User { name: name.to_owned(), auth_revision: 1 });
+            Box::pin(tokio::task::unconstrained(async move { account.long_read().await }))
+        };
+        let mut greedy: Vec<_> = (0..4 * long_reads_max()).map(|_| read("greedy")).collect();
+        let mut running: Vec<_> = greedy.iter_mut().filter_map(FutureExt::now_or_never).collect();
+        assert_eq!(running.len(), 2 * long_reads_max());
+        let mut other = read("other");
+        assert!((&mut other).now_or_never().is_none());
+        running.drain(..2);
+        assert!(other.now_or_never().is_some());
     }
 
     #[tokio::test]

@@ -9,10 +9,11 @@
 //! | events queued for watch streams | half of the connection's memory | the watchers catch up from the stored history instead |
 //! | error texts, metric labels, keys in log lines | 2 KiB, 64 bytes, 256 bytes | truncated |
 //! | a waiting `Lock` or `Campaign` call | charged 33 KiB of the connection's memory | RESOURCE_EXHAUSTED |
-//! | concurrent long reads | two per CPU in total, one per CPU for each connection | further reads wait |
+//! | concurrent long reads | two per CPU in total, one per CPU for each connection | further reads wait, in a queue that is fair to clients |
+//! | writes in flight | a window that adapts to the clients (`fairness`) | further writes wait, in a queue that is fair to clients |
 //! | responses that the client does not read | 256 KiB beyond the connection's memory | the connection is closed |
 //! | open calls per connection | `--max-concurrent-streams`, if set | REFUSED_STREAM |
-//! | active calls per connection, except open-ended ones such as watches | [`ACTIVE_CALLS_MAX`] | further calls wait |
+//! | active calls per connection, except open-ended ones such as watches | [`ACTIVE_CALLS_MAX`] | further calls wait; priority calls go first |
 //! | calls cancelled or reset before their response | [`CANCELLED`]; each completed call lowers the count by one | GOAWAY |
 //! | consecutive frames that make no progress | [`IDLE_FRAMES`] | GOAWAY |
 //! | HTTP/2 request headers, encoded | [`METADATA_BYTES`] | GOAWAY |
@@ -41,6 +42,7 @@
 //! [`Gate`]: crate::router::gate::Gate
 
 mod budget;
+mod fairness;
 mod memory;
 mod reservation;
 mod text;
@@ -51,6 +53,7 @@ use std::time::Duration;
 
 pub(crate) use budget::ReadClass;
 pub use budget::{Account, Budget, Charge, Exhausted, ReadPermit};
+pub(crate) use fairness::{Admission, Capacity, FairSemaphore, Permit, Waiter};
 pub use memory::machine_memory;
 pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};

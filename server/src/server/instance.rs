@@ -424,6 +424,9 @@ fn too_few_descriptors() -> StartError {
 async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError> {
     loop {
         wait_for_leader(handle).await;
+        // An unavailable member rejects the entry at once. The timeout notices that it has stopped.
+        let available = handle.wait_for_availability(true);
+        let _ = tokio::time::timeout(handle.request_timeout(), available).await;
         let started = Instant::now();
         let error = match handle.publish(ETCD_VERSION).await {
             Ok(()) => return Ok(()),

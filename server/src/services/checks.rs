@@ -25,6 +25,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::ServerContext;
 use super::header::Header;
+use super::writes::WriteQueue;
 use crate::auth::IdentitySource;
 use crate::auth::{AccessLevel, Authenticator, CallerIdentity, MethodInfo, NotYetApplied};
 use crate::auth::{deny, verified_caller};
@@ -56,6 +57,7 @@ pub struct ServiceContext {
     /// The constant fields of every response header.
     pub header: Header,
     pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) writes: Arc<WriteQueue>,
     traffic: Arc<Traffic>,
     leader_monitor: Arc<LeaderMonitor>,
 }
@@ -67,7 +69,8 @@ impl ServiceContext {
         let ServerContext { member, config, traffic, .. } = server;
         let (header, leader_monitor) = (Header::of(&member), LeaderMonitor::start(&member));
         let authenticator = Arc::new(Authenticator::new(&member, &config.auth));
-        Self { member, config, header, authenticator, traffic, leader_monitor }
+        let writes = Arc::new(WriteQueue::new(member.clone(), Arc::clone(&traffic)));
+        Self { member, config, header, authenticator, writes, traffic, leader_monitor }
     }
 
     /// Admits a unary call and returns its caller.
@@ -259,7 +262,7 @@ impl ServiceContext {
         if !matches!(call.identity_source.as_deref(), Some(IdentitySource::Service(_))) {
             self.traffic.requests.count(version, is_stream);
         }
-        if needs_leader && self.member.status().leader == 0 {
+        if needs_leader && (self.member.status().leader == 0 || self.member.is_unavailable()) {
             return Err(EtcdError::NoLeader.into());
         }
         Ok(needs_leader)
@@ -279,6 +282,12 @@ impl ServiceContext {
 pub(crate) const AUTH_REQUIRED: &str = "this member has --root-password-file, but authentication \
     is off; it enables authentication when it starts, and its log says what it waits for";
 
+/// Why the member rejects calls that other members can serve, if it does.
+pub(super) fn unavailability(member: &Handle) -> Option<String> {
+    let cause = member.fault().filter(|fault| fault.is_unavailable)?.cause.name();
+    Some(format!("the member is degraded ({cause}); use the other members"))
+}
+
 /// Whether the member must not serve clients: it has not enabled authentication yet, or a peer
 /// without `--root-password-file` has disabled it.
 pub(super) fn lacks_required_auth(config: &Config, member: &Handle) -> bool {
@@ -294,7 +303,7 @@ fn parse_metadata(metadata: &HeaderMap) -> Result<(Option<&str>, bool), Status> 
     Ok((version, needs_leader))
 }
 
-/// Notifies all `hasleader` streams when the member stays without a leader.
+/// Notifies all `hasleader` streams when the member stays without a leader, or is unavailable.
 #[derive(Debug, Default)]
 struct LeaderMonitor {
     lost: Arc<Notify>,
@@ -320,17 +329,21 @@ async fn monitor_leader(handle: Handle, leader_monitor: Weak<LeaderMonitor>, per
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut without_leader = 0;
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {
+                without_leader = if handle.status().leader == 0 { without_leader + 1 } else { 0 };
+            }
+            () = handle.wait_for_availability(false), if !handle.is_unavailable() => {}
+        }
         let Some(leader_monitor) = leader_monitor.upgrade() else { return };
-        without_leader = if handle.status().leader == 0 { without_leader + 1 } else { 0 };
-        if without_leader >= LEADERLESS_CHECKS_MAX {
+        if without_leader >= LEADERLESS_CHECKS_MAX || handle.is_unavailable() {
             leader_monitor.lost.notify_waiters();
         }
     }
 }
 
-/// A future that resolves when the member has had no leader for three consecutive checks. It never
-/// resolves for a stream that was opened without `hasleader`.
+/// A future that resolves when the member has had no leader for three consecutive checks, or is
+/// unavailable. It never resolves for a stream that was opened without `hasleader`.
 #[derive(Debug)]
 pub struct LeaderLoss(Option<Pin<Box<OwnedNotified>>>);
 

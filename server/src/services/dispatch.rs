@@ -116,6 +116,7 @@ impl ServiceSet {
         input: CallInput,
     ) -> Work {
         let PendingCall { method, mut call, trace } = pending;
+        call.account.queue_as(&identity);
         call.identity = identity;
         let work = HANDLERS[method.row](self, call.with(input));
         match trace {

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_member::memory::MemoryGuard;
 use revd_member::metric::RequestType;
@@ -17,6 +18,7 @@ use super::checks::ServiceContext;
 use super::deferred::{self, PrepareError, Reply, ResponseOutline};
 use super::read_limit::ReadLimit;
 use super::slow_requests::RequestSummary;
+use super::writes::Write;
 use super::{large_response, range_stream, responses, slow_requests};
 use crate::auth::CallerIdentity;
 use crate::errors;
@@ -129,17 +131,13 @@ impl KvService {
         }
     }
 
-    /// Reads a range. A linearizable range first waits until this member has applied all
-    /// acknowledged writes.
+    /// Reads a range from this member's current state.
     async fn ranged(
         &self,
         query: &(CallerIdentity, Range),
         account: &Account,
     ) -> Result<(RangeResponse, Option<RemainingRecords>), Status> {
         let (caller, range) = query;
-        if !range.serializable {
-            self.ensure_linearizable().await?;
-        }
         let started = Instant::now();
         let done = 'done: {
             if is_short(range) {
@@ -206,14 +204,6 @@ impl KvService {
         let done = done?;
         self.context.member.counters().txns.add(1);
         Ok(done.send(&self.context.member))
-    }
-}
-
-/// Makes a proposal that holds `charge` until it is applied, even if its call is canceled.
-fn with_memory_guard<T>(charge: Option<&MemoryGuard>, propose: impl FnOnce() -> T) -> T {
-    match charge {
-        Some(charge) => charge.clone().sync_scope(propose),
-        None => propose(),
     }
 }
 
@@ -295,7 +285,13 @@ impl KvService {
         };
         query.1.check().map_err(errors::invalid)?;
         let timer = slow_requests::RangeTimer::start();
-        let done = self.ranged(&query, &account).await;
+        let done = if !query.1.serializable
+            && let Err(status) = self.ensure_linearizable().await
+        {
+            Err(status)
+        } else {
+            self.ranged(&query, &account).await
+        };
         timer.ended(&self.context, &query.1, &done);
         let (done, rest) = done?;
         stats.succeeded(done.count);
@@ -333,14 +329,15 @@ impl KvService {
             let summary = RequestSummary::put(&request);
             let stats =
                 slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
-            let command = RaftCommand::Put(convert::put(request));
+            let (bytes, command) = (request.encoded_len(), RaftCommand::Put(convert::put(request)));
             self.check(&caller, &command)?;
             if let Some(prefetch) = self.prefetch(&command, &account) {
                 prefetch.await?;
             }
             let charge = self.charge_apply(&account, &command)?;
-            let propose = || self.context.member.submit(&caller, command);
-            (stats, account, with_memory_guard(charge.as_ref(), propose))
+            let write = Write { account: &account, caller: &caller, command, bytes };
+            let proposed = self.context.writes.submit(write, charge);
+            (stats, account, proposed)
         };
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
@@ -369,9 +366,12 @@ impl KvService {
                 "/etcdserverpb.KV/DeleteRange",
                 summary,
             );
+            let bytes = request.encoded_len();
             let command = RaftCommand::DeleteRange(convert::delete_range(request));
             self.check(&caller, &command)?;
-            (stats, account, self.context.member.submit(&caller, command))
+            let write = Write { account: &account, caller: &caller, command, bytes };
+            let proposed = self.context.writes.submit(write, None);
+            (stats, account, proposed)
         };
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
@@ -400,6 +400,7 @@ impl KvService {
                 RequestSummary::txn(&call.message),
             );
             account = call.account;
+            let bytes = call.message.encoded_len();
             let command = RaftCommand::Txn(convert::txn(call.message));
             self.check(&caller, &command)?;
             if let Some(prefetch) = self.prefetch(&command, &account) {
@@ -410,9 +411,10 @@ impl KvService {
                 RaftCommand::Txn(txn) if txn.is_read_only() => {
                     Err(Box::pin(self.read_only(caller, txn, account.clone())))
                 }
-                writing => Ok(with_memory_guard(charge.as_ref(), || {
-                    self.context.member.submit(&caller, writing)
-                })),
+                command => {
+                    let write = Write { account: &account, caller: &caller, command, bytes };
+                    Ok(self.context.writes.submit(write, charge.clone()))
+                }
             };
             (charge, proposed)
         };

@@ -14,11 +14,12 @@ use revd_api::etcdserverpb as pb;
 use revd_member::CallError;
 use revd_mvcc::LeaseId;
 use revd_replica::auth::{Need, Needs};
-use revd_replica::{CommandResponse, RaftCommand};
+use revd_replica::{Applied, Caller, CommandResponse, RaftCommand};
 use tokio_stream::Stream;
 
 use super::blocking;
 use super::checks::{LeaderLoss, ServiceContext};
+use super::writes::Write;
 use crate::auth::CallerIdentity;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
@@ -116,6 +117,16 @@ impl LeaseService {
         .await
     }
 
+    async fn write(
+        &self,
+        account: &Account,
+        caller: &Caller,
+        command: RaftCommand,
+    ) -> Result<Applied, Status> {
+        let write = Write { account, caller, command, bytes: 0 };
+        Ok(self.context.writes.submit(write, None).await.map_err(errors::call_failed)?.0)
+    }
+
     pub(crate) async fn lease_grant(
         &self,
         call: Call<pb::LeaseGrantRequest>,
@@ -125,8 +136,7 @@ impl LeaseService {
         let id = if id == 0 { self.ids.next() } else { id };
         let command = RaftCommand::LeaseGrant { id, ttl: ttl.max(self.ttl_min) };
         self.context.check_quota(&command)?;
-        let applied = self.context.member.execute_as(&caller, command).await;
-        let applied = applied.map_err(errors::call_failed)?;
+        let applied = self.write(&call.account, &caller, command).await?;
         let CommandResponse::Granted { id, ttl } = applied.answer else {
             return Err(errors::misanswered());
         };
@@ -145,9 +155,7 @@ impl LeaseService {
         let caller = self.context.admit(&call)?;
         let pb::LeaseRevokeRequest { id } = call.message;
         self.context.authorize(&caller, "LeaseRevoke", &Need::WriteLeased(id))?;
-        let revoke = RaftCommand::LeaseRevoke { id };
-        let applied = self.context.member.execute_as(&caller, revoke).await;
-        let applied = applied.map_err(errors::call_failed)?;
+        let applied = self.write(&call.account, &caller, RaftCommand::LeaseRevoke { id }).await?;
         let header = self.context.header.at(applied.revision, applied.term);
         Ok(pb::LeaseRevokeResponse { header })
     }

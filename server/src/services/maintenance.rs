@@ -11,7 +11,7 @@ use revd_replica::{AlarmAction, AlarmType, Caller, CommandResponse, RaftCommand}
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking;
-use super::checks::ServiceContext;
+use super::checks::{self, ServiceContext};
 use super::{backup, downgrade};
 use crate::ETCD_VERSION;
 use crate::auth::audit;
@@ -33,12 +33,13 @@ impl MaintenanceService {
         Self { context }
     }
 
-    /// The `errors` field of a Status response: a missing leader, then each active alarm.
+    /// The `errors` field of a Status response: a missing leader, a fault, then each active alarm.
     fn status_errors(&self, leader: u64) -> Vec<String> {
         let mut status_errors = Vec::new();
         if leader == 0 {
             status_errors.push(EtcdError::NoLeader.text().to_owned());
         }
+        status_errors.extend(checks::unavailability(&self.context.member));
         for active in self.context.member.alarms().iter() {
             // The trailing space matches etcd.
             status_errors.push(format!("memberID:{} alarm:{} ", active.member, name(active.alarm)));

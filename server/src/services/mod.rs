@@ -35,6 +35,7 @@ mod server_context;
 mod slow_requests;
 mod wait_queues;
 mod watch;
+pub(crate) mod writes;
 
 use revd_member::Handle;
 

@@ -122,6 +122,7 @@ impl Member for ServerContext {
             if !self.member.has_had_leader() {
                 return Err(errors::EtcdError::NoLeader.text().to_owned());
             }
+            checks::unavailability(&self.member).map_or(Ok(()), Err)?;
             let text = |error| errors::call_failed(error).message().to_owned();
             self.member.barrier().await.map_err(text)?;
             if checks::lacks_required_auth(&self.config, &self.member) {

@@ -24,6 +24,7 @@ use super::{BODY_BYTES_MAX, HttpResponse, json, not_allowed};
 use crate::errors;
 use crate::limits::{Account, Charge};
 use crate::services::checks::ServiceContext;
+use crate::services::writes;
 use crate::transport::body::{BodyAborted, RequestBody, ResponseBody};
 use crate::transport::request::HttpRequest;
 
@@ -89,7 +90,11 @@ pub(super) async fn handle(
         Ok(charge) => charge,
         Err((code, cause)) => return failed(code, cause.as_bytes(), 0),
     };
-    let written = write(context, &caller, &snapshot, operation, !parameters.no_value_on_success);
+    let bytes = key.len() + parameters.value.len() + parameters.prev_value.len();
+    let written = async {
+        let done = propose(context, &account, &caller, &snapshot, operation, bytes).await;
+        written(context, done, !parameters.no_value_on_success)
+    };
     MemoryGuard::with_current(charge).scope(written).await
 }
 
@@ -143,14 +148,13 @@ fn operation(method: &Method, path: Path, parameters: &Parameters) -> Operation 
     Operation::Write(Write { path, value, is_dir, expires, is_refresh, rule })
 }
 
-async fn write(
+/// The response to a write.
+fn written(
     context: &ServiceContext,
-    caller: &Caller,
-    snapshot: &Shown,
-    operation: Operation,
+    done: Result<Result<Done, Refused>, HttpResponse>,
     has_nodes: bool,
 ) -> HttpResponse {
-    match propose(context, caller, snapshot, operation).await {
+    match done {
         Ok(Ok(Done { event: Some(event), index })) => {
             let is_new = event.action == Action::Create
                 || (event.action == Action::Set && event.previous.is_none());
@@ -170,19 +174,24 @@ async fn write(
     }
 }
 
-/// Proposes a change to the v2 store, and waits until it is applied.
+/// Proposes a change of about `bytes` to the v2 store, and waits until it is applied.
 pub(super) async fn propose(
     context: &ServiceContext,
+    account: &Account,
     caller: &Caller,
     snapshot: &Shown,
     operation: Operation,
+    bytes: usize,
 ) -> Result<Result<Done, Refused>, HttpResponse> {
     if snapshot.state.is_untouched() {
         let ready = entries::check_tag(&context.member, Tag::V2).await;
         ready.map_err(|unready| failed(INTERNAL, unready.to_string().as_bytes(), 0))?;
     }
     let command = RaftCommand::V2(Box::new(Change { at: moment(), operation }));
-    let applied = context.member.execute_as(caller, command).await.map_err(call_failed)?;
+    let mut account = account.clone();
+    account.queue_as(caller);
+    let write = writes::Write { account: &account, caller, command, bytes };
+    let (applied, _) = context.writes.submit(write, None).await.map_err(call_failed)?;
     match applied.answer {
         Applied::V2(done) => Ok(done),
         _ => Err(failed(INTERNAL, errors::misanswered().message().as_bytes(), 0)),

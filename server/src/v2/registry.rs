@@ -60,7 +60,8 @@ pub(super) async fn handle(context: &ServiceContext, request: HttpRequest) -> Ht
         write(&format!("{directory}/_config/size"), &size),
     ];
     for step in steps {
-        match keys::propose(context, &caller, &snapshot, Operation::Write(step)).await {
+        let step = Operation::Write(step);
+        match keys::propose(context, &request.account, &caller, &snapshot, step, 0).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return keys::store_error(&error),
             Err(response) => return response,

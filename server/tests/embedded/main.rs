@@ -7,6 +7,7 @@ mod address_space;
 mod calls;
 mod cancellation;
 mod errors;
+mod fairness;
 mod ports;
 mod power_loss;
 mod users;

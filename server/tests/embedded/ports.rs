@@ -27,7 +27,7 @@ use tonic::body::Body;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration of member `n` of a new cluster, with its sockets in `dir`.
-fn member(dir: &Path, n: usize, size: usize) -> Config {
+pub fn member(dir: &Path, n: usize, size: usize) -> Config {
     let url = |name: &str, n: usize| format!("unix://{}/{name}{n}", dir.display());
     let urls = |name: &str| Urls::parse(&url(name, n)).expect("the URL of a socket");
     let members = (0..size).map(|n| format!("m{n}={}", url("peer", n)));
@@ -66,7 +66,7 @@ async fn request(urls: &Urls, host: &str, what: &str) -> Option<(u16, String)> {
 }
 
 /// Polls `path` until the body contains `expected`. Returns the status of that response.
-async fn wait_for_body(urls: &Urls, path: &str, expected: &str) -> u16 {
+pub async fn wait_for_body(urls: &Urls, path: &str, expected: &str) -> u16 {
     let start = Instant::now();
     loop {
         let response = get(urls, "a", path).await;
@@ -85,7 +85,7 @@ async fn wait_for_body(urls: &Urls, path: &str, expected: &str) -> u16 {
 
 /// A gRPC connection over a socket.
 #[derive(Clone)]
-struct Grpc(http2::SendRequest<Body>);
+pub struct Grpc(http2::SendRequest<Body>);
 
 impl tower_service::Service<http::Request<Body>> for Grpc {
     type Response = http::Response<Body>;
@@ -102,13 +102,17 @@ impl tower_service::Service<http::Request<Body>> for Grpc {
     }
 }
 
-async fn connect(urls: &Urls) -> KvClient<Grpc> {
+pub async fn channel(urls: &Urls) -> Grpc {
     let url = urls.iter().next().expect("there is a URL");
     let stream = Connection::dial(url.as_str()).await.expect("the server is listening");
     let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (sender, connection) = handshake.expect("the connection is new");
     tokio::spawn(connection);
-    KvClient::with_origin(Grpc(sender), http::Uri::from_static("http://localhost"))
+    Grpc(sender)
+}
+
+async fn connect(urls: &Urls) -> KvClient<Grpc> {
+    KvClient::with_origin(channel(urls).await, http::Uri::from_static("http://localhost"))
 }
 
 fn put() -> PutRequest {

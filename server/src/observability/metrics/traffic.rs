@@ -1,9 +1,9 @@
 //! gRPC server metrics, with the names of go-grpc-prometheus, which etcd uses.
 
-use revd_member::metric::{Buckets, Value};
+use revd_member::metric::{BOUNDS, Buckets, Value};
 
 use super::Page;
-use crate::grpc::traffic::{Counts, HANDLING_BOUNDS, Method, Traffic};
+use crate::grpc::traffic::{Counts, HANDLING_BOUNDS, Method, Traffic, WriteQueueMetrics};
 use crate::status::Code;
 
 pub(super) fn render(page: &mut Page, traffic: &Traffic) {
@@ -44,6 +44,19 @@ pub(super) fn render(page: &mut Page, traffic: &Traffic) {
         methods.iter().map(|(_, counts)| counts.sent_bytes).sum::<u64>(),
     );
     requests(page, traffic);
+    write_queue(page, &traffic.write_queue);
+}
+
+fn write_queue(page: &mut Page, metrics: &WriteQueueMetrics) {
+    let help = "Writes that wait in the fair queue.";
+    page.gauge("revd_write_queue_length", help, metrics.queued.get());
+    let help = "Writes rejected because the fair queue was full.";
+    page.counter("revd_write_queue_rejected_total", help, metrics.rejected.get());
+    let name = "revd_write_queue_wait_seconds";
+    page.head(name, "Time in the fair queue, of the writes that had to wait.", "histogram");
+    let (counts, sum) = metrics.waits.read();
+    let bounds = (0..BOUNDS).map(|doublings| f64::from(1 << doublings) / 1e3).collect();
+    page.value(name, "", &Value::Histogram(Buckets { bounds, counts: counts.to_vec(), sum }));
 }
 
 fn labels(method: &Method) -> String {

@@ -225,6 +225,8 @@ struct Call {
     buffered_bytes: usize,
     /// Whether it counts toward [`limits::ACTIVE_CALLS_MAX`].
     is_active: bool,
+    /// Whether it starts before other waiting calls, and may exceed the connection's memory.
+    has_priority: bool,
     /// Whether a handler is working on a unary request. Backpressure does not pause such a call,
     /// because it may hold a long-read permit, or a response that is not charged yet.
     is_started: bool,
@@ -400,7 +402,9 @@ impl<H: Handler> Http2Connection<H> {
         let mut routed = self.handler.route(head.method(), head.request_head(), &self.context);
         let copies = if matches!(routed, Routed::PlainStream(_)) { PLAIN_HEADER_COPIES } else { 1 };
         let mut call_bytes = CALL_BYTES + copies * head.bytes();
-        if let Err(exhausted) = self.reservation.cover(self.need() + call_bytes) {
+        let need = self.need() + call_bytes;
+        let has_priority = matches!(&routed, Routed::Call(exchange) if exchange.has_priority());
+        if let Err(exhausted) = self.reservation.cover_call(need, has_priority) {
             match &mut routed {
                 Routed::Call(exchange) => exchange.fail(errors::exhausted(exhausted).into()),
                 Routed::PlainStream(plain) => plain.reject(exhausted),
@@ -422,6 +426,7 @@ impl<H: Handler> Http2Connection<H> {
             call_bytes,
             buffered_bytes: 0,
             is_active: false,
+            has_priority,
             is_started: false,
             is_stalled: false,
             has_sent_headers: false,
@@ -458,8 +463,9 @@ impl<H: Handler> Http2Connection<H> {
         self.http.release(call, free);
         let buffered_bytes = exchange.kept();
         if buffered_bytes > open.buffered_bytes
-            && let Err(exhausted) = self.reservation.cover(
+            && let Err(exhausted) = self.reservation.cover_call(
                 self.call_bytes - open.buffered_bytes + buffered_bytes + self.http.retained(),
+                open.has_priority,
             )
         {
             exchange.fail(errors::exhausted(exhausted).into());
@@ -470,7 +476,9 @@ impl<H: Handler> Http2Connection<H> {
         if open.is_active || exchange.waits_for_message() || !exchange.ends_by_itself() {
             return self.ready.push(call);
         }
-        if was_incomplete {
+        if was_incomplete && open.has_priority {
+            self.admission_queue.push_front(call);
+        } else if was_incomplete {
             self.admission_queue.push_back(call);
         }
         self.admit();
@@ -597,7 +605,7 @@ impl<H: Handler> Http2Connection<H> {
             self.call_bytes = self.call_bytes - call.buffered_bytes + exchange.kept();
             call.buffered_bytes = exchange.kept();
             let need = self.call_bytes + self.http.retained() + message.len();
-            if let Err(exhausted) = self.reservation.cover(need) {
+            if let Err(exhausted) = self.reservation.cover_call(need, call.has_priority) {
                 exchange.fail(errors::exhausted(exhausted).into());
                 continue;
             }

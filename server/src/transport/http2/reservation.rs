@@ -6,6 +6,10 @@ use crate::limits::{Charge, Exhausted};
 /// The fixed charge for one call. It is enough for a watch stream with its first watchers.
 pub(super) const CALL_BYTES: usize = 20 * 1024;
 
+/// How far priority calls may exceed the reservation of a connection that has used up its share.
+/// That is enough for six calls, and half of the excess at which the connection is closed.
+const PRIORITY_BYTES: usize = super::SEND_BUFFER_BYTES_MAX / 2;
+
 /// A charge with headroom, so that most calls need not update the shared account.
 #[derive(Debug)]
 pub(super) struct MemoryReservation {
@@ -33,6 +37,14 @@ impl MemoryReservation {
         }
         self.covered = if fits { with_headroom } else { bytes };
         Ok(())
+    }
+
+    /// As [`MemoryReservation::cover`], but a priority call may use [`PRIORITY_BYTES`] more.
+    pub(super) fn cover_call(&mut self, bytes: usize, has_priority: bool) -> Result<(), Exhausted> {
+        match self.cover(bytes) {
+            Err(Exhausted) if has_priority => self.cover(bytes.saturating_sub(PRIORITY_BYTES)),
+            covered => covered,
+        }
     }
 
     /// The amount by which `bytes` exceeds the reservation.

@@ -1,0 +1,132 @@
+//! Fair admission of clients' writes.
+//!
+//! The member serves proposals in order, so a client that floods it would delay all others. Writes
+//! of keys and leases therefore wait here, in a queue that is fair to clients. Compaction,
+//! membership changes, alarms and the member's own proposals do not.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::FutureExt;
+use futures_util::future::Either::{Left, Right};
+use revd_member::memory::MemoryGuard;
+use revd_member::{CallError, Handle};
+use revd_mvcc::{DeferredReads, Op, Txn};
+use revd_replica::{Applied, Caller, RaftCommand};
+
+use crate::grpc::Traffic;
+use crate::limits::{Account, Admission, Capacity, FairSemaphore, Permit, Waiter};
+
+/// The cost of a write is its size in bytes, plus this for each operation and comparison.
+const OPERATION_COST_BYTES: u64 = 1 << 10;
+
+const CAPACITY: Capacity = Capacity {
+    // About 100 small puts: enough for group commit, and about 2 ms of work.
+    window_min: 128 << 10,
+    // Five members together stay below Raft's limit of 64 MiB for uncommitted entries, and each
+    // stays far below the limit of its inbox. The rest is left to the writes that are not queued.
+    window_max: 10 << 20,
+    reserve: 64 << 10,
+    queued_max: revd_member::driver::WAITING_BOUND,
+};
+
+type Outcome = Result<(Applied, Option<DeferredReads>), CallError>;
+
+/// A write, and what its admission depends on.
+pub(crate) struct Write<'a> {
+    pub(crate) account: &'a Account,
+    pub(crate) caller: &'a Caller,
+    pub(crate) command: RaftCommand,
+    /// The size of the request.
+    pub(crate) bytes: usize,
+}
+
+/// Submits writes to the member, in an order that is fair to clients.
+pub(crate) struct WriteQueue {
+    member: Handle,
+    semaphore: FairSemaphore,
+    traffic: Arc<Traffic>,
+}
+
+impl WriteQueue {
+    pub(super) fn new(member: Handle, traffic: Arc<Traffic>) -> Self {
+        Self { member, semaphore: FairSemaphore::new(CAPACITY), traffic }
+    }
+
+    /// As [`Handle::submit`]. The request timeout includes the time in the queue.
+    ///
+    /// The member holds `memory` and the write's permit until it has applied or dropped the write,
+    /// so a client cannot exceed its share by cancelling calls.
+    pub(crate) fn submit<'a>(
+        &'a self,
+        write: Write<'_>,
+        memory: Option<MemoryGuard>,
+    ) -> impl Future<Output = Outcome> + Send + use<'a> {
+        let Write { account, caller, command, bytes } = write;
+        let operations = if let RaftCommand::Txn(txn) = &command { operations(txn) } else { 1 };
+        let cost = bytes as u64 + operations * OPERATION_COST_BYTES;
+        let waiter = match self.semaphore.acquire(account.client(), cost) {
+            Admission::Admitted(permit) => {
+                return Left(self.propose(permit, caller, command, memory));
+            }
+            Admission::Queued(waiter) => Some(waiter),
+            Admission::Rejected => None,
+        };
+        Right(Box::pin(self.propose_later(waiter, caller.clone(), command, memory)))
+    }
+
+    fn propose<'a>(
+        &'a self,
+        permit: Permit,
+        caller: &Caller,
+        command: RaftCommand,
+        memory: Option<MemoryGuard>,
+    ) -> impl Future<Output = Outcome> + Send + use<'a> {
+        let held = Arc::new((permit, memory.or_else(MemoryGuard::current)));
+        let guard = MemoryGuard::new(Arc::clone(&held));
+        let proposed = guard.sync_scope(|| self.member.submit(caller, command));
+        // Unlike an `async` block, this does not store `proposed` twice.
+        proposed.inspect(move |outcome| {
+            if outcome.is_ok() {
+                held.0.record_success();
+            }
+        })
+    }
+
+    async fn propose_later(
+        &self,
+        waiter: Option<Waiter>,
+        caller: Caller,
+        command: RaftCommand,
+        memory: Option<MemoryGuard>,
+    ) -> Outcome {
+        let metrics = &self.traffic.write_queue;
+        let failed = |error| {
+            self.member.counters().proposals_failed.add(1);
+            Err(error)
+        };
+        let Some(waiter) = waiter else {
+            metrics.rejected.add(1);
+            return failed(CallError::TooManyRequests);
+        };
+        let proposed = async {
+            let (start, queued) = (Instant::now(), metrics.queued.hold());
+            let permit = waiter.await;
+            drop(queued);
+            metrics.waits.record(start.elapsed());
+            self.propose(permit, &caller, command, memory).await
+        };
+        match tokio::time::timeout(self.member.request_timeout(), proposed).await {
+            Ok(outcome) => outcome,
+            Err(_) if self.member.status().leader == 0 => failed(CallError::NoLeaderInTime),
+            Err(_) => failed(CallError::Timeout),
+        }
+    }
+}
+
+/// The comparisons of a transaction and the operations of its longer branch, but at least one.
+fn operations(txn: &Txn) -> u64 {
+    let of_operation = |op: &Op| if let Op::Txn(nested) = op { operations(nested) } else { 1 };
+    let of_branch = |ops: &[Op]| ops.iter().map(of_operation).sum::<u64>();
+    txn.compare.len() as u64 + of_branch(&txn.success).max(of_branch(&txn.failure)).max(1)
+}
