@@ -23,6 +23,7 @@ pub(crate) enum Field<C> {
     List(fn(&mut C) -> &mut Vec<String>),
     /// A `u32`. The kind determines which units are accepted.
     Number(Kind, fn(&mut C) -> &mut u32),
+    Integer(fn(&mut C) -> &mut i32),
     Bytes(fn(&mut C) -> &mut i64),
     Duration(fn(&mut C) -> &mut Duration),
     Bool(fn(&mut C) -> &mut bool),
@@ -38,6 +39,7 @@ impl<C> Field<C> {
             Self::Urls(_) => Kind::Urls,
             Self::List(_) => Kind::List,
             Self::Number(kind, _) | Self::Custom(kind) => kind,
+            Self::Integer(_) => Kind::Integer,
             Self::Bytes(_) => Kind::Bytes,
             Self::Duration(_) => Kind::Duration,
             Self::Bool(_) => Kind::Bool,
@@ -55,6 +57,7 @@ impl<C> Field<C> {
                     text.split(',').filter(|t| !t.is_empty()).map(Into::into).collect();
             }
             Self::Number(_, field) => replace(field(config), text.parse().ok()),
+            Self::Integer(field) => replace(field(config), text.parse().ok()),
             Self::Bytes(field) => replace(field(config), text.parse().ok()),
             Self::Duration(field) => {
                 replace(field(config), duration(text).map(Duration::from_nanos));
@@ -72,6 +75,7 @@ impl<C> Field<C> {
             Self::Urls(field) => field(config).to_string(),
             Self::List(field) => field(config).join(","),
             Self::Number(_, field) => field(config).to_string(),
+            Self::Integer(field) => field(config).to_string(),
             Self::Bytes(field) => field(config).to_string(),
             Self::Duration(field) => format!("{:?}", field(config)),
             Self::Bool(field) => field(config).to_string(),

@@ -21,6 +21,8 @@ pub(crate) enum Kind {
     Urls,
     /// A `u32`.
     Count,
+    /// An `i32`.
+    Integer,
     /// A `u32` number of bytes.
     Size,
     /// A `u32` number of milliseconds.
@@ -40,11 +42,12 @@ pub(crate) enum Kind {
 }
 
 /// The placeholder, the description and an example of each kind, for the help and for errors.
-pub(crate) const FORMATS: [(Kind, &str, &str, &str); 12] = [
+pub(crate) const FORMATS: [(Kind, &str, &str, &str); 13] = [
     (Kind::Text, "TEXT", "any text", "n1"),
     (Kind::Secret, "SECRET", "a password (spaces and quotes are kept)", "pa55 word"),
     (Kind::Urls, "URLS", "comma-separated URLs with a scheme and a port", "http://10.0.0.1:2379"),
     (Kind::Count, "NUMBER", "a whole number from 0 to 4294967295", "10000"),
+    (Kind::Integer, "INTEGER", "a whole number, which may be negative", "-1"),
     (
         Kind::Size,
         "SIZE",
@@ -77,6 +80,9 @@ pub(crate) fn normalize(kind: Kind, text: &str) -> Result<String, String> {
         Kind::Text | Kind::Secret => Some(text.to_owned()),
         Kind::Urls => return urls(text),
         Kind::Count => number(text, &COUNT_SUFFIXES).and_then(unsigned),
+        Kind::Integer => {
+            number(text, &[]).and_then(|it| i32::try_from(it).ok()).map(|it| it.to_string())
+        }
         Kind::Size => number(text, &BYTE_UNITS).and_then(unsigned),
         Kind::Milliseconds => {
             let millis = duration_nanos(text).filter(|nanoseconds| nanoseconds % 1_000_000 == 0);
@@ -294,6 +300,8 @@ mod tests {
         assert_accepted(Kind::Bytes, &["8GiB", "8Gi", "8589934592", "8192 MiB"], "8589934592");
         assert_accepted(Kind::Bytes, &["8.5e9", "8.5GB"], "8500000000");
         assert_accepted(Kind::Bytes, &["-1"], "-1");
+        assert_accepted(Kind::Integer, &["-1"], "-1");
+        assert_rejected(Kind::Integer, &["high", "0.5", "2147483648"]);
         assert_rejected(Kind::Bytes, &["8 gigs", "9223372036854775808", "1.2.3"]);
         assert_accepted(Kind::Size, &["1.5MiB", "1572864"], "1572864");
         assert_accepted(Kind::Milliseconds, &["1s", "1000", "1000ms", "1 s"], "1000");

@@ -75,8 +75,17 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "experimental-hand-over-if-slow",
         Field::Bool(|c| &mut c.hand_over_if_slow),
         "true",
-        "While this member is the leader, transfer leadership if its disk is slower than the other \
-         members' disks.",
+        "While this member is the leader, give up leadership if its disk, CPU or network keeps it \
+         from making progress and the other members are healthy.",
+    )
+    .revd_only(),
+    option(
+        CLUSTERING,
+        "leader-priority",
+        Field::Integer(|c| &mut c.leader_priority),
+        "0",
+        "Leadership goes to a healthy voter with the highest priority. Give a small or distant \
+         member a negative priority, so that it leads only when no other member can.",
     )
     .revd_only(),
     option(

@@ -62,6 +62,7 @@ fn every_flag_is_read() {
         "--max-learners=2",
         "--experimental-promote-learners",
         "--experimental-hand-over-if-slow=false",
+        "--leader-priority=-3",
         "--log-level=debug",
         "--logger=zap",
         "--log-format=console",
@@ -121,6 +122,7 @@ fn every_flag_is_read() {
     expected.promote_learners = true;
     expected.enable_v2 = true;
     expected.hand_over_if_slow = false;
+    expected.leader_priority = -3;
     expected.log = log::Settings { level: log::Level::Debug, format: log::Format::Console };
     expected.max_request_bytes = 10;
     expected.max_txn_ops = 11;
