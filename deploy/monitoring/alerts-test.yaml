@@ -185,6 +185,29 @@ tests:
           - {labels: '{alertname="RevdMemberDown"}', value: 1}
           - {labels: '{alertname="RevdNoLeader"}', value: 1}
 
+  - name: a member that stays degraded is reported with the cause, and a short fault is not
+    interval: 1m
+    input_series:
+      - {series: 'revd_member_degraded{job="kv",instance="a",cause="network"}', values: 0 1 0x8}
+      - {series: 'revd_member_degraded{job="kv",instance="b",cause="network"}', values: 0x10}
+      - {series: 'revd_member_degraded{job="kv",instance="b",cause="disk_full"}', values: 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="RevdMemberDegraded"}', value: 1}
+    alert_rule_test:
+      - alertname: RevdMemberDegraded
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kv, instance: b, cause: disk_full}
+            exp_annotations:
+              summary: A revd member makes no progress, unlike the other members.
+              description: >-
+                b of kv is degraded; the cause is disk_full. The cluster works without it, but may
+                not survive another failure.
+              runbook: docs/operations/troubleshooting.md#a-member-is-degraded
+
   - name: a quorum is lost, whatever a learner or another cluster reports
     interval: 1m
     input_series:

@@ -64,6 +64,18 @@ groups:
             leader. Its clients' writes and linearizable reads fail.
           runbook: docs/operations/troubleshooting.md#the-cluster-has-no-leader
 
+      # A fault may come and go, so any sample within the last 2 min counts.
+      - alert: RevdMemberDegraded
+        expr: max_over_time(revd_member_degraded[2m]) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: A revd member makes no progress, unlike the other members.
+          description: >-
+            {{ $labels.instance }} of {{ $labels.job }} is degraded; the cause is
+            {{ $labels.cause }}. The cluster works without it, but may not survive another failure.
+          runbook: docs/operations/troubleshooting.md#a-member-is-degraded
+
       - alert: RevdMembershipBlocked
         expr: revd_membership_blocked == 1
         for: 10m

@@ -556,6 +556,17 @@ fn a_lagging_or_failing_archive_is_found() {
 }
 
 #[test]
+fn a_member_that_makes_no_progress_is_named_with_the_cause() {
+    fn with_hung_disk(line: &str) -> String {
+        let degraded = "revd_member_degraded{cause=\"wal_write\"}";
+        if line.starts_with(degraded) { format!("{degraded} 1") } else { line.to_owned() }
+    }
+    let mut cluster = Plan::new(Kind::Revd, 1).start();
+    edit_first_member(&mut cluster, with_hung_disk);
+    assert_findings(&examine(&cluster), &["warning lag: m0 makes no progress: its disk is slow"]);
+}
+
+#[test]
 fn fast_failover_on_only_some_voters_is_found() {
     let mut cluster = Plan::new(Kind::Revd, 3).start();
     for (member, is_on) in [(0, true), (1, false)] {

@@ -102,6 +102,7 @@ pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
     let (mut working, mut failed) = (0, Vec::new());
     for &member in &voters {
         match (&member.contact, member.progress()) {
+            _ if is_unavailable(member) => failed.push(member.name()),
             (_, Ok(progress)) if progress.has_leader => working += 1,
             (Contact::Responds | Contact::NoAddress(_), Err(why)) => {
                 verdict.skip(Some(member), why);
@@ -154,7 +155,45 @@ fn fast_failover(voters: &[&Member], verdict: &mut Verdict) {
     }
 }
 
+fn is_unavailable(member: &Member) -> bool {
+    member.metrics.as_ref().is_ok_and(|it| it.integer("revd_member_unavailable") == Some(1))
+}
+
+/// Reports a member of revd that has found itself to make no progress.
+fn degraded(member: &Member, verdict: &mut Verdict) -> Option<()> {
+    let metrics = member.metrics.as_ref().ok()?;
+    let cause = |name| metrics.samples(name).find(|it| it.value > 0.0)?.label("cause");
+    let (cause, state) = match cause("revd_member_degraded") {
+        Some(cause) if is_unavailable(member) => (cause, "it rejects calls, and does not lead"),
+        Some(cause) => (cause, "it does not lead"),
+        None => (cause("revd_member_stalled")?, "the other members cannot take over"),
+    };
+    let (problem, remedy) = match cause {
+        "wal_write" | "wal_read" | "checkpoint" => ("its disk is slow or hangs", "check its disk"),
+        "apply" | "event_loop" => {
+            ("it is blocked", "check its disk, and its CPU and memory limits")
+        }
+        "disk_full" => ("its disk is full", "free space on its disk"),
+        "compaction" => ("it is at the quota while it compacts", "check its disk"),
+        "network" => (
+            "its messages or the leader's do not arrive",
+            "check its network for packet loss, and the MTU",
+        ),
+        _ => ("the cause is unknown to this revctl", "read its log"),
+    };
+    verdict.report(
+        Warning,
+        format!("{} makes no progress: {problem}", member.name()),
+        format!("its metrics report the cause {cause}; {state}"),
+        format!("{remedy}. It recovers by itself, as `revctl endpoint health --cluster` shows"),
+    );
+    Some(())
+}
+
 pub(super) fn lag(cluster: &Cluster, verdict: &mut Verdict) {
+    for member in &cluster.members {
+        degraded(member, verdict);
+    }
     let goal = cluster.goal.committed;
     for (member, progress) in verdict.gather(cluster, Member::progress) {
         if progress.applied < goal {
