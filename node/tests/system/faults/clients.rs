@@ -10,19 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use revd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use revd_api::etcdserverpb::kv_client::KvClient;
-use revd_api::etcdserverpb::request_op::Request;
-use revd_api::etcdserverpb::watch_client::WatchClient;
-use revd_api::etcdserverpb::watch_request::RequestUnion;
-use revd_api::etcdserverpb::{
-    Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
-};
-use revd_api::mvccpb::Event as Changed;
 use tokio::task::JoinHandle;
-use tonic::Code;
 use tonic::transport::Channel;
 
+use super::calls;
 use super::cluster::Cluster;
 use super::history::{self, Act, Event, Op, Outcome, Tally};
 use crate::support::cluster::WAIT_TIMEOUT;
@@ -95,29 +87,6 @@ impl Clients {
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-    }
-
-    /// Puts large values through the first member until one is rejected for lack of space. Returns
-    /// how many puts succeeded.
-    pub async fn write_until_rejected(&self, cluster: &Cluster) -> u64 {
-        let mut kv = KvClient::new(cluster.channel(0));
-        let (start, mut written) = (Instant::now(), 0);
-        loop {
-            let value = vec![b'v'; 300_000].into();
-            let put = PutRequest { key: "large".into(), value, ..PutRequest::default() };
-            match kv.put(put).await {
-                Ok(_) => written += 1,
-                Err(status) if status.code() == Code::ResourceExhausted => return written,
-                Err(status) => {
-                    assert!(start.elapsed() < WAIT_TIMEOUT, "{status}; {}", cluster.logs());
-                }
-            }
-        }
-    }
-
-    /// How many writes were acknowledged so far.
-    pub fn acknowledged(&self) -> u64 {
-        self.shared.acknowledged.load(Relaxed)
     }
 
     /// Stops the clients, reads the whole history from the cluster, and checks all operations
@@ -211,33 +180,8 @@ impl Client {
 
     async fn write(&mut self, key: u64, expected: Option<i64>) -> Act {
         let value = self.shared.next_value.fetch_add(1, Relaxed);
-        let put = PutRequest {
-            key: name(key).into(),
-            value: value.to_string().into(),
-            ..PutRequest::default()
-        };
-        let kv = &mut self.members[self.at];
-        let outcome = match expected {
-            None => {
-                let response = tokio::time::timeout(self.timeout, kv.put(put)).await;
-                let header =
-                    response.ok().and_then(Result::ok).and_then(|done| done.into_inner().header);
-                header.map_or(Outcome::Unknown, |header| Outcome::At(header.revision))
-            }
-            Some(expected) => {
-                let response =
-                    tokio::time::timeout(self.timeout, kv.txn(swap(put, expected))).await;
-                let done = response.ok().and_then(Result::ok).map(tonic::Response::into_inner);
-                let revision = |done: &revd_api::etcdserverpb::TxnResponse| {
-                    done.header.as_ref().map_or(0, |header| header.revision)
-                };
-                match done {
-                    Some(done) if done.succeeded => Outcome::At(revision(&done)),
-                    Some(done) => Outcome::Rejected(revision(&done)),
-                    None => Outcome::Unknown,
-                }
-            }
-        };
+        let put = calls::put(key, value, 0);
+        let outcome = calls::write(&mut self.members[self.at], put, expected, self.timeout).await;
         if let Outcome::At(revision) = outcome {
             self.known.insert(key, revision);
             self.shared.acknowledged.fetch_add(1, Relaxed);
@@ -246,39 +190,12 @@ impl Client {
     }
 
     async fn read(&mut self, key: u64) -> Option<Act> {
-        let range = RangeRequest { key: name(key).into(), ..RangeRequest::default() };
-        let response = tokio::time::timeout(self.timeout, self.members[self.at].range(range)).await;
-        let done = response.ok()?.ok()?.into_inner();
-        let kv = done.kvs.into_iter().next();
-        let found = kv.map(|kv| {
-            let kv = kv.expect("a record");
-            (number(&kv.value), kv.mod_revision)
-        });
-        self.known.insert(key, found.map_or(0, |(_, changed)| changed));
-        Some(Act::Read { key, revision: done.header?.revision, found })
+        let act = calls::read(&mut self.members[self.at], key, self.timeout).await?;
+        if let Act::Read { found, .. } = act {
+            self.known.insert(key, found.map_or(0, |(_, changed)| changed));
+        }
+        Some(act)
     }
-}
-
-fn name(key: u64) -> String {
-    format!("fault/{key}")
-}
-
-fn number(text: &[u8]) -> u64 {
-    let text = std::str::from_utf8(text).expect("a value of ours is text");
-    text.parse().expect("a value of ours is a number")
-}
-
-/// A put that only happens if the key's last change is at the expected revision.
-fn swap(put: PutRequest, expected: i64) -> TxnRequest {
-    let compare = Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key: put.key.clone(),
-        target_union: Some(TargetUnion::ModRevision(expected)),
-        ..Compare::default()
-    };
-    let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
-    TxnRequest { compare: vec![compare], success, ..TxnRequest::default() }
 }
 
 /// The cluster's current revision, once it serves reads.
@@ -286,8 +203,7 @@ async fn last_revision(cluster: &Cluster) -> i64 {
     let mut kv = KvClient::new(cluster.channel(0));
     let start = Instant::now();
     loop {
-        let range = RangeRequest { key: name(0).into(), ..RangeRequest::default() };
-        match kv.range(range).await {
+        match kv.range(calls::all_keys()).await {
             Ok(response) => return response.into_inner().header.expect("a header").revision,
             Err(status) => assert!(start.elapsed() < WAIT_TIMEOUT, "{status}; {}", cluster.logs()),
         }
@@ -297,32 +213,13 @@ async fn last_revision(cluster: &Cluster) -> i64 {
 
 /// Every write up to a revision, as a watch from the beginning delivers them.
 async fn all_events(channel: Channel, revision: i64) -> Vec<Event> {
-    let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
-    let create = WatchCreateRequest {
-        key: "fault/".into(),
-        range_end: "fault0".into(),
-        start_revision: 1,
-        ..WatchCreateRequest::default()
-    };
-    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    // The request stream stays open, because closing it would end the watch.
-    let requests = tokio_stream::StreamExt::chain(
-        tokio_stream::iter([create]),
-        tokio_stream::pending::<WatchRequest>(),
-    );
-    let mut responses = client.watch(requests).await.expect("a watch").into_inner();
+    let mut responses = calls::watch(channel, 1).await.expect("a watch");
     let mut events: Vec<Event> = Vec::new();
     while events.last().is_none_or(|event| event.revision < revision) {
         let response = tokio::time::timeout(WAIT_TIMEOUT, responses.message()).await;
         let response = response.expect("events come").expect("no error").expect("no end");
         assert!(!response.canceled, "{}", response.cancel_reason);
-        for event in response.events {
-            let event: Changed = prost::Message::decode(event).expect("an event");
-            let kv = event.kv.expect("a record");
-            let key = std::str::from_utf8(&kv.key).expect("text").trim_start_matches("fault/");
-            let (key, value) = (key.parse().expect("a key of ours"), number(&kv.value));
-            events.push(Event { revision: kv.mod_revision, key, value });
-        }
+        events.extend(calls::events(response));
     }
     events
 }

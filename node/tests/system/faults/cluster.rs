@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::{
-    AlarmRequest, AlarmType, HashKvRequest, MemberRemoveRequest, MoveLeaderRequest, StatusRequest,
-    StatusResponse, alarm_request::AlarmAction,
+    HashKvRequest, MemberAddRequest, MemberListRequest, MemberRemoveRequest, MoveLeaderRequest,
+    StatusRequest, StatusResponse,
 };
-use revd_launcher::log_tail;
+use revd_launcher::{initial_cluster, log_tail};
 use revd_replica::entry::Tag;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -34,37 +34,72 @@ pub struct Cluster {
 impl Cluster {
     /// Starts members on the loopback address, or each in its own network.
     pub fn start(size: usize, network: Option<Network>) -> Self {
-        Self::start_on(size, network, None)
-    }
-
-    /// Like [`Cluster::start`], with the first member's data in the given directory.
-    pub fn start_on(size: usize, network: Option<Network>, first: Option<PathBuf>) -> Self {
-        Self::start_as(size, network, first, None)
+        Self::start_as(size, network, None)
     }
 
     /// Starts members on the loopback address, with another release's binary.
     pub fn start_release(size: usize, program: PathBuf) -> Self {
-        Self::start_as(size, None, None, Some(program))
+        Self::start_as(size, None, Some(program))
     }
 
-    fn start_as(
+    fn start_as(size: usize, network: Option<Network>, program: Option<PathBuf>) -> Self {
+        let mut cluster = Self::configure(size, network, program, &["--enable-v2"]);
+        (0..size).for_each(|n| cluster.start_member(n));
+        cluster
+    }
+
+    /// Configures the initial members without starting them. `program` replaces this build's revd.
+    pub fn configure(
         size: usize,
         network: Option<Network>,
-        first: Option<PathBuf>,
         program: Option<PathBuf>,
+        flags: &[&str],
     ) -> Self {
-        let mut processes = support::cluster::Cluster::configure(size, "http", &["--enable-v2"]);
+        let mut processes = support::cluster::Cluster::configure(size, "http", flags);
         if let Some(network) = &network {
             (0..size).for_each(|n| processes.members[n].host = network.address(n));
             processes.update_initial_cluster();
         }
-        if let Some(data_dir) = first {
-            processes.members[0].data_dir = data_dir;
-        }
         let programs = vec![program.unwrap_or(processes.program.clone()); size];
-        let mut cluster = Self { processes, programs, frozen: BTreeSet::new(), network };
-        (0..size).for_each(|n| cluster.start_member(n));
-        cluster
+        Self { processes, programs, frozen: BTreeSet::new(), network }
+    }
+
+    /// Adds a learner that runs the first member's binary, without starting it. Returns its id.
+    pub async fn add_learner(&mut self) -> u64 {
+        let mut learner = self.processes.next_member().unwrap();
+        if let Some(network) = &self.network {
+            learner.host = network.address(self.size());
+        }
+        learner.initial_cluster = initial_cluster(self.processes.members.iter().chain([&learner]));
+        let request = MemberAddRequest { peer_urls: vec![learner.peer_url()], is_learner: true };
+        let mut client = ClusterClient::new(self.channel(0));
+        let id = eventually(async || {
+            // An attempt that timed out may have succeeded.
+            let list = client.member_list(MemberListRequest { linearizable: true }).await?;
+            let mut members = list.into_inner().members.into_iter();
+            let added = match members.find(|it| it.peer_urls == request.peer_urls) {
+                None => client.member_add(request.clone()).await?.into_inner().member,
+                listed => listed,
+            };
+            Ok::<_, tonic::Status>(added.expect("the new member").id)
+        })
+        .await;
+        self.processes.members.push(learner);
+        self.programs.push(self.programs[0].clone());
+        id
+    }
+
+    pub fn member(&self, n: usize) -> &Member {
+        &self.processes.members[n]
+    }
+
+    pub fn member_mut(&mut self, n: usize) -> &mut Member {
+        &mut self.processes.members[n]
+    }
+
+    /// Whether a member has been started and has not exited.
+    pub fn is_running(&mut self, n: usize) -> bool {
+        self.member_mut(n).server.as_mut().is_some_and(support::Server::is_alive)
     }
 
     pub fn size(&self) -> usize {
@@ -74,7 +109,7 @@ impl Cluster {
     /// Starts a member that is down.
     pub fn start_member(&mut self, n: usize) {
         let command = match &self.network {
-            Some(network) => network.command(n, env!("CARGO_BIN_EXE_revd")),
+            Some(network) => network.command(n, &self.programs[n]),
             None => support::command(&self.programs[n]),
         };
         self.processes.start_command(n, command, &[]).unwrap();
@@ -153,7 +188,8 @@ impl Cluster {
         if response.status == 201 { Ok(()) } else { Err(response.rest()) }
     }
 
-    async fn status(&self, n: usize) -> Option<StatusResponse> {
+    /// The status of a member, unless it is down, frozen or slow to respond.
+    pub async fn status(&self, n: usize) -> Option<StatusResponse> {
         if self.processes.members[n].server.is_none() || self.frozen.contains(&n) {
             return None;
         }
@@ -202,34 +238,6 @@ impl Cluster {
                 "m{n} never becomes the leader; {}",
                 self.logs()
             );
-        }
-    }
-
-    /// Whether an alarm is active, according to the first member that responds.
-    pub async fn has_space_alarm(&self) -> bool {
-        let request = AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() };
-        for n in 0..self.size() {
-            let mut client = self.maintenance(n);
-            let response = tokio::time::timeout(STATUS_TIMEOUT, client.alarm(request)).await;
-            if let Ok(Ok(response)) = response {
-                return !response.into_inner().alarms.is_empty();
-            }
-        }
-        false
-    }
-
-    /// Clears the NOSPACE alarms of all members. A member whose disk is still full raises its alarm
-    /// again.
-    pub async fn clear_space_alarm(&self) {
-        let mut request =
-            AlarmRequest { action: AlarmAction::Deactivate.into(), ..Default::default() };
-        request.set_alarm(AlarmType::Nospace);
-        for n in 0..self.size() {
-            let mut client = self.maintenance(n);
-            if let Some(header) = self.status(n).await.and_then(|status| status.header) {
-                request.member_id = header.member_id;
-                let _ = tokio::time::timeout(STATUS_TIMEOUT, client.alarm(request)).await;
-            }
         }
     }
 

@@ -1,14 +1,16 @@
-//! Fault injection on clusters of real processes: members are killed, frozen, partitioned,
-//! restarted one by one, or run out of disk space. Clients record their operations. Afterwards no
-//! acknowledged write may be lost, and the history must be linearizable.
+//! Fault injection on clusters of real processes: members are killed, frozen, partitioned, or
+//! restarted one by one. Clients record their operations. Afterwards no acknowledged write may be
+//! lost, and the history must be linearizable. [`matrix`] has the faults that last.
 //!
 //! `SEED` determines what the clients do; the timing of the faults depends on the machine.
 //! `REVD_FAULT_ROUNDS` repeats the faults of each test.
 
+mod calls;
 mod clients;
 mod cluster;
 mod history;
 mod locks;
+mod matrix;
 mod network;
 
 use std::time::{Duration, Instant};
@@ -21,8 +23,6 @@ use cluster::Cluster;
 use locks::Workers;
 use network::Network;
 
-use crate::support;
-use crate::support::disk::SmallDisk;
 use crate::support::etcds::{last_release, release_0_1_1};
 
 /// The number of writes that must succeed during a fault, and after it, to show progress.
@@ -259,35 +259,4 @@ async fn peer_connections_through_a_silent_network_are_closed() {
     let clients = Clients::start(&cluster, seed());
     clients.progress(PROGRESS_WRITES, &cluster).await;
     clients.check(&cluster, "3 members, silent").await;
-}
-
-#[requires(ext4, loop_devices)]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_survives_the_full_disk_of_one_member() {
-    let dir = support::scratch();
-    let disk = SmallDisk::new(dir.path(), 300);
-    let cluster = Cluster::start_on(3, None, Some(disk.data()));
-    let clients = Clients::start(&cluster, seed());
-    clients.progress(PROGRESS_WRITES, &cluster).await;
-    for leads in [false, true] {
-        cluster.let_lead(usize::from(!leads)).await;
-        disk.fill();
-        // The member with the full disk raises the alarm. Then all members reject writes that need
-        // space.
-        let written = clients.write_until_rejected(&cluster).await;
-        let start = Instant::now();
-        while !cluster.has_space_alarm().await {
-            assert!(start.elapsed() < WAIT_TIMEOUT, "no alarm; {}", cluster.logs());
-        }
-        let role = if leads { "the leader" } else { "a follower" };
-        println!("full disk of {role}: rejected after {written} large values, and alarm");
-        disk.empty();
-        let (start, before) = (Instant::now(), clients.acknowledged());
-        while clients.acknowledged() < before + PROGRESS_WRITES {
-            cluster.clear_space_alarm().await;
-            assert!(start.elapsed() < WAIT_TIMEOUT, "no growth; {}", cluster.logs());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-    clients.check(&cluster, "3 members, one with a full disk").await;
 }

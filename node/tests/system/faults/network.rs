@@ -1,6 +1,7 @@
 //! Network fault injection. Each member runs in its own network namespace, and a bridge connects
 //! them with the test. Blackhole routes create partitions.
 
+use std::ffi::OsStr;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -71,9 +72,9 @@ impl Network {
     }
 
     /// A command that runs `program` in a member's namespace.
-    pub fn command(&self, n: usize, program: &str) -> Command {
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.space(n), program]);
+    pub fn command(&self, n: usize, program: impl AsRef<OsStr>) -> Command {
+        let mut command = crate::support::command("ip");
+        command.args(["netns", "exec", &self.space(n)]).arg(program);
         command
     }
 

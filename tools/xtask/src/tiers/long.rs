@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 15] = [
+const PARTS: [Part; 18] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -27,6 +27,24 @@ const PARTS: [Part; 15] = [
         what: "the system tests of the full tier, with all their rounds",
         command: "cargo xtask full --test system -- --skip migration::differential:: \
                   --skip migration::backups::",
+    },
+    Part {
+        name: "faults",
+        what: "the fault matrix: one member has a lasting fault, and the rest continue; needs root",
+        command: "cargo test --workspace --test system -- --ignored --nocapture \
+                  matrix::the_healthy_majority_continues_in_every_case",
+    },
+    Part {
+        name: "faults-etcd",
+        what: "measures etcd in the cases of the fault matrix; needs root",
+        command: "cargo test --workspace --test system -- --ignored --nocapture \
+                  matrix::etcd_is_measured_in_every_case",
+    },
+    Part {
+        name: "faults-chart",
+        what: "a table and a chart from the stored results of the previous two parts",
+        command: "cargo test --workspace --test system -- --ignored --nocapture \
+                  matrix::the_stored_results_make_a_table_and_a_chart",
     },
     Part {
         name: "revctl",

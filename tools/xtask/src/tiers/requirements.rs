@@ -104,7 +104,9 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     tool("openssl", &[Program("openssl")], "apt-get install openssl"),
     tool("strace", &[Program("strace")], "apt-get install strace"),
     tool("systemd", &[Program("systemd-analyze")], "apt-get install systemd"),
-    tool("ip", &[Program("ip")], "apt-get install iproute2"),
+    tool("ip", &[Program("ip"), Program("ss")], "apt-get install iproute2"),
+    tool("nft", &[Program("nft")], "apt-get install nftables"),
+    tool("fsfreeze", &[Program("fsfreeze"), Program("mountpoint")], "apt-get install util-linux"),
     tool("ext4", &[Program("mkfs.ext4"), Program("mkfs.ext2")], "apt-get install e2fsprogs"),
     tool("xfs", &[Program("mkfs.xfs")], "apt-get install xfsprogs"),
     tool("btrfs", &[Program("mkfs.btrfs")], "apt-get install btrfs-progs"),
@@ -179,6 +181,13 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "network_namespaces",
         &[Shell("unshare --net ip link add type bridge && unshare --net ip link add type veth")],
         "run as root, with unshare, ip, and bridge and veth in the kernel",
+    ),
+    optional(
+        "bridge_filter",
+        &[Shell(
+            "unshare --net nft 'table bridge t { chain c { numgen random mod 2 0 counter; }; }'",
+        )],
+        "run as root, with nftables for bridges in the kernel",
     ),
     optional(
         "containers",

@@ -1,0 +1,147 @@
+//! The dimensions of the matrix, and the part that each member has in a case.
+
+use std::fmt;
+
+/// The initial members, `m0` to `m2`. Learners follow them.
+pub const VOTERS: usize = 3;
+/// The leader at the start of the fault.
+pub const LEADER: usize = 0;
+/// The healthy follower that [`Event::Restart`] restarts.
+pub const RESTARTED: usize = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    DiskSlow,
+    DiskHung,
+    DiskFull,
+    DiskReadOnly,
+    DiskFailing,
+    CpuThrottled,
+    PacketLoss,
+    LargePacketsDropped,
+    CannotSend,
+    CannotReceive,
+    PartialPartition,
+    ConnectionsDropped,
+}
+
+/// Each fault, with its part of a case's name and its label in the chart.
+pub const FAULTS: [(Fault, &str, &str); 12] = [
+    (Fault::DiskSlow, "disk-slow", "slow disk"),
+    (Fault::DiskHung, "disk-hung", "hung disk"),
+    (Fault::DiskFull, "disk-full", "full disk"),
+    (Fault::DiskReadOnly, "disk-read-only", "read-only disk"),
+    (Fault::DiskFailing, "disk-failing", "failing disk"),
+    (Fault::CpuThrottled, "cpu-throttled", "throttled CPU"),
+    (Fault::PacketLoss, "packet-loss", "packet loss"),
+    (Fault::LargePacketsDropped, "large-packets-dropped", "large packets dropped"),
+    (Fault::CannotSend, "cannot-send", "one-way partition, outgoing"),
+    (Fault::CannotReceive, "cannot-receive", "one-way partition, incoming"),
+    (Fault::PartialPartition, "partial-partition", "partial partition"),
+    (Fault::ConnectionsDropped, "connections-dropped", "connections dropped silently"),
+];
+
+/// The role of the faulty member at the start of the fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Leader,
+    Follower,
+    Learner,
+}
+
+pub const ROLES: [(Role, &str); 3] =
+    [(Role::Leader, "leader"), (Role::Follower, "follower"), (Role::Learner, "learner")];
+
+/// What must complete while the fault lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    Alone,
+    Restart,
+    Membership,
+    Snapshot,
+    Compaction,
+}
+
+const EVENTS: [(Event, &str); 5] = [
+    (Event::Alone, "alone"),
+    (Event::Restart, "restart"),
+    (Event::Membership, "membership"),
+    (Event::Snapshot, "snapshot"),
+    (Event::Compaction, "compaction"),
+];
+
+#[derive(Clone, Debug)]
+pub struct Case {
+    /// `FAULT.ROLE.EVENT`
+    name: String,
+    pub fault: Fault,
+    pub role: Role,
+    pub event: Event,
+}
+
+impl Case {
+    pub fn all() -> Vec<Self> {
+        let mut cases = Vec::new();
+        for (fault, fault_name, _) in FAULTS {
+            for (role, role_name) in ROLES {
+                for (event, event_name) in EVENTS {
+                    let name = format!("{fault_name}.{role_name}.{event_name}");
+                    cases.push(Self { name, fault, role, event });
+                }
+            }
+        }
+        cases
+    }
+
+    pub fn named(name: &str) -> Self {
+        let case = Self::all().into_iter().find(|case| case.name == name);
+        case.unwrap_or_else(|| panic!("the matrix has no case {name}"))
+    }
+
+    /// The cases whose name contains one of the comma-separated parts of `REVD_MATRIX_CASES`.
+    pub fn selected() -> Vec<Self> {
+        let filter = std::env::var("REVD_MATRIX_CASES").unwrap_or_default();
+        let mut cases = Self::all();
+        for part in filter.split(',') {
+            let is_known = cases.iter().any(|case| case.name.contains(part));
+            assert!(is_known, "REVD_MATRIX_CASES: no case has `{part}` in its name");
+        }
+        cases.retain(|case| filter.split(',').any(|part| case.name.contains(part)));
+        cases
+    }
+
+    /// The member with the fault.
+    pub fn target(&self) -> usize {
+        match self.role {
+            Role::Leader => LEADER,
+            Role::Follower => 1,
+            Role::Learner => VOTERS,
+        }
+    }
+
+    /// The voters without a fault.
+    pub fn healthy(&self) -> Vec<usize> {
+        (0..VOTERS).filter(|n| *n != self.target()).collect()
+    }
+
+    /// A healthy voter that runs throughout the case. It is the leader, unless that has the fault.
+    pub fn contact(&self) -> usize {
+        self.healthy()[0]
+    }
+
+    /// The index of the healthy learner that a membership change or a snapshot transfer needs.
+    pub fn newcomer(&self) -> usize {
+        VOTERS + usize::from(self.role == Role::Learner)
+    }
+
+    /// Whether the fault allows its member to exit.
+    pub fn may_exit(&self) -> bool {
+        matches!(self.fault, Fault::DiskReadOnly | Fault::DiskFailing)
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(&self.name)
+    }
+}
