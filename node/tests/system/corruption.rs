@@ -17,7 +17,7 @@ use revd_wal::Part;
 
 use crate::support;
 use crate::support::Server;
-use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put_with_retry};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, eventually, get, put_with_retry};
 
 /// The database's block size, in bytes.
 const BLOCK: usize = 4096;
@@ -138,6 +138,25 @@ async fn a_corrupt_wal_is_recovered_from_peers() {
     comes_back(&mut cluster, leader).await;
     let aside = data(&dir).join("damaged").join(corrupted.file_name().expect("a name"));
     assert!(fs::read(aside).expect("it is kept") == as_found, "the corrupt file is kept");
+}
+
+/// The member cannot read the promotion from its corrupt WAL, so the database must have it.
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_corrupt_wal_is_recovered_from_a_voter_that_was_just_promoted() {
+    let mut cluster = Cluster::start(2);
+    let (learner, id) = eventually(async || cluster.add(0, true).await).await;
+    cluster.start_member(learner);
+    eventually(async || cluster.promote(0, id).await).await;
+    // These writes outlast one checkpoint, and keep the member from becoming idle.
+    let mut kv = cluster.kv(1).await;
+    for n in 0..300 {
+        put_with_retry(&mut kv, &format!("key {n}"), "value").await;
+    }
+    cluster.kill(1);
+    corrupt_wal(&cluster.members[1].dir);
+    cluster.start_member(1);
+    comes_back(&mut cluster, 1).await;
 }
 
 /// The length of a value that is too large to be read at startup.

@@ -93,6 +93,22 @@ async fn a_single_member_serves_reads_while_it_waits_for_its_disk() {
 }
 
 #[tokio::test]
+async fn a_single_member_renews_leases_while_it_waits_for_its_disk() {
+    let member = Member::start().await;
+    member.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 2 }).await.unwrap();
+    let put = member.hold_up_put("a", "1").await;
+    // The disk hangs for longer than the TTL.
+    let mut interval = tokio::time::interval(std::time::Duration::from_millis(500));
+    for _ in 0..6 {
+        interval.tick().await;
+        assert_eq!(member.handle.keep_alive(7).await, Ok(Some(2)));
+    }
+    member.gate.open();
+    put.await.unwrap();
+    assert_eq!(member.handle.keep_alive(7).await, Ok(Some(2)));
+}
+
+#[tokio::test]
 async fn rule_2_21_serializable_reads_need_no_leader() {
     let member = Member::start().await;
     let revision = member.put("a", "1").await;
@@ -229,7 +245,7 @@ async fn rule_1_21_a_renewal_reports_the_revision_at_its_arrival() {
     let mut responses = responses.unwrap().into_inner();
     let revision = member.put("a", "1").await;
 
-    // The core handles the renewal after the put, but the header was made before it.
+    // The response is read after the put, but its header was made before it.
     let put = member.hold_up_put("a", "2").await;
     requests.send(pb::LeaseKeepAliveRequest { id: 7 }).await.unwrap();
     settle().await;

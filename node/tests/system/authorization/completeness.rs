@@ -160,7 +160,8 @@ const OTHER_FLAGS: &str = "
     listen-addr insecure-discovery insecure-skip-tls-verify namespace resolver- listen-cipher-suites
     debug endpoints-auto-sync-interval dial-keepalive- experimental-serializable-ordering
     experimental-enable-grpc-logging experimental-dns-wait initial-election-tick-advance
-    compact-hash-check-time memory-mlock cluster- root-password-file fast-failover archive-";
+    compact-hash-check-time memory-mlock cluster- root-password-file fast-failover archive-
+    leader-priority";
 
 /// An operator selects a mode with a flag, so a new flag has to be classified.
 #[test]

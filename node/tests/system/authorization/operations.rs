@@ -250,6 +250,7 @@ pub static OPERATIONS: &[Operation] = &[
     http(PEER, "GET /revd/stream", Public).fails_with("400 "),
     http(PEER, "POST /revd/confirm/members/remove/1", Public).returns("\"confirmed\":false"),
     http(PEER, "POST /revd/entries", Public).returns("newest"),
+    http(PEER, "POST /revd/health", Public).returns("priority"),
     http(PEER, "POST /revd/migration", Public).returns("has_follow"),
     http(PEER, "POST /revd/report", Public).returns("etcd_server_has_leader"),
     http(PEER, "POST /revd/confirm/members/transfer/1", Public).returns("\"confirmed\":false"),

@@ -61,10 +61,10 @@ async fn a_frozen_leader_is_replaced_early_and_no_call_at_a_follower_fails() {
 }
 
 /// Blocks all writes to a file system until it is dropped.
-struct Frozen<'a>(&'a Path);
+pub(super) struct Frozen<'a>(&'a Path);
 
 impl<'a> Frozen<'a> {
-    fn new(mount: &'a Path) -> Self {
+    pub(super) fn new(mount: &'a Path) -> Self {
         let status = Command::new("fsfreeze").arg("--freeze").arg(mount).status();
         assert!(status.expect("fsfreeze runs").success());
         Self(mount)

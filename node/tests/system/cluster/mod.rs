@@ -1,6 +1,7 @@
 //! Tests a cluster of three server processes: every member serves calls, any member may be killed,
 //! and no acknowledged write is lost.
 
+mod degraded;
 mod failover;
 mod passwords;
 mod storage;
