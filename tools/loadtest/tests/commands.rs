@@ -27,6 +27,7 @@ fn compares(line: &str, figure: &str) {
 fn loads_on_one_member_report_their_figures() {
     compares("single --rounds 1 --seconds 1 --starts 1 --clients 1", "JSON 1×1: calls/s");
     compares("crowd --clients 20 --starts 1", "full recovery");
+    compares("fairness --rounds 1 --seconds 1 --rate 10", "get beside lists: p99");
     compares("restart --keys 500 --starts 1", "RangeStream: response");
     compares("scale --keys 100 --rounds 1 --seconds 1 --clients 1", "Txn, 100 keys: calls/s");
     compares("watches --rounds 1 --seconds 1 --rate 5 --only fan-out", "events/s");

@@ -5,6 +5,7 @@ mod compaction;
 mod crowd;
 mod ctl;
 mod everyday;
+mod fairness;
 mod leases;
 mod migration;
 mod recovery;
@@ -28,6 +29,7 @@ pub(crate) enum Command {
     Clusters(clusters::Arguments),
     Everyday(everyday::Arguments),
     Crowd(crowd::Arguments),
+    Fairness(fairness::Arguments),
     Secure(secure::Arguments),
     Restart(restart::Arguments),
     Scale(scale::Arguments),
@@ -51,6 +53,7 @@ impl Command {
             Self::Clusters(arguments) => clusters::run(arguments),
             Self::Everyday(arguments) => everyday::run(arguments),
             Self::Crowd(arguments) => crowd::run(arguments),
+            Self::Fairness(arguments) => fairness::run(arguments),
             Self::Secure(arguments) => secure::run(arguments),
             Self::Restart(arguments) => restart::run(arguments),
             Self::Scale(arguments) => scale::run(arguments),

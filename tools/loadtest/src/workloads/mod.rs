@@ -1,6 +1,7 @@
 //! The requests of each kind of load. The [generator](crate::generator) decides when they are sent.
 
 pub mod fill;
+pub mod floods;
 pub mod json;
 pub mod keys;
 pub mod kube;
