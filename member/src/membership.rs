@@ -53,7 +53,8 @@ fn count_voters_except(handle: &Handle, id: u64) -> (usize, usize) {
 }
 
 /// Rejects an addition that would endanger the quorum: a voter if too few voters have started, and
-/// any member if too few voters are connected. A single-member cluster may always grow.
+/// any member if too few voters are connected. A single-member cluster may always grow. Unlike in
+/// etcd, a learner does not count towards the new quorum, so it can replace a voter that is down.
 fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
     if !handle.member_config().strict_reconfig_check {
         return Ok(());
@@ -62,7 +63,7 @@ fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
     if !is_learner && started < quorum(voters + 1) && (voters, started) != (1, 1) {
         return Err(CallError::NotEnoughStarted);
     }
-    if voters > 1 && handle.settled_voters() < quorum(voters + 1) {
+    if voters > 1 && handle.settled_voters() < quorum(voters + usize::from(!is_learner)) {
         return Err(CallError::Unhealthy);
     }
     Ok(())

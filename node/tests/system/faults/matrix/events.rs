@@ -5,8 +5,8 @@ use std::time::Duration;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{
-    CompactionRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, PutRequest,
-    RangeRequest,
+    CompactionRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
+    MemberRemoveRequest, PutRequest, RangeRequest,
 };
 use tokio::net::TcpStream;
 use tonic::Code;
@@ -88,14 +88,14 @@ pub async fn complete(scenario: &mut Scenario<'_>, newcomer_id: Option<u64>) -> 
     match scenario.case.event {
         // A restart is complete when the restarted member's clients make progress.
         Event::Alone | Event::Restart => Ok(()),
-        Event::Membership => promote_and_remove(scenario, newcomer_id.expect("it was added")).await,
+        Event::Membership => change_members(scenario, newcomer_id.expect("it was added")).await,
         Event::Snapshot => transfer_snapshot(scenario).await,
         Event::Compaction => compact(scenario).await,
     }
 }
 
-/// Changes the voters twice, and with them the size of the quorum.
-async fn promote_and_remove(scenario: &Scenario<'_>, id: u64) -> Result<(), String> {
+/// Changes the voters twice, and with them the size of the quorum. Then adds the learner again.
+async fn change_members(scenario: &Scenario<'_>, id: u64) -> Result<(), String> {
     let mut client = ClusterClient::new(scenario.cluster.channel(scenario.case.contact()));
     // Each attempt lists the members first, because one that timed out may have succeeded.
     let list = MemberListRequest { linearizable: true };
@@ -111,6 +111,16 @@ async fn promote_and_remove(scenario: &Scenario<'_>, id: u64) -> Result<(), Stri
         let members = client.member_list(list).await?.into_inner().members;
         if members.iter().any(|member| member.id == id) {
             client.member_remove(MemberRemoveRequest { id }).await?;
+        }
+        Ok(())
+    })
+    .await?;
+    let peer_urls = vec![scenario.cluster.member(scenario.case.newcomer()).peer_url()];
+    let add = MemberAddRequest { peer_urls, is_learner: true };
+    retry("an addition", scenario.timeout, async || {
+        let members = client.member_list(list).await?.into_inner().members;
+        if !members.iter().any(|member| member.peer_urls == add.peer_urls) {
+            client.member_add(add.clone()).await?;
         }
         Ok(())
     })
