@@ -391,38 +391,35 @@ impl KvService {
         &self,
         call: Call<pb::TxnRequest>,
     ) -> Result<LargeResponse<Reply<pb::TxnResponse>>, Status> {
-        let (stats, account);
-        let (_charge, proposed) = {
-            let caller = self.context.admit(&call)?;
-            stats = slow_requests::CallTimer::start(
-                &self.context,
-                "/etcdserverpb.KV/Txn",
-                RequestSummary::txn(&call.message),
-            );
-            account = call.account;
-            let bytes = call.message.encoded_len();
-            let command = RaftCommand::Txn(convert::txn(call.message));
-            self.check(&caller, &command)?;
-            if let Some(prefetch) = self.prefetch(&command, &account) {
-                prefetch.await?;
-            }
-            let charge = self.charge_apply(&account, &command)?;
-            let proposed = match command {
-                RaftCommand::Txn(txn) if txn.is_read_only() => {
-                    Err(Box::pin(self.read_only(caller, txn, account.clone())))
+        let (stats, account, _charge, proposed) = 'write: {
+            let (_stats, read) = {
+                let caller = self.context.admit(&call)?;
+                let Call { message: request, account, .. } = call;
+                let summary = RequestSummary::txn(&request);
+                let stats =
+                    slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Txn", summary);
+                let (bytes, command) =
+                    (request.encoded_len(), RaftCommand::Txn(convert::txn(request)));
+                self.check(&caller, &command)?;
+                if let Some(prefetch) = self.prefetch(&command, &account) {
+                    prefetch.await?;
                 }
-                command => {
-                    let write = Write { account: &account, caller: &caller, command, bytes };
-                    Ok(self.context.writes.submit(write, charge.clone()))
+                match command {
+                    RaftCommand::Txn(txn) if txn.is_read_only() => {
+                        (stats, Box::pin(self.read_only(caller, txn, account)))
+                    }
+                    command => {
+                        let charge = self.charge_apply(&account, &command)?;
+                        let write = Write { account: &account, caller: &caller, command, bytes };
+                        let proposed = self.context.writes.submit(write, charge.clone());
+                        break 'write (stats, account, charge, proposed);
+                    }
                 }
             };
-            (charge, proposed)
+            return read.await;
         };
         let response = {
-            let (applied, reads) = match proposed {
-                Ok(proposed) => proposed.await.map_err(errors::call_failed)?,
-                Err(read) => return read.await,
-            };
+            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
             let CommandResponse::Txn(done) = applied.answer else {
                 return Err(errors::misanswered());
             };
