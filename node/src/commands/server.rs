@@ -43,9 +43,10 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
 }
 
 fn run(Parsed { config, notices }: Parsed) -> ExitCode {
-    if let Err(error) = log::start_with(config.log, &config.log_outputs) {
-        return process::reject_config(&error);
-    }
+    let log_queue = match log::start_queued(config.log, &config.log_outputs) {
+        Ok(queue) => queue,
+        Err(error) => return process::reject_config(&error),
+    };
     process::log_command_line();
     notices.iter().for_each(config::Notice::log);
     if config.lock_memory {
@@ -64,7 +65,9 @@ fn run(Parsed { config, notices }: Parsed) -> ExitCode {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    match runtime.block_on(serve(config.server)) {
+    let outcome = runtime.block_on(serve(config.server));
+    log_queue.inspect(|queue| queue.flush());
+    match outcome {
         Outcome::Signal(number) => signals::reraise(number),
         Outcome::Removed => ExitCode::SUCCESS,
         Outcome::Failure => ExitCode::FAILURE,

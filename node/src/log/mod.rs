@@ -35,14 +35,17 @@
 mod encode;
 mod journal;
 mod outputs;
+mod queue;
 mod rotation;
 mod sampling;
 mod subscriber;
 
 use std::io::Write;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use outputs::Sinks;
+use queue::Queue;
 use tracing_subscriber::layer::SubscriberExt;
 
 pub use outputs::{InvalidOutputs, Outputs, Unusable};
@@ -141,6 +144,19 @@ pub fn start_with(settings: Settings, outputs: &Outputs) -> Result<(), Unusable>
     let Sinks { journal, streams } = outputs.open()?;
     install(Log::new(settings, streams).with_journal(journal));
     Ok(())
+}
+
+/// Like [`start_with`], for a member, which must keep working while an output is blocked. Returns
+/// `None` if no thread can be started; the logging threads then write the lines themselves.
+pub(crate) fn start_queued(
+    settings: Settings,
+    outputs: &Outputs,
+) -> Result<Option<Arc<Queue>>, Unusable> {
+    let Sinks { journal, streams } = outputs.open()?;
+    let mut log = Log::new(settings, streams).with_journal(journal);
+    let queue = log.start_queue().ok();
+    install(log);
+    Ok(queue)
 }
 
 fn install<W: Write + Send + 'static>(log: Log<W>) {

@@ -1,7 +1,7 @@
 //! The `tracing-subscriber` layer that filters, samples and writes log lines.
 
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use tracing::callsite::Identifier;
@@ -13,6 +13,7 @@ use tracing_subscriber::layer::Context;
 
 use super::encode::{self, Fields};
 use super::journal::Journal;
+use super::queue::{Line, Queue};
 use super::sampling::Sampler;
 use super::{FATAL, Level, Settings};
 
@@ -23,27 +24,52 @@ use super::{FATAL, Level, Settings};
 #[derive(Debug)]
 pub struct Log<W> {
     settings: Settings,
-    inner: Mutex<Inner<W>>,
+    sampler: Mutex<Sampler<Identifier>>,
+    destination: Arc<Mutex<Destination<W>>>,
+    queue: Option<Arc<Queue>>,
 }
 
 #[derive(Debug)]
-struct Inner<W> {
+struct Destination<W> {
     sink: W,
     journal: Option<Journal>,
-    sampler: Sampler<Identifier>,
+}
+
+impl<W: Write> Destination<W> {
+    fn write(&mut self, Line { level, caller, text }: &Line) {
+        // There is nowhere to report a failure to write a log line.
+        drop(self.sink.write_all(text));
+        if let Some(journal) = &self.journal
+            && journal.send(*level, caller, text).is_err()
+        {
+            // systemd forwards a service's stderr to the journal once journald runs again.
+            drop(std::io::stderr().write_all(text));
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<W: Write + Send + 'static> Log<W> {
     /// Creates a layer that writes to `sink`.
     pub fn new(settings: Settings, sink: W) -> Log<W> {
-        let inner = Inner { sink, journal: None, sampler: Sampler::new() };
-        Log { settings, inner: Mutex::new(inner) }
+        let destination = Arc::new(Mutex::new(Destination { sink, journal: None }));
+        Log { settings, sampler: Mutex::new(Sampler::new()), destination, queue: None }
     }
 
     /// Also sends the lines to the systemd journal.
-    pub(crate) fn with_journal(mut self, journal: Option<Journal>) -> Log<W> {
-        self.inner.get_mut().unwrap_or_else(PoisonError::into_inner).journal = journal;
+    pub(crate) fn with_journal(self, journal: Option<Journal>) -> Log<W> {
+        lock(&self.destination).journal = journal;
         self
+    }
+
+    /// Writes all further lines on a thread of their own.
+    pub(super) fn start_queue(&mut self) -> std::io::Result<Arc<Queue>> {
+        let destination = Arc::clone(&self.destination);
+        let queue = Queue::start(move |line| lock(&destination).write(line))?;
+        Ok(Arc::clone(self.queue.insert(queue)))
     }
 
     fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
@@ -116,20 +142,16 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
         let metadata = event.metadata();
         let fields = Fields::of(event);
         let (format, level, caller) = (self.settings.format, level(metadata), caller(metadata));
-        let line = encode::line(format, level, SystemTime::now(), &caller, &fields);
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         if is_sampled(metadata, &fields)
-            && !inner.sampler.admits(metadata.callsite(), Instant::now())
+            && !lock(&self.sampler).admits(metadata.callsite(), Instant::now())
         {
             return;
         }
-        // There is nowhere to report a failure to write a log line.
-        drop(inner.sink.write_all(&line));
-        if let Some(journal) = &inner.journal
-            && journal.send(level, &caller, &line).is_err()
-        {
-            // systemd forwards a service's stderr to the journal once journald runs again.
-            drop(std::io::stderr().write_all(&line));
+        let text = encode::line(format, level, SystemTime::now(), &caller, &fields);
+        let line = Line { level, caller, text };
+        match &self.queue {
+            Some(queue) => queue.push(line),
+            None => lock(&self.destination).write(&line),
         }
     }
 }
@@ -138,7 +160,6 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
 mod tests {
     use super::super::{Format, list, took};
     use super::*;
-    use std::sync::Arc;
     use std::time::Duration;
     use tracing_subscriber::layer::SubscriberExt;
 
