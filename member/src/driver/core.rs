@@ -32,7 +32,7 @@ use super::event_loop::NextWrite;
 use super::jobs::Jobs;
 use super::logging;
 use super::maintenance::Maintenance;
-use super::snapshot::CommitProbe;
+use super::snapshot::{CommitProbe, SnapshotBackoffs};
 use super::stand_in::{Lendable, StandIn};
 use super::ticks::{TICK, Ticks};
 use super::traces::ProposalTraces;
@@ -100,6 +100,7 @@ pub(super) struct Core {
     /// The recipient and the start time of each snapshot that is being sent.
     pub(super) outgoing_snapshots: Vec<(NodeId, Instant)>,
     pub(super) commit_probe: CommitProbe,
+    pub(super) snapshot_backoffs: SnapshotBackoffs,
     pub(super) traces: ProposalTraces,
     /// Schedules the expiry of v2 nodes.
     pub(super) expiry: Expiry,

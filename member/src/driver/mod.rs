@@ -198,6 +198,7 @@ impl Driver {
             received_snapshot: None,
             outgoing_snapshots: Vec::new(),
             commit_probe: snapshot::CommitProbe::default(),
+            snapshot_backoffs: snapshot::SnapshotBackoffs::default(),
             traces: ProposalTraces::default(),
             expiry: Expiry::default(),
             config,

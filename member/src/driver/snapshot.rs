@@ -2,8 +2,10 @@
 //! follower needs entries that are no longer in the log. A follower installs the snapshots that it
 //! receives.
 
-use std::time::Instant;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
+use revd_net::backoff::Backoff;
 use revd_raft::{
     Index, NodeId, Position, RaftInput, RaftMessage, SnapshotOutcome, SnapshotRequest,
 };
@@ -13,6 +15,33 @@ use super::core::{Core, respond};
 use super::logging;
 use crate::error::CallError;
 use crate::handle::PendingCall;
+
+/// The first and the longest wait after a failed transfer.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(16);
+
+/// Delays the next snapshot for a member whose last transfer has failed. A member without space
+/// for it would otherwise keep the leader's disk and network busy.
+#[derive(Default)]
+pub(super) struct SnapshotBackoffs(BTreeMap<NodeId, (Backoff, Instant)>);
+
+impl SnapshotBackoffs {
+    fn is_due(&self, to: NodeId, now: Instant) -> bool {
+        self.0.get(&to).is_none_or(|(_, retry_at)| now >= *retry_at)
+    }
+
+    fn record(&mut self, to: NodeId, outcome: SnapshotOutcome, now: Instant) {
+        // A member that has not failed for long has caught up otherwise, or was removed.
+        self.0.retain(|id, (_, retry_at)| *id == to || now < *retry_at + 8 * BACKOFF_MAX);
+        if outcome != SnapshotOutcome::Failed {
+            self.0.remove(&to);
+            return;
+        }
+        let new = || (Backoff::new(BACKOFF_MIN, BACKOFF_MAX), now);
+        let (backoff, retry_at) = self.0.entry(to).or_insert_with(new);
+        *retry_at = now + backoff.next_delay();
+    }
+}
 
 /// Measures the commit latency of one entry at a time.
 #[derive(Default)]
@@ -31,7 +60,8 @@ impl Core {
     /// [`Fatal`] if the member must stop.
     pub(super) fn send_snapshots(&mut self, wanted: &[SnapshotRequest]) -> Result<(), Fatal> {
         for request in wanted {
-            match self.machine.export(request)? {
+            let is_due = self.snapshot_backoffs.is_due(request.to, Instant::now());
+            match if is_due { self.machine.export(request)? } else { None } {
                 Some(outgoing) => {
                     self.consensus.sending(&outgoing);
                     self.outgoing_snapshots.push((request.to, Instant::now()));
@@ -65,6 +95,7 @@ impl Core {
         for (_, since) in self.outgoing_snapshots.extract_if(.., |(member, _)| *member == to) {
             self.shared.meters.snapshot.record(since.elapsed());
         }
+        self.snapshot_backoffs.record(to, outcome, Instant::now());
         self.consensus.sent(to, outcome);
     }
 
@@ -135,5 +166,23 @@ impl Core {
         self.publish_sizes();
         self.checkpoints.reclaim(now);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_failure_delays_the_next_snapshot_further_until_one_is_delivered() {
+        let (mut backoffs, now, to) = (SnapshotBackoffs::default(), Instant::now(), NodeId(1));
+        backoffs.record(to, SnapshotOutcome::Failed, now);
+        assert!(!backoffs.is_due(to, now) && backoffs.is_due(NodeId(2), now));
+        assert!(backoffs.is_due(to, now + 2 * BACKOFF_MIN));
+        (0..20).for_each(|_| backoffs.record(to, SnapshotOutcome::Failed, now));
+        assert!(!backoffs.is_due(to, now + BACKOFF_MAX / 4));
+        assert!(backoffs.is_due(to, now + 2 * BACKOFF_MAX));
+        backoffs.record(to, SnapshotOutcome::Delivered(Position::default()), now);
+        assert!(backoffs.is_due(to, now));
     }
 }

@@ -87,7 +87,7 @@ enum SendError {
     Dial(#[from] DialError),
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("the receiver lost the partial snapshot and needs a new one")]
+    #[error("the receiver has discarded the partial snapshot; check its log and its free space")]
     CannotResume,
     #[error("the transfer did not complete within {0:?}")]
     TooSlow(Duration),
