@@ -187,6 +187,10 @@ impl Core {
         };
         if has_ended {
             self.shared.health.with(|monitor, _| monitor.end_shortage());
+            // This member may complete a healthy quorum, which must then accept writes.
+            if !self.consensus.is_lone() {
+                self.admission.alarm.clear_soon(self.has_space_alarm());
+            }
         }
         Ok(())
     }

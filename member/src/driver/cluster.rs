@@ -252,6 +252,14 @@ impl Core {
         if self.role.leader == Some(to) {
             return respond(responder, Ok(()));
         }
+        // No write would be accepted until the transfer has timed out.
+        if self.shared.health.with(|monitor, _| monitor.is_degraded(to)) {
+            tracing::warn!(
+                "transferee-member-id" = %format_args!("{:x}", to.0),
+                "rejected a leadership transfer to a degraded member"
+            );
+            return respond(responder, Err(CallError::BadTransferee));
+        }
         match self.consensus.handle(RaftInput::Transfer(to)) {
             Ok(()) => self.pending.transfers.push((to, responder)),
             Err(RaftError::NotVoter { .. }) => respond(responder, Err(CallError::BadTransferee)),

@@ -395,7 +395,7 @@ pub(super) fn raising_space_alarm(shortage: &Shortage, config: &MemberConfig, in
             path = %path.display(),
             "db-size-in-use-bytes" = in_use,
             "the disk is full; raising alarm. To accept writes again, {FREE_SPACE}; the alarm \
-             clears a minute later"
+             then clears within a minute"
         ),
         Shortage::AddressSpace => tracing::warn!(
             "address-space-limit-bytes" = revd_disk::address_space_limit(),

@@ -106,6 +106,8 @@ impl Shared {
     ) -> std::io::Result<Self> {
         let poller = Arc::new(Poller::new()?);
         let routes = Routes::new(config.dialler.clone());
+        let monitor = health.clone();
+        let on_chunk = Arc::new(move || monitor.with(|it, now| it.receiving_snapshot(now)));
         Ok(Self {
             poller: Arc::clone(&poller),
             inbox: Inbox::new(WAITING_BOUND, move || poller.notify()),
@@ -125,7 +127,7 @@ impl Shared {
             connected_peers: ConnectedPeers::default(),
             peer_traffic: Traffic::default(),
             promotion_failures: PromotionFailures::default(),
-            snapshot_receiver: SnapshotReceiver::new(machine.file().clone()),
+            snapshot_receiver: SnapshotReceiver::new(machine.file().clone()).on_chunk(on_chunk),
             rpc_client: PeerClient::new(Runtime::current()).with_routes(routes.clone()),
             routes,
             pending_proposals: Counter::default(),

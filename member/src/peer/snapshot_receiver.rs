@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
 use super::handshake::Handshake;
+use super::polled::OnPartial;
 use super::{EventHandler, PeerEvent};
 use crate::background;
 use crate::metric::Counter;
@@ -36,6 +37,8 @@ pub struct SnapshotReceiver {
     in_progress: Arc<Counter>,
     /// The term of the sender that has connected last.
     sender_term: watch::Sender<Term>,
+    /// Called when a chunk has arrived.
+    on_chunk: Option<OnPartial>,
 }
 
 /// The received part of an interrupted snapshot.
@@ -77,7 +80,11 @@ impl SnapshotReceiver {
     #[must_use]
     pub fn new(file: TreeFile) -> Self {
         let (partial, in_progress, sender_term) = Default::default();
-        Self { file, partial, in_progress, sender_term }
+        Self { file, partial, in_progress, sender_term, on_chunk: None }
+    }
+
+    pub(crate) fn on_chunk(self, on_chunk: OnPartial) -> Self {
+        Self { on_chunk: Some(on_chunk), ..self }
     }
 
     /// Returns whether a snapshot is being received.
@@ -184,6 +191,7 @@ impl SnapshotReceiver {
                     return Err(error);
                 }
             };
+            self.on_chunk.iter().for_each(|on_chunk| on_chunk());
             if let Some(bytes) = progress.add(chunk.len(), Instant::now()) {
                 tracing::info!(bytes, "still receiving the database snapshot");
             }

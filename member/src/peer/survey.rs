@@ -24,7 +24,10 @@ pub(super) async fn run(id: u64, routes: Routes, client: PeerClient, health: Hea
             let response =
                 timeout(limit, client.health(&routes.to(id), id, survey.is_urgent)).await;
             health.update(|monitor, now| {
-                monitor.record(NodeId(id), response.ok().and_then(Result::ok), now);
+                match response {
+                    Ok(report) => monitor.record(NodeId(id), report.ok(), now),
+                    Err(_) => monitor.record_timeout(NodeId(id)),
+                }
                 monitor.update(now);
             });
         }

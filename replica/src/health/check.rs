@@ -77,7 +77,7 @@ impl ReadCheck {
         let (first_id, advanced) = (self.last_id + 1, (applied, now));
         let running =
             self.running.get_or_insert(Running { first_id, retry_at: now, index: None, advanced });
-        if running.index.is_some() && applied > running.advanced.0 {
+        if (running.index.is_some() || self.passed.is_none()) && applied > running.advanced.0 {
             running.advanced = (applied, now);
         }
         if running.index.is_some() || now < running.retry_at {
@@ -100,6 +100,12 @@ impl ReadCheck {
         let total = if self.passed.is_some() { now.since(self.due) } else { 0 };
         let idle = self.running.as_ref().map_or(total, |running| now.since(running.advanced.1));
         idle.clamp(total / CATCHING_UP_DIVISOR, total).saturating_sub(self.allowance())
+    }
+
+    /// For how long the first check has made no progress. It is 0 once that check has completed.
+    pub(super) fn idle_at_startup(&self, now: Now) -> u64 {
+        let first = self.running.as_ref().filter(|_| self.passed.is_none());
+        first.map_or(0, |running| now.since(running.advanced.1))
     }
 
     /// The delay that the distance between the members explains.

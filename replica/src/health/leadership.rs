@@ -10,6 +10,8 @@
 //! A member that has given up leadership for one of the first three backs off: for a growing time,
 //! it takes over only from a degraded leader, or from one that reaches fewer voters.
 
+use std::collections::BTreeMap;
+
 use revd_raft::{Index, NodeId, PeerStatus, ProgressState, RaftInput, Role};
 
 use super::report::{Cause, Report};
@@ -27,11 +29,15 @@ const BACKOFF_TIMEOUTS: u64 = 4;
 /// In election timeouts: how long a member must be without trouble before its priority counts.
 const SETTLE_TIMEOUTS: u64 = 5;
 
-/// The same after an operator has transferred leadership away, or a shutdown has.
+/// In election timeouts: how long no priority counts after an operator's transfer.
 const REQUESTED_TRANSFER_TIMEOUTS: u64 = 60;
 
 /// In election timeouts: for how long a voter must be silent, so that packet loss is not the cause.
 const INCOMPLETE_TIMEOUTS: u64 = 2;
+
+/// In election timeouts: how long it may take until the first part of a snapshot has arrived, and
+/// its receiver has reported that.
+const SNAPSHOT_START_TIMEOUTS: u64 = 3;
 
 /// Each resignation doubles the time for which replication may stall, up to this many times. All
 /// links may be equally slow, and some leader must then be patient enough.
@@ -73,6 +79,9 @@ pub(super) struct Leadership {
     backoff: Backoff,
     resignations: Backoff,
     settled_at: Now,
+    /// Whether a transfer is in progress that the monitor has not started.
+    has_requested_transfer: bool,
+    suspends_priorities_until: Now,
     delays_campaigns_until: Now,
 }
 
@@ -85,8 +94,8 @@ struct Replication {
     stalled_since: Option<Now>,
     /// The voters that lack entries, and need no snapshot.
     behind: Vec<NodeId>,
-    /// A voter is receiving a snapshot, which a new leader would have to start over.
-    sends_snapshot: bool,
+    /// The voters to which a snapshot is being sent, and since when.
+    snapshots: BTreeMap<NodeId, Now>,
     /// The number of other voters that respond, and since when one has not.
     active: u32,
     incomplete_since: Option<Now>,
@@ -104,11 +113,16 @@ impl Leadership {
             backoff: Backoff::default(),
             resignations: Backoff::default(),
             settled_at: now.plus(SETTLE_TIMEOUTS * timeout),
+            has_requested_transfer: false,
+            suspends_priorities_until: Now(0),
             delays_campaigns_until: Now(0),
         }
     }
 
-    pub(super) fn role_changed(&mut self) {
+    pub(super) fn role_changed(&mut self, now: Now) {
+        if std::mem::take(&mut self.has_requested_transfer) {
+            self.suspends_priorities_until = now.plus(REQUESTED_TRANSFER_TIMEOUTS * self.timeout);
+        }
         self.replication = Replication::default();
         (self.is_wanted, self.has_candidate) = (Sustained::default(), false);
         (self.attempt, self.failed) = (None, None);
@@ -120,6 +134,10 @@ impl Leadership {
 
     pub(super) fn is_settled(&self, now: Now) -> bool {
         now >= self.settled_at
+    }
+
+    pub(super) fn suspends_priorities(&self, now: Now) -> bool {
+        now < self.suspends_priorities_until
     }
 
     pub(super) fn is_backing_off(&self, now: Now) -> bool {
@@ -142,14 +160,15 @@ impl Replication {
     fn observe(&mut self, consensus: &Consensus, now: Now) {
         let (status, mut matched) = (consensus.status(), 0_u64);
         self.behind.clear();
-        (self.sends_snapshot, self.active) = (false, 0);
-        let mut is_incomplete = false;
+        self.active = 0;
+        let (snapshots, mut is_incomplete) = (std::mem::take(&mut self.snapshots), false);
         for peer in consensus.peers().filter(|peer| consensus.configuration().is_voter(peer.id)) {
             matched = matched.wrapping_add(peer.matched.min(status.commit).0);
             self.active += u32::from(peer.active);
             is_incomplete |= !peer.active;
             if peer.state == ProgressState::Snapshot {
-                self.sends_snapshot |= peer.active;
+                let since = snapshots.get(&peer.id).copied().unwrap_or(now);
+                self.snapshots.extend(peer.active.then_some((peer.id, since)));
             } else if peer.matched < status.last.index {
                 self.behind.push(peer.id);
             }
@@ -192,10 +211,23 @@ impl Monitor {
         let is_stalled = delay >= STALLED
             && peers.others_are_quorum(now, is_ready)
             && replication.behind.iter().any(is_waiting);
-        let is_cut_off = !replication.sends_snapshot
+        let is_cut_off = self.is_leader_established(now)
+            && !self.sends_snapshot(now)
             && !self.leadership.resignations.is_active(now)
             && peers.others_are_quorum(now, Report::is_stranded);
         (is_stalled || is_cut_off) && !peers.voters(now).any(|report| report.is_receiving)
+    }
+
+    /// Whether a voter without a stall is getting a snapshot, which a new leader would have to start
+    /// over. A snapshot that does not arrive keeps no leader in place.
+    fn sends_snapshot(&self, now: Now) -> bool {
+        self.leadership.replication.snapshots.iter().any(|(id, since)| {
+            let report = self.peers.last(*id).copied().unwrap_or_default();
+            let is_new =
+                now.since(*since) < SNAPSHOT_START_TIMEOUTS * self.options.election_timeout;
+            report.delay < STALLED
+                && (is_new || report.is_receiving_snapshot || report.is_catching_up)
+        })
     }
 
     pub(super) fn step_leadership(
@@ -218,8 +250,8 @@ impl Monitor {
             }
             return;
         }
-        if consensus.status().transferring.is_some() {
-            self.leadership.settled_at = now.plus(REQUESTED_TRANSFER_TIMEOUTS * timeout);
+        self.leadership.has_requested_transfer = consensus.status().transferring.is_some();
+        if self.leadership.has_requested_transfer {
             return;
         }
         let Some(transfer) = self.decide(consensus, now) else { return };
@@ -276,7 +308,7 @@ impl Monitor {
             return Some(transfer);
         }
         let may_try = self.leadership.failed.is_none_or(|(_, retry_at)| now >= retry_at);
-        let is_better = |it: &Report| self.is_preferred(it) || self.reaches_more(it, now);
+        let is_better = |it: &Report| self.is_preferred(it, now) || self.reaches_more(it, now);
         let is_candidate =
             |peer: PeerStatus| peer.active && self.peers.last(peer.id).is_some_and(is_better);
         self.leadership.has_candidate = may_try && consensus.successors().any(is_candidate);
@@ -321,21 +353,22 @@ impl Monitor {
 
     /// The third and the fourth reason.
     fn better(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
-        if self.leadership.replication.sends_snapshot {
+        if self.sends_snapshot(now) {
             return None;
         }
         let reached = self.peers.voters(now).count() as u32;
         let is_able = |it: &Report| is_fit(it) && it.reached >= reached;
         let connects = |it: &Report| {
-            (is_able(it) && it.stranded > 0) || (it.reached > reached && self.reaches_more(it, now))
+            (is_able(it) && it.stranded > 0 && self.is_leader_established(now))
+                || (it.reached > reached && self.reaches_more(it, now))
         };
         if let Some(to) =
             self.best(consensus, now, connects).filter(|_| !planted(Bug::IgnoreStranded))
         {
             return Some(Transfer { to, reason: Reason::Connectivity });
         }
-        let to =
-            self.best(consensus, now, |it| is_able(it) && it.is_served && self.is_preferred(it))?;
+        let to = self
+            .best(consensus, now, |it| is_able(it) && it.is_served && self.is_preferred(it, now))?;
         Some(Transfer { to, reason: Reason::Priority })
     }
 
@@ -350,8 +383,12 @@ impl Monitor {
             && !report.is_cut_off
     }
 
-    fn is_preferred(&self, report: &Report) -> bool {
-        report.priority > self.options.priority && report.is_settled && is_fit(report)
+    fn is_preferred(&self, report: &Report, now: Now) -> bool {
+        report.priority > self.options.priority
+            && report.is_settled
+            && is_fit(report)
+            && !self.leadership.suspends_priorities(now)
+            && !self.peers.any_last(|it| it.suspends_priorities)
     }
 
     /// The best of the voters that receive entries normally, and whose report passes `test`.

@@ -27,6 +27,11 @@ impl Links {
         self.leader = leader.map(|id| (id, now)).or(self.leader);
     }
 
+    /// The time since this member last learned of a leader.
+    pub(super) fn leader_age(&self, now: Now) -> u64 {
+        now.since(self.leader.map_or(Now(0), |(_, since)| since))
+    }
+
     /// Reports that this member is cut off while other members are served, or has given up
     /// leadership because of its links.
     pub(super) fn cut_off(&mut self, now: Now) {

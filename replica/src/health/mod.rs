@@ -40,6 +40,10 @@ use crate::consensus::Consensus;
 use crate::lease::lessor::Now;
 use crate::state::machine::Machine;
 
+/// In election timeouts: how long a member that starts may make no progress until it counts as cut
+/// off. The leader must first notice it.
+const STARTUP_TIMEOUTS: u64 = 2;
+
 /// The settings of a [`Monitor`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -98,6 +102,8 @@ pub struct Monitor {
     is_catching_up: bool,
     /// Until when a large message counts as arriving.
     receiving_until: Now,
+    /// The same for a snapshot.
+    receiving_snapshot_until: Now,
     /// Until when this member surveys its peers for another member's sake.
     surveys_until: Now,
     /// See [`Monitor::proposals_lost`].
@@ -108,6 +114,9 @@ pub struct Monitor {
     is_degraded: Sustained,
     is_unavailable: Sustained,
     fault: Option<Fault>,
+    /// Whether a quorum may be running out of reach. That turns clients away, but delays no
+    /// campaign, because all members may be isolated.
+    is_isolated: bool,
 }
 
 impl Monitor {
@@ -126,6 +135,7 @@ impl Monitor {
             role: RoleChange::default(),
             is_catching_up: false,
             receiving_until: Now(0),
+            receiving_snapshot_until: Now(0),
             surveys_until: Now(0),
             cut_off_until: Now(0),
             updated_at: now,
@@ -133,6 +143,7 @@ impl Monitor {
             is_degraded: Sustained::default(),
             is_unavailable: Sustained::default(),
             fault: None,
+            is_isolated: false,
         }
     }
 
@@ -190,7 +201,7 @@ impl Monitor {
             self.check.retry();
             self.cut_off_until = Now(0);
             self.links.leader_changed(role.leader, now);
-            self.leadership.role_changed();
+            self.leadership.role_changed(now);
             if role.role == Role::Leader {
                 // A member with a higher priority takes over without waiting for the next survey.
                 self.surveyed(now);
@@ -206,6 +217,12 @@ impl Monitor {
     /// Reports that part of a message has arrived: the link is slow, but works.
     pub fn receiving(&mut self, now: Now) {
         self.receiving_until = now.plus(self.options.election_timeout / 2);
+        self.check.receiving(now);
+    }
+
+    /// Reports that a part of a snapshot has arrived.
+    pub fn receiving_snapshot(&mut self, now: Now) {
+        self.receiving_snapshot_until = now.plus(2 * self.options.election_timeout);
         self.check.receiving(now);
     }
 
@@ -234,7 +251,7 @@ impl Monitor {
     fn needs_reports(&self, now: Now) -> bool {
         self.own_delay(now).delay >= STALLED / 2
             || self.check.overdue(now) >= self.options.election_timeout / 4
-            || now < self.cut_off_until
+            || self.is_cut_off(now)
             || self.peers.voters(now).any(Report::is_stranded)
             || self.leadership.needs_reports(self.check.allowance(), now)
             || self.space.has_foreign_alarm()
@@ -248,6 +265,11 @@ impl Monitor {
     /// Records a peer's report. `None` means that the peer is down.
     pub fn record(&mut self, from: NodeId, report: Option<Report>, now: Now) {
         self.peers.record(from, report, now);
+    }
+
+    /// Records that a peer has neither responded nor rejected the connection.
+    pub fn record_timeout(&mut self, from: NodeId) {
+        self.peers.record_timeout(from);
     }
 
     /// This member's response to a survey.
@@ -265,12 +287,20 @@ impl Monitor {
             has_bad_links: self.links.are_bad(now),
             is_catching_up: self.is_catching_up,
             is_receiving: now < self.receiving_until,
+            is_receiving_snapshot: now < self.receiving_snapshot_until,
             has_ample_quota: self.space.has_ample_quota,
             is_backing_off: self.leadership.is_backing_off(now),
             is_settled: self.leadership.is_settled(now) && self.check.passed().is_some(),
+            suspends_priorities: self.leadership.suspends_priorities(now),
             reached: count(|_| true) as u32,
             stranded: count(|it| it.is_stranded() && !it.has_bad_links) as u32,
         }
+    }
+
+    /// Whether a peer had a fault when it last reported.
+    #[must_use]
+    pub fn is_degraded(&self, peer: NodeId) -> bool {
+        self.peers.last(peer).is_some_and(|report| report.is_degraded)
     }
 
     /// The member's own work that has stalled, whether or not the others share the problem.
@@ -282,7 +312,11 @@ impl Monitor {
     /// The member's fault, as of the last iteration or [`Monitor::update`].
     #[must_use]
     pub fn fault(&self) -> Option<Fault> {
-        self.fault
+        let isolation = Fault { cause: Cause::Network, is_unavailable: true };
+        match self.fault {
+            Some(fault) if self.is_isolated => Some(Fault { is_unavailable: true, ..fault }),
+            fault => fault.or(self.is_isolated.then_some(isolation)),
+        }
     }
 
     /// Decides whether this member has a fault. Call it after [`Monitor::record`], and with each
@@ -290,6 +324,9 @@ impl Monitor {
     pub fn update(&mut self, now: Now) {
         let timeout = self.options.election_timeout;
         self.notice_pause(now);
+        self.is_isolated = self.role.leader.is_none()
+            && self.check.overdue(now) >= timeout
+            && self.peers.is_quorum_silent();
         let stalled = self.stalled_work(now);
         let own = stalled.filter(|work| self.are_others_healthier(*work, now));
         let are_others_served = self.peers.voters(now).any(|report| report.is_served);
@@ -312,6 +349,9 @@ impl Monitor {
             is_unavailable,
         });
         self.space.update(own.is_some(), now);
+        if own.is_some() && self.fault.is_some() {
+            self.work.blame();
+        }
         if stalled.is_some() || self.fault.is_some() {
             self.leadership.unsettle(now);
         }
@@ -328,7 +368,15 @@ impl Monitor {
     }
 
     fn is_cut_off(&self, now: Now) -> bool {
-        self.check.overdue(now) >= self.options.election_timeout / 2 || now < self.cut_off_until
+        let timeout = self.options.election_timeout;
+        let is_overdue = self.check.overdue(now) >= timeout / 2
+            || self.check.idle_at_startup(now) >= STARTUP_TIMEOUTS * timeout;
+        (is_overdue && self.is_leader_established(now)) || now < self.cut_off_until
+    }
+
+    /// Whether the delays that the last election has caused are over, and their reports too.
+    fn is_leader_established(&self, now: Now) -> bool {
+        self.links.leader_age(now) >= self.options.election_timeout / 2 + self.check.allowance()
     }
 
     fn own_delay(&self, now: Now) -> Delay {

@@ -1,6 +1,6 @@
 //! The reports that a member has from its peers, and what follows from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use revd_raft::{Configuration, NodeId};
 
@@ -36,31 +36,50 @@ pub(super) struct Peers {
     lifetime: u64,
     /// The last report of each member, and when it arrived.
     reports: BTreeMap<NodeId, (Report, Now)>,
+    /// The members whose last survey has timed out.
+    silent: BTreeSet<NodeId>,
 }
 
 impl Peers {
     pub(super) fn new(consensus: &crate::Consensus, lifetime: u64) -> Self {
         let (me, configuration) = (consensus.status().id, consensus.configuration().clone());
-        Self { me, configuration, lifetime, reports: BTreeMap::new() }
+        Self { me, configuration, lifetime, reports: BTreeMap::new(), silent: BTreeSet::new() }
     }
 
     pub(super) fn set_configuration(&mut self, configuration: &Configuration) {
         if self.configuration != *configuration {
             self.configuration = configuration.clone();
             self.reports.retain(|id, _| configuration.contains(*id));
+            self.silent.retain(|id| configuration.contains(*id));
         }
     }
 
     pub(super) fn record(&mut self, id: NodeId, report: Option<Report>, now: Now) {
+        self.silent.remove(&id);
         match report.filter(|_| self.configuration.contains(id)) {
             Some(report) => self.reports.insert(id, (report, now)),
             None => self.reports.remove(&id),
         };
     }
 
+    pub(super) fn record_timeout(&mut self, id: NodeId) {
+        self.reports.remove(&id);
+        self.silent.extend(self.configuration.contains(id).then_some(id));
+    }
+
+    /// Whether the voters that do not respond could form a quorum by themselves.
+    pub(super) fn is_quorum_silent(&self) -> bool {
+        self.is_quorum(|id| self.silent.contains(&id))
+    }
+
     /// The last report of a member, however old.
     pub(super) fn last(&self, id: NodeId) -> Option<&Report> {
         self.reports.get(&id).map(|(report, _)| report)
+    }
+
+    /// Whether the last report of any member passes `test`.
+    pub(super) fn any_last(&self, test: impl Fn(&Report) -> bool) -> bool {
+        self.reports.values().any(|(report, _)| test(report))
     }
 
     pub(super) fn current(&self, id: NodeId, now: Now) -> Option<&Report> {

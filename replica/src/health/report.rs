@@ -83,12 +83,16 @@ pub struct Report {
     pub is_catching_up: bool,
     /// It is in the middle of receiving a large message.
     pub is_receiving: bool,
+    /// A part of a snapshot has recently arrived there.
+    pub is_receiving_snapshot: bool,
     /// At least 10% of its quota is free.
     pub has_ample_quota: bool,
     /// It has recently given up leadership, and takes it back only from a degraded leader.
     pub is_backing_off: bool,
     /// It has been running without trouble for long enough that its priority counts.
     pub is_settled: bool,
+    /// It has recently transferred leadership on request, so no priority counts.
+    pub suspends_priorities: bool,
     /// The number of other voters whose reports it receives.
     pub reached: u32,
     /// How many of those are cut off, although their own work is on time and their links are not

@@ -25,6 +25,10 @@ const LIMITS: [(Cause, u64); 5] = [
 /// for twice as long, so that equally slow members never look healthy to one another.
 const MEMORY_LIMITS: u64 = 5;
 
+/// In half election timeouts: for how long peers are told of a single slow operation at most. A
+/// member that has recovered must soon count as healthy again.
+const SINGLE_MEMORY_MAX: u64 = 20;
+
 /// Work that is late.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Delay {
@@ -39,6 +43,7 @@ pub(super) struct Delay {
 struct Timer {
     cause: Cause,
     limit: u64,
+    single_memory_max: u64,
     /// The start of the running operation.
     since: Option<Now>,
     /// A number that changes whenever an operation ends.
@@ -48,6 +53,10 @@ struct Timer {
     ended: Now,
     /// The longest recent duration, and until when it counts.
     peak: (u64, Now),
+    /// The duration of the last operation, unless the other members were faster at the time.
+    last_shared: u64,
+    /// Whether the other members were faster during the running operation.
+    is_own: bool,
 }
 
 impl Timer {
@@ -63,21 +72,29 @@ impl Timer {
         let took = self.since.take().map_or(0, |since| now.since(since));
         self.recent = [took, self.recent[0], self.recent[1]];
         self.ended = now;
-        self.raise_peak(took, now);
+        self.last_shared = if std::mem::take(&mut self.is_own) { 0 } else { took };
+        // A long transaction ends a little later on some members, who must not blame themselves.
+        let is_replicated = matches!(self.cause, Cause::Apply | Cause::EventLoop);
+        let memory = if is_replicated { took.max(self.limit) } else { self.limit };
+        self.raise_peak(self.last_shared, memory, now);
     }
 
-    /// A long transaction ends a little later on some members, who must not blame themselves.
-    fn raise_peak(&mut self, took: u64, now: Now) {
+    fn raise_peak(&mut self, took: u64, memory: u64, now: Now) {
         if took >= self.peak.0 || now >= self.peak.1 {
-            self.peak = (took, now.plus(took.max(self.limit)));
+            self.peak = (took, now.plus(memory.min(self.single_memory_max)));
         }
     }
 
-    /// One operation is late at the limit, and three in a row are at half of it.
+    /// One operation is late at the limit, and three in a row are at half of it. A late WAL write
+    /// counts until the next one has ended, if that starts soon.
     fn delay(&self, memory: u64, now: Now) -> Delay {
         let running = self.since.map_or(0, |since| now.since(since));
-        let repeated = self.recent(memory, now).into_iter().min().unwrap_or(0);
-        let delay = self.thousandths(running.max(2 * repeated));
+        let recent = self.recent(memory, now);
+        let repeated = recent.into_iter().min().unwrap_or(0);
+        let is_next_open = self.since.is_some() || now.since(self.ended) < self.limit;
+        let stays_late = self.cause == Cause::WalWrite && recent[0] >= self.limit && is_next_open;
+        let previous = if stays_late { recent[0] } else { 0 };
+        let delay = self.thousandths(running.max(previous).max(2 * repeated));
         Delay { cause: self.cause, delay, is_hung: running >= self.limit }
     }
 
@@ -125,18 +142,21 @@ impl Work {
         let timers = LIMITS.map(|(cause, limit)| Timer {
             cause,
             limit: limit * half_timeout,
+            single_memory_max: SINGLE_MEMORY_MAX * half_timeout,
             since: None,
             position: 0,
             recent: [0; 3],
             ended: Now(0),
             peak: (0, Now(0)),
+            last_shared: 0,
+            is_own: false,
         });
         Self { timers, pauses: Pauses { limit: half_timeout, ends: [None; 3] } }
     }
 
     pub(super) fn begin_iteration(&mut self, late: u64, now: Now) {
         let [.., event_loop] = &mut self.timers;
-        event_loop.raise_peak(late, now);
+        event_loop.raise_peak(late, event_loop.limit, now);
         self.pauses.record(late, now);
         event_loop.since = Some(now);
     }
@@ -162,6 +182,12 @@ impl Work {
             .expect("there are timers")
     }
 
+    /// Reports that the others are faster. Once the running operations have ended, their durations
+    /// must not keep this member from counting as healthy.
+    pub(super) fn blame(&mut self) {
+        self.timers.iter_mut().for_each(|timer| timer.is_own |= timer.since.is_some());
+    }
+
     pub(super) fn is_wal_slow(&self, now: Now) -> bool {
         let [wal_write, ..] = &self.timers;
         wal_write.delay(MEMORY_LIMITS, now).delay >= STALLED / 4
@@ -171,7 +197,8 @@ impl Work {
     pub(super) fn reported(&self, now: Now) -> u64 {
         let reported = |timer: &Timer| {
             let peak = if now < timer.peak.1 { timer.peak.0 } else { 0 };
-            let last = timer.recent(2 * MEMORY_LIMITS, now)[0];
+            let memory = timer.single_memory_max.min(2 * MEMORY_LIMITS * timer.limit);
+            let last = if now.since(timer.ended) <= memory { timer.last_shared } else { 0 };
             timer.delay(2 * MEMORY_LIMITS, now).delay.max(timer.thousandths(peak.max(last)))
         };
         self.timers.iter().map(reported).fold(self.pauses.delay(now).delay, u64::max)

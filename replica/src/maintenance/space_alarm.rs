@@ -32,8 +32,10 @@ pub enum Verdict {
 pub struct SpaceAlarm {
     /// Whether a write ran out of space, and the alarm has not been raised since.
     is_wanted: bool,
-    /// The start of the current period of ample space.
-    ample_since: Option<Now>,
+    /// When the alarm may be cleared, if space stays ample until then.
+    clear_at: Option<Now>,
+    /// Whether the alarm is cleared as soon as space is ample.
+    skips_wait: bool,
     /// The time of the last proposal.
     proposed: Option<Now>,
     next_check: Now,
@@ -42,13 +44,21 @@ pub struct SpaceAlarm {
 impl SpaceAlarm {
     /// Reports that a request was rejected, or that an entry has stalled, for lack of space.
     pub fn refused(&mut self) {
-        self.is_wanted = true;
+        (self.is_wanted, self.skips_wait) = (true, false);
         self.next_check = Now(0);
     }
 
     /// Stops trying to raise the alarm, because the cluster does not need this member.
     pub fn withdraw(&mut self) {
         self.is_wanted = false;
+    }
+
+    /// Withdraws the alarm. If it is active or has been proposed, clears it without the usual wait.
+    pub fn clear_soon(&mut self, is_active: bool) {
+        self.withdraw();
+        if is_active || self.proposed.is_some() {
+            *self = Self { skips_wait: true, ..Self::default() };
+        }
     }
 
     /// Whether it is time to call [`SpaceAlarm::look`]. `is_active` is the state of this member's
@@ -68,21 +78,21 @@ impl SpaceAlarm {
     pub fn look(&mut self, now: Now, is_active: bool, is_ample: bool) -> Verdict {
         self.next_check = Now(now.0 + CHECK_INTERVAL_NANOS);
         if !is_active {
-            self.ample_since = None;
+            self.clear_at = None;
             return self.propose(now, self.is_wanted, Verdict::Raise);
         }
         if self.is_wanted {
             // The requested alarm is active. An earlier proposal to clear it is obsolete.
             self.is_wanted = false;
             self.proposed = None;
-            self.ample_since = None;
+            self.clear_at = None;
         }
         if !is_ample {
-            self.ample_since = None;
+            self.clear_at = None;
             return Verdict::Nothing;
         }
-        let since = *self.ample_since.get_or_insert(now);
-        self.propose(now, now.0 - since.0 >= CLEAR_AFTER_NANOS, Verdict::Clear)
+        let clear_at = *self.clear_at.get_or_insert(now.plus(CLEAR_AFTER_NANOS));
+        self.propose(now, self.skips_wait || now >= clear_at, Verdict::Clear)
     }
 
     fn propose(&mut self, now: Now, is_due: bool, action: Verdict) -> Verdict {
@@ -101,6 +111,20 @@ mod tests {
 
     fn at(seconds: u64) -> Now {
         Now(seconds * SECOND)
+    }
+
+    #[test]
+    fn an_alarm_is_cleared_soon_only_if_it_was_proposed_before() {
+        let mut alarm = SpaceAlarm::default();
+        alarm.refused();
+        alarm.clear_soon(false);
+        assert_eq!(alarm.deadline(false), None);
+        assert_eq!(alarm.look(at(1), true, true), Verdict::Nothing);
+        alarm.refused();
+        assert_eq!(alarm.look(at(2), false, false), Verdict::Raise);
+        alarm.clear_soon(false);
+        assert_eq!(alarm.look(at(3), true, false), Verdict::Nothing);
+        assert_eq!(alarm.look(at(4), true, true), Verdict::Clear);
     }
 
     #[test]

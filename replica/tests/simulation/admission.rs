@@ -72,6 +72,9 @@ impl Driver {
             self.consensus.shrink_log()?;
             if self.has_ample_space()? {
                 self.monitor.end_shortage();
+                if !self.consensus.is_lone() {
+                    self.admission.alarm.clear_soon(self.has_space_alarm());
+                }
             }
         }
         Ok(())

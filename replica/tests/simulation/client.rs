@@ -39,6 +39,8 @@ pub(crate) struct Clients {
     pub(crate) served: BTreeMap<usize, u64>,
     /// The operations that have succeeded at each member.
     pub(crate) completed: BTreeSet<(usize, Operation)>,
+    /// The operation that a check waits for. Clients otherwise try it too rarely.
+    pub(crate) awaited: Option<Operation>,
     /// Since when calls have waited at a member without any success of their operation.
     pub(crate) waiting_since: BTreeMap<(usize, Operation), Time>,
     /// When the revocation of each lease was acknowledged.
@@ -110,6 +112,7 @@ impl Clients {
             quiet: false,
             served: BTreeMap::new(),
             completed: BTreeSet::new(),
+            awaited: None,
             waiting_since: BTreeMap::new(),
             revoked: BTreeMap::new(),
         }
@@ -254,6 +257,19 @@ impl World {
         if self.uses_v2() {
             let command = self.change_of_v2(idx);
             return self.write(command);
+        }
+        if self.clients.awaited == Some(Operation::Renew) && self.rng.permille(500) {
+            return match self.clients.leases.last().filter(|_| self.rng.permille(700)) {
+                Some(&lease) => What::Renew { lease, is_sure: false },
+                None => self.grant(),
+            };
+        }
+        let is_read_waiting = self.clients.waiting_since.contains_key(&(idx, Operation::Read));
+        if self.clients.awaited == Some(Operation::Read)
+            && is_read_waiting
+            && self.rng.permille(300)
+        {
+            return What::Read { range: self.range(), linearizable: true };
         }
         match self.rng.below(100) {
             0..36 => self.put(),
@@ -409,12 +425,20 @@ impl World {
 
     /// A call times out.
     pub(crate) fn time_out(&mut self, id: CallId) -> Checked {
-        let Some(call) = self.clients.calls.remove(&id) else { return Ok(()) };
+        let Some(mut call) = self.clients.calls.remove(&id) else { return Ok(()) };
+        let has_new_leader =
+            std::mem::replace(&mut call.leaders, self.totals.leaders) != self.totals.leaders;
+        // The server sends such a change to the new leader itself, which then responds.
+        let is_forwarded = has_new_leader
+            && matches!(call.what, What::Write { command: RaftCommand::Membership(_), .. });
+        // On a slow network, the timeout does not cover a leadership transfer and the call.
+        if call.must_respond && has_new_leader && !is_forwarded {
+            self.clients.calls.insert(id, call);
+            self.queue.push(self.time + self.plan.call_timeout, Event::Timeout(id));
+            return Ok(());
+        }
         self.totals.timed_out += 1;
         let member = &self.members[call.member];
-        // The server sends such a change to the new leader itself, which then responds.
-        let is_forwarded = call.leaders != self.totals.leaders
-            && matches!(call.what, What::Write { command: RaftCommand::Membership(_), .. });
         ensure!(
             !call.must_respond || is_forwarded || !member.is_up() || member.life != call.life,
             "member {} has not responded to a call for {} ms: {:?}; members {:#?}",

@@ -118,6 +118,7 @@ impl World {
     fn check_operations(&mut self) -> Checked {
         self.clients.completed.clear();
         for operation in [Operation::Put, Operation::Read, Operation::Renew] {
+            self.clients.awaited = Some(operation);
             self.require(&format!("each serves {operation:?}"), |world| {
                 world
                     .serving()
@@ -125,6 +126,7 @@ impl World {
                     .all(|idx| world.clients.completed.contains(&(*idx, operation)))
             })?;
         }
+        self.clients.awaited = None;
         let revision = self.oracle.model.revision;
         self.require("their watches have all events", |world| {
             let serving = world.serving();
@@ -152,6 +154,8 @@ impl World {
     pub(crate) fn longest_interruption(&mut self, time: Time) -> Checked<Time> {
         let (end, mut longest) = (self.time + time, 0);
         self.clients.waiting_since.clear();
+        // A read fails when the leader changes, and counts as waiting until one is retried.
+        self.clients.awaited = Some(Operation::Read);
         while self.time < end {
             self.pass(10 * MS)?;
             let serving = self.serving();
@@ -159,6 +163,7 @@ impl World {
             let waits = self.clients.waiting_since.values().map(|since| self.time - since);
             longest = waits.fold(longest, Time::max);
         }
+        self.clients.awaited = None;
         Ok(longest)
     }
 

@@ -1,10 +1,12 @@
 //! Experiments with default timeouts, in which only one fault or a priority disturbs a cluster.
 
+use revd_raft::RaftInput;
 use revd_sim::{Chance, Time};
 
 use crate::driver::Driver;
 use crate::event::{MS, SECOND};
 use crate::lasting::Lasting;
+use crate::member::id;
 use crate::plan::Plan;
 use crate::world::World;
 
@@ -44,6 +46,10 @@ fn seeds() -> std::ops::Range<u64> {
     0..8 / revd_sim::sample(8)
 }
 
+fn term(world: &World) -> u64 {
+    world.members[world.leader().unwrap()].driver().consensus.status().term.0
+}
+
 fn is_unavailable(world: &World, idx: usize) -> bool {
     world.members[idx].driver.as_ref().is_some_and(Driver::is_unavailable)
 }
@@ -56,6 +62,7 @@ fn no_fault_of_one_member_interrupts_the_others_for_long() {
             let mut world = world(seed, &[0; 3]);
             let sick = (world.leader().unwrap() + offset) % 3;
             let fault = Lasting::all((sick + 2) % 3, ELECTION_TIMEOUT)[kind];
+            let first_term = term(&world);
             world.begin_lasting(sick, fault);
             let longest = world.longest_interruption(10 * SECOND).unwrap();
             let (role, elections) = (["leader", "follower"][offset], world.totals.leaders);
@@ -65,7 +72,10 @@ fn no_fault_of_one_member_interrupts_the_others_for_long() {
             );
             println!("{line}");
             assert!(world.oracle.model.alarms.is_empty() && elections <= 2, "{line}");
-            too_long.extend((longest > 2 * ELECTION_TIMEOUT).then_some(line));
+            // Any election can end without a winner, and the next one then waits for a timeout.
+            let failed_elections = term(&world) - first_term - elections;
+            let limit = 2 * ELECTION_TIMEOUT * (1 + failed_elections);
+            too_long.extend((longest > limit).then_some(line));
         }
     }
     assert!(too_long.is_empty(), "{too_long:#?}");
@@ -144,5 +154,68 @@ fn priority_does_not_move_leadership_to_a_member_that_reaches_fewer_voters() {
         world.begin_lasting(1, Lasting::CutFrom(0));
         world.pass(40 * SECOND).unwrap();
         assert_eq!((world.leader(), world.totals.leaders), (Some(2), 1), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_requested_transfer_overrides_all_priorities_for_a_minute() {
+    for seed in seeds() {
+        let mut world = world(seed, &[10, 5, -1]);
+        let leads = |idx| move |world: &World| world.leader() == Some(idx);
+        world.until("the highest priority leads", 5 * SECOND, leads(0)).unwrap();
+        world.members[0].driver_mut().input(RaftInput::Transfer(id(2)));
+        world.until("the lowest priority leads", SECOND, leads(2)).unwrap();
+        world.pass(55 * SECOND).unwrap();
+        assert_eq!(world.leader(), Some(2), "seed {seed}");
+        world.until("the highest priority leads again", 10 * SECOND, leads(0)).unwrap();
+    }
+}
+
+#[test]
+fn the_alarms_of_two_full_disks_end_when_one_has_space() {
+    for seed in seeds() {
+        let mut world = world(seed, &[0; 3]);
+        world.plan.compactions = 0;
+        (0..2).for_each(|idx| world.begin_lasting(idx, Lasting::FullDisk));
+        let has_alarm = |world: &World| !world.oracle.model.alarms.is_empty();
+        world.until("an alarm is raised", 300 * SECOND, has_alarm).unwrap();
+        world.pass(3 * SECOND).unwrap();
+        // The operator clears no alarm.
+        world.clients.quiet = true;
+        world.members[0].lasting = None;
+        world.free_space(0);
+        world.until("the alarms are cleared", 3 * SECOND, |world| !has_alarm(world)).unwrap();
+    }
+}
+
+#[test]
+fn a_member_that_has_recovered_from_a_long_fault_counts_as_healthy() {
+    for seed in seeds() {
+        let mut world = world(seed, &[0; 3]);
+        let leader = world.leader().unwrap();
+        let recovered = (leader + 1) % 3;
+        world.begin_lasting(recovered, Lasting::HungDisk);
+        world.pass(40 * SECOND).unwrap();
+        world.end_faults();
+        let serves = |world: &World| !is_unavailable(world, recovered);
+        world.until("it serves", 5 * SECOND, serves).unwrap();
+        world.pass(SECOND).unwrap();
+        world.begin_lasting(leader, Lasting::SmallMtu);
+        let longest = world.longest_interruption(5 * SECOND).unwrap();
+        assert!(longest <= 2 * ELECTION_TIMEOUT, "seed {seed}: {} ms", longest / MS);
+    }
+}
+
+#[test]
+fn a_member_whose_every_write_is_late_stays_unavailable() {
+    for seed in seeds() {
+        let mut world = world(seed, &[0; 3]);
+        let sick = (world.leader().unwrap() + 1) % 3;
+        world.begin_lasting(sick, Lasting::SlowDisk(3 * SECOND));
+        world.until("it is unavailable", 5 * SECOND, |world| is_unavailable(world, sick)).unwrap();
+        for _ in 0..200 {
+            world.pass(50 * MS).unwrap();
+            assert!(is_unavailable(&world, sick), "seed {seed}");
+        }
     }
 }

@@ -108,7 +108,8 @@ impl World {
         let is_stuck = paused > self.time || self.is_stuck(&transfer);
         let Some(arrival) = arrival.filter(|_| !is_stuck) else {
             // The chunk was lost, or one side cannot handle it now. It is sent again.
-            let time = paused.clamp(self.time + SECOND / 10, self.time + SECOND);
+            let time = if paused > self.time { paused } else { self.time + SECOND / 10 };
+            let time = time.min(self.time + SECOND);
             self.transfers.push(transfer);
             self.queue.push(time, Event::Chunk(number));
             return Ok(());
@@ -119,6 +120,8 @@ impl World {
             Err(_) => false,
         };
         if pushed {
+            let now = self.members[to].clock(self.time);
+            self.members[to].driver_mut().monitor.receiving_snapshot(now);
             self.transfers.push(transfer);
             // The next chunk does not wait until this one has arrived, if that takes long.
             self.queue.push(arrival.min(self.time + CHUNK_PAUSE), Event::Chunk(number));

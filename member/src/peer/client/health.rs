@@ -37,9 +37,11 @@ pub(crate) fn encode(member: u64, report: &Report) -> Value {
         "bad_links": report.has_bad_links,
         "catching_up": report.is_catching_up,
         "receiving": report.is_receiving,
+        "receiving_snapshot": report.is_receiving_snapshot,
         "ample_quota": report.has_ample_quota,
         "backing_off": report.is_backing_off,
         "settled": report.is_settled,
+        "suspends_priorities": report.suspends_priorities,
         "reached": report.reached,
         "stranded": report.stranded,
     })
@@ -59,9 +61,11 @@ fn decode(response: &Value) -> Report {
     report.has_bad_links = response["bad_links"] == true;
     report.is_catching_up = response["catching_up"] == true;
     report.is_receiving = response["receiving"] == true;
+    report.is_receiving_snapshot = response["receiving_snapshot"] == true;
     report.has_ample_quota = response["ample_quota"] == true;
     report.is_backing_off = response["backing_off"] == true;
     report.is_settled = response["settled"] == true;
+    report.suspends_priorities = response["suspends_priorities"] == true;
     report.reached = number(&response["reached"]);
     report.stranded = number(&response["stranded"]);
     report

@@ -3,10 +3,11 @@
 
 use revd_api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use revd_api::etcdserverpb::lease_client::LeaseClient;
+use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::{
-    Compare, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RequestOp, TxnRequest,
-    WatchRequest, request_op,
+    Compare, LeaseGrantRequest, LeaseKeepAliveRequest, MoveLeaderRequest, PutRequest, RequestOp,
+    TxnRequest, WatchRequest, request_op,
 };
 use revd_api::health::health_check_response::ServingStatus;
 use revd_api::health::{HealthCheckRequest, health_client::HealthClient};
@@ -47,6 +48,26 @@ async fn leadership_goes_to_the_running_member_with_the_highest_priority() {
     cluster.server(2).logs("a member with a higher --leader-priority").await;
 }
 
+#[tokio::test]
+async fn a_member_that_hears_from_no_other_sends_its_clients_elsewhere() {
+    let mut cluster = Cluster::start(3);
+    let mut kv = cluster.kv(0).await;
+    put_with_retry(&mut kv, "before", "x").await;
+    let mut health = HealthClient::new(cluster.connect(0).await);
+    let mut health = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+    let mut next_status = async || health.message().await.unwrap().unwrap().status;
+    assert_eq!(next_status().await, ServingStatus::Serving as i32);
+
+    (1..3).for_each(|n| cluster.server(n).signal(Signal::STOP));
+    assert_eq!(next_status().await, ServingStatus::NotServing as i32);
+    assert_eq!(put(&mut kv, "k", "v").await.unwrap_err().message(), "etcdserver: no leader");
+
+    (1..3).for_each(|n| cluster.server(n).signal(Signal::CONT));
+    assert_eq!(next_status().await, ServingStatus::Serving as i32);
+    put_with_retry(&mut kv, "after", "x").await;
+}
+
+/// Its log is on that disk too.
 #[requires(ext4, loop_devices)]
 #[tokio::test]
 async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_the_disk_is_back() {
@@ -54,9 +75,11 @@ async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_the_disk_is
     let disk = SmallDisk::new(dir.path(), 100);
     let mut cluster = Cluster::configure(3, "http", &[]);
     let wal = format!("--wal-dir={}", disk.data().display());
-    cluster.start_member_with(0, &[&wal, "--leader-priority=1"]);
+    let log = format!("--log-outputs=stderr,{}", disk.path().join("log").display());
+    cluster.start_member_with(0, &[&wal, &log, "--leader-priority=1"]);
     (1..3).for_each(|n| cluster.start_member(n));
     await_leader(&mut cluster, 0, 1).await;
+    let target_id = cluster.id(0).await;
     let (mut sick, mut healthy) = (cluster.kv(0).await, cluster.kv(1).await);
     let mut watch = Request::new(tokio_stream::pending::<WatchRequest>());
     watch.metadata_mut().insert("hasleader", "true".parse().unwrap());
@@ -77,11 +100,21 @@ async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_the_disk_is
     assert!(page("/readyz").contains("the member is degraded (wal_write)"));
     assert!(page("/livez").contains("ok"));
     assert!(page("/metrics").contains("revd_member_degraded{cause=\"wal_write\"} 1"));
-    cluster.server(0).logs("its WAL writes are slow or hang").await;
-    cluster.server(0).logs("makes less progress than the others").await;
     put_with_retry(&mut healthy, "during", "x").await;
+    eventually(async || {
+        let leader = cluster.status(1).await.leader;
+        let n = if leader == cluster.id(1).await { 1 } else { 2 };
+        let mut maintenance = MaintenanceClient::new(cluster.connect(n).await);
+        match maintenance.move_leader(MoveLeaderRequest { target_id }).await {
+            Err(status) if status.message() == "etcdserver: bad leader transferee" => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
 
     drop(frozen);
+    cluster.server(0).logs("its WAL writes are slow or hang").await;
+    cluster.server(0).logs("makes less progress than the others").await;
     assert_eq!(next_status().await, ServingStatus::Serving as i32);
     put_with_retry(&mut sick, "after", "x").await;
     assert_eq!(get(&mut sick, "during", false).await.as_deref(), Some("x"));
