@@ -82,7 +82,10 @@ fn remedy(kind: Kind, has_tls: bool) -> Option<&'static str> {
             "set --cert and --key to a valid certificate from a CA that the member trusts"
         }
         Kind::Tls => "check --cacert, --cert and --key, and the member's log",
-        Kind::NoLeader => "start a quorum of the members, or list others in --endpoints",
+        Kind::NoLeader => {
+            "the member is degraded or has no quorum; list others in --endpoints, or run `revctl \
+             doctor`"
+        }
         Kind::Learner => "list a voting member in --endpoints",
         Kind::CredentialsRequired => "authentication is enabled, so set --user",
         Kind::InvalidToken => {

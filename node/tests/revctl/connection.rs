@@ -146,7 +146,7 @@ fn errors_of_unavailable_members_name_the_cause_and_the_remedy() {
     fails(&cluster, &line, 1, "…is unreachable (…refused…); check…that --endpoints is its URL");
     let line = format!("ENDPOINTS={} --command-timeout=1s put a 1", cluster.endpoints[0]);
     wait_until("the member has no leader", || run(&cluster, &line).2.contains("no leader"));
-    fails(&cluster, &line, 1, "etcdserver: no leader; start a quorum…in --endpoints");
+    fails(&cluster, &line, 1, "etcdserver: no leader; the member is degraded or has no quorum…");
 }
 
 #[test]

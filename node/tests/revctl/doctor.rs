@@ -567,6 +567,20 @@ fn a_member_that_makes_no_progress_is_named_with_the_cause() {
 }
 
 #[test]
+fn a_quorum_that_needs_a_stalled_member_is_critical() {
+    fn with_hung_disk(line: &str) -> String {
+        let stalled = "revd_member_stalled{cause=\"wal_write\"}";
+        if line.starts_with(stalled) { format!("{stalled} 1") } else { line.to_owned() }
+    }
+    let mut cluster = Plan::new(Kind::Revd, 1).start();
+    edit_first_member(&mut cluster, with_hung_disk);
+    assert_findings(
+        &examine(&cluster),
+        &["critical quorum: the quorum waits for m0", "warning lag: m0 makes no progress"],
+    );
+}
+
+#[test]
 fn fast_failover_on_only_some_voters_is_found() {
     let mut cluster = Plan::new(Kind::Revd, 3).start();
     for (member, is_on) in [(0, true), (1, false)] {

@@ -69,6 +69,25 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
         let problem = "no member that responds has a leader, so writes fail".to_owned();
         verdict.report(Critical, problem, evidence, quorum_remedy(cluster));
     }
+    stalled_quorum(cluster, verdict);
+}
+
+/// Reports a cluster that may have a leader, but has no quorum without its stalled voters.
+fn stalled_quorum(cluster: &Cluster, verdict: &mut Verdict) {
+    let voters = || cluster.members.iter().filter(|it| it.listed.is_some() && !it.is_learner());
+    let may_run = |it: &&Member| matches!(it.contact, Contact::Responds | Contact::NoAddress(_));
+    let (stalled, working): (Vec<_>, Vec<_>) =
+        voters().filter(may_run).partition(|it| is_stalled(it));
+    let (count, quorum) = (voters().count(), voters().count() / 2 + 1);
+    if working.len() < quorum && working.len() + stalled.len() >= quorum {
+        let names = list(stalled.into_iter().map(Member::name));
+        verdict.report(
+            Critical,
+            format!("the quorum waits for {names}, so writes are slow or fail"),
+            format!("{} of {count} voters make progress, and a quorum is {quorum}", working.len()),
+            "follow the findings of the check `lag`".to_owned(),
+        );
+    }
 }
 
 fn quorum_remedy(cluster: &Cluster) -> String {
@@ -102,7 +121,7 @@ pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
     let (mut working, mut failed) = (0, Vec::new());
     for &member in &voters {
         match (&member.contact, member.progress()) {
-            _ if is_unavailable(member) => failed.push(member.name()),
+            _ if is_unavailable(member) || is_stalled(member) => failed.push(member.name()),
             (_, Ok(progress)) if progress.has_leader => working += 1,
             (Contact::Responds | Contact::NoAddress(_), Err(why)) => {
                 verdict.skip(Some(member), why);
@@ -157,6 +176,14 @@ fn fast_failover(voters: &[&Member], verdict: &mut Verdict) {
 
 fn is_unavailable(member: &Member) -> bool {
     member.metrics.as_ref().is_ok_and(|it| it.integer("revd_member_unavailable") == Some(1))
+}
+
+/// Whether work has stalled for which the member's clients wait.
+fn is_stalled(member: &Member) -> bool {
+    member.metrics.as_ref().is_ok_and(|metrics| {
+        let mut causes = metrics.samples("revd_member_stalled").filter(|it| it.value > 0.0);
+        causes.any(|it| it.label("cause") != Some("checkpoint"))
+    })
 }
 
 /// Reports a member of revd that has found itself to make no progress.
