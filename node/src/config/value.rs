@@ -47,7 +47,7 @@ pub(crate) const FORMATS: [(Kind, &str, &str, &str); 13] = [
     (Kind::Secret, "SECRET", "a password (spaces and quotes are kept)", "pa55 word"),
     (Kind::Urls, "URLS", "comma-separated URLs with a scheme and a port", "http://10.0.0.1:2379"),
     (Kind::Count, "NUMBER", "a whole number from 0 to 4294967295", "10000"),
-    (Kind::Integer, "INTEGER", "a whole number, which may be negative", "-1"),
+    (Kind::Integer, "INTEGER", "a whole number from -2147483648 to 2147483647", "-1"),
     (
         Kind::Size,
         "SIZE",
