@@ -218,8 +218,8 @@ impl Monitor {
         (is_stalled || is_cut_off) && !peers.voters(now).any(|report| report.is_receiving)
     }
 
-    /// Whether a voter without a stall is getting a snapshot, which a new leader would have to start
-    /// over. A snapshot that does not arrive keeps no leader in place.
+    /// Whether a voter without a stall is getting a snapshot, which a new leader would have to
+    /// start over. A snapshot that does not arrive keeps no leader in place.
     fn sends_snapshot(&self, now: Now) -> bool {
         self.leadership.replication.snapshots.iter().any(|(id, since)| {
             let report = self.peers.last(*id).copied().unwrap_or_default();

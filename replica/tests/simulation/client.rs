@@ -566,7 +566,6 @@ impl World {
                 self.totals.compactions += 1;
                 self.oracle.compacted(*revision);
             }
-            (RaftCommand::Alarm { .. }, _) => self.totals.alarms += 1,
             (RaftCommand::Migration(_), _) => self.totals.migration_steps += 1,
             (RaftCommand::Membership(Membership::Promote(_)), _) => self.totals.promoted += 1,
             (RaftCommand::Membership(Membership::Remove(_)), _) => self.totals.removed += 1,

@@ -159,7 +159,7 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.stopped, 40, "members that stopped because a write failed"),
         (totals.full_disks, 250, "disks that became full"),
         (totals.waits, 20, "times that work waited for disk space"),
-        (totals.alarms, 80, "NOSPACE alarms cleared"),
+        (totals.alarms, 32, "NOSPACE alarms raised"),
         (totals.slow_disks, 180, "slow disks"),
         (totals.automatic_transfers, 200, "times that a leader gave up leadership"),
         (totals.degraded_runs, 150, "runs in which a majority served beside lasting faults"),

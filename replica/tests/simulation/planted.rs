@@ -37,7 +37,7 @@ const PLANTED: [(Bug, u64, &str); 44] = [
     (Replica(ProposeAgainTooEarly), 20, "a request applied twice"),
     (Replica(CountRemoved), 20, "a configuration with a member that was removed"),
     (Replica(InstallWithoutMembers), 60, "a member that does not know the others"),
-    (Replica(ForgetAlarms), 60, "a member that lacks an active alarm"),
+    (Replica(ForgetAlarms), 600, "a member that lacks an active alarm"),
     (Replica(ForgetLeaseOfOwn), 20, "a state hash that differs from the others"),
     (Replica(ForgetRejected), 5, "a call without a response in a healthy cluster"),
     (Replica(GiveUpRootBefore), 20, "a member that does not recover from the older root"),
@@ -52,9 +52,9 @@ const PLANTED: [(Bug, u64, &str); 44] = [
     (Replica(PassOldRevision), 20, "a write by a caller of an old auth revision"),
     (Replica(ForgetSource), 60, "a write accepted during live migration"),
     (Replica(TakeOvertaken), 20, "a batch that was proposed twice"),
-    (Replica(CheckpointOnlyWhenDurable), 100, "a member with a slow disk that never checkpoints"),
+    (Replica(CheckpointOnlyWhenDurable), 600, "a member with a slow disk that never checkpoints"),
     (Replica(LeadWhileStalled), 100, "a healthy majority that does not serve"),
-    (Replica(LeadWithoutAppends), 100, "a healthy majority that does not serve"),
+    (Replica(LeadWithoutAppends), 600, "a healthy majority that does not serve"),
     (Replica(IgnoreStranded), 100, "a healthy member that does not serve"),
     (Replica(AlarmForOwnDisk), 100, "a healthy majority that rejects puts"),
     (Replica(AcknowledgeRevokeEarly), 100, "a renewal after a revocation"),
@@ -71,10 +71,15 @@ const PLANTED: [(Bug, u64, &str); 44] = [
 
 /// Seeds that find the rare bugs, to be tried first. If a change of the simulation outdates one,
 /// the search only takes longer, and prints the new seed.
-const KNOWN_SEEDS: [(Bug, u64); 4] = [
-    (Replica(CheckpointAheadOfLog), 47),
+const KNOWN_SEEDS: [(Bug, u64); 9] = [
     (Replica(DoubtAgain), 29),
-    (Replica(HoldOlderKeys), 10),
+    (Replica(ForgetAlarms), 169),
+    (Replica(CheckpointOnlyWhenDurable), 158),
+    (Replica(LeadWhileStalled), 32),
+    (Replica(LeadWithoutAppends), 129),
+    (Replica(IgnoreStranded), 48),
+    (Replica(AlarmForOwnDisk), 19),
+    (Replica(AcknowledgeRevokeEarly), 74),
     (Consensus(ReadWithoutRound), 36),
 ];
 

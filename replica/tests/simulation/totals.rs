@@ -77,7 +77,7 @@ revd_sim::totals! {
     stopped: "members that stopped because a write failed",
     full_disks: "disks that became full",
     waits: "times that work waited for disk space",
-    alarms: "NOSPACE alarms cleared",
+    alarms: "NOSPACE alarms raised",
     slow_disks: "slow disks",
     automatic_transfers: "times that a leader gave up leadership",
     degraded_runs: "runs in which a majority served beside lasting faults",

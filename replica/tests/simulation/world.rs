@@ -118,7 +118,7 @@ impl runs::World for World {
     }
 
     fn into_totals(self) -> Totals {
-        self.totals
+        Totals { alarms: self.oracle.model.alarms_raised, ..self.totals }
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) struct Model {
     pub(crate) members: BTreeMap<u64, Member>,
     pub(crate) removed: BTreeSet<u64>,
     pub(crate) alarms: BTreeSet<Alarm>,
+    pub(crate) alarms_raised: u64,
     pub(crate) configuration: Configuration,
     pub(crate) users: Users,
     pub(crate) v2: V2,
@@ -62,6 +63,7 @@ impl Model {
             members: founders.iter().map(|member| (member.id, member.clone())).collect(),
             removed: BTreeSet::new(),
             alarms: BTreeSet::new(),
+            alarms_raised: 0,
             configuration,
             users: Users::default(),
             v2: V2::default(),
@@ -291,7 +293,7 @@ impl Model {
         let found = match action {
             AlarmAction::Get => self.alarms.iter().copied().collect(),
             AlarmAction::Activate => {
-                self.alarms.insert(alarm);
+                self.alarms_raised += u64::from(self.alarms.insert(alarm));
                 vec![alarm]
             }
             AlarmAction::Deactivate => self.alarms.take(&alarm).into_iter().collect(),
