@@ -3,7 +3,7 @@
 //!
 //! A leader that was replaced does not know of later revocations. So a leader *trusts* that it
 //! still leads only for a short time after the start of a heartbeat round that a quorum has
-//! acknowledged ([`Trust`]). Its successor was elected after that start. Every member acknowledges
+//! acknowledged (`Trust`). Its successor was elected after that start. Every member acknowledges
 //! revocations only once it has known the successor for the same time ([`RevocationDelay`]).
 //!
 //! This relies on equal heartbeat intervals, and on clock rates that differ by less than an eighth.
