@@ -40,6 +40,9 @@ pub(crate) struct Queue {
     written: Condvar,
 }
 
+// `Log` is unwind safe. A panic can at worst lose a line.
+impl std::panic::RefUnwindSafe for Queue {}
+
 #[derive(Debug, Default)]
 struct State {
     /// Each line, and when it was logged. The first one may be in the middle of being written.

@@ -55,6 +55,10 @@ impl Capacity {
 #[derive(Clone, Debug)]
 pub(crate) struct FairSemaphore(Arc<Mutex<State>>);
 
+// `Budget` is unwind safe. Like tokio's semaphore, this one returns permits as a panic drops them.
+impl std::panic::UnwindSafe for FairSemaphore {}
+impl std::panic::RefUnwindSafe for FairSemaphore {}
+
 #[derive(Debug)]
 struct State {
     window: Window,
