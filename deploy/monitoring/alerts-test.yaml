@@ -399,3 +399,24 @@ tests:
         eval_time: 110m
         exp_samples:
           - {labels: '{alertname="RevdCompactionBacklogGrowing"}', value: 1}
+
+  - name: a disk has little space for a while, then for a large database, and then for any
+    interval: 1m
+    input_series:
+      - series: revd_disk_free_bytes{job="kv",instance="a"}
+        values: 1e8x5 1e9x73 4e8x20
+      - series: etcd_mvcc_db_total_size_in_bytes{job="kv",instance="a"}
+        values: 3e9x29 5e9x19 1e6x50
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[30m])
+        eval_time: 30m
+      - expr: *firing
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{alertname="RevdDiskSpaceLow"}', value: 1}
+      - expr: *firing
+        eval_time: 70m
+      - expr: *firing
+        eval_time: 95m
+        exp_samples:
+          - {labels: '{alertname="RevdDiskSpaceLow"}', value: 1}

@@ -218,6 +218,20 @@ groups:
             its quota. At 100%, the cluster rejects puts.
           runbook: docs/operations/troubleshooting.md#the-database-is-full
 
+      # The disk can be full before the quota is reached, and a larger database grows faster.
+      - alert: RevdDiskSpaceLow
+        expr: |
+          revd_disk_free_bytes < 500 * 1000 * 1000
+          or revd_disk_free_bytes < on (job, instance) etcd_mvcc_db_total_size_in_bytes / 4
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of a revd member is nearly full.
+          description: >-
+            {{ $labels.instance }} of {{ $labels.job }} has {{ $value | humanize }}B of free disk
+            space.
+          runbook: docs/operations/troubleshooting.md#the-database-is-full
+
       - alert: RevdNoSpaceAlarm
         expr: |
           max by (job, server_id) (
