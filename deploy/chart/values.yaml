@@ -1,7 +1,8 @@
-# The names are those of Bitnami's etcd chart wherever it has the option. Unknown keys are ignored,
-# because parent charts keep their own settings here.
+# The names are those of Bitnami's etcd chart wherever it has the option; the README lists its
+# other values. Unknown keys are ignored, because parent charts keep their own settings here.
 
-# The number of pods, from 1 to 9. 0 stops all members, and keeps their data.
+# The number of pods, from 1 to 9. 0 stops all members, and keeps their data. Change it and
+# clusterSize in an upgrade of their own.
 replicaCount: 3
 # The number of members; by default replicaCount. To shrink below a quorum of the current size,
 # lower this first, and replicaCount in a later upgrade.
@@ -10,9 +11,12 @@ clusterSize: null
 # Objects are named RELEASE-etcd, or RELEASE if that contains "etcd". An alias replaces "etcd".
 nameOverride: ""
 fullnameOverride: ""
+namespaceOverride: ""
 clusterDomain: cluster.local
 commonLabels: {}
 commonAnnotations: {}
+# Further objects, as maps or as text. They are rendered as templates.
+extraDeploy: []
 
 # global.imageRegistry and global.imagePullSecrets also apply.
 image:
@@ -31,6 +35,21 @@ auth:
     rootPassword: ""
     existingSecret: ""
     existingSecretPasswordKey: etcd-root-password
+    # If false, the members neither enable authentication nor reject `revctl auth disable`.
+    enforce: true
+    # If false, rendering fails without users.
+    allowNoneAuthentication: true
+  # JSON Web Tokens need enabled, the type jwt and privateKey.existingSecret. Otherwise the members
+  # issue revd's own tokens, which need no key and are valid on every member.
+  token:
+    enabled: true
+    type: jwt
+    privateKey:
+      existingSecret: ""
+      filename: jwt-token.pem
+    signMethod: RS256
+    # revd's own tokens expire when they are unused for this long, or for 5 min with the default.
+    ttl: 10m
   client:
     # TLS. The certificate comes from existingSecret, certManager or useAutoTLS.
     secureTransport: false
@@ -39,7 +58,8 @@ auth:
     existingSecret: ""
     certFilename: cert.pem
     certKeyFilename: key.pem
-    # By default ca.crt. Setting it also requires client certificates.
+    # By default ca.crt, which only enableAuthentication needs. Setting it also requires client
+    # certificates.
     caFilename: ""
     # A self-signed certificate, which encrypts but does not authenticate.
     useAutoTLS: false
@@ -68,6 +88,15 @@ clusterSecret:
   existingSecret: ""
   existingSecretKey: cluster-secret
 
+# The web console of each member, for `kubectl port-forward`.
+console:
+  enabled: false
+  port: 2390
+  allowWrites: false
+  # Serves it to other pods too, with the client port's certificate and NetworkPolicy rule. Needs
+  # client TLS, and users or client certificates.
+  expose: false
+
 # periodic or revision.
 autoCompactionMode: ""
 autoCompactionRetention: ""
@@ -89,6 +118,7 @@ persistence:
   annotations: {}
   labels: {}
   selector: {}
+extraVolumeClaimTemplates: []
 
 # Continuous backup. Give each release a location of its own.
 archive:
@@ -113,13 +143,17 @@ archive:
     # Another cluster's archive, with the same credentials and keys.
     url: ""
 
-# The members' ServiceAccount, for access to S3 through a role. No API token is mounted.
+# The members' ServiceAccount, for access to S3 through a role.
 serviceAccount:
   create: false
   # With create, by default RELEASE-etcd. Without it, the name of an existing ServiceAccount.
   name: ""
   # For example eks.amazonaws.com/role-arn. Needs create.
   annotations: {}
+  labels: {}
+  automountServiceAccountToken: false
+# revd does not use the Kubernetes API, but a sidecar may.
+automountServiceAccountToken: false
 
 # Scheduled snapshots.
 disasterRecovery:
@@ -140,6 +174,10 @@ disasterRecovery:
       requests: {cpu: 50m, memory: 64Mi}
     nodeSelector: {}
     tolerations: []
+    serviceAccountName: ""
+    # These replace fields of the members' security contexts.
+    podSecurityContext: {}
+    containerSecurityContext: {}
   pvc:
     # Without it, the chart creates a claim, which `helm uninstall` keeps.
     existingClaim: ""
@@ -164,7 +202,9 @@ containerPorts:
   # Plain HTTP, with only /metrics and the health checks.
   metrics: 9090
 
+# The client Service. It never has the peer port or the metrics port.
 service:
+  enabled: true
   type: ClusterIP
   # `service.port`, which parent charts read, takes precedence.
   ports:
@@ -172,17 +212,45 @@ service:
   nodePorts:
     client: ""
   annotations: {}
+  extraPorts: []
+  # The Service's fields of the same names, where they apply to its type.
+  clusterIP: ""
+  externalIPs: []
+  externalTrafficPolicy: ""
+  loadBalancerClass: ""
+  loadBalancerIP: ""
+  loadBalancerSourceRanges: []
+  sessionAffinity: ""
+  sessionAffinityConfig: {}
+  # The names of the ports, also in the headless Service.
+  clientPortNameOverride: ""
+  peerPortNameOverride: ""
+  metricsPortNameOverride: ""
+  headless:
+    annotations: {}
 
 networkPolicy:
-  # Admits only the members to the peer port.
+  # Admits only the members to the peer port, and any pod to the metrics port.
   enabled: true
   # If false, only pods of this namespace with the label RELEASE-etcd-client: "true" reach the
   # client port.
   allowExternal: true
+  # With allowExternal false, also admits the pods of these namespaces, or only these pods in them.
+  ingressNSMatchLabels: {}
+  ingressNSPodMatchLabels: {}
   extraIngress: []
+  # If false, the members reach only DNS, each other and extraEgress. By default, it is false if
+  # extraEgress is set.
+  allowExternalEgress: null
+  extraEgress: []
 
-# For the Prometheus operator.
 metrics:
+  # Adds podAnnotations to the members. They serve /metrics in any case.
+  enabled: false
+  podAnnotations:
+    prometheus.io/scrape: "true"
+    prometheus.io/port: "{{ .Values.containerPorts.metrics }}"
+  # For the Prometheus operator.
   serviceMonitor:
     enabled: false
     interval: 30s
@@ -190,6 +258,7 @@ metrics:
   # revd's alert rules, for this release only. Needs serviceMonitor.
   prometheusRule:
     enabled: false
+    namespace: ""
     additionalLabels: {}
     # Further rules.
     rules: []
@@ -201,8 +270,12 @@ pdb:
   # Replaces maxUnavailable.
   minAvailable: ""
 
-# One member per node: soft, hard or "". `affinity` replaces it.
+# One member per node: soft, hard or "". `affinity` replaces all three presets.
 podAntiAffinityPreset: soft
+# All members on one node.
+podAffinityPreset: ""
+# Nodes whose label `key` has one of the values. The type is soft, hard or "".
+nodeAffinityPreset: {type: "", key: "", values: []}
 affinity: {}
 # Even spreading over zones: soft, hard or "". `topologySpreadConstraints` replaces it.
 zoneSpreadPreset: soft
@@ -210,13 +283,16 @@ topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+schedulerName: ""
+runtimeClassName: ""
 
 # No CPU limit, because throttling stalls a leader.
 resources:
   requests: {cpu: 100m, memory: 256Mi}
 
 # The user is set in both contexts, because the image's own user is root and some parent charts
-# disable one of them.
+# disable one of them. On OpenShift, the chart leaves out the user and the groups; set
+# global.compatibility.openshift.adaptSecurityContext to force or disabled to decide that yourself.
 podSecurityContext:
   enabled: true
   runAsUser: 1001
@@ -247,6 +323,8 @@ minReadySeconds: 10
 terminationGracePeriodSeconds: 30
 podLabels: {}
 podAnnotations: {}
+hostAliases: []
+shareProcessNamespace: false
 initContainers: []
 sidecars: []
 extraVolumes: []

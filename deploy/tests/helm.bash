@@ -22,6 +22,7 @@ query() {
     def pod: object("StatefulSet").spec.template;
     def member: pod.spec.containers[0];
     def job: object("CronJob").spec.jobTemplate.spec.template;
+    def variable($name): .env[] | select(.name == $name).value;
     # The environment and the command line of a container, as the kubelet expands them.
     def process($name):
       def expand($env): gsub("\\$\\((?<key>\\w+)\\)"; $env[.key] // "$(\(.key))");

@@ -13,6 +13,8 @@ service=rel-etcd.ns.svc.cluster.local
 processes=()
 addresses=()
 starts=1
+# The user and the fsGroup of a pod that names none, as on OpenShift.
+assigned_id=1000650000
 # How the test's own client connects.
 scheme=http
 credentials=()
@@ -41,13 +43,14 @@ step() {
   printf '%4d s  %s\n' "$SECONDS" "$*"
 }
 
-# The names of the running pods. The client Service leads to the first of them.
+# The names of the running pods. The client Service leads to the first of them. A reverse lookup
+# gives another name, as it may in a cluster.
 publish_names() {
   local n
   {
     echo '127.0.0.1 localhost'
     for n in "${!addresses[@]}"; do
-      echo "${addresses[n]} rel-etcd-$n.$domain"
+      echo "${addresses[n]} pod-$n.invalid rel-etcd-$n.$domain"
     done
     printf '%s\n' "${addresses[@]}" | sed -n "1s/..*/& $service/p"
   } >hosts.new
@@ -110,7 +113,7 @@ secure() {
 
 # prepare NAME TEMPLATE: creates the network, the volumes and the OCI bundle of a pod.
 prepare() {
-  local volume
+  local volume group
   starts=$((starts + 1))
   address=10.0.$((starts / 200)).$((starts % 200 + 2))
   ip netns add "pod$starts"
@@ -122,7 +125,8 @@ prepare() {
   rm -rf "pods/$1"
   mkdir -p "pods/$1"
   query "$2"'.spec as $pod | $pod.containers[0] as $container
-    | ($pod.securityContext + $container.securityContext) as $security
+    | ({runAsUser: $id, runAsGroup: 0, fsGroup: $id} + $pod.securityContext
+        + $container.securityContext) as $security
     | def source($mount): first($pod.volumes[] | select(.name == $mount)) // {}
         | if .emptyDir then "pods/\($name)/\($mount)"
           elif .configMap or .secret then "volumes/\($mount)"
@@ -141,12 +145,13 @@ prepare() {
         + [{source: "\($here)/hosts", destination: "/etc/hosts", options: ["bind", "ro"]}]
         + [$container.volumeMounts[] | {source: "\($here)/\(source(.name))",
             destination: .mountPath, options: ["bind", if .readOnly then "ro" else "rw" end]}]
-  ' --arg name "$1" --arg here "$PWD" --arg network "pod$starts" \
+  ' --arg name "$1" --arg here "$PWD" --arg network "pod$starts" --argjson id "$assigned_id" \
     --slurpfile image image/config.json >"pods/$1/config.json"
   # A new volume belongs to root and to the pod's fsGroup.
+  group=$(jq '.process.user.additionalGids[0]' "pods/$1/config.json")
   jq -r '.mounts[].source | values | select(test("/(claims|pods)/"))' "pods/$1/config.json" |
     while read -r volume; do
-      [[ -e $volume ]] || install -d -m 2775 -g 1001 "$volume" "$volume/lost+found"
+      [[ -e $volume ]] || install -d -m 2775 -g "$group" "$volume" "$volume/lost+found"
     done
 }
 

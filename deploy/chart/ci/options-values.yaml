@@ -9,6 +9,7 @@ auth:
     secureTransport: true
     certManager: {enabled: true, issuerRef: {kind: ClusterIssuer, name: internal}}
 clusterSecret: {value: join}
+console: {enabled: true, expose: true}
 image: {pullSecrets: [first, {name: second}]}
 commonLabels: {team: storage}
 commonAnnotations: {owner: "{{ .Release.Name }}"}
@@ -25,9 +26,16 @@ disasterRecovery:
   cronjob: {podAnnotations: {note: job}, nodeSelector: {disk: nfs}}
   pvc: {storageClassName: nfs, subPath: etcd}
 serviceAccount: {create: true}
-service: {type: NodePort, ports: {client: 12379}, nodePorts: {client: 31379}}
+service:
+  type: LoadBalancer
+  ports: {client: 12379}
+  nodePorts: {client: 31379}
+  loadBalancerSourceRanges: [192.0.2.0/24]
+  externalTrafficPolicy: Local
 networkPolicy:
   allowExternal: false
+  allowExternalEgress: false
+  ingressNSMatchLabels: {team: storage}
   extraIngress:
     - {ports: [{port: 2379}], from: [{namespaceSelector: {matchLabels: {team: search}}}]}
 metrics:
@@ -37,6 +45,7 @@ metrics:
     rules: [{record: "revd:members", expr: count(revd_build_info)}]
 pdb: {minAvailable: 51%}
 podAntiAffinityPreset: hard
+nodeAffinityPreset: {type: soft, key: disk, values: [nvme]}
 zoneSpreadPreset: hard
 nodeSelector: {disk: ssd}
 tolerations: [{key: dedicated, operator: Exists}]

@@ -1,16 +1,4 @@
-{{/* The size in the installed ConfigMap. Empty at installation, and in `helm template`. */}}
-{{- define "revd.installedSize" -}}
-{{- $name := printf "%s-size" (include "revd.fullname" .) -}}
-{{- lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "size" "" -}}
-{{- end -}}
-
-{{/* The number of members. A stopped cluster keeps its size; empty if that is unknown. */}}
-{{- define "revd.size" -}}
-{{- .Values.clusterSize | default .Values.replicaCount | int
-  | default (include "revd.installedSize" .) -}}
-{{- end -}}
-
-{{/* Rejects values that the schema cannot, and upgrades that would lose the quorum. */}}
+{{/* Rejects values that the schema cannot. */}}
 {{- define "revd.check" -}}
 {{- $name := include "revd.fullname" . -}}
 {{- if gt (len $name) 52 -}}
@@ -22,8 +10,10 @@
 {{- fail (printf "the name %s is not a valid name of a Service: set fullnameOverride" $name) -}}
 {{- end -}}
 {{- $ports := .Values.containerPorts -}}
-{{- if ne 3 (list $ports.client $ports.peer $ports.metrics | toStrings | uniq | len) -}}
-{{- fail "the three containerPorts must differ" -}}
+{{- $console := include "revd.console" . | fromYaml -}}
+{{- $numbers := list $ports.client $ports.peer $ports.metrics ($console.port | default 0) -}}
+{{- if ne 4 ($numbers | toStrings | uniq | len) -}}
+{{- fail "the three containerPorts and console.port must differ" -}}
 {{- end -}}
 
 {{- $image := include "revd.image" . -}}
@@ -34,9 +24,22 @@
   "image.repository and image.tag, all three, because a parent chart may set any of them") -}}
 {{- end -}}
 
-{{- range list "configuration" "existingConfigmap" "command" "args" -}}
-{{- if get $.Values . -}}
-{{- fail (print "the value `" . "` is not supported: set flags as variables in extraEnvVars") -}}
+{{- range (.Files.Get "files/bitnami.yaml" | fromYaml).rejected -}}
+{{- $advice := .advice -}}
+{{- range include "revd.changedValues" (list $.Values .defaults "") | splitList " " | compact -}}
+{{- fail (printf "the value `%s` is not supported: %s" . $advice) -}}
+{{- end -}}
+{{- end -}}
+
+{{- if not (include "revd.rootPassword" .) -}}
+{{- $advice := "set auth.rbac.create=true, and auth.rbac.existingSecret or .rootPassword" -}}
+{{- if not (include "revd.isOn" .Values.auth.rbac.allowNoneAuthentication) -}}
+{{- fail (print "auth.rbac.allowNoneAuthentication=false needs users: " $advice) -}}
+{{- end -}}
+{{- range .Values.extraEnvVars -}}
+{{- if eq .name "ETCD_ROOT_PASSWORD" -}}
+{{- fail (print "the variable ETCD_ROOT_PASSWORD does not enable authentication: " $advice) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 
@@ -56,6 +59,11 @@
 {{- if and .enabled (not .url) (not .existingClaim) -}}
 {{- fail "the archive needs a location: set archive.url or archive.existingClaim" -}}
 {{- end -}}
+{{- $policy := $.Values.networkPolicy -}}
+{{- $isClosed := and (include "revd.limitsEgress" $) (not $policy.extraEgress) -}}
+{{- if and .enabled $isClosed (contains "s3://" (print .url .restore.url)) -}}
+{{- fail "the NetworkPolicy would block the archive: allow S3 in networkPolicy.extraEgress" -}}
+{{- end -}}
 {{- $isChosen := or .restore.url .restore.timeline (ne (toString .restore.at) "latest") -}}
 {{- $isUsed := and .enabled .restore.enabled (not $.Values.startFromSnapshot.enabled) -}}
 {{- if and $isChosen (not $isUsed) -}}
@@ -73,30 +81,36 @@
 {{- end -}}
 {{- end -}}
 
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-{{- $chart := dig "metadata" "labels" "helm.sh/chart" "" $installed -}}
-{{- if and $installed (not (hasPrefix "revd-" $chart)) -}}
-{{- fail (print "the StatefulSet " $name " belongs to another chart, and etcd and revd cannot form "
-  "one cluster. Follow \"Replace Bitnami's chart\" in revd's docs/guides/kubernetes.md: first "
-  "remove any pre-stop hook, then delete the StatefulSet but not its claims, and upgrade again") -}}
+{{- $size := include "revd.size" . | int -}}
+{{- $pods := int .Values.replicaCount -}}
+{{- if and $pods (gt $size $pods) -}}
+{{- fail (printf "clusterSize %d is above replicaCount %d: each member needs a pod" $size $pods) -}}
+{{- end -}}
 {{- end -}}
 
-{{- $pods := int .Values.replicaCount -}}
-{{- $size := include "revd.size" . | int -}}
-{{- $installedSize := include "revd.installedSize" . | int -}}
-{{- $ready := dig "status" "readyReplicas" 0 $installed | int -}}
-{{- if eq $pods 0 -}}
-{{- if and $installedSize (ne $size $installedSize) -}}
-{{- fail (printf "a stopped cluster cannot be resized: keep clusterSize=%d" $installedSize) -}}
+{{/* Versions of Bitnami's chart without allowExternalEgress permit only extraEgress. */}}
+{{- define "revd.limitsEgress" -}}
+{{- with .Values.networkPolicy -}}
+{{- $isOpen := not .extraEgress -}}
+{{- if kindIs "bool" .allowExternalEgress }}{{ $isOpen = .allowExternalEgress }}{{ end -}}
+{{- if and .enabled (not $isOpen) }}true{{ end -}}
 {{- end -}}
-{{- else if gt $size $pods -}}
-{{- fail (printf "clusterSize %d is above replicaCount %d: each member needs a pod" $size $pods) -}}
-{{- else if le $pods (div $installedSize 2) -}}
-{{- fail (printf (print "replicaCount %d is less than a quorum of the %d members. First upgrade "
-  "with replicaCount=%[2]d and clusterSize=%[3]d. When `revctl member list` shows %[3]d, upgrade "
-  "with replicaCount=%[1]d") $pods $installedSize $size) -}}
-{{- else if le $pods (div $ready 2) -}}
-{{- fail (printf (print "replicaCount %d is less than a quorum of the %d members that are still "
-  "ready. Upgrade again when `revctl member list` shows %d") $pods $ready $size) -}}
+{{- end -}}
+
+{{/*
+The paths of the values that are set and differ from a tree of defaults, each after a space.
+Arguments: the values, the defaults, and the prefix of the paths.
+*/}}
+{{- define "revd.changedValues" -}}
+{{- $values := index . 0 -}}
+{{- $prefix := index . 2 -}}
+{{- range $key, $default := index . 1 -}}
+{{- $value := get $values $key -}}
+{{- if and $default (kindIs "map" $default) (kindIs "map" $value) -}}
+{{- include "revd.changedValues" (list $value $default (print $prefix $key ".")) -}}
+{{- else if and (or $value (and $default (include "revd.text" $value)))
+  (ne (include "revd.text" $value) (include "revd.text" $default)) -}}
+{{- print " " $prefix $key -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}

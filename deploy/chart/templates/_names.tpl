@@ -10,9 +10,25 @@
   | default (ternary .Release.Name $qualified (contains $name .Release.Name)) -}}
 {{- end -}}
 
+{{/*
+Parent charts call these two, which Bitnami's chart provides. Template names are global, so the
+first must also give the usual name to any other chart that calls it.
+*/}}
+{{- define "common.names.fullname" -}}
+{{- include "revd.fullname" . | replace "." "-" | trunc 63 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "etcd.secretName" -}}
+{{- (include "revd.rootPassword" . | fromYaml).secret | default (include "revd.fullname" .) -}}
+{{- end -}}
+
+{{- define "revd.namespace" -}}
+{{- .Values.namespaceOverride | default .Release.Namespace -}}
+{{- end -}}
+
 {{/* The DNS name of the client Service. */}}
 {{- define "revd.serviceHost" -}}
-{{ include "revd.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{ include "revd.fullname" . }}.{{ include "revd.namespace" . }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
 {{- define "revd.servicePort" -}}
@@ -21,11 +37,27 @@
 
 {{/* The DNS domain of the pods. */}}
 {{- define "revd.podDomain" -}}
-{{ include "revd.fullname" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- $namespace := include "revd.namespace" . -}}
+{{ include "revd.fullname" . }}-headless.{{ $namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The host and port of the client Service, or without it of the first pod. */}}
+{{- define "revd.endpoint" -}}
+{{- if include "revd.isOn" .Values.service.enabled -}}
+{{ include "revd.serviceHost" . }}:{{ include "revd.servicePort" . }}
+{{- else -}}
+{{ include "revd.fullname" . }}-0.{{ include "revd.podDomain" . }}:
+{{- .Values.containerPorts.client }}
+{{- end -}}
+{{- end -}}
+
+{{- define "revd.snapshotJob" -}}
+{{- /* The name of a CronJob has at most 52 characters. */ -}}
+{{ include "revd.fullname" . | trunc 40 | trimSuffix "-" }}-snapshotter
 {{- end -}}
 
 {{- define "revd.snapshotClaim" -}}
-{{- .Values.disasterRecovery.pvc.existingClaim
+{{- tpl (.Values.disasterRecovery.pvc.existingClaim | default "") .
   | default (printf "%s-snapshotter" (include "revd.fullname" .)) -}}
 {{- end -}}
 
@@ -38,7 +70,7 @@
 
 {{/* The alert rules need one Prometheus job per cluster. */}}
 {{- define "revd.job" -}}
-{{ .Release.Namespace }}/{{ include "revd.fullname" . }}
+{{ include "revd.namespace" . }}/{{ include "revd.fullname" . }}
 {{- end -}}
 
 {{- define "revd.image" -}}
@@ -68,19 +100,31 @@ app.kubernetes.io/component: etcd
 {{- tpl (toYaml $labels) $root -}}
 {{- end -}}
 
-{{/* Arguments: those of revd.labels; optionally annotations, and suffix or name. */}}
+{{/* Arguments: those of revd.labels; optionally annotations, namespace, and suffix or name. */}}
 {{- define "revd.metadata" -}}
 {{- $root := .root -}}
 {{- $name := .name | default (print (include "revd.fullname" $root) (.suffix | default "")) -}}
 name: {{ $name | quote }}
-namespace: {{ $root.Release.Namespace | quote }}
+namespace: {{ .namespace | default (include "revd.namespace" $root) | quote }}
 labels: {{- include "revd.labels" . | nindent 2 }}
 {{- with merge dict (.annotations | default dict) ($root.Values.commonAnnotations | default dict) }}
 annotations: {{- tpl (toYaml .) $root | nindent 2 }}
 {{- end }}
 {{- end -}}
 
+{{/* A switch that is on by default. With `--reuse-values`, a new value has no default. */}}
+{{- define "revd.isOn" -}}
+{{- if ne (toString .) "false" }}true{{ end -}}
+{{- end -}}
+
 {{/* A value as text. Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
 {{- define "revd.text" -}}
 {{- if kindIs "string" . }}{{ . }}{{ else if not (kindIs "invalid" .) }}{{ toJson . }}{{ end -}}
+{{- end -}}
+
+{{/* Labels whose values may be numbers or booleans, as `--set` makes them. */}}
+{{- define "revd.matchLabels" -}}
+{{- $labels := dict -}}
+{{- range $key, $value := . }}{{ $_ := set $labels $key (include "revd.text" $value) }}{{ end -}}
+{{- toYaml $labels -}}
 {{- end -}}

@@ -1,11 +1,12 @@
 {{/*
-Where the root password is, as YAML: secret and key, and value if the chart creates the Secret.
-Empty without users. `enabled` is the former name of `create`.
+Where the root password is, as YAML: secret and key, value if the chart creates the Secret, and
+enforced. Empty without users. `enabled` is the former name of `create`.
 */}}
 {{- define "revd.rootPassword" -}}
 {{- $rbac := .Values.auth.rbac -}}
 {{- if or $rbac.create $rbac.enabled -}}
-{{- if $rbac.existingSecret -}}
+enforced: {{ include "revd.isOn" $rbac.enforce | default false }}
+{{ if $rbac.existingSecret -}}
 secret: {{ tpl $rbac.existingSecret . | quote }}
 key: {{ $rbac.existingSecretPasswordKey | default "etcd-root-password" | quote }}
 {{- else -}}
@@ -13,7 +14,7 @@ key: {{ $rbac.existingSecretPasswordKey | default "etcd-root-password" | quote }
 {{- $password := include "revd.text" $rbac.rootPassword -}}
 {{- if not $password -}}
 {{- /* Bitnami's chart generates a password, and this Secret may have the only copy. */ -}}
-{{- $installed := lookup "v1" "Secret" .Release.Namespace $name -}}
+{{- $installed := include "revd.installed" (list . "v1" "Secret" $name) | fromJson -}}
 {{- $password = dig "data" "etcd-root-password" "" $installed | b64dec -}}
 {{- end -}}
 {{- if not $password -}}
@@ -29,7 +30,9 @@ value: {{ $password | b64enc | quote }}
 
 {{/*
 The TLS settings of a port, as YAML: scheme; with TLS either auto, or secret, directory, the paths
-cert, key and ca, and mutual. Arguments: root, and side ("client" or "peer").
+cert and key, and mutual. ca is the CA's path if the Secret must have one; otherwise caDirectories
+has the Secret and the system's CAs, for SSL_CERT_DIR.
+Arguments: root, and side ("client" or "peer").
 */}}
 {{- define "revd.tls" -}}
 {{- $values := get .root.Values.auth .side -}}
@@ -65,18 +68,31 @@ ca: {{ $directory }}/ca.crt
 secret: {{ tpl $values.existingSecret .root | quote }}
 cert: {{ $directory }}/{{ $values.certFilename }}
 key: {{ $directory }}/{{ $values.certKeyFilename }}
+{{- if or $mutual $values.caFilename }}
 ca: {{ $directory }}/{{ $values.caFilename | default "ca.crt" }}
+{{- else }}
+caDirectories: {{ $directory }}:/etc/ssl/certs
+{{- end }}
 {{- end }}
 {{- end -}}
 {{- end -}}
 
-{{/* Where the secret for joining is, like revd.rootPassword. Empty if certificates replace it. */}}
+{{/*
+Where the secret for joining is, like revd.rootPassword. Peer TLS does not affect it, because a
+rollout cannot change both the secret and the scheme. Members that run with mutual TLS and without
+a secret continue to do so.
+*/}}
 {{- define "revd.clusterSecret" -}}
 {{- $values := .Values.clusterSecret -}}
 {{- $name := include "revd.fullname" . -}}
 {{- $password := include "revd.rootPassword" . | fromYaml -}}
 {{- $client := include "revd.tls" (dict "root" . "side" "client") | fromYaml -}}
 {{- $peer := include "revd.tls" (dict "root" . "side" "peer") | fromYaml -}}
+{{- $installed := include "revd.installed" (list . "apps/v1" "StatefulSet" $name) | fromJson -}}
+{{- $hasNone := false -}}
+{{- if hasPrefix "revd-" (dig "metadata" "labels" "helm.sh/chart" "" $installed) -}}
+{{- $hasNone = not (include "revd.peering" $installed.spec.template | fromYaml).secret -}}
+{{- end -}}
 {{- if $values.existingSecret -}}
 secret: {{ tpl $values.existingSecret . | quote }}
 key: {{ $values.existingSecretKey | quote }}
@@ -84,23 +100,78 @@ key: {{ $values.existingSecretKey | quote }}
 secret: {{ $name }}-cluster
 key: cluster-secret
 value: {{ $values.value | b64enc | quote }}
-{{- else if $peer.mutual -}}
+{{- else if and $peer.mutual $hasNone -}}
 {{- else if $password -}}
 {{- pick $password "secret" "key" | toYaml -}}
-{{- else if $client.mutual -}}
+{{- else if and $client.mutual (not $peer.mutual) -}}
 {{- fail (print "clients need a certificate, but any pod could join as a member: set "
   "clusterSecret.existingSecret or clusterSecret.value, or use mutual TLS in auth.peer") -}}
 {{- else -}}
-{{- /* Not confidential: without authentication, any client can change the membership. */ -}}
+{{- /* Not confidential: peers need a certificate, or any client can change the membership. */ -}}
 secret: {{ $name }}-cluster
 key: cluster-secret
 value: {{ printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | b64enc | quote }}
 {{- end -}}
 {{- end -}}
 
+{{/* The key and options of JSON Web Tokens, as YAML. Empty for revd's own tokens. */}}
+{{- define "revd.jwt" -}}
+{{- $token := .Values.auth.token | default dict -}}
+{{- $key := $token.privateKey | default dict -}}
+{{- $isChosen := and (include "revd.isOn" $token.enabled) (ne (toString $token.type) "simple") -}}
+{{- if and $isChosen $key.existingSecret -}}
+{{- $directory := "/opt/bitnami/etcd/certs/token" -}}
+secret: {{ tpl $key.existingSecret . | quote }}
+directory: {{ $directory }}
+options: jwt,priv-key={{ $directory }}/{{ $key.filename | default "jwt-token.pem" -}}
+  ,sign-method={{ $token.signMethod | default "RS256" }},ttl={{ $token.ttl | default "10m" }}
+{{- end -}}
+{{- end -}}
+
+{{/* The console's url and port, and whether it is exposed, as YAML. Empty if it is off. */}}
+{{- define "revd.console" -}}
+{{- if (.Values.console).enabled -}}
+{{- $port := .Values.console.port | default 2390 | int -}}
+port: {{ $port }}
+{{- if .Values.console.expose }}
+{{- $tls := include "revd.tls" (dict "root" . "side" "client") | fromYaml }}
+{{- $password := include "revd.rootPassword" . | fromYaml }}
+{{- if not (and (eq $tls.scheme "https") (or $password.enforced $tls.mutual)) }}
+{{- fail (print "console.expose needs auth.client.secureTransport, and users or client "
+  "certificates. Without it, reach the console with `kubectl port-forward`") }}
+{{- end }}
+url: https://0.0.0.0:{{ $port }}
+exposed: true
+{{- else }}
+url: http://127.0.0.1:{{ $port }}
+{{- end }}
+{{- end -}}
+{{- end -}}
+
+{{/*
+The field securityContext. Arguments: root, the name of the value, and a map that may replace parts
+of it.
+*/}}
+{{- define "revd.securityContext" -}}
+{{- $root := index . 0 -}}
+{{- $context := get $root.Values (index . 1) | deepCopy -}}
+{{- range $key, $value := get (index . 2) (index . 1) | default dict -}}
+{{- $_ := set $context $key $value -}}
+{{- end -}}
+{{- $mode := ((($root.Values.global).compatibility).openshift).adaptSecurityContext -}}
+{{- $isOpenShift := $root.Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- if or (eq (toString $mode) "force") (and $isOpenShift (ne (toString $mode) "disabled")) -}}
+{{- /* OpenShift assigns these from the namespace's range, and rejects other values. */ -}}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if not $context.seLinuxOptions }}{{ $context = omit $context "seLinuxOptions" }}{{ end -}}
+{{- end -}}
+{{- if $context.enabled -}}
+securityContext: {{- omit $context "enabled" | toYaml | nindent 2 }}
+{{- end -}}
+{{- end -}}
+
 {{/* The fields that the pods of the members and of the snapshot Job share. */}}
 {{- define "revd.podDefaults" -}}
-automountServiceAccountToken: false
 # A Service named etcd would otherwise add variables that start with ETCD_.
 enableServiceLinks: false
 {{- $secrets := (.Values.global).imagePullSecrets | default list }}
@@ -110,8 +181,8 @@ imagePullSecrets:
   - name: {{ if kindIs "string" . }}{{ quote . }}{{ else }}{{ quote .name }}{{ end }}
   {{- end }}
 {{- end }}
-{{- if .Values.podSecurityContext.enabled }}
-securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 2 }}
+{{- with .Values.runtimeClassName }}
+runtimeClassName: {{ tpl . $ | quote }}
 {{- end }}
 {{- end -}}
 
@@ -119,7 +190,4 @@ securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | ninden
 image: {{ include "revd.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
-{{- if .Values.containerSecurityContext.enabled }}
-securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | nindent 2 }}
-{{- end }}
 {{- end -}}

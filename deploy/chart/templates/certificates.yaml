@@ -47,8 +47,8 @@ spec:
     - "*.{{ include "revd.podDomain" $ }}"
     {{- if eq $side "client" }}
     - {{ include "revd.serviceHost" $ }}
-    - {{ $name }}.{{ $.Release.Namespace }}.svc
-    - {{ $name }}.{{ $.Release.Namespace }}
+    - {{ $name }}.{{ include "revd.namespace" $ }}.svc
+    - {{ $name }}.{{ include "revd.namespace" $ }}
     - {{ quote $name }}
     - localhost
     {{- end }}

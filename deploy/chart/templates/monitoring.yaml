@@ -11,7 +11,7 @@ spec:
       {{- include "revd.selector" $ | nindent 6 }}
       revd/service: headless
   endpoints:
-    - port: metrics
+    - port: {{ $.Values.service.metricsPortNameOverride | default "metrics" }}
       interval: {{ .interval }}
       relabelings:
         - {action: replace, targetLabel: job, replacement: {{ quote $job }}}
@@ -29,17 +29,38 @@ spec:
 {{- $_ := set . "expr" (printf "(\n%s\n) %s" (trim .expr) $scope) }}
 {{- if .alert }}
 {{- /* Aggregation drops this label, and Alertmanager routes by it. */}}
-{{- $_ = set .labels "namespace" $.Release.Namespace }}
+{{- $_ = set .labels "namespace" (include "revd.namespace" $) }}
 {{- end }}
 {{- end }}
 {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
-metadata: {{- include "revd.metadata" (dict "root" $ "labels" .additionalLabels) | nindent 2 }}
+metadata:
+  {{- $metadata := dict "root" $ "labels" .additionalLabels "namespace" .namespace }}
+  {{- include "revd.metadata" $metadata | nindent 2 }}
 spec:
   groups:
     {{- toYaml $groups | nindent 4 }}
+    {{- if and $.Values.disasterRecovery.enabled (int $.Values.replicaCount) }}
+    {{- $namespace := include "revd.namespace" $ }}
+    {{- $name := include "revd.snapshotJob" $ }}
+    {{- $cronJob := printf "{namespace=%q, cronjob=%q}" $namespace $name }}
+    # These metrics are from kube-state-metrics. A Job that overlaps the next is not a failure.
+    - name: revd-snapshots
+      rules:
+        - alert: RevdSnapshotJobFailing
+          expr: |
+            max(kube_cronjob_status_last_schedule_time{{ $cronJob }})
+            > (max(kube_cronjob_status_last_successful_time{{ $cronJob }}) or vector(0))
+            unless max(changes(kube_cronjob_status_last_successful_time{{ $cronJob }}[5m])) > 0
+          for: {{ add 300 (int $.Values.disasterRecovery.cronjob.activeDeadlineSeconds) }}s
+          labels: {severity: warning, job: {{ quote $job }}, namespace: {{ quote $namespace }}}
+          annotations:
+            summary: The scheduled snapshots of a revd cluster fail.
+            description: The last Job of the CronJob {{ $name }} has saved no snapshot.
+            runbook: docs/guides/kubernetes.md#monitor
+    {{- end }}
     {{- with .rules }}
     - name: {{ include "revd.fullname" $ }}-extra
       rules: {{- tpl (toYaml .) $ | nindent 8 }}

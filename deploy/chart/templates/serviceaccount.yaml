@@ -2,6 +2,7 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "revd.metadata" (dict "root" . "name" (include "revd.serviceAccount" .)
-  "annotations" .Values.serviceAccount.annotations) | nindent 2 }}
-automountServiceAccountToken: false
+  "annotations" .Values.serviceAccount.annotations "labels" .Values.serviceAccount.labels)
+  | nindent 2 }}
+automountServiceAccountToken: {{ not (empty .Values.serviceAccount.automountServiceAccountToken) }}
 {{- end }}

@@ -23,8 +23,7 @@ spec:
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  {{- /* The name of a CronJob has at most 52 characters. */}}
-  {{- $name := include "revd.fullname" . | trunc 40 | trimSuffix "-" | printf "%s-snapshotter" }}
+  {{- $name := include "revd.snapshotJob" . }}
   {{- include "revd.metadata" (merge (dict "name" $name) $metadata) | nindent 2 }}
 spec:
   schedule: {{ quote $job.schedule }}
@@ -40,11 +39,23 @@ spec:
           labels:
             {{- $labels := merge (dict "labels" $job.podLabels) $metadata }}
             {{- include "revd.labels" $labels | nindent 12 }}
-          {{- with $job.podAnnotations }}
+          {{- $mesh := dict }}
+          {{- if semverCompare ">=1.29.0-0" .Capabilities.KubeVersion.Version }}
+          {{- /* A mesh's proxy in an ordinary container would keep the Job from finishing. */}}
+          {{- $mesh = dict "sidecar.istio.io/nativeSidecar" "true"
+            "config.alpha.linkerd.io/proxy-enable-native-sidecar" "true" }}
+          {{- end }}
+          {{- with merge dict ($job.podAnnotations | default dict) $mesh }}
           annotations: {{- tpl (toYaml .) $ | nindent 12 }}
           {{- end }}
         spec:
           {{- include "revd.podDefaults" . | nindent 10 }}
+          {{- include "revd.securityContext" (list . "podSecurityContext" $job) | nindent 10 }}
+          automountServiceAccountToken: false
+          {{- with $job.serviceAccountName }}
+          serviceAccountName: {{ tpl . $ | quote }}
+          serviceAccount: {{ tpl . $ | quote }}
+          {{- end }}
           restartPolicy: OnFailure
           {{- with $job.nodeSelector }}
           nodeSelector: {{- toYaml . | nindent 12 }}
@@ -55,16 +66,19 @@ spec:
           containers:
             - name: snapshotter
               {{- include "revd.containerDefaults" . | nindent 14 }}
+              {{- include "revd.securityContext" (list . "containerSecurityContext" $job)
+                | nindent 14 }}
               command: [/usr/local/bin/revctl]
               args: [snapshot, save, /snapshots, --keep={{ int $job.snapshotHistoryLimit }}]
               env:
-                {{- $host := include "revd.serviceHost" . }}
                 - name: ETCDCTL_ENDPOINTS
-                  value: {{ $tls.scheme }}://{{ $host }}:{{ include "revd.servicePort" . }}
+                  value: {{ $tls.scheme }}://{{ include "revd.endpoint" . }}
                 {{- if $tls.auto }}
                 - {name: ETCDCTL_INSECURE_SKIP_TLS_VERIFY, value: "true"}
-                {{- else if $tls.secret }}
+                {{- else if $tls.ca }}
                 - {name: ETCDCTL_CACERT, value: {{ quote $tls.ca }}}
+                {{- else if $tls.secret }}
+                - {name: SSL_CERT_DIR, value: {{ quote $tls.caDirectories }}}
                 {{- end }}
                 {{- if $tls.mutual }}
                 - {name: ETCDCTL_CERT, value: {{ quote $tls.cert }}}

@@ -131,6 +131,25 @@ mod chart {
         check("chart", &FROM_TEST_BINARIES);
     }
 
+    #[requires(packaging, helm)]
+    #[test]
+    fn each_value_of_bitnamis_chart_is_honoured_rejected_or_reported() {
+        check("chart-values", &FROM_TEST_BINARIES);
+    }
+
+    #[requires(packaging, helm)]
+    #[test]
+    fn an_upgrade_keeps_the_quorum_or_is_rejected_with_the_steps() {
+        check("chart-upgrade", &FROM_TEST_BINARIES);
+    }
+
+    #[requires(packaging, helm, curl, openssl, containers, network_namespaces)]
+    #[test]
+    #[ignore = "long tier: cargo xtask long chart"]
+    fn the_pods_run_as_any_user_and_roll_to_other_security_settings() {
+        check("chart-security", &FROM_TEST_BINARIES);
+    }
+
     #[requires(packaging, helm, curl, openssl, containers, network_namespaces)]
     #[test]
     #[ignore = "long tier: cargo xtask long chart"]
