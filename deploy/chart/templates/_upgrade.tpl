@@ -149,6 +149,8 @@ if it is safe, or if nothing is known to be installed. Arguments: root, and pod,
 {{- else if ne (toString $old.address) $new.address -}}
 {{- printf "the peer address cannot change from %s to %s while members run. %s"
   $old.address $new.address $stop -}}
+{{- else if and (eq $new.scheme "http") (eq (toString $oldest.scheme) "https") $changesScheme -}}
+{{- print "a member without peer TLS cannot join members that use it. " $stop -}}
 {{- else if and (not $changesScheme) (ne (empty $old.selfSigned) (empty $new.selfSigned)) -}}
 {{- print "members with and without auth.peer.useAutoTLS reject each other. " $stop -}}
 {{- else if and $restarts (or (ne $pods $oldPods) (ne $size $oldSize) (ne $size $pods)) -}}
