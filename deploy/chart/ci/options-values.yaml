@@ -35,6 +35,7 @@ service:
 networkPolicy:
   allowExternal: false
   allowExternalEgress: false
+  extraEgress: [{ports: [{port: 443}]}]
   ingressNSMatchLabels: {team: storage}
   extraIngress:
     - {ports: [{port: 2379}], from: [{namespaceSelector: {matchLabels: {team: search}}}]}
