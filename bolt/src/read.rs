@@ -150,6 +150,14 @@ impl Bucket {
     pub fn records(&self) -> Records {
         Records(Elements::below(self.database.clone(), self.root.clone()))
     }
+
+    /// The record with the greatest key. Only the pages that lead to it are read.
+    ///
+    /// # Errors
+    /// One of them cannot be read, or is corrupt.
+    pub fn last(&self) -> Result<Option<Record>, Error> {
+        Records(Elements { only_last_leaf: true, ..self.records().0 }).last().transpose()
+    }
 }
 
 /// The root page of a bucket.
@@ -262,13 +270,14 @@ struct Elements {
     last: Option<Bytes>,
     /// The key of the parent branch element. No key below it may be smaller.
     lower_bound: Bytes,
+    only_last_leaf: bool,
 }
 
 impl Elements {
     fn below(database: Database, root: Root) -> Self {
         let left = database.meta.pages;
         let (path, last, lower_bound) = (Vec::new(), None, Bytes::new());
-        Self { database, root: Some(root), path, left, last, lower_bound }
+        Self { database, root: Some(root), path, left, last, lower_bound, only_last_leaf: false }
     }
 
     /// Stops the iteration, and returns the error.
@@ -306,6 +315,9 @@ impl Elements {
             if page.next == page.count {
                 self.path.pop();
                 continue;
+            }
+            if page.is_branch && self.only_last_leaf {
+                page.next = page.count - 1;
             }
             let at = HEADER_BYTES + page.next * ELEMENT_BYTES;
             page.next += 1;

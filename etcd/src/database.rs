@@ -237,6 +237,15 @@ impl EtcdDatabase {
         Ok(compactions)
     }
 
+    /// The current revision, which a compaction may have left without a record.
+    pub(crate) fn revision(&self) -> Result<i64, Error> {
+        let CompactionProgress { scheduled, finished } = self.meta.compactions;
+        let last = |database: &Database| database.bucket(b"key")?.map_or(Ok(None), |it| it.last());
+        let last = self.database.as_ref().map_or(Ok(None), last).map_err(|it| self.wrap(it))?;
+        let main = last.and_then(|it| Some(i64::from_be_bytes(*it.key.first_chunk()?)));
+        Ok(main.max(scheduled).max(finished).unwrap_or(1))
+    }
+
     /// Calls `visit` for each change in the key history, with its record. Returns the revision of
     /// the marker that `--bump-revision` left, if any: later revisions continue from it, and
     /// earlier ones cannot be read.

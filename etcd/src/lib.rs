@@ -304,6 +304,19 @@ pub fn restore(
     restore_with(disk, snapshot, dir, cluster, progress, &RestoreHandle::default())
 }
 
+/// Orders the snapshots of one cluster by their contents: returns the revision, and the Raft index
+/// or 0. It reads only a few pages, and does not verify the rest.
+///
+/// # Errors
+/// [`Error`] if the file cannot be read, or is not a snapshot.
+pub fn snapshot_rank(disk: &Arc<dyn Disk>, snapshot: &Path) -> Result<(i64, u64), Error> {
+    if native_snapshot::is_native(&**disk, snapshot)? {
+        return Ok((native_snapshot::revision(&**disk, snapshot)?, 0));
+    }
+    let database = EtcdDatabase::open(disk, snapshot)?;
+    Ok((database.revision()?, database.meta.index))
+}
+
 /// Like [`restore`], with a handle through which another thread can cancel it.
 ///
 /// # Errors

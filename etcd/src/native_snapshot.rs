@@ -4,8 +4,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use revd_disk::{Disk, Open};
-use revd_mvcc::{ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
+use revd_disk::{Disk, File, Open};
+use revd_mvcc::{
+    ChunkError, ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len, snapshot_revision,
+};
 use revd_raft::HardState;
 use revd_replica::{Beginning, NewMember, OpenError};
 
@@ -18,6 +20,23 @@ pub(crate) fn is_native(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
     let mut found = [0; MAGIC.len()];
     let read = disk.open(path, Open::read())?.read_at(&mut found, 0)?;
     Ok(found[..read] == *MAGIC)
+}
+
+/// Reads the chunk at this offset. The caller verifies it, and finds out if it is truncated.
+fn read_chunk(file: &dyn File, at: u64) -> Result<Vec<u8>, OpenError> {
+    let mut header = [0; SNAPSHOT_HEADER_BYTES];
+    let read = file.read_at(&mut header, at)?;
+    let needed = snapshot_chunk_len(&header[..read]).map_err(ImportError::from)?;
+    let mut chunk = vec![0; needed.min(file.len()?.saturating_sub(at) as usize)];
+    file.read_exact_at(&mut chunk, at)?;
+    Ok(chunk)
+}
+
+pub(crate) fn revision(disk: &dyn Disk, snapshot: &Path) -> Result<i64, Error> {
+    let first = read_chunk(&*disk.open(snapshot, Open::read())?, 0)?;
+    let corrupt =
+        |error: ChunkError| Error::Snapshot { path: snapshot.into(), error: error.into() };
+    snapshot_revision(&first).map_err(corrupt)
 }
 
 pub(crate) fn restore(
@@ -33,11 +52,7 @@ pub(crate) fn restore(
         if at == len {
             return Ok(None);
         }
-        let mut header = [0; SNAPSHOT_HEADER_BYTES];
-        let read = file.read_at(&mut header, at)?;
-        let needed = snapshot_chunk_len(&header[..read]).map_err(ImportError::from)?;
-        let mut chunk = vec![0; needed.min((len - at) as usize)];
-        file.read_exact_at(&mut chunk, at)?;
+        let chunk = read_chunk(&*file, at)?;
         at += chunk.len() as u64;
         // A cancellation ends the input early, and is reported below.
         Ok(handle.advance(chunk.len()).is_ok().then_some(chunk))

@@ -105,6 +105,7 @@ pub use scrub::ScrubJob;
 pub use snapshot::{
     BulkLoader, ChunkError, CompactionProgress, EditRow, Export, ExportError, Import, ImportError,
     ImportedSnapshot, SNAPSHOT_HEADER_BYTES, SnapshotPosition, Version, snapshot_chunk_len,
+    snapshot_revision,
 };
 pub use store::{
     Checkpoint, CheckpointResult, FIRST_APPLICATION_TABLE, LeaseChange, OpenReport, ReplacedStore,

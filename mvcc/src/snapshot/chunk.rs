@@ -110,6 +110,18 @@ pub fn snapshot_chunk_len(header: &[u8]) -> Result<usize, ChunkError> {
     Ok(SNAPSHOT_HEADER_BYTES + payload + CHECKSUM_BYTES)
 }
 
+/// Returns the revision of the snapshot whose first chunk is `bytes`.
+///
+/// # Errors
+/// [`ChunkError`] if the chunk is corrupt, or is not the first one.
+pub fn snapshot_revision(bytes: &[u8]) -> Result<i64, ChunkError> {
+    let opening = match Chunk::open(bytes)? {
+        Chunk { kind: Kind::Opening, payload, .. } => Opening::decode(payload),
+        _ => Err("the stream does not start with its first chunk"),
+    };
+    opening.map(|it| it.revision).map_err(|what| ChunkError::Malformed { cell: 0, what })
+}
+
 impl<'a> Chunk<'a> {
     /// Parses a chunk and verifies its checksum.
     pub(super) fn open(bytes: &'a [u8]) -> Result<Self, ChunkError> {

@@ -28,7 +28,7 @@ mod tests;
 mod walk;
 
 pub use bulk_loader::{BulkLoader, CompactionProgress};
-pub use chunk::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
+pub use chunk::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len, snapshot_revision};
 pub use error::{ChunkError, ExportError, ImportError};
 pub use export::{EditRow, Export};
 pub(crate) use floors::ExportFloors;
