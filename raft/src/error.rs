@@ -259,6 +259,17 @@ pub enum RaftError {
     },
 }
 
+pub(crate) const COMMITTED_CONFLICT: &str = "its entries conflict with committed entries";
+
+impl RaftError {
+    /// Whether the leader's log contradicts entries that this member has committed. That happens if
+    /// the members run on copies of their data that were taken at different times.
+    #[must_use]
+    pub fn is_committed_conflict(&self) -> bool {
+        matches!(self, Self::Malformed { what: COMMITTED_CONFLICT, .. })
+    }
+}
+
 /// Why a change is invalid for a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::configuration::ConfChange;
 use crate::entry::{Entry, EntryKind};
-use crate::error::RaftError;
+use crate::error::{COMMITTED_CONFLICT, RaftError};
 use crate::message::{ForwardedProposal, Rpc};
 use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
@@ -89,10 +89,7 @@ impl Raft {
             false => Ok(0),
         };
         let Ok(offset) = offset else {
-            return Err(RaftError::Malformed {
-                from,
-                what: "its entries conflict with committed entries",
-            });
+            return Err(RaftError::Malformed { from, what: COMMITTED_CONFLICT });
         };
         self.record_leader_contact(from);
         if self.install.is_some() {
@@ -162,8 +159,8 @@ impl Raft {
         let differs = |entry: &Entry| match self.log.term(entry.index) {
             _ if entry.index > last => true,
             Some(term) => term != entry.term,
-            // The entry has been compacted, so it was applied.
-            None => false,
+            // The entry has been compacted, so it was applied. Terms never decrease within a log.
+            None => self.log.term(self.commit).is_some_and(|committed| entry.term > committed),
         };
         let offset = entries.iter().position(differs).unwrap_or(entries.len());
         match entries.get(offset) {
