@@ -32,6 +32,7 @@ pub(super) fn find(
     cluster: &dyn Cluster,
     events: &mut Vec<Event>,
 ) -> Result<Link, Error> {
+    let is_shared = |head: &Head| head.segment.stem.end.index < cluster.history_start();
     let compare = |timeline: &str| -> Result<Option<(Head, Relation)>, Error> {
         let recent = Stem::changes_at(timeline, journal.progress().start.index);
         let head = match newest(archive, timeline, &recent)? {
@@ -39,7 +40,10 @@ pub(super) fn find(
             found => found,
         };
         Ok(head.map(|head| {
-            let release = || journal.release(timeline, head.segment.stem.end);
+            let release = || match is_shared(&head) {
+                true => Relation::Before,
+                false => journal.release(timeline, head.segment.stem.end),
+            };
             let relation = match release() {
                 Relation::Ahead if cluster.catch_up() => match release() {
                     Relation::Ahead => Relation::Diverged,
@@ -54,6 +58,7 @@ pub(super) fn find(
     let mut link = Link::Absent { has_candidate: own.is_some() };
     match own.as_deref().map(compare).transpose()?.flatten() {
         Some((head, Relation::Within)) => return Ok(Link::Joined(head)),
+        Some((head, _)) if is_shared(&head) => journal.leave_timeline(),
         Some((head, Relation::Before)) => link = Link::Broken(head),
         Some((head, Relation::Diverged)) => {
             journal.leave_timeline();
