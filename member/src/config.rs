@@ -5,6 +5,7 @@ use std::time::Duration;
 use revd_net::tls::Dialler;
 
 use crate::auto_compaction::AutoCompaction;
+use crate::peer::Deployment;
 
 /// The default storage quota in bytes: 2 GiB, as in etcd.
 pub const DEFAULT_QUOTA: u64 = 2 * 1024 * 1024 * 1024;
@@ -84,6 +85,8 @@ pub struct MemberConfig {
     pub journal: bool,
     /// Leadership goes to a healthy voter with the highest priority.
     pub leader_priority: i32,
+    /// What the settings say about the other members. With `None`, only the member list counts.
+    pub deployment: Option<Deployment>,
 }
 
 impl Default for MemberConfig {
@@ -118,6 +121,7 @@ impl Default for MemberConfig {
             recover_lost_entries: false,
             journal: false,
             leader_priority: 0,
+            deployment: None,
         }
     }
 }

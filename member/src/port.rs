@@ -10,8 +10,10 @@ use http::Request;
 use hyper::body::Incoming;
 
 use crate::handle::Handle;
+use crate::peer::deployment::status_of;
 use crate::peer::{self, Arrivals, ClusterView, RequestHandler};
-use crate::peer_rpc::{self, reply::Reply};
+use crate::peer_rpc::reply::{self, Reply};
+use crate::peer_rpc::{self, members, self_managed};
 
 /// Handles the requests on a member's peer port. Cheap to clone.
 #[derive(Clone)]
@@ -45,11 +47,21 @@ impl Port {
         request: Request<Incoming>,
         stopping: impl Future<Output = ()> + Send + 'static,
     ) -> Reply {
-        if request.uri().path() == peer::PATH {
-            self.accept(request, stopping)
-        } else {
-            peer_rpc::answer(&self.handle, request).await
+        let (path, deployment) = (request.uri().path(), &self.handle.routes().deployment);
+        if path == peer::PATH {
+            return self.accept(request, stopping);
         }
+        let mut reply = match deployment.check_request(request.headers()) {
+            // A self-managed peer learns from the claim who has this URL.
+            _ if path == self_managed::PATH => reply::not_found(),
+            // etcd serves the two to anyone.
+            Err(why) if !["/version", members::PATH].contains(&path) => {
+                reply::failure(status_of(why), &why.to_string())
+            }
+            _ => return peer_rpc::answer(&self.handle, request).await,
+        };
+        deployment.write_response(request.headers(), reply.headers_mut());
+        reply
     }
 
     /// Wraps the port in a handler for requests on reverse connections.

@@ -151,6 +151,9 @@ pub enum Fatal {
     /// The log lacks entries that this member has acknowledged, so it comes from an old copy.
     #[error("this member's data directory is an old copy: {0}")]
     OldCopy(String),
+    /// The member has committed entries that its leader lacks, because it was copied later.
+    #[error("this member's data directory was copied later than those that elected its leader")]
+    LaterCopy,
     /// Recovery from peers has finished, but its marker file could not be removed.
     #[error("cannot record the completed recovery from peers: {0}")]
     Refill(#[source] revd_disk::Error),
@@ -183,7 +186,7 @@ impl Fatal {
                 Some(Lost::Tree)
             }
             Self::Reopen(error) if error.is_corruption() => Some(Lost::Tree),
-            Self::Differs(_) => Some(Lost::Tree),
+            Self::Differs(_) | Self::LaterCopy => Some(Lost::Tree),
             Self::Log(revd_wal::Error::Corrupt(_)) | Self::OldCopy(_) => Some(Lost::Log),
             _ => None,
         }

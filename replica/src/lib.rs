@@ -75,6 +75,8 @@ pub mod v2;
 #[doc(hidden)]
 pub mod downgrade;
 #[doc(hidden)]
+pub mod identity;
+#[doc(hidden)]
 pub mod journal;
 #[doc(hidden)]
 pub mod maintenance;

@@ -108,6 +108,16 @@ pub enum Bug {
     IgnoreOtherSizes,
     /// A member that has lost its quorum sets its data aside, although a leader has written to it.
     AbandonUsedMember,
+    /// A peer with the secret is admitted, although it has no address in common with this process.
+    AdmitOtherDeployment,
+    /// A peer is admitted, although its member has had another data directory.
+    AdmitOtherIncarnation,
+    /// A restored or moved data directory is opened without a look at the other processes.
+    OpenWithoutSurvey,
+    /// A peer is dialled only at the URLs in the member list.
+    DialOnlyRegistered,
+    /// Among founders with different backups, the first one restores its own.
+    RestoreFirstBackup,
     /// The journal records a lease's revocation before the deletion of its keys.
     JournalRevokeBeforeKeys,
     /// Compaction removes keys that a base for the archive has yet to read.

@@ -8,6 +8,7 @@
 //! [`restore_archive`] and [`archive_to_snapshot`] restore from a continuous backup.
 
 mod archive;
+mod founders;
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -65,6 +66,8 @@ pub enum RestoreError {
     Archive(revd_archive::Error),
     /// This snapshot file cannot be created.
     Output(PathBuf, std::io::Error),
+    /// The settings do not determine the members of the new cluster, for this reason.
+    Members(String),
 }
 
 impl FlagError for RestoreError {
@@ -79,6 +82,7 @@ impl FlagError for RestoreError {
             Self::Snapshot(error) => format!("cannot restore the snapshot: {error}"),
             Self::Archive(error) => error.to_string(),
             Self::Output(path, error) => format!("cannot write {}: {error}", path.display()),
+            Self::Members(why) => why.clone(),
             Self::BumpTooLarge => format!(
                 "--bump-revision is so large that the revision could overflow; use at most \
                  {REVISION_BUMP_MAX}"
@@ -89,7 +93,7 @@ impl FlagError for RestoreError {
     fn flag_source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Directory(error) => error.source(),
-            Self::NotEmpty(_) | Self::BumpTooLarge => None,
+            Self::NotEmpty(_) | Self::BumpTooLarge | Self::Members(_) => None,
             Self::Cluster(error) => error.source(),
             Self::Snapshot(error) => Some(error),
             Self::Archive(error) => error.source(),
@@ -126,7 +130,7 @@ pub fn restore_with(
     if snapshot.bump_revision.is_some_and(|bump| bump > REVISION_BUMP_MAX) {
         return Err(RestoreError::BumpTooLarge);
     }
-    let initial = bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
+    let initial = founders::founders(config)?;
     restore_into(lock_empty(config)?.layout(), initial, snapshot, handle)
 }
 

@@ -73,6 +73,13 @@ impl Core {
                 Err(lost @ RaftError::Forgotten { .. }) => {
                     return Err(Fatal::Consensus(lost.to_string()));
                 }
+                Err(error) if error.is_committed_conflict() => {
+                    // Elsewhere the entries may be acknowledged writes that only this member has.
+                    if self.shared.routes.deployment.admission().has_just_moved() {
+                        return Err(Fatal::LaterCopy);
+                    }
+                    logging::committed_conflict(now);
+                }
                 Err(error) => tracing::debug!(error = %error, "Raft rejected a message"),
                 Ok(()) => {}
             },

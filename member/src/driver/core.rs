@@ -93,6 +93,7 @@ pub(super) struct Core {
     /// When to compare this member's configured peer URLs with its registered ones. `None` once no
     /// further check is needed.
     pub(super) own_urls_at: Option<Instant>,
+    pub(super) record: super::record::RecordFile,
     /// When this member stops, if it was removed from its cluster.
     pub(super) stop_at: Option<Instant>,
     /// A received snapshot that is waiting for Raft to request its installation.
@@ -239,6 +240,7 @@ impl Core {
             self.report_quorum(now);
             self.advance_first_election(now);
             self.check_own_urls(now);
+            self.record.maintain(self.consensus.status().term.0, now);
             self.retry_read_indexes(now);
             self.drop_cancelled_calls(now);
         }
@@ -619,6 +621,7 @@ impl Core {
             ..cluster.status
         };
         cluster.has_own_data = self.machine.has_own_data();
+        cluster.last = raft.last;
         cluster.is_log_unused = raft.last.term.0 <= 1 && !raft.recovering;
         drop(cluster);
         self.shared.bytes_in_use.store(self.machine.store().bytes_in_use(), Relaxed);

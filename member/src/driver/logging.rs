@@ -2,8 +2,9 @@
 //! message text, because operators and scripts match on it.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use revd_mvcc::Revision;
 use revd_net::fields::{causes, list, took};
 use revd_raft::{Index, Position, RaftError, Role, RoleChange};
@@ -14,6 +15,7 @@ use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
 use super::admission::Shortage;
 use crate::config::MemberConfig;
 use crate::names;
+use crate::outage::Outage;
 
 /// A WAL sync that takes this long is logged as a warning.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
@@ -201,6 +203,19 @@ pub(super) fn urls_in_use(member: u64, kept: &[String], taken: &[String]) {
         "ignoring the configured peer URLs, because one of them belongs to another member; use \
          `member update` to change the member list"
     );
+}
+
+/// The leader lacks entries that this member has committed. It retries with every heartbeat.
+pub(super) fn committed_conflict(now: Instant) {
+    static OUTAGE: Mutex<Option<Outage>> = Mutex::new(None);
+    let interval = Duration::from_secs(60);
+    if OUTAGE.lock().get_or_insert(Outage::new(now)).should_warn(now, Duration::ZERO, interval) {
+        tracing::error!(
+            "this member has writes that its leader lacks, so it cannot follow; the others were \
+             probably restored from older copies. To keep their state, replace this member. To \
+             keep this member's, stop them and force a new cluster"
+        );
+    }
 }
 
 /// The leader is automatically promoting a learner.

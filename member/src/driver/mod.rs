@@ -27,6 +27,7 @@ mod maintenance;
 mod own_urls;
 mod publish;
 mod quorum;
+mod record;
 mod snapshot;
 mod stand_in;
 mod ticks;
@@ -71,7 +72,7 @@ use self::traces::ProposalTraces;
 use crate::clock::Clock;
 use crate::config::MemberConfig;
 use crate::handle::{Request, Responder, Shared};
-use crate::peer::{Incarnations, Origin, PeerServices, Peers};
+use crate::peer::{Origin, PeerServices, Peers};
 use crate::port::Port;
 
 #[doc(hidden)]
@@ -151,7 +152,6 @@ impl Driver {
         let is_forced =
             config.force_new_cluster && force_new_cluster(&config, &disk, dir, &settings)?;
         let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
-        let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
         let admission = Admission::new(&*disk, dir);
         let root = disk.absolute(dir).map_err(OpenError::from)?;
         let opened = recover::open(Arc::clone(&disk), dir, settings)?;
@@ -166,6 +166,10 @@ impl Driver {
         let shared = share(&config, &opened.consensus, &machine, leases, now)?;
         let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
         let auto = config.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
+        let (deployment, files) = (shared.routes.deployment.clone(), (Arc::clone(&disk), &*root));
+        let state = (&opened.consensus, machine.members());
+        let record = record::RecordFile::open(deployment, files, state, origin, is_forced);
+        shared.routes.set_origin(origin);
         let commit_file = CommitFile::new(disk, &root, report.identity);
         let mut core = Core {
             shared: Arc::clone(&shared),
@@ -194,6 +198,7 @@ impl Driver {
             unsealed,
             promote_at: shared.config.promote_learners.then_some(now),
             own_urls_at: Some(now + own_urls::CHECK_INTERVAL),
+            record: record.map_err(OpenError::from)?,
             stop_at: None,
             received_snapshot: None,
             outgoing_snapshots: Vec::new(),
@@ -203,8 +208,6 @@ impl Driver {
             expiry: Expiry::default(),
             config,
         };
-        shared.routes.set_origin(origin);
-        *shared.routes.incarnations.lock() = incarnations;
         core.start_journal(core.config.journal).map_err(OpenError::from)?;
         core.initialize(&report, now)?;
         Ok((Handle { shared }, spawn(core)?, report))

@@ -12,6 +12,9 @@
 //! the same change as `member update`. Otherwise it changes nothing, like etcd.
 //!
 //! Enabling TLS counts as a move, because the old `http://` URL stops working.
+//!
+//! No two members can have one URL. Members that have exchanged their addresses therefore first
+//! register a name that never resolves (RFC 2606), which frees their former URLs.
 
 use std::time::{Duration, Instant};
 
@@ -23,6 +26,9 @@ use super::logging;
 /// How often the member checks which URLs its peers have dialled. The first check is delayed by the
 /// same time, so that the peers can connect.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The same while the configured URLs seem to be another member's, which is logged each time.
+const IN_USE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Core {
     /// Proposes the configured peer URLs if this member has moved.
@@ -42,8 +48,13 @@ impl Core {
             logging::keeping_urls(id, registered, configured);
             self.own_urls_at = None;
         } else if members.others_have(id, configured) {
-            logging::urls_in_use(id, registered, configured);
-            self.own_urls_at = None;
+            if !was_dialled(configured, &dialled) {
+                logging::urls_in_use(id, registered, configured);
+                self.own_urls_at = Some(now + IN_USE_INTERVAL);
+            } else if self.shared.routes.is_any_configured(registered) {
+                let peer_urls = vec![format!("http://{id:x}.invalid:0")];
+                self.propose_internal(RaftCommand::MemberUpdate { member: id, peer_urls });
+            }
         } else if was_dialled(configured, &dialled) {
             logging::updating_urls(id, registered, configured);
             // If the proposal is lost, the next check repeats it.

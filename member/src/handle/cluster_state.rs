@@ -116,6 +116,18 @@ impl Handle {
         self.shared.cluster.read().is_log_unused
     }
 
+    /// Returns the position of the last entry in this member's Raft log.
+    pub fn last_position(&self) -> revd_raft::Position {
+        self.shared.cluster.read().last
+    }
+
+    /// Returns an index from which on this member's log differs from that of any copy, or of the
+    /// original that it was copied from. Call it only after [`Handle::publish`] has succeeded.
+    pub fn history_start(&self) -> u64 {
+        let (generation, applied) = (self.generation(), self.status().applied);
+        self.routes().deployment.admission().history_start(generation, applied)
+    }
+
     /// Returns the replicated state of the running or completed live migration. `None` if there
     /// never was one, or if an earlier release started it.
     pub fn migration(&self) -> Option<Arc<MigrationState>> {

@@ -34,6 +34,9 @@ impl Handle {
     }
 
     pub(crate) fn check_available(&self) -> Result<(), CallError> {
-        if self.is_unavailable() { Err(CallError::NoLeader) } else { self.check_leader_seen() }
+        let seen =
+            if self.is_unavailable() { Err(CallError::NoLeader) } else { self.check_leader_seen() };
+        // A caller would wait for ever for the leader of a member that has stopped.
+        seen.map_err(|error| self.failure().map_or(error, |_| CallError::Stopped))
     }
 }

@@ -15,9 +15,11 @@ use crate::config::MemberConfig;
 use crate::health::Health;
 use crate::metric::storage::StorageMeters;
 use crate::metric::{Counter, Durations, Meters, PromotionFailures};
+use crate::peer::Deployment;
 use crate::peer::client::PeerClient;
 use crate::peer::{ConnectedPeers, Routes, SnapshotReceiver, Traffic};
 use crate::poller::Poller;
+use revd_replica::identity::Placement;
 
 /// The state that the core thread shares with all handles.
 pub(crate) struct Shared {
@@ -90,6 +92,8 @@ pub(crate) struct ClusterState {
     pub(crate) has_own_data: bool,
     /// See [`Handle::is_log_unused`](super::Handle::is_log_unused).
     pub(crate) is_log_unused: bool,
+    /// The last entry in the Raft log.
+    pub(crate) last: revd_raft::Position,
     pub(crate) migration: Option<Arc<revd_replica::MigrationState>>,
     /// Why the member stopped, unless the application stopped it.
     pub(crate) failure: Option<Arc<str>>,
@@ -105,7 +109,9 @@ impl Shared {
         first_request: u64,
     ) -> std::io::Result<Self> {
         let poller = Arc::new(Poller::new()?);
-        let routes = Routes::new(config.dialler.clone());
+        let placement = || Placement::new(false, Vec::new(), config.peer_urls.clone());
+        let deployment = config.deployment.clone().unwrap_or_else(|| Deployment::new(placement()));
+        let routes = Routes::new(config.dialler.clone(), deployment);
         let monitor = health.clone();
         let on_chunk = Arc::new(move || monitor.with(|it, now| it.receiving_snapshot(now)));
         Ok(Self {

@@ -13,7 +13,6 @@
 //! x-revd-named-urls: http://10.0.0.9:2380
 //! x-revd-generation: 0
 //! x-revd-origin: empty
-//! x-revd-incarnation: 4981174036251907
 //! x-revd-dialled: http://10.0.0.2:2380
 //! ```
 //!
@@ -23,6 +22,8 @@
 //! | `x-revd-named-urls` | its configured peer URLs, which differ if it has moved |
 //! | `x-revd-dialled` | the URL that it dialled, which tells the receiver that this URL works |
 //!
+//! Both sides also send the headers of [`deployment`](super::deployment).
+//!
 //! Earlier releases send neither `x-revd-named-urls` nor `x-revd-dialled`; the dialled address then
 //! comes from the `host` header, which has no scheme. Those releases also reject the stream kind
 //! `lend` (a reverse connection) with 400.
@@ -31,10 +32,14 @@
 //! |---|---|
 //! | 101 | the stream is accepted |
 //! | 400 | the handshake is malformed, or has another protocol version |
+//! | 401 | the sender has not proved that it belongs to this deployment |
 //! | 403 | the handshake is addressed to another member |
-//! | 409 | the sender's [initial data](super::Origin) differs, or was restored or imported again |
+//! | 409 | the sender's [initial data](super::Origin) differs |
 //! | 410 | the sender was removed from the cluster, possibly by `--force-new-cluster` |
 //! | 412 | the sender belongs to another cluster |
+//! | 421 | the sender belongs to another deployment |
+//! | 423 | another process is connected as the sender's member |
+//! | 424 | the sender's member has had another data directory |
 //!
 //! A member accepts senders that are not in its member list, and dials them at the URLs in the
 //! handshake. Such a sender was added by an entry that this member has not applied yet, and may be

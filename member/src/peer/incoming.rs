@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
 use revd_raft::{NodeId, RaftMessage};
+use revd_replica::identity::Peer;
+use tokio::sync::watch;
 
+use super::deployment::{earlier_incarnation, status_of};
 use super::frame::{FrameError, FrameReader};
 use super::handshake::{ClusterView, Handshake, StreamKind, dialled, write_upgrade};
 use super::outgoing::into_connection;
@@ -31,6 +34,8 @@ pub struct ConnectedPeers(Arc<Mutex<BTreeMap<u64, PeerStreams>>>);
 struct PeerStreams {
     streams: usize,
     since: Instant,
+    /// Notified when another process has taken over the peer's ID.
+    replaced: watch::Sender<()>,
 }
 
 impl ConnectedPeers {
@@ -39,10 +44,17 @@ impl ConnectedPeers {
         self.0.lock().get(&member).map(|peer| peer.since.elapsed())
     }
 
-    fn stream_opened(&self, member: u64) {
+    /// Records a new stream. It must close when the returned receiver is notified.
+    fn stream_opened(&self, member: u64) -> watch::Receiver<()> {
         let mut all = self.0.lock();
-        let first = || PeerStreams { streams: 0, since: Instant::now() };
-        all.entry(member).or_insert_with(first).streams += 1;
+        let first = || PeerStreams { streams: 0, since: Instant::now(), replaced: <_>::default() };
+        let peer = all.entry(member).or_insert_with(first);
+        peer.streams += 1;
+        peer.replaced.subscribe()
+    }
+
+    fn close_streams(&self, member: u64) {
+        self.0.lock().get(&member).inspect(|peer| peer.replaced.send_replace(()));
     }
 
     /// Records that a stream has closed. Returns whether it was the peer's last one.
@@ -74,6 +86,7 @@ pub struct Arrivals {
 struct StreamGuard {
     from: u64,
     arrivals: Arrivals,
+    replaced: watch::Receiver<()>,
 }
 
 impl Arrivals {
@@ -107,8 +120,43 @@ impl Arrivals {
     }
 
     fn track_stream(&self, from: u64) -> StreamGuard {
-        self.connected_peers.stream_opened(from);
-        StreamGuard { from, arrivals: self.clone() }
+        let replaced = self.connected_peers.stream_opened(from);
+        StreamGuard { from, arrivals: self.clone(), replaced }
+    }
+
+    /// Decides whether the sender of a handshake may connect.
+    fn admit(
+        &self,
+        handshake: &Handshake,
+        headers: &HeaderMap,
+        cluster: ClusterView<'_>,
+    ) -> Result<(), StatusCode> {
+        let Self { routes, connected_peers, .. } = self;
+        let validated = handshake.validate(cluster);
+        if validated == Err(StatusCode::PRECONDITION_FAILED) {
+            logging::cluster_mismatch(handshake, cluster.cluster);
+            return validated;
+        }
+        let origins = routes.origin().zip(Origin::from_headers(headers));
+        let conflict = origins.filter(|(own, peer)| own.conflicts_with(*peer));
+        let (from, is_valid) = (handshake.from, validated.is_ok() && conflict.is_none());
+        let directory = (from, earlier_incarnation(headers));
+        let earlier = Peer::Earlier(Some(directory), Some(&handshake.configured));
+        let is_connected = connected_peers.of(from).is_some();
+        // A process of another deployment must not be told that it was removed.
+        let replaces = routes.deployment.with_sender(headers, earlier, |admission, peer, now| {
+            admission.check(peer, now)?;
+            Ok(is_valid && admission.admit(peer, is_connected, now)?)
+        });
+        if let Some((own, peer)) = conflict.filter(|_| validated.is_ok()) {
+            logging::origin_conflict(from, own, peer);
+            return Err(StatusCode::CONFLICT);
+        }
+        let replaces = replaces.inspect_err(|why| logging::rejected(handshake, *why));
+        if replaces.map_err(status_of)? {
+            connected_peers.close_streams(from);
+        }
+        validated
     }
 }
 
@@ -133,28 +181,12 @@ pub fn accept(
         super::handshake::warn_if_upgrade_was_removed(request.headers());
         return status(StatusCode::BAD_REQUEST);
     };
-    if let Err(rejection) = handshake.validate(cluster) {
-        if rejection == StatusCode::PRECONDITION_FAILED {
-            tracing::warn!(
-                "local-member-cluster-id" = %format_args!("{:x}", cluster.cluster),
-                "remote-peer-id" = %format_args!("{:x}", handshake.from),
-                "remote-peer-cluster-id" = %format_args!("{:x}", handshake.cluster),
-                "request cluster ID mismatch"
-            );
-        }
-        return status(rejection);
+    let admitted = arrivals.admit(&handshake, request.headers(), cluster);
+    let mut response = status(admitted.err().unwrap_or(StatusCode::SWITCHING_PROTOCOLS));
+    arrivals.routes.deployment.write_response(request.headers(), response.headers_mut());
+    if admitted.is_err() {
+        return response;
     }
-    let origins = arrivals.routes.origin().zip(Origin::from_headers(request.headers()));
-    if let Some((own, peer)) = origins.filter(|(own, peer)| own.conflicts_with(*peer)) {
-        logging::origin_conflict(handshake.from, own, peer);
-        return status(StatusCode::CONFLICT);
-    }
-    let mut incarnations = arrivals.routes.incarnations.lock();
-    if incarnations.as_mut().is_some_and(|seen| !seen.admit(handshake.from, request.headers())) {
-        logging::incarnation_conflict(handshake.from);
-        return status(StatusCode::CONFLICT);
-    }
-    drop(incarnations);
     let met = PeerEvent::Met { id: NodeId(handshake.from), urls: handshake.urls.clone() };
     (arrivals.listener)(met);
     let at = dialled(request.headers());
@@ -177,7 +209,6 @@ pub fn accept(
             drop(tokio::spawn(accept_reverse(arrivals.clone(), handshake.from, upgrade)))
         }
     }
-    let mut response = status(StatusCode::SWITCHING_PROTOCOLS);
     write_upgrade(response.headers_mut());
     response
 }
@@ -197,12 +228,13 @@ async fn receive(
     stopping: impl Future<Output = ()>,
 ) {
     let Ok(connection) = upgrade.await else { return };
-    let _guard = arrivals.track_stream(handshake.from);
+    let mut guard = arrivals.track_stream(handshake.from);
     arrivals.routes.on_incoming_stream(handshake.from);
     logging::incoming_established(handshake.from, handshake.kind);
     let outcome = tokio::select! {
         outcome = read(&arrivals, &handshake, connection) => outcome,
         () = stopping => Ok(()),
+        _ = guard.replaced.changed() => Ok(()),
     };
     if let Err(error) = outcome {
         logging::incoming_failed(handshake.from, handshake.kind, &error);

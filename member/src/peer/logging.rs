@@ -9,9 +9,12 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+use revd_replica::identity::Rejection;
+
 use super::Origin;
 use super::frame::FrameError;
-use super::handshake::StreamKind;
+use super::handshake::{Handshake, StreamKind};
 use crate::outage::{Outage, START_GRACE};
 
 /// The time between two warnings about a peer that stays unreachable.
@@ -115,12 +118,32 @@ pub(super) fn origin_conflict(from: u64, own: Origin, peer: Origin) {
     );
 }
 
-/// A stream was rejected because its sender's data directory was restored or imported again.
-pub(super) fn incarnation_conflict(from: u64) {
-    tracing::error!(
-        "remote-peer-id" = %format_args!("{from:x}"),
-        "rejected a peer that was restored or imported again without this member; repeat the \
-         restore or import on all members, or remove either the peer or this member from the \
-         cluster and add it again with an empty data directory"
+/// A stream was rejected because its sender has another cluster ID.
+pub(super) fn cluster_mismatch(handshake: &Handshake, own: u64) {
+    tracing::warn!(
+        "local-member-cluster-id" = %format_args!("{own:x}"),
+        "remote-peer-id" = %format_args!("{:x}", handshake.from),
+        "remote-peer-cluster-id" = %format_args!("{:x}", handshake.cluster),
+        "request cluster ID mismatch"
     );
+}
+
+/// A stream was rejected for its sender's identity. Senders retry often, so this is rate limited.
+pub(super) fn rejected(handshake: &Handshake, why: Rejection) {
+    static OUTAGES: Mutex<Vec<(Rejection, Outage)>> = Mutex::new(Vec::new());
+    let (mut outages, now) = (OUTAGES.lock(), Instant::now());
+    let at = outages.iter().position(|(known, _)| *known == why).unwrap_or_else(|| {
+        outages.push((why, Outage::new(now)));
+        outages.len() - 1
+    });
+    // The next survey usually finds a peer that has no proof yet.
+    let grace = if why == Rejection::NoProof { START_GRACE } else { Duration::ZERO };
+    if outages[at].1.should_warn(now, grace, WARNING_INTERVAL) {
+        tracing::warn!(
+            "remote-peer-id" = %format_args!("{:x}", handshake.from),
+            "remote-peer-urls" = handshake.configured.join(","),
+            error = %why,
+            "rejected a peer"
+        );
+    }
 }

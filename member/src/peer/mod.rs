@@ -15,6 +15,8 @@
 //! broken. Raft is then told that the peer is unreachable, and retransmits as needed. A broken
 //! stream reconnects with exponential backoff.
 //!
+//! Both ends of a connection check that the other one belongs to their deployment (`deployment`).
+//!
 //! The member's event loop reads the incoming streams itself (`polled`). A leader also sends pulses
 //! for fast failover on the `rest` stream (`pulse`).
 //!
@@ -28,12 +30,12 @@
 //! immediately, so failover need not wait for an election timeout.
 
 pub(crate) mod client;
+pub(crate) mod deployment;
 mod frame;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod handshake;
-mod incarnation;
 mod incoming;
 mod latency;
 mod logging;
@@ -60,10 +62,10 @@ use revd_replica::{Identity, Member, Members, Outgoing, Received};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
 
+pub use deployment::Deployment;
+pub(crate) use deployment::random;
 pub use handshake::{ClusterView, GENERATION};
 use handshake::{Handshake, StreamKind};
-pub use incarnation::INCARNATIONS_FILE;
-pub(crate) use incarnation::Incarnations;
 pub use incoming::{Arrivals, ConnectedPeers, PATH, accept};
 pub use latency::Latency;
 pub use origin::Origin;
@@ -84,6 +86,9 @@ use crate::health::Health;
 
 #[doc(hidden)]
 pub use crate::compat::peer::*;
+
+/// The name of the file in the member's directory that has the incarnations of the members.
+pub const INCARNATIONS_FILE: &str = revd_replica::identity::FILE_NAME;
 
 /// An event that the transport reports to the core thread.
 #[derive(Debug)]
@@ -221,6 +226,7 @@ impl Peers {
         let mut before = std::mem::take(&mut self.to);
         let known = members.iter().map(|member| (member.id, member.peer_urls.clone()));
         let wanted: Vec<_> = known.chain(self.discovered.clone()).collect();
+        self.routes.deployment.update(|admission| admission.set_members(&wanted));
         for (id, urls) in wanted {
             if id == self.identity.member {
                 continue;
@@ -331,7 +337,7 @@ impl Peers {
 
     /// Sends Raft messages without blocking.
     pub(crate) fn send_all(&mut self, messages: Vec<RaftMessage>) {
-        if messages.is_empty() {
+        if messages.is_empty() || self.routes.deployment.is_duplicate() {
             return;
         }
         for message in messages {

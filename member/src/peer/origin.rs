@@ -15,7 +15,8 @@ use std::fmt;
 use std::path::Path;
 
 use http::{HeaderMap, HeaderValue};
-use revd_disk::{Access, Disk, Error, Open};
+use revd_disk::{Disk, Error, Open};
+use revd_replica::identity::replace_file;
 
 const HEADER: &str = "x-revd-origin";
 
@@ -38,6 +39,12 @@ pub enum Origin {
 impl Origin {
     /// The name of the file in the member's directory.
     pub const FILE_NAME: &str = "origin";
+
+    /// Whether a member with this origin began with data.
+    #[must_use]
+    pub const fn has_data(origin: Option<Self>) -> bool {
+        !matches!(origin, None | Some(Self::Empty))
+    }
 
     /// Returns whether members with these origins must not form a cluster.
     #[must_use]
@@ -100,22 +107,6 @@ impl Origin {
             }
         }
     }
-}
-
-/// Creates or replaces a file in `dir`, atomically and durably.
-pub(super) fn replace_file(
-    disk: &dyn Disk,
-    dir: &Path,
-    name: &str,
-    text: &str,
-) -> Result<(), Error> {
-    let temporary = dir.join(format!("{name}.new"));
-    let file = disk.open(&temporary, Open::either(Access::Buffered))?;
-    file.truncate(0)?;
-    file.write_at(text.as_bytes(), 0)?;
-    file.sync_data()?;
-    disk.rename(&temporary, &dir.join(name))?;
-    disk.sync_dir(dir)
 }
 
 impl fmt::Display for Origin {

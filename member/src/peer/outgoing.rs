@@ -23,10 +23,12 @@ use parking_lot::Mutex;
 use revd_net::connection::Connection;
 use revd_net::connection::Direct;
 use revd_raft::{NodeId, RaftMessage, Rpc};
+use revd_replica::identity::Rejection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, mpsc};
 
+use super::deployment::rejection_in;
 use super::handshake::{Handshake, StreamKind, write_dialled};
 use super::routes::Routes;
 use super::traffic::PeerStats;
@@ -117,6 +119,8 @@ pub(super) enum DialError {
     OtherCluster,
     #[error("the peer started with different data than this member")]
     OtherOrigin,
+    #[error(transparent)]
+    Identity(#[from] Rejection),
     #[error("the peer responded with {0}{hint}", hint = super::handshake::status_hint(*.0))]
     Rejected(StatusCode),
     #[error("the upgraded connection is not a revd peer stream")]
@@ -136,6 +140,7 @@ impl DialError {
             Self::Http(error) => {
                 io_cause(error).is_none_or(|io| io.kind() != ErrorKind::InvalidData)
             }
+            Self::Identity(why) => *why == Rejection::NoProof,
             other => matches!(other, Self::NoAddress | Self::Timeout),
         }
     }
@@ -232,6 +237,10 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
     let mut outage = None;
     while !queue.items.is_closed() {
         let connected = connect(&target).await;
+        if kind == StreamKind::Rest {
+            let is_rejected = matches!(connected, Err(DialError::Identity(Rejection::Duplicate)));
+            target.routes.deployment.set_rejected_by(to, is_rejected);
+        }
         let (error, may_be_restart) =
             match connected.and_then(|(route, upgraded)| Ok((route, into_connection(upgraded)?))) {
                 Ok((route, socket)) => {
@@ -287,7 +296,10 @@ pub(super) async fn connect(target: &Target) -> Result<(String, Upgraded), DialE
             }
         };
         match outcome {
-            Err(DialError::Rejected(StatusCode::GONE)) | Ok(_) => return outcome,
+            Err(
+                DialError::Rejected(StatusCode::GONE) | DialError::Identity(Rejection::Duplicate),
+            )
+            | Ok(_) => return outcome,
             Err(error) => drop(first.get_or_insert(error)),
         }
     }
@@ -305,9 +317,16 @@ async fn send_handshake(
     *request.uri_mut() = http::Uri::from_static(incoming::PATH);
     handshake.write(request.headers_mut());
     Origin::write_header(routes.origin(), request.headers_mut());
-    routes.incarnations.lock().iter().for_each(|own| own.write_header(request.headers_mut()));
+    routes.deployment.write_request(request.headers_mut());
     write_dialled(request.headers_mut(), route);
     let response = sender.send_request(request).await?;
+    if let Some(why) = rejection_in(response.status(), response.headers()) {
+        return Err(why.into());
+    }
+    let is_accepted = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    if is_accepted || response.status() == StatusCode::GONE {
+        routes.deployment.check_response(handshake.to, is_accepted, response.headers())?;
+    }
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => {}
         StatusCode::PRECONDITION_FAILED => return Err(DialError::OtherCluster),

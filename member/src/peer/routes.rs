@@ -4,9 +4,10 @@
 //! for a peer that has moved or cannot be dialled, for example because of NAT. Routes are tried in
 //! this order:
 //!
-//! 1. the peer URLs that are *registered* in the member list;
-//! 2. the peer's *configured* URLs, which it sends in every handshake;
-//! 3. the registered URLs with `https` in place of `http`, in case the peer has enabled TLS;
+//! 1. the URLs at which a survey has found the peer, and those that are *registered* in the member
+//!    list, unless they belong to another deployment (`revd_replica::identity::Admission::routes`);
+//! 2. the peer's *configured* URLs, from its last admitted handshake;
+//! 3. the first URLs with `https` in place of `http`, in case the peer has enabled TLS;
 //! 4. a [`reverse`](super::reverse) connection that the peer has opened, written as `lent://<id>`.
 //!
 //! As in Happy Eyeballs (RFC 8305), each attempt starts when the previous one has failed or has
@@ -25,7 +26,7 @@ use revd_net::tls::Dialler;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Incarnations, Origin};
+use super::{Deployment, Origin};
 
 /// How long an attempt runs before the next one starts in parallel, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -52,7 +53,7 @@ pub(crate) struct Routes {
     own: Arc<Mutex<Vec<String>>>,
     /// This member's origin, which it sends in every handshake.
     origin: Arc<Mutex<Option<Origin>>>,
-    pub(crate) incarnations: Arc<Mutex<Option<Incarnations>>>,
+    pub(crate) deployment: Deployment,
     dialler: Dialler,
 }
 
@@ -84,8 +85,8 @@ impl PeerRoutes {
 
 impl Routes {
     /// Creates an empty table that dials peers with `dialler`.
-    pub(crate) fn new(dialler: Dialler) -> Self {
-        Self { dialler, ..Self::default() }
+    pub(crate) fn new(dialler: Dialler, deployment: Deployment) -> Self {
+        Self { dialler, deployment, ..Self::default() }
     }
 
     /// Sets a peer's registered URLs.
@@ -175,19 +176,19 @@ impl Routes {
         ReconnectBackoff::new(self.peers.lock().entry(id).or_default().streams.subscribe())
     }
 
-    /// Returns the URLs to dial: the registered ones, the configured ones and, if this member has
-    /// TLS config, the `https` variants of the registered ones. There is no fallback from `https`
-    /// to `http`, because that would allow a downgrade attack.
+    /// Returns the URLs to dial, in order. There is no fallback from `https` to `http`, because
+    /// that would allow a downgrade attack.
     fn urls(&self, id: u64) -> Vec<String> {
         let all = self.peers.lock();
         let Some(PeerRoutes { registered, configured, .. }) = all.get(&id) else {
             return Vec::new();
         };
-        let plain = registered.iter().filter_map(|url| url.strip_prefix("http://"));
+        let known = self.deployment.admission().routes(id, registered);
+        let plain = known.iter().filter_map(|url| url.strip_prefix("http://"));
         let secure = plain.filter(|_| self.dialler.has_options());
         let secure = secure.map(|address| format!("https://{address}"));
         let mut urls = Vec::new();
-        for url in registered.iter().chain(configured).cloned().chain(secure) {
+        for url in known.iter().chain(configured).cloned().chain(secure) {
             if !urls.contains(&url) {
                 urls.push(url);
             }
@@ -199,7 +200,7 @@ impl Routes {
     /// first, because it is known to work. Empty if the peer is unknown.
     pub(crate) fn to(&self, id: u64) -> Vec<String> {
         let mut routes = self.urls(id);
-        if !routes.is_empty() {
+        if self.peers.lock().contains_key(&id) {
             routes.push(format!("{REVERSE_SCHEME}{id:x}"));
         }
         let stream = self.peers.lock().get(&id).and_then(|peer| peer.stream.clone());
@@ -208,6 +209,11 @@ impl Routes {
             routes[..=at].rotate_right(1);
         }
         routes
+    }
+
+    /// Returns whether a peer has one of these URLs among its configured ones.
+    pub(crate) fn is_any_configured(&self, urls: &[String]) -> bool {
+        self.peers.lock().values().flat_map(|peer| &peer.configured).any(|url| urls.contains(url))
     }
 
     /// Returns the URLs at which peers have dialled this member. Some may lack a scheme.

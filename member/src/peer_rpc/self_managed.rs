@@ -8,7 +8,7 @@ use http::{Method, Response};
 use revd_net::tls::Dialler;
 
 use super::PeerRpcError;
-use crate::peer::client;
+use crate::peer::{Deployment, client};
 
 /// The path of the RPC.
 pub const PATH: &str = "/revd/self-managed";
@@ -22,5 +22,20 @@ pub async fn request(
     url: &str,
     body: Bytes,
 ) -> Result<Response<Bytes>, PeerRpcError> {
-    client::send_once(dialler, Method::POST, url, PATH, body).await
+    client::send_once(dialler, url, client::request(Method::POST, url, PATH, body)?).await
+}
+
+/// Like [`request`], with the claim that this process belongs to `deployment`.
+///
+/// # Errors
+/// [`PeerRpcError`] if there is no response.
+pub async fn request_in(
+    deployment: &Deployment,
+    dialler: &Dialler,
+    url: &str,
+    body: Bytes,
+) -> Result<Response<Bytes>, PeerRpcError> {
+    let mut request = client::request(Method::POST, url, PATH, body)?;
+    deployment.write_request(request.headers_mut());
+    client::send_once(dialler, url, request).await
 }

@@ -16,10 +16,11 @@ pub(super) fn command() -> Command {
         .override_usage("revd force-new-cluster --data-dir <DIR>")
         .arg(data_dir.help("The data directory of the running member."))
         .after_help(
-            "Run it once, for the member with the highest Raft index. The other members then set \
-             their data aside and join again, so writes that only they have are lost. The member \
-             rejects the command while its cluster has a leader. Without --data-dir, it reads \
-             the same environment variables and configuration file as the server.",
+            "Run it once, for the member that the logs and /readyz name as having the newest \
+             data. The other members then set their data aside and join again, so writes that \
+             only they have are lost. The member rejects the command while its cluster has a \
+             leader. Without --data-dir, it reads the same environment variables and \
+             configuration file as the server.",
         )
 }
 

@@ -39,8 +39,7 @@ impl Candidate {
     #[must_use]
     pub fn report(&self, process: &Process) -> Report {
         let accepted = self.accepted.as_ref().map(|view| view.identity.cluster);
-        let state = State::Empty { accepted };
-        Report { process: process.clone(), id: self.id, generation: 0, state }
+        Report::of_empty(process, self.id, accepted)
     }
 
     /// Handles the responses to one round of requests. They must all have been sent after the
@@ -88,8 +87,12 @@ impl Candidate {
         check_founders(survey)?;
         let mut founders: Vec<&Report> = survey.all().collect();
         founders.sort_by_key(|report| report.process.ordinal());
-        let ids = founders.iter().map(|report| report.id);
-        let cluster = cluster_id(ids, survey.own.process.snapshot);
+        // Founders need equal data. Otherwise one of them starts alone, and the others join it.
+        let newest = newest_backup(&founders)?;
+        let snapshot = newest.map_or(survey.own.process.snapshot, |it| {
+            Some(it.process.snapshot.unwrap_or_default() ^ it.id)
+        });
+        let cluster = cluster_id(founders.iter().map(|report| report.id), snapshot);
         let accepted = |report: &Report| match report.state {
             State::Empty { accepted } => accepted,
             _ => unreachable!("no founder has data"),
@@ -99,7 +102,8 @@ impl Candidate {
             Some(earlier) if earlier != cluster => *self = Self::new(random),
             // A peer that has accepted another list is about to change its id.
             None if founders.iter().all(|it| accepted(it).is_none_or(|it| it == cluster)) => {
-                let members = founders.iter().map(|report| record(report, false)).collect();
+                let first = founders.iter().filter(|it| newest.is_none_or(|one| one.id == it.id));
+                let members = first.map(|report| record(report, false)).collect();
                 let identity = Identity { cluster, member: self.id };
                 self.accepted = Some(MemberView::new(identity, members));
             }
@@ -107,6 +111,12 @@ impl Candidate {
         }
         let undecided = survey.others.iter().filter(|report| accepted(report) != Some(cluster));
         let undecided: Vec<u32> = undecided.map(|report| report.process.ordinal()).collect();
+        if let Some(other) = newest.filter(|it| it.id != survey.own.id) {
+            let name = &other.process.name;
+            return Err(Reason::waiting(format!(
+                "waiting for {name} to restore the newest backup"
+            )));
+        }
         match &self.accepted {
             Some(view) if undecided.is_empty() || planted(Bug::FoundWithoutAgreement) => {
                 Ok(view.clone())
@@ -125,7 +135,7 @@ pub(super) fn record(report: &Report, is_learner: bool) -> Member {
     Member { id: report.id, name, peer_urls, client_urls: Vec::new(), is_learner }
 }
 
-/// Checks that exactly the configured processes have responded, with the same settings.
+/// Checks that exactly the configured processes have responded, with the same size.
 fn check_founders(survey: &Survey<'_>) -> Result<(), Reason> {
     survey.check_settings()?;
     survey.check_place()?;
@@ -138,14 +148,25 @@ fn check_founders(survey: &Survey<'_>) -> Result<(), Reason> {
             own.size
         )));
     }
-    match survey.others.iter().find(|other| other.process.snapshot != own.snapshot) {
-        None => Ok(()),
-        Some(other) => Err(Reason::blocked(format!(
+    Ok(())
+}
+
+/// The founder with the newest backup, or `None` if all have the same.
+fn newest_backup<'a>(founders: &[&'a Report]) -> Result<Option<&'a Report>, Reason> {
+    let first = &founders[0].process;
+    let Some(other) = founders.iter().find(|it| it.process.snapshot != first.snapshot) else {
+        return Ok(None);
+    };
+    if founders.iter().any(|it| it.process.snapshot_rank.is_none()) {
+        return Err(Reason::blocked(format!(
             "{} and {} would not restore the same snapshot; give all members the same \
-             --cluster-restore-from and the same file",
-            own.name, other.process.name
-        ))),
+             --cluster-restore-from, and see in their /readyz whether they can read it",
+            first.name, other.process.name
+        )));
     }
+    let rank =
+        |it: &&Report| it.process.snapshot_rank.filter(|_| !planted(Bug::RestoreFirstBackup));
+    Ok(founders.iter().copied().rev().max_by_key(rank))
 }
 
 /// Why the existing cluster has not added this process yet.

@@ -3,11 +3,12 @@
 //!
 //! Each process has an *ordinal*, the number at the end of its name, and a configured size. It
 //! repeatedly asks the configured peer URLs, including its own, for a [`Report`], and passes the
-//! responses to one of three functions. None of them performs I/O.
+//! responses to one of four functions. None of them performs I/O.
 //!
 //! | the process has | function | decides whether to |
 //! |---|---|---|
 //! | no data | [`Candidate::step`] | found a cluster, or join one that lists its id |
+//! | data that must wait | [`before_opening`] | open the member |
 //! | a member | [`Planner::step`] | change the membership (only the leader), or give up its data |
 //! | the data of a removed member | [`after_removal`] | set the data aside and start over |
 //!
@@ -27,17 +28,22 @@
 //! 5. **Processes that disagree change nothing.**
 //! 6. **A member sets its data aside only if it is redundant**: a cluster with a leader has removed
 //!    the member, or no leader has ever written to its log.
+//! 7. **Data from elsewhere serves only with a majority**, or if no other process has other data.
+//!    Of two clusters that meet, at most one continues.
 
 mod candidate;
 mod planner;
 mod removed;
 mod report;
+mod standing;
 mod survey;
+mod wire;
 
 pub use candidate::{Candidate, CandidateStep};
 pub use planner::{Action, Planner};
 pub use removed::{RemovedStep, after_removal};
-pub use report::{MemberView, Process, Report, ordinal};
+pub use report::{MemberView, Process, Report, Standing, ordinal};
+pub use standing::before_opening;
 pub use survey::Reason;
 
 /// The largest size. Each further voter makes writes slower, and adds little fault tolerance.

@@ -1,10 +1,12 @@
 //! A running member. The leader makes the member list match the processes that respond, one change
 //! at a time. Every member checks whether it was removed, or whether its founding has failed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::candidate::record;
 use super::report::{MemberView, Process, Report, State, ordinal};
+use super::standing::Comparison;
 use super::survey::{Reason, Survey, duplicate, list_ordinals};
 use crate::planted::{Bug, planted};
 use crate::{Member, Membership, Now};
@@ -25,6 +27,8 @@ pub enum Action {
     Leave,
     /// Stop. If the member is then still unused, set its data aside and start over.
     Abandon,
+    /// Stop, for this reason, and continue with [`before_opening`](super::before_opening).
+    Hold(Reason),
 }
 
 /// The state of a running member.
@@ -35,6 +39,8 @@ pub struct Planner {
     silence: u64,
     /// When this leader last heard from each member.
     heard_at: BTreeMap<u64, Now>,
+    /// The leader that this member follows, and when it last heard from it.
+    leader: (u64, Now),
     /// The id of the empty process that waits for a member's place, and since when.
     successor: Option<(u64, Now)>,
     replaced_at: Option<Now>,
@@ -44,7 +50,15 @@ impl Planner {
     /// `silence` is how long a member must be silent before it is replaced, in nanoseconds.
     #[must_use]
     pub const fn new(silence: u64) -> Self {
-        Self { silence, heard_at: BTreeMap::new(), successor: None, replaced_at: None }
+        let leader = (0, Now(0));
+        Self { silence, heard_at: BTreeMap::new(), leader, successor: None, replaced_at: None }
+    }
+
+    /// The leader as of [`Planner::observe`], or 0 if that is silent. A learner never campaigns,
+    /// and so never gives up a leader by itself.
+    #[must_use]
+    pub const fn live_leader(&self, now: Now) -> u64 {
+        if now.0 < self.leader.1.0 + self.silence { self.leader.0 } else { 0 }
     }
 
     /// Records which members have sent Raft messages since the previous call. Returns whether the
@@ -53,6 +67,9 @@ impl Planner {
         let is_leader = view.leader == view.identity.member;
         let before = std::mem::take(&mut self.heard_at);
         self.successor = self.successor.filter(|_| is_leader);
+        if is_leader || self.leader.0 != view.leader || heard.contains(&view.leader) {
+            self.leader = (view.leader, now);
+        }
         // Followers send messages only to the leader.
         let others = view.members.iter().filter(|it| is_leader && it.id != view.leader);
         for Member { id, .. } in others {
@@ -60,7 +77,7 @@ impl Planner {
             self.heard_at.insert(*id, earlier.copied().unwrap_or(now));
         }
         let is_voter = |n| view.members.iter().any(|it| !it.is_learner && place(it) == Some(n));
-        view.leader != 0
+        self.live_leader(now) != 0
             && view.members.len() == size as usize
             && (0..size).all(is_voter)
             && self.heard_at.values().all(|at| *at == now)
@@ -76,24 +93,25 @@ impl Planner {
     ) -> Action {
         let own = Report::of_member(process, view, None);
         let survey = Survey::new(&own, responses);
-        if let Some(other) = survey.others.iter().find(|other| other.has_removed_caller()) {
-            if !view.has_removed(other) {
-                return Action::Leave;
-            }
-            let text = format!(
-                "{} and {} have removed each other, because a new cluster was forced on both; \
-                 empty the data directory of one of them",
-                process.name, other.process.name
-            );
-            return Action::Wait(Reason { is_outnumbered: true, ..Reason::blocked(text) });
+        let comparison = Comparison { view, survey: &survey };
+        if comparison.was_removed() {
+            return Action::Leave;
         }
         let lost = lost_quorum(view, &survey);
         if lost.is_some() && (view.is_unused || planted(Bug::AbandonUsedMember)) {
             return Action::Abandon;
         }
+        if let Err(reason) = comparison.check() {
+            return Action::Hold(reason);
+        }
         let checked = survey.check_one_cluster().and_then(|()| survey.check_settings());
+        let checked = checked.and_then(|()| comparison.check_no_rival());
         let action = checked.and_then(|()| match view.leader {
-            0 => Err(lost.unwrap_or_else(|| wait_for_election(view, &survey))),
+            0 => {
+                let mut reason = lost.unwrap_or_else(|| wait_for_election(view, &survey));
+                reason.text.extend(newest_data(&survey));
+                Err(reason)
+            }
             leader if leader == own.id => self.lead(now, view, &survey),
             _ => Ok(Action::None),
         });
@@ -245,6 +263,16 @@ fn lost_quorum(view: &MemberView, survey: &Survey<'_>) -> Option<Reason> {
     })
 }
 
+/// Tells the operator for which member to force a new cluster. Without a quorum no client can log
+/// in to ask.
+fn newest_data(survey: &Survey<'_>) -> Option<String> {
+    let members = || survey.all().filter(|it| it.lists(it.id));
+    let newest = members().max_by_key(|it| (it.last, Reverse(it.process.ordinal())))?;
+    let name = &newest.process.name;
+    let text = format!(". Of the members that respond, {name} has the newest data");
+    members().all(|it| it.last != (0, 0)).then_some(text)
+}
+
 fn wait_for_election(view: &MemberView, survey: &Survey<'_>) -> Reason {
     let is_absent = |voter: &&Member| {
         !voter.is_learner && survey.all().all(|it| it.id != voter.id || it.cluster().is_none())
@@ -263,6 +291,21 @@ mod tests {
     use super::*;
     use crate::Identity;
     use crate::self_managed::Candidate;
+
+    #[test]
+    fn a_leader_that_stays_silent_is_no_longer_reported() {
+        let mut view = MemberView::new(Identity { cluster: 7, member: 1 }, Vec::new());
+        view.leader = 2;
+        let mut planner = Planner::new(10);
+        let mut leader = |now, heard: &[u64]| {
+            planner.observe(Now(now), 2, &view, heard);
+            planner.live_leader(Now(now))
+        };
+        assert_eq!(
+            [leader(5, &[]), leader(14, &[3]), leader(15, &[]), leader(16, &[2])],
+            [2, 2, 0, 2]
+        );
+    }
 
     #[test]
     fn a_member_that_is_heard_after_its_successor_has_appeared_is_a_duplicate() {

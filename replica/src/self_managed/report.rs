@@ -1,9 +1,9 @@
-//! What processes tell each other about themselves, and its encoding.
+//! What processes tell each other about themselves.
 
-use prost::Message;
-use revd_api::etcdserverpb as pb;
+use revd_raft::{Index, Position, Term};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::identity::Incarnations;
 use crate::{Identity, Member};
 
 /// The number at the end of a name: 2 for `etcd-2`.
@@ -33,19 +33,34 @@ pub struct Process {
     pub size: u32,
     /// Identifies the snapshot that this process would restore as a founder.
     pub snapshot: Option<u64>,
+    /// Orders that snapshot among those of the other founders: its revision, and then a number that
+    /// grows within a revision. `None` if the operator has chosen the snapshot.
+    pub snapshot_rank: Option<(i64, u64)>,
 }
 
 impl Process {
     /// A process that has no snapshot to restore.
     #[must_use]
     pub const fn new(name: String, nonce: u64, peer_urls: Vec<String>, size: u32) -> Self {
-        Self { name, nonce, peer_urls, size, snapshot: None }
+        Self { name, nonce, peer_urls, size, snapshot: None, snapshot_rank: None }
     }
 
     /// A name without an ordinal is outside of every size.
     pub(super) fn ordinal(&self) -> u32 {
         ordinal(&self.name).unwrap_or(u32::MAX)
     }
+}
+
+/// Whether a member's data has a place in the deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Standing {
+    /// The member serves clients, or is about to.
+    Serving,
+    /// It has served here before, but must first compare its data with that of the others.
+    Waiting,
+    /// Its data directory was restored, or has last run in another deployment. It is not open.
+    New,
 }
 
 /// What a member knows about itself and its cluster.
@@ -64,13 +79,37 @@ pub struct MemberView {
     pub leader: u64,
     /// Whether the member has only the data from its founding, which another one would give it too.
     pub is_unused: bool,
+    /// Whether it serves.
+    pub standing: Standing,
+    /// `None` while the member is being created.
+    pub incarnations: Option<Incarnations>,
+    /// The last entry in its log.
+    pub last: Position,
 }
 
 impl MemberView {
     /// The view of a member that knows no leader.
     #[must_use]
     pub const fn new(identity: Identity, members: Vec<Member>) -> Self {
-        Self { identity, generation: 0, members, removed: Vec::new(), leader: 0, is_unused: false }
+        Self {
+            identity,
+            generation: 0,
+            members,
+            removed: Vec::new(),
+            leader: 0,
+            is_unused: false,
+            standing: Standing::Serving,
+            incarnations: None,
+            last: Position::new(Index(0), Term(0)),
+        }
+    }
+
+    /// The view of a member that is [new here](Standing::New). `random` stands for the incarnation
+    /// that it will get.
+    #[must_use]
+    pub fn of_new(identity: Identity, random: u64) -> Self {
+        let incarnations = Some(Incarnations::new(random.max(1)));
+        Self { standing: Standing::New, incarnations, ..Self::new(identity, Vec::new()) }
     }
 
     /// Whether exactly these members have founded the cluster by themselves, on this
@@ -82,11 +121,20 @@ impl MemberView {
         cluster_id(founders.iter().map(|member| member.id), snapshot) == self.identity.cluster
     }
 
+    /// Whether this member knows the other one with another data directory.
+    pub(super) fn rejects(&self, other: &Report) -> bool {
+        other.cluster() == Some(self.identity.cluster)
+            && self.incarnations.as_ref().is_some_and(|it| it.rejects(other.id, other.incarnation))
+    }
+
     /// The same rule as in the handshake of peer streams.
     pub(super) fn has_removed(&self, other: &Report) -> bool {
         let is_listed = self.members.iter().any(|member| member.id == other.id);
-        let is_outdated = other.generation < self.generation && !is_listed;
+        // A member that is not open does not know its generation.
+        let is_outdated =
+            other.generation < self.generation && !is_listed && other.standing != Standing::New;
         match other.cluster() {
+            Some(_) if self.rejects(other) => false,
             None => self.removed.contains(&other.id),
             Some(cluster) if cluster != self.identity.cluster => false,
             Some(_) => self.removed.contains(&other.id) || is_outdated,
@@ -111,9 +159,21 @@ pub struct Report {
     pub(super) id: u64,
     pub(super) generation: u64,
     pub(super) state: State,
+    pub(super) standing: Standing,
+    pub(super) incarnation: Option<u64>,
+    /// Whether the member knows the caller's member with another data directory.
+    pub(super) rejects_caller: bool,
+    /// The term and the index of the last entry in the log; zeros from an earlier release.
+    pub(super) last: (u64, u64),
 }
 
 impl Report {
+    /// The report of a process without data.
+    pub(super) fn of_empty(process: &Process, id: u64, accepted: Option<u64>) -> Self {
+        let view = MemberView::new(Identity { cluster: 0, member: id }, Vec::new());
+        Self { state: State::Empty { accepted }, ..Self::of_member(process, &view, None) }
+    }
+
     /// The report of a member: a request, or the response to the request `caller`.
     #[must_use]
     pub fn of_member(process: &Process, view: &MemberView, caller: Option<&Self>) -> Self {
@@ -123,8 +183,16 @@ impl Report {
             has_leader: view.leader != 0,
             has_removed_caller: caller.is_some_and(|caller| view.has_removed(caller)),
         };
-        let (id, generation) = (view.identity.member, view.generation);
-        Self { process: process.clone(), id, generation, state }
+        Self {
+            process: process.clone(),
+            id: view.identity.member,
+            generation: view.generation,
+            state,
+            standing: view.standing,
+            incarnation: view.incarnations.as_ref().map(|known| known.own),
+            rejects_caller: caller.is_some_and(|caller| view.rejects(caller)),
+            last: (view.last.term.0, view.last.index.0),
+        }
     }
 
     /// The report of a removed member, whose last view was `view`.
@@ -132,6 +200,18 @@ impl Report {
     pub fn of_removed(process: &Process, view: &MemberView) -> Self {
         let state = State::Removed { cluster: view.identity.cluster };
         Self { state, ..Self::of_member(process, view, None) }
+    }
+
+    /// The settings of the process.
+    #[must_use]
+    pub const fn process(&self) -> &Process {
+        &self.process
+    }
+
+    /// The id of its member, or the one that it would get.
+    #[must_use]
+    pub const fn id(&self) -> u64 {
+        self.id
     }
 
     /// The cluster whose data the process has.
@@ -156,78 +236,6 @@ impl Report {
     pub(super) const fn has_removed_caller(&self) -> bool {
         matches!(self.state, State::Member { has_removed_caller: true, .. })
     }
-
-    /// Encodes the report as a protobuf message.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let Process { name, nonce, peer_urls, size, snapshot } = self.process.clone();
-        let (id, generation) = (self.id, self.generation);
-        let mut wire =
-            Wire { name, nonce, peer_urls, size, snapshot, id, generation, ..Wire::default() };
-        match &self.state {
-            State::Empty { accepted } => (wire.state, wire.cluster) = (EMPTY, *accepted),
-            State::Member { cluster, members, has_leader, has_removed_caller } => {
-                (wire.state, wire.cluster) = (MEMBER, Some(*cluster));
-                wire.members = members.iter().cloned().map(Into::into).collect();
-                (wire.has_leader, wire.has_removed_caller) = (*has_leader, *has_removed_caller);
-            }
-            State::Removed { cluster } => (wire.state, wire.cluster) = (REMOVED, Some(*cluster)),
-        }
-        wire.encode_to_vec()
-    }
-
-    /// `None` if the report is malformed, or has a state that this release does not know. Such a
-    /// process counts as silent, which is always safe.
-    #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let wire = Wire::decode(bytes).ok().filter(|wire| wire.id != 0)?;
-        let Wire { name, nonce, peer_urls, size, snapshot, has_leader, has_removed_caller, .. } =
-            wire;
-        let members = wire.members.into_iter().map(Into::into).collect();
-        let state = match (wire.state, wire.cluster) {
-            (EMPTY, accepted) => State::Empty { accepted },
-            (MEMBER, Some(cluster)) => {
-                State::Member { cluster, members, has_leader, has_removed_caller }
-            }
-            (REMOVED, Some(cluster)) => State::Removed { cluster },
-            _ => return None,
-        };
-        let process = Process { name, nonce, peer_urls, size, snapshot };
-        Some(Self { process, id: wire.id, generation: wire.generation, state })
-    }
-}
-
-const EMPTY: u32 = 1;
-const MEMBER: u32 = 2;
-const REMOVED: u32 = 3;
-
-/// Consecutive releases exchange this message, so a tag never changes its meaning.
-#[derive(Message)]
-struct Wire {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(uint64, tag = "2")]
-    nonce: u64,
-    #[prost(string, repeated, tag = "3")]
-    peer_urls: Vec<String>,
-    #[prost(uint32, tag = "4")]
-    size: u32,
-    #[prost(uint64, optional, tag = "5")]
-    snapshot: Option<u64>,
-    #[prost(uint64, tag = "6")]
-    id: u64,
-    #[prost(uint64, tag = "7")]
-    generation: u64,
-    #[prost(uint32, tag = "8")]
-    state: u32,
-    #[prost(uint64, optional, tag = "9")]
-    cluster: Option<u64>,
-    #[prost(message, repeated, tag = "10")]
-    members: Vec<pb::Member>,
-    #[prost(bool, tag = "11")]
-    has_leader: bool,
-    #[prost(bool, tag = "12")]
-    has_removed_caller: bool,
 }
 
 #[cfg(test)]
@@ -239,18 +247,5 @@ mod tests {
         let names = ["etcd-0", "v2-db12", "7", "ü1", "etcd", "1a", "", "a99999999999"];
         let expected = [Some(0), Some(12), Some(7), Some(1), None, None, None, None];
         assert_eq!(names.map(ordinal), expected);
-    }
-
-    #[test]
-    fn the_encoding_is_stable_and_an_unknown_state_is_rejected() {
-        let process = Process::new("a0".into(), 5, vec!["u".into()], 3);
-        let view = MemberView::new(Identity { cluster: 9, member: 7 }, Vec::new());
-        let report = Report::of_removed(&process, &view);
-        let mut bytes = *b"\x0a\x02a0\x10\x05\x1a\x01u\x20\x03\x30\x07\x40\x03\x48\x09";
-        assert_eq!(report.encode(), bytes);
-        assert_eq!(Report::decode(&bytes), Some(report));
-        bytes[14] = 4;
-        assert_eq!(Report::decode(&bytes), None);
-        assert_eq!(Report::decode(&[]), None);
     }
 }

@@ -15,19 +15,21 @@ pub struct Reason {
     pub needs_operator: bool,
     /// Whether clients should avoid this member, because it may be in the wrong cluster.
     pub is_outnumbered: bool,
+    /// Whether a rollout must wait for this member, although it serves.
+    pub delays_readiness: bool,
 }
 
 impl Reason {
     /// A state that ends once the other processes are up.
     #[must_use]
     pub const fn waiting(text: String) -> Self {
-        Self { text, needs_operator: false, is_outnumbered: false }
+        Self { text, needs_operator: false, is_outnumbered: false, delays_readiness: false }
     }
 
     /// A state that only an operator can end.
     #[must_use]
     pub const fn blocked(text: String) -> Self {
-        Self { text, needs_operator: true, is_outnumbered: false }
+        Self { text, needs_operator: true, is_outnumbered: false, delays_readiness: false }
     }
 }
 
@@ -141,10 +143,7 @@ impl<'a> Survey<'a> {
              their volumes, and empty the data directory that does not belong here",
             second.process.name, first.process.name
         );
-        let is_outnumbered = self.own.cluster().is_some_and(|own| {
-            with_data().any(|(other, _)| other != own && count(other) >= count(own))
-        });
-        Err(Reason { is_outnumbered, ..Reason::blocked(text) })
+        Err(Reason::blocked(text))
     }
 }
 

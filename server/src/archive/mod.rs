@@ -9,8 +9,8 @@ mod task;
 
 use std::time::SystemTime;
 
-pub(crate) use plan::Plan;
 pub use plan::Restored;
+pub(crate) use plan::{Plan, warn_of_newer_state};
 pub(crate) use status::ArchiveStatus;
 pub(crate) use task::ArchiveTask;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use revd_archive::{Archive, Error, Moment, Target, Timeline};
+use revd_archive::{Archive, Error, Location, Moment, Target, Timeline};
 use revd_disk::Disk;
 use revd_member::Bootstrap;
 use revd_replica::NewMember;
@@ -44,18 +44,46 @@ impl Plan {
     /// The plan of self-managed founders, whose settings last from the first start through any
     /// number of restores. For them, `latest` is an empty cluster (`None`) if the archive is empty,
     /// and is in the newest timeline if all others had ended before it began, at lower revisions.
-    pub(crate) fn for_founders(point: &RestorePoint) -> Result<Option<Self>, Error> {
-        if point.target != Target::Latest || point.timeline.is_some() {
+    /// `own` is where they write their archive, which must not have a newer state.
+    pub(crate) fn for_founders(
+        point: &RestorePoint,
+        own: Option<&Location>,
+    ) -> Result<Option<Self>, Error> {
+        if !Self::is_newest(point) {
             return Self::new(point, None).map(Some);
         }
+        let plan = Self::newest(point)?;
+        let own = own.filter(|own| **own != point.location);
+        let ends = own.map(timelines).transpose()?.into_iter().flatten();
+        let mut ends = ends.filter_map(|timeline| Some(timeline.spans().last()?.last));
+        // A cluster that was cloned from the source has higher revisions, but may have ended first.
+        let is_newer = |end: &Moment| {
+            let source = plan.as_ref().map(|plan| plan.outcome.moment);
+            source.is_none_or(|source| end.revision > source.revision && end.time > source.time)
+        };
+        match ends.rfind(is_newer) {
+            None => Ok(plan),
+            Some(end) => Err(Error::Invalid(format!(
+                "--archive-url has a newer state, {end}; restore from that URL instead, or choose \
+                 the older state with --cluster-restore-at"
+            ))),
+        }
+    }
+
+    /// Whether the operator leaves the choice of the state to the founders.
+    pub(crate) fn is_newest(point: &RestorePoint) -> bool {
+        point.target == Target::Latest && point.timeline.is_none()
+    }
+
+    fn newest(point: &RestorePoint) -> Result<Option<Self>, Error> {
         if let Some(dir) = point.location.directory() {
             // A volume that is not mounted must not look like an empty archive.
             dir.read_dir().map_err(|why| Error::Invalid(format!("{}: {why}", dir.display())))?;
         }
-        let all = match Archive::open(&point.location)?.timelines() {
-            Err(Error::Empty(_)) => return Ok(None),
-            all => all?,
-        };
+        let all = timelines(&point.location)?;
+        if all.is_empty() {
+            return Ok(None);
+        }
         let mut current = all.clone();
         Timeline::retain_current(&mut current);
         // A restored cluster starts above all revisions, unlike one that started empty by mistake.
@@ -97,6 +125,30 @@ impl Plan {
             timeline.restore(&position, outcome.start_revision, member, initial.founders.clone())
         })
     }
+}
+
+fn timelines(location: &Location) -> Result<Vec<Timeline>, Error> {
+    match Archive::open(location)?.timelines() {
+        Err(Error::Empty(_)) => Ok(Vec::new()),
+        all => all,
+    }
+}
+
+/// Warns if a `cluster` is founded at a revision that its archive has passed. The store may hang,
+/// so this runs on a thread of its own.
+pub(crate) fn warn_of_newer_state(location: Location, cluster: u64, revision: i64) {
+    drop(std::thread::Builder::new().name("revd-archive".into()).spawn(move || {
+        let all = timelines(&location).unwrap_or_default();
+        let others = all.iter().filter(|timeline| timeline.cluster() != cluster);
+        if let Some(archived) = others.map(Timeline::highest_revision).find(|it| *it > revision) {
+            tracing::warn!(
+                revision,
+                archived,
+                "the new cluster starts from an older state than --archive-url has; to restore \
+                 that, set --cluster-restore-from to it, and empty the data directories"
+            );
+        }
+    }));
 }
 
 /// Leaves out the timeline that the first members of this same restore have started.

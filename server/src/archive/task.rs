@@ -169,13 +169,14 @@ struct LocalMember {
     /// Not the server's runtime, which may end first.
     runtime: Runtime,
     started: Instant,
+    history_start: u64,
 }
 
 impl LocalMember {
     fn new(handle: Handle) -> Self {
         let runtime = Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime without I/O needs no system resources");
-        Self { handle, runtime, started: Instant::now() }
+        Self { history_start: handle.history_start(), handle, runtime, started: Instant::now() }
     }
 }
 
@@ -202,6 +203,10 @@ impl Cluster for LocalMember {
     /// Unlike `ensure_linearizable`, a barrier fails once a single member has stopped.
     fn catch_up(&self) -> bool {
         self.runtime.block_on(self.handle.barrier()).is_ok()
+    }
+
+    fn history_start(&self) -> u64 {
+        self.history_start
     }
 }
 

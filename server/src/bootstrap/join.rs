@@ -134,6 +134,19 @@ pub enum JoinError {
         /// The member's id.
         id: u64,
     },
+    /// The members in the settings could form further clusters beside the restored one.
+    #[error(
+        "the data directory was restored for a cluster of {restored}, but {flag} names further \
+         members, which would form a separate cluster. Empty the data directories, and on each \
+         member run `revd restore` with the same --initial-cluster. To run only the restored \
+         cluster, remove {flag}"
+    )]
+    RestoredApart {
+        /// The number of members in the data directory.
+        restored: usize,
+        /// The setting that names the others.
+        flag: &'static str,
+    },
 }
 
 /// Fetches the cluster id and the member list from the peers in `--initial-cluster`, and finds this
@@ -248,6 +261,20 @@ pub(crate) async fn check_first_start(
         }
     }
     Ok(())
+}
+
+/// Checks a restored or imported member list against the settings, until a member has started.
+pub(crate) fn check_restored_members(config: &Config, members: &[Member]) -> Result<(), JoinError> {
+    let restored = members.len();
+    let is_unused = restored > 0 && members.iter().all(|member| member.client_urls.is_empty());
+    let listed = InitialCluster::parse(&config.initial_cluster).map_or(0, |it| it.iter().count());
+    let flag = match config.discovery {
+        _ if !is_unused || config.force_new_cluster => return Ok(()),
+        Some(_) if restored == 1 => "discovery",
+        _ if listed >= 2 * restored => "--initial-cluster",
+        _ => return Ok(()),
+    };
+    Err(JoinError::RestoredApart { restored, flag })
 }
 
 /// Fails if this member's origin conflicts with that of the peer at `url`.

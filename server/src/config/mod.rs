@@ -10,6 +10,7 @@ mod discovery;
 mod exposure;
 mod migration;
 mod origin;
+mod placement;
 mod self_managed;
 pub(crate) mod setting_names;
 mod validate;

@@ -24,7 +24,7 @@ pub struct SelfManaged {
     pub size: ClusterSize,
     /// A file with a secret that all members share. Required unless peers use mutual TLS.
     pub secret_file: Option<PathBuf>,
-    /// A snapshot that the founders restore, or a directory whose newest file they restore.
+    /// A snapshot that the founders restore, or a directory whose newest snapshot they restore.
     pub restore_from: Option<PathBuf>,
     /// How much that restore increases the revision; 0 keeps the revision and the history.
     pub restore_bump_revision: u64,
@@ -84,10 +84,15 @@ impl SelfManaged {
         Url::parse(url).ok().filter(|_| !url.contains(PLACEHOLDER)).filter(Url::has_dns_name)
     }
 
-    /// All URLs that may lead to a member, in the format of `--initial-cluster`.
-    pub(crate) fn as_initial_cluster(&self) -> String {
+    /// All URLs that may lead to a member.
+    pub(crate) fn all_urls(&self) -> impl Iterator<Item = String> {
         let urls = (0..SIZE_MAX).filter_map(|ordinal| self.url_at(ordinal));
-        let urls = urls.chain(self.shared_url().map(|url| url.to_string())).enumerate();
+        urls.chain(self.shared_url().map(|url| url.to_string()))
+    }
+
+    /// The same in the format of `--initial-cluster`.
+    pub(crate) fn as_initial_cluster(&self) -> String {
+        let urls = self.all_urls().enumerate();
         urls.map(|(position, url)| format!("peer {position}={url}")).collect::<Vec<_>>().join(",")
     }
 

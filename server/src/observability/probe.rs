@@ -48,7 +48,7 @@ pub(super) async fn respond(
     let chosen = if name.is_none() { query.without_excluded(&chosen) } else { chosen };
     let (mut lines, mut is_healthy) = run(member, kind, &chosen).await;
     if let (Kind::Readyz, None, Some(reason)) = (kind, name, member.waits_for()) {
-        is_healthy &= !reason.is_outnumbered;
+        is_healthy &= !(reason.is_outnumbered || reason.delays_readiness);
         let (sign, outcome) = if is_healthy { ('+', "ok") } else { ('-', "failed") };
         lines += &format!("[{sign}]membership {outcome}: {reason}\n");
     }

@@ -27,7 +27,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// [`RestoreError`]. If data was written, a server does not start on the directory until another
 /// call succeeds.
 pub fn restore_archive(config: &Config, point: &RestorePoint) -> Result<Restored, RestoreError> {
-    let initial = bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
+    let initial = super::founders::founders(config)?;
     let plan = Plan::new(point, (initial.founders.len() > 1).then_some(initial.identity.cluster))?;
     restore_plan(lock_empty(config)?.layout(), &initial, plan)
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use revd_archive::Location;
 use tokio::sync::oneshot;
 
 use crate::archive::Plan;
@@ -25,10 +26,11 @@ pub(super) struct ArchiveLookup {
 }
 
 impl ArchiveLookup {
-    /// Returns a recent result. `None` means that the founders start empty.
-    pub(super) async fn find(&mut self, point: &RestorePoint) -> Found {
+    /// Returns a recent result. `None` means that the founders start empty. `own` is where the
+    /// cluster writes its archive.
+    pub(super) async fn find(&mut self, point: &RestorePoint, own: Option<&Location>) -> Found {
         if self.recent(REFRESH_INTERVAL).is_none() {
-            let running = self.running.get_or_insert_with(|| start(point.clone()));
+            let running = self.running.get_or_insert_with(|| start(point.clone(), own.cloned()));
             if let Ok(result) = tokio::time::timeout(WAIT_TIMEOUT, running).await {
                 let lost = |_| (Instant::now(), Err("the thread that reads it has failed".into()));
                 (self.running, self.last) = (None, Some(result.unwrap_or_else(lost)));
@@ -42,11 +44,12 @@ impl ArchiveLookup {
     }
 }
 
-fn start(point: RestorePoint) -> oneshot::Receiver<(Instant, Found)> {
+fn start(point: RestorePoint, own: Option<Location>) -> oneshot::Receiver<(Instant, Found)> {
     let (sender, result) = oneshot::channel();
     // If the thread cannot start, the receiver reports that.
     drop(std::thread::Builder::new().name("revd-archive".into()).spawn(move || {
-        let found = Plan::for_founders(&point).map(|plan| plan.map(Arc::new)).map_err(|error| {
+        let found = Plan::for_founders(&point, own.as_ref());
+        let found = found.map(|plan| plan.map(Arc::new)).map_err(|error| {
             error.to_string().replace(" --timeline", " --cluster-restore-timeline")
         });
         drop(sender.send((Instant::now(), found)));

@@ -3,20 +3,25 @@
 //! Each body is a 32-byte tag, an 8-byte nonce and a report. The tag is the HMAC-SHA256, under the
 //! shared secret, of the direction, the nonce and the report. A response repeats the nonce of its
 //! request, so it cannot be replayed. With mutual TLS the secret may be empty.
+//!
+//! The headers have each side's claim (`revd_member::peer::Deployment`), so a round also tells the
+//! peer transport which process has each URL.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aws_lc_rs::hmac::{self, Key};
 use bytes::Bytes;
-use http::{Request, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use revd_member::peer::Deployment;
 use revd_member::peer_rpc::reply::{self, Reply};
 use revd_member::peer_rpc::{PeerRpcError, self_managed as rpc};
 use revd_net::tls::Dialler;
 use revd_replica::Member;
-use revd_replica::self_managed::{Reason, Report, SIZE_MAX};
+use revd_replica::identity::{Finding, Rejection};
+use revd_replica::self_managed::{Reason, Report, SIZE_MAX, ordinal};
 
 use super::{Participant, Stage, random};
 use crate::limits::truncate;
@@ -72,6 +77,10 @@ impl Round {
         reason
     }
 
+    pub(super) fn has_leader(&self) -> bool {
+        self.responses.iter().any(Report::has_leader)
+    }
+
     pub(super) fn has_data(&self) -> bool {
         self.responses.iter().any(|report| report.cluster().is_some())
     }
@@ -96,8 +105,21 @@ impl Participant {
     }
 
     pub(crate) async fn respond(&self, request: Request<Incoming>) -> Reply {
+        let (deployment, (head, body)) = (&self.0.deployment, request.into_parts());
+        let mut reply = match deployment.check_request(&head.headers) {
+            Err(why @ Rejection::OtherDeployment) => {
+                reply::failure(StatusCode::MISDIRECTED_REQUEST, &why.to_string())
+            }
+            // The report has a signature of its own.
+            _ => self.respond_to_report(body).await,
+        };
+        deployment.write_response(&head.headers, reply.headers_mut());
+        reply
+    }
+
+    async fn respond_to_report(&self, body: Incoming) -> Reply {
         let starting = || reply::failure(StatusCode::SERVICE_UNAVAILABLE, "the member is starting");
-        let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
+        let body = Limited::new(body, BODY_BYTES_MAX).collect();
         let Ok(Ok(body)) = tokio::time::timeout(self.timeout(), body).await else {
             return reply::failure(StatusCode::BAD_REQUEST, "the body is incomplete or too long");
         };
@@ -106,7 +128,15 @@ impl Participant {
         let Some((nonce, caller)) = verify(&key, REQUEST, &body) else {
             return reply::failure(StatusCode::FORBIDDEN, "the request has a wrong signature");
         };
-        match self.own_report(Report::decode(caller).as_ref()) {
+        let caller = Report::decode(caller);
+        {
+            let callers = &mut self.0.state.lock().callers;
+            if callers.len() >= URLS_MAX {
+                callers.pop_first();
+            }
+            callers.extend(caller.as_ref().map(|report| report.process().nonce));
+        }
+        match self.own_report(caller.as_ref()) {
             Some((_, report)) => Reply::new(sign(&key, RESPONSE, nonce, &report).into()),
             None => starting(),
         }
@@ -116,16 +146,28 @@ impl Participant {
         TIMEOUT_MIN.max(Duration::from_millis(self.0.config.election_timeout.into()))
     }
 
-    /// Asks the processes below `size`, and the `members`, for their reports.
-    pub(super) async fn survey(&self, dialler: &Dialler, size: u32, members: &[Member]) -> Round {
-        let mut urls = self.urls(0..size).await;
-        urls.extend(members.iter().filter_map(|member| member.peer_urls.first().cloned()));
-        let mut round = self.poll(dialler, urls).await;
-        if !round.responses.iter().any(Report::has_leader) {
-            // After a decrease of the size, the data and the leader may be beyond it.
-            let beyond = self.poll(dialler, self.urls(size..SIZE_MAX).await).await;
-            round.responses.extend(beyond.responses);
+    /// Asks the processes below `size`, and the `members`, for their reports. If none has a leader,
+    /// a thorough survey asks all other ordinals too: the size may have been decreased.
+    pub(super) async fn survey(
+        &self,
+        dialler: &Dialler,
+        size: u32,
+        members: &[Member],
+        is_thorough: bool,
+    ) -> Round {
+        let (mut urls, deployment) = (self.urls(0..size).await, &self.0.deployment);
+        for Member { name, peer_urls, .. } in members {
+            urls.extend(ordinal(name).and_then(|ordinal| self.0.settings.url_at(ordinal)));
+            let is_own = |url: &&String| !deployment.admission().is_foreign(url);
+            urls.extend(peer_urls.first().filter(is_own).cloned());
         }
+        let mut round = self.poll(dialler, &urls).await;
+        if is_thorough && !round.has_leader() {
+            let beyond = self.urls(size..SIZE_MAX).await;
+            round.responses.extend(self.poll(dialler, &beyond).await.responses);
+            urls.extend(beyond);
+        }
+        deployment.admission().retain_found(&urls);
         round
     }
 
@@ -146,35 +188,61 @@ impl Participant {
     }
 
     /// Sends this process's report to all URLs at once.
-    async fn poll(&self, dialler: &Dialler, urls: Vec<String>) -> Round {
+    async fn poll(&self, dialler: &Dialler, urls: &[String]) -> Round {
         let (mut round, mut seen) = (Round::default(), BTreeSet::new());
-        let Some((key, own)) = self.own_report(None) else { return round };
-        let urls = urls.into_iter().filter(|url| seen.insert(url.clone())).take(URLS_MAX);
-        let requests = urls.map(async |url| {
-            let request = tokio::time::timeout(self.timeout(), request(dialler, &url, &key, &own));
-            let late = |_| Err(Reason::waiting("the request timed out".to_owned()));
-            let outcome = request.await.unwrap_or_else(late);
-            (url, outcome)
-        });
+        let own = self.own_report(None);
+        let urls = urls.iter().filter(|url| seen.insert(*url)).take(URLS_MAX);
+        let requests = urls.map(async |url| (url, self.request(dialler, url, own.as_ref()).await));
         for (url, outcome) in futures_util::future::join_all(requests).await {
             match outcome {
                 Ok(report) => round.responses.push(report),
-                Err(why) => round.failures.push((url, why)),
+                Err(why) => round.failures.push((url.clone(), why)),
             }
         }
         round
     }
+
+    /// Sends one request, and records what has responded. Without a report to send, that is all.
+    async fn request(
+        &self,
+        dialler: &Dialler,
+        url: &str,
+        own: Option<&(Key, Report)>,
+    ) -> Result<Report, Reason> {
+        let (deployment, nonce) = (&self.0.deployment, random());
+        let body = own.map(|(key, own)| sign(key, REQUEST, nonce, own)).unwrap_or_default();
+        let request = rpc::request_in(deployment, dialler, url, body);
+        let response = match tokio::time::timeout(self.timeout(), request).await {
+            Err(_) => Err("the request timed out".to_owned()),
+            Ok(Err(PeerRpcError::Unreachable(why) | PeerRpcError::Unanswered(why))) => Err(why),
+            Ok(response) => response.map_err(|error| error.to_string()),
+        };
+        let report = response.as_ref().map_err(|why| Reason::waiting(why.clone()));
+        let report = report.and_then(|it| read_report(it, own.map(|(key, _)| key), nonce));
+        let finding = response.ok().and_then(|it| finding(&it, report.as_ref().ok()));
+        let found = deployment.admission().found(url, finding);
+        found.map_err(|why| Reason::waiting(why.to_string())).and(report)
+    }
 }
 
-async fn request(dialler: &Dialler, url: &str, key: &Key, own: &Report) -> Result<Report, Reason> {
-    let nonce = random();
-    let response = rpc::request(dialler, url, sign(key, REQUEST, nonce, own)).await;
-    let response = response.map_err(|error| match error {
-        PeerRpcError::Unreachable(why) | PeerRpcError::Unanswered(why) => Reason::waiting(why),
-        other => Reason::waiting(other.to_string()),
-    })?;
+fn finding(response: &Response<Bytes>, report: Option<&Report>) -> Option<Finding> {
+    match (Deployment::claim_in(response.headers()), response.status()) {
+        (Some(claim), _) => Some(Finding::Process(claim)),
+        (None, StatusCode::OK | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) => {
+            Some(Finding::Earlier(report.map(|it| (it.id(), it.process().peer_urls.clone()))))
+        }
+        // A proxy may respond so for a process that is down.
+        _ => None,
+    }
+}
+
+fn read_report(
+    response: &Response<Bytes>,
+    key: Option<&Key>,
+    nonce: u64,
+) -> Result<Report, Reason> {
     let why = match response.status() {
-        StatusCode::OK => match verify(key, RESPONSE, response.body()) {
+        StatusCode::OK => match key.and_then(|key| verify(key, RESPONSE, response.body())) {
             Some((echo, report)) if echo == nonce => match Report::decode(report) {
                 Some(report) => return Ok(report),
                 None => "its report is unreadable",

@@ -18,6 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const DONE: &str = "done";
 
+pub(super) const HAS_LEADER: &str = "the cluster has a leader, so it has not lost its quorum";
+
 /// Why no new cluster was forced, or why that is not certain.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -1,7 +1,5 @@
 //! Reads the size, the secret and the snapshot. They may change while the process runs.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,9 +11,6 @@ use zeroize::Zeroizing;
 use super::Participant;
 use crate::archive::{Plan, Restored};
 use crate::config::{ClusterSize, SelfManaged};
-
-/// Both snapshot formats end with a checksum of at most this length.
-const SNAPSHOT_TAIL_BYTES: u64 = 32;
 
 /// What the founders restore.
 pub(crate) enum RestoreSource {
@@ -29,6 +24,14 @@ pub(super) struct Backup {
     pub(super) fingerprint: u64,
 }
 
+/// What one founder would restore.
+#[derive(Default)]
+pub(super) struct Choice {
+    pub(super) backup: Option<Backup>,
+    /// See [`Process::snapshot_rank`].
+    pub(super) rank: Option<(i64, u64)>,
+}
+
 impl Backup {
     fn archived(plan: Arc<Plan>) -> Self {
         let Restored { timeline, moment, start_revision } = &plan.outcome;
@@ -39,7 +42,7 @@ impl Backup {
     }
 }
 
-fn hash(parts: &[&[u8]]) -> u64 {
+pub(super) fn hash(parts: &[&[u8]]) -> u64 {
     let mut hash = Context::new(&SHA256);
     parts.iter().for_each(|part| hash.update(part));
     u64::from_le_bytes(*hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
@@ -56,7 +59,7 @@ pub(crate) fn read_secret(flag: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>,
     if secret.is_empty() { Err(failed(&"it is empty")) } else { Ok(secret) }
 }
 
-fn read_size(settings: &SelfManaged) -> Result<u32, String> {
+pub(crate) fn read_size(settings: &SelfManaged) -> Result<u32, String> {
     let path = match &settings.size {
         ClusterSize::Fixed(size) => return Ok(*size),
         ClusterSize::File(path) => path,
@@ -69,36 +72,10 @@ fn read_size(settings: &SelfManaged) -> Result<u32, String> {
         .map_err(|why| format!("cannot use --cluster-size-file {}: {why}", path.display()))
 }
 
-fn read_key(settings: &SelfManaged) -> Result<Key, String> {
+/// With mutual TLS, the secret may be empty.
+fn read_cluster_secret(settings: &SelfManaged) -> Result<Zeroizing<Vec<u8>>, String> {
     let secret = settings.secret_file.as_ref().map(|it| read_secret("--cluster-secret-file", it));
-    Ok(Key::new(HMAC_SHA256, &secret.transpose()?.unwrap_or_default()))
-}
-
-/// The newest file in a directory, except for hidden files and unfinished downloads.
-fn newest_file(dir: &Path) -> io::Result<Option<PathBuf>> {
-    let mut newest = None;
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if !name.starts_with('.') && !name.ends_with(".part") {
-            let metadata = std::fs::metadata(entry.path())?;
-            if metadata.is_file() {
-                newest = newest.max(Some((metadata.modified()?, entry.path())));
-            }
-        }
-    }
-    Ok(newest.map(|(_, path)| path))
-}
-
-fn find_snapshot(from: &Path, bump: u64) -> io::Result<Option<Backup>> {
-    let path = if from.is_dir() { newest_file(from)? } else { Some(from.to_owned()) };
-    let Some(path) = path else { return Ok(None) };
-    let mut file = File::open(&path)?;
-    let (len, mut bytes) = (file.metadata()?.len(), Vec::new());
-    file.seek(SeekFrom::Start(len.saturating_sub(SNAPSHOT_TAIL_BYTES)))?;
-    file.take(SNAPSHOT_TAIL_BYTES).read_to_end(&mut bytes)?;
-    let fingerprint = hash(&[&len.to_le_bytes(), &bump.to_le_bytes(), &bytes]);
-    Ok(Some(Backup { source: RestoreSource::File(path), fingerprint }))
+    Ok(secret.transpose()?.unwrap_or_default())
 }
 
 impl Participant {
@@ -120,25 +97,29 @@ impl Participant {
     /// A message for the operator. The process then stops responding, so that its peers do not take
     /// its last size for agreement.
     pub(super) async fn refresh(&self) -> Result<Process, String> {
-        let read = self.read(|settings| Ok((read_size(settings)?, read_key(settings)?))).await;
+        let (size, secret) = self.read(|it| (read_size(it), read_cluster_secret(it))).await;
+        secret.iter().for_each(|secret| self.0.deployment.set_secret(secret));
         let mut state = self.0.state.lock();
         state.key = None;
-        read.map(|(size, key)| {
-            (state.process.size, state.key) = (size, Some(key));
-            state.process.clone()
-        })
+        (state.process.size, state.key) = (size?, Some(Key::new(HMAC_SHA256, &secret?)));
+        Ok(state.process.clone())
     }
 
     /// The snapshot or archived state that this process would restore now as a founder.
-    pub(super) async fn snapshot(&self) -> Result<Option<Backup>, String> {
+    pub(super) async fn snapshot(&self) -> Result<Choice, String> {
         if let Some(point) = &self.0.settings.restore_point {
-            let plan = self.0.archive.lock().await.find(point).await;
+            let own = self.0.config.archive.as_ref().map(|archive| &archive.location);
+            let plan = self.0.archive.lock().await.find(point, own).await;
             let failed = |why| format!("cannot use the archive in --cluster-restore-from: {why}");
-            return Ok(plan.map_err(failed)?.map(Backup::archived));
+            let plan = plan.map_err(failed)?;
+            let moment = plan.as_ref().map(|plan| plan.outcome.moment);
+            let rank = moment.map(|it| (it.revision, it.time.unix_ms())).unwrap_or_default();
+            let rank = Plan::is_newest(point).then_some(rank);
+            return Ok(Choice { backup: plan.map(Backup::archived), rank });
         }
         self.read(|settings| {
-            let Some(from) = &settings.restore_from else { return Ok(None) };
-            find_snapshot(from, settings.restore_bump_revision).map_err(|error| {
+            let Some(from) = &settings.restore_from else { return Ok(Choice::default()) };
+            super::snapshots::find(from, settings.restore_bump_revision).map_err(|error| {
                 format!("cannot read --cluster-restore-from {}: {error}", from.display())
             })
         })
@@ -148,8 +129,6 @@ impl Participant {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime};
-
     use super::*;
 
     #[test]
@@ -161,25 +140,5 @@ mod tests {
         };
         assert_eq!(read(b"\xef\xbb\xbf a\xff \r\n\n").unwrap(), b" a\xff ");
         assert!(read(b"\n").unwrap_err().ends_with("it is empty"));
-    }
-
-    #[test]
-    fn the_newest_finished_file_of_a_directory_is_restored() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::create_dir(dir.path().join("lost+found")).unwrap();
-        assert!(find_snapshot(dir.path(), 0).unwrap().is_none());
-        for (name, age) in [("z.db", 9), ("a.db", 5), ("b.db.part", 1), (".nfs1", 1)] {
-            std::fs::write(dir.path().join(name), name).unwrap();
-            let time = SystemTime::now() - Duration::from_secs(age);
-            File::open(dir.path().join(name)).unwrap().set_modified(time).unwrap();
-        }
-        let found = |path: &Path, bump| find_snapshot(path, bump).unwrap().unwrap();
-        let newest = found(dir.path(), 0);
-        let RestoreSource::File(path) = newest.source else { panic!("not a file") };
-        assert_eq!(path, dir.path().join("a.db"));
-        assert_eq!(found(&path, 0).fingerprint, newest.fingerprint);
-        assert_ne!(found(&path, 1).fingerprint, newest.fingerprint);
-        assert_ne!(found(&dir.path().join("z.db"), 0).fingerprint, newest.fingerprint);
-        assert!(find_snapshot(&dir.path().join("missing"), 0).is_err());
     }
 }

@@ -3,25 +3,28 @@
 //!
 //! `inputs` reads the files that the settings name, and `exchange` sends and serves the requests.
 //! `startup` runs until the process has a member, and `running` from then on. `force` passes an
-//! operator's request to the running member. `archive` finds the archived state to restore.
+//! operator's request to the running member. `archive` and `snapshots` find what to restore.
 
 mod archive;
 mod exchange;
 pub(crate) mod force;
 mod inputs;
 mod running;
+mod snapshots;
 mod startup;
 mod status;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac::Key;
 use parking_lot::Mutex;
 use revd_member::Handle;
+use revd_member::peer::Deployment;
 use revd_replica::self_managed::{MemberView, Process};
 
-pub(crate) use inputs::{RestoreSource, read_secret};
+pub(crate) use inputs::{RestoreSource, read_secret, read_size};
 pub(crate) use startup::NewMember;
 pub(crate) use status::MembershipStatus;
 
@@ -38,6 +41,7 @@ pub(crate) struct Participant(Arc<Shared>);
 struct Shared {
     config: Config,
     settings: SelfManaged,
+    deployment: Deployment,
     status: MembershipStatus,
     state: Mutex<State>,
     archive: tokio::sync::Mutex<archive::ArchiveLookup>,
@@ -49,6 +53,8 @@ struct State {
     key: Option<Key>,
     stage: Stage,
     restart: Option<Restart>,
+    /// The nonces of the processes whose requests have arrived.
+    callers: BTreeSet<u64>,
 }
 
 /// What the process responds with.
@@ -66,6 +72,8 @@ pub(crate) enum Restart {
     Removed(MemberView),
     /// Its founding has failed. The handle tells whether it was still unused when it stopped.
     Abandoned(Handle),
+    /// It must not serve, because another process has the data of another cluster.
+    Held(MemberView),
     /// An operator has asked for a new cluster with its data.
     Forced,
 }
@@ -76,9 +84,15 @@ impl Participant {
         let settings = config.self_managed.clone()?;
         let urls = config.initial_advertise_peer_urls.to_strings();
         let process = Process::new(config.name.clone(), random(), urls, 0);
-        let state = Mutex::new(State { process, key: None, stage: Stage::Unknown, restart: None });
-        let (status, archive) = Default::default();
-        Some(Self(Arc::new(Shared { config: config.clone(), settings, status, state, archive })))
+        let (status, archive, callers) = Default::default();
+        let state = State { process, key: None, stage: Stage::Unknown, restart: None, callers };
+        let (state, deployment) = (Mutex::new(state), Deployment::new(config.placement()));
+        let config = config.clone();
+        Some(Self(Arc::new(Shared { config, settings, deployment, status, state, archive })))
+    }
+
+    pub(crate) fn deployment(&self) -> &Deployment {
+        &self.0.deployment
     }
 
     pub(crate) fn status(&self) -> &MembershipStatus {

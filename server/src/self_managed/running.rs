@@ -5,10 +5,13 @@ use std::time::{Duration, Instant};
 
 use revd_member::peer::Origin;
 use revd_member::{CallError, Handle, membership};
-use revd_replica::self_managed::{Action, MemberView, Planner, Process, Reason};
+use revd_replica::self_managed::{Action, MemberView, Planner, Process, Reason, Standing};
 use revd_replica::{Caller, Identity, Membership, Now, RaftCommand};
+use tokio::sync::oneshot;
 
 use super::exchange::Round;
+use super::force::HAS_LEADER;
+use super::inputs::Choice;
 use super::{Participant, ROUND_INTERVAL, Restart, Stage};
 
 /// The time between two rounds while the cluster is complete. They only look for misconfiguration.
@@ -16,6 +19,9 @@ const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The minimum time for which a member must be silent before it is replaced.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
+
+/// For how long a member that a peer cannot reach is not ready. DNS caches expire sooner.
+const REACH_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Running {
     participant: Participant,
@@ -27,23 +33,32 @@ struct Running {
     received: BTreeMap<u64, u64>,
     started: Instant,
     next_idle_round: Instant,
+    /// Present until the member has compared its data with that of the other processes.
+    on_compared: Option<oneshot::Sender<()>>,
 }
 
 impl Participant {
     /// Starts responding as this member. The future resolves when the member must be restarted.
+    /// `on_compared` is dropped when it may serve clients, or when the future resolves.
     pub(crate) fn run(
         &self,
         member: Handle,
         origin: Option<Origin>,
+        on_compared: oneshot::Sender<()>,
     ) -> impl Future<Output = ()> + use<> {
         let election = Duration::from_millis(self.0.config.election_timeout.into());
         let planner = Planner::new(SILENCE_MIN.max(2 * election).as_nanos() as u64);
-        let (participant, now) = (self.clone(), Instant::now());
-        let received = BTreeMap::new();
-        let (started, next_idle_round) = (now, now);
-        let mut running =
-            Running { participant, member, origin, planner, received, started, next_idle_round };
-        running.publish_view();
+        let mut running = Running {
+            participant: self.clone(),
+            member,
+            origin,
+            planner,
+            received: BTreeMap::new(),
+            started: Instant::now(),
+            next_idle_round: Instant::now(),
+            on_compared: Some(on_compared),
+        };
+        running.observe(0);
         self.status().set(None);
         async move {
             loop {
@@ -57,25 +72,26 @@ impl Participant {
 }
 
 impl Running {
-    fn publish_view(&self) -> MemberView {
+    /// Publishes and returns the current view. Also returns whether the cluster looks complete.
+    fn observe(&mut self, size: u32) -> (Now, MemberView, bool) {
         let (member, status) = (&self.member, self.member.status());
         let identity = Identity { cluster: status.cluster_id, member: status.member_id };
         let mut view = MemberView::new(identity, member.members().to_vec());
         (view.generation, view.leader) = (member.generation(), status.leader);
-        view.removed = member.removed().to_vec();
-        self.participant.set_stage(Stage::Member(view.clone()));
-        view
-    }
-
-    /// Returns the current view, and whether the cluster looks complete.
-    fn observe(&mut self, process: &Process) -> (Now, MemberView, bool) {
-        let (now, view) = (Now(self.started.elapsed().as_nanos() as u64), self.publish_view());
-        let bytes = |id| (id, self.member.peer_traffic().counts(id).received_bytes);
+        (view.removed, view.last) = (member.removed().to_vec(), member.last_position());
+        view.incarnations = Some(self.participant.deployment().admission().incarnations());
+        if self.on_compared.is_some() {
+            view.standing = Standing::Waiting;
+        }
+        let bytes = |id| (id, member.peer_traffic().counts(id).received_bytes);
         let received = view.members.iter().map(|member| bytes(member.id)).collect();
         let before = std::mem::replace(&mut self.received, received);
         let heard = self.received.iter().filter(|(id, bytes)| before.get(id) != Some(bytes));
         let heard: Vec<u64> = heard.map(|(id, _)| *id).collect();
-        let is_complete = self.planner.observe(now, process.size, &view, &heard);
+        let now = Now(self.started.elapsed().as_nanos() as u64);
+        let is_complete = self.planner.observe(now, size, &view, &heard);
+        view.leader = self.planner.live_leader(now);
+        self.participant.set_stage(Stage::Member(view.clone()));
         (now, view, is_complete)
     }
 
@@ -83,6 +99,7 @@ impl Running {
     async fn round(&mut self) -> Option<Restart> {
         let participant = self.participant.clone();
         let (status, is_forced) = (participant.status(), participant.take_force_request());
+        let dialler = self.member.member_config().dialler.clone();
         let process = match participant.refresh().await {
             Ok(process) => process,
             Err(why) => {
@@ -90,21 +107,26 @@ impl Running {
                     participant.respond_to_force(Err(&why));
                 }
                 status.set(Some(Reason::blocked(why)));
+                self.on_compared = None;
+                // Without the secret, peers are admitted only if they are found at their URLs.
+                participant.survey(&dialler, 0, &self.observe(0).1.members, true).await;
                 tokio::time::sleep(ROUND_INTERVAL).await;
                 return None;
             }
         };
-        let (_, view, is_complete) = self.observe(&process);
-        let is_idle = is_complete && !is_forced && status.reason().is_none();
+        let (_, view, is_complete) = self.observe(process.size);
+        let has_unknown_peer = participant.deployment().take_has_unknown_peer();
+        let is_idle = is_complete && !is_forced && !has_unknown_peer && status.reason().is_none();
         if is_idle && Instant::now() < self.next_idle_round {
             tokio::time::sleep(ROUND_INTERVAL).await;
             return None;
         }
         self.next_idle_round = Instant::now() + IDLE_ROUND_INTERVAL;
-        let dialler = &self.member.member_config().dialler;
-        let round = participant.survey(dialler, process.size, &view.members).await;
+        // Clients wait for the first round, so it asks no name that may not exist.
+        let is_thorough = self.on_compared.is_none() || is_forced;
+        let round = participant.survey(&dialler, process.size, &view.members, is_thorough).await;
         if is_forced {
-            match check_force(&self.publish_view(), &round) {
+            match check_force(&self.observe(process.size).1, &round) {
                 Ok(()) => return Some(Restart::Forced),
                 Err(why) => participant.respond_to_force(Err(why)),
             }
@@ -114,12 +136,26 @@ impl Running {
 
     async fn act(&mut self, process: &Process, round: &Round) -> Option<Restart> {
         // The round may have taken seconds.
-        let (now, mut view, _) = self.observe(process);
+        let (now, mut view, _) = self.observe(process.size);
         view.is_unused = self.member.is_log_unused() && self.can_found_again(&view).await;
-        let status = self.participant.status();
-        let done = match self.planner.step(now, process, &view, &round.responses) {
+        let action = self.planner.step(now, process, &view, &round.responses);
+        let (status, unreached) = (self.participant.status().clone(), self.unreached(round));
+        match action {
             Action::Leave => return Some(Restart::Removed(view)),
             Action::Abandon => return Some(Restart::Abandoned(self.member.clone())),
+            Action::Hold(reason) => {
+                tracing::error!(reason = reason.text, "stopping to serve clients");
+                status.set(Some(reason));
+                (view.standing, view.leader) = (Standing::Waiting, 0);
+                return Some(Restart::Held(view));
+            }
+            _ if self.on_compared.take().is_some() => {
+                status.set(unreached.clone());
+                self.observe(process.size);
+            }
+            _ => {}
+        }
+        let done = match action {
             Action::Change(change, why) => self.change(&view, change, &why).await,
             Action::Transfer(to) => self.member.transfer(to).await.map_err(|error| {
                 let error = crate::errors::call_failed(error);
@@ -130,13 +166,31 @@ impl Running {
         };
         match done {
             // The next change follows at once.
-            Ok(()) => status.set(None),
+            Ok(()) => status.set(unreached),
             Err(reason) => {
-                status.set(reason);
+                let (urgent, other) = (reason.clone().filter(|it| it.needs_operator), reason);
+                status.set(urgent.or(unreached).or(other));
                 tokio::time::sleep(ROUND_INTERVAL).await;
             }
         }
         None
+    }
+
+    /// Reports a peer that has not reached this process yet. If a rollout went on, the next pod
+    /// would also get a new address, and with cached DNS records neither could dial the other.
+    fn unreached(&self, round: &Round) -> Option<Reason> {
+        let (members, state) = (self.member.members(), self.participant.0.state.lock());
+        let peers = round.responses.iter().filter(|it| members.iter().any(|m| m.id == it.id()));
+        // While a rollout enables TLS, the peers that it has not restarted cannot reach this one.
+        let has_tls = |it: &Process| it.peer_urls.iter().any(|url| url.starts_with("https:"));
+        let peers = peers.map(|report| report.process());
+        let mut peers = peers.filter(|peer| has_tls(peer) == has_tls(&state.process));
+        let own = state.process.nonce;
+        let peer = peers.find(|it| it.nonce != own && !state.callers.contains(&it.nonce))?;
+        let text = format!("waiting until {} reaches this member at its peer URL", peer.name);
+        let mut reason = Reason::waiting(text);
+        reason.delays_readiness = true;
+        (self.started.elapsed() < REACH_TIMEOUT).then_some(reason)
     }
 
     /// Whether another founding would give this member the data that it began with.
@@ -145,7 +199,7 @@ impl Running {
             Some(Origin::Empty) => true,
             // An operator may have restored another snapshot by hand.
             Some(Origin::Snapshot(_)) => match self.participant.snapshot().await {
-                Ok(Some(file)) => view.is_founded_on(Some(file.fingerprint)),
+                Ok(Choice { backup: Some(file), .. }) => view.is_founded_on(Some(file.fingerprint)),
                 _ => false,
             },
             _ => false,
@@ -194,7 +248,7 @@ impl Running {
 fn check_force(view: &MemberView, round: &Round) -> Result<(), &'static str> {
     let mut peers = round.responses.iter().filter(|it| it.cluster() == Some(view.identity.cluster));
     if view.leader != 0 || peers.any(|report| report.has_leader()) {
-        Err("the cluster has a leader, so it has not lost its quorum")
+        Err(HAS_LEADER)
     } else if view.members.is_empty() {
         Err("this member has not received any data yet; choose another one")
     } else {

@@ -1,12 +1,22 @@
-//! The rounds of a process that has no running member: it is empty, or its member was removed.
+//! The rounds of a process that has no running member: it is empty, its member was removed, or its
+//! data must wait.
 
+use std::path::Path;
+
+use revd_disk::Disk;
 use revd_member::Bootstrap;
+use revd_member::peer::Origin;
 use revd_net::tls::Dialler;
+use revd_replica::identity::Record;
+use revd_replica::raft_log::vote::VoteFile;
 use revd_replica::self_managed::{
-    Candidate, CandidateStep, MemberView, Reason, RemovedStep, after_removal,
+    Action, Candidate, CandidateStep, MemberView, Reason, RemovedStep, after_removal,
+    before_opening,
 };
 
-use super::{Participant, ROUND_INTERVAL, RestoreSource, Stage, random};
+use super::force::HAS_LEADER;
+use super::{Participant, ROUND_INTERVAL, Restart, RestoreSource, Stage, random};
+use crate::archive::warn_of_newer_state;
 
 /// How an empty process creates its member.
 pub(crate) struct NewMember {
@@ -24,6 +34,7 @@ impl Participant {
     /// Waits until this process founds a cluster, or a cluster has added it.
     pub(crate) async fn find_cluster(&self, dialler: &Dialler) -> NewMember {
         let mut candidate = Candidate::new(random());
+        self.0.deployment.admission().open(0, Record::default(), None);
         self.set_stage(Stage::Empty(candidate.clone()));
         loop {
             self.reject_force("this member has no data");
@@ -41,15 +52,18 @@ impl Participant {
         dialler: &Dialler,
         candidate: &mut Candidate,
     ) -> Result<NewMember, Reason> {
-        let snapshot = self.snapshot().await;
+        let choice = self.snapshot().await;
+        let rank = choice.as_ref().ok().and_then(|choice| choice.rank);
+        let snapshot = choice.map(|choice| choice.backup);
         {
             let process = &mut self.0.state.lock().process;
             // A snapshot that cannot be read equals that of no peer. It does not prevent joining.
             let fingerprint = snapshot.as_ref().map(|it| it.as_ref().map(|it| it.fingerprint));
             process.snapshot = fingerprint.unwrap_or(Some(process.nonce));
+            process.snapshot_rank = rank;
         }
         let process = self.refresh().await.map_err(Reason::blocked)?;
-        let round = self.survey(dialler, process.size, &[]).await;
+        let round = self.survey(dialler, process.size, &[], true).await;
         let (view, snapshot, is_founder) =
             match (candidate.step(&process, &round.responses, random()), snapshot) {
                 (CandidateStep::Join(view), _) => (view, None, false),
@@ -60,6 +74,14 @@ impl Participant {
                 (_, Err(why)) => return Err(Reason::blocked(why)),
                 (other, _) => unreachable!("{other:?} is not a step of this release"),
             };
+        // A snapshot file is the operator's choice, and an archive was compared already.
+        if let Some(archive) = &self.0.config.archive
+            && let Some(revision) = rank.map(|it| it.0).or(snapshot.is_none().then_some(0))
+            && is_founder
+            && self.0.settings.restore_point.is_none()
+        {
+            warn_of_newer_state(archive.location.clone(), view.identity.cluster, revision);
+        }
         self.set_stage(Stage::Member(view.clone()));
         self.status().set(None);
         // The listing of an archive is large.
@@ -67,9 +89,49 @@ impl Participant {
         Ok(NewMember { bootstrap: bootstrap(view, is_founder), snapshot })
     }
 
+    /// The view of the member in `dir`, if its data is new to this deployment. Opening the member
+    /// reports any file that cannot be read.
+    pub(crate) fn view_if_new(&self, disk: &dyn Disk, dir: &Path) -> Option<MemberView> {
+        let (vote, stored) = (VoteFile::open(disk, dir).ok()?, Record::load(disk, dir).ok()?);
+        let is_restored = Origin::has_data(Origin::load(disk, dir).ok()?);
+        let (placement, term) = (self.0.config.placement(), vote.state().term.0);
+        Record::is_new_in(stored.as_ref(), &placement, term, is_restored)
+            .then(|| MemberView::of_new(vote.identity(), random()))
+    }
+
+    /// Waits until a member may open its data. Returns false if it must restart instead.
+    pub(crate) async fn wait_before_opening(&self, dialler: &Dialler, view: MemberView) -> bool {
+        self.set_stage(Stage::Member(view.clone()));
+        let restart = loop {
+            let is_forced = self.take_force_request();
+            let reason = match self.refresh().await {
+                Err(why) => Reason::blocked(why),
+                Ok(process) => {
+                    let round = self.survey(dialler, process.size, &view.members, true).await;
+                    match before_opening(&process, &view, &round.responses) {
+                        Action::Leave if !is_forced => break Restart::Removed(view),
+                        Action::Hold(reason) if !is_forced || reason.needs_operator => {
+                            round.explain(reason)
+                        }
+                        _ if !is_forced => return true,
+                        _ if round.has_leader() => Reason::waiting(HAS_LEADER.to_owned()),
+                        _ => break Restart::Forced,
+                    }
+                }
+            };
+            if is_forced {
+                self.respond_to_force(Err(&reason.text));
+            }
+            self.status().set(Some(reason));
+            tokio::time::sleep(ROUND_INTERVAL).await;
+        };
+        self.0.state.lock().restart = Some(restart);
+        false
+    }
+
     /// Waits until a removed member can take part again. Returns whether it must first set its data
     /// aside.
-    pub(crate) async fn wait_after_removal(&self, dialler: &Dialler, view: MemberView) -> bool {
+    pub(crate) async fn wait_after_removal(&self, dialler: &Dialler, view: &MemberView) -> bool {
         self.set_stage(Stage::Removed(view.clone()));
         loop {
             tokio::time::sleep(ROUND_INTERVAL).await;
@@ -77,8 +139,8 @@ impl Participant {
             let reason = match self.refresh().await {
                 Err(why) => Reason::blocked(why),
                 Ok(process) => {
-                    let round = self.survey(dialler, process.size, &view.members).await;
-                    match after_removal(&process, &view, &round.responses) {
+                    let round = self.survey(dialler, process.size, &view.members, true).await;
+                    match after_removal(&process, view, &round.responses) {
                         RemovedStep::Wait(reason) => round.explain(reason),
                         step => return step == RemovedStep::SetAside,
                     }

@@ -10,7 +10,8 @@
 //! 4. open the member's files and start its threads;
 //! 5. serve peers;
 //! 6. publish the member's attributes to the cluster, and apply `--root-password-file`;
-//! 7. serve clients, and start archiving.
+//! 7. serve clients, and start archiving. A self-managed member first compares its data with that
+//!    of the other processes.
 //!
 //! Step 6 needs a leader. If there is none after three election timeouts, clients are admitted
 //! anyway, and can make requests that need no leader.
@@ -24,21 +25,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use revd_archive::Archive;
 use revd_disk::Disk;
 use revd_member::consistency;
 use revd_member::driver::{Bootstrap, CallError, Driver, DriverError, Ended, Handle};
-use revd_member::peer::Origin;
+use revd_member::peer::{Deployment, Origin};
 use revd_net::tls::Dialler;
 use revd_replica::raft_log::vote::VoteFile;
 use revd_replica::recovery::from_peers;
 use revd_replica::{Lost, OpenError, Report};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::ports::Ports;
 use super::root_password::RootPassword;
-use super::{StartError, blocking, exposure, import, locate, peer_check, report};
+use super::{StartError, blocking, exposure, import, locate, peer_check, report, set_aside};
 use crate::ETCD_VERSION;
 use crate::archive::ArchiveTask;
 use crate::bootstrap::{self, DataDir};
@@ -240,8 +243,11 @@ impl Startup<'_> {
         let is_joining = !initial.met.is_empty();
         ports.set_startup_step("opening the data directory");
         let (member, mut driver, report) = self.open(&files, initial).await?;
+        background.spawn(set_aside::limit(directory.layout().clone()));
         if participant.is_some() {
             locate::check_owner(config, &member)?;
+        } else if Origin::has_data(origin) {
+            bootstrap::check_restored_members(config, &member.members())?;
         }
         let migration = Migration::new(&member, config, ports.source_tls(), &files);
         let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
@@ -249,8 +255,11 @@ impl Startup<'_> {
             return Err(own_data());
         }
         background.spawn(migration.clone().run());
-        let mut membership: BoxFuture<'static, ()> = match participant {
-            Some(participant) => Box::pin(participant.run(member.clone(), origin)),
+        // Without self-managed membership, the sender is dropped at once.
+        let (on_compared, compared) = oneshot::channel();
+        let compared = compared.shared();
+        let mut membership: BoxFuture<'static, ()> = match participant.zip(Some(on_compared)) {
+            Some((participant, done)) => Box::pin(participant.run(member.clone(), origin, done)),
             None => Box::pin(std::future::pending()),
         };
         let services = ports.attach(&member, migration.clone());
@@ -262,6 +271,7 @@ impl Startup<'_> {
         let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
         let ready = async {
             publish(&member, &mut driver).await?;
+            let _ = compared.clone().await;
             let Some(password) = root_password else { return Ok(()) };
             tokio::select! {
                 () = password.enable(&services) => Ok(()),
@@ -269,12 +279,12 @@ impl Startup<'_> {
             }
         };
         tokio::select! {
+            biased;
+            () = &mut membership => return Err(StartError::Lost),
             ready = ready => ready?,
             conflict = &mut peer_check => return Err(conflict.into()),
-            () = &mut membership => return Err(StartError::Lost),
-            never = serve_without_leader(&member, ports), if has_data && is_protected => {
-                match never {}
-            }
+            never = compared.clone().then(|_| serve_without_leader(&member, ports)),
+                if has_data && is_protected => match never {},
         }
         // A member that has been part of a quorum keeps running, and only logs what the check
         // finds.
@@ -348,6 +358,10 @@ impl Startup<'_> {
     ) -> Result<(Handle, Driver, Report), StartError> {
         let (mut member, path) = (self.config.member_config(), files.to_owned());
         member.dialler = self.dialler.clone();
+        member.deployment = Some(match self.participant {
+            Some(participant) => participant.deployment().clone(),
+            None => Deployment::new(self.config.placement()),
+        });
         let disk = Arc::clone(self.disk);
         let start = move || Driver::start(member, disk, &path, initial);
         Ok(blocking::run_to_completion(start).await??)
@@ -423,10 +437,15 @@ fn too_few_descriptors() -> StartError {
 /// stops.
 async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError> {
     loop {
-        wait_for_leader(handle).await;
-        // An unavailable member rejects the entry at once. The timeout notices that it has stopped.
-        let available = handle.wait_for_availability(true);
-        let _ = tokio::time::timeout(handle.request_timeout(), available).await;
+        // An unavailable member rejects the entry at once.
+        let available = async {
+            wait_for_leader(handle).await;
+            tokio::time::timeout(handle.request_timeout(), handle.wait_for_availability(true)).await
+        };
+        tokio::select! {
+            _ = available => {}
+            ended = driver.ended() => return Err(stopped(ended)),
+        }
         let started = Instant::now();
         let error = match handle.publish(ETCD_VERSION).await {
             Ok(()) => return Ok(()),

@@ -47,10 +47,12 @@ pub(super) async fn self_managed(
     let Startup { config, dialler, directory, ports, .. } = *startup;
     let settings = config.self_managed.as_ref().expect("a participant has its settings");
     participant.reject_force("the member has just started; run the command again");
-    let must_set_aside = match restart {
+    // A member with data starts even if these files are broken, and reports them.
+    let checked_files = participant.check_files().await;
+    let must_set_aside = match &restart {
         Some(Restart::Removed(view)) => participant.wait_after_removal(dialler, view).await,
         Some(Restart::Abandoned(member)) => member.is_log_unused(),
-        Some(Restart::Forced) | None => false,
+        Some(Restart::Held(_) | Restart::Forced) | None => false,
     };
     let layout = directory.layout().clone();
     // Without a snapshot to restore, an unfinished restore is an operator's, and is reported.
@@ -62,10 +64,19 @@ pub(super) async fn self_managed(
             "set the data of the former member aside, and will start over"
         );
     } else if directory.contents() == Contents::Empty || is_own_restore {
-        // A member with data starts even if these files are broken, and reports them.
-        participant.check_files().await.map_err(StartError::File)?;
+        checked_files.map_err(StartError::File)?;
         blocking::run_to_completion(move || layout.clear_leftovers()).await??;
     } else if let Some(files) = import::convert(config, directory, ports).await? {
+        let held = match restart {
+            Some(Restart::Held(view)) => Some(view),
+            Some(Restart::Forced) => None,
+            _ => participant.view_if_new(&**layout.disk(), &files),
+        };
+        if let Some(view) = held
+            && !participant.wait_before_opening(dialler, view).await
+        {
+            return Err(StartError::Lost);
+        }
         return Ok((files, Bootstrap::default()));
     }
     let NewMember { bootstrap, snapshot } = participant.find_cluster(dialler).await;

@@ -14,6 +14,7 @@ mod peer_check;
 mod ports;
 mod report;
 mod root_password;
+mod set_aside;
 mod supervisor;
 mod validate;
 

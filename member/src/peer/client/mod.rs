@@ -29,6 +29,7 @@ use serde_json::Value;
 use tokio::runtime::Handle as Runtime;
 
 use self::change::InFlightChanges;
+use super::deployment::rejection_in;
 use super::handshake::write_host;
 use super::routes::{DialAttempts, Routes};
 use crate::error::CallError;
@@ -155,7 +156,8 @@ impl PeerClient {
                     connecting.await.map_err(|error| unreachable(&error))??
                 }
             };
-            let (request, start) = (build_request(&url)?, Instant::now());
+            let (mut request, start) = (build_request(&url)?, Instant::now());
+            self.routes.deployment.write_request(request.headers_mut());
             let mut pending = Pending { client: self, url: &url, start: Some(start) };
             let outcome = exchange(&mut connection, request).await;
             pending.start.take_if(|_| outcome.is_ok());
@@ -165,6 +167,9 @@ impl PeerClient {
                 Err(PeerRpcError::Unreachable(_)) if was_pooled => {}
                 Err(error) => return Err(error),
                 Ok(response) => {
+                    if let Some(why) = rejection_in(response.status(), response.headers()) {
+                        return Err(unreachable(&why));
+                    }
                     let took = start.elapsed();
                     self.return_to_pool(url, connection);
                     return Ok((response, took));
@@ -214,7 +219,7 @@ pub(crate) async fn get(
     url: &str,
     path: &str,
 ) -> Result<Response<Bytes>, PeerRpcError> {
-    let response = send_once(dialler, Method::GET, url, path, Bytes::new()).await?;
+    let response = send_once(dialler, url, request(Method::GET, url, path, Bytes::new())?).await?;
     match response.status() {
         StatusCode::OK => Ok(response),
         other => Err(unreachable(&other)),
@@ -224,17 +229,14 @@ pub(crate) async fn get(
 /// Sends a single request on a new connection.
 pub(crate) async fn send_once(
     dialler: &Dialler,
-    method: Method,
     url: &str,
-    path: &str,
-    body: Bytes,
+    request: Request<Full<Bytes>>,
 ) -> Result<Response<Bytes>, PeerRpcError> {
-    let request = request(method, url, path, body)?;
     let stream = dialler.dial(url).await.map_err(|error| unreachable(&error))?;
     exchange(&mut http_handshake(stream).await?, request).await
 }
 
-fn request(
+pub(crate) fn request(
     method: Method,
     url: &str,
     path: &str,

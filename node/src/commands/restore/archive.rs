@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use clap::Arg;
 use revd_archive::{Archive, Location, Target, Timeline};
-use revd_server::config::{InitialCluster, RestorePoint};
+use revd_server::config::{ClusterSize, InitialCluster, RestorePoint};
 use revd_server::restore::{self, Restored};
 
 use super::{Stop, process, split_flag, usage};
@@ -53,7 +53,9 @@ pub(super) fn run(url: &str, arguments: &[OsString]) -> Result<ExitCode, Stop> {
             file.as_ref().unwrap_or(&config.data_dir).display()
         );
         let members = InitialCluster::parse(&config.initial_cluster);
-        if file.is_none() && members.is_ok_and(|members| members.iter().count() > 1) {
+        let has_others = members.is_ok_and(|members| members.iter().count() > 1)
+            || config.self_managed.as_ref().is_some_and(|it| it.size != ClusterSize::Fixed(1));
+        if file.is_none() && has_others {
             // A time can lie between changes to leases or users, which have no revision.
             let at = match point.target {
                 Target::Time(time) => time.to_string(),

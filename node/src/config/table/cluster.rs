@@ -21,8 +21,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "initial-cluster",
         Field::Text(|c| &mut c.initial_cluster),
         "<name>=<initial-advertise-peer-urls>",
-        "Initial members of the cluster, as name=url,name=url. Used only if the data directory is \
-         empty.",
+        "Initial members of the cluster, as name=url,name=url. A member with data uses it only if \
+         the member list has none of these URLs, after a move or a copy.",
     ),
     option(
         CLUSTERING,
@@ -135,7 +135,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "cluster-restore-from",
         Field::Custom(Kind::Text),
         "",
-        "Snapshot to restore when the cluster is founded, a directory whose newest file to \
+        "Snapshot to restore when the cluster is founded, a directory whose newest snapshot to \
          restore, or the URL of an archive. With an empty directory, the cluster starts empty.",
     )
     .revd_only(),

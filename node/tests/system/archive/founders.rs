@@ -73,3 +73,25 @@ async fn a_cluster_that_started_empty_is_not_restored_in_place_of_its_predecesso
     cluster.start_member(0);
     cluster.server(0).logs("choose one with --cluster-restore-timeline").await;
 }
+
+#[tokio::test]
+async fn founders_with_archives_of_their_own_restore_the_newest_one() {
+    let (store, newer) = (Store::new(), Store::new());
+    for (store, values) in [(&store, &["old"][..]), (&newer, &["old", "new"])] {
+        let mut source = store.cluster(1, &[]).await;
+        for value in values {
+            set(&mut source, value).await;
+        }
+        destroy(&mut source);
+    }
+    let mut cluster = configure(&store, 3);
+    let source = format!("--cluster-restore-from={}", newer.url());
+    cluster.start_member_with(1, &[&source, &newer.flag()]);
+    cluster.start_member(0);
+    cluster.start_member_with(2, &[&newer.flag()]);
+    cluster.server(2).logs("--archive-url has a newer state").await;
+    cluster.start_member(2);
+    for n in 0..3 {
+        assert_eq!(value(&mut cluster, n).await, "new");
+    }
+}

@@ -193,3 +193,20 @@ async fn a_mistaken_restore_says_what_to_do_and_creates_nothing() {
     assert!(error.contains("corrupt") && error.contains("point is revision 1 "), "{error}");
     assert_eq!(store.0.path().read_dir().unwrap().count(), 1);
 }
+
+#[tokio::test]
+async fn a_copy_of_a_quiet_cluster_writes_a_timeline_of_its_own() {
+    let store = Store::new();
+    let mut original = store.cluster(1, &[]).await;
+    set(&mut original, "original").await;
+    original.members[0].server.take().unwrap().terminate();
+    let timeline = store.path("archive").read_dir().unwrap().next().unwrap().unwrap().file_name();
+
+    let mut copy = Cluster::configure(1, "http", &[&store.flag()]);
+    run(Command::new("cp").arg("-a").args([data(&original, 0), data(&copy, 0)])).unwrap();
+    copy.start_member(0);
+    set(&mut copy, "copy").await;
+    archived(&mut copy).await;
+    let mut restored = store.restored(&format!("--at latest --timeline {}", timeline.display()));
+    assert_eq!(value(&mut restored, 0).await, "original");
+}

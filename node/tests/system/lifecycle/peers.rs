@@ -126,7 +126,7 @@ async fn a_member_that_misses_a_second_restore_of_the_same_snapshot_stays_out() 
     (1..3).for_each(|n| cluster.start_member(n));
     assert_eq!(read(cluster.server(1)).await.as_deref(), Some("one"));
     cluster.start_member(0);
-    cluster.server(0).logs("restored or imported again without this member").await;
+    cluster.server(0).logs("restored or imported without that of the other").await;
     write(cluster.server(1), "new").await;
     assert_eq!(cluster.status(0).await.leader, 0);
     assert_eq!(value_of_first(&mut cluster).await.as_deref(), Some("undone"));

@@ -1,9 +1,11 @@
 //! Empties the data directory of a self-managed member that starts over. Its files move to
-//! `member/revd.removed`, and replace those that were set aside before.
+//! `member/revd.removed`, and replace those that were set aside before. Those, and the corrupt files
+//! of a recovery from peers, stay only while the volume has ample space.
 
 use std::path::{Path, PathBuf};
 
-use revd_disk::{Disk, Error};
+use revd_disk::{Disk, Error, Open};
+use revd_replica::recovery::from_peers::DAMAGED;
 
 use super::{DirectoryError, ETCD_ASIDE, IMPORT, Layout, WAL, files};
 
@@ -12,7 +14,36 @@ const SET_ASIDE: &str = "revd.removed";
 /// Where the files of a WAL in `--wal-dir` are kept, next to the link to that directory.
 const MOVED_WAL: &str = "wal.moved";
 
+/// Data that was set aside stays while the free space is this many times its size. That leaves room
+/// for the same data from the peers, for its growth, and for a snapshot next to it.
+const FREE_FACTOR: u64 = 4;
+
 impl Layout {
+    /// Deletes the data that was set aside, if space is short. Returns whether any is left.
+    pub(crate) fn limit_set_aside(&self) -> Result<bool, Error> {
+        let (disk, mut is_left) = (&*self.disk, false);
+        for path in [self.member(SET_ASIDE), self.state().join(DAMAGED)] {
+            // A file system without a size limit reports no blocks.
+            let space = rustix::fs::statvfs(&path).ok().filter(|it| it.f_blocks > 0);
+            let Some(free) = space.map(|it| it.f_bavail.saturating_mul(it.f_frsize)) else {
+                continue;
+            };
+            let bytes = tree_bytes(disk, &path)?;
+            if free >= bytes.saturating_mul(FREE_FACTOR) {
+                is_left |= bytes > 0;
+                continue;
+            }
+            tracing::warn!(
+                path = %path.display(),
+                bytes,
+                "free-bytes" = free,
+                "deleting the data that was set aside, because the member needs the space"
+            );
+            remove_tree(disk, &path)?;
+        }
+        Ok(is_left)
+    }
+
     /// Moves the stopped member's files away, and returns where they are.
     pub(crate) fn set_aside(&self) -> Result<PathBuf, DirectoryError> {
         let (disk, aside) = (&*self.disk, self.member(SET_ASIDE));
@@ -45,6 +76,17 @@ impl Layout {
             remove_tree(disk, &import)
         };
         clear().map_err(|source| self.interrupted(source))
+    }
+}
+
+/// The size of a file, or of the files in a directory. Does not follow links.
+fn tree_bytes(disk: &dyn Disk, path: &Path) -> Result<u64, Error> {
+    if disk.link_target(path)?.is_some() {
+        Ok(0)
+    } else if files::is_dir(disk, path)? {
+        disk.list(path)?.iter().map(|name| tree_bytes(disk, &path.join(name))).sum()
+    } else {
+        disk.open(path, Open::read())?.len()
     }
 }
 

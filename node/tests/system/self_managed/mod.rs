@@ -1,140 +1,23 @@
 //! Tests self-managed membership and `--root-password-file` with real processes. The simulation in
 //! `revd-replica` covers the races; these tests cover the files, the messages and the restarts.
 
-use std::path::PathBuf;
+mod copies;
+mod pods;
+mod restores;
+
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use revd_api::etcdserverpb::Member;
 use revd_requires::requires;
 
 use crate::support;
 use crate::support::certificates::Authority;
-use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
-use crate::support::http::{Client, Request};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put, put_with_retry};
+use crate::support::http::Request;
 use crate::support::scratch;
+use pods::Pods;
 
 const REVD: &str = env!("CARGO_BIN_EXE_revd");
-
-/// Processes with the same settings, of which none runs at first.
-struct Pods {
-    cluster: Cluster,
-    shared: tempfile::TempDir,
-}
-
-impl Pods {
-    fn new(count: usize, size: u32) -> Self {
-        let mut pods = Self { cluster: Cluster::configure(count, "http", &[]), shared: scratch() };
-        let urls: Vec<String> = pods.cluster.members.iter().map(|it| it.peer_url()).collect();
-        pods.cluster.flags = vec![
-            "--initial-cluster=".to_owned(),
-            format!("--cluster-peers={}", urls.join(",")),
-            format!("--cluster-size-file={}", pods.write("size", &size.to_string())),
-            format!("--cluster-secret-file={}", pods.write("secret", "s3cret\n")),
-        ];
-        pods
-    }
-
-    /// Replaces a shared file atomically, and returns its path.
-    fn write(&self, name: &str, text: &str) -> String {
-        let (path, new) = (self.shared.path().join(name), self.shared.path().join("new"));
-        std::fs::write(&new, text).unwrap();
-        std::fs::rename(new, &path).unwrap();
-        path.display().to_string()
-    }
-
-    fn start(&mut self, all: impl IntoIterator<Item = usize>) {
-        all.into_iter().for_each(|n| self.cluster.start_member(n));
-    }
-
-    fn data(&self, n: usize) -> PathBuf {
-        self.cluster.members[n].data_dir.clone()
-    }
-
-    /// Kills a process, and deletes its data.
-    fn wipe(&mut self, n: usize) {
-        self.cluster.kill(n);
-        std::fs::remove_dir_all(self.data(n)).unwrap();
-    }
-
-    async fn request(port: u16, request: &Request) -> Option<(u16, String)> {
-        let response = Client::new(&format!("http://127.0.0.1:{port}")).send(request).await;
-        response.ok().map(|(head, body)| (head.status, String::from_utf8_lossy(&body).into_owned()))
-    }
-
-    /// Waits until a page has this status and contains the text.
-    async fn shows(&self, n: usize, path: &str, status: u16, text: &str) {
-        let request = Request { method: "GET".into(), body: None, ..Request::post(path, "") };
-        let start = Instant::now();
-        loop {
-            let response = Self::request(self.cluster.members[n].ports.0, &request).await;
-            if response.as_ref().is_some_and(|it| it.0 == status && it.1.contains(text)) {
-                return;
-            }
-            assert!(start.elapsed() < WAIT_TIMEOUT, "m{n} does not show {text:?}: {response:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    }
-
-    async fn is_not_ready(&self, n: usize, why: &str) {
-        self.shows(n, "/readyz", 503, why).await;
-    }
-
-    /// Waits until the first `size` processes are ready and are the only members.
-    async fn settle(&mut self, size: usize) -> Vec<Member> {
-        let start = Instant::now();
-        loop {
-            for n in 0..size {
-                self.shows(n, "/readyz", 200, "ok").await;
-            }
-            let mut members = self.cluster.list_local(0).await;
-            members.sort_by(|one, other| one.name.cmp(&other.name));
-            let is_voter = |it: &Member| !it.is_learner && !it.client_urls.is_empty();
-            if members.len() == size && members.iter().all(is_voter) {
-                return members;
-            }
-            assert!(start.elapsed() < WAIT_TIMEOUT, "the members are {members:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    }
-
-    /// Starts three members, and writes the key `k`.
-    async fn found(&mut self) -> Vec<Member> {
-        self.start(0..3);
-        let members = self.settle(3).await;
-        self.put("k").await;
-        members
-    }
-
-    async fn put(&mut self, key: &str) {
-        put_with_retry(&mut self.cluster.kv(0).await, key, "v").await;
-    }
-
-    /// Waits until a member has the key.
-    async fn has(&mut self, n: usize, key: &str) {
-        let start = Instant::now();
-        while get(&mut self.cluster.kv(n).await, key, true).await.is_none() {
-            assert!(start.elapsed() < WAIT_TIMEOUT, "m{n} lacks {key}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    fn force(&self, n: usize) -> Output {
-        let mut command = support::revd();
-        // As in a pod: the variable is invalid without the member's flags.
-        command.env("ETCD_CLUSTER_RESTORE_FROM", "/snapshots");
-        command.args(["force-new-cluster", "--data-dir"]).arg(self.data(n)).output().unwrap()
-    }
-
-    fn revctl(&self, n: usize, line: &str) -> Result<String, String> {
-        let mut command = support::command(env!("CARGO_BIN_EXE_revctl"));
-        command.arg(format!("--endpoints=127.0.0.1:{}", self.cluster.members[n].ports.0));
-        command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
-        let Output { status, stdout, stderr } = command.args(line.split(' ')).output().unwrap();
-        let text = String::from_utf8([stdout, stderr].concat()).unwrap();
-        if status.success() { Ok(text) } else { Err(text) }
-    }
-}
 
 #[tokio::test]
 async fn silence_founds_no_cluster_and_a_lost_volume_is_replaced() {
@@ -179,16 +62,27 @@ async fn the_cluster_follows_its_size_and_a_removed_member_starts_over() {
     pods.settle(1).await;
     pods.is_not_ready(2, "m2 is not needed").await;
     pods.shows(0, "/metrics", 200, "\nrevd_membership_blocked 0\n").await;
-    pods.cluster.kill(2);
-    pods.start([2]);
+    (0..3).for_each(|n| pods.cluster.kill(n));
 
     pods.write("size", "3");
+    pods.start([2]);
+    pods.is_not_ready(2, "this member was removed from cluster").await;
+    pods.shows(2, "/livez", 200, "ok").await;
+    pods.start(0..2);
     pods.cluster.server(2).logs("set the data of the former member aside").await;
     let after = pods.settle(3).await;
     assert_eq!([0, 1, 2].map(|n| before[n].id == after[n].id), [true, false, false]);
     pods.has(2, "k").await;
     let aside = pods.data(2).join("member/revd.removed");
     assert!(aside.join("tree").exists() && aside.join("wal.moved").read_dir().unwrap().count() > 0);
+
+    // A sparse file stands for data that is large for its volume.
+    let space = rustix::fs::statvfs(&aside).unwrap();
+    let large = std::fs::File::create(aside.join("large")).unwrap();
+    large.set_len(space.f_bavail * space.f_frsize / 2).unwrap();
+    pods.cluster.server(2).logs("deleting the data that was set aside").await;
+    pods.stop([2]);
+    assert!(!aside.exists());
 }
 
 #[tokio::test]
@@ -201,6 +95,7 @@ async fn empty_members_do_not_outvote_the_data_and_only_an_operator_forces_a_clu
     (1..3).for_each(|n| pods.wipe(n));
     pods.start(1..3);
     pods.is_not_ready(0, "the cluster has lost its quorum").await;
+    pods.is_not_ready(0, "m0 has the newest data").await;
     pods.is_not_ready(1, "its data is on member 0").await;
     assert!(stderr(pods.force(1)).contains("this member has no data"));
 
@@ -243,7 +138,7 @@ async fn a_misconfigured_process_is_reported_and_replaces_nobody() {
     let unsigned = Request::post("/revd/self-managed", [0; 64]);
     assert_eq!(Pods::request(pods.cluster.members[0].ports.1, &unsigned).await.unwrap().0, 403);
 
-    // This volume has a quorum of its own, so only the readiness check keeps clients away.
+    // This volume has a quorum of its own.
     let mut other = Pods::new(1, 1);
     other.start([0]);
     other.settle(1).await;
@@ -276,6 +171,26 @@ async fn an_empty_member_with_a_size_of_one_finds_the_cluster_beyond_it() {
     let size = format!("--cluster-size-file={}", pods.write("one", "1"));
     pods.cluster.start_member_with(0, &[&size]);
     pods.is_not_ready(0, "the cluster size is 1 here and 3 on m1").await;
+}
+
+#[tokio::test]
+async fn the_removed_volumes_of_an_earlier_cluster_do_not_outnumber_a_working_member() {
+    let mut pods = Pods::new(3, 3);
+    pods.found().await;
+    pods.write("size", "1");
+    for n in 1..3 {
+        pods.is_not_ready(n, "is not needed").await;
+    }
+    pods.stop(1..3);
+    pods.wipe(0);
+    pods.start([0]);
+    pods.settle(1).await;
+    pods.write("size", "3");
+    pods.start(1..3);
+    pods.is_not_ready(1, "has the data of cluster").await;
+    pods.is_not_ready(2, "has the data of cluster").await;
+    pods.shows(0, "/readyz?verbose", 200, "has the data of cluster").await;
+    assert!(!pods.cluster.members[0].read_log().contains("stopping to serve clients"));
 }
 
 #[tokio::test]

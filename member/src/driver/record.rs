@@ -1,0 +1,68 @@
+//! Keeps the data directory's [`Record`] on disk.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use revd_disk::{Disk, Error};
+use revd_replica::identity::{Addresses, Opening, Record};
+use revd_replica::{Consensus, Members};
+
+use crate::peer::{Deployment, Origin, random};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct RecordFile {
+    deployment: Deployment,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    retry_at: Option<Instant>,
+}
+
+impl RecordFile {
+    /// Reads and updates the record of a member that has just been opened, and gives it to
+    /// `deployment`.
+    pub(super) fn open(
+        deployment: Deployment,
+        (disk, dir): (Arc<dyn Disk>, &Path),
+        (consensus, members): (&Consensus, &Members),
+        origin: Option<Origin>,
+        is_forced: bool,
+    ) -> Result<Self, Error> {
+        let (status, stored) = (consensus.status(), Record::load(&*disk, dir)?);
+        let mut opening = Opening::default();
+        (opening.term, opening.generation) = (status.term.0, members.generation());
+        (opening.is_restored, opening.is_forced) = (Origin::has_data(origin), is_forced);
+        opening.listed = Addresses::of(members.iter().flat_map(|member| &member.peer_urls));
+        opening.random = random();
+        deployment.update(|admission| {
+            let record = Record::open(stored.clone(), admission.placement(), &opening);
+            if stored.is_some() && record.is_new_since(stored.as_ref()) {
+                tracing::warn!(
+                    "the data directory was moved or copied from other addresses; this member \
+                     connects only to members at the new ones"
+                );
+            }
+            admission.open(status.id.0, record, stored);
+        });
+        let mut file = Self { deployment, disk, dir: dir.to_owned(), retry_at: None };
+        file.maintain(status.term.0, Instant::now());
+        Ok(file)
+    }
+
+    /// Stores the record if it has changed. It guards against an operator's mistakes, so a failure
+    /// must not stop the member.
+    pub(super) fn maintain(&mut self, term: u64, now: Instant) {
+        let is_due = self.retry_at.is_none_or(|at| now >= at);
+        let changed = self.deployment.admission().maintain(term).filter(|_| is_due).cloned();
+        let Some(record) = changed else { return };
+        match record.store(&*self.disk, &self.dir) {
+            Ok(()) => self.deployment.admission().on_stored(record),
+            Err(error) => {
+                if self.retry_at.replace(now + RETRY_INTERVAL).is_none() {
+                    tracing::warn!(%error, "cannot save the incarnations of the members; retrying");
+                }
+            }
+        }
+    }
+}

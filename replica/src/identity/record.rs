@@ -1,0 +1,272 @@
+//! The file in which a data directory records where it has run, and with whom.
+//!
+//! A directory that is restored, imported, or started in another deployment gets a random number,
+//! its *incarnation*. Each member keeps the first incarnation that each peer presents, and rejects
+//! any other. Such a directory has the same ids as the one that the member knows, but its log may
+//! have different entries with the same index and term.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use revd_disk::{Access, Disk, Error, Open};
+
+use super::{Addresses, Placement};
+use crate::planted::{Bug, planted};
+
+/// The name of the file in the member's directory.
+pub const FILE_NAME: &str = "incarnations";
+
+/// Beyond this number, the peers that are no longer members are forgotten.
+const PEERS_MAX: usize = 128;
+const FILE_BYTES_MAX: usize = 64 << 10;
+
+/// The incarnations that a member knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Incarnations {
+    /// That of its own directory: 0 if it was created empty, and has never moved.
+    pub own: u64,
+    /// That of each peer, by member id.
+    pub peers: BTreeMap<u64, u64>,
+}
+
+impl Incarnations {
+    /// Those of a directory that has not met a peer.
+    #[must_use]
+    pub const fn new(own: u64) -> Self {
+        Self { own, peers: BTreeMap::new() }
+    }
+
+    /// Whether this member has had another data directory. An earlier release may present none.
+    #[must_use]
+    pub fn rejects(&self, member: u64, presented: Option<u64>) -> bool {
+        let known = self.peers.get(&member).filter(|_| !planted(Bug::AdmitOtherIncarnation));
+        known.zip(presented).is_some_and(|(known, presented)| *known != presented)
+    }
+}
+
+/// One incarnation of the directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Incarnation {
+    known: Incarnations,
+    /// The term when it began. Only a majority can raise the term, so until then it has no effect.
+    term: u64,
+    /// Whether it was self-managed, and its configured addresses. `None` for an earlier release.
+    deployment: Option<(bool, Addresses)>,
+    /// The addresses in the member list that belong to another deployment.
+    foreign: Addresses,
+}
+
+/// What a member knows when it opens its data directory.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Opening {
+    /// The current term in the vote file.
+    pub term: u64,
+    /// The cluster's generation.
+    pub generation: u64,
+    /// The addresses in the member list.
+    pub listed: Addresses,
+    /// Whether the directory was created from a snapshot, or from etcd's files.
+    pub is_restored: bool,
+    /// Whether the member has just been forced to be a new cluster.
+    pub is_forced: bool,
+    /// The next incarnation, in case one is needed.
+    pub random: u64,
+}
+
+/// The contents of the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Record {
+    current: Incarnation,
+    /// What applies again if the directory returns before the current incarnation has had effect.
+    former: Option<Incarnation>,
+    /// The [`Placement::history_key`], and an index from which on the log is that history's own.
+    history: Option<(u64, u64)>,
+}
+
+impl Record {
+    /// The record with which a member starts. `stored` is that of its previous start.
+    #[must_use]
+    pub fn open(stored: Option<Self>, placement: &Placement, opening: &Opening) -> Self {
+        let (is_first, configured) = (stored.is_none(), placement.addresses());
+        let mut record = stored.unwrap_or_default();
+        let is_elsewhere = |it: &Incarnation| {
+            it.deployment.as_ref().is_some_and(|(is_self_managed, addresses)| {
+                *is_self_managed == placement.is_self_managed && !addresses.overlaps(&configured)
+            })
+        };
+        let former = record.former.take().filter(|_| opening.term <= record.current.term);
+        match former {
+            Some(former) if is_elsewhere(&record.current) => record.current = former,
+            former => record.former = former,
+        }
+        let listed = opening.listed.without(&record.current.foreign);
+        let is_unlisted = !configured.is_empty() && !listed.overlaps(&configured);
+        let has_moved = is_elsewhere(&record.current) && (placement.is_self_managed || is_unlisted);
+        // Either a member that is joining, or a copy for which an earlier release kept no record.
+        let is_unregistered = record.current.deployment.is_none()
+            && !listed.overlaps(&Addresses::of(&placement.own_urls));
+        if has_moved || (is_first && opening.is_restored) {
+            let known = Incarnations::new(opening.random.max(1));
+            let next = Incarnation { known, term: opening.term, ..Incarnation::default() };
+            record.former = Some(std::mem::replace(&mut record.current, next));
+            record.former.take_if(|_| !has_moved);
+        }
+        if has_moved || (is_unregistered && is_unlisted && placement.is_self_managed) {
+            record.current.foreign = opening.listed.without(&configured);
+        }
+        if !configured.is_empty() || record.current.deployment.is_none() {
+            record.current.deployment = Some((placement.is_self_managed, configured));
+        }
+        let key = placement.history_key(opening.generation);
+        record.history = match opening.is_forced || has_moved || is_unregistered {
+            // No real key is 0, so `history_start` begins a new history.
+            true => Some((0, 0)),
+            false => record.history.or(Some((key, 0))),
+        };
+        record
+    }
+
+    /// Whether a self-managed member with this term would begin a new incarnation.
+    #[must_use]
+    pub fn is_new_in(
+        stored: Option<&Self>,
+        placement: &Placement,
+        term: u64,
+        is_restored: bool,
+    ) -> bool {
+        let opening = Opening { term, is_restored, ..Opening::default() };
+        Self::open(stored.cloned(), placement, &opening).is_new_since(stored)
+    }
+
+    /// The incarnation of the directory, and those of its peers.
+    #[must_use]
+    pub const fn incarnations(&self) -> &Incarnations {
+        &self.current.known
+    }
+
+    /// Whether [`Record::open`] has begun a new incarnation.
+    #[must_use]
+    pub fn is_new_since(&self, stored: Option<&Self>) -> bool {
+        let earlier = stored.into_iter().flat_map(|it| it.former.iter().chain([&it.current]));
+        let own = self.current.known.own;
+        own != 0 && earlier.map(|it| it.known.own).all(|earlier| earlier != own)
+    }
+
+    pub(super) const fn has_just_moved(&self) -> bool {
+        self.former.is_some()
+    }
+
+    pub(super) const fn has_effect(&self, term: u64) -> bool {
+        term > self.current.term
+    }
+
+    pub(super) const fn foreign(&self) -> &Addresses {
+        &self.current.foreign
+    }
+
+    /// Forgets what the member list no longer has. An address may then be registered anew.
+    pub(super) fn retain(&mut self, listed: &Addresses, is_member: impl Fn(u64) -> bool) {
+        let Incarnation { known, foreign, .. } = &mut self.current;
+        *foreign = foreign.without(&foreign.without(listed));
+        if known.peers.len() >= PEERS_MAX {
+            known.peers.retain(|id, _| is_member(*id));
+        }
+    }
+
+    pub(super) fn meet(&mut self, member: u64, incarnation: u64) {
+        let peers = &mut self.current.known.peers;
+        if peers.len() < PEERS_MAX || peers.contains_key(&member) {
+            peers.insert(member, incarnation);
+        }
+    }
+
+    /// Returns the start of the history with this key. If it is a new one, that is `applied`.
+    pub(super) fn history_start(&mut self, key: u64, applied: u64) -> u64 {
+        self.history.take_if(|(known, _)| *known != key);
+        self.history.get_or_insert((key, applied)).1
+    }
+
+    /// Reads the file in `dir`, if there is one.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, Error> {
+        let file = match disk.open(&dir.join(FILE_NAME), Open::read()) {
+            Err(error) if error.is_not_found() => return Ok(None),
+            file => file?,
+        };
+        let mut bytes = vec![0; FILE_BYTES_MAX];
+        let len = file.read_at(&mut bytes, 0)?;
+        let mut record = Self::default();
+        for line in String::from_utf8_lossy(&bytes[..len]).lines() {
+            // A later release may add lines.
+            let _ = match line.split_once(' ') {
+                Some(("former", rest)) => record.former.get_or_insert_default().read(rest),
+                Some(("history", rest)) => pair(rest).map(|it| record.history = Some(it)),
+                _ => record.current.read(line),
+            };
+        }
+        Ok(Some(record))
+    }
+
+    /// Replaces the file in `dir`, atomically and durably.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+        let former = self.former.iter().flat_map(Incarnation::lines);
+        let history = self.history.map(|(key, start)| format!("history {key:x} {start:x}\n"));
+        let lines = self.current.lines().chain(former.map(|line| format!("former {line}")));
+        replace_file(disk, dir, FILE_NAME, &lines.chain(history).collect::<String>())
+    }
+}
+
+fn pair(text: &str) -> Option<(u64, u64)> {
+    let (first, second) = text.split_once(' ')?;
+    u64::from_str_radix(first, 16).ok().zip(u64::from_str_radix(second, 16).ok())
+}
+
+impl Incarnation {
+    /// Release 0.1.2 reads the lines with two numbers, and ignores the others.
+    fn lines(&self) -> impl Iterator<Item = String> {
+        let numbers = [(&0, &self.known.own)].into_iter().chain(&self.known.peers);
+        let deployment = self.deployment.as_ref().map(|(is_self_managed, addresses)| {
+            format!("{} {addresses}\n", if *is_self_managed { "self-managed" } else { "static" })
+        });
+        numbers
+            .map(|(member, incarnation)| format!("{member:016x} {incarnation:016x}\n"))
+            .chain([format!("term {:x}\n", self.term), format!("foreign {}\n", self.foreign)])
+            .chain(deployment)
+    }
+
+    fn read(&mut self, line: &str) -> Option<()> {
+        match line.split_once(' ')? {
+            ("term", term) => self.term = u64::from_str_radix(term, 16).ok()?,
+            ("foreign", addresses) => self.foreign = Addresses::parse(addresses)?,
+            (mode @ ("self-managed" | "static"), addresses) => {
+                self.deployment = Some((mode != "static", Addresses::parse(addresses)?));
+            }
+            _ => match pair(line)? {
+                (0, own) => self.known.own = own,
+                (member, incarnation) => drop(self.known.peers.insert(member, incarnation)),
+            },
+        }
+        Some(())
+    }
+}
+
+/// Creates or replaces a file in `dir`, atomically and durably.
+///
+/// # Errors
+/// If it cannot be written.
+pub fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> Result<(), Error> {
+    let temporary = dir.join(format!("{name}.new"));
+    let file = disk.open(&temporary, Open::either(Access::Buffered))?;
+    file.truncate(0)?;
+    file.write_at(text.as_bytes(), 0)?;
+    file.sync_data()?;
+    disk.rename(&temporary, &dir.join(name))?;
+    disk.sync_dir(dir)
+}

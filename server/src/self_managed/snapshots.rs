@@ -1,0 +1,106 @@
+//! Finds the snapshot that founders would restore.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use revd_disk::{Disk, Real};
+use revd_net::fields::causes;
+
+use super::inputs::{Backup, Choice, RestoreSource, hash};
+
+/// Both snapshot formats end with a checksum of at most this length.
+const TAIL_BYTES: u64 = 32;
+
+/// What may lie next to snapshots, and is never one.
+const IGNORED_SUFFIXES: [&str; 7] = [".part", ".sha256", ".md5", ".sig", ".json", ".md", ".txt"];
+
+/// Chooses the file `from`, or the newest snapshot in that directory.
+pub(super) fn find(from: &Path, bump: u64) -> io::Result<Choice> {
+    if !from.is_dir() {
+        return Ok(Choice { backup: Some(backup(from.to_owned(), bump)?), rank: None });
+    }
+    let (rank, path) = newest(from)?.unzip();
+    let backup = path.map(|path| backup(path, bump)).transpose()?;
+    Ok(Choice { backup, rank: Some(rank.unwrap_or_default()) })
+}
+
+/// The snapshot with the highest revision, and its rank. File times change with every copy.
+fn newest(dir: &Path) -> io::Result<Option<((i64, u64), PathBuf)>> {
+    let disk: Arc<dyn Disk> = Arc::new(Real::new());
+    let mut newest = None;
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_ignored = name.starts_with('.')
+            || name.starts_with("README")
+            || IGNORED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
+        if is_ignored || !std::fs::metadata(&path)?.is_file() {
+            continue;
+        }
+        let rank = revd_etcd::snapshot_rank(&disk, &path).map_err(|error| {
+            io::Error::other(format!(
+                "{name} may be the newest snapshot, but is unreadable: {}; copy it again, or move \
+                 it away",
+                causes(&error)
+            ))
+        })?;
+        newest = newest.max(Some((rank, path)));
+    }
+    Ok(newest)
+}
+
+fn backup(path: PathBuf, bump: u64) -> io::Result<Backup> {
+    let mut file = File::open(&path)?;
+    let (len, mut bytes) = (file.metadata()?.len(), Vec::new());
+    file.seek(SeekFrom::Start(len.saturating_sub(TAIL_BYTES)))?;
+    file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+    let fingerprint = hash(&[&len.to_le_bytes(), &bump.to_le_bytes(), &bytes]);
+    Ok(Backup { source: RestoreSource::File(path), fingerprint })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes an etcd snapshot whose last change has this revision.
+    fn save(path: &Path, revision: u64) {
+        let keys: Vec<Vec<u8>> =
+            (1..=revision).map(|main| [&main.to_be_bytes()[..], b"_", &[0; 8]].concat()).collect();
+        let mut layout = revd_bolt::Layout::new();
+        layout.bucket(b"key");
+        keys.iter().for_each(|key| layout.record(key, 100));
+        let mut writer = layout.finish();
+        writer.bucket(b"key");
+        keys.iter().for_each(|key| writer.record(key, &[0; 100]));
+        writer.finish();
+        std::fs::write(path, writer.take()).unwrap();
+    }
+
+    #[test]
+    fn the_snapshot_with_the_highest_revision_is_restored_whatever_its_name_and_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, at) = (dir.path(), |name: &str| dir.path().join(name));
+        std::fs::create_dir(at("lost+found")).unwrap();
+        assert!(find(dir, 0).unwrap().backup.is_none());
+        for (name, revision) in [("m.db", 9_000), ("z.db", 700), ("a.db", 1)] {
+            save(&at(name), revision);
+        }
+        for name in ["n.db.part", ".nfs1", "m.db.sha256"] {
+            std::fs::write(at(name), "x").unwrap();
+        }
+        let Choice { backup: Some(newest), rank } = find(dir, 0).unwrap() else { panic!("none") };
+        assert!(matches!(&newest.source, RestoreSource::File(path) if *path == at("m.db")));
+        assert_eq!(rank, Some((9_000, 0)));
+        let fingerprint = |name, bump| find(&at(name), bump).unwrap().backup.unwrap().fingerprint;
+        assert_eq!(fingerprint("m.db", 0), newest.fingerprint);
+        assert_ne!(fingerprint("m.db", 1), newest.fingerprint);
+        assert_ne!(fingerprint("z.db", 0), newest.fingerprint);
+        assert!(find(&at("missing"), 0).is_err());
+
+        File::options().write(true).open(at("m.db")).unwrap().set_len(20_000).unwrap();
+        let error = find(dir, 0).err().unwrap().to_string();
+        assert!(error.starts_with("m.db may be the newest snapshot"), "{error}");
+    }
+}
