@@ -31,12 +31,18 @@ const fn simulation(
     Simulation { crate_dir, target, test, share }
 }
 
-const SIMULATIONS: [Simulation; 16] = [
+const SIMULATIONS: [Simulation; 17] = [
     simulation("replica", "simulation", "every_promise_holds_under_every_fault", 16),
     simulation(
         "replica",
         "simulation",
         "self_managed::one_cluster_keeps_every_write_and_converges",
+        4,
+    ),
+    simulation(
+        "replica",
+        "simulation",
+        "self_managed::deployments::copies_restores_and_moves_never_split_or_mix_clusters",
         4,
     ),
     simulation("replica", "simulation", "archive::restores_match_the_model_under_every_fault", 4),

@@ -3,12 +3,15 @@
 //!
 //! A *pod* is a volume with the process that runs on it. `pod` does what the server does, `faults`
 //! injects faults and resizes the cluster, `oracle` has the invariants, and `heal` checks that the
-//! cluster then converges. `world` has the event queue.
+//! cluster then converges. `world` has the event queue. `deployments` is a second simulation,
+//! with an operator who copies, moves and restores two clusters.
 
+mod deployments;
 mod faults;
 mod heal;
 mod oracle;
 mod pod;
+mod running;
 mod world;
 
 use revd_replica::Bug;

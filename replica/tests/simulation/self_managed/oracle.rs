@@ -9,7 +9,7 @@ use revd_replica::self_managed::ordinal;
 use revd_replica::{Identity, Machine, Member, Membership};
 use revd_sim::{Checked, ensure};
 
-use super::pod::SILENCE;
+use super::running::SILENCE;
 use super::world::{ORDINALS, World};
 
 #[derive(Default)]

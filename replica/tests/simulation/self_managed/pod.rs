@@ -1,38 +1,22 @@
 //! A volume and its process, which does what `revd_server::self_managed` does.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_mvcc::Put;
-use revd_raft::{
-    NodeId, Position, RaftError, RaftInput, RaftMessage, SnapshotOutcome, SnapshotRequest,
-};
+use revd_raft::{NodeId, Position, RaftError, RaftInput, RaftMessage, SnapshotRequest};
 use revd_replica::self_managed::{
-    Action, Candidate, CandidateStep, MemberView, Planner, Process, RemovedStep, Report,
-    after_removal,
+    Action, Candidate, CandidateStep, MemberView, Process, RemovedStep, Report, after_removal,
 };
-use revd_replica::{
-    Caller, Fatal, Identity, Incoming, Lost, Now, RaftCommand, RequestId, Retention, Settings,
-    recover,
-};
-use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
+use revd_replica::{Identity, Lost, Now, RaftCommand, Settings, recover};
+use revd_sim::{Chance, Checked, Life, Violation, ensure};
 
+use super::running::{CHANGE, ROUND_INTERVAL, Running, TICK, settings};
 use super::world::{Event, ORDINALS, World, note};
-use crate::driver::{Driver, Proposal, Response, Timing};
+use crate::driver::Response;
 use crate::event::{MS, SECOND};
 use crate::member::DIR;
-
-const TICK: Time = 25 * MS;
-const ELECTION_TICKS: u32 = 12;
-const ROUND_INTERVAL: Time = 300 * MS;
-
-/// How long a member must be silent before it is replaced.
-pub(super) const SILENCE: Time = SECOND;
-
-/// The call id of a membership change. Writes count up from 1.
-const CHANGE: usize = 0;
 
 /// A disk, and what the simulation knows about its contents.
 pub(super) struct Volume {
@@ -81,59 +65,6 @@ pub(super) enum Stage {
     Creating(MemberView, bool),
     Member(Box<Running>),
     Removed(MemberView),
-}
-
-pub(super) struct Running {
-    pub(super) driver: Driver,
-    pub(super) view: MemberView,
-    planner: Planner,
-    /// When each peer last sent a message.
-    pub(super) heard_at: BTreeMap<u64, Time>,
-    observed_at: Time,
-}
-
-impl Running {
-    pub(super) const fn id(&self) -> u64 {
-        self.view.identity.member
-    }
-
-    fn update_view(&mut self) {
-        let (status, members) = (self.driver.consensus.status(), self.driver.machine.members());
-        self.view.members = members.iter().cloned().collect();
-        (self.view.generation, self.view.leader) =
-            (members.generation(), status.leader.map_or(0, |id| id.0));
-        if status.sealed {
-            self.view.removed = members.removed().collect();
-        }
-        let is_founder = self.view.members.iter().any(|member| member.id == status.id.0);
-        self.view.is_unused = is_founder && status.last.term.0 <= 1 && !status.recovering;
-    }
-
-    fn propose(&mut self, call: usize, request: u64, command: RaftCommand) {
-        if self.driver.leads() && self.driver.consensus.is_led() {
-            let (request, caller) = (RequestId(request), Caller::Internal);
-            self.driver.propose(Proposal { call, request, caller, command }).unwrap();
-            // A change that must wait for another one is planned again in the next round.
-            self.driver.waiting.early.clear();
-        }
-    }
-
-    fn tick(&mut self, now: Now, rng: &mut Chance) -> Result<(), Fatal> {
-        let driver = &mut self.driver;
-        driver.tick(now);
-        driver.run(now)?;
-        while !driver.admission.unwritten.is_empty() && rng.permille(900) {
-            driver.write(now)?;
-        }
-        if !driver.jobs.is_empty() {
-            let job = driver.jobs.swap_remove(rng.place(driver.jobs.len()));
-            driver.work(job, now)?;
-        }
-        driver.drive(now)?;
-        // Only a leader proposes here, so a proposal that a leader change has lost stays lost.
-        driver.waiting.early.clear();
-        Ok(())
-    }
 }
 
 impl Pod {
@@ -202,30 +133,7 @@ impl Pod {
             Stage::Creating(view, false) => (view.identity, Vec::new()),
             _ => (Identity { cluster: 0, member: 0 }, Vec::new()),
         };
-        let mut raft = revd_raft::Config::new(NodeId(1));
-        (raft.election_ticks, raft.heartbeat_ticks) = (ELECTION_TICKS, 2);
-        let mut log = revd_wal::Options::default();
-        (log.segment_bytes, log.fill_ahead_bytes, log.salt_seed) = (64 << 10, 64 << 10, rng.next());
-        let mut store = revd_mvcc::Options::new(identity.owner());
-        (store.map_bytes, store.reserve_bytes) = (1 << 26, 16 << 10);
-        let retention = Retention {
-            entries: retained_entries,
-            bytes: 1 << 30,
-            upkeep_bytes: 8 << 10,
-            decode_again: false,
-        };
-        Settings { identity, founders, raft, log, store, retention, seed: rng.next() }
-    }
-}
-
-fn timing() -> Timing {
-    Timing {
-        deferral: revd_replica::consensus::deferral::Options::default(),
-        failover: revd_replica::consensus::failover::Options::new(u64::from(ELECTION_TICKS) * TICK),
-        sends_pulses: false,
-        checkpoint: 500 * MS,
-        scrub: 1_000 * SECOND,
-        lessor: Driver::lessor_options(u64::from(ELECTION_TICKS) * TICK, 2 * TICK, None),
+        settings(identity, founders, retained_entries, rng)
     }
 }
 
@@ -272,19 +180,13 @@ impl World {
         }
         disk.crash_at(u64::MAX);
         let opened = opened.map_err(|error| Violation(format!("{idx} cannot open: {error}")))?;
-        let view = MemberView::new(opened.report.identity, Vec::new());
-        note!(self, "{idx}: opens {:x?}", view.identity);
-        self.pods[idx].volume.identity = Some(view.identity);
+        let identity = opened.report.identity;
+        note!(self, "{idx}: opens {identity:x?}");
+        self.pods[idx].volume.identity = Some(identity);
         if is_new {
-            self.oracle.created(view.identity)?;
+            self.oracle.created(identity)?;
         }
-        let mut driver = Driver::new(opened, timing(), 0, Now(self.time));
-        if driver.consensus.is_lone() {
-            driver.input(RaftInput::Campaign);
-        }
-        let (planner, heard_at) = (Planner::new(SILENCE), BTreeMap::new());
-        let mut running = Running { driver, view, planner, heard_at, observed_at: 0 };
-        running.update_view();
+        let running = Running::new(opened, Now(self.time));
         let life = self.pods[idx].enter(Stage::Member(Box::new(running)));
         self.within(TICK, Event::Tick(life));
         self.within(MS, Event::Poll(life));
@@ -315,8 +217,7 @@ impl World {
             }
         }
         self.queue.push(self.time + TICK, Event::Tick(pod.life));
-        let is_removed = running.driver.machine.members().was_removed(identity.member);
-        let is_out = is_removed && status.sealed && !running.driver.leads();
+        let is_out = running.is_out();
         for change in out.roles {
             note!(self, "{idx}: is {:?} in term {}", change.role, change.term);
         }
@@ -329,31 +230,14 @@ impl World {
         Ok(())
     }
 
-    /// Transfers a whole snapshot at once. The other simulation tests interrupted transfers.
     fn send_snapshot(&mut self, from: usize, request: &SnapshotRequest) {
         let to = self.pod_of(request.to.0).filter(|to| self.network.reaches(from, *to));
-        let mut transfer = || {
-            let mut incoming =
-                Incoming::begin(self.pods[to?].member()?.driver.machine.file()).ok()?;
-            let sender = self.pods[from].member_mut()?;
-            let mut outgoing = sender.driver.machine.export(request).ok()??;
-            sender.driver.consensus.sending(&outgoing);
-            while let Some(chunk) = outgoing.next_chunk(1 << 20).ok()? {
-                incoming.push(&chunk).ok()?;
-            }
-            let received = incoming.finish().ok()?;
-            let message = received.raft_message(NodeId(sender.id()), request.to, outgoing.term());
-            let receiver = &mut self.pods[to?].member_mut()?.driver;
-            receiver.received = Some(received);
-            receiver.input(RaftInput::Message(message));
-            if receiver.consensus.status().installing.is_none() {
-                receiver.received = None;
-            }
-            Some(SnapshotOutcome::Delivered(outgoing.position()))
+        let (sender, receiver) = match to.map(|to| self.pods.get_disjoint_mut([from, to])) {
+            Some(Ok([sender, receiver])) => (sender, receiver.member_mut()),
+            _ => (&mut self.pods[from], None),
         };
-        let outcome = transfer().inspect(|_| self.totals.snapshots += 1);
-        let sender = self.pods[from].member_mut().expect("the sender has just ticked");
-        sender.driver.consensus.sent(request.to, outcome.unwrap_or(SnapshotOutcome::Failed));
+        let sender = sender.member_mut().expect("the sender has just ticked");
+        self.totals.snapshots += u64::from(sender.send_snapshot(request, receiver));
     }
 
     pub(super) fn deliver(
@@ -455,12 +339,7 @@ impl World {
                 _ => {}
             },
             Stage::Member(running) => {
-                running.update_view();
-                let since = std::mem::replace(&mut running.observed_at, now);
-                let heard = running.heard_at.iter().filter(|(_, at)| **at >= since);
-                let heard: Vec<u64> = heard.map(|(id, _)| *id).collect();
-                running.planner.observe(Now(now), process.size, &running.view, &heard);
-                let action = running.planner.step(Now(now), &process, &running.view, &responses);
+                let action = running.plan(now, &process, &responses);
                 self.act(idx, process.size, action)?;
             }
             _ => unreachable!("the other stages send no requests"),
