@@ -304,8 +304,8 @@ pub fn restore(
     restore_with(disk, snapshot, dir, cluster, progress, &RestoreHandle::default())
 }
 
-/// Orders the snapshots of one cluster by their contents: returns the revision, and the Raft index
-/// or 0. It reads only a few pages, and does not verify the rest.
+/// Orders the snapshots of one cluster by their contents: returns the revision, and a number that
+/// grows with changes to users, or 0. It reads only a few pages, and does not verify the rest.
 ///
 /// # Errors
 /// [`Error`] if the file cannot be read, or is not a snapshot.
@@ -314,7 +314,9 @@ pub fn snapshot_rank(disk: &Arc<dyn Disk>, snapshot: &Path) -> Result<(i64, u64)
         return Ok((native_snapshot::revision(&**disk, snapshot)?, 0));
     }
     let database = EtcdDatabase::open(disk, snapshot)?;
-    Ok((database.revision()?, database.meta.index))
+    // Only etcd stores its Raft index in a snapshot.
+    let users = database.accounts()?.map_or(0, |accounts| accounts.revision);
+    Ok((database.revision()?, database.meta.index.saturating_add(users)))
 }
 
 /// Like [`restore`], with a handle through which another thread can cancel it.

@@ -122,6 +122,20 @@ impl Timeline {
         cluster_of(&self.name).unwrap_or(0)
     }
 
+    /// The [tag](crate::Cluster::deployment) of the deployment that has started the timeline. It is
+    /// random if release 0.1.2 has.
+    #[must_use]
+    pub fn deployment(&self) -> u16 {
+        let suffix = self.name.rsplit('-').next().and_then(|suffix| suffix.get(..4));
+        suffix.and_then(|tag| u16::from_str_radix(tag, 16).ok()).unwrap_or(0)
+    }
+
+    /// Whether a directory with this name is a timeline.
+    #[must_use]
+    pub fn is_name(name: &str) -> bool {
+        cluster_of(name).is_some()
+    }
+
     /// The highest revision that any file names, even if it cannot be restored.
     #[must_use]
     pub const fn highest_revision(&self) -> i64 {

@@ -281,7 +281,8 @@ impl Archiver {
         };
         let timeline = self.head().map(|head| head.timeline.clone()).unwrap_or_else(|| {
             let random = u32::from_le_bytes(self.archive.random());
-            let name = timeline_name(Time::from_unix_ms(time), cluster.id(), random);
+            let suffix = u32::from(cluster.deployment()) << 16 | random & 0xffff;
+            let name = timeline_name(Time::from_unix_ms(time), cluster.id(), suffix);
             self.new_timeline.get_or_insert(name).clone()
         });
         let mut writer =

@@ -78,6 +78,11 @@ pub trait Cluster {
     /// Waits until the member has applied all entries that were committed before the call, as for a
     /// linearizable read. Returns false if that fails.
     fn catch_up(&self) -> bool;
+    /// Tells this deployment's timelines from those of a copy; see
+    /// [`Timeline::deployment`](crate::Timeline::deployment).
+    fn deployment(&self) -> u16 {
+        0
+    }
     /// An index from which on this cluster's log differs from that of any copy, or of the original
     /// that it was copied from. A timeline that ends earlier may be theirs, and is not continued.
     fn history_start(&self) -> u64 {

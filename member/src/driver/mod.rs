@@ -45,6 +45,7 @@ use revd_net::fields::causes;
 use revd_raft::{NodeId, RaftInput, RoleChange};
 use revd_replica::consensus::deferral::Deferral;
 use revd_replica::consensus::failover::Detector;
+use revd_replica::identity::Opening;
 use revd_replica::raft_log::commit::CommitFile;
 use revd_replica::recovery::force_new_cluster;
 use revd_replica::v2::Expiry;
@@ -168,7 +169,10 @@ impl Driver {
         let auto = config.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
         let (deployment, files) = (shared.routes.deployment.clone(), (Arc::clone(&disk), &*root));
         let state = (&opened.consensus, machine.members());
-        let record = record::RecordFile::open(deployment, files, state, origin, is_forced);
+        let mut start = Opening::default();
+        (start.is_restored, start.is_forced) = (Origin::has_data(origin), is_forced);
+        start.is_founder = report.is_new && origin == Some(Origin::Empty);
+        let record = record::RecordFile::open(deployment, files, state, start);
         shared.routes.set_origin(origin);
         let commit_file = CommitFile::new(disk, &root, report.identity);
         let mut core = Core {

@@ -8,7 +8,7 @@ use revd_disk::{Disk, Error};
 use revd_replica::identity::{Addresses, Opening, Record};
 use revd_replica::{Consensus, Members};
 
-use crate::peer::{Deployment, Origin, random};
+use crate::peer::{Deployment, random};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -21,18 +21,15 @@ pub(super) struct RecordFile {
 
 impl RecordFile {
     /// Reads and updates the record of a member that has just been opened, and gives it to
-    /// `deployment`.
+    /// `deployment`. `opening` says how the member came about.
     pub(super) fn open(
         deployment: Deployment,
         (disk, dir): (Arc<dyn Disk>, &Path),
         (consensus, members): (&Consensus, &Members),
-        origin: Option<Origin>,
-        is_forced: bool,
+        mut opening: Opening,
     ) -> Result<Self, Error> {
         let (status, stored) = (consensus.status(), Record::load(&*disk, dir)?);
-        let mut opening = Opening::default();
         (opening.term, opening.generation) = (status.term.0, members.generation());
-        (opening.is_restored, opening.is_forced) = (Origin::has_data(origin), is_forced);
         opening.listed = Addresses::of(members.iter().flat_map(|member| &member.peer_urls));
         opening.random = random();
         deployment.update(|admission| {

@@ -32,7 +32,7 @@ impl SnapshotBackoffs {
 
     fn record(&mut self, to: NodeId, outcome: SnapshotOutcome, now: Instant) {
         // A member that has not failed for long has caught up otherwise, or was removed.
-        self.0.retain(|id, (_, retry_at)| *id == to || now < *retry_at + 8 * BACKOFF_MAX);
+        self.0.retain(|_, (_, retry_at)| now < *retry_at + 8 * BACKOFF_MAX);
         if outcome != SnapshotOutcome::Failed {
             self.0.remove(&to);
             return;

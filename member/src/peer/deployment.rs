@@ -164,7 +164,7 @@ impl Deployment {
 
     /// Records whether a peer has rejected the latest handshake as that of a duplicate.
     pub(super) fn set_rejected_by(&self, peer: u64, is_rejected: bool) {
-        self.update(|admission| admission.set_rejected_by(peer, is_rejected));
+        self.update(|admission| admission.set_rejected_by(peer, is_rejected, self.now()));
     }
 
     /// Makes a change that may affect [`Deployment::is_duplicate`].

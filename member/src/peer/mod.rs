@@ -217,6 +217,9 @@ impl Peers {
     /// that were not removed. Streams to removed members stay open until [`Peers::part`], and all
     /// others are closed.
     pub fn set(&mut self, members: &Members) {
+        if self.close_if_locked_out() {
+            return;
+        }
         self.generation = self.generation.max(members.generation());
         if let Some(own) = members.get(self.identity.member) {
             self.routes.set_own_urls(&own.peer_urls);
@@ -243,6 +246,15 @@ impl Peers {
         let removed = before.into_iter().filter(|(id, _)| members.was_removed(*id));
         self.to.extend(removed.map(|(id, peer)| (id, Peer { is_removed: true, ..peer })));
         self.routes.retain(|id| self.to.contains_key(&id));
+    }
+
+    /// Closes all streams for good if another process runs as this member. Returns whether one does.
+    pub(crate) fn close_if_locked_out(&mut self) -> bool {
+        let is_locked_out = self.routes.deployment.admission().is_locked_out();
+        if is_locked_out && !std::mem::take(&mut self.to).is_empty() {
+            logging::locked_out();
+        }
+        is_locked_out
     }
 
     /// Closes the streams to removed members.

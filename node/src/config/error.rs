@@ -219,6 +219,13 @@ pub enum Notice {
     #[doc(hidden)]
     #[deprecated(note = "only release 0.1.0 reported this")]
     LargeQuota(i64),
+    /// A flag has no effect with the other settings.
+    Overridden {
+        /// The flag.
+        flag: &'static str,
+        /// Why it has none.
+        why: &'static str,
+    },
 }
 
 impl Notice {
@@ -268,6 +275,7 @@ impl Notice {
             Notice::IgnoredFlag(name) => {
                 tracing::warn!(flag = %name, "ignoring a flag that etcd no longer supports");
             }
+            Notice::Overridden { flag, why } => tracing::warn!(flag, "ignoring a flag: {why}"),
             Notice::DefaultDataDir(path) => log_default_data_dir(path),
             Notice::DefaultHost(host) => {
                 tracing::info!(host = %host, "detected default host for advertise");

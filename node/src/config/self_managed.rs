@@ -6,7 +6,7 @@ use revd_server::Config;
 use revd_server::config::{ClusterSize, SelfManaged};
 
 use super::option_values::OptionValues;
-use super::{Error, Invalid, Url, Urls};
+use super::{Error, Invalid, Notice, Url, Urls};
 
 /// The options that mean nothing without `--cluster-peers`.
 const DEPENDENTS: [&str; 5] = [
@@ -49,6 +49,21 @@ pub(crate) fn assemble(values: &OptionValues) -> Result<Option<SelfManaged>, Err
     Ok(Some(settings))
 }
 
+/// The options that have no effect beside `--cluster-peers` and the other settings.
+pub(crate) fn overridden(values: &OptionValues) -> Vec<Notice> {
+    let is_set = |name| values.text(name).is_some_and(|text| !text.is_empty());
+    let (state, bump) = ("initial-cluster-state", "cluster-restore-bump-revision");
+    let founds = "with --cluster-peers, the members found a cluster if all of them are empty";
+    [
+        (state, founds, values.text(state) == Some("existing")),
+        (bump, "it needs --cluster-restore-from", is_set(bump) && !is_set("cluster-restore-from")),
+    ]
+    .into_iter()
+    .filter(|(.., applies)| *applies && is_set("cluster-peers"))
+    .map(|(flag, why, _)| Notice::Overridden { flag, why })
+    .collect()
+}
+
 /// The host name without its domain: the default name, so that all members can have the same flags.
 pub(crate) fn host_name() -> Option<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
@@ -80,7 +95,7 @@ pub(crate) fn advertise(config: &mut Config, values: &OptionValues) -> Vec<&'sta
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{Config, Stop};
+    use crate::config::{Config, Notice, Stop};
 
     const VALID: &str = "--name=db-1 --cluster-peers=http://db-{ordinal}.x:2380 --cluster-size=3 --cluster-secret-file=s";
 
@@ -121,6 +136,18 @@ mod tests {
             assert_eq!(expected.as_ref().unwrap().restore_bump_revision, 7);
             assert_eq!(format!("{:?}", parsed.config.self_managed), format!("{expected:?}"));
         }
+    }
+
+    #[test]
+    fn a_flag_without_effect_is_reported() {
+        let more = "--initial-cluster-state=existing --cluster-restore-bump-revision=7";
+        let count = |more: &str| {
+            let parsed =
+                Config::read(format!("{VALID} {more}").split_whitespace().map(Into::into), []);
+            let is_counted = |it: &&Notice| matches!(it, Notice::Overridden { .. });
+            parsed.unwrap().notices.iter().filter(is_counted).count()
+        };
+        assert_eq!(["", more, &format!("{more} --cluster-restore-from=d")].map(count), [0, 2, 1]);
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub(crate) fn assemble(
     notices.extend(no_effect_notice(values));
     replace_zeros_with_defaults(&mut config, values);
     config.self_managed = self_managed::assemble(values).map_err(reject)?;
+    notices.extend(self_managed::overridden(values));
     if config.self_managed.is_some() && !values.has("name") {
         config.name = self_managed::host_name().unwrap_or_default();
     }

@@ -85,6 +85,13 @@ impl Placement {
         Self { is_self_managed, cluster_urls, own_urls, secret_check: 0 }
     }
 
+    /// Marks the timelines that this deployment starts in an archive.
+    #[must_use]
+    pub fn tag(&self) -> u16 {
+        // The first URL stays when the list is extended.
+        self.cluster_urls.first().map_or(0, |url| digest(url) as u16)
+    }
+
     pub(super) fn addresses(&self) -> Addresses {
         Addresses::of(&self.cluster_urls)
     }

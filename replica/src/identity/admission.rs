@@ -1,6 +1,6 @@
 //! Decides which peers may connect to a process, and at which URLs it dials them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::{Addresses, Claim, Incarnations, Placement, Record};
 use crate::Now;
@@ -12,6 +12,9 @@ const INCUMBENCY: u64 = 5_000_000_000;
 
 /// The same for a process without a stream, whose handshake may be about to complete.
 const HANDSHAKE: u64 = 20_000_000;
+
+/// A process that is rejected for this long has a rival that is alive.
+const LOCKOUT: u64 = INCUMBENCY + 2_000_000_000;
 
 /// Bounds each table. No cluster comes near it.
 const ENTRIES_MAX: usize = 256;
@@ -65,9 +68,9 @@ pub enum Rejection {
     NoProof,
     /// Its member has had another data directory.
     #[error(
-        "the data directory of one of the two members was copied, moved, restored or imported \
-         without that of the other; mount the right volume, repeat the restore on all members, or \
-         replace one of the two by a new member with an empty data directory"
+        "the data directory of one of the two members was copied, moved, emptied, restored or \
+         imported without that of the other; mount the right volume, repeat the restore on all \
+         members, or replace one of the two by a new member with an empty data directory"
     )]
     OtherIncarnation,
     /// Another process is connected as its member.
@@ -85,6 +88,7 @@ pub struct Admission {
     placement: Placement,
     configured: Addresses,
     found: BTreeMap<String, Finding>,
+    is_locked_out: bool,
     member: OpenMember,
 }
 
@@ -96,10 +100,12 @@ struct OpenMember {
     record: Record,
     stored: Option<Record>,
     listed: Addresses,
+    /// Whether it advertises a URL that its own entry lacks. The others may then have moved too.
+    has_unregistered_url: bool,
     /// The process that was last admitted as each member, and the time of its last request.
     incumbents: BTreeMap<u64, (u64, Now)>,
-    /// The peers to which another process is connected as this member.
-    rejected_by: BTreeSet<u64>,
+    /// The peers to which another process is connected as this member, and since when.
+    rejected_by: BTreeMap<u64, Now>,
 }
 
 impl Admission {
@@ -138,12 +144,16 @@ impl Admission {
 
     /// Updates the ids and the peer URLs of the members, including this one.
     pub fn set_members(&mut self, members: &[(u64, Vec<String>)]) {
+        let own = members.iter().find(|(id, _)| *id == self.member.id);
+        let lacks_url =
+            |urls: &[String]| self.placement.own_urls.iter().any(|it| !urls.contains(it));
+        self.member.has_unregistered_url = own.is_some_and(|(_, urls)| lacks_url(urls));
         let OpenMember { record, listed, incumbents, rejected_by, .. } = &mut self.member;
         let is_member = |id| members.iter().any(|(member, _)| *member == id);
         *listed = Addresses::of(members.iter().flat_map(|(_, urls)| urls));
         record.retain(listed, is_member);
         incumbents.retain(|id, _| is_member(*id));
-        rejected_by.retain(|id| is_member(*id));
+        rejected_by.retain(|id, _| is_member(*id));
     }
 
     /// The incarnations that the member insists on.
@@ -287,16 +297,27 @@ impl Admission {
     }
 
     /// Records whether a peer has rejected the latest handshake with [`Rejection::Duplicate`].
-    pub fn set_rejected_by(&mut self, peer: u64, is_rejected: bool) {
-        let all = &mut self.member.rejected_by;
-        let _ = if is_rejected { all.insert(peer) } else { all.remove(&peer) };
+    pub fn set_rejected_by(&mut self, peer: u64, is_rejected: bool, now: Now) {
+        if is_rejected {
+            let since = self.member.rejected_by.entry(peer).or_insert(now);
+            self.is_locked_out |= now.0 > since.0 + LOCKOUT;
+        } else {
+            self.member.rejected_by.remove(&peer);
+        }
+    }
+
+    /// Whether another process certainly runs as this member. This one must then stay out until it
+    /// is restarted, or it would take the place of its original as soon as that restarts.
+    #[must_use]
+    pub const fn is_locked_out(&self) -> bool {
+        self.is_locked_out
     }
 
     /// Whether the member must send no Raft message. Otherwise it and its duplicate could each
     /// complete a quorum, with different peers.
     #[must_use]
     pub fn is_duplicate(&self) -> bool {
-        !self.member.rejected_by.is_empty()
+        self.is_locked_out || !self.member.rejected_by.is_empty()
     }
 
     /// Records what has responded at a URL from the settings or the member list, if anything.
@@ -335,7 +356,8 @@ impl Admission {
             self.found.iter().filter(move |(_, it)| is_wanted(it)).map(|(url, _)| url)
         };
         let is_own = |url: &&String| !self.is_foreign(url);
-        let is_guessing = !self.placement.is_self_managed && self.has_outdated_list();
+        let has_moved = self.member.has_unregistered_url || self.has_outdated_list();
+        let is_guessing = has_moved && !self.placement.is_self_managed;
         // The handshake tells which of them is the member's.
         let guesses = self.placement.cluster_urls.iter().filter(|_| is_guessing);
         let guesses = guesses.filter(|url| !self.placement.own_urls.contains(url));

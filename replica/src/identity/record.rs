@@ -1,9 +1,9 @@
 //! The file in which a data directory records where it has run, and with whom.
 //!
-//! A directory that is restored, imported, or started in another deployment gets a random number,
-//! its *incarnation*. Each member keeps the first incarnation that each peer presents, and rejects
-//! any other. Such a directory has the same ids as the one that the member knows, but its log may
-//! have different entries with the same index and term.
+//! A directory whose ids follow from flags, or that is started in another deployment, gets a random
+//! number, its *incarnation*. Each member keeps the first incarnation that each peer presents, and
+//! rejects any other. Such a directory has the same ids as the one that the member knows, but its
+//! log may have different entries with the same index and term.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Incarnations {
-    /// That of its own directory: 0 if it was created empty, and has never moved.
+    /// That of its own directory: 0 if it has a random id, and has never moved.
     pub own: u64,
     /// That of each peer, by member id.
     pub peers: BTreeMap<u64, u64>,
@@ -69,6 +69,8 @@ pub struct Opening {
     pub listed: Addresses,
     /// Whether the directory was created from a snapshot, or from etcd's files.
     pub is_restored: bool,
+    /// Whether the member has just been created empty, as one of its cluster's initial members.
+    pub is_founder: bool,
     /// Whether the member has just been forced to be a new cluster.
     pub is_forced: bool,
     /// The next incarnation, in case one is needed.
@@ -107,7 +109,10 @@ impl Record {
         // Either a member that is joining, or a copy for which an earlier release kept no record.
         let is_unregistered = record.current.deployment.is_none()
             && !listed.overlaps(&Addresses::of(&placement.own_urls));
-        if has_moved || (is_first && opening.is_restored) {
+        // The same flags would give an emptied directory the same ids.
+        let has_derived_ids =
+            opening.is_restored || (opening.is_founder && !placement.is_self_managed);
+        if has_moved || (is_first && has_derived_ids) {
             let known = Incarnations::new(opening.random.max(1));
             let next = Incarnation { known, term: opening.term, ..Incarnation::default() };
             record.former = Some(std::mem::replace(&mut record.current, next));

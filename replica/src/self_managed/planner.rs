@@ -202,6 +202,11 @@ impl Planner {
     }
 }
 
+/// A member has no name until it has started.
+fn name(member: &Member) -> String {
+    if member.name.is_empty() { member.peer_urls.join(",") } else { member.name.clone() }
+}
+
 /// The ordinal of a member.
 fn place(member: &Member) -> Option<u32> {
     ordinal(&member.name)
@@ -253,7 +258,7 @@ fn lost_quorum(view: &MemberView, survey: &Survey<'_>) -> Option<Reason> {
         survey.all().all(|report| report.id != voter.id)
             && survey.others.iter().any(|report| is_in_place_of(voter, report))
     };
-    let lost: Vec<&str> = voters().filter(is_lost).map(|voter| voter.name.as_str()).collect();
+    let lost: Vec<String> = voters().filter(is_lost).map(name).collect();
     (!lost.is_empty() && 2 * lost.len() >= voters().count()).then(|| {
         Reason::blocked(format!(
             "the cluster has lost its quorum, because the data of {} is gone; bring that data \
@@ -277,8 +282,6 @@ fn wait_for_election(view: &MemberView, survey: &Survey<'_>) -> Reason {
     let is_absent = |voter: &&Member| {
         !voter.is_learner && survey.all().all(|it| it.id != voter.id || it.cluster().is_none())
     };
-    let name =
-        |it: &Member| if it.name.is_empty() { format!("{:x}", it.id) } else { it.name.clone() };
     let absent: Vec<String> = view.members.iter().filter(is_absent).map(name).collect();
     Reason::waiting(match absent.is_empty() {
         true => "waiting for the election of a leader".to_owned(),

@@ -10,7 +10,7 @@ mod task;
 use std::time::SystemTime;
 
 pub use plan::Restored;
-pub(crate) use plan::{Plan, warn_of_newer_state};
+pub(crate) use plan::{Plan, check_empty, warn_of_newer_state};
 pub(crate) use status::ArchiveStatus;
 pub(crate) use task::ArchiveTask;
 

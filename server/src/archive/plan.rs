@@ -1,5 +1,6 @@
 //! Determines which state a restore uses, and at which revision the new cluster starts.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -48,11 +49,12 @@ impl Plan {
     pub(crate) fn for_founders(
         point: &RestorePoint,
         own: Option<&Location>,
+        deployment: u16,
     ) -> Result<Option<Self>, Error> {
         if !Self::is_newest(point) {
             return Self::new(point, None).map(Some);
         }
-        let plan = Self::newest(point)?;
+        let plan = Self::newest(point, deployment)?;
         let own = own.filter(|own| **own != point.location);
         let ends = own.map(timelines).transpose()?.into_iter().flatten();
         let mut ends = ends.filter_map(|timeline| Some(timeline.spans().last()?.last));
@@ -75,13 +77,17 @@ impl Plan {
         point.target == Target::Latest && point.timeline.is_none()
     }
 
-    fn newest(point: &RestorePoint) -> Result<Option<Self>, Error> {
-        if let Some(dir) = point.location.directory() {
-            // A volume that is not mounted must not look like an empty archive.
-            dir.read_dir().map_err(|why| Error::Invalid(format!("{}: {why}", dir.display())))?;
-        }
+    fn newest(point: &RestorePoint, deployment: u16) -> Result<Option<Self>, Error> {
         let all = timelines(&point.location)?;
         if all.is_empty() {
+            let is_foreign = |path: &Path| {
+                !path.file_name().and_then(|name| name.to_str()).is_some_and(Timeline::is_name)
+            };
+            // A volume that is not mounted must not look like an empty archive either.
+            if let Some(dir) = point.location.directory() {
+                let failed = |why| Error::Invalid(format!("{}: {why}", dir.display()));
+                check_empty(&dir, is_foreign).map_err(failed)?;
+            }
             return Ok(None);
         }
         let mut current = all.clone();
@@ -91,7 +97,13 @@ impl Plan {
         let only = current
             .first()
             .filter(|it| current.len() == 1 && Some(it.highest_revision()) == highest);
-        Self::choose(&all, only.map(Timeline::name), point, None).map(Some)
+        // A copy or a clone may have written to this archive after its original had stopped.
+        let is_own = |timeline: &Timeline| timeline.deployment() == deployment;
+        let is_successor = |newest: &&Timeline| {
+            let mut others = all.iter().filter(|other| other.name() != newest.name());
+            is_own(newest) || !others.any(|it| is_own(it) || it.cluster() == newest.cluster())
+        };
+        Self::choose(&all, only.filter(is_successor).map(Timeline::name), point, None).map(Some)
     }
 
     fn choose(
@@ -125,6 +137,22 @@ impl Plan {
             timeline.restore(&position, outcome.start_revision, member, initial.founders.clone())
         })
     }
+}
+
+/// Checks a source without a backup for what suggests that the operator has meant another one.
+pub(crate) fn check_empty(dir: &Path, is_suspect: impl Fn(&Path) -> bool) -> io::Result<()> {
+    for entry in dir.read_dir()? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if !name.starts_with('.') && name != "lost+found" && is_suspect(&path) {
+            return Err(io::Error::other(format!(
+                "there is no backup directly in it, but it has {name}; write an archive as \
+                 file:///DIRECTORY and a directory of snapshots as a path, or name an empty \
+                 directory to found an empty cluster"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn timelines(location: &Location) -> Result<Vec<Timeline>, Error> {

@@ -66,7 +66,7 @@ impl ArchiveTask {
             if let Some(dir) = settings.location.directory() {
                 warn_of_shared_file_system(&dir, &config.data_dir);
             }
-            let member = LocalMember::new(member);
+            let member = LocalMember::new(member, config.placement().tag());
             Worker { archiver, member, status, jobs, results, has_job: false }.run(&requests);
         });
         Self { journal, flush }
@@ -169,14 +169,21 @@ struct LocalMember {
     /// Not the server's runtime, which may end first.
     runtime: Runtime,
     started: Instant,
+    deployment: u16,
     history_start: u64,
 }
 
 impl LocalMember {
-    fn new(handle: Handle) -> Self {
+    fn new(handle: Handle, deployment: u16) -> Self {
         let runtime = Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime without I/O needs no system resources");
-        Self { history_start: handle.history_start(), handle, runtime, started: Instant::now() }
+        Self {
+            history_start: handle.history_start(),
+            handle,
+            runtime,
+            deployment,
+            started: Instant::now(),
+        }
     }
 }
 
@@ -203,6 +210,10 @@ impl Cluster for LocalMember {
     /// Unlike `ensure_linearizable`, a barrier fails once a single member has stopped.
     fn catch_up(&self) -> bool {
         self.runtime.block_on(self.handle.barrier()).is_ok()
+    }
+
+    fn deployment(&self) -> u16 {
+        self.deployment
     }
 
     fn history_start(&self) -> u64 {

@@ -255,8 +255,9 @@ pub(crate) async fn check_first_start(
                 false => JoinError::RestoredAlone { id },
             });
         }
-        // Two empty members would form a quorum without the one that has the data.
-        if is_empty && own.is_some() {
+        // Two empty members would form a quorum without the one that has the data, also if that was
+        // restored alone.
+        if is_empty && (own.is_some() || list.members.len() == 1) {
             check_origin(&url, Some(origin), peer_origin)?;
         }
     }

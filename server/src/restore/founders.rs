@@ -16,7 +16,7 @@ pub(super) fn founders(config: &Config) -> Result<Bootstrap, RestoreError> {
             config.initial_cluster_state == ClusterState::Existing,
         ),
         ("--force-new-cluster", config.force_new_cluster),
-        ("--cluster-restore-from", restores),
+        ("--cluster-restore-from and the flags that go with it", restores),
     ] {
         if is_set {
             tracing::warn!("ignoring {flag}: a restore creates a new cluster from its own backup");

@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use revd_archive::Location;
 use tokio::sync::oneshot;
 
 use crate::archive::Plan;
-use crate::config::RestorePoint;
+use crate::config::{Config, RestorePoint};
 
 /// The age at which a result is refreshed, and at which it is no longer used meanwhile.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,11 +25,10 @@ pub(super) struct ArchiveLookup {
 }
 
 impl ArchiveLookup {
-    /// Returns a recent result. `None` means that the founders start empty. `own` is where the
-    /// cluster writes its archive.
-    pub(super) async fn find(&mut self, point: &RestorePoint, own: Option<&Location>) -> Found {
+    /// Returns a recent result. `None` means that the founders start empty.
+    pub(super) async fn find(&mut self, point: &RestorePoint, config: &Config) -> Found {
         if self.recent(REFRESH_INTERVAL).is_none() {
-            let running = self.running.get_or_insert_with(|| start(point.clone(), own.cloned()));
+            let running = self.running.get_or_insert_with(|| start(point.clone(), config));
             if let Ok(result) = tokio::time::timeout(WAIT_TIMEOUT, running).await {
                 let lost = |_| (Instant::now(), Err("the thread that reads it has failed".into()));
                 (self.running, self.last) = (None, Some(result.unwrap_or_else(lost)));
@@ -44,11 +42,13 @@ impl ArchiveLookup {
     }
 }
 
-fn start(point: RestorePoint, own: Option<Location>) -> oneshot::Receiver<(Instant, Found)> {
+fn start(point: RestorePoint, config: &Config) -> oneshot::Receiver<(Instant, Found)> {
     let (sender, result) = oneshot::channel();
+    let own = config.archive.as_ref().map(|archive| archive.location.clone());
+    let deployment = config.placement().tag();
     // If the thread cannot start, the receiver reports that.
     drop(std::thread::Builder::new().name("revd-archive".into()).spawn(move || {
-        let found = Plan::for_founders(&point, own.as_ref());
+        let found = Plan::for_founders(&point, own.as_ref(), deployment);
         let found = found.map(|plan| plan.map(Arc::new)).map_err(|error| {
             error.to_string().replace(" --timeline", " --cluster-restore-timeline")
         });

@@ -108,8 +108,7 @@ impl Participant {
     /// The snapshot or archived state that this process would restore now as a founder.
     pub(super) async fn snapshot(&self) -> Result<Choice, String> {
         if let Some(point) = &self.0.settings.restore_point {
-            let own = self.0.config.archive.as_ref().map(|archive| &archive.location);
-            let plan = self.0.archive.lock().await.find(point, own).await;
+            let plan = self.0.archive.lock().await.find(point, &self.0.config).await;
             let failed = |why| format!("cannot use the archive in --cluster-restore-from: {why}");
             let plan = plan.map_err(failed)?;
             let moment = plan.as_ref().map(|plan| plan.outcome.moment);

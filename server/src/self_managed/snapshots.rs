@@ -9,6 +9,7 @@ use revd_disk::{Disk, Real};
 use revd_net::fields::causes;
 
 use super::inputs::{Backup, Choice, RestoreSource, hash};
+use crate::archive::check_empty;
 
 /// Both snapshot formats end with a checksum of at most this length.
 const TAIL_BYTES: u64 = 32;
@@ -22,6 +23,9 @@ pub(super) fn find(from: &Path, bump: u64) -> io::Result<Choice> {
         return Ok(Choice { backup: Some(backup(from.to_owned(), bump)?), rank: None });
     }
     let (rank, path) = newest(from)?.unzip();
+    if path.is_none() {
+        check_empty(from, |path| path.is_dir())?;
+    }
     let backup = path.map(|path| backup(path, bump)).transpose()?;
     Ok(Choice { backup, rank: Some(rank.unwrap_or_default()) })
 }
@@ -84,6 +88,8 @@ mod tests {
         let (dir, at) = (dir.path(), |name: &str| dir.path().join(name));
         std::fs::create_dir(at("lost+found")).unwrap();
         assert!(find(dir, 0).unwrap().backup.is_none());
+        std::fs::create_dir(at("monday")).unwrap();
+        assert!(find(dir, 0).err().unwrap().to_string().contains("but it has monday"));
         for (name, revision) in [("m.db", 9_000), ("z.db", 700), ("a.db", 1)] {
             save(&at(name), revision);
         }

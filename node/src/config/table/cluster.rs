@@ -21,8 +21,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "initial-cluster",
         Field::Text(|c| &mut c.initial_cluster),
         "<name>=<initial-advertise-peer-urls>",
-        "Initial members of the cluster, as name=url,name=url. A member with data uses it only if \
-         the member list has none of these URLs, after a move or a copy.",
+        "Initial members of the cluster, as name=url,name=url. A member with data uses it only to \
+         find the others after its own URL has changed.",
     ),
     option(
         CLUSTERING,

@@ -95,3 +95,22 @@ async fn founders_with_archives_of_their_own_restore_the_newest_one() {
         assert_eq!(value(&mut cluster, n).await, "new");
     }
 }
+
+#[tokio::test]
+async fn founders_do_not_take_the_timeline_of_a_copy_for_their_own() {
+    let store = Store::new();
+    fs::create_dir_all(store.path("archive/monday")).unwrap();
+    let (mut original, mut copy) = (configure(&store, 1), configure(&store, 1));
+    original.start_member(0);
+    original.server(0).logs("there is no backup directly in it, but it has monday").await;
+    fs::remove_dir(store.path("archive/monday")).unwrap();
+    set(&mut original, "original").await;
+    archived(&mut original).await;
+    original.members[0].server.take().unwrap().terminate();
+    fs::rename(data(&original, 0), data(&copy, 0)).unwrap();
+    copy.start_member(0);
+    set(&mut copy, "copy").await;
+    archived(&mut copy).await;
+    original.start_member(0);
+    original.server(0).logs("choose one with --cluster-restore-timeline").await;
+}

@@ -75,6 +75,18 @@ async fn empty_members_never_replace_restored_data(restorer: Restorer) {
 }
 
 #[tokio::test]
+async fn empty_members_found_no_cluster_beside_one_that_was_restored_alone() {
+    let (_source, [snapshot, _]) = snapshots().await;
+    let mut cluster = Cluster::configure(3, "http", &TIMEOUTS);
+    cluster.members[0].initial_cluster = format!("m0={}", cluster.members[0].peer_url());
+    restore(&cluster, 0, Restorer::Revd, &snapshot);
+    cluster.start_member(0);
+    assert_eq!(read(cluster.server(0)).await.as_deref(), Some("one"));
+    cluster.start_member(1);
+    assert_fails(&mut cluster, 1, "this member started empty, but the peer").await;
+}
+
+#[tokio::test]
 async fn empty_members_never_replace_the_data_of_revd_restore() {
     empty_members_never_replace_restored_data(Restorer::Revd).await;
 }
@@ -126,7 +138,7 @@ async fn a_member_that_misses_a_second_restore_of_the_same_snapshot_stays_out() 
     (1..3).for_each(|n| cluster.start_member(n));
     assert_eq!(read(cluster.server(1)).await.as_deref(), Some("one"));
     cluster.start_member(0);
-    cluster.server(0).logs("restored or imported without that of the other").await;
+    cluster.server(0).logs("imported without that of the other").await;
     write(cluster.server(1), "new").await;
     assert_eq!(cluster.status(0).await.leader, 0);
     assert_eq!(value_of_first(&mut cluster).await.as_deref(), Some("undone"));

@@ -83,18 +83,40 @@ async fn a_volume_that_was_copied_later_than_the_others_recovers_from_them() {
     assert_eq!(owner(&mut copy, leader).await.as_deref(), Some("copy"));
 }
 
-#[tokio::test]
-async fn members_that_have_exchanged_their_addresses_find_each_other() {
-    let mut pods = Pods::new(3, 3);
+async fn members_exchange_their_addresses(is_self_managed: bool) {
+    let mut pods = Pods::three(is_self_managed);
     pods.found().await;
     pods.stop(0..3);
     let ports: Vec<_> = pods.cluster.members.iter().map(|it| it.ports).collect();
     (0..3).for_each(|n| pods.cluster.members[n].ports = ports[(n + 1) % 3]);
     let urls: Vec<String> = pods.cluster.members.iter().map(|it| it.peer_url()).collect();
-    pods.cluster.flags[1] = format!("--cluster-peers={}", urls.join(","));
+    match is_self_managed {
+        true => pods.cluster.flags[1] = format!("--cluster-peers={}", urls.join(",")),
+        false => pods.cluster.update_initial_cluster(),
+    }
     pods.start(0..3);
     pods.registers_urls().await;
     pods.has(2, "k").await;
+}
+
+#[tokio::test]
+async fn members_that_have_exchanged_their_addresses_find_each_other() {
+    tokio::join!(members_exchange_their_addresses(true), members_exchange_their_addresses(false));
+}
+
+#[tokio::test]
+async fn a_member_keeps_its_data_when_the_others_were_emptied_and_have_founded_again() {
+    let mut pods = Pods::three(false);
+    pods.found().await;
+    pods.has(0, "k").await;
+    pods.stop(0..3);
+    (1..3).for_each(|n| std::fs::remove_dir_all(pods.data(n)).unwrap());
+    pods.start(1..3);
+    put_with_retry(&mut pods.cluster.kv(1).await, "owner", "empty pair").await;
+    pods.start([0]);
+    pods.cluster.server(0).logs(OTHER_DIRECTORY).await;
+    pods.has(0, "k").await;
+    assert_eq!(pods.cluster.status(0).await.leader, 0);
 }
 
 #[tokio::test]
@@ -129,7 +151,15 @@ async fn of_two_processes_with_one_members_data_the_later_one_stays_out() {
     pods.has(2, "later").await;
     assert_eq!(get(&mut clone.cluster.kv(2).await, "later", true).await, None);
     pods.start([1]);
+
+    // Nor does the clone take the original's place while that restarts.
+    clone.cluster.server(2).logs("stays out of the cluster until it is restarted").await;
+    pods.stop([2]);
+    pods.put("last").await;
+    pods.start([2]);
+    pods.has(2, "last").await;
     assert_eq!(pods.settle(3).await, before);
+    assert!(clone.cluster.server(2).is_alive());
 }
 
 /// Restarts one member at a time. Each must form a quorum with every other member.
