@@ -45,7 +45,6 @@ use revd_net::fields::causes;
 use revd_raft::{NodeId, RaftInput, RoleChange};
 use revd_replica::consensus::deferral::Deferral;
 use revd_replica::consensus::failover::Detector;
-use revd_replica::identity::Opening;
 use revd_replica::raft_log::commit::CommitFile;
 use revd_replica::recovery::force_new_cluster;
 use revd_replica::v2::Expiry;
@@ -156,25 +155,20 @@ impl Driver {
         let admission = Admission::new(&*disk, dir);
         let root = disk.absolute(dir).map_err(OpenError::from)?;
         let opened = recover::open(Arc::clone(&disk), dir, settings)?;
-        let (report, machine) = (opened.report, opened.machine);
+        let (identity, report, machine) = (opened.report.identity, opened.report, opened.machine);
         logging::opened(&config, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
         if is_forced {
             logging::surviving_revision(machine.store().revision());
         }
-        logging::starting(report.identity, &config.version, machine.members().version());
+        logging::starting(identity, &config.version, machine.members().version());
         let now = Instant::now();
         let leases = Leases::new(lessor_options(&config), opened.leases);
         let shared = share(&config, &opened.consensus, &machine, leases, now)?;
         let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
         let auto = config.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
-        let (deployment, files) = (shared.routes.deployment.clone(), (Arc::clone(&disk), &*root));
-        let state = (&opened.consensus, machine.members());
-        let mut start = Opening::default();
-        (start.is_restored, start.is_forced) = (Origin::has_data(origin), is_forced);
-        start.is_founder = report.is_new && origin == Some(Origin::Empty);
-        let record = record::RecordFile::open(deployment, files, state, start);
         shared.routes.set_origin(origin);
-        let commit_file = CommitFile::new(disk, &root, report.identity);
+        let files = record::RecordFile::new(&shared.routes.deployment, Arc::clone(&disk), &root);
+        let record = files.open(&opened.consensus, machine.members(), origin, &report, is_forced);
         let mut core = Core {
             shared: Arc::clone(&shared),
             consensus: Lendable::new(opened.consensus),
@@ -182,8 +176,8 @@ impl Driver {
             reads: Reads::default(),
             single_member: SingleMemberReads::default(),
             jobs: jobs::Jobs::new(&shared)?,
-            commit_writer: CommitWriter::start(commit_file, &shared)?,
-            peers: Lendable::new(peers(report.identity, met, generation, &shared)),
+            commit_writer: CommitWriter::start(CommitFile::new(disk, &root, identity), &shared)?,
+            peers: Lendable::new(peers(identity, met, generation, &shared)),
             stand_in: Arc::default(),
             clock: shared.clock,
             wake_at: None,

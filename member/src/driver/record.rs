@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Error};
 use revd_replica::identity::{Addresses, Opening, Record};
-use revd_replica::{Consensus, Members};
+use revd_replica::{Consensus, Members, Report};
 
-use crate::peer::{Deployment, random};
+use crate::peer::{Deployment, Origin, random};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -20,31 +20,40 @@ pub(super) struct RecordFile {
 }
 
 impl RecordFile {
-    /// Reads and updates the record of a member that has just been opened, and gives it to
-    /// `deployment`. `opening` says how the member came about.
+    pub(super) fn new(deployment: &Deployment, disk: Arc<dyn Disk>, dir: &Path) -> Self {
+        Self { deployment: deployment.clone(), disk, dir: dir.to_owned(), retry_at: None }
+    }
+
+    /// Reads and updates the record of a member that has just been opened, and gives it to the
+    /// deployment.
     pub(super) fn open(
-        deployment: Deployment,
-        (disk, dir): (Arc<dyn Disk>, &Path),
-        (consensus, members): (&Consensus, &Members),
-        mut opening: Opening,
+        mut self,
+        consensus: &Consensus,
+        members: &Members,
+        origin: Option<Origin>,
+        report: &Report,
+        is_forced: bool,
     ) -> Result<Self, Error> {
-        let (status, stored) = (consensus.status(), Record::load(&*disk, dir)?);
+        let (status, stored) = (consensus.status(), Record::load(&*self.disk, &self.dir)?);
+        let mut opening = Opening::default();
         (opening.term, opening.generation) = (status.term.0, members.generation());
+        (opening.is_restored, opening.is_forced) = (Origin::has_data(origin), is_forced);
+        opening.is_founder = report.is_new && origin == Some(Origin::Empty);
         opening.listed = Addresses::of(members.iter().flat_map(|member| &member.peer_urls));
         opening.random = random();
-        deployment.update(|admission| {
+        self.deployment.update(|admission| {
             let record = Record::open(stored.clone(), admission.placement(), &opening);
             if stored.is_some() && record.is_new_since(stored.as_ref()) {
                 tracing::warn!(
                     "the data directory was moved or copied from other addresses; this member \
-                     connects only to members at the new ones"
+                     connects only to members that have the new ones too. To change the \
+                     addresses one member at a time, keep one of the former ones in the list"
                 );
             }
             admission.open(status.id.0, record, stored);
         });
-        let mut file = Self { deployment, disk, dir: dir.to_owned(), retry_at: None };
-        file.maintain(status.term.0, Instant::now());
-        Ok(file)
+        self.maintain(status.term.0, Instant::now());
+        Ok(self)
     }
 
     /// Stores the record if it has changed. It guards against an operator's mistakes, so a failure

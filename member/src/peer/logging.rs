@@ -131,9 +131,9 @@ pub(super) fn cluster_mismatch(handshake: &Handshake, own: u64) {
 /// Another process runs as this member.
 pub(super) fn locked_out() {
     tracing::error!(
-        "another running process has this member's data, so this one stays out of the cluster until \
-         it is restarted; stop the one that runs on a copy, or give the copy other addresses in \
-         --initial-cluster or --cluster-peers"
+        "another running process has this member's data, so this one stays out of the cluster \
+         until it is restarted; stop the one that runs on a copy, or give the copy other addresses \
+         in --initial-cluster or --cluster-peers"
     );
 }
 

@@ -248,7 +248,7 @@ impl Peers {
         self.routes.retain(|id| self.to.contains_key(&id));
     }
 
-    /// Closes all streams for good if another process runs as this member. Returns whether one does.
+    /// Returns whether another process runs as this member, and then closes all streams for good.
     pub(crate) fn close_if_locked_out(&mut self) -> bool {
         let is_locked_out = self.routes.deployment.admission().is_locked_out();
         if is_locked_out && !std::mem::take(&mut self.to).is_empty() {

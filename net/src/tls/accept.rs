@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
@@ -37,6 +38,7 @@ struct TlsPort {
     also_plain: bool,
     checks_address: bool,
     offers_http2: bool,
+    prefers_http1: Option<Arc<AtomicBool>>,
 }
 
 impl std::fmt::Debug for Acceptor {
@@ -47,7 +49,8 @@ impl std::fmt::Debug for Acceptor {
 
 impl Acceptor {
     pub(super) const fn new(context: TlsContext, also_plain: bool, checks_address: bool) -> Self {
-        Self(Some(TlsPort { context, also_plain, checks_address, offers_http2: true }))
+        let (offers_http2, prefers_http1) = (true, None);
+        Self(Some(TlsPort { context, also_plain, checks_address, offers_http2, prefers_http1 }))
     }
 
     /// Also requires that a client certificate is valid for the client's IP address.
@@ -60,6 +63,12 @@ impl Acceptor {
     #[must_use]
     pub fn without_http2(self) -> Self {
         Self(self.0.map(|port| TlsPort { offers_http2: false, ..port }))
+    }
+
+    /// While `flag` is set, negotiates HTTP/1.1 with a client that offers both protocols.
+    #[must_use]
+    pub fn preferring_http1(self, flag: Arc<AtomicBool>) -> Self {
+        Self(self.0.map(|port| TlsPort { prefers_http1: Some(flag), ..port }))
     }
 
     /// Registers an accepted socket with the current runtime, and performs the TLS handshake if the
@@ -149,6 +158,9 @@ impl TlsPort {
         }
         let (mut config, verifier) = self.context.server_config(is_masked)?;
         config.alpn_protocols.retain(|name| self.offers_http2 || name != HTTP2);
+        if self.prefers_http1.as_ref().is_some_and(|flag| flag.load(Relaxed)) {
+            config.alpn_protocols.sort_by_key(|name| name == HTTP2);
+        }
         let config = Arc::new(config);
         let mut tls = ServerConnection::new(Arc::clone(&config)).map_err(io::Error::other)?;
         let is_fallback = hello.is_fallback();

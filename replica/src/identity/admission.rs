@@ -257,8 +257,8 @@ impl Admission {
         })
     }
 
-    /// Admits a stream from a peer that has passed [`Admission::check`]. `is_connected` says whether
-    /// its member has an open stream. Returns whether such streams must now be closed.
+    /// Admits a stream from a peer that has passed [`Admission::check`]. `is_connected` says
+    /// whether its member has an open stream. Returns whether such streams must now be closed.
     ///
     /// # Errors
     /// [`Rejection::Duplicate`].

@@ -59,8 +59,11 @@ pub fn force_new_cluster(data_dir: &Path) -> Result<(), ForceError> {
     if !data_dir.join("lock").try_exists().map_err(failed)? {
         return Err(ForceError::NotRunning(data_dir.to_owned()));
     }
-    // There usually is no earlier response.
+    // On a full disk, the member could neither force a cluster nor say so.
+    let has_space = std::fs::write(&response, "\n");
+    // This also removes an earlier response.
     let _ = std::fs::remove_file(&response);
+    has_space.map_err(failed)?;
     std::fs::write(&request, "").map_err(failed)?;
     // Whoever removes the file decides whether the request is taken or withdrawn.
     if wait(REQUEST_TIMEOUT, || (!request.exists()).then_some(())).is_none()

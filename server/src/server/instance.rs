@@ -21,7 +21,7 @@
 //! downgrade is enabled, it also prepares the data directory for the previous release.
 
 use std::convert::Infallible;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -221,6 +221,15 @@ pub(super) struct Startup<'a> {
     root_password: Option<&'a RootPassword>,
 }
 
+struct OpenMember {
+    member: Handle,
+    driver: Driver,
+    files: PathBuf,
+    origin: Option<Origin>,
+    /// A member that is joining or recovering from peers has no data to serve yet.
+    has_data: bool,
+}
+
 impl Startup<'_> {
     /// Locates and opens the member, attaches it to the ports, and publishes it to its cluster.
     async fn bring_up(
@@ -228,27 +237,10 @@ impl Startup<'_> {
         restart: Option<Restart>,
         background: &mut JoinSet<()>,
     ) -> Result<(Handle, Driver, BoxFuture<'static, ()>), StartError> {
-        let Self { disk, config, directory, ports, participant, root_password, .. } = *self;
-        let (files, initial) = match participant {
-            Some(participant) => locate::self_managed(self, participant, restart).await?,
-            None => locate::configured(self).await?,
-        };
-        let origin = Origin::load(&**disk, &files).map_err(|e| DriverError::Open(e.into()))?;
-        if let Some(origin @ Origin::Snapshot(_)) = origin
-            && !config.force_new_cluster
-            && participant.is_none()
-        {
-            self.check_restored(&files, origin).await?;
-        }
-        let is_joining = !initial.met.is_empty();
-        ports.set_startup_step("opening the data directory");
-        let (member, mut driver, report) = self.open(&files, initial).await?;
+        let Self { config, directory, ports, participant, root_password, .. } = *self;
+        let OpenMember { member, mut driver, files, origin, has_data } =
+            self.locate_and_open(restart).await?;
         background.spawn(set_aside::limit(directory.layout().clone()));
-        if participant.is_some() {
-            locate::check_owner(config, &member)?;
-        } else if Origin::has_data(origin) {
-            bootstrap::check_restored_members(config, &member.members())?;
-        }
         let migration = Migration::new(&member, config, ports.source_tls(), &files);
         let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
         if migration.conflicts_with_own_data() {
@@ -265,8 +257,6 @@ impl Startup<'_> {
         let services = ports.attach(&member, migration.clone());
         ports.set_startup_step("waiting for the other members");
         report::serving(config, &member);
-        // A member that is joining or recovering from peers has no data to serve yet.
-        let has_data = !is_joining && !report.is_refilled;
         let is_protected = root_password.is_none() || member.permissions().is_enabled();
         let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
         let ready = async {
@@ -298,6 +288,32 @@ impl Startup<'_> {
         report::alarms(&member);
         report::enabled_downgrade(&member);
         Ok((member, driver, membership))
+    }
+
+    /// Opens the member, and checks that its data fits the settings.
+    async fn locate_and_open(&self, restart: Option<Restart>) -> Result<OpenMember, StartError> {
+        let Self { disk, config, ports, participant, .. } = *self;
+        let (files, initial) = match participant {
+            Some(participant) => locate::self_managed(self, participant, restart).await?,
+            None => locate::configured(self).await?,
+        };
+        let origin = Origin::load(&**disk, &files).map_err(|e| DriverError::Open(e.into()))?;
+        if let Some(origin @ Origin::Snapshot(_)) = origin
+            && !config.force_new_cluster
+            && participant.is_none()
+        {
+            self.check_restored(&files, origin).await?;
+        }
+        let is_joining = !initial.met.is_empty();
+        ports.set_startup_step("opening the data directory");
+        let (member, driver, report) = self.open(&files, initial).await?;
+        if participant.is_some() {
+            locate::check_owner(config, &member)?;
+        } else if Origin::has_data(origin) {
+            bootstrap::check_restored_members(config, &member.members())?;
+        }
+        let has_data = !is_joining && !report.is_refilled;
+        Ok(OpenMember { member, driver, files, origin, has_data })
     }
 
     /// Checks before a restored member first takes part that its previous cluster has stopped. The

@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::transport::reply;
@@ -57,6 +58,8 @@ pub(super) struct Ports {
     urls: BoundUrls,
     backend: Arc<Backend>,
     gate: Gate,
+    /// Set while HTTP/2 waits at the gate. A probe over TLS usually offers both protocols.
+    prefers_http1: Arc<AtomicBool>,
     /// What `/metrics` reports about the archive.
     pub(super) archive: ArchiveStatus,
     /// Shuts down the client, metrics and console ports.
@@ -109,6 +112,7 @@ impl Ports {
             },
             backend: Arc::new(Backend::new(start)),
             gate: Gate::default(),
+            prefers_http1: Arc::new(AtomicBool::new(true)),
             archive: ArchiveStatus::default(),
             stopper: Stopper::default(),
             peer_stopper: Stopper::default(),
@@ -175,6 +179,7 @@ impl Ports {
     /// Starts serving gRPC clients.
     pub(super) fn admit_clients(&self) {
         self.gate.open();
+        self.prefers_http1.store(false, Relaxed);
     }
 
     /// The gRPC services; `None` before [`Self::attach`].
@@ -266,6 +271,7 @@ impl Ports {
     fn serve_clients(&self, listener: Listener, offer: Offer, bounds: Bounds) {
         let router = self.router(offer, Access::of(&self.config), self.gate.clone());
         let place = self.workers.clone().map_or(Place::Here, Place::Workers);
+        let listener = listener.preferring_http1(Arc::clone(&self.prefers_http1));
         self.serve_with(listener, router, bounds, place);
     }
 

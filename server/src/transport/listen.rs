@@ -6,6 +6,8 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use revd_net::connection::Accepted;
 use revd_net::tls::{Acceptor, TlsContext};
@@ -79,6 +81,12 @@ impl Listener {
     /// Does not negotiate HTTP/2.
     pub(crate) fn without_http2(mut self) -> Self {
         self.acceptor = std::mem::take(&mut self.acceptor).without_http2();
+        self
+    }
+
+    /// Prefers HTTP/1.1 to HTTP/2 while `flag` is set.
+    pub(crate) fn preferring_http1(mut self, flag: Arc<AtomicBool>) -> Self {
+        self.acceptor = std::mem::take(&mut self.acceptor).preferring_http1(flag);
         self
     }
 

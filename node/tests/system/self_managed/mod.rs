@@ -283,6 +283,20 @@ async fn with_mutual_tls_no_secret_is_needed_and_another_authority_is_not_admitt
     pods.settle(2).await;
 }
 
+/// curl offers HTTP/2, whose connections a waiting member does not serve.
+#[requires(curl)]
+#[tokio::test]
+async fn a_waiting_member_responds_to_a_probe_over_tls() {
+    let mut pods = Pods::new(3, 3);
+    pods.cluster.members[0].client_scheme = "https";
+    pods.cluster.start_member_with(0, &["--auto-tls"]);
+    pods.cluster.server(0).logs("waiting for members 1, 2 to respond").await;
+    let url = format!("{}/livez", pods.cluster.members[0].client_url());
+    let mut curl = support::command("curl");
+    let output = curl.args(["--insecure", "--noproxy", "*", "--max-time", "30", &url]).output();
+    assert_eq!(output.unwrap().stdout, b"ok\n");
+}
+
 /// All processes have the same command line apart from their address, and take their names from
 /// their host names.
 #[requires(containers)]
@@ -334,6 +348,25 @@ async fn with_a_root_password_no_anonymous_request_ever_succeeds() {
     pods.start([0]);
     pods.cluster.server(0).logs("root does not have the password in").await;
     pods.revctl(0, "--user root:pa55 get k").unwrap();
+}
+
+#[tokio::test]
+async fn with_a_root_password_the_survivor_is_found_and_forced_without_a_login() {
+    let mut pods = Pods::new(3, 3);
+    let flag = format!("--root-password-file={}", pods.write("password", "pa55"));
+    pods.cluster.flags.push(flag);
+    pods.start(0..3);
+    pods.revctl(1, "--user root:pa55 put k v").unwrap();
+    pods.stop([0]);
+    pods.revctl(1, "--user root:pa55 put k later").unwrap();
+    pods.wipe(2);
+    pods.is_not_ready(1, "m1 has the newest data").await;
+    assert!(pods.force(1).status.success());
+    pods.start([0, 2]);
+    for n in 0..3 {
+        pods.shows(n, "/readyz", 200, "ok").await;
+    }
+    assert_eq!(pods.revctl(0, "--user root:pa55 get k").unwrap(), "k\nlater\n");
 }
 
 #[tokio::test]

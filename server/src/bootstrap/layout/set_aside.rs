@@ -1,6 +1,6 @@
 //! Empties the data directory of a self-managed member that starts over. Its files move to
-//! `member/revd.removed`, and replace those that were set aside before. Those, and the corrupt files
-//! of a recovery from peers, stay only while the volume has ample space.
+//! `member/revd.removed`, and replace those that were set aside before. Those, and the corrupt
+//! files of a recovery from peers, stay only while the volume has ample space.
 
 use std::path::{Path, PathBuf};
 

@@ -64,8 +64,8 @@ fn copies_restores_and_moves_never_split_or_mix_clusters() {
     }
 }
 
-/// A bug for each invariant in `docs/internals/identity.md`, the expected violation, and a seed that
-/// has found it. An outdated seed only makes the search longer.
+/// A bug for each invariant in `docs/internals/identity.md`, the expected violation, and a seed
+/// that has found it. An outdated seed only makes the search longer.
 const PLANTED: [(Bug, &str, u64); 5] = [
     (Bug::AdmitOtherDeployment, "another deployment", 5),
     (Bug::AdmitOtherIncarnation, "not the directory that its leader knows", 7),
