@@ -236,7 +236,8 @@ pub(crate) fn complete(config: &mut Config, values: &OptionValues, notices: &mut
     if config.name == default.name {
         notices.push(Notice::DefaultName);
     }
-    if !values.has("initial-cluster") {
+    config.is_initial_cluster_set = values.has("initial-cluster");
+    if !config.is_initial_cluster_set {
         let entries = config.initial_advertise_peer_urls.iter();
         let entries: Vec<String> = entries.map(|url| format!("{}={url}", config.name)).collect();
         config.initial_cluster = entries.join(",");

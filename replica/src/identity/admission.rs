@@ -334,10 +334,13 @@ impl Admission {
         Ok(())
     }
 
-    /// Whether a URL in the member list belongs to the deployment that the directory has left.
+    /// Whether a URL in the member list may belong to the deployment that the directory has left.
+    /// `has_ordinal` says whether the settings lead to that member anyway.
     #[must_use]
-    pub fn is_foreign(&self, url: &str) -> bool {
-        self.member.record.foreign().contains(url)
+    pub fn is_foreign(&self, url: &str, has_ordinal: bool) -> bool {
+        // A copy may have the same DNS name, and its member list has the original's IP addresses.
+        let has_one_name = self.placement.is_self_managed && self.configured.len() == 1;
+        self.member.record.foreign().contains(url) || (has_one_name && has_ordinal)
     }
 
     /// Forgets what was found at all other URLs.
@@ -355,7 +358,7 @@ impl Admission {
             };
             self.found.iter().filter(move |(_, it)| is_wanted(it)).map(|(url, _)| url)
         };
-        let is_own = |url: &&String| !self.is_foreign(url);
+        let is_own = |url: &&String| !self.is_foreign(url, true);
         let has_moved = self.member.has_unregistered_url || self.has_outdated_list();
         let is_guessing = has_moved && !self.placement.is_self_managed;
         // The handshake tells which of them is the member's.

@@ -92,6 +92,16 @@ fn an_earlier_release_is_admitted_only_as_the_member_that_was_found() {
 }
 
 #[test]
+fn with_one_dns_name_a_peer_is_dialled_only_where_it_was_found() {
+    let mut own = Admission::new(1, Placement::new(true, urls("db"), urls("10.0.1.1")));
+    let (original, peer) = (urls("10.0.0.2"), urls("10.0.1.2"));
+    assert!(own.routes(2, &original).is_empty());
+    let claim = Claim { member: 2, ..own.claim() };
+    own.found(&peer[0], Some(Finding::Process(claim))).unwrap();
+    assert_eq!(own.routes(2, &original), peer);
+}
+
+#[test]
 fn a_history_begins_again_with_a_move_a_generation_or_a_secret() {
     let (record, mut own) = start(None, "a b c", 5);
     assert_eq!(

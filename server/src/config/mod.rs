@@ -95,9 +95,12 @@ pub struct Config {
     pub json_gateway: bool,
     /// The peer URLs to advertise to the cluster.
     pub initial_advertise_peer_urls: Urls,
-    /// The members of a new cluster, as `name=url,name=url`. Read only when the data directory is
-    /// empty.
+    /// The members of a new cluster, as `name=url,name=url`. A member with data uses it only to
+    /// find the others after its own URL has changed.
     pub initial_cluster: String,
+    /// Whether an operator has set `initial_cluster`. If it names only this member, at a new URL,
+    /// the whole cluster has then moved. Otherwise only this member has.
+    pub is_initial_cluster_set: bool,
     /// How to discover the initial cluster instead. Used only when the data directory is empty.
     pub discovery: Option<Discovery>,
     /// Lets the members manage the membership themselves, in place of the initial cluster.
@@ -245,6 +248,7 @@ impl Default for Config {
             json_gateway: true,
             initial_advertise_peer_urls: local(2380),
             initial_cluster: "default=http://localhost:2380".to_owned(),
+            is_initial_cluster_set: false,
             discovery: None,
             self_managed: None,
             registry_user: None,

@@ -12,7 +12,8 @@ impl Config {
         }
         // A member with data does not need a valid initial cluster. The default names only itself.
         let listed = InitialCluster::parse(&self.initial_cluster).ok();
-        let listed = listed.iter().filter(|cluster| cluster.iter().count() > 1);
+        let listed =
+            listed.iter().filter(|it| self.is_initial_cluster_set || it.iter().count() > 1);
         let urls = listed.flat_map(InitialCluster::iter).flat_map(|(_, urls)| urls.to_strings());
         Placement::new(false, urls.collect(), own)
     }

@@ -157,8 +157,9 @@ impl Participant {
     ) -> Round {
         let (mut urls, deployment) = (self.urls(0..size).await, &self.0.deployment);
         for Member { name, peer_urls, .. } in members {
-            urls.extend(ordinal(name).and_then(|ordinal| self.0.settings.url_at(ordinal)));
-            let is_own = |url: &&String| !deployment.admission().is_foreign(url);
+            let ordinal = ordinal(name);
+            urls.extend(ordinal.and_then(|ordinal| self.0.settings.url_at(ordinal)));
+            let is_own = |url: &&String| !deployment.admission().is_foreign(url, ordinal.is_some());
             urls.extend(peer_urls.first().filter(is_own).cloned());
         }
         let mut round = self.poll(dialler, &urls).await;

@@ -21,6 +21,9 @@ async fn a_copy_stays_apart_from_its_original(is_self_managed: bool) {
     (0..3).for_each(|n| copy.mount_copy(n, &original.data(n)));
     let earlier_log = original.cluster.members[0].read_log().len();
     original.start(0..2);
+    // As after growing a cluster with `member add`.
+    let first = &mut copy.cluster.members[0];
+    first.initial_cluster = format!("m0={}", first.peer_url());
     put_with_retry(&mut original.cluster.kv(0).await, "owner", "original").await;
 
     copy.start([2]);

@@ -52,7 +52,7 @@ impl World {
             }
         };
         let registered = members.iter().flat_map(|member| member.peer_urls.clone());
-        urls.extend(registered.filter(|url| !admission.is_foreign(url)));
+        urls.extend(registered.filter(|url| !admission.is_foreign(url, true)));
         urls.sort();
         urls.dedup();
         urls
