@@ -40,6 +40,9 @@ use super::{EventHandler, Origin, PeerEvent, frame, incoming, logging};
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The delay before a peer with another data directory is dialled again.
+const OTHER_INCARNATION_DELAY: Duration = Duration::from_secs(2);
+
 /// The maximum number of messages per write.
 const BATCH_MESSAGES_MAX: usize = 128;
 
@@ -237,9 +240,13 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
     let mut outage = None;
     while !queue.items.is_closed() {
         let connected = connect(&target).await;
+        let rejection = match connected {
+            Err(DialError::Identity(why)) => Some(why),
+            _ => None,
+        };
         if kind == StreamKind::Rest {
-            let is_rejected = matches!(connected, Err(DialError::Identity(Rejection::Duplicate)));
-            target.routes.deployment.set_rejected_by(to, is_rejected);
+            target.routes.set_stranger(to, rejection.is_some());
+            target.routes.deployment.set_rejected_by(to, rejection == Some(Rejection::Duplicate));
         }
         let (error, may_be_restart) =
             match connected.and_then(|(route, upgraded)| Ok((route, into_connection(upgraded)?))) {
@@ -270,7 +277,11 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
         if !listener(PeerEvent::Unreachable(NodeId(to))) {
             return;
         }
-        backoff.wait().await;
+        match rejection {
+            // The peer's own attempts would keep cutting the backoff short.
+            Some(Rejection::OtherIncarnation) => tokio::time::sleep(OTHER_INCARNATION_DELAY).await,
+            _ => backoff.wait().await,
+        }
         queue.discard();
     }
 }

@@ -67,6 +67,8 @@ struct PeerRoutes {
     reverse: Vec<Connection>,
     /// The route of the outgoing stream, while it is established.
     stream: Option<String>,
+    /// Whether the last handshake has failed for the identity of either side.
+    is_stranger: bool,
     /// The URL at which the peer last dialled this member, possibly without a scheme.
     dialled: Option<String>,
     /// Notified when a stream from or to the peer is established.
@@ -141,6 +143,11 @@ impl Routes {
         });
     }
 
+    /// Records whether a handshake with a peer has failed for the identity of either side.
+    pub(super) fn set_stranger(&self, id: u64, is_stranger: bool) {
+        self.peers.lock().entry(id).and_modify(|peer| peer.is_stranger = is_stranger);
+    }
+
     /// Records that the stream to a peer has closed.
     pub(super) fn on_outgoing_closed(&self, id: u64) {
         self.update(id, |peer| peer.stream = None);
@@ -197,12 +204,14 @@ impl Routes {
     }
 
     /// Returns all routes to a peer, for peer RPCs. The route of the established stream comes
-    /// first, because it is known to work. Empty if the peer is unknown.
+    /// first, because it is known to work. Empty if the peer is unknown, or if a process that is
+    /// not that member has its URL: its health reports, for one, would move the leadership.
     pub(crate) fn to(&self, id: u64) -> Vec<String> {
-        let mut routes = self.urls(id);
-        if self.peers.lock().contains_key(&id) {
-            routes.push(format!("{REVERSE_SCHEME}{id:x}"));
+        if self.peers.lock().get(&id).is_none_or(|peer| peer.is_stranger) {
+            return Vec::new();
         }
+        let mut routes = self.urls(id);
+        routes.push(format!("{REVERSE_SCHEME}{id:x}"));
         let stream = self.peers.lock().get(&id).and_then(|peer| peer.stream.clone());
         if let Some(at) = stream.and_then(|stream| routes.iter().position(|route| *route == stream))
         {

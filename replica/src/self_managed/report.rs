@@ -130,9 +130,9 @@ impl MemberView {
     /// The same rule as in the handshake of peer streams.
     pub(super) fn has_removed(&self, other: &Report) -> bool {
         let is_listed = self.members.iter().any(|member| member.id == other.id);
-        // A member that is not open does not know its generation.
-        let is_outdated =
-            other.generation < self.generation && !is_listed && other.standing != Standing::New;
+        // A member that is not open, or lacks the log up to its addition, lacks its generation too.
+        let is_incomplete = matches!(other.state, State::Member { .. }) && !other.lists(other.id);
+        let is_outdated = other.generation < self.generation && !is_listed && !is_incomplete;
         match other.cluster() {
             Some(_) if self.rejects(other) => false,
             None => self.removed.contains(&other.id),
@@ -241,6 +241,16 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_has_just_joined_a_forced_cluster_is_not_outdated() {
+        let view = |member, members| MemberView::new(Identity { cluster: 9, member }, members);
+        let process = Process::new("a1".into(), 5, Vec::new(), 3);
+        let report = |members| Report::of_member(&process, &view(7, members), None);
+        let lagging = MemberView { generation: 1, ..view(1, Vec::new()) };
+        assert!(!lagging.has_removed(&report(Vec::new())));
+        assert!(lagging.has_removed(&report(vec![Member { id: 7, ..Member::default() }])));
+    }
 
     #[test]
     fn the_ordinal_is_the_number_at_the_end_of_the_name() {

@@ -53,7 +53,9 @@ impl Comparison<'_> {
             }
         };
         match rivals.iter().find(is_ahead) {
-            Some(rival) => Err(Reason { is_outnumbered: true, ..self.describe(rival) }),
+            Some(rival) => {
+                Err(Reason { is_outnumbered: true, ..self.describe(rival, self.survey.own) })
+            }
             None if self.view.standing == Standing::New => self.check_new(&rivals, &peers),
             None => Ok(()),
         }
@@ -62,7 +64,7 @@ impl Comparison<'_> {
     /// Checks that no other process has a rival's data.
     pub(super) fn check_no_rival(&self) -> Result<(), Reason> {
         let rival = self.members().find(|other| self.conflict(other).is_some());
-        rival.map_or(Ok(()), |rival| Err(self.describe(rival)))
+        rival.map_or(Ok(()), |rival| Err(self.describe(rival, rival)))
     }
 
     /// A directory that is new here may open with a majority that has come with it, or if all other
@@ -77,13 +79,13 @@ impl Comparison<'_> {
             return Ok(());
         }
         if let Some(rival) = rivals.first() {
-            return Err(self.describe(rival));
+            return Err(self.describe(rival, own));
         }
         self.survey.check_settings()?;
         self.survey.check_place()?;
         match (&self.survey.silent()[..], natives.first()) {
             ([], None) => Ok(()),
-            ([], Some(native)) => Err(Reason::blocked(moved_without(own, native))),
+            ([], Some(native)) => Err(Reason::blocked(moved_without(own, native, own))),
             (silent, _) => Err(Reason::waiting(format!(
                 "the data directory was restored, moved or copied; waiting for {} to respond, or \
                  for a majority of the members with the same data",
@@ -115,7 +117,8 @@ impl Comparison<'_> {
         }
     }
 
-    fn describe(&self, rival: &Report) -> Reason {
+    /// `waiting` is the one of the two that does not serve.
+    fn describe(&self, rival: &Report, waiting: &Report) -> Reason {
         let own = self.survey.own;
         let (name, other) = (&own.process.name, &rival.process.name);
         let text = match self.conflict(rival).expect("a rival has a conflict") {
@@ -124,8 +127,8 @@ impl Comparison<'_> {
                 "{name} and {other} have the data of the same member; keep one of the data \
                  directories, and empty the others"
             ),
-            Conflict::OwnIncarnation => moved_without(own, rival),
-            Conflict::OtherIncarnation => moved_without(rival, own),
+            Conflict::OwnIncarnation => moved_without(own, rival, waiting),
+            Conflict::OtherIncarnation => moved_without(rival, own, waiting),
             Conflict::Forced => format!(
                 "{name} and {other} have removed each other, because a new cluster was forced on \
                  both; empty the data directory of one of them"
@@ -153,10 +156,11 @@ enum Conflict {
     Forced,
 }
 
-fn moved_without(moved: &Report, other: &Report) -> String {
+fn moved_without(moved: &Report, other: &Report, waiting: &Report) -> String {
+    let kept = if waiting.process == moved.process { other } else { moved };
+    let [moved, other, kept, waiting] = [moved, other, kept, waiting].map(|it| &it.process.name);
     format!(
-        "the data directory of {} was copied, moved or restored without that of {}; check their \
-         volumes, and empty the data directory that does not belong here",
-        moved.process.name, other.process.name
+        "the data directory of {moved} was copied, moved or restored without that of {other}; \
+         check their volumes. To keep the data of {kept}, empty the data directory of {waiting}"
     )
 }

@@ -22,7 +22,7 @@ pub use downgrade::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
 pub use identity::{added_member_id, cluster_id, member_id};
 pub use join::{JoinError, check_spare, check_unknown, join};
 pub(crate) use join::{check_first_start, check_origin, check_restored_members, identify};
-pub(crate) use layout::{Contents, Layout};
+pub(crate) use layout::{Contents, Layout, SetAside};
 pub(crate) use names::{with_listed_urls, with_listed_urls_blocking};
 
 use revd_member::Bootstrap;

@@ -40,13 +40,14 @@ fn newest(dir: &Path) -> io::Result<Option<((i64, u64), PathBuf)>> {
         let is_ignored = name.starts_with('.')
             || name.starts_with("README")
             || IGNORED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
-        if is_ignored || !std::fs::metadata(&path)?.is_file() {
+        // A link that leads nowhere is reported below, with its name.
+        if is_ignored || path.metadata().is_ok_and(|it| !it.is_file()) {
             continue;
         }
         let rank = revd_etcd::snapshot_rank(&disk, &path).map_err(|error| {
             io::Error::other(format!(
-                "{name} may be the newest snapshot, but is unreadable: {}; copy it again, or move \
-                 it away",
+                "{name} may be the newest snapshot, but is unreadable: {}. Move it away to restore \
+                 another one",
                 causes(&error)
             ))
         })?;

@@ -240,7 +240,7 @@ impl Startup<'_> {
         let Self { config, directory, ports, participant, root_password, .. } = *self;
         let OpenMember { member, mut driver, files, origin, has_data } =
             self.locate_and_open(restart).await?;
-        background.spawn(set_aside::limit(directory.layout().clone()));
+        background.spawn(set_aside::limit(directory.layout().set_aside_data()));
         let migration = Migration::new(&member, config, ports.source_tls(), &files);
         let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
         if migration.conflicts_with_own_data() {

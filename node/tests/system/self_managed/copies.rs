@@ -42,7 +42,9 @@ async fn a_copy_stays_apart_from_its_original(is_self_managed: bool) {
     original.mount_copy(2, &copy.data(2));
     original.start([2]);
     original.cluster.server(2).logs(OTHER_DIRECTORY).await;
-    original.is_not_ready(2, "").await;
+    original
+        .is_not_ready(2, if is_self_managed { "empty the data directory of m2" } else { "" })
+        .await;
     assert_eq!(owner(&mut original, 0).await.as_deref(), Some("original"));
     assert_eq!(original.cluster.list(0).await.len(), 3);
 

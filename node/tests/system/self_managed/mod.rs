@@ -76,6 +76,13 @@ async fn the_cluster_follows_its_size_and_a_removed_member_starts_over() {
     let aside = pods.data(2).join("member/revd.removed");
     assert!(aside.join("tree").exists() && aside.join("wal.moved").read_dir().unwrap().count() > 0);
 
+    // A member that keeps such data can be removed again.
+    pods.write("size", "2");
+    pods.settle(2).await;
+    pods.is_not_ready(2, "m2 is not needed").await;
+    pods.write("size", "3");
+    assert_ne!(pods.settle(3).await[2].id, after[2].id);
+
     // A sparse file stands for data that is large for its volume.
     let space = rustix::fs::statvfs(&aside).unwrap();
     let large = std::fs::File::create(aside.join("large")).unwrap();

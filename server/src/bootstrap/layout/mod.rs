@@ -35,6 +35,8 @@ mod set_aside;
 mod tests;
 mod upgrade;
 
+pub(crate) use set_aside::SetAside;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 //! files of a recovery from peers, stay only while the volume has ample space.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use revd_disk::{Disk, Error, Open};
 use revd_replica::recovery::from_peers::DAMAGED;
@@ -18,11 +19,16 @@ const MOVED_WAL: &str = "wal.moved";
 /// for the same data from the peers, for its growth, and for a snapshot next to it.
 const FREE_FACTOR: u64 = 4;
 
-impl Layout {
-    /// Deletes the data that was set aside, if space is short. Returns whether any is left.
-    pub(crate) fn limit_set_aside(&self) -> Result<bool, Error> {
-        let (disk, mut is_left) = (&*self.disk, false);
-        for path in [self.member(SET_ASIDE), self.state().join(DAMAGED)] {
+/// The places of data that was set aside. Unlike a [`Layout`], it does not hold the lock, which
+/// must be free as soon as a server instance has stopped.
+#[derive(Clone)]
+pub(crate) struct SetAside(Arc<dyn Disk>, [PathBuf; 2]);
+
+impl SetAside {
+    /// Deletes the data if space is short. Returns whether any is left.
+    pub(crate) fn limit(self) -> Result<bool, Error> {
+        let (disk, mut is_left) = (&*self.0, false);
+        for path in self.1 {
             // A file system without a size limit reports no blocks.
             let space = rustix::fs::statvfs(&path).ok().filter(|it| it.f_blocks > 0);
             let Some(free) = space.map(|it| it.f_bavail.saturating_mul(it.f_frsize)) else {
@@ -42,6 +48,12 @@ impl Layout {
             remove_tree(disk, &path)?;
         }
         Ok(is_left)
+    }
+}
+
+impl Layout {
+    pub(crate) fn set_aside_data(&self) -> SetAside {
+        SetAside(Arc::clone(&self.disk), [self.member(SET_ASIDE), self.state().join(DAMAGED)])
     }
 
     /// Moves the stopped member's files away, and returns where they are.

@@ -132,7 +132,9 @@ impl World {
         let (own, view) = (&sender.member()?.view, &receiver.member()?.view);
         (own.identity.cluster == view.identity.cluster).then_some(())?;
         let is_listed = view.members.iter().any(|member| member.id == own.identity.member);
-        let is_outdated = own.generation < view.generation && !is_listed && !own.members.is_empty();
+        // A member that is joining sends the generation of the cluster that has added it.
+        let has_joined = own.members.iter().any(|member| member.id == own.identity.member);
+        let is_outdated = own.generation < view.generation && !is_listed && has_joined;
         let is_gone = view.removed.contains(&own.identity.member) || is_outdated;
         let (is_meant, is_signed) =
             (view.identity.member == id, sender.settings.secret == receiver.settings.secret);
