@@ -35,6 +35,7 @@ experimental-enable-lease-checkpoint: true
     expected.console_allow_writes = true;
     expected.listen_metrics_urls = urls("http://127.0.0.1:3");
     expected.initial_cluster = "a=http://localhost:2380".into();
+    expected.is_initial_cluster_set = true;
     expected.initial_cluster_state = ClusterState::Existing;
     expected.heartbeat_interval = 12;
     expected.election_timeout = 60;

@@ -114,6 +114,7 @@ fn every_flag_is_read() {
     expected.listen_metrics_urls = urls("http://127.0.0.1:3");
     expected.initial_advertise_peer_urls = urls("http://example.com:2");
     expected.initial_cluster = "a=http://example.com:2".into();
+    expected.is_initial_cluster_set = true;
     expected.initial_cluster_state = ClusterState::Existing;
     expected.initial_cluster_token = "t".into();
     expected.force_new_cluster = true;
