@@ -54,6 +54,7 @@
 
 mod disk;
 mod file;
+mod replace;
 
 mod error;
 
@@ -74,8 +75,9 @@ pub use error::{Error, Kind, Operation};
 pub use file::File;
 pub use mapping::{Mapping, address_space_limit, report_bus_errors};
 pub use real::Real;
+pub use replace::{replace_file, replace_file_with};
 pub use sim::{Chances, Effect, Fault, Sim, Survivors};
-pub use system::{request_default_time_slices, request_short_time_slices};
+pub use system::{free_bytes, request_default_time_slices, request_short_time_slices};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "keeps the former name importable")]

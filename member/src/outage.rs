@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 /// How long a member may take to start or restart before its peers log a warning.
 pub(crate) const START_GRACE: Duration = Duration::from_secs(15);
 
@@ -38,6 +40,19 @@ impl Outage {
     /// Formats the duration of the failure, in whole seconds, as a log field.
     pub(crate) fn duration(&self, now: Instant) -> String {
         revd_net::fields::took(Duration::from_secs(now.duration_since(self.since).as_secs()))
+    }
+}
+
+/// Limits a warning that concerns the whole process to one per interval.
+pub(crate) struct WarningLimit(Mutex<Option<Outage>>, Duration);
+
+impl WarningLimit {
+    pub(crate) const fn new(interval: Duration) -> Self {
+        Self(Mutex::new(None), interval)
+    }
+
+    pub(crate) fn should_warn(&self, now: Instant) -> bool {
+        self.0.lock().get_or_insert(Outage::new(now)).should_warn(now, Duration::ZERO, self.1)
     }
 }
 

@@ -31,6 +31,14 @@ pub use other::{request_default_time_slices, request_short_time_slices};
 #[cfg(target_os = "linux")]
 pub use time_slice::{request_default_time_slices, request_short_time_slices};
 
+/// The space that is available on the file system of `path`. `None` if `path` does not exist, or if
+/// the file system has no size limit.
+#[must_use]
+pub fn free_bytes(path: &std::path::Path) -> Option<u64> {
+    let system = rustix::fs::statvfs(path).ok().filter(|it| it.f_blocks > 0)?;
+    Some(system.f_bavail.saturating_mul(system.f_frsize))
+}
+
 /// The monotonic time. This only limits how long a hint about the page cache is reused, so the
 /// simulations, which never call it, stay deterministic.
 #[inline]

@@ -6,6 +6,7 @@
 mod options;
 pub(crate) mod peer;
 pub(crate) mod peer_rpc;
+pub(crate) mod self_managed;
 
 pub use self::driver::{Birth, start};
 pub use self::options::Options;

@@ -241,7 +241,7 @@ impl Core {
             self.advance_first_election(now);
             self.check_own_urls(now);
             self.peers.close_if_locked_out();
-            self.record.maintain(self.consensus.status().term.0, now);
+            self.record.maintain(&self.consensus, &self.machine, now);
             self.retry_read_indexes(now);
             self.drop_cancelled_calls(now);
         }

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use revd_mvcc::Revision;
 use revd_net::fields::{causes, list, took};
 use revd_raft::{Index, Position, RaftError, Role, RoleChange};
@@ -15,7 +14,7 @@ use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
 use super::admission::Shortage;
 use crate::config::MemberConfig;
 use crate::names;
-use crate::outage::Outage;
+use crate::outage::WarningLimit;
 
 /// A WAL sync that takes this long is logged as a warning.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
@@ -207,9 +206,8 @@ pub(super) fn urls_in_use(member: u64, kept: &[String], taken: &[String]) {
 
 /// The leader lacks entries that this member has committed. It retries with every heartbeat.
 pub(super) fn committed_conflict(now: Instant) {
-    static OUTAGE: Mutex<Option<Outage>> = Mutex::new(None);
-    let interval = Duration::from_secs(60);
-    if OUTAGE.lock().get_or_insert(Outage::new(now)).should_warn(now, Duration::ZERO, interval) {
+    static LIMIT: WarningLimit = WarningLimit::new(Duration::from_secs(60));
+    if LIMIT.should_warn(now) {
         tracing::error!(
             "this member has writes that its leader lacks, so it cannot follow; the others were \
              probably restored from older copies. To keep their state, replace this member. To \

@@ -168,7 +168,7 @@ impl Driver {
         let auto = config.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
         shared.routes.set_origin(origin);
         let files = record::RecordFile::new(&shared.routes.deployment, Arc::clone(&disk), &root);
-        let record = files.open(&opened.consensus, machine.members(), origin, &report, is_forced);
+        let record = files.open(&opened.consensus, &machine, origin, &report, is_forced);
         let mut core = Core {
             shared: Arc::clone(&shared),
             consensus: Lendable::new(opened.consensus),

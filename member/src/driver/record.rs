@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Error};
 use revd_replica::identity::{Addresses, Opening, Record};
-use revd_replica::{Consensus, Members, Report};
+use revd_replica::{Consensus, Machine, Report};
 
 use crate::peer::{Deployment, Origin, random};
 
@@ -29,13 +29,13 @@ impl RecordFile {
     pub(super) fn open(
         mut self,
         consensus: &Consensus,
-        members: &Members,
+        machine: &Machine,
         origin: Option<Origin>,
         report: &Report,
         is_forced: bool,
     ) -> Result<Self, Error> {
         let (status, stored) = (consensus.status(), Record::load(&*self.disk, &self.dir)?);
-        let mut opening = Opening::default();
+        let (members, mut opening) = (machine.members(), Opening::default());
         (opening.term, opening.generation) = (status.term.0, members.generation());
         (opening.is_restored, opening.is_forced) = (Origin::has_data(origin), is_forced);
         opening.is_founder = report.is_new && origin == Some(Origin::Empty);
@@ -52,15 +52,17 @@ impl RecordFile {
             }
             admission.open(status.id.0, record, stored);
         });
-        self.maintain(status.term.0, Instant::now());
+        self.maintain(consensus, machine, Instant::now());
         Ok(self)
     }
 
     /// Stores the record if it has changed. It guards against an operator's mistakes, so a failure
     /// must not stop the member.
-    pub(super) fn maintain(&mut self, term: u64, now: Instant) {
+    pub(super) fn maintain(&mut self, consensus: &Consensus, machine: &Machine, now: Instant) {
+        let (term, applied_term) = (consensus.status().term.0, machine.applied().term.0);
         let is_due = self.retry_at.is_none_or(|at| now >= at);
-        let changed = self.deployment.admission().maintain(term).filter(|_| is_due).cloned();
+        let changed =
+            self.deployment.admission().maintain(term, applied_term).filter(|_| is_due).cloned();
         let Some(record) = changed else { return };
         match record.store(&*self.disk, &self.dir) {
             Ok(()) => self.deployment.admission().on_stored(record),

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
 use revd_mvcc::{Hub, View};
+use revd_replica::identity::Placement;
 use revd_replica::{Alarm, Leases, Machine, Member, PublishedPermissions, RequestId, v2};
 use tokio::runtime::Handle as Runtime;
 
@@ -19,7 +20,6 @@ use crate::peer::Deployment;
 use crate::peer::client::PeerClient;
 use crate::peer::{ConnectedPeers, Routes, SnapshotReceiver, Traffic};
 use crate::poller::Poller;
-use revd_replica::identity::Placement;
 
 /// The state that the core thread shares with all handles.
 pub(crate) struct Shared {

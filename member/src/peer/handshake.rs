@@ -52,9 +52,8 @@ use std::time::{Duration, Instant};
 
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use parking_lot::Mutex;
 
-use crate::outage::Outage;
+use crate::outage::WarningLimit;
 
 /// Tells the operator how to fix an HTTP proxy that breaks the upgrade.
 const UPGRADE_REMEDY: &str = "an HTTP proxy between members must use HTTP/1.1 and forward the \
@@ -219,14 +218,9 @@ pub(super) fn status_hint(status: StatusCode) -> String {
 
 /// Warns if a peer's handshake has arrived without its `Upgrade` header.
 pub(super) fn warn_if_upgrade_was_removed(headers: &HeaderMap) {
-    static OUTAGE: Mutex<Option<Outage>> = Mutex::new(None);
+    static LIMIT: WarningLimit = WarningLimit::new(UPGRADE_WARNING_INTERVAL);
     let Some(from) = headers.get(FROM).filter(|_| !headers.contains_key(UPGRADE)) else { return };
-    let (mut outage, now) = (OUTAGE.lock(), Instant::now());
-    if outage.get_or_insert(Outage::new(now)).should_warn(
-        now,
-        Duration::ZERO,
-        UPGRADE_WARNING_INTERVAL,
-    ) {
+    if LIMIT.should_warn(Instant::now()) {
         tracing::warn!(
             "remote-peer-id" = from.to_str().unwrap_or_default(),
             "rejected a peer connection without an Upgrade header; {UPGRADE_REMEDY}"

@@ -229,7 +229,9 @@ impl Peers {
         let mut before = std::mem::take(&mut self.to);
         let known = members.iter().map(|member| (member.id, member.peer_urls.clone()));
         let wanted: Vec<_> = known.chain(self.discovered.clone()).collect();
-        self.routes.deployment.update(|admission| admission.set_members(&wanted));
+        self.routes
+            .deployment
+            .update(|admission| admission.set_members(&wanted, members.removed()));
         for (id, urls) in wanted {
             if id == self.identity.member {
                 continue;

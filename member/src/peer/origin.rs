@@ -16,7 +16,6 @@ use std::path::Path;
 
 use http::{HeaderMap, HeaderValue};
 use revd_disk::{Disk, Error, Open};
-use revd_replica::identity::replace_file;
 
 const HEADER: &str = "x-revd-origin";
 
@@ -76,7 +75,11 @@ impl Origin {
     /// # Errors
     /// If the file cannot be written.
     pub fn store(self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
-        replace_file(disk, dir, Self::FILE_NAME, &format!("{}\n", self.encode()))
+        revd_disk::replace_file(
+            disk,
+            &dir.join(Self::FILE_NAME),
+            format!("{}\n", self.encode()).as_bytes(),
+        )
     }
 
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {

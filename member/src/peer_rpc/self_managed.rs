@@ -10,22 +10,15 @@ use revd_net::tls::Dialler;
 use super::PeerRpcError;
 use crate::peer::{Deployment, client};
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the former name importable")]
+pub use crate::compat::self_managed::request;
+
 /// The path of the RPC.
 pub const PATH: &str = "/revd/self-managed";
 
-/// Sends a request on a new connection, so that it reaches the process that has the URL now.
-///
-/// # Errors
-/// [`PeerRpcError`] if there is no response.
-pub async fn request(
-    dialler: &Dialler,
-    url: &str,
-    body: Bytes,
-) -> Result<Response<Bytes>, PeerRpcError> {
-    client::send_once(dialler, url, client::request(Method::POST, url, PATH, body)?).await
-}
-
-/// Like [`request`], with the claim that this process belongs to `deployment`.
+/// Sends a request, with the claim that this process belongs to `deployment`. It takes a new
+/// connection, so that it reaches the process that has the URL now.
 ///
 /// # Errors
 /// [`PeerRpcError`] if there is no response.

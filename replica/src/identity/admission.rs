@@ -1,6 +1,7 @@
 //! Decides which peers may connect to a process, and at which URLs it dials them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::{Addresses, Claim, Incarnations, Placement, Record};
 use crate::Now;
@@ -97,6 +98,9 @@ pub struct Admission {
 struct OpenMember {
     id: u64,
     term: u64,
+    applied_term: u64,
+    /// The ids of the present and former members.
+    ids: Arc<BTreeSet<u64>>,
     record: Record,
     stored: Option<Record>,
     listed: Addresses,
@@ -131,9 +135,10 @@ impl Admission {
         self.member = OpenMember { id, record, stored, ..OpenMember::default() };
     }
 
-    /// Updates the member's term. Returns the record, if that must be stored.
-    pub fn maintain(&mut self, term: u64) -> Option<&Record> {
-        self.member.term = term;
+    /// Updates the member's term, and that of its last applied entry. Returns the record, if that
+    /// must be stored.
+    pub fn maintain(&mut self, term: u64, applied_term: u64) -> Option<&Record> {
+        (self.member.term, self.member.applied_term) = (term, applied_term);
         Some(&self.member.record).filter(|record| Some(*record) != self.member.stored.as_ref())
     }
 
@@ -142,8 +147,13 @@ impl Admission {
         self.member.stored = Some(record);
     }
 
-    /// Updates the ids and the peer URLs of the members, including this one.
-    pub fn set_members(&mut self, members: &[(u64, Vec<String>)]) {
+    /// Updates the ids and the peer URLs of the members, including this one, and the removed ids.
+    pub fn set_members(
+        &mut self,
+        members: &[(u64, Vec<String>)],
+        removed: impl IntoIterator<Item = u64>,
+    ) {
+        self.member.ids = Arc::new(members.iter().map(|(id, _)| *id).chain(removed).collect());
         let own = members.iter().find(|(id, _)| *id == self.member.id);
         let lacks_url =
             |urls: &[String]| self.placement.own_urls.iter().any(|it| !urls.contains(it));
@@ -159,10 +169,13 @@ impl Admission {
     /// The incarnations that the member insists on.
     #[must_use]
     pub fn incarnations(&self) -> Incarnations {
-        let OpenMember { record, term, .. } = &self.member;
+        let OpenMember { id, record, term, applied_term, ids, .. } = &self.member;
         let mut known = record.incarnations().clone();
         // Until then a peer may go back, continue there, and return as another incarnation.
         known.peers.retain(|_, _| record.has_effect(*term));
+        // Before that, its member list may lack members that the others' copies had.
+        let is_complete = record.has_effect(*applied_term) && ids.contains(id);
+        known.listed = is_complete.then(|| Arc::clone(ids));
         known
     }
 
@@ -236,9 +249,7 @@ impl Admission {
         if self.placement.is_self_managed && !is_signed && !self.has_found(peer) {
             return Err(Rejection::NoProof);
         }
-        let OpenMember { record, term, .. } = &self.member;
-        let is_other = |(id, incarnation)| record.incarnations().rejects(id, incarnation);
-        if record.has_effect(*term) && peer.directory().is_some_and(is_other) {
+        if peer.directory().is_some_and(|(id, found)| self.incarnations().rejects(id, found)) {
             return Err(Rejection::OtherIncarnation);
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Decides whether two processes belong to the same deployment, and whether a data directory is the
 //! one that its peers know. `docs/internals/identity.md` has the model and its limits.
 //!
-//! | type | answers | lasts |
+//! | type | question | lifetime |
 //! |---|---|---|
 //! | [`Placement`] | where do the settings put this process? | as long as the settings |
 //! | [`Record`] | where has this data directory run, and with whom? | as long as the directory |
@@ -20,4 +20,4 @@ mod tests;
 pub use addresses::{Addresses, Placement};
 pub use admission::{Admission, Finding, Peer, Rejection};
 pub use claim::Claim;
-pub use record::{FILE_NAME, Incarnations, Opening, Record, replace_file};
+pub use record::{FILE_NAME, Incarnations, Opening, Record};

@@ -5,10 +5,11 @@
 //! rejects any other. Such a directory has the same ids as the one that the member knows, but its
 //! log may have different entries with the same index and term.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
-use revd_disk::{Access, Disk, Error, Open};
+use revd_disk::{Disk, Error, Open, replace_file};
 
 use super::{Addresses, Placement};
 use crate::planted::{Bug, planted};
@@ -28,20 +29,26 @@ pub struct Incarnations {
     pub own: u64,
     /// That of each peer, by member id.
     pub peers: BTreeMap<u64, u64>,
+    /// The present and former members, if these include all that began this incarnation with it.
+    /// Any other member has joined since, and so has the incarnation 0.
+    pub(super) listed: Option<Arc<BTreeSet<u64>>>,
 }
 
 impl Incarnations {
     /// Those of a directory that has not met a peer.
     #[must_use]
     pub const fn new(own: u64) -> Self {
-        Self { own, peers: BTreeMap::new() }
+        Self { own, peers: BTreeMap::new(), listed: None }
     }
 
-    /// Whether this member has had another data directory. An earlier release may present none.
+    /// Whether this member has had another data directory, or has come from a copy of the cluster.
+    /// An earlier release may present no incarnation.
     #[must_use]
     pub fn rejects(&self, member: u64, presented: Option<u64>) -> bool {
-        let known = self.peers.get(&member).filter(|_| !planted(Bug::AdmitOtherIncarnation));
-        known.zip(presented).is_some_and(|(known, presented)| *known != presented)
+        let has_joined = self.listed.as_ref().is_some_and(|listed| !listed.contains(&member));
+        let known = self.peers.get(&member).copied().or(has_joined.then_some(0));
+        known.zip(presented).is_some_and(|(known, presented)| known != presented)
+            && !planted(Bug::AdmitOtherIncarnation)
     }
 }
 
@@ -171,7 +178,7 @@ impl Record {
         &self.current.foreign
     }
 
-    /// Forgets what the member list no longer has. An address may then be registered anew.
+    /// Forgets what the member list no longer has. An address may then be registered again.
     pub(super) fn retain(&mut self, listed: &Addresses, is_member: impl Fn(u64) -> bool) {
         let Incarnation { known, foreign, .. } = &mut self.current;
         *foreign = foreign.without(&foreign.without(listed));
@@ -224,7 +231,11 @@ impl Record {
         let former = self.former.iter().flat_map(Incarnation::lines);
         let history = self.history.map(|(key, start)| format!("history {key:x} {start:x}\n"));
         let lines = self.current.lines().chain(former.map(|line| format!("former {line}")));
-        replace_file(disk, dir, FILE_NAME, &lines.chain(history).collect::<String>())
+        replace_file(
+            disk,
+            &dir.join(FILE_NAME),
+            lines.chain(history).collect::<String>().as_bytes(),
+        )
     }
 }
 
@@ -260,18 +271,4 @@ impl Incarnation {
         }
         Some(())
     }
-}
-
-/// Creates or replaces a file in `dir`, atomically and durably.
-///
-/// # Errors
-/// If it cannot be written.
-pub fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> Result<(), Error> {
-    let temporary = dir.join(format!("{name}.new"));
-    let file = disk.open(&temporary, Open::either(Access::Buffered))?;
-    file.truncate(0)?;
-    file.write_at(text.as_bytes(), 0)?;
-    file.sync_data()?;
-    disk.rename(&temporary, &dir.join(name))?;
-    disk.sync_dir(dir)
 }

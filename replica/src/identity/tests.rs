@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use revd_disk::Sim;
+use revd_disk::{Sim, replace_file};
 
 use super::*;
 use crate::Now;
@@ -22,7 +22,7 @@ fn start(stored: Option<&Record>, hosts: &str, term: u64) -> (Record, Admission)
     let record = Record::open(stored.cloned(), &placement, &opening);
     let mut admission = Admission::new(term, placement);
     admission.open(1, record.clone(), Some(record.clone()));
-    admission.set_members(&[(1, urls("a")), (2, urls("b")), (3, urls("c"))]);
+    admission.set_members(&[(1, urls("a")), (2, urls("b")), (3, urls("c"))], [4]);
     (record, admission)
 }
 
@@ -39,6 +39,18 @@ fn a_moved_directory_is_a_new_incarnation_unless_it_returns_before_an_election()
 }
 
 #[test]
+fn a_moved_member_that_another_copy_of_the_cluster_has_added_is_rejected() {
+    let (_, mut own) = start(None, "a b c", 5);
+    let rejects = |own: &Admission, id, found| own.incarnations().rejects(id, Some(found));
+    assert!(!rejects(&own, 9, 77), "its member list may be incomplete");
+    own.maintain(5, 5);
+    assert!(rejects(&own, 9, 77));
+    for (id, incarnation) in [(9, 0), (2, 77), (4, 77)] {
+        assert!(!rejects(&own, id, incarnation), "{id} has joined, is listed or was removed");
+    }
+}
+
+#[test]
 fn flags_that_were_outdated_before_the_upgrade_are_no_move() {
     let (record, _) = start(None, "x y z", 5);
     let (record, admission) = start(Some(&record), "x y z", 6);
@@ -50,7 +62,7 @@ fn flags_that_were_outdated_before_the_upgrade_are_no_move() {
 fn the_file_keeps_the_format_of_the_earlier_release() {
     let (disk, dir) = (Sim::new(1), Path::new(""));
     let earlier = "0000000000000000 00000000000000aa\n0000000000000002 00000000000000bb\n";
-    replace_file(&disk, dir, FILE_NAME, earlier).unwrap();
+    replace_file(&disk, Path::new(FILE_NAME), earlier.as_bytes()).unwrap();
     let (home, _) = start(Record::load(&disk, dir).unwrap().as_ref(), "a b c", 5);
     assert_eq!((home.incarnations().own, home.incarnations().rejects(2, Some(1))), (0xaa, true));
     for record in [start(Some(&home), "x y z", 5).0, home] {

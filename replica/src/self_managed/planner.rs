@@ -135,10 +135,15 @@ impl Planner {
         let is_empty = |report: &&Report| report.state == State::Empty { accepted: None };
         let is_new = |report: &&Report| member(report).is_none() && !view.has_removed(report);
         let empty = || wanted().filter(is_empty).filter(is_new);
+        let mut replacements = empty().filter_map(|new| Some((new, predecessor(view, new)?)));
         if let Some(new) = empty().find(|new| predecessor(view, new).is_none()) {
-            return add(view, new);
+            // It may have got the IP address of another member that is lost.
+            return match replacements.find(|(_, old)| shares_url(old, new)) {
+                Some((new, old)) => self.replace(now, old, new),
+                None => add(view, new),
+            };
         }
-        if let Some((new, old)) = empty().find_map(|new| Some((new, predecessor(view, new)?))) {
+        if let Some((new, old)) = replacements.next() {
             return self.replace(now, old, new);
         }
         let missing = (0..size).filter(|ordinal| survey.at(*ordinal).and_then(member).is_none());

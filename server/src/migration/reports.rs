@@ -87,7 +87,6 @@ impl Migration {
     pub(super) fn report(&self) -> Report {
         let (shared, sizes) = (&*self.0, self.0.member.sizes());
         let max_request_bytes = shared.member.member_config().max_request_bytes;
-        let disk = rustix::fs::statvfs(&shared.dir).ok().filter(|disk| disk.f_blocks > 0);
         let error = shared.last_error.lock().clone();
         Report {
             has_follow: shared.source.is_some(),
@@ -98,7 +97,7 @@ impl Migration {
                 shared.max_txn_ops.into(),
             ],
             used_bytes: sizes.db_in_use.unsigned_abs(),
-            free_bytes: disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            free_bytes: revd_disk::free_bytes(&shared.dir),
             calls: shared.forwarded.now(),
             error: error.map(|error| truncate(&error, ERROR_BYTES_MAX).into_owned()),
         }

@@ -32,10 +32,8 @@ fn features(config: &Config) -> Family {
 }
 
 fn free_space(config: &Config) -> Option<Metric> {
-    let systems = config.wal_dir.iter().chain([&config.data_dir]).flat_map(rustix::fs::statvfs);
-    // A file system without a size limit reports no blocks.
-    let free =
-        systems.filter(|it| it.f_blocks > 0).map(|it| it.f_bavail.saturating_mul(it.f_frsize));
+    let dirs = config.wal_dir.iter().chain([&config.data_dir]);
+    let free = dirs.filter_map(|dir| revd_disk::free_bytes(dir));
     Some(Metric {
         name: "revd_disk_free_bytes",
         help: "Free space for the data directory, or for the WAL directory if that is less.",

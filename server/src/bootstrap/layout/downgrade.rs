@@ -50,7 +50,7 @@ impl Layout {
         if !disk.exists(&member)? {
             return Ok(true);
         }
-        files::replace(disk, &probe, &[])?;
+        revd_disk::replace_file(disk, &probe, &[])?;
         match disk.rename(&probe, &self.root.join(PROBE)) {
             Err(error) if error.kind() == Kind::OtherDisk => {
                 files::remove(disk, &probe).map(|()| false)

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use revd_disk::{Access, Disk, Error, File, Kind, Open};
+use revd_disk::{Disk, Error, Kind, Open, replace_file_with};
 
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 
@@ -67,29 +67,10 @@ pub(super) fn remove_if_empty(disk: &dyn Disk, dir: &Path) -> Result<(), Error> 
     Ok(())
 }
 
-/// Creates or replaces a file atomically.
-pub(super) fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    replace_with(disk, path, |file| file.write_at(bytes, 0))
-}
-
-fn replace_with(
-    disk: &dyn Disk,
-    path: &Path,
-    write: impl FnOnce(&dyn File) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let temporary = path.with_added_extension("new");
-    let file = disk.open(&temporary, Open::either(Access::Buffered))?;
-    file.truncate(0)?;
-    write(&*file)?;
-    file.sync_data()?;
-    disk.rename(&temporary, path)?;
-    disk.sync_dir(parent(path))
-}
-
 /// Copies a file atomically.
 pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
     let source = disk.open(from, Open::read())?;
-    replace_with(disk, to, |target| {
+    replace_file_with(disk, to, |target| {
         let (mut buffer, mut offset) = (vec![0; COPY_BUFFER_BYTES], 0);
         while let len @ 1.. = source.read_at(&mut buffer, offset)? {
             target.write_at(&buffer[..len], offset)?;

@@ -209,7 +209,7 @@ impl Layout {
         if self.has_vote_notice()? {
             return Ok(());
         }
-        files::replace(&*self.disk, &self.root.join(VOTE), VOTE_NOTICE.as_bytes())
+        revd_disk::replace_file(&*self.disk, &self.root.join(VOTE), VOTE_NOTICE.as_bytes())
     }
 
     /// Removes the copied vote of an upgrade that was never committed, because together with the

@@ -29,11 +29,7 @@ impl SetAside {
     pub(crate) fn limit(self) -> Result<bool, Error> {
         let (disk, mut is_left) = (&*self.0, false);
         for path in self.1 {
-            // A file system without a size limit reports no blocks.
-            let space = rustix::fs::statvfs(&path).ok().filter(|it| it.f_blocks > 0);
-            let Some(free) = space.map(|it| it.f_bavail.saturating_mul(it.f_frsize)) else {
-                continue;
-            };
+            let Some(free) = revd_disk::free_bytes(&path) else { continue };
             let bytes = tree_bytes(disk, &path)?;
             if free >= bytes.saturating_mul(FREE_FACTOR) {
                 is_left |= bytes > 0;

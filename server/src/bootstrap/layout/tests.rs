@@ -88,7 +88,7 @@ impl Disk for LinkingDisk {
             return Ok(Some(self.resolve(at)).filter(|found| found != to));
         }
         let text = format!("{LINK}{}", to.display());
-        files::replace(&self.sim, at, text.as_bytes()).map(|()| None)
+        revd_disk::replace_file(&self.sim, at, text.as_bytes()).map(|()| None)
     }
     fn link_target(&self, path: &Path) -> Result<Option<PathBuf>, Error> {
         let text = read(&self.sim, path).unwrap_or_default();
@@ -144,7 +144,7 @@ impl Case {
         let sim = Sim::new(1);
         for (path, text) in &self.files {
             sim.create_dir(Path::new(path).parent().unwrap()).unwrap();
-            files::replace(&sim, Path::new(path), text.as_bytes()).unwrap();
+            revd_disk::replace_file(&sim, Path::new(path), text.as_bytes()).unwrap();
         }
         sim
     }
@@ -163,7 +163,7 @@ impl Case {
             let import = || {
                 disk.create_dir(&staging.join(WAL))?;
                 ["tree", "wal/1.wal", "vote"].iter().try_for_each(|name| {
-                    files::replace(&*disk, &staging.join(name), name.as_bytes())
+                    revd_disk::replace_file(&*disk, &staging.join(name), name.as_bytes())
                 })
             };
             import().map_err(|source| layout.unwritable(source))?;
@@ -436,7 +436,7 @@ fn with_a_full_disk_a_flat_member_starts_in_place_or_completes_its_upgrade() {
         assert!(!etcd_starts(&all_files(&sim)));
         // The member votes, wherever its files are.
         sim.heal();
-        files::replace(&sim, &dir.join(VOTE), b"later").unwrap();
+        revd_disk::replace_file(&sim, &dir.join(VOTE), b"later").unwrap();
         assert_eq!(read(&sim, &case.start(&sim).unwrap().join(VOTE)).unwrap(), "later");
         dirs.push(dir.display().to_string());
     }

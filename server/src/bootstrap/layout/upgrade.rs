@@ -21,12 +21,14 @@ pub(super) const STATE_FILES: [&str; 5] =
     [TREE_FILE, "refill", revd_etcd::MARK, Origin::FILE_NAME, INCARNATIONS_FILE];
 
 /// Incomplete files of an interrupted operation, which a member never reads after a restart.
-pub(super) const TEMPORARY_FILES: [&str; 6] = [
+pub(super) const TEMPORARY_FILES: [&str; 8] = [
     "tree.new",
     "tree.import",
     "tree.fresh",
     "tree.fresh.new",
     "refill.new",
+    "origin.new",
+    "incarnations.new",
     crate::bootstrap::SOURCE_SNAPSHOT,
 ];
 

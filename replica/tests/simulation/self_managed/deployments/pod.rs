@@ -138,9 +138,12 @@ impl Pod {
         let Stage::Member(running) = &mut self.stage else { return };
         let members = running.driver.machine.members();
         let known = members.iter().map(|it| (it.id, it.peer_urls.clone()));
-        self.admission.set_members(&known.chain(self.peers.discovered.clone()).collect::<Vec<_>>());
+        let known: Vec<_> = known.chain(self.peers.discovered.clone()).collect();
+        self.admission.set_members(&known, members.removed());
         let term = running.driver.consensus.status().term.0;
-        if let Some(record) = self.admission.maintain(term).cloned() {
+        if let Some(record) =
+            self.admission.maintain(term, running.driver.machine.applied().term.0).cloned()
+        {
             record.store(&self.volume.disk, Path::new(DIR)).unwrap();
             self.admission.on_stored(record);
         }

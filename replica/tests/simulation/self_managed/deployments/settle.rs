@@ -12,7 +12,7 @@ use crate::event::{MS, SECOND};
 const DEADLINE: Time = 20 * SECOND;
 
 /// Long enough to see that a deployment does not recover by itself.
-const PATIENCE: Time = 8 * SECOND;
+const WAIT_BEFORE_REPAIR: Time = 8 * SECOND;
 
 impl World {
     /// `may_need_repair` says for each deployment whether the operator may have to intervene.
@@ -22,7 +22,7 @@ impl World {
             if !self.deployments[deployment].oracle.may_change {
                 self.expect_writes(deployment)?;
             }
-            if may_need_repair && !self.completes(deployment, PATIENCE)? {
+            if may_need_repair && !self.completes(deployment, WAIT_BEFORE_REPAIR)? {
                 self.repair(deployment)?;
             }
             let is_complete = self.completes(deployment, DEADLINE)?;
@@ -113,7 +113,7 @@ impl World {
                     self.replace_volume(idx, empty);
                 }
             }
-            if self.completes(deployment, PATIENCE)? || serves(self) {
+            if self.completes(deployment, WAIT_BEFORE_REPAIR)? || serves(self) {
                 break;
             }
             self.deployments[deployment].oracle.may_change = true;
