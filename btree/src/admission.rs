@@ -61,7 +61,7 @@ impl SpaceEstimate {
 pub enum Reserve {
     /// The whole reserve.
     Whole,
-    /// Half of the reserve.
+    /// Half of the reserve, but all that [`Tree::reserve_for`] has added to it.
     Half,
     /// Nothing, for changes that will free space.
     None,
@@ -95,12 +95,18 @@ impl Tree {
         let dirty = self.dirty_blocks() + estimate.blocks();
         let kept = match reserve {
             Reserve::Whole => self.allocator.reserve(),
-            Reserve::Half => self.allocator.reserve() / 2,
+            Reserve::Half => self.allocator.reduced_reserve(),
             Reserve::None => 0,
         };
         self.allocator.admit_keeping(dirty, kept)?;
         let longest = longest.div_ceil(BLOCK_BYTES as u64).min(estimate.blocks());
         if estimate.long > 0 { self.allocator.ensure_extents_fit(dirty, longest) } else { Ok(()) }
+    }
+
+    /// Enlarges the reserve by the space for a later change that must succeed on a full disk, up to
+    /// [`Options::reserve_bytes`](crate::Options::reserve_bytes). Replaces the previous estimate.
+    pub fn reserve_for(&mut self, estimate: SpaceEstimate) {
+        self.allocator.reserve_wanted = estimate.blocks() - MARGIN_BLOCKS;
     }
 
     /// Makes the next change request the usual amount of space from the file system, even if the

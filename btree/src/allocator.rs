@@ -92,6 +92,8 @@ pub(crate) struct Allocator {
     /// The maximum number of blocks that the file may have.
     limit: u32,
     reserve_max: u64,
+    /// The blocks that the application wants in the reserve, in addition to the usual ones.
+    pub(crate) reserve_wanted: u64,
     /// The file system has denied space, and has not granted a request in full since.
     is_disk_low: bool,
     /// The number of blocks of the largest recent checkpoint.
@@ -147,6 +149,7 @@ impl Allocator {
         let mut allocator = Allocator {
             limit,
             reserve_max: reserve,
+            reserve_wanted: 0,
             is_disk_low: false,
             largest_checkpoint: 0,
             map,
@@ -727,8 +730,18 @@ impl Allocator {
 
     /// The reserve: the number of free blocks that appends and puts may not use.
     pub(crate) fn reserve(&self) -> u64 {
+        self.reserve_with(self.reserve_wanted)
+    }
+
+    /// The reserve without half of its usual part.
+    pub(crate) fn reduced_reserve(&self) -> u64 {
+        self.reserve() - self.reserve_with(0).div_ceil(2)
+    }
+
+    fn reserve_with(&self, wanted: u64) -> u64 {
         let share = (self.used_blocks() / 32).max(RESERVE_BLOCKS_MIN);
-        self.reserve_max.min(share).max(2 * self.largest_checkpoint)
+        let usual = self.reserve_max.min(share).max(2 * self.largest_checkpoint);
+        usual.max(self.reserve_max.min(usual + wanted))
     }
 
     /// Forgets that the disk was full, so that the next change requests space again.

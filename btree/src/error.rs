@@ -115,6 +115,14 @@ pub enum OpenError {
     Options(&'static str),
 }
 
+impl OpenError {
+    /// Whether a file could not be created because it exists.
+    #[must_use]
+    pub fn is_existing_file(&self) -> bool {
+        matches!(self, Self::Disk(error) if error.kind() == revd_disk::Kind::Exists)
+    }
+}
+
 impl From<Error> for OpenError {
     fn from(error: Error) -> OpenError {
         match error {

@@ -1,7 +1,7 @@
 //! The memory mapping of a B+tree file.
 //!
-//! Normally one mapping covers the largest size that the file may reach. In a process with an
-//! address-space limit, the mapping grows with the file instead. A mapping cannot move while slices
+//! Normally one mapping covers the largest size that the file may reach. On a 32-bit target, and in
+//! a process with an address-space limit, the mapping grows with the file instead. A mapping cannot move while slices
 //! borrow from it, so each time the file outgrows its mapping, this module creates a new, larger
 //! mapping. Each reader holds an *epoch*, a reference-counted handle for the period between two
 //! checkpoints. The epoch keeps alive the mappings that its readers have used, so an old mapping is
@@ -34,8 +34,8 @@ impl FileMap {
     /// Maps a file that may grow to `bytes_max`.
     pub(crate) fn new(file: &dyn File, bytes_max: u64) -> Result<Self, Error> {
         match revd_disk::address_space_limit() {
-            None => file.map(bytes_max).map(Self::Fixed),
-            Some(_) => Self::growing(file, bytes_max),
+            None if usize::BITS >= 64 => file.map(bytes_max).map(Self::Fixed),
+            _ => Self::growing(file, bytes_max),
         }
     }
 

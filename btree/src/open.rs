@@ -13,7 +13,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revd_disk::{Access, Disk, File, Lock, Open, Real};
+use revd_disk::{Access, Disk, Lock, Open, Real};
 
 use crate::allocator::Allocator;
 use crate::checkpoint::OpenLeafSnapshot;
@@ -52,11 +52,13 @@ impl Tree {
     pub fn open_dir(dir: impl AsRef<Path>) -> Result<Tree, OpenError> {
         let (disk, dir) = (Arc::new(Real::new()), dir.as_ref());
         disk.create_dir(dir)?;
-        let (path, options) = (dir.join(FILE_NAME), Options::new([0; 16]));
-        if disk.exists(&path)? {
-            return Ok(Tree::open(disk, &path, options)?.0);
+        let path = dir.join(FILE_NAME);
+        match Tree::create(disk.clone(), &path, Options::default()) {
+            Err(error) if error.is_existing_file() => {
+                Ok(Tree::open(disk, &path, Options::default())?.0)
+            }
+            created => created,
         }
-        Tree::create(disk, &path, options)
     }
 
     /// Creates a file with an empty tree. The file is made under a temporary name, so after a crash
@@ -65,7 +67,8 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// [`OpenError::Disk`] if a file exists at `path`, or if the disk fails.
+    /// [`OpenError::Disk`] if a file exists at `path`, if another thread or process is creating it
+    /// ([`revd_disk::Error::is_locked`]), or if the disk fails.
     /// [`OpenError::Options`].
     pub fn create(disk: Arc<dyn Disk>, path: &Path, options: Options) -> Result<Tree, OpenError> {
         Tree::create_with(disk, path, options, |_| Ok(Vec::new()))
@@ -85,19 +88,13 @@ impl Tree {
     ) -> Result<Tree, OpenError> {
         options.validate()?;
         let path = &disk.absolute(path)?;
-        if disk.exists(path)? {
-            // Opening the existing file as a new one returns the right error.
-            disk.open(path, Open::new_file(Access::Buffered))?;
-        }
+        check_absent(&*disk, path)?;
         let temporary = temporary_name(path);
-        if disk.exists(&temporary)? {
-            // A file with this name is left from a crash, or another process is creating it now.
-            let _abandoned = disk.lock(&temporary)?;
-            disk.remove(&temporary)?;
-        }
-        let file = disk.open(&temporary, Open::new_file(Access::Buffered))?;
+        // Only the holder of this lock renames or removes the file. The lock moves with the file.
+        let lock = Arc::new(disk.lock(&temporary)?);
         let mut at = &temporary;
-        let created = new_tree(&*disk, path, &temporary, file, &options, fill).and_then(|tree| {
+        let created = check_absent(&*disk, path).and_then(|()| {
+            let tree = new_tree(&*disk, path, &temporary, Arc::clone(&lock), &options, fill)?;
             disk.rename(&temporary, path)?;
             at = path;
             disk.sync_dir(path.parent().unwrap_or(Path::new("")))?;
@@ -110,8 +107,8 @@ impl Tree {
         created
     }
 
-    /// Opens a file. If the newest checkpoint is corrupt, the one before is opened, and
-    /// [`OpenReport::fell_back`] is true.
+    /// Opens a file at its newest durable checkpoint. If a crash has interrupted a later one,
+    /// [`OpenReport::fell_back`] is true. See also [`Options::allows_fallback`].
     ///
     /// Only one tree at a time can have a file open for writing, on one machine. The file stays
     /// open until the tree and its checkpoints are dropped, or until their process ends. While
@@ -123,7 +120,7 @@ impl Tree {
     ///   ([`revd_disk::Error::is_locked`]). In the last case the error names the process that has
     ///   it open.
     /// - [`OpenError::Version`], [`OpenError::Owner`].
-    /// - [`OpenError::Corrupt`]: neither root slot points to an intact checkpoint.
+    /// - [`OpenError::Corrupt`]: that checkpoint is corrupt. The file is left as it is.
     pub fn open(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -131,8 +128,10 @@ impl Tree {
     ) -> Result<(Tree, OpenReport), OpenError> {
         options.validate()?;
         let path = &disk.absolute(path)?;
-        let file = disk.open(path, Open::existing(Access::Buffered))?;
+        // Locking would create a missing file. Until it is locked, the file may be replaced.
+        disk.open(path, Open::read())?;
         let lock = disk.lock(path)?;
+        let file = disk.open(path, Open::existing(Access::Buffered))?;
         if file.len()? > options.map_bytes {
             return Err(OpenError::Options("map_bytes is less than the length of the file"));
         }
@@ -145,26 +144,40 @@ impl Tree {
         let found = recover(&pages, read_slots(&pages)?, options.owner)?;
         let sequence = found.root.slot.sequence;
         rewrite_checkpoint(&pages, &found.root)?;
-        if found.corruption.is_some() {
-            invalidate_slot(&pages, sequence)?;
+        if found.corruption.is_some() || (found.fallback.is_some() && !options.allows_fallback) {
+            // Later writes could otherwise make an incomplete checkpoint look intact.
+            vacate_other_slot(&pages, sequence)?;
+            pages.file.sync_data()?;
         }
+        let lock = Arc::new(lock);
         let tree = assemble(pages, lock, &options, found.root, found.map, found.fallback)?;
         let fell_back = found.corruption.is_some();
         Ok((tree, OpenReport { sequence, fell_back, damage: found.corruption }))
     }
 }
 
-/// Writes the tree for `path` durably into a new file with a temporary name.
+fn check_absent(disk: &dyn Disk, path: &Path) -> Result<(), OpenError> {
+    if disk.exists(path)? {
+        // Opening the existing file as a new one returns the right error.
+        disk.open(path, Open::new_file(Access::Buffered))?;
+    }
+    Ok(())
+}
+
+/// Writes the tree for `path` durably into the file with the temporary name.
 fn new_tree(
     disk: &dyn Disk,
     path: &Path,
     temporary: &Path,
-    file: Arc<dyn File>,
+    lock: Arc<Lock>,
     options: &Options,
     fill: impl FnOnce(&mut Tree) -> Result<Vec<u8>, Error>,
 ) -> Result<Tree, OpenError> {
-    // The lock belongs to the file and stays valid when the file is renamed.
-    let lock = disk.lock(temporary)?;
+    let file = disk.open(temporary, Open::either(Access::Buffered))?;
+    if !file.is_empty()? {
+        // A crash has left it.
+        file.truncate(0)?;
+    }
     let header = Header { version: VERSION, store_id: options.owner };
     file.write_at(&header.encode(), block_offset(HEADER_BLOCK))?;
     file.truncate(block_offset(FIRST_FREE_BLOCK))?;
@@ -288,7 +301,7 @@ fn rewrite_checkpoint(pages: &Pages, root: &Root) -> Result<(), Error> {
 /// Builds the writer's state from a checkpoint.
 fn assemble(
     pages: Arc<Pages>,
-    lock: Lock,
+    lock: Arc<Lock>,
     options: &Options,
     root: Root,
     map: AllocationMap,
@@ -315,7 +328,8 @@ fn assemble(
     let published = PublishedState::new(state);
     Ok(Tree {
         pages,
-        lock: Arc::new(lock),
+        lock,
+        allows_fallback: options.allows_fallback,
         published,
         epoch,
         store_id: options.owner,
@@ -390,7 +404,10 @@ pub(crate) fn check_header(pages: &Pages, options: &Options) -> Result<(), OpenE
     let Some(header) = Header::decode(&bytes) else {
         let expected = u64_at(b"revdtree", 0).unwrap_or(0);
         let found = u64_at(&bytes, 0).unwrap_or(0);
-        let what = "the file does not start with a valid B+tree header";
+        let (what, expected, found) = match found == expected {
+            true => ("the B+tree header is corrupt; valid headers", 1, 0),
+            false => ("the file does not start with a valid B+tree header", expected, found),
+        };
         return Err(corruption_at(pages, HEADER_BLOCK, what, expected, found).into());
     };
     let file = pages.path.clone();
@@ -477,12 +494,10 @@ pub(crate) fn read_commit(pages: &Pages, slot: Slot) -> Result<Commit, Error> {
         .ok_or_else(|| pages.corrupt(block, "the commit record cannot be decoded", 1, 0))
 }
 
-/// Overwrites the slot of the corrupt checkpoint, the one that does not hold `sequence`. Otherwise
-/// later writes could accidentally make that checkpoint look intact.
-fn invalidate_slot(pages: &Pages, sequence: u64) -> Result<(), Error> {
+/// Overwrites the slot that does not hold `sequence`, so that no open can select another checkpoint.
+pub(crate) fn vacate_other_slot(pages: &Pages, sequence: u64) -> Result<(), revd_disk::Error> {
     let vacant = Slot::vacant(sequence);
-    pages.file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.index()]))?;
-    Ok(pages.file.sync_data()?)
+    pages.file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.index()]))
 }
 
 fn corruption_at(

@@ -16,16 +16,34 @@ pub struct Options {
     pub map_bytes: u64,
     /// The size limit of the *reserve*: disk space that appends and puts may not use, so that
     /// checkpoints, deletes and sweeps still work on a full disk. Up to this limit, the reserve is
-    /// 1/32 of the bytes in use, and at least 4 MiB. It grows to twice the largest recent
+    /// 1/32 of the bytes in use, at least 4 MiB, and what
+    /// [`Tree::reserve_for`](crate::Tree::reserve_for) adds. It grows to twice the largest recent
     /// checkpoint if that is more and the disk has the space. Default: 64 MiB.
     pub reserve_bytes: u64,
+    /// Keeps the previous checkpoint reachable, so that opening falls back to it if the newest one
+    /// is corrupt, and sets [`OpenReport::fell_back`]. That discards durable changes, so enable it
+    /// only if you can replay them from a WAL. It protects the checkpoints that are written while
+    /// it is enabled. Default: false, so that such corruption is an error.
+    pub allows_fallback: bool,
+}
+
+impl Default for Options {
+    /// The default options, with a store ID of zeros.
+    fn default() -> Options {
+        Options::new([0; 16])
+    }
 }
 
 impl Options {
     /// The default options for the store with this ID.
     #[must_use]
     pub fn new(store_id: [u8; 16]) -> Options {
-        Options { owner: store_id, map_bytes: 64 << 30, reserve_bytes: 64 << 20 }
+        Options {
+            owner: store_id,
+            map_bytes: 64 << 30,
+            reserve_bytes: 64 << 20,
+            allows_fallback: false,
+        }
     }
 
     /// Checks that the options are consistent.
@@ -55,8 +73,8 @@ pub struct OpenReport {
     /// The number of the checkpoint that was opened. Checkpoints are counted from 1.
     pub sequence: u64,
     /// True if the newest checkpoint is corrupt and the tree was opened with the one before it.
-    /// After a crash this is normal: the crash interrupted the write of the newest. Otherwise
-    /// acknowledged state may be lost.
+    /// After a crash this is normal: the crash interrupted the write of the newest. With
+    /// [`Options::allows_fallback`], acknowledged state may be lost instead.
     pub fell_back: bool,
     /// The corruption that caused the fallback.
     pub damage: Option<Corruption>,

@@ -63,11 +63,11 @@
 //! [`CacheMap`] finds that the kernel has evicted them. Decoders always check all bounds.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use revd_disk::{Buffer, File, Mapping};
+use revd_disk::{Buffer, File, Lock, Mapping};
 
 use crate::cache::{CacheMap, Residency};
 use crate::file_map::{FileMap, RetainedMappings};
@@ -119,6 +119,8 @@ pub(crate) struct Pages {
     poisoned: AtomicBool,
     /// False if the last attempt to punch a hole failed.
     can_punch_holes: AtomicBool,
+    /// Keeps writers away from a file that is open read-only, where they would not see a mark.
+    pub(crate) reader_lock: OnceLock<Lock>,
 }
 
 impl Pages {
@@ -144,6 +146,7 @@ impl Pages {
             cold_bytes: AtomicU64::new(0),
             poisoned: AtomicBool::new(false),
             can_punch_holes: AtomicBool::new(true),
+            reader_lock: OnceLock::new(),
         })
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revd_disk::{Access, Disk, Open};
+use revd_disk::{Access, Disk, Kind, Open};
 
 use crate::format::BLOCK_BYTES;
 use crate::open::{Root, check_header, load_state, read_slots, recover};
@@ -25,6 +25,9 @@ const ATTEMPTS: u32 = 100;
 /// **A long-lived reader makes the file grow**: while it holds the lock, the writer reuses none of
 /// the blocks that become free, so the file grows by everything that is written. Refresh regularly,
 /// or drop the reader.
+///
+/// Where the file system has no such locks, the reader takes the writer's lock instead. The file
+/// can then be open only once.
 pub struct ReadOnly {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -37,8 +40,8 @@ pub struct ReadOnly {
 }
 
 impl ReadOnly {
-    /// Opens a file for reading and changes nothing in it. If the newest checkpoint is corrupt, the
-    /// one before is read, and [`OpenReport::fell_back`] is true.
+    /// Opens a file for reading and changes nothing in it. It selects the same checkpoint as
+    /// [`Tree::open`](crate::Tree::open).
     ///
     /// # Errors
     ///
@@ -74,8 +77,9 @@ impl ReadOnly {
     ///
     /// As [`ReadOnly::open`]. The old state stays.
     pub fn refresh(&mut self) -> Result<bool, OpenError> {
-        let slots = read_slots(&self.published.get().pages)?.slots;
-        if slots.first().is_some_and(|newest| newest.sequence == self.sequence) {
+        let pages = Arc::clone(&self.published.get().pages);
+        let newest = read_slots(&pages)?.slots.first().map(|slot| slot.sequence);
+        if newest == Some(self.sequence) || pages.reader_lock.get().is_some() {
             return Ok(false);
         }
         let (state, root, _) = load(&*self.disk, &self.path, &self.options)?;
@@ -147,7 +151,7 @@ fn load(
         }
         // If neither slot is valid, `recover` reports that below.
         let oldest = before.slots.last().map_or(0, |slot| slot.sequence);
-        pages.file.mark(oldest)?;
+        mark(disk, &pages, oldest)?;
         let slots = read_slots(&pages)?;
         let newest = slots.slots.first().map_or(0, |slot| slot.sequence);
         if !(oldest..=oldest + 1).contains(&newest) || (!slots.is_intact() && attempt < ATTEMPTS) {
@@ -158,7 +162,7 @@ fn load(
         pages.grown_to(blocks);
         let found = recover(&pages, slots, options.owner)?;
         let sequence = found.root.slot.sequence;
-        pages.file.mark(sequence)?;
+        mark(disk, &pages, sequence)?;
         let (state, _) = load_state(pages, &found.root.commit)?;
         let fell_back = found.corruption.is_some();
         return Ok((
@@ -168,4 +172,16 @@ fn load(
         ));
     }
     Err(OpenError::Busy { file: path.to_owned() })
+}
+
+fn mark(disk: &dyn Disk, pages: &Pages, sequence: u64) -> Result<(), revd_disk::Error> {
+    match pages.file.mark(sequence) {
+        Err(error) if error.kind() == Kind::Unsupported => {}
+        marked => return marked,
+    }
+    if pages.reader_lock.get().is_none() {
+        let lock = disk.lock(&pages.path)?;
+        pages.reader_lock.get_or_init(|| lock);
+    }
+    Ok(())
 }

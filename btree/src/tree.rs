@@ -60,6 +60,7 @@ pub struct Tree {
     /// Shared with readers, so that their blocks are not reused; see `pages.rs`.
     pub(crate) epoch: Arc<Epoch>,
     pub(crate) store_id: [u8; 16],
+    pub(crate) allows_fallback: bool,
     /// The root of the history's inner nodes. [`view`](crate::view) describes the history's parts.
     pub(crate) base: Link,
     /// Closed leaves that `base` does not include yet.

@@ -197,21 +197,37 @@ impl Disk for Real {
     }
 
     fn lock(&self, path: &Path) -> Result<Lock, Error> {
-        let file = open_to_lock(path);
         let failed = |source| Error::from_io(Operation::Lock, path, source);
-        let file = file.map_err(failed)?;
         let locked = Error::new(Operation::Lock, path, Kind::Locked);
-        match file.try_lock() {
-            // The lock of the operating system is released when the file is closed.
-            Ok(()) => Ok(Lock::new(file)),
-            Err(fs::TryLockError::WouldBlock) => Err(locked.held_by(system::lock_holder(&file))),
-            Err(fs::TryLockError::Error(source)) if has_no_locks(&source) => {
-                let held = in_process::lock(file).map_err(failed)?;
-                held.map(Lock::within_process)
-                    .ok_or_else(|| locked.held_by(Some(std::process::id())))
+        let file = open_to_lock(path).map_err(failed)?;
+        let opened = file.metadata().map_err(failed)?;
+        let lock = match file.try_lock() {
+            Ok(()) => Lock::new(LockedFile(file)),
+            Err(fs::TryLockError::WouldBlock) => {
+                return Err(locked.held_by(system::lock_holder(&file)));
             }
-            Err(fs::TryLockError::Error(source)) => Err(failed(source)),
-        }
+            Err(fs::TryLockError::Error(source)) if has_no_locks(&source) => {
+                match in_process::lock(file).map_err(failed)? {
+                    Some(held) => Lock::within_process(held),
+                    None => return Err(locked.held_by(Some(std::process::id()))),
+                }
+            }
+            Err(fs::TryLockError::Error(source)) => return Err(failed(source)),
+        };
+        // The previous holder may have renamed or removed the file after it was opened here.
+        let is_opened = |now: fs::Metadata| (now.dev(), now.ino()) == (opened.dev(), opened.ino());
+        if fs::metadata(or_current_dir(path)).is_ok_and(is_opened) { Ok(lock) } else { Err(locked) }
+    }
+}
+
+/// Unlocks a file before closing it. Closing alone would not release the lock while a child process
+/// that another thread is starting has a copy of the descriptor.
+#[derive(Debug)]
+struct LockedFile(fs::File);
+
+impl Drop for LockedFile {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
     }
 }
 

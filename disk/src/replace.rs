@@ -21,11 +21,13 @@ pub fn replace_file_with(
     path: &Path,
     write: impl FnOnce(&dyn File) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let temporary = path.with_added_extension("new");
-    let file = disk.open(&temporary, Open::either(Access::Buffered))?;
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let temporary = Path::new(&temporary);
+    let file = disk.open(temporary, Open::either(Access::Buffered))?;
     file.truncate(0)?;
     write(&*file)?;
     file.sync_data()?;
-    disk.rename(&temporary, path)?;
+    disk.rename(temporary, path)?;
     disk.sync_dir(path.parent().unwrap_or(Path::new("")))
 }

@@ -240,3 +240,16 @@ fn an_earlier_handler_gets_all_other_bus_signals() {
         .status();
     assert_eq!(status.unwrap().code(), Some(HANDLED + 1));
 }
+
+#[test]
+fn a_dropped_lock_is_free_while_another_thread_starts_processes() {
+    let dir = tempfile::tempdir().unwrap();
+    std::thread::scope(|scope| {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.arg("--list");
+        let starter = scope.spawn(move || (0..50).for_each(|_| drop(command.output().unwrap())));
+        while !starter.is_finished() {
+            drop(Real::new().lock(dir.path()).unwrap());
+        }
+    });
+}

@@ -177,6 +177,8 @@ struct WritePlan {
     punched: Vec<Run>,
     /// See [`Checkpoint::keep_cached`].
     keeps_cached: bool,
+    /// See [`Options::allows_fallback`](crate::Options::allows_fallback).
+    allows_fallback: bool,
 }
 
 /// Proof that a checkpoint is durable. Pass it to [`Tree::finish_checkpoint`].
@@ -480,6 +482,7 @@ impl Tree {
             to_zero_fill: self.allocator.take_zero_fill_runs(),
             punched: punched.clone(),
             keeps_cached: false,
+            allows_fallback: self.allows_fallback,
             items: frozen.items,
             map: frozen.map,
         };

@@ -9,6 +9,7 @@ use super::{Checkpoint, CheckpointResult, DirtyItem, DroppedCheckpoint, WritePla
 use crate::Error;
 use crate::format::{BLOCK_BYTES, Run, SLOT_BLOCKS, Slot, blocks_of, checksum};
 use crate::link::Link;
+use crate::open::vacate_other_slot;
 use crate::pages::Pages;
 
 /// The size of the buffer for writes: one huge page.
@@ -135,6 +136,10 @@ impl WritePlan {
         buffer.clear_and_shrink(KEPT_BUFFER_BYTES_MAX);
         drop(buffer);
         pages.file.sync_data()?;
+        if !self.allows_fallback && sequence > 1 {
+            // From now on no crash explains damage to this checkpoint. A failure loses no data.
+            let _ = vacate_other_slot(&pages, sequence);
+        }
         for run in &self.punched {
             // Otherwise the hole would look like an eviction.
             pages.invalidate(*run);

@@ -17,7 +17,7 @@ fn golden() -> PathBuf {
 
 fn options() -> Options {
     let mut options = Options::new(*b"golden file's id");
-    options.reserve_bytes = 0;
+    (options.reserve_bytes, options.allows_fallback) = (0, true);
     options
 }
 

@@ -13,9 +13,16 @@ use revd_btree::{Corruption, Error, Key, OpenError, Tree};
 use revd_disk::{Disk, Sim};
 
 use crate::support::layout::{BLOCK, SLOTS, content, replace, slots};
-use crate::support::{Model, PATH, Rng, TABLES, options};
+use crate::support::{Model, PATH, Rng, TABLES};
 
 const SIZE: usize = BLOCK as usize;
+
+/// The scenario `durability` tests the default, without a fallback.
+fn options() -> revd_btree::Options {
+    let mut options = crate::support::options();
+    options.allows_fallback = true;
+    options
+}
 
 /// An intact file, with its contents and state after each checkpoint.
 struct Fixture {

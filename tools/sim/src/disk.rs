@@ -52,6 +52,7 @@ impl<'a> Call<'a> {
         let may_create = self.how.is_some_and(|how| how.create != Create::Existing);
         Ok(match self.operation {
             Open => may_create && !disk.exists(self.path)?,
+            Lock => !disk.exists(self.path)?,
             Link => self.target.is_some(),
             CreateDir | Rename | Remove | SyncDir => true,
             Write | Sync | Allocate | PunchHole | Truncate => true,

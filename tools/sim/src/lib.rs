@@ -20,6 +20,7 @@
 mod chance;
 mod choices;
 pub mod disk;
+pub mod files;
 mod network;
 mod queue;
 mod reduce;
