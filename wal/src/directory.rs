@@ -13,7 +13,7 @@ pub(crate) struct Directory {
     pub(crate) dir: PathBuf,
     /// Keeps a second log out of the directory until the last reader is dropped: the second log
     /// would reuse the files.
-    _lock: Lock,
+    _lock: Option<Lock>,
 }
 
 impl Directory {
@@ -22,6 +22,11 @@ impl Directory {
         let dir = disk.absolute(dir)?;
         disk.create_dir(&dir)?;
         let lock = disk.lock(&dir)?;
-        Ok(Arc::new(Directory { disk, dir, _lock: lock }))
+        Ok(Arc::new(Directory { disk, dir, _lock: Some(lock) }))
+    }
+
+    /// The directory of a log that is only read.
+    pub(crate) fn unlocked(disk: Arc<dyn Disk>, dir: &Path) -> Result<Arc<Directory>, DiskError> {
+        Ok(Arc::new(Directory { dir: disk.absolute(dir)?, disk, _lock: None }))
     }
 }

@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use crate::format::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, VERSION};
 use crate::options::InvalidOptions;
+use crate::state::METADATA_BYTES_MAX;
 
 /// The log cannot be opened. Nothing on the disk was changed.
 #[derive(Debug, Error)]
@@ -18,10 +19,10 @@ pub enum OpenError {
     /// An operation of the disk failed.
     #[error("{0}")]
     Disk(#[from] disk::Error),
-    /// Durable data is corrupt. Nothing was truncated or repaired.
+    /// Durable data is corrupt. Nothing was changed; see [`repair`](crate::repair).
     #[error(transparent)]
     Corrupt(#[from] Corruption),
-    /// There is no log in the directory. Only [`inspect`](crate::inspect) fails in this way.
+    /// There is no log in the directory. [`Wal::open`](crate::Wal::open) creates one instead.
     #[error("there is no WAL in {}", dir.display())]
     Absent {
         /// The directory.
@@ -94,6 +95,12 @@ pub enum Error {
     /// Durable data is corrupt.
     #[error(transparent)]
     Corrupt(#[from] Corruption),
+    /// The metadata is longer than [`METADATA_BYTES_MAX`]. Nothing was changed.
+    #[error("cannot store {bytes} bytes as the WAL's metadata: the limit is {METADATA_BYTES_MAX}")]
+    MetadataTooLarge {
+        /// Its length.
+        bytes: usize,
+    },
 }
 
 impl Error {

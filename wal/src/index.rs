@@ -27,7 +27,7 @@ const POINT_SPACING_BYTES: u64 = 16 << 10;
 /// # Invariants
 ///
 /// - Points ascend in index, and in position (sequence, offset).
-/// - If the log has entries, the first point is at the first entry; else there are no points.
+/// - If the log has entries, the first point is at the first entry, or at a removed one before it.
 /// - Each segment with entries has a point at its first entry. The first entry after a truncation
 ///   has a point too, so that a reader skips the truncation and the entries that it removed.
 #[derive(Debug)]
@@ -37,6 +37,8 @@ pub(crate) struct Index {
     points: SeekPoints,
     /// The index of the next entry.
     pub(crate) next: u64,
+    /// The entries below this index were removed, even if a segment still has them.
+    floor: u64,
     /// What was appended since the log was opened.
     pub(crate) appended: WriteCounters,
 }
@@ -85,12 +87,18 @@ impl Index {
     /// An index of these segments. It has no points until their batches are recorded.
     pub(crate) fn new(segments: VecDeque<Arc<Segment>>) -> Index {
         let next = segments.front().expect("a WAL has at least one segment").start().next;
-        Index { segments, points: SeekPoints::default(), next, appended: WriteCounters::default() }
+        let (points, appended) = (SeekPoints::default(), WriteCounters::default());
+        Index { segments, points, next, floor: 0, appended }
     }
 
     /// The index of the first entry, or of the next one if there is none.
     pub(crate) fn first(&self) -> u64 {
-        self.points.sorted.front().map_or(self.next, |point| point.index)
+        self.points.sorted.front().map_or(self.next, |point| point.index).max(self.floor)
+    }
+
+    /// Hides the entries below `before`.
+    pub(crate) fn remove_prefix(&mut self, before: u64) {
+        self.floor = before.min(self.next);
     }
 
     pub(crate) fn active(&self) -> &Arc<Segment> {
@@ -113,7 +121,7 @@ impl Index {
         });
         let oldest = kept.last().map_or(0, |(_, segment)| segment.sequence());
         let at = self.points.sorted.partition_point(|point| point.sequence < oldest);
-        self.points.sorted.get(at).map_or(self.next, |point| point.index)
+        self.points.sorted.get(at).map_or(self.next, |point| point.index).max(self.floor)
     }
 
     /// Records a durable batch at `offset` in the segment `sequence`.
@@ -190,7 +198,7 @@ impl Index {
     /// Replaces all segments by the first one of a reset log, and returns the old ones.
     pub(crate) fn restart(&mut self, origin: Arc<Segment>) -> VecDeque<Arc<Segment>> {
         self.points = SeekPoints::default();
-        self.next = origin.start().next;
+        (self.next, self.floor) = (origin.start().next, 0);
         std::mem::replace(&mut self.segments, VecDeque::from([origin]))
     }
 

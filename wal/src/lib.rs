@@ -1,7 +1,7 @@
 //! A segmented, checksummed write-ahead log of opaque entries.
 //!
 //! Entries have consecutive indexes. [`Wal::append`] makes entries durable before it returns.
-//! [`Wal::truncate_suffix`] removes the newest entries, [`Wal::release_segments_before`] the
+//! [`Wal::truncate_suffix`] removes the newest entries, [`Wal::remove_prefix`] the
 //! oldest, and [`Wal::reset`] all. After a crash, [`Wal::open`] finds everything that was
 //! acknowledged. A call that the crash interrupted has taken effect completely or not at all.
 //!
@@ -45,12 +45,12 @@
 //! follows the last batch. A *torn* batch was not yet durable when the power failed. At most one
 //! batch at a time is not durable, so no batch follows a torn one, and recovery discards it. If a
 //! batch is invalid and a later one exists, the cause was not a crash but *corruption*. Then
-//! opening fails: this crate must not decide to drop acknowledged entries.
+//! opening fails: only an explicit [`repair`] drops acknowledged entries.
 //!
 //! # Reading order
 //!
 //! `format` (the encoding), `scanner` (validation of batches), `wal` (the public API), then
-//! `append`, `pool` (preallocation and recycling of segment files), `recover`, `index` and
+//! `append`, `pool` (preallocation and recycling of segment files), `state`, `recover`, `index` and
 //! `replay`.
 
 mod format;
@@ -63,13 +63,16 @@ mod group;
 mod index;
 mod pool;
 mod segment;
+mod state;
 mod stats;
 mod wal;
 
 mod planted;
 
 mod inspect;
+mod read_only;
 mod recover;
+mod repair;
 mod replay;
 mod sealed;
 
@@ -87,10 +90,13 @@ pub use inspect::{Part, inspect};
 pub use options::{InvalidOptions, Options};
 #[cfg(feature = "planted-bugs")]
 pub use planted::Bug;
+pub use read_only::{exists, replay_read_only};
 pub use recover::{End, Recovery};
+pub use repair::{RepairReport, repair};
 pub use replay::Replay;
 /// The disks that a log can be on, and their errors.
 pub use revd_disk as disk;
+pub use state::METADATA_BYTES_MAX;
 pub use stats::{BytesWritten, Stats};
 pub use wal::{VerifyReport, Wal};
 

@@ -9,12 +9,12 @@ use crate::format::NUMBER_MAX;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
-    /// The length of a segment file: a multiple of 4096, at least 16 KiB. A batch that does not fit
-    /// gets a larger segment of its own. Default: 64 MiB.
+    /// The full length of a segment file: a multiple of 4096, at least 16 KiB. A batch that does
+    /// not fit gets a larger segment of its own. Default: 64 MiB.
     pub segment_bytes: u64,
-    /// The length of the first segment of a new or reset log, so that a log with few entries takes
-    /// little disk space. The same limits apply as to `segment_bytes`. Default: `None`, which means
-    /// `segment_bytes`.
+    /// The length of the first segment of a new or reset log; all later ones have the full length.
+    /// The same limits apply as to `segment_bytes`. Default: `None`, which means that segments
+    /// start at 1 MiB and grow with the log, unless `spares_min` is set.
     pub first_segment_bytes: Option<u64>,
     /// The store ID. [`Wal::open`](crate::Wal::open) rejects a log that was created with another
     /// ID, which detects mixed-up directories. Default: zeros.
@@ -52,6 +52,9 @@ impl Default for Options {
     }
 }
 
+/// The size from which segments grow.
+const FIRST_BYTES: u64 = 1 << 20;
+
 /// The smallest segment has a header and three blocks.
 const SEGMENT_BYTES_MIN: u64 = 4 * BLOCK as u64;
 
@@ -77,7 +80,16 @@ impl Options {
 
     /// The size of the first segment of a new or reset log, unless it uses a spare file.
     pub(crate) fn origin_bytes(&self) -> u64 {
-        self.first_segment_bytes.unwrap_or(self.segment_bytes)
+        self.first_segment_bytes.unwrap_or(self.grown_bytes(0))
+    }
+
+    /// The size of the segments of a log that has use for `wanted` bytes in each.
+    pub(crate) fn grown_bytes(&self, wanted: u64) -> u64 {
+        if self.first_segment_bytes.is_some() || self.spares_min > 0 || wanted >= self.segment_bytes
+        {
+            return self.segment_bytes;
+        }
+        (1 << wanted.max(FIRST_BYTES).ilog2()).min(self.segment_bytes)
     }
 }
 

@@ -19,6 +19,9 @@ use crate::segment::{Segment, segment_name, spare_name};
 /// zero-filled range waits for at most one such step.
 const ZERO_FILL_STEP_BYTES: u64 = 1 << 20;
 
+/// Starting a segment takes a few syncs, which this many batches make negligible.
+const BATCHES_PER_SEGMENT: u64 = 256;
+
 /// Prepares the files of new segments, and recycles or removes those of released ones.
 ///
 /// Recycling renames a file twice: a segment becomes a spare, and later the spare becomes a segment
@@ -28,6 +31,8 @@ const ZERO_FILL_STEP_BYTES: u64 = 1 << 20;
 pub(crate) struct Pool {
     directory: Arc<Directory>,
     options: Options,
+    /// The length of the next segments. It grows up to that in the options.
+    segment_bytes: u64,
     /// In the order of use. Recycled files are in front, because they need no zero-filling.
     spares: VecDeque<Spare>,
     /// Segments that have left the log, but whose files still have their names. The oldest is in
@@ -76,15 +81,36 @@ impl Pool {
     pub(crate) fn new(
         directory: Arc<Directory>,
         options: Options,
+        segment_bytes: u64,
         spares: VecDeque<Spare>,
         next_spare: u64,
     ) -> Pool {
         let (retired, zeros, planted) = (VecDeque::new(), Buffer::new(), Planted::default());
-        Pool { directory, options, spares, retired, next_spare, zeros, zeroed_bytes: 0, planted }
+        Pool {
+            directory,
+            options,
+            segment_bytes,
+            spares,
+            retired,
+            next_spare,
+            zeros,
+            zeroed_bytes: 0,
+            planted,
+        }
     }
 
     pub(crate) fn spares(&self) -> usize {
         self.spares.len()
+    }
+
+    /// Adapts the next segments to a log whose segments take `log_bytes`, and that has just got a
+    /// batch of `batch_bytes`.
+    pub(crate) fn grow(&mut self, log_bytes: u64, batch_bytes: u64) {
+        let grown = self.options.grown_bytes(log_bytes.max(BATCHES_PER_SEGMENT * batch_bytes));
+        if grown > self.segment_bytes {
+            self.segment_bytes = grown;
+            std::mem::take(&mut self.spares).iter().for_each(|spare| self.discard(spare));
+        }
     }
 
     /// The bytes that batches of entries can take in all spares.
@@ -107,7 +133,7 @@ impl Pool {
         let capacity = if predecessor == Predecessor::None && self.spares.is_empty() {
             self.options.origin_bytes()
         } else {
-            self.options.segment_bytes.max(capacity_for(bytes))
+            self.segment_bytes.max(capacity_for(bytes))
         };
         let (header, spare) = self
             .write_header(sequence, boundary, predecessor, capacity)
@@ -195,7 +221,7 @@ impl Pool {
     }
 
     fn put_back(&mut self, spare: Spare) {
-        if spare.capacity == self.options.segment_bytes {
+        if spare.capacity == self.segment_bytes {
             self.spares.push_front(spare);
         } else {
             // Only files of the usual length are reused. If this one stays, the next open removes
@@ -241,8 +267,8 @@ impl Pool {
         let Some(mut segment) = self.retired.pop_front() else {
             return Ok(false);
         };
-        let keeps_file = self.spares.len() < self.options.spares_max
-            && segment.capacity() == self.options.segment_bytes;
+        let keeps_file =
+            self.spares.len() < self.options.spares_max && segment.capacity() == self.segment_bytes;
         let reclaimed = match Arc::get_mut(&mut segment) {
             Some(unshared) if keeps_file => self.recycle(unshared).map(|()| true),
             Some(unshared) => self.remove(unshared).map(|()| true),
@@ -304,9 +330,11 @@ impl Pool {
             active.set_filled(filled);
             return Ok(true);
         }
-        let spare_fill_bytes =
-            fill_end.saturating_sub(active.capacity()).min(self.options.segment_bytes);
-        if spare_fill_bytes == 0 {
+        let spare_fill_bytes = fill_end.saturating_sub(active.capacity()).min(self.segment_bytes);
+        // A small log needs no second file yet.
+        let is_early =
+            self.segment_bytes < self.options.segment_bytes && active.end() < active.capacity() / 2;
+        if spare_fill_bytes == 0 || is_early {
             return Ok(false);
         }
         let Some(spare) = self.spares.front() else {
@@ -344,7 +372,7 @@ impl Pool {
     }
 
     fn add_spare(&mut self) -> Result<(), DiskError> {
-        let spare = self.create(self.options.segment_bytes)?;
+        let spare = self.create(self.segment_bytes)?;
         spare.file.sync_data().inspect_err(|_| self.discard(&spare))?;
         self.spares.push_back(spare);
         Ok(())

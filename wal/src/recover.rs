@@ -17,7 +17,8 @@ use crate::index::Index;
 use crate::options::Options;
 use crate::pool::{Pool, Predecessor, Spare};
 use crate::scanner::{BatchBoundary, NextBatch, ScanError, Scanner, Tail};
-use crate::segment::{FileName, Segment, corruption, segment_name, spare_name};
+use crate::segment::{FileName, Segment, segment_name, spare_name};
+use crate::state::{self, State, StateFiles, missing_segment};
 
 /// The state of a log when it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +63,7 @@ pub(crate) struct Recovered {
     pub(crate) index: Index,
     pub(crate) boundary: BatchBoundary,
     pub(crate) pool: Pool,
+    pub(crate) state: StateFiles,
     pub(crate) recovery: Recovery,
 }
 
@@ -73,6 +75,7 @@ pub(crate) struct Listing {
     /// Segments from before the last reset, which no longer belong to the log.
     obsolete: Vec<PathBuf>,
     spares: Vec<u64>,
+    pub(crate) state: Option<State>,
 }
 
 /// Opens or creates the log in `dir`. Changes nothing until it has verified the end of the log and
@@ -91,9 +94,34 @@ pub(crate) fn recover(
     if listing.segments.is_empty() {
         return create(directory, options, listing);
     }
+    let mut index = index_sealed(disk, &listing)?;
+    let (active, mut last) = (Arc::clone(index.active()), 0..0);
+    let (boundary, end) = scan_newest(disk, &active, &mut |header, offset| {
+        index.record(header, active.sequence(), offset);
+        last = offset..offset + header.padded();
+    })?;
+    if let Some(state) = &listing.state {
+        state.check_extent(&listing.segments[0], &active, &boundary)?;
+        index.remove_prefix(state.first_index_in(&listing.segments[0]));
+    }
+    if last.end == active.end() {
+        rewrite_last_batch(&*active.newest_file(), last)?;
+    }
+    // The bytes that were just read may also be only in the page cache.
+    active.newest_file().sync_data()?;
+    let state = open_state(&directory, &listing, &index, &boundary)?;
+    let pool = recover_pool(Arc::clone(&directory), options, &listing)?;
+    let segments = listing.segments.len();
+    let (first, last) = (index.first(), index.next - 1);
+    let batches = boundary.batch - listing.segments[0].start().batch;
+    let recovery = Recovery { first, last, end, segments, batches, created: false };
+    Ok(Recovered { directory, index, boundary, pool, state, recovery })
+}
+
+/// Indexes all segments but the newest.
+pub(crate) fn index_sealed(disk: &dyn Disk, listing: &Listing) -> Result<Index, OpenError> {
     let mut index = Index::new(listing.segments.clone());
-    let mut successors = listing.segments.iter().skip(1);
-    for (segment, successor) in listing.segments.iter().zip(&mut successors) {
+    for (segment, successor) in listing.segments.iter().zip(listing.segments.iter().skip(1)) {
         // Without truncations, the two headers give the segment's index range, so it is not read.
         if successor.has_entries_before() {
             check_unread_segment(segment, successor)?;
@@ -106,29 +134,31 @@ pub(crate) fn recover(
             segment.set_verified();
         }
     }
-    let (active, mut last) = (Arc::clone(index.active()), 0..0);
-    let (boundary, end) = scan_newest(disk, &active, &mut |header, offset| {
-        index.record(header, active.sequence(), offset);
-        last = offset..offset + header.padded();
-    })?;
-    if last.end == active.end() {
-        rewrite_last_batch(&*active.newest_file(), last)?;
-    }
-    // The bytes that were just read may also be only in the page cache.
-    active.newest_file().sync_data()?;
-    let pool = recover_pool(Arc::clone(&directory), options, &listing)?;
-    let segments = listing.segments.len();
-    let (first, last) = (index.first(), index.next - 1);
-    let batches = boundary.batch - listing.segments[0].start().batch;
-    let recovery = Recovery { first, last, end, segments, batches, created: false };
-    Ok(Recovered { directory, index, boundary, pool, recovery })
+    Ok(index)
+}
+
+/// Records the extent of a log that is durable up to `end`.
+fn open_state(
+    directory: &Arc<Directory>,
+    listing: &Listing,
+    index: &Index,
+    end: &BatchBoundary,
+) -> Result<StateFiles, DiskError> {
+    let (oldest, mut state) = (&index.segments[0], listing.state.clone().unwrap_or_default());
+    state.first_index = state.first_index_in(oldest).min(end.next);
+    (state.store_id, state.oldest) = (oldest.store_id(), state.oldest.max(oldest.sequence()));
+    state.set_end(index.active().sequence(), end);
+    StateFiles::open(Arc::clone(directory), listing.state.as_ref(), state)
 }
 
 /// A function that gets each batch header of a segment, with the offset of the batch.
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&BatchHeader, u64);
 
 /// Scans all complete batches of a segment. Returns what follows them.
-fn scan_batches(scanner: &mut Scanner<'_>, visit: Visit<'_>) -> Result<NextBatch, ScanError> {
+pub(crate) fn scan_batches(
+    scanner: &mut Scanner<'_>,
+    visit: Visit<'_>,
+) -> Result<NextBatch, ScanError> {
     loop {
         let offset = scanner.boundary.offset;
         match scanner.step()? {
@@ -204,7 +234,8 @@ impl Listing {
         newest: Access,
         store_id: Option<[u8; 16]>,
     ) -> Result<Listing, OpenError> {
-        let mut listing = Listing::default();
+        // It comes first, because a concurrent writer only adds to the end that it describes.
+        let mut listing = Listing { state: State::read(disk, dir)?, ..Listing::default() };
         let mut sequences = Vec::new();
         for name in disk.list(dir)? {
             match FileName::parse(&name) {
@@ -222,17 +253,23 @@ impl Listing {
                 continue;
             }
             if let Some(newer) = newer.filter(|newer| newer.sequence() != sequence + 1) {
-                let (what, expected) = ("previous segment's sequence number", newer.sequence() - 1);
-                let error = corruption(newer.path(), 0, what, expected, sequence);
-                return Err(error.into());
+                return Err(missing_segment(dir, newer.sequence() - 1, sequence).into());
             }
             let is_newest = newer.is_none();
             let access = if is_newest { newest } else { Access::Read };
-            let segment = Segment::open(disk, path, sequence, access, store_id)?;
+            let segment = Segment::open_header(disk, path, sequence, access, store_id)?;
+            segment.check_length(disk)?;
             if !is_newest {
                 segment.close();
             }
             listing.segments.push_front(Arc::new(segment));
+        }
+        if let Some(state) = &listing.state {
+            if let Some(expected) = store_id.filter(|store_id| *store_id != state.store_id) {
+                let [path, _] = state::paths(dir);
+                return Err(OpenError::Foreign { path, expected, found: state.store_id });
+            }
+            state.check_newest(dir, listing.segments.back().map_or(0, |it| it.sequence()))?;
         }
         Ok(listing)
     }
@@ -274,7 +311,8 @@ fn create(
     let index = Index::new(VecDeque::from([segment]));
     let (first, last, end) = (next, next - 1, End::Clean);
     let recovery = Recovery { first, last, end, segments: 1, batches: 0, created: true };
-    Ok(Recovered { directory, index, boundary, pool, recovery })
+    let state = open_state(&directory, &listing, &index, &boundary)?;
+    Ok(Recovered { directory, index, boundary, pool, state, recovery })
 }
 
 /// Whether a spare was a segment, so that its blocks were probably written. A wrong result only
@@ -301,9 +339,10 @@ fn recover_pool(
         disk.sync_dir(dir)?;
     }
     let mut spares = VecDeque::new();
+    let newest = listing.segments.back().map_or(0, |segment| segment.capacity());
+    let capacity = options.grown_bytes(newest);
     for &number in &listing.spares {
         let path = dir.join(spare_name(number));
-        let capacity = options.segment_bytes;
         let file = disk.open(&path, Open::existing(Access::Direct))?;
         let is_ours = number <= NUMBER_MAX;
         if is_ours && spares.len() < options.spares_max && file.len()? == capacity {
@@ -319,5 +358,5 @@ fn recover_pool(
     }
     let ours = listing.spares.iter().filter(|number| **number <= NUMBER_MAX);
     let next_spare = ours.max().map_or(0, |number| number + 1);
-    Ok(Pool::new(directory, options, spares, next_spare))
+    Ok(Pool::new(directory, options, capacity, spares, next_spare))
 }

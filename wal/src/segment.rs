@@ -52,8 +52,8 @@ impl Segment {
     }
 
     /// Opens a segment. Checks that its header has the sequence number of its name, and the store
-    /// ID.
-    pub(crate) fn open(
+    /// ID. Does not [check its length](Segment::check_length).
+    pub(crate) fn open_header(
         disk: &dyn Disk,
         path: PathBuf,
         sequence: u64,
@@ -72,14 +72,17 @@ impl Segment {
         if let Some(expected) = store_id.filter(|store_id| *store_id != header.store_id) {
             return Err(OpenError::Foreign { path, expected, found: header.store_id });
         }
-        // The length was durable before the file was renamed, so no crash explains a shorter file.
-        let len = file.len()?;
-        if len < header.capacity {
-            return Err(corruption(&path, len, "length of the file", header.capacity, len).into());
-        }
         let segment = Segment::new(path, file, header, header.written.min(header.capacity));
         segment.verified.store(false, Ordering::Relaxed);
         Ok(segment)
+    }
+
+    /// The length was durable before the file was renamed, so no crash explains a shorter file.
+    pub(crate) fn check_length(&self, disk: &dyn Disk) -> Result<(), OpenError> {
+        match self.file(disk)?.len()? {
+            len if len >= self.capacity() => Ok(()),
+            len => Err(self.corruption(len, "length of the file", self.capacity(), len).into()),
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use revd_disk::{Disk, Error as DiskError, Real};
+use revd_disk::{Disk, Error as DiskError, Operation, Real};
 
 use crate::append::{Payload, Writer, batch_bytes, buffer_bytes};
 use crate::directory::Directory;
@@ -18,6 +18,7 @@ use crate::pool::{BeginError, Pool, Predecessor, leaves_file_usable};
 use crate::recover::{Recovered, Recovery, recover, scan_sealed};
 use crate::replay::{ReadOptions, Replay};
 use crate::scanner::{BatchBoundary, NextBatch, Scanner};
+use crate::state::{METADATA_BYTES_MAX, StateFiles};
 use crate::stats::{BytesWritten, Stats};
 
 /// A write-ahead log in a directory of its own.
@@ -44,6 +45,8 @@ pub struct Wal {
     pool: Mutex<Pool>,
     /// Locked only briefly.
     index: Mutex<Index>,
+    /// Taken after `writer` and `pool`.
+    state: Mutex<StateFiles>,
     planted: Planted,
 }
 
@@ -98,7 +101,8 @@ impl Wal {
         options: Options,
     ) -> Result<(Wal, Recovery), OpenError> {
         let group_capacity = buffer_bytes(options.segment_bytes);
-        let Recovered { directory, index, boundary, pool, recovery } = recover(disk, dir, options)?;
+        let Recovered { directory, index, boundary, pool, state, recovery } =
+            recover(disk, dir, options)?;
         let writer = Writer::new(Arc::clone(index.active()), boundary);
         let wal = Wal {
             directory,
@@ -106,6 +110,7 @@ impl Wal {
             writer: Mutex::new(writer),
             pool: Mutex::new(pool),
             index: Mutex::new(index),
+            state: Mutex::new(state),
             planted: Planted::default(),
         };
         Ok((wal, recovery))
@@ -208,6 +213,58 @@ impl Wal {
         self.write(&mut writer, BatchKind::Truncation, from, none, bytes)
     }
 
+    /// Removes exactly the entries below `before`. The removal is durable on return. Their disk
+    /// space is freed in whole segments, as by [`Wal::release_segments_before`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Missing`] if `before` is after the next index; use [`Wal::reset`] for that. After
+    /// any other error the entries may or may not have been removed.
+    pub fn remove_prefix(&self, before: u64) -> Result<(), Error> {
+        let mut writer = self.writer()?;
+        let (first, last) = self.bounds();
+        if before > last + 1 {
+            return Err(Error::Missing { found: before - 1, first, last });
+        }
+        if before > first {
+            let stored = self.state.lock().commit(|state| {
+                state.first_index = before;
+                state.set_end(writer.segment.sequence(), &writer.boundary);
+            });
+            // The next open might remove entries that this log would go on to replace.
+            stored.map_err(|error| poison(&mut writer, error))?;
+            self.index.lock().remove_prefix(before);
+        }
+        drop(writer);
+        self.release_segments_before(before)
+    }
+
+    /// The record that [`Wal::set_metadata`] has stored; empty if there is none.
+    #[must_use]
+    pub fn metadata(&self) -> Vec<u8> {
+        self.state.lock().state().metadata.clone()
+    }
+
+    /// Replaces the log's metadata: a small record of your own, such as a vote. It is durable on
+    /// return. After a crash before that, the log has either the old record or the new one. This
+    /// takes two syncs, and no further disk space.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::MetadataTooLarge`]. After any other error, the next open finds either record.
+    pub fn set_metadata(&self, metadata: impl AsRef<[u8]>) -> Result<(), Error> {
+        let metadata = metadata.as_ref();
+        if metadata.len() > METADATA_BYTES_MAX {
+            return Err(Error::MetadataTooLarge { bytes: metadata.len() });
+        }
+        let mut writer = self.writer()?;
+        let stored = self.state.lock().commit(|state| state.metadata = metadata.to_vec());
+        stored.map_err(|error| {
+            let is_log_usable = error.is_full() && error.operation() != Operation::Sync;
+            begin_error(&mut writer, BeginError { error, is_log_usable })
+        })
+    }
+
     /// Removes the oldest segments whose entries all have an index below `before`. Earlier entries
     /// in the same segment as entry `before` stay, and so does the newest segment.
     ///
@@ -225,7 +282,7 @@ impl Wal {
             pool.retire([segment]);
         }
         drop(index);
-        while pool.reclaim_one()? {
+        while self.reclaim_one(&mut pool)? {
             // Each file takes a sync, so let an append that needs a segment go in between.
             MutexGuard::bump(&mut pool);
         }
@@ -269,7 +326,11 @@ impl Wal {
         let obsolete = self.index.lock().restart(origin);
         // The old segments are obsolete, so maintenance or the next open may remove their files.
         pool.retire(obsolete);
-        Ok(())
+        let recorded = self.state.lock().record(2, |state| {
+            (state.oldest, state.first_index) = (sequence, 0);
+            state.set_end(sequence, &writer.boundary);
+        });
+        recorded.map_err(|error| poison(&mut writer, error))
     }
 
     /// Reads entries from `first` to `last`. Stops before the entry that would exceed `max_bytes`,
@@ -325,7 +386,7 @@ impl Wal {
     pub fn maintain(&self) -> Result<bool, Error> {
         let mut pool = self.pool.lock();
         let active = Arc::clone(self.index.lock().active());
-        if pool.reclaim_one()? {
+        if self.reclaim_one(&mut pool)? {
             return Ok(true);
         }
         let filled = pool.maintenance_step(&active);
@@ -407,6 +468,23 @@ impl Wal {
             appended_bytes: appended.bytes,
             writes: appended.writes,
         }
+    }
+
+    /// Recycles or removes the file of one released segment, once it is no longer expected.
+    fn reclaim_one(&self, pool: &mut Pool) -> Result<bool, Error> {
+        let oldest = self.index.lock().segments[0].sequence();
+        let mut state = self.state.lock();
+        if state.state().oldest < oldest {
+            state.record(2, |state| state.oldest = oldest)?;
+        }
+        drop(state);
+        Ok(pool.reclaim_one()?)
+    }
+
+    /// Records the end of the log, so that the next open detects the loss of anything before it.
+    fn record_end(&self, writer: &Writer) -> Result<(), DiskError> {
+        let newest = writer.segment.sequence();
+        self.state.lock().record(1, |state| state.set_end(newest, &writer.boundary))
     }
 
     /// Locks the writer. Fails if an earlier write has failed.
@@ -500,8 +578,12 @@ impl Wal {
             pool.create_segment(writer.segment.sequence() + 1, writer.boundary, before, bytes);
         let segment = begun.map_err(|failure| begin_error(writer, failure))?;
         writer.switch_to(&segment);
-        self.index.lock().push(segment);
-        Ok(())
+        let mut index = self.index.lock();
+        let log_bytes = index.capacity_bytes();
+        index.push(segment);
+        drop(index);
+        pool.grow(log_bytes, padded(bytes));
+        self.record_end(writer).map_err(|error| poison(writer, error))
     }
 
     fn publish(&self, writer: &Writer, header: &BatchHeader, offset: u64, writes: u64) {
@@ -552,6 +634,16 @@ impl Wal {
         drop(index);
         let directory = Arc::clone(&self.directory);
         Ok(Replay::new(directory, segments, points, first, end, read_options)?)
+    }
+}
+
+impl Drop for Wal {
+    fn drop(&mut self) {
+        let writer = self.writer.lock();
+        if !writer.poisoned && self.state.lock().state().next_batch < writer.boundary.batch {
+            // Without this, damage to the last batch looks like a crash. Nothing else is lost.
+            let _ = self.record_end(&writer);
+        }
     }
 }
 

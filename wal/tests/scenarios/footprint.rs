@@ -27,7 +27,9 @@ fn open(disk: &Sim, options: Options) -> Wal {
 
 fn file_lengths(disk: &Sim) -> Vec<u64> {
     let open = |name| disk.open(&Path::new(DIR).join(name), Open::read()).unwrap();
-    disk.list(Path::new(DIR)).unwrap().iter().map(|name| open(name).len().unwrap()).collect()
+    let names = disk.list(Path::new(DIR)).unwrap();
+    let segments = names.iter().filter(|name| !name.starts_with("state."));
+    segments.map(|name| open(name).len().unwrap()).collect()
 }
 
 /// Appends batches of one block, and releases them in bursts. Returns the number of maintenance

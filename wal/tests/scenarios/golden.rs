@@ -31,6 +31,7 @@ fn write_log(disk: &Sim) {
     wal.truncate_suffix(4).unwrap();
     wal.append(4, &["four".repeat(1200)]).unwrap();
     wal.append(5, &["five"]).unwrap();
+    wal.set_metadata("vote").unwrap();
 }
 
 #[test]
@@ -38,7 +39,7 @@ fn a_known_log_is_written_as_the_golden_files() {
     let disk = Sim::new(1);
     write_log(&disk);
     let names = disk.list(Path::new(DIR)).unwrap();
-    assert_eq!(names, ["0000000000000001.wal", "0000000000000002.wal"]);
+    assert_eq!(names, ["0000000000000001.wal", "0000000000000002.wal", "state.0", "state.1"]);
     for name in names {
         let file = disk.open(&Path::new(DIR).join(&name), Open::read()).unwrap();
         let mut bytes = vec![0; file.len().unwrap() as usize];
@@ -54,8 +55,9 @@ fn a_known_log_is_written_as_the_golden_files() {
     }
 }
 
+/// Release 0.1.2 wrote no state files.
 #[test]
-fn the_golden_files_are_read_as_the_known_log() {
+fn the_golden_segments_are_read_as_the_known_log() {
     let disk = Sim::new(1);
     disk.create_dir(Path::new(DIR)).unwrap();
     for name in ["0000000000000001.wal", "0000000000000002.wal"] {

@@ -7,3 +7,4 @@ mod footprint;
 mod golden;
 mod log;
 mod push;
+mod state;

@@ -157,7 +157,7 @@ fn a_suffix_can_be_removed_on_a_full_disk() {
     small.segment_bytes = 16 << 10;
     assert_eq!(truncations_when_full(&small), 1);
     let mut large = options(0);
-    large.segment_bytes = 16 << 20;
+    (large.segment_bytes, large.first_segment_bytes) = (16 << 20, Some(16 << 20));
     assert!((4..8).contains(&truncations_when_full(&large)));
 }
 
@@ -205,8 +205,8 @@ fn a_log_works_on_a_disk_of_any_size() {
     assert!(coverage.rejected > 1000, "{coverage:?}");
 }
 
-/// Runs a workload in which the disk is full at one operation. Returns false if the run had too few
-/// such operations.
+/// Runs a workload in which the disk is full at one operation. Returns whether that has rejected a
+/// call.
 fn run_with(operation: Operation, skip: u64, seed: u64, coverage: &mut Coverage) -> bool {
     let context = format!("SEED={seed} full at {operation:?} {skip}");
     let disk = new_disk(seed);
@@ -245,8 +245,12 @@ fn a_disk_full_at_one_operation_fails_only_that_call() {
     for seed in 0..6 {
         for operation in [Operation::Open, Operation::Allocate, Operation::Write, Operation::Rename]
         {
-            let mut skip = 0;
-            while run_with(operation, skip, seed, &mut coverage) {
+            // A failed write to a state file rejects no call, and few of them follow each other.
+            let (mut skip, mut end) = (0, 8);
+            while skip < end {
+                if run_with(operation, skip, seed, &mut coverage) {
+                    end = skip + 8;
+                }
                 skip += 1;
             }
         }

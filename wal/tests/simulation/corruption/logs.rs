@@ -48,6 +48,8 @@ impl Log {
             call(&wal);
             history.push((disk.fork(), content(&wal)));
         }
+        // Closing would record the end of the log. The scenario `state` tests closed logs.
+        disk.kill();
         drop(wal);
         let last = last_batch(&disk);
         let newest_is_absent = |disk: &Sim| !disk.exists(&last.0).unwrap();
