@@ -47,7 +47,7 @@ impl Configuration {
             ..Configuration::default()
         };
         configuration.check()?;
-        Ok(configuration)
+        if configuration.contains(NodeId(0)) { Err(ChangeError::NoId) } else { Ok(configuration) }
     }
 
     /// Creates the configuration of a single-member cluster.

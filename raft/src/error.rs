@@ -70,6 +70,9 @@ pub enum StartError {
         /// The log's term at that index, if the log has that entry.
         found: Option<Term>,
     },
+    /// The configuration cannot work.
+    #[error("invalid initial configuration: {0}")]
+    Configuration(ChangeError),
     /// An index or term is implausibly large.
     #[error("index or term {0} is out of range")]
     OutOfRange(u64),
@@ -79,8 +82,16 @@ pub enum StartError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RaftError {
+    /// A command for a `storage::Driver` is too large.
+    #[error("the command has {bytes} bytes, but the limit is {limit}")]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+        /// The limit.
+        limit: usize,
+    },
     /// Only the leader can do this.
-    #[error("this member is not the leader, which is {leader:?}")]
+    #[error("this member is not the leader{}", name_leader(*leader))]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<NodeId>,
@@ -261,7 +272,28 @@ pub enum RaftError {
 
 pub(crate) const COMMITTED_CONFLICT: &str = "its entries conflict with committed entries";
 
+fn name_leader(leader: Option<NodeId>) -> String {
+    leader.map_or(String::new(), |id| format!("; member {id} is"))
+}
+
 impl RaftError {
+    /// Whether the member must stop: it has lost durable state, or its driver has broken the
+    /// contract. Any other error only rejects one input.
+    #[must_use]
+    pub fn is_fatal(&self) -> bool {
+        matches!(
+            self,
+            Self::Forgotten { .. }
+                | Self::NotPersisting { .. }
+                | Self::NotFetching { .. }
+                | Self::WrongEntries { .. }
+                | Self::NotHandedOut { .. }
+                | Self::NotChanging { .. }
+                | Self::ReleasedTooMuch { .. }
+                | Self::NotInstalling { .. }
+        )
+    }
+
     /// Whether the leader's log contradicts entries that this member has committed. That happens if
     /// the members run on copies of their data that were taken at different times.
     #[must_use]
@@ -301,6 +333,12 @@ pub enum ChangeError {
     /// The configuration is not joint, so it cannot be left.
     #[error("the configuration is not joint")]
     NotJoint,
+    /// A `storage::Driver` makes only learners voters, so that a mistake cannot cost the quorum.
+    #[error("member {0} is not a learner; add it as one first")]
+    NotLearner(NodeId),
+    /// No member can run with the id 0.
+    #[error("member id must not be 0")]
+    NoId,
 }
 
 /// Why a configuration cannot be decoded.

@@ -3,10 +3,10 @@
 use crate::config::Config;
 use crate::configuration::Configuration;
 use crate::entry::Entry;
-use crate::error::StartError;
+use crate::error::{ChangeError, StartError};
 use crate::extensions::recovery::Recovery;
 use crate::log::Log;
-use crate::number::{Index, NUMBER_MAX, Position};
+use crate::number::{Index, NUMBER_MAX, NodeId, Position};
 use crate::output::HardState;
 
 /// The state that a member loads from disk at startup. The driver pushes the log entry by entry,
@@ -126,6 +126,10 @@ impl InitialState {
             if number > NUMBER_MAX {
                 return Err(StartError::OutOfRange(number));
             }
+        }
+        // A running cluster may still remove such a member.
+        if last.index == Index(0) && self.configuration.contains(NodeId(0)) {
+            return Err(StartError::Configuration(ChangeError::NoId));
         }
         if last.index < self.applied.index {
             return Err(StartError::BehindApplied { applied: self.applied, found: None });

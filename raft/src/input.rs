@@ -39,8 +39,8 @@ pub enum RaftInput {
         /// Index of the change.
         index: Index,
     },
-    /// The driver may now compact the log up to this index, which must be applied. The core does
-    /// not fetch these entries again; a follower that needs them gets a snapshot.
+    /// The driver may now compact the log up to and including this index, which must be applied.
+    /// The core does not fetch these entries again; a follower that needs them gets a snapshot.
     ///
     /// The index must not exceed [`Status::persisted`](crate::Status::persisted), even if the disk
     /// holds more: a persist may still truncate the log there and rewrite the same entries.

@@ -5,6 +5,9 @@
 //! work and reports the results as further inputs. The same seed and inputs always give the same
 //! outputs, which makes deterministic simulation possible.
 //!
+//! **To build a service, enable the feature `storage`, and start with `storage::Driver`.** The rest
+//! of this page is for those who write a driver of their own.
+//!
 //! # Design
 //!
 //! [`Raft`], also called the *core*, is one member of a cluster. The module `raft` dispatches
@@ -69,7 +72,7 @@
 //! | --- | --- | --- |
 //! | [`RaftOutput::persist`] | makes its parts durable, in order | [`RaftInput::Persisted`] |
 //! | [`RaftOutput::committed`] | applies the entries, in order | [`RaftInput::Applied`] |
-//! | … the last may be a configuration change | applies or rejects it | [applied], [rejected] |
+//! | … the last may be a configuration change | calls [`Raft::apply_change`] | or [applied], [rejected] |
 //! | [`RaftOutput::fetches`] | reads old entries from the log | [`RaftInput::Fetched`] |
 //! | [`RaftOutput::reads`] | serves each read once its index is applied | |
 //! | [`RaftOutput::reads_failed`] | retries, or fails the client's request | |
@@ -111,6 +114,9 @@
 //!    case the log itself proves that an entry was committed: a configuration change that is
 //!    followed by another one, because a leader appends a change only after the previous one is
 //!    committed. The earlier change is treated as committed at startup.
+//! 5. To install a snapshot, the driver makes it durable, and then empties the log. After a crash
+//!    between the two, the log lacks the snapshot's last entry, or has it with another term. The
+//!    driver must then empty the log before it starts the member.
 //!
 //! # Limits and backpressure
 //!
@@ -131,7 +137,8 @@
 //!
 //! Data from a peer or a disk never makes [`Raft::handle`] panic. If it returns [`RaftError`], the
 //! member's state is unchanged, with one exception: it may have learned the term of a rejected
-//! message, and that the sender is alive. Assertions guard only the core's own invariants, which
+//! message, and that the sender is alive. The member can continue unless [`RaftError::is_fatal`].
+//! Assertions guard only the core's own invariants, which
 //! [`Raft`] lists.
 
 // The interface for the driver.
@@ -148,6 +155,9 @@ mod error;
 mod format;
 mod initial_state;
 mod status;
+
+#[cfg(feature = "storage")]
+pub mod storage;
 
 // The implementation: the member, the protocol, and supporting data structures.
 mod raft;
@@ -192,6 +202,6 @@ pub use planted::{Bug, without_asserts};
 pub use raft::Raft;
 pub use status::{PeerStatus, ProgressState, Stats, Status};
 
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "storage"))]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,50 +1,40 @@
-//! Runs the `three_processes` example as a user with three terminals would. `cargo test` builds the
-//! example first; if you pass `--test three_processes`, also pass `--examples`.
+//! Runs the example `service` as a user with several terminals would. `cargo test` builds the
+//! example first, unless you select this test with `--test`.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::thread;
-use std::time::Duration;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
-/// A process, and the lines that it has printed.
 struct Member {
     child: Child,
-    output: Receiver<String>,
-    printed: Vec<String>,
+    output: BufReader<ChildStdout>,
 }
 
 impl Member {
-    /// Starts the member with the first of the ports.
-    fn start(dir: &Path, ports: &[String]) -> Member {
+    fn start(dir: &Path, port: &str, voters: &[String]) -> Member {
         let tests = std::env::current_exe().unwrap();
-        let example = tests.parent().unwrap().with_file_name("examples").join("three_processes");
+        let example = tests.parent().unwrap().with_file_name("examples").join("service");
         let mut command = Command::new(&example);
-        command.args(ports).current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .arg(port)
+            .args(voters)
+            .current_dir(dir)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{example:?}: {error}"));
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (sender, output) = channel();
-        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Member { child, output, printed: Vec::new() }
+        Member { output: BufReader::new(child.stdout.take().unwrap()), child }
     }
 
-    fn type_line(&mut self, line: &str) {
+    /// Types a line, and returns the response.
+    fn request(&mut self, line: &str) -> String {
         writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
-    }
-
-    /// Whether the member has printed this line, or prints it before being silent for 1 s.
-    fn prints(&mut self, line: &str) -> bool {
-        let is_there =
-            |printed: &String| printed.split_once(": ").is_some_and(|(_, text)| text == line);
-        while !self.printed.iter().any(is_there) {
-            let Ok(next) = self.output.recv_timeout(Duration::from_secs(1)) else { return false };
-            self.printed.push(next);
-        }
-        true
+        let mut response = String::new();
+        assert_ne!(self.output.read_line(&mut response).unwrap(), 0, "the member has exited");
+        response
     }
 }
 
@@ -55,49 +45,49 @@ impl Drop for Member {
     }
 }
 
-/// Three free ports below the ephemeral range.
+/// Four free ports below the ephemeral range.
 fn free_ports() -> Vec<String> {
     let start = std::process::id() % 20_000;
     let ports = (0..20_000).map(|turn| format!("{}", 12_000 + (start + turn) % 20_000));
-    ports.filter(|port| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok()).take(3).collect()
+    ports.filter(|port| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok()).take(4).collect()
 }
 
-/// Types a line at one member, and waits until all print it. Retries, because lines are rejected or
-/// lost while there is no leader.
-fn replicate(members: &mut [Member], at: usize, line: &str) {
-    let printed = (0..60).any(|_| {
-        members[at].type_line(line);
-        members[at].prints(line)
-    });
-    assert!(printed, "{line:?} is not shown where it was typed");
-    for member in members {
-        assert!((0..60).any(|_| member.prints(line)), "{line:?} is not shown everywhere");
+/// Tries the members in turn until one responds with `ok`, or with the error `or_else` that an
+/// earlier attempt with an unknown outcome causes.
+fn succeed(members: &mut [Member], line: &str, or_else: Option<&str>) -> String {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    for at in (0..members.len()).cycle() {
+        let response = members[at].request(line);
+        if response.contains(": ok") || or_else.is_some_and(|text| response.contains(text)) {
+            return response;
+        }
+        assert!(Instant::now() < deadline, "{response}");
+        std::thread::sleep(Duration::from_millis(20));
     }
+    unreachable!("there are members")
 }
 
 #[test]
-fn lines_are_replicated_whichever_member_is_killed() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut ports = free_ports();
-    let mut members = Vec::new();
-    for _ in 0..3 {
-        members.push(Member::start(dir.path(), &ports));
-        ports.rotate_left(1);
-    }
-    for (at, line) in ["apple", "pear", "plum"].into_iter().enumerate() {
-        replicate(&mut members, at, line);
-    }
-    // Kill and restart each member in turn. One of them is the leader.
-    for line in ["fig", "lime", "kiwi"] {
+fn the_service_survives_kills_and_replaces_a_member() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports());
+    let start = |at: usize| Member::start(dir.path(), &ports[at], &ports[..3]);
+    let mut members = Vec::from([0, 1, 2].map(start));
+    // Each member, and so also the leader, misses enough writes to need a snapshot.
+    for killed in 0..3 {
         drop(members.remove(0));
-        replicate(&mut members, 1, line);
-        members.push(Member::start(dir.path(), &ports));
-        ports.rotate_left(1);
-        assert!((0..60).any(|_| members[2].prints(line)), "the member does not catch up");
+        (0..35).for_each(|n| drop(succeed(&mut members, &format!("put k{killed}-{n} v{n}"), None)));
+        members.push(start(killed));
+        assert!(succeed(&mut members[2..], &format!("get k{killed}-0"), None).contains("\"v0\""));
     }
-    let shortest = members.iter().map(|member| member.printed.len()).min().unwrap();
-    assert!(shortest >= 6, "each has shown all lines since its start");
-    for member in &members {
-        assert_eq!(member.printed[..shortest], members[0].printed[..shortest], "in one order");
-    }
+    succeed(&mut members, &format!("add {}", ports[3]), Some("there already"));
+    members.push(Member::start(dir.path(), &ports[3], &[]));
+    succeed(&mut members, &format!("promote {}", ports[3]), Some("there already"));
+    succeed(&mut members, &format!("remove {}", ports[0]), Some("is not there"));
+    succeed(&mut members[1..], "put last value", None);
+
+    // The new member and one founder are a quorum.
+    members.clear();
+    members.extend([Member::start(dir.path(), &ports[3], &[]), start(2)]);
+    assert!(succeed(&mut members[..1], "get k0-34", None).contains("\"v34\""));
+    assert!(succeed(&mut members[..1], "get last", None).contains("\"value\""));
 }

@@ -40,6 +40,12 @@ pub enum ConfChange {
     Leave,
 }
 
+impl From<ChangeStep> for ConfChange {
+    fn from(step: ChangeStep) -> Self {
+        Self::Simple(step)
+    }
+}
+
 impl ChangeStep {
     /// The member that the step changes.
     #[must_use]

@@ -120,7 +120,14 @@ impl Raft {
     /// Handles `TimeoutNow`, the last step of a leadership transfer (dissertation section 3.10).
     pub(crate) fn handle_timeout_now(&mut self, from: NodeId) -> Result<(), RaftError> {
         self.record_leader_contact(from);
-        if self.can_campaign() { self.start_election(true) } else { Ok(()) }
+        if self.can_campaign() {
+            return self.start_election(true);
+        }
+        // The leader transfers only to a voter, so this member has yet to apply its promotion.
+        if !self.is_recovering() && !self.log.unapplied_changes().is_empty() {
+            self.campaign_due = Some(true);
+        }
+        Ok(())
     }
 
     fn can_campaign(&self) -> bool {

@@ -60,7 +60,7 @@ use bytes::Bytes;
 
 use crate::configuration::{ChangeStep, ConfChange, Configuration};
 use crate::entry::{Entry, EntryKind};
-use crate::error::RaftError;
+use crate::error::{ChangeError, RaftError};
 use crate::message::Rpc;
 use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
@@ -91,6 +91,31 @@ impl Raft {
         self.append(EntryKind::Configuration, data)
     }
 
+    /// Like [`Raft::propose_conf_change`], with the change's own encoding as the payload. Pass the
+    /// committed entry to [`Raft::apply_change`].
+    ///
+    /// # Errors
+    /// As [`Raft::propose_conf_change`].
+    pub fn propose_change(&mut self, change: impl Into<ConfChange>) -> Result<Position, RaftError> {
+        let change = change.into();
+        self.propose_conf_change(&change, change.encode().into())
+    }
+
+    /// Applies a committed [`EntryKind::Configuration`] entry from [`Raft::propose_change`], or one
+    /// that the leader has added by itself. Returns whether it was valid for the configuration; if
+    /// not, it changes nothing. The entry then needs no further report.
+    ///
+    /// # Errors
+    /// [`RaftError::NotChanging`] if the entry is not the pending change.
+    pub fn apply_change(&mut self, entry: &Entry) -> Result<bool, RaftError> {
+        let change = ConfChange::decode(&entry.data).ok();
+        let change = if entry.is_leave() { Some(ConfChange::Leave) } else { change };
+        match change.and_then(|change| self.configuration.apply(&change).ok()) {
+            Some(next) => self.configuration_applied(entry.index, next).map(|()| true),
+            None => self.configuration_rejected(entry.index).map(|()| false),
+        }
+    }
+
     fn check_change(&self, change: &ConfChange, data: &Bytes) -> Result<(), RaftError> {
         self.check_leader()?;
         // An empty payload identifies the leader's own leave-joint and seal entries.
@@ -111,7 +136,7 @@ impl Raft {
     }
 
     /// The entry that the next change must wait for, if there is one.
-    fn pending_change(&self) -> Option<Index> {
+    pub(crate) fn pending_change(&self) -> Option<Index> {
         planted!(self, ChangeWhilePending => return None);
         let term_start = self.leader_state.term_start_index;
         match self.log.unapplied_changes().back() {
@@ -166,6 +191,9 @@ impl Raft {
     /// is in the replicate state, and has every entry committed before the last quorum check.
     /// Otherwise the new voter could delay every commit until it has caught up.
     fn check_step(&self, step: ChangeStep) -> Result<(), RaftError> {
+        if matches!(step, ChangeStep::AddVoter(NodeId(0)) | ChangeStep::AddLearner(NodeId(0))) {
+            return Err(ChangeError::NoId.into());
+        }
         planted!(self, PromoteLagging => return Ok(()));
         let ChangeStep::AddVoter(node) = step else { return Ok(()) };
         if !self.configuration.is_learner(node) {
@@ -193,7 +221,21 @@ impl Raft {
         self.sealed = !voters_changed || configuration.is_joint();
         self.last_change_index = index;
         self.switch_to_configuration(configuration);
+        self.notify_removed_learners(&before, index);
         self.finish_configuration_change(index)
+    }
+
+    /// Tells each learner that the change at `index` has removed that this change is committed. Its
+    /// removal needs no seal, so the leader sends it nothing else from now on.
+    fn notify_removed_learners(&mut self, before: &Configuration, index: Index) {
+        let is_dropped = self.role == Role::Leader && self.sealed;
+        let Some(term) = self.log.term(index).filter(|_| is_dropped) else { return };
+        for &learner in before.learners() {
+            if !self.configuration.contains(learner) {
+                let previous = Position::new(index, term);
+                self.send(learner, Rpc::Append { previous, entries: Vec::new(), commit: index });
+            }
+        }
     }
 
     /// Handles [`RaftInput::ConfigurationRejected`](crate::RaftInput::ConfigurationRejected). Even

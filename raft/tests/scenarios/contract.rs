@@ -672,3 +672,17 @@ fn candidates_with_shorter_logs_do_not_delay_the_only_one_that_can_win() {
     });
     assert!(stands, "two election timeouts have passed: {:?}", raft.status());
 }
+
+#[test]
+fn no_member_can_have_the_id_0() {
+    assert_eq!(Configuration::new([ME, NodeId(0)], []), Err(ChangeError::NoId));
+    assert_eq!(Configuration::new([ME], [NodeId(0)]), Err(ChangeError::NoId));
+    for step in [ChangeStep::AddVoter(NodeId(0)), ChangeStep::AddLearner(NodeId(0))] {
+        let error = leader().propose_change(step).unwrap_err();
+        assert!(error == ChangeError::NoId.into() && !error.is_fatal(), "{error}");
+    }
+    let nobody = Configuration::single_voter(NodeId(0));
+    let state = InitialState::new(&config(), HardState::default(), Position::default(), nobody);
+    let error = Raft::new(config(), state, 1).unwrap_err();
+    assert_eq!(error, StartError::Configuration(ChangeError::NoId));
+}

@@ -5,6 +5,7 @@
 mod allocations;
 mod contract;
 mod deferral;
+mod driver;
 mod format;
 mod leader_lost;
 mod models;

@@ -29,6 +29,8 @@ mod plan;
 mod planted;
 mod shortcuts;
 mod single_voter;
+#[cfg(feature = "storage")]
+mod storage;
 mod totals;
 mod world;
 

@@ -1,0 +1,68 @@
+//! The errors of the storage and the driver.
+
+use std::path::PathBuf;
+
+use crate::{FormatError, NodeId, RaftError, StartError};
+
+/// Why a member cannot start or continue, or rejects a message.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    Disk(#[from] revd_wal::disk::Error),
+    /// The log cannot be opened: for example, it is corrupt or in use.
+    #[error(transparent)]
+    Open(#[from] revd_wal::OpenError),
+    /// The log cannot be read or written.
+    #[error(transparent)]
+    Log(#[from] revd_wal::Error),
+    /// Durable data is damaged or missing.
+    #[error("{} {what}; replace this member by a new one with another ID", path.display())]
+    Corrupt {
+        /// The file or the directory.
+        path: PathBuf,
+        /// What is wrong with it.
+        what: &'static str,
+    },
+    /// The directory has the data of another member.
+    #[error("{} belongs to member {found}, not to {expected}", path.display())]
+    OtherMember {
+        /// The directory.
+        path: PathBuf,
+        /// The ID in the settings.
+        expected: NodeId,
+        /// The ID in the directory.
+        found: NodeId,
+    },
+    /// The member of a new cluster is not among its initial members.
+    #[error("member {0} is not among the initial members; to join a cluster, pass none")]
+    NotInitialMember(NodeId),
+    /// A message cannot be decoded. The member can continue.
+    #[error("invalid message: {0}")]
+    Message(#[from] FormatError),
+    /// The sender of a message was founded with other initial members. The member can continue.
+    #[error("member {0} belongs to another cluster; a member that joins has no initial members")]
+    OtherCluster(NodeId),
+    /// The settings or the stored state are invalid.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The core has reported an error for which [`RaftError::is_fatal`] is true.
+    #[error(transparent)]
+    Raft(#[from] RaftError),
+    /// [`StateMachine::restore`](super::StateMachine::restore) has failed.
+    #[error("cannot restore the state machine from its snapshot: {0}")]
+    Restore(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl Error {
+    /// Whether the disk is full. The same call may then succeed later.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        match self {
+            Self::Disk(error) | Self::Open(revd_wal::OpenError::Disk(error)) => error.is_full(),
+            Self::Log(error) => error.is_full(),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Runs a cluster of `storage::Driver`s in which one member's disk loses its power, or becomes
+//! full, in each of its operations; and opens a member after any damage to its files.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::{Disk, Sim};
+use revd_raft::storage::{Driver, Error, Outcome, RequestId, StateMachine};
+use revd_raft::{ChangeStep, Config, Configuration, HardState, NodeId, Role};
+use revd_sim::Chance;
+use revd_sim::files::{Failure, each_damage};
+use revd_sim::runs::{self, Seeds};
+
+/// The first 8 bytes of each command, in the order in which they were applied.
+#[derive(Debug, Default)]
+struct List(Vec<u64>);
+
+impl StateMachine for List {
+    /// The command's place in the list.
+    type Response = usize;
+
+    fn apply(&mut self, command: &[u8]) -> usize {
+        self.0.push(u64::from_le_bytes(*command.first_chunk().unwrap()));
+        self.0.len() - 1
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.iter().flat_map(|number| number.to_le_bytes()).collect()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        self.0 = snapshot.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+        Ok(())
+    }
+}
+
+/// Members 1 to 3 found the cluster, and member 4 joins it.
+fn open(disk: impl Disk + 'static, id: u64) -> Result<Driver<List>, Error> {
+    let mut config = Config::new(NodeId(id));
+    (config.election_ticks, config.heartbeat_ticks, config.tail_bytes) = (6, 1, 1);
+    let initial = Configuration::new((1..=3).filter(|_| id < 4).map(NodeId), []).unwrap();
+    let mut driver = Driver::open_with(Arc::new(disk), "/raft", config, initial, List::default())?;
+    driver.set_snapshot_entries(8);
+    Ok(driver)
+}
+
+struct Member {
+    disk: Sim,
+    driver: Option<Driver<List>>,
+    /// What its peers may rely on.
+    promised: HardState,
+    /// The command of each write. A read has the number of writes that it must see.
+    requests: BTreeMap<RequestId, u64>,
+}
+
+struct Cluster {
+    members: Vec<Member>,
+    rng: Chance,
+    wires: VecDeque<(NodeId, Vec<u8>)>,
+    isolated: Option<usize>,
+    /// The one order of all commands.
+    model: Vec<u64>,
+    acknowledged: usize,
+    failed: Vec<u64>,
+    commands: u64,
+    totals: Totals,
+}
+
+revd_sim::totals! {
+    moments: "operations that have failed",
+    restarts: "restarts after a failure",
+    stalls: "runs that waited for disk space",
+    reads: "linearizable reads",
+}
+
+impl Cluster {
+    /// `failure` has the member, and the operation of its disk.
+    fn new(seed: u64, failure: Option<(Failure, usize, u64)>) -> Self {
+        let member = |at: usize| {
+            let disk = Sim::new(seed + at as u64);
+            let driver = match failure.filter(|it| it.1 == at) {
+                Some((failure, _, moment)) => open(failure.at(&disk, moment), at as u64 + 1),
+                None => open(disk.clone(), at as u64 + 1),
+            };
+            Member {
+                disk,
+                driver: driver.ok(),
+                promised: HardState::default(),
+                requests: BTreeMap::new(),
+            }
+        };
+        let (members, rng) = ((0..4).map(member).collect(), Chance::new(seed));
+        let (wires, isolated, model, failed, totals) = Default::default();
+        Self { members, rng, wires, isolated, model, acknowledged: 0, failed, commands: 0, totals }
+    }
+
+    fn drivers(&mut self) -> impl Iterator<Item = &mut Driver<List>> {
+        self.members.iter_mut().filter_map(|member| member.driver.as_mut())
+    }
+
+    fn restart(&mut self, at: usize) {
+        let member = &mut self.members[at];
+        member.disk.crash(self.rng.next());
+        member.requests.clear();
+        let reopened = open(member.disk.clone(), at as u64 + 1).or_else(|error| {
+            assert!(error.is_full(), "{error}");
+            member.disk.heal();
+            open(member.disk.clone(), at as u64 + 1)
+        });
+        let found = member.driver.insert(reopened.unwrap()).raft().hard_state();
+        let (term, vote) = (member.promised.term, member.promised.vote);
+        assert!(
+            found.term > term || (found.term == term && vote.is_none_or(|_| found.vote == vote))
+        );
+    }
+
+    fn run_member(&mut self, at: usize) {
+        let member = &mut self.members[at];
+        let send =
+            |to, message| self.wires.extend((self.isolated != Some(at)).then_some((to, message)));
+        let completions = match member.driver.as_mut().map(|driver| driver.run(send)) {
+            Some(Ok(completions)) => completions,
+            Some(Err(error)) if error.is_full() => return self.totals.stalls += 1,
+            failed => {
+                let is_cut = failed.is_none() || member.disk.crashed_in().is_some();
+                assert!(is_cut, "{failed:?}");
+                self.totals.restarts += 1;
+                return self.restart(at);
+            }
+        };
+        let driver = member.driver.as_ref().unwrap();
+        member.promised = driver.raft().hard_state();
+        let list = &driver.state().0;
+        self.model.extend(list.iter().skip(self.model.len()));
+        assert!(self.model.starts_with(list), "member {} has diverged", at + 1);
+        for (id, outcome) in completions {
+            match (outcome, member.requests.remove(&id)) {
+                (Outcome::Applied(place), Some(command)) => {
+                    assert_eq!(self.model[place], command);
+                    self.acknowledged = self.acknowledged.max(place + 1);
+                }
+                (Outcome::Readable, Some(needed)) => {
+                    assert!(list.len() as u64 >= needed, "a stale read");
+                    self.totals.reads += 1;
+                }
+                (Outcome::Failed, Some(command @ 1000..)) => self.failed.push(command),
+                _ => {}
+            }
+        }
+    }
+
+    /// One tick, with a write and a read on a random member if `has_requests`.
+    fn tick(&mut self, has_requests: bool) {
+        self.drivers().for_each(Driver::tick);
+        let Member { driver, requests, .. } = &mut self.members[self.rng.place(4)];
+        if let Some(driver) = driver.as_mut().filter(|_| has_requests) {
+            self.commands += 1;
+            let command = 1000 + self.commands;
+            let proposed = driver.propose(command.to_le_bytes().repeat(self.rng.pick(&[1, 4000])));
+            requests.extend(proposed.map(|id| (id, command)));
+            requests.extend(driver.read().map(|id| (id, self.acknowledged as u64)));
+        }
+        (0..4).for_each(|at| self.run_member(at));
+        while let Some((to, message)) = self.wires.pop_front() {
+            let at = to.0 as usize - 1;
+            if self.isolated != Some(at) && !(has_requests && self.rng.permille(20)) {
+                self.members[at].driver.as_mut().unwrap().receive(message).unwrap();
+                self.run_member(at);
+            }
+        }
+    }
+
+    /// Isolates each founder in turn, so that it needs a truncation or a snapshot, while member 4
+    /// joins. Then heals everything, restarts all members, and checks that they agree.
+    fn run(mut self) -> Self {
+        for tick in 0..130 {
+            self.isolated =
+                [None, Some(0), Some(1), Some(2), None].get(tick / 26).copied().flatten();
+            for driver in self.drivers().filter(|_| tick > 30) {
+                let step = match driver.raft().configuration().contains(NodeId(4)) {
+                    true => ChangeStep::AddVoter(NodeId(4)),
+                    false => ChangeStep::AddLearner(NodeId(4)),
+                };
+                let _only_the_leader_accepts_it = driver.change(step);
+            }
+            self.tick(true);
+        }
+        for at in 0..4 {
+            self.members[at].disk.heal();
+            self.restart(at);
+        }
+        let is_settled = (0..200).any(|_| {
+            self.tick(false);
+            let (len, listed) =
+                (self.model.len(), self.drivers().next().unwrap().raft().configuration().clone());
+            self.drivers().any(|driver| driver.raft().status().role == Role::Leader)
+                && self
+                    .drivers()
+                    .all(|it| it.state().0.len() == len || !listed.contains(it.raft().status().id))
+        });
+        assert!(is_settled && self.acknowledged > 10, "{} writes", self.acknowledged);
+        assert!(self.failed.iter().all(|command| !self.model.contains(command)));
+        self
+    }
+}
+
+fn check(failure: Failure) -> Totals {
+    let fail_each_operation = |seed| {
+        let (healthy, at) = (Cluster::new(seed, None).run(), seed as usize % 4);
+        let voters = healthy.members[3].driver.as_ref().unwrap().raft().configuration().voters();
+        assert_eq!(voters.len(), 4, "member 4 has joined");
+        let mut totals =
+            Totals { moments: healthy.members[at].disk.operations(), ..Totals::default() };
+        for moment in 0..totals.moments {
+            totals += Cluster::new(seed, Some((failure, at, moment))).run().totals;
+        }
+        totals
+    };
+    let totals = runs::each(Seeds::wanted(40 / revd_sim::sample(20)), fail_each_operation).totals;
+    println!("{totals}");
+    totals
+}
+
+#[test]
+fn a_power_cut_in_any_operation_loses_no_acknowledged_write_and_no_vote() {
+    let totals = check(Failure::PowerCut);
+    assert!(totals.restarts > totals.moments / 2 && totals.reads > 0);
+}
+
+#[test]
+fn a_member_waits_out_a_full_disk_from_any_operation_on() {
+    assert!(check(Failure::FullDisk).stalls > 0);
+}
+
+#[test]
+fn any_damage_to_a_stopped_member_is_harmless_or_an_error_that_names_the_file() {
+    let Member { disk, driver, .. } = Cluster::new(1, None).run().members.remove(0);
+    drop(driver);
+    let read = |driver: Driver<List>| {
+        (driver.raft().hard_state(), driver.raft().status().last, driver.state().0.clone())
+    };
+    let expected = read(open(disk.fork(), 1).unwrap());
+    let counts = each_damage(&disk, Path::new("/raft"), |disk| {
+        open(disk, 1).map(|it| assert_eq!(read(it), expected)).map_err(|error| error.to_string())
+    });
+    println!("harmless, errors: {counts:?}");
+    assert!(counts.0 > 10 && counts.1 > 10);
+    assert!(matches!(open(disk, 2), Err(Error::OtherMember { .. })));
+}
