@@ -245,7 +245,7 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
             _ => None,
         };
         if kind == StreamKind::Rest {
-            target.routes.set_stranger(to, rejection.is_some());
+            target.routes.set_rejected(to, rejection.is_some());
             target.routes.deployment.set_rejected_by(to, rejection == Some(Rejection::Duplicate));
         }
         let (error, may_be_restart) =

@@ -68,7 +68,7 @@ struct PeerRoutes {
     /// The route of the outgoing stream, while it is established.
     stream: Option<String>,
     /// Whether the last handshake has failed for the identity of either side.
-    is_stranger: bool,
+    is_rejected: bool,
     /// The URL at which the peer last dialled this member, possibly without a scheme.
     dialled: Option<String>,
     /// Notified when a stream from or to the peer is established.
@@ -144,8 +144,8 @@ impl Routes {
     }
 
     /// Records whether a handshake with a peer has failed for the identity of either side.
-    pub(super) fn set_stranger(&self, id: u64, is_stranger: bool) {
-        self.peers.lock().entry(id).and_modify(|peer| peer.is_stranger = is_stranger);
+    pub(super) fn set_rejected(&self, id: u64, is_rejected: bool) {
+        self.peers.lock().entry(id).and_modify(|peer| peer.is_rejected = is_rejected);
     }
 
     /// Records that the stream to a peer has closed.
@@ -207,7 +207,7 @@ impl Routes {
     /// first, because it is known to work. Empty if the peer is unknown, or if a process that is
     /// not that member has its URL: its health reports, for one, would move the leadership.
     pub(crate) fn to(&self, id: u64) -> Vec<String> {
-        if self.peers.lock().get(&id).is_none_or(|peer| peer.is_stranger) {
+        if self.peers.lock().get(&id).is_none_or(|peer| peer.is_rejected) {
             return Vec::new();
         }
         let mut routes = self.urls(id);
@@ -395,6 +395,8 @@ mod tests {
         routes.on_outgoing_stream(PEER, new.clone());
         assert_eq!(routes.to(PEER), [new, old, "lent://ab".to_owned()]);
         assert!(routes.to(7).is_empty(), "not known");
+        routes.set_rejected(PEER, true);
+        assert!(routes.to(PEER).is_empty(), "a copy's health reports would move the leadership");
     }
 
     #[tokio::test]

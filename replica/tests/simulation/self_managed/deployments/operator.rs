@@ -262,6 +262,9 @@ impl Procedure<'_> {
             self.world.deployments[self.target].settings = former;
             // The members that have stayed do not know those that have run elsewhere.
             self.may_need_repair[self.target] = 2 * steps.len() > former.size as usize;
+            // During the election at the new names, only half of them may have got its term.
+            self.world.deployments[self.target].may_be_halved =
+                self.may_need_repair[self.target] && former.size % 2 == 0;
         }
         self.world.apply_settings(self.target);
         Ok(())

@@ -19,7 +19,8 @@ impl World {
     pub(super) fn settle(&mut self, may_need_repair: [bool; 2]) -> Checked {
         self.has_faults = false;
         for (deployment, may_need_repair) in may_need_repair.into_iter().enumerate() {
-            if !self.deployments[deployment].oracle.may_change {
+            let may_be_halved = std::mem::take(&mut self.deployments[deployment].may_be_halved);
+            if !(may_be_halved || self.deployments[deployment].oracle.may_change) {
                 self.expect_writes(deployment)?;
             }
             if may_need_repair && !self.completes(deployment, WAIT_BEFORE_REPAIR)? {

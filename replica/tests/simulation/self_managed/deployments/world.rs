@@ -41,6 +41,8 @@ pub(super) struct Deployment {
     /// What the operator has configured. Each pod has the settings that it has read.
     pub(super) settings: Settings,
     pub(super) oracle: Oracle,
+    /// Whether its members may be in two halves that reject each other.
+    pub(super) may_be_halved: bool,
     /// Earlier copies of all its volumes, and the settings of that time.
     pub(super) saved: Option<(Settings, Vec<Volume>)>,
 }
@@ -77,7 +79,7 @@ impl runs::World for World {
         let deployments = [0, 1].map(|n| {
             let (domain, size) = (n as u64, rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5]));
             let settings = Settings { domain, has_one_name, secret: secrets[n], size };
-            Deployment { settings, oracle: Oracle::default(), saved: None }
+            Deployment { settings, oracle: Oracle::default(), may_be_halved: false, saved: None }
         });
         let network = Network::new(Conditions {
             loss: rng.pick(&[0, 0, 10]),
