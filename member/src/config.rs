@@ -8,7 +8,7 @@ use crate::auto_compaction::AutoCompaction;
 use crate::peer::Deployment;
 
 /// The default storage quota in bytes: 2 GiB, as in etcd.
-pub const DEFAULT_QUOTA: u64 = 2 * 1024 * 1024 * 1024;
+pub const DEFAULT_QUOTA: u64 = revd_mvcc::Quota::DEFAULT.bytes();
 
 /// The configuration of a member.
 ///

@@ -1,6 +1,8 @@
 //! The key range denoted by etcd's (`key`, `range_end`) pair: one key, a half-open interval, or all
 //! keys from `key` on.
 
+use std::ops::{self, Bound, RangeBounds};
+
 use bytes::Bytes;
 
 /// The only `range_end` that means "no upper bound".
@@ -14,13 +16,14 @@ const FROM_KEY: &[u8] = b"\0";
 /// | a single zero byte | all from `key` on |
 /// | anything else | `[key, range_end)`, which is empty if `key >= range_end` |
 ///
-/// A single key converts into an interval, so request constructors accept either:
+/// A single key or a Rust range converts into an interval, so request constructors accept these:
 ///
 /// ```
 /// use revd_mvcc::{Interval, Range};
 ///
 /// let (one, some) = (Range::new("fruit/a"), Range::new(Interval::prefix("fruit/")));
 /// assert!(one.interval().is_single() && some.interval().contains(b"fruit/a"));
+/// assert!(Range::new("a"..="b").interval().contains(b"b"));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interval {
@@ -133,6 +136,47 @@ macro_rules! from_keys {
 }
 
 from_keys!(&'static str, &'static [u8], String, Vec<u8>, Bytes);
+
+impl<const N: usize> From<&[u8; N]> for Interval {
+    fn from(key: &[u8; N]) -> Self {
+        Self::one(key.to_vec())
+    }
+}
+
+impl From<ops::RangeFull> for Interval {
+    fn from(_: ops::RangeFull) -> Self {
+        Self::all()
+    }
+}
+
+/// The keys of a Rust range, whose bounds are copied.
+macro_rules! from_ranges {
+    ($($range:ty),+) => {
+        $(impl<K: AsRef<[u8]>> From<$range> for Interval {
+            fn from(range: $range) -> Self {
+                let bytes = |bound: Bound<&K>| bound.map(|key| key.as_ref().to_vec());
+                of_bounds(bytes(range.start_bound()), bytes(range.end_bound()))
+            }
+        })+
+    };
+}
+
+from_ranges!(ops::Range<K>, ops::RangeInclusive<K>, ops::RangeFrom<K>);
+from_ranges!(ops::RangeTo<K>, ops::RangeToInclusive<K>, (Bound<K>, Bound<K>));
+
+fn of_bounds(start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Interval {
+    let after = |key| [key, vec![0]].concat();
+    let first = match start {
+        Bound::Included(key) => key,
+        Bound::Excluded(key) => after(key),
+        Bound::Unbounded => Vec::new(),
+    };
+    match end {
+        Bound::Included(key) => Interval::between(first, after(key)),
+        Bound::Excluded(key) => Interval::between(first, key),
+        Bound::Unbounded => Interval::starting_at(first),
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,12 @@
 //! An embeddable MVCC key-value store with etcd's semantics: revisions, transactions, watches,
 //! leases and compaction.
 //!
+//! **Start with `Db`**, in the module `db`: a durable store that threads can share, and that
+//! maintains itself. The rest of this page describes [`Store`], the deterministic core below it,
+//! for applications that have their own log, such as a replicated one.
+//!
 //! The crate keeps every version of every key, under the revision that wrote it. The versions
-//! (*records*) are in one [`revd_btree`] file, and an index of all keys is in memory. The crate has
+//! (*records*) are in one [`revd_btree`] file, and an index of all keys is in memory. A `Store` has
 //! no consensus, sockets, clocks, threads or protobuf dependency. It is deterministic: the same
 //! requests have the same effect on every replica.
 //!
@@ -58,6 +62,7 @@ mod key_value;
 mod options;
 mod overlap;
 mod planted;
+mod quota;
 mod request;
 mod response;
 
@@ -78,6 +83,9 @@ mod store;
 mod view;
 mod watch;
 
+#[cfg(feature = "db")]
+pub mod db;
+
 #[cfg(test)]
 mod interleavings;
 
@@ -88,6 +96,8 @@ pub use compat::{
     Opened, PutDone, Ranged, Repeat, Rest, Retained, Retired, ScrubAt, Scrubbed, SweepDone,
     TxnDone, Written,
 };
+#[cfg(feature = "db")]
+pub use db::Db;
 pub use encode::{encode_event, encode_key_value, encode_range_element, event_len, key_value_len};
 pub use error::{Fatal, Invalid, OpenError, ReadError, Rejected};
 pub use events::{Change, Event};
@@ -97,6 +107,7 @@ pub use leases::{LEASE_TTL_MAX, Lease};
 pub use options::Options;
 #[cfg(any(test, feature = "planted-bugs"))]
 pub use planted::{Bug, with_bug};
+pub use quota::Quota;
 pub use record::RECORD_BYTES_MAX;
 pub use request::{Compare, DeleteRange, Op, Operand, Put, Range, SortOrder, SortTarget, Txn};
 pub use response::{DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse};
@@ -119,7 +130,8 @@ pub use watch::{
 /// Dependencies whose types appear in the API.
 pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};
 
-/// Compiles the examples of the README.
-#[cfg(doctest)]
+/// Compiles the examples of the README and of `STORE.md`.
+#[cfg(all(doctest, feature = "db"))]
 #[doc = include_str!("../README.md")]
+#[doc = include_str!("../STORE.md")]
 struct Readme;

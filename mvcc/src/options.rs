@@ -10,7 +10,8 @@ pub struct Options {
     /// space costs nothing. Default: 64 GiB.
     pub map_bytes: u64,
     /// The size limit of the disk space that is reserved for deletions, sweeps and checkpoints; see
-    /// [`revd_btree::Options::reserve_bytes`]. Default: 64 MiB.
+    /// [`revd_btree::Options::reserve_bytes`]. Up to this limit, the reserve suffices to delete all
+    /// keys at once, at about 25 bytes more than each key. Default: 64 MiB.
     pub reserve_bytes: u64,
     /// The maximum bytes that one sweep job reads, which bounds its duration. Default: 1 MiB, a few
     /// milliseconds of disk time.
@@ -29,6 +30,9 @@ pub struct Options {
     pub open_progress: fn(u64, u64),
     /// The bytes of records between two calls of `open_progress`. Default: 512 MiB.
     pub open_progress_bytes: usize,
+    /// Opens the previous checkpoint if the newest one is corrupt, for an application that can
+    /// replay the difference; see [`revd_btree::Options::allows_fallback`]. Default: false.
+    pub allows_fallback: bool,
 }
 
 impl Default for Options {
@@ -43,6 +47,7 @@ impl Default for Options {
             import_bytes: 16 << 20,
             open_progress: |_, _| {},
             open_progress_bytes: 512 << 20,
+            allows_fallback: false,
         }
     }
 }
@@ -58,6 +63,7 @@ impl Options {
         let mut options = revd_btree::Options::new(self.owner);
         options.map_bytes = self.map_bytes;
         options.reserve_bytes = self.reserve_bytes;
+        options.allows_fallback = self.allows_fallback;
         options
     }
 }

@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use revd_disk::Disk;
+use revd_mvcc::Quota;
 use revd_raft::Role;
 use revd_replica::health::{Cause, Scope};
 use revd_replica::job::PersistJob;
@@ -86,11 +87,9 @@ impl Core {
         }
         let mut sum = self.admission.admitted;
         sum.add(demand);
-        let quota = self.config.quota();
-        let used = self.machine.store().bytes_in_use().saturating_add(sum.cost);
         let shortage = if self.admission.retry_at.is_some() {
             None
-        } else if quota.is_some_and(|quota| used >= quota) {
+        } else if !self.quota().admits(self.machine.store().bytes_in_use(), sum.cost) {
             Some(self.quota_shortage())
         } else if !self.consensus.has_space(sum.cost) {
             Some(Shortage::Disk(self.admission.wal_dir.clone()))
@@ -107,7 +106,7 @@ impl Core {
     /// Raises the alarm if puts of `put_bytes` were applied although they did not fit beside the
     /// `used` bytes. The member that admitted them may have a higher quota than this one.
     pub(super) fn check_applied_puts(&mut self, used: u64, put_bytes: u64) {
-        if put_bytes == 0 || self.config.quota().is_none_or(|max| used + put_bytes < max) {
+        if put_bytes == 0 || self.quota().admits(used, put_bytes) {
             return;
         }
         // A running compaction, or later entries of a replay, may free the space again.
@@ -116,6 +115,10 @@ impl Core {
         if is_current && !self.consensus.is_lone() && !self.machine.is_compacting() {
             self.record_shortage(Some(Shortage::Quota));
         }
+    }
+
+    fn quota(&self) -> Quota {
+        self.config.quota().map_or(Quota::UNLIMITED, Quota::new)
     }
 
     pub(super) fn quota_shortage(&self) -> Shortage {

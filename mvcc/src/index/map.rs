@@ -183,6 +183,19 @@ impl<C: Column> Map<C> {
         }
     }
 
+    /// Calls `visit` with the entries in `[start, end)`, ascending or descending, until it returns
+    /// false. Returns whether it never has. May skip subtrees without live entries.
+    #[cfg(feature = "db")]
+    pub(crate) fn visit(
+        &self,
+        bounds: (&[u8], Option<&[u8]>),
+        is_reverse: bool,
+        is_live_only: bool,
+        visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
+    ) -> bool {
+        self.root.visit(bounds, is_reverse, is_live_only, visit)
+    }
+
     /// Calls `change` with the entry of `key`, if any. If there is none, inserts the entry that
     /// `change` returns, if any. Returns the second result of `change`.
     pub(crate) fn modify<R>(
@@ -388,6 +401,31 @@ impl<C: Column> Node<C> {
             Self::Leaf(leaf) => leaf.entries.len(),
             Self::Inner(inner) => inner.children.len(),
         }
+    }
+
+    /// As [`Map::visit`].
+    #[cfg(feature = "db")]
+    fn visit(
+        &self,
+        bounds @ (start, end): (&[u8], Option<&[u8]>),
+        is_reverse: bool,
+        is_live_only: bool,
+        visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
+    ) -> bool {
+        let mut positions = match self {
+            Self::Leaf(Leaf { keys, .. }) => {
+                keys.below(start)..end.map_or(self.len(), |end| keys.below(end))
+            }
+            Self::Inner(Inner { separators, .. }) => {
+                separators.not_above(start)..end.map_or(self.len(), |end| separators.below(end) + 1)
+            }
+        };
+        let each = |at| match self {
+            Self::Leaf(leaf) => visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at }),
+            Self::Inner(inner) if is_live_only && inner.weights[at].live == 0 => true,
+            Self::Inner(inner) => inner.children[at].visit(bounds, is_reverse, is_live_only, visit),
+        };
+        if is_reverse { positions.rev().all(each) } else { positions.all(each) }
     }
 
     fn is_small(&self) -> bool {

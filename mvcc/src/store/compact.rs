@@ -95,7 +95,8 @@ impl Compaction {
     /// Starts the next pass, if there is one to a floor of at most `limit`.
     fn start_pass(&mut self, limit: i64) {
         let skipped = (limit > self.finished).then_some(Floor { revision: limit, previous: None });
-        let floor = self.waiting.pop_front_if(|floor| floor.revision <= limit).or(skipped);
+        let is_due = self.waiting.front().is_some_and(|floor| floor.revision <= limit);
+        let floor = if is_due { self.waiting.pop_front() } else { skipped };
         self.pass = floor.map(|floor| (floor, Phase::Find(IndexCursor::default())));
     }
 }

@@ -20,6 +20,8 @@
 
 mod compact;
 mod export;
+#[cfg(feature = "db")]
+mod for_db;
 mod lease;
 mod maintenance;
 mod open;
@@ -33,6 +35,8 @@ mod txn;
 mod write;
 
 pub use crate::compaction::{SweepJob, SweepJobResult};
+#[cfg(feature = "db")]
+pub(crate) use for_db::read_state;
 pub(crate) use lease::{is_lease_row, row as lease_row};
 pub use open::OpenReport;
 pub use replace::ReplacedStore;
@@ -66,6 +70,8 @@ pub struct Store {
     leases: LeaseTable,
     numbers: LeaseNumbers,
     revision: i64,
+    /// The space that deleting all keys would take.
+    tombstones: revd_btree::SpaceEstimate,
     pending: Vec<Change>,
     /// There are unpublished changes other than those in `pending`.
     is_changed: bool,
@@ -274,7 +280,7 @@ impl Store {
     }
 
     /// The state as the writer sees it, with its unpublished writes.
-    fn read_context(&self) -> ReadContext<'_> {
+    pub(crate) fn read_context(&self) -> ReadContext<'_> {
         let records = Records::new(self.view.pin(), &self.pending);
         ReadContext::new(&self.keys, &self.recent, records, self.revision)
     }

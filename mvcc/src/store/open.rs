@@ -7,11 +7,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use revd_btree::{Key, Tree};
+use revd_btree::{Key, SpaceEstimate, Tree};
 use revd_disk::{Disk, Real};
 
 use super::compact::Compaction;
-use super::space::INLINE_VALUE_BYTES_MAX;
+use super::space::{INLINE_VALUE_BYTES_MAX, tombstone_space};
 use super::tables::{
     FINISHED_COMPACTION_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_COMPACTION_ROW,
 };
@@ -30,7 +30,8 @@ use crate::watch::Hub;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct OpenReport {
-    /// The newest checkpoint was torn, so the one before it was opened.
+    /// The newest checkpoint was torn, or corrupt with [`Options::allows_fallback`], so the one
+    /// before it was opened.
     pub fell_back: bool,
     /// How many records were read to rebuild the index.
     pub records: u64,
@@ -63,11 +64,13 @@ impl Store {
     pub fn open_dir(dir: impl AsRef<Path>) -> Result<Self, OpenError> {
         let (disk, dir) = (Arc::new(Real::new()), dir.as_ref());
         disk.create_dir(dir).map_err(revd_btree::OpenError::from)?;
-        let (path, options) = (dir.join(NAME), Options::default());
-        if disk.exists(&path).map_err(revd_btree::OpenError::from)? {
-            return Ok(Self::open(disk, &path, options)?.0);
+        let path = dir.join(NAME);
+        match Self::create(disk.clone(), &path, Options::default(), b"") {
+            Err(OpenError::Tree(error)) if error.is_existing_file() => {
+                Ok(Self::open(disk, &path, Options::default())?.0)
+            }
+            created => created,
         }
-        Self::create(disk, &path, options, b"")
     }
 
     /// Creates an empty store, with `metadata` as the metadata of its first checkpoint. The store
@@ -124,15 +127,20 @@ impl Store {
     }
 
     fn assemble(
-        tree: Tree,
+        mut tree: Tree,
         snapshot: Snapshot,
         numbers: LeaseNumbers,
         compaction: Compaction,
         options: Options,
     ) -> Self {
         let view = View::new(snapshot.clone(), tree.reader());
+        let mut tombstones = SpaceEstimate::default();
+        let live = snapshot.keys.range_live(b"", None).filter(|(_, entry)| entry.is_live());
+        live.for_each(|(key, _)| tombstones.add(tombstone_space(key.len())));
+        tree.reserve_for(tombstones);
         Self {
             tree,
+            tombstones,
             keys: snapshot.keys,
             recent: snapshot.recent,
             leases: snapshot.leases,
@@ -174,9 +182,13 @@ fn check_format(tree: &Tree) -> Result<(), OpenError> {
 }
 
 fn read_revision(tree: &Tree, row: Key) -> Result<i64, Fatal> {
-    let Some(value) = tree.row(META, row)? else { return Ok(-1) };
-    let bytes = value.try_into();
-    bytes.map(i64::from_le_bytes).map_err(|value: Vec<u8>| {
+    decode_revision(row, tree.row(META, row)?.as_deref())
+}
+
+/// -1 if the row does not exist.
+pub(super) fn decode_revision(row: Key, value: Option<&[u8]>) -> Result<i64, Fatal> {
+    let Some(value) = value else { return Ok(-1) };
+    value.try_into().map(i64::from_le_bytes).map_err(|_| {
         Fatal::corrupt_row(format!(
             "metadata row {}: expected an 8-byte revision, found {} bytes",
             row.main,

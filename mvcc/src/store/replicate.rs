@@ -6,7 +6,7 @@
 
 use revd_btree::{Reserve, SpaceEstimate};
 
-use super::space::{PAGE_BYTES, record_space};
+use super::space::{PAGE_BYTES, record_space, tombstone_space};
 use super::{Outcome, Store};
 use crate::error::{Fatal, Rejected};
 use crate::events::Change;
@@ -51,9 +51,12 @@ impl ReplicatedBatch<'_> {
     pub fn space_estimate(&self) -> SpaceEstimate {
         let rows = self.granted.len() as u64 + u64::from(self.compacted.is_some());
         let mut sum = SpaceEstimate { records: rows, ..SpaceEstimate::default() };
-        for Change { kv, .. } in self.changes {
+        for Change { is_put, kv, .. } in self.changes {
             sum.records += u64::from(kv.lease != 0);
-            sum.add(record_space(kv.key.len(), kv.value.len()));
+            sum.add(match is_put {
+                true => record_space(kv.key.len(), kv.value.len()),
+                false => tombstone_space(kv.key.len()),
+            });
         }
         sum
     }
@@ -75,11 +78,20 @@ impl Store {
     /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer be
     /// used.
     pub fn apply_replicated(&mut self, batch: &ReplicatedBatch<'_>) -> Outcome<Vec<LeaseChange>> {
+        self.apply_batch(batch, if batch.frees_space() { Reserve::None } else { Reserve::Half })
+    }
+
+    /// `reserve` is the part of the reserve that must stay free.
+    pub(super) fn apply_batch(
+        &mut self,
+        batch: &ReplicatedBatch<'_>,
+        reserve: Reserve,
+    ) -> Outcome<Vec<LeaseChange>> {
         self.poison_on_error(|store| {
             if !store.is_valid_batch(batch) {
                 return Ok(Err(Rejected::OutOfPlace));
             }
-            store.admit_batch(batch)?;
+            store.admit_batch(batch, reserve)?;
             // A retry would find the batch partly applied, and diverge from other replicas. So the
             // store must stop if the space estimate was too low.
             store.apply_admitted_batch(batch).map(Ok).map_err(|fatal| match fatal {
@@ -91,13 +103,13 @@ impl Store {
         })
     }
 
-    fn admit_batch(&mut self, batch: &ReplicatedBatch<'_>) -> Result<(), Fatal> {
+    fn admit_batch(&mut self, batch: &ReplicatedBatch<'_>, reserve: Reserve) -> Result<(), Fatal> {
         let estimate = batch.space_estimate();
-        if estimate.records == 0 {
+        if estimate == SpaceEstimate::default() {
             return Ok(());
         }
-        if !batch.frees_space() {
-            self.admit(estimate, Reserve::Half)?;
+        if reserve != Reserve::None {
+            self.admit(estimate, reserve)?;
         }
         // Each lease row may be on a different page, but there are no more pages than the table
         // has. The same holds for the inner pages above them.

@@ -14,6 +14,9 @@
 //! `has_space` may accept several writes before the first of them is applied, so together they may
 //! need more space than it found. They still fit as long as they take no more than half of the
 //! reserve. Operations that free space can always proceed.
+//!
+//! A deletion writes a tombstone for each key. So the reserve also has the space for the tombstones
+//! of all keys, up to its size limit, and no put may use that part.
 
 use bytes::Bytes;
 use revd_btree::{Reserve, SpaceEstimate};
@@ -28,6 +31,8 @@ use crate::view::Branch;
 
 /// The maximum size of a record head, excluding the key.
 const HEAD_OVERHEAD_BYTES: usize = 40;
+/// The maximum size of a tombstone in its leaf, excluding the key.
+const TOMBSTONE_OVERHEAD_BYTES: usize = 24;
 /// The tree stores larger values in separate blocks.
 pub(super) const INLINE_VALUE_BYTES_MAX: usize = 4096;
 
@@ -47,6 +52,13 @@ struct BranchWrites {
 pub(super) fn record_space(key: usize, value: usize) -> SpaceEstimate {
     let bytes = (HEAD_OVERHEAD_BYTES + key + value) as u64;
     SpaceEstimate { records: 1, bytes, long: u64::from(key + value > INLINE_VALUE_BYTES_MAX) }
+}
+
+/// The space for a tombstone. Its overhead is known, and far below what the tree assumes for a
+/// record, so it is given in bytes.
+pub(super) fn tombstone_space(key: usize) -> SpaceEstimate {
+    let bytes = (TOMBSTONE_OVERHEAD_BYTES + key) as u64;
+    SpaceEstimate { records: 0, bytes, long: u64::from(key > INLINE_VALUE_BYTES_MAX) }
 }
 
 impl Put {
@@ -127,6 +139,15 @@ impl Store {
         self.tree.admit(estimate, reserve).map_err(Fatal::before_change)
     }
 
+    /// Adapts the reserve to a key that was created or deleted.
+    pub(super) fn reserve_tombstone(&mut self, key: &[u8], exists: bool) {
+        match exists {
+            true => self.tombstones.add(tombstone_space(key.len())),
+            false => self.tombstones.subtract(tombstone_space(key.len())),
+        }
+        self.tree.reserve_for(self.tombstones);
+    }
+
     /// Reserves the space for a validated put.
     pub(super) fn admit_put(&mut self, put: &Put) -> Result<(), Fatal> {
         let estimate = self.estimate_put(put)?;
@@ -139,7 +160,7 @@ impl Store {
         self.sum_branch(branch, &mut writes)?;
         let BranchWrites { mut puts, mut tombstones, deletions } = writes;
         let longest = self.sum_deletions(deletions, &mut tombstones)?.max(puts.bytes);
-        if puts.records + tombstones.records == 0 {
+        if puts.bytes + tombstones.bytes == 0 {
             return Ok(());
         }
         let reserve = if puts.records > 0 { Reserve::Half } else { Reserve::None };
@@ -154,7 +175,7 @@ impl Store {
                 Op::Put(put) => {
                     writes.puts.add(self.estimate_put(put)?);
                     // A later deletion in the same transaction may delete the key again.
-                    writes.tombstones.add(record_space(put.key.len(), 0));
+                    writes.tombstones.add(tombstone_space(put.key.len()));
                 }
                 Op::DeleteRange(delete) => writes.deletions.push(delete.interval()),
                 Op::Txn(_) => {
@@ -192,7 +213,7 @@ impl Store {
             let range_end = end.clone().unwrap_or(Bytes::from_static(b"\0"));
             let range = Range { key, range_end, ..Range::default() };
             self.read_context().visit(&range, self.revision as u64, &mut |key, _| {
-                sum.add(record_space(key.len(), 0));
+                sum.add(tombstone_space(key.len()));
                 longest = longest.max(key.len() as u64);
                 Ok(true)
             })?;
@@ -218,7 +239,7 @@ impl Store {
     /// Reserves the space for the tombstones of these keys.
     pub(super) fn admit_tombstones(&mut self, keys: &[Bytes]) -> Result<(), Fatal> {
         let mut sum = SpaceEstimate::default();
-        keys.iter().for_each(|key| sum.add(record_space(key.len(), 0)));
+        keys.iter().for_each(|key| sum.add(tombstone_space(key.len())));
         // A tombstone's value is empty, or its key.
         let Some(longest) = keys.iter().map(|key| key.len() as u64).max() else { return Ok(()) };
         self.tree.admit_with_longest(sum, longest, Reserve::None).map_err(Fatal::before_change)

@@ -119,7 +119,7 @@ impl Store {
     }
 
     /// Checks that the lease exists, and the key if the put needs it.
-    pub(super) fn check_put(&self, put: &Put) -> Result<(), Rejected> {
+    pub(crate) fn check_put(&self, put: &Put) -> Result<(), Rejected> {
         if put.lease != 0 && self.leases.get(LeaseId(put.lease)).is_none() {
             return Err(Rejected::LeaseNotFound);
         }
@@ -225,6 +225,7 @@ impl Store {
         });
         if self.keys.weight().live > live {
             self.recent.push(pos.main, &kv.key, 1);
+            self.reserve_tombstone(&kv.key, true);
         }
         self.detach(&kv.key, before);
         if number != 0 {
@@ -257,6 +258,7 @@ impl Store {
         });
         if self.keys.weight().live < live {
             self.recent.push(pos.main, key, -1);
+            self.reserve_tombstone(key, false);
         }
         self.detach(key, before);
         let (key, mod_revision) = (key.clone(), pos.main as i64);

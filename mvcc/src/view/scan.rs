@@ -39,6 +39,14 @@ impl View {
         self.get_at(key, 0)
     }
 
+    /// The newest value of a key.
+    #[cfg(feature = "db")]
+    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<Bytes>, crate::Fatal> {
+        let (snapshot, pin) = self.pinned();
+        let context = self.read_context(&snapshot, pin);
+        Ok(context.get(key, snapshot.revision as u64)?.map(|kv| Bytes::copy_from_slice(kv.value)))
+    }
+
     /// The length of the newest value of a key, without copying it; 0 if the key does not exist.
     ///
     /// # Errors

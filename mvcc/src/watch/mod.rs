@@ -51,3 +51,5 @@ pub(crate) use history::{History, HistoryProgress, PastEvent, ReadLimits};
 pub use hub::{Hub, HubStats};
 pub use request::{NO_WATCHER, Watch, WatchOptions, WatchOptionsError, WatchResponse};
 pub use stream::WatchStream;
+#[cfg(feature = "db")]
+pub(crate) use thread_waker::ThreadWaker;

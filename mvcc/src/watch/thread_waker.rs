@@ -8,7 +8,7 @@ use parking_lot::{Condvar, Mutex};
 
 /// A waker backed by a condition variable.
 #[derive(Default)]
-pub(super) struct ThreadWaker {
+pub(crate) struct ThreadWaker {
     is_woken: Mutex<bool>,
     condvar: Condvar,
 }
@@ -23,7 +23,7 @@ impl Wake for ThreadWaker {
 impl ThreadWaker {
     /// Blocks until woken or until `timeout` has passed. Returns whether it was woken, and resets
     /// the flag.
-    pub(super) fn wait_timeout(&self, timeout: Duration) -> bool {
+    pub(crate) fn wait_timeout(&self, timeout: Duration) -> bool {
         let mut is_woken = self.is_woken.lock();
         self.condvar.wait_while_for(&mut is_woken, |is_woken| !*is_woken, timeout);
         std::mem::take(&mut *is_woken)

@@ -96,3 +96,40 @@ fn other_storage_failures_poison_the_store() {
     assert!(matches!(store.put(&put(1, 1)), Err(Fatal::Poisoned)));
     assert!(disk.exists(path).is_err(), "the power is off");
 }
+
+#[test]
+fn a_full_store_can_delete_all_its_keys_at_once() {
+    let disk = Sim::new(3);
+    disk.set_capacity(24 << 20);
+    let mut store =
+        Store::create(Arc::new(disk), Path::new(PATH), Options::default(), b"").unwrap();
+    // Their tombstones take more than the smallest reserve.
+    let small = |n: i64| Put::new(format!("k{n:0200}"), "v");
+    let mut count = 0;
+    while store.put(&small(count)).is_ok() {
+        count += 1;
+        if count % 1_000 == 0 {
+            checkpoint(&mut store);
+        }
+    }
+    assert!(count > 25_000, "{count}");
+    checkpoint(&mut store);
+    assert_eq!(store.delete_range(&DeleteRange::new("k".."l")).unwrap().unwrap().deleted, count);
+    checkpoint(&mut store);
+}
+
+#[test]
+fn maintenance_waits_while_an_export_delays_a_compaction() {
+    let disk = Arc::new(Sim::new(4));
+    let mut store = Store::create(disk, Path::new(PATH), Options::default(), b"").unwrap();
+    for _ in 0..2_000 {
+        store.put(&put(0, 100)).unwrap().unwrap();
+    }
+    let _export = store.export(b"").unwrap();
+    store.compact(store.revision().0).unwrap().unwrap();
+    let mut now = Duration::ZERO;
+    for _ in 0..100 {
+        now = store.maintain(now, 1 << 20, b"").unwrap().expect("the compaction is not finished");
+    }
+    assert!(now > Duration::from_secs(1), "100 calls in {now:?}");
+}

@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod cold_reads;
+#[cfg(feature = "db")]
+mod db;
 mod full_disk;
 mod replay;
 mod resilience;

@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod ageing;
+#[cfg(feature = "db")]
+mod db;
 mod model;
 mod snapshot;
 mod storage;

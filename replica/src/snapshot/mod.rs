@@ -54,7 +54,10 @@ pub struct TreeFile {
 struct Claim(Arc<AtomicBool>);
 
 impl TreeFile {
-    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, options: revd_mvcc::Options) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, mut options: revd_mvcc::Options) -> Self {
+        // The WAL keeps the entries since the previous checkpoint, and recovery checks that it
+        // does.
+        options.allows_fallback = true;
         Self { disk, path, options, is_claimed: Arc::default() }
     }
 

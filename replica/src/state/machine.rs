@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use revd_btree::Key;
-use revd_mvcc::{self as mvcc, Hub, ScrubPosition, SpaceEstimate, Store, View};
+use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, SpaceEstimate, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
 use crate::auth::{Auth, PublishedPermissions};
@@ -340,8 +340,9 @@ impl Machine {
     /// # Errors
     /// [`Fatal`]: the member must stop.
     pub fn has_space(&mut self, demand: Demand, quota: Option<u64>) -> Result<bool, Fatal> {
-        let used = self.store.bytes_in_use().saturating_add(demand.cost);
-        Ok(quota.is_none_or(|quota| used < quota) && self.store.has_space(demand.growth)?)
+        let quota = quota.map_or(Quota::UNLIMITED, Quota::new);
+        Ok(quota.admits(self.store.bytes_in_use(), demand.cost)
+            && self.store.has_space(demand.growth)?)
     }
 
     /// Whether there is enough space to clear a NOSPACE alarm: 10% of the quota is free, and the
@@ -350,7 +351,7 @@ impl Machine {
     /// # Errors
     /// [`Fatal`]: the member must stop.
     pub fn has_ample_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
-        if quota.is_some_and(|quota| self.store.bytes_in_use() > quota - quota / 10) {
+        if quota.is_some_and(|quota| !Quota::new(quota).is_ample(self.store.bytes_in_use())) {
             return Ok(false);
         }
         self.store.recheck_space();

@@ -54,7 +54,7 @@ impl Member {
     fn open(disk: &Sim, segment_bytes: u64) -> Self {
         let identity = Identity { cluster: 0xc1, member: ID };
         let mut log = revd_wal::Options::default();
-        log.segment_bytes = segment_bytes;
+        (log.segment_bytes, log.first_segment_bytes) = (segment_bytes, Some(segment_bytes));
         log.fill_ahead_bytes = segment_bytes;
         let settings = Settings {
             identity,

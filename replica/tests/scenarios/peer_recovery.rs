@@ -24,7 +24,7 @@ fn settings(founders: u64) -> Settings {
     log.segment_bytes = 64 << 10;
     let mut store = revd_mvcc::Options::new(identity.owner());
     store.map_bytes = 1 << 30;
-    store.reserve_bytes = 1 << 20;
+    (store.reserve_bytes, store.allows_fallback) = (1 << 20, true);
     Settings {
         identity,
         founders: (1..=founders).map(|id| Member { id, ..Member::default() }).collect(),

@@ -18,7 +18,9 @@ fn entries_are_persisted_without_copying_their_data() {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let identity = Identity { cluster: 1, member: 2 };
     let vote = VoteFile::create(&*disk, dir.path(), identity, HardState::default()).unwrap();
-    let (log, _) = LogStore::open(disk, dir.path(), vote, revd_wal::Options::default()).unwrap();
+    let mut options = revd_wal::Options::default();
+    options.first_segment_bytes = Some(options.segment_bytes);
+    let (log, _) = LogStore::open(disk, dir.path(), vote, options).unwrap();
     let data = Bytes::from(vec![7; LENGTH]);
     let persist = |first: u64| {
         let entry = |index| Entry {

@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::{Outcome, api};
 
 /// The steps: name, and arguments for cargo.
-const STEPS: [(&str, &[&str]); 10] = [
+const STEPS: [(&str, &[&str]); 11] = [
     ("format", &["fmt", "--all", "--check"]),
     // All targets include the tests, the examples and the benches.
     (
@@ -38,6 +38,19 @@ const STEPS: [(&str, &[&str]); 10] = [
     // In the workspace as a whole, the feature `grpc` is on. The crates below the server are built
     // without it.
     ("revd-api without gRPC", &["check", "--package", "revd-api"]),
+    (
+        "revd-mvcc and revd-raft without features",
+        &[
+            "clippy",
+            "-p",
+            "revd-mvcc",
+            "-p",
+            "revd-raft",
+            "--no-default-features",
+            "--",
+            "-Dwarnings",
+        ],
+    ),
     (
         "revd-server without default features",
         &["clippy", "--package", "revd-server", "--no-default-features", "--", "-D", "warnings"],

@@ -20,6 +20,7 @@ pub(crate) fn options() -> Options {
     options.reserve_bytes = 1 << 20;
     options.sweep_bytes = 16 * 1024;
     options.sweep_keys = 7;
+    options.allows_fallback = true;
     options
 }
 

@@ -6,7 +6,8 @@ use super::workspace::{Crate, Workspace};
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
 const ALLOWED: [(&str, &[&str]); 27] = [
     ("disk", &[]),
-    ("raft", &[]),
+    // Only with the feature `storage`.
+    ("raft", &["wal"]),
     ("api", &[]),
     ("http2", &[]),
     ("net", &[]),
@@ -14,7 +15,7 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("wal", &["disk"]),
     ("btree", &["disk"]),
     ("bolt", &["disk"]),
-    ("mvcc", &["btree", "disk"]),
+    ("mvcc", &["btree", "wal", "disk"]),
     ("replica", &["mvcc", "raft", "wal", "btree", "disk", "api", "bolt"]),
     ("etcd", &["replica", "mvcc", "raft", "disk", "bolt", "api"]),
     ("archive", &["replica", "mvcc", "raft", "disk", "net"]),

@@ -69,27 +69,34 @@ const SANS_IO: [&str; 9] =
     ["disk", "wal", "btree", "raft", "mvcc", "replica", "api", "bolt", "http2"];
 
 /// Crates that other programs embed. Only the binary reads environment variables.
-const EMBEDDED: [&str; 17] = [
+const EMBEDDED: [&str; 18] = [
     "disk", "wal", "btree", "raft", "mvcc", "replica", "api", "bolt", "client", "net", "member",
-    "server", "proxy", "archive", "admin", "console", SERVICES,
+    "server", "proxy", "archive", "admin", "console", SERVICES, DB,
 ];
 
 /// The part of the server that must not use the libraries for gRPC and HTTP, so that they can be
 /// replaced.
 const SERVICES: &str = "server/src/services";
 
+/// The part of `mvcc` that has threads and a clock.
+const DB: &str = "mvcc/src/db";
+
 /// The one service module that is a gRPC client: it forwards calls during a live migration.
 const FORWARDING: &str = "server/src/services/forward.rs";
 
 /// The crates below the server, except the one that reaches the file system for all others.
-const ABOVE_DISK: [&str; 7] = ["wal", "btree", "raft", "mvcc", "replica", "api", "bolt"];
+const ABOVE_DISK: [&str; 8] = ["wal", "btree", "raft", "mvcc", "replica", "api", "bolt", DB];
 
 /// Crates in which the same inputs must give the same outputs.
 const DETERMINISTIC: [&str; 3] = ["raft", "mvcc", "replica"];
 
 pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
     let is_service = source.path.starts_with(SERVICES) && !source.path.ends_with(FORWARDING);
-    let crate_dir = if is_service { SERVICES } else { &source.crate_dir };
+    let crate_dir = match is_service {
+        true => SERVICES,
+        false if source.path.starts_with(DB) => DB,
+        false => &source.crate_dir,
+    };
     let mut visitor = Visitor { source, crate_dir, findings: Vec::new() };
     if source.is_production() && FORBIDDEN.iter().any(|rule| rule.crates.contains(&crate_dir)) {
         visitor.visit_file(&source.syntax);

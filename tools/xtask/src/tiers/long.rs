@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 18] = [
+const PARTS: [Part; 19] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -81,6 +81,11 @@ const PARTS: [Part; 18] = [
         name: "packages",
         what: "every crate from its package, outside of the checkout",
         command: "cargo xtask package",
+    },
+    Part {
+        name: "from-git",
+        what: "the core crates from a git URL, with the oldest Rust that each declares",
+        command: "bash .ci/from-git",
     },
     Part {
         name: "released-programs",

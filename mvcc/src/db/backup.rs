@@ -1,0 +1,80 @@
+//! Copies an open store into the directory of a new one.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::Disk;
+use revd_wal::Wal;
+
+use super::error::{Error, Result};
+use super::format::Progress;
+use super::open::{TREE, WAL};
+use super::options;
+use super::shared::Shared;
+use crate::{Export, ExportError, Import, ScrubJob, ScrubPosition};
+
+const CHUNK_BYTES: usize = 1 << 20;
+
+pub(super) fn write(shared: &Shared, to: &Path) -> Result<i64> {
+    let disk = &shared.options.disk;
+    let (export, progress) =
+        shared.between_writes(|writer| Ok((writer.store.export(b""), writer.progress)))?;
+    let export = export.map_err(|error| export_error(error, shared))?;
+    let revision = export.revision().0;
+    disk.create_dir(to)?;
+    let _lock = disk.lock(to)?;
+    if let Some(name) = disk.list(to)?.into_iter().find(|name| name != "lost+found") {
+        let to = to.display();
+        return Err(Error::Invalid(format!("cannot back up to {to}: it is not empty ({name})")));
+    }
+    let progress = Progress { last_lease: progress.last_lease, ..Progress::of_new_store() };
+    let copied = copy(shared, export, progress, to);
+    if copied.is_err() {
+        // The files may fill the disk. The first error explains the failure.
+        let _ = empty(&**disk, to);
+    }
+    // The export has held back compaction.
+    shared.maintenance.wake();
+    copied.map(|()| revision)
+}
+
+/// Removes what [`copy`] has written, in the reverse order.
+fn empty(disk: &dyn Disk, dir: &Path) -> Result<(), revd_disk::Error> {
+    let wal = dir.join(WAL);
+    if disk.exists(&wal)? {
+        disk.list(&wal)?.iter().try_for_each(|name| disk.remove(&wal.join(name)))?;
+        disk.remove_dir(&wal)?;
+    }
+    let names = disk.list(dir)?;
+    names.iter().filter(|name| name.starts_with(TREE)).try_for_each(|it| disk.remove(&dir.join(it)))
+}
+
+/// The tree gets its name last. Until then, its temporary name marks the copy as incomplete.
+fn copy(shared: &Shared, mut export: Export, progress: Progress, to: &Path) -> Result<()> {
+    let (disk, failed) = (&shared.options.disk, |error| Error::of_import(error, to));
+    let import = Import::begin(Arc::clone(disk), &to.join(TREE), options::for_store());
+    let mut import = import.map_err(failed)?;
+    while let Some(chunk) = export.next_chunk(CHUNK_BYTES).map_err(|it| export_error(it, shared))? {
+        import.push(&chunk).map_err(failed)?;
+    }
+    // The export has trusted the page cache, and the copy gives its data new checksums.
+    let mut next = Some(ScrubPosition::default());
+    while let Some(at) = next {
+        let step = ScrubJob::new(shared.view.clone(), at, CHUNK_BYTES as u64).run();
+        next = step.map_err(|fatal| Error::of_store(fatal, &shared.tree_path))?.next;
+    }
+    let imported = import.finish(&progress.encode()).map_err(failed)?;
+    let wal = Wal::open(Arc::clone(disk), &to.join(WAL), options::for_wal());
+    wal.map_err(Error::of_wal_open)?
+        .0
+        .set_metadata(progress.wal_metadata())
+        .map_err(Error::of_wal)?;
+    imported.install().map_err(failed)
+}
+
+fn export_error(error: ExportError, shared: &Shared) -> Error {
+    match error {
+        ExportError::Fatal(fatal) => Error::of_store(fatal, &shared.tree_path),
+        error => Error::Invalid(format!("cannot start a backup: {error}")),
+    }
+}

@@ -1,0 +1,166 @@
+//! The one error type of a [`Db`](super::Db).
+
+use std::error::Error as StdError;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::{Fatal, ImportError, LeaseId, OpenError};
+
+/// The result of a call on a [`Db`](super::Db).
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Any error, as the body of a transaction returns it.
+pub type BoxError = Box<dyn StdError + Send + Sync>;
+
+/// Why a call has failed.
+///
+/// After [`Error::Corrupt`] or [`Error::Io`] from a write, that write may or may not have taken
+/// effect, and all further writes fail until the store is opened again. After any other error,
+/// no key was changed, though a write that did not fit may have shortened the history.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The history no longer has the revision.
+    #[error(
+        "revision {revision} has been compacted; read the keys again at revision {oldest} or later"
+    )]
+    Compacted {
+        /// The revision that was needed.
+        revision: i64,
+        /// The oldest one that is left.
+        oldest: i64,
+    },
+    /// The revision does not exist yet.
+    #[error("revision {revision} does not exist yet; the latest one is {latest}")]
+    FutureRevision {
+        /// The revision in the call.
+        revision: i64,
+        /// The latest one.
+        latest: i64,
+    },
+    /// The write would exceed the [quota](super::Options::quota).
+    #[error(
+        "cannot add {added} bytes: the store uses {used} bytes of its quota of {quota}; delete \
+         keys or raise the quota; with manual retention, also compact"
+    )]
+    QuotaExceeded {
+        /// The bytes that the write needs.
+        added: u64,
+        /// The bytes in use.
+        used: u64,
+        /// The quota.
+        quota: u64,
+    },
+    /// The disk has no space for the write. The text names the file.
+    #[error("{0}; free disk space or delete keys, and retry")]
+    DiskFull(String),
+    /// The lease has expired, was revoked, or has never existed.
+    #[error("lease {0} has expired or does not exist; grant a new one")]
+    LeaseNotFound(LeaseId),
+    /// Too many asynchronous writes are waiting.
+    #[error("too many asynchronous writes are waiting; await some of them, and retry")]
+    QueueFull,
+    /// The watcher has ended, because the store was closed or after another error.
+    #[error("the watcher has ended, because the store was closed or after an earlier error")]
+    Closed,
+    /// The body of a transaction has returned this error. Use `downcast_ref` to get it back.
+    #[error("{0}")]
+    Aborted(Arc<dyn StdError + Send + Sync>),
+    /// The call cannot work with these arguments. The text says why.
+    #[error("{0}")]
+    Invalid(String),
+    /// The store is open already. The text names the process, if it is known.
+    #[error("{0}; share one `Db` by cloning it, or use `Db::open_read_only`")]
+    Locked(String),
+    /// Durable data is damaged or missing. The text names the file.
+    #[error("{0}; restore a backup; `Db::repair` helps only for a file in wal/")]
+    Corrupt(String),
+    /// The operating system has reported another error. The text names the file.
+    #[error("{0}")]
+    Io(String),
+}
+
+impl Error {
+    /// Converts an error of the store in the file `path`.
+    pub(super) fn of_store(fatal: Fatal, path: &Path) -> Self {
+        let text = format!("{}: {fatal}", path.display());
+        match fatal {
+            Fatal::Full { .. } => Self::DiskFull(text),
+            Fatal::TooLarge { .. } => Self::Invalid(fatal.to_string()),
+            Fatal::Tree(revd_btree::Error::Corrupt(error)) => Self::Corrupt(error.to_string()),
+            Fatal::Tree(revd_btree::Error::Disk(error)) if !error.is_full() => error.into(),
+            _ if fatal.is_corruption() => Self::Corrupt(text),
+            _ => Self::Io(text),
+        }
+    }
+
+    pub(super) fn of_open(error: OpenError, path: &Path) -> Self {
+        use revd_btree::OpenError as Tree;
+        match error {
+            OpenError::Rebuild(fatal) => Self::of_store(fatal, path),
+            OpenError::Tree(Tree::Disk(error)) => error.into(),
+            OpenError::Tree(Tree::Corrupt(error)) => Self::Corrupt(error.to_string()),
+            // The options are valid, so the file could not be given its first blocks.
+            OpenError::Tree(error @ (Tree::Options(_) | Tree::Busy { .. })) => {
+                Self::Io(format!("{}: {error}", path.display()))
+            }
+            error => Self::Invalid(error.to_string()),
+        }
+    }
+
+    pub(super) fn of_import(error: ImportError, path: &Path) -> Self {
+        let text = format!("cannot write the backup {}: {error}", path.display());
+        match error {
+            ImportError::Write(revd_btree::Error::Full { .. }) => Self::DiskFull(text),
+            ImportError::Disk(error)
+            | ImportError::Write(revd_btree::Error::Disk(error))
+            | ImportError::Create(OpenError::Tree(revd_btree::OpenError::Disk(error)))
+                if error.is_full() =>
+            {
+                Self::DiskFull(text)
+            }
+            _ => Self::Io(text),
+        }
+    }
+
+    /// Converts the error of a transaction's body, which may be one of the store's.
+    pub(super) fn of_body(error: BoxError) -> Self {
+        error.downcast().map_or_else(|other| Self::Aborted(other.into()), |own| *own)
+    }
+
+    pub(super) fn missing(path: &Path) -> Self {
+        Self::Corrupt(format!("{} is missing", path.display()))
+    }
+}
+
+impl From<revd_disk::Error> for Error {
+    fn from(error: revd_disk::Error) -> Self {
+        let text = error.to_string();
+        match error.kind() {
+            revd_disk::Kind::Full => Self::DiskFull(text),
+            revd_disk::Kind::Locked => Self::Locked(text),
+            revd_disk::Kind::UnexpectedEnd => Self::Corrupt(text),
+            _ => Self::Io(text),
+        }
+    }
+}
+
+/// Conversions that would make the WAL's types part of the API if they were `From`.
+impl Error {
+    pub(super) fn of_wal(error: revd_wal::Error) -> Self {
+        match error {
+            revd_wal::Error::Disk(error) => error.into(),
+            revd_wal::Error::Corrupt(error) => Self::Corrupt(error.to_string()),
+            error => Self::Io(error.to_string()),
+        }
+    }
+
+    pub(super) fn of_wal_open(error: revd_wal::OpenError) -> Self {
+        match error {
+            revd_wal::OpenError::Disk(error) => error.into(),
+            revd_wal::OpenError::Corrupt(error) => Self::Corrupt(error.to_string()),
+            revd_wal::OpenError::Absent { dir } => Self::missing(&dir),
+            error => Self::Invalid(error.to_string()),
+        }
+    }
+}

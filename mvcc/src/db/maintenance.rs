@@ -1,0 +1,199 @@
+//! Checkpoints, compaction by the retention policy, and the preparation of the WAL's files.
+//!
+//! The work happens in bounded rounds, and writes wait only for its short steps in memory. An idle
+//! store has no timer, unless revisions are waiting to outlive their retention period.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::error::Result;
+use super::options::Retention;
+use super::shared::Shared;
+use super::space::CHECKPOINTS_TO_FREE;
+use super::writer::Writer;
+use crate::Fatal;
+
+/// The pause after each round.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// A checkpoint is due after this many bytes of changes, or of WAL. They bound a recovery.
+const CHECKPOINT_DIRTY_BYTES: u64 = 4 << 20;
+const CHECKPOINT_WAL_BYTES: u64 = 16 << 20;
+
+const SWEEPS_PER_ROUND: usize = 32;
+
+#[derive(Default)]
+pub(super) struct Maintenance {
+    /// Locked during a round. Taken before the writer's lock.
+    schedule: Mutex<Schedule>,
+    /// Whether there was a write since the last round began.
+    is_due: AtomicBool,
+    is_closed: Mutex<bool>,
+    woken: Condvar,
+}
+
+#[derive(Default)]
+struct Schedule {
+    /// The latest revision at earlier times, oldest first, for [`Retention::Period`].
+    samples: VecDeque<(Instant, i64)>,
+    /// The bytes that the WAL had written at the last checkpoint.
+    logged_bytes: u64,
+    /// The checkpoints that are due even without changes.
+    checkpoints_due: u32,
+    /// When the next revisions outlive their retention period.
+    next_expiry: Option<Instant>,
+}
+
+impl Maintenance {
+    pub(super) fn wake(&self) {
+        if !self.is_due.load(SeqCst) && !self.is_due.swap(true, SeqCst) {
+            let _closed = self.is_closed.lock();
+            self.woken.notify_one();
+        }
+    }
+
+    pub(super) fn close(&self) {
+        *self.is_closed.lock() = true;
+        self.woken.notify_one();
+    }
+
+    /// Pauses, and then waits for a write or until `deadline`.
+    fn wait(&self, deadline: Option<Instant>) {
+        let mut is_closed = self.is_closed.lock();
+        self.woken.wait_while_for(&mut is_closed, |is_closed| !*is_closed, PAUSE);
+        let is_idle = |is_closed: &mut bool| !*is_closed && !self.is_due.load(SeqCst);
+        match deadline {
+            Some(deadline) => drop(self.woken.wait_while_until(&mut is_closed, is_idle, deadline)),
+            None => self.woken.wait_while(&mut is_closed, is_idle),
+        }
+    }
+}
+
+/// The maintenance thread.
+pub(super) fn run(shared: &Shared) {
+    let maintenance = &shared.maintenance;
+    while !*maintenance.is_closed.lock() && shared.failure.get().is_none() {
+        maintenance.is_due.store(false, SeqCst);
+        let mut schedule = maintenance.schedule.lock();
+        // Writes report a failure, and the next one causes a retry on a full disk.
+        let has_more = schedule.round(shared).unwrap_or(false);
+        let deadline = if has_more { Some(Instant::now()) } else { schedule.next_expiry };
+        drop(schedule);
+        maintenance.wait(deadline);
+    }
+}
+
+/// Runs rounds on this thread until nothing is left, or until writes have added new work.
+pub(super) fn catch_up(shared: &Shared) -> Result<()> {
+    shared.check_unlocked()?;
+    let (mut schedule, revision) = (shared.maintenance.schedule.lock(), shared.view.revision().0);
+    while schedule.round(shared)? && shared.view.compacted() <= revision {}
+    Ok(())
+}
+
+impl Schedule {
+    /// Returns whether it has made progress that another round can continue.
+    fn round(&mut self, shared: &Shared) -> Result<bool> {
+        let (wal, has_compacted) =
+            shared.between_writes(|writer| Ok((Arc::clone(&writer.wal), self.compact(writer)?)))?;
+        // This only makes appends faster, and they report a failure of their file.
+        let prepare_wal = || while wal.maintain().unwrap_or(false) {};
+        prepare_wal();
+        let mut sweeps = 0;
+        while sweeps < SWEEPS_PER_ROUND && sweep(shared)? {
+            (sweeps, self.checkpoints_due) = (sweeps + 1, CHECKPOINTS_TO_FREE);
+            prepare_wal();
+        }
+        // While sweeps continue, the bytes that they have rewritten make checkpoints due.
+        let is_wanted = sweeps < SWEEPS_PER_ROUND && self.checkpoints_due > 0;
+        let logged_bytes = wal.bytes_written().batches;
+        let is_due = is_wanted || logged_bytes - self.logged_bytes >= CHECKPOINT_WAL_BYTES;
+        let first_needed = checkpoint(shared, is_due)?;
+        if let Some(first_needed) = first_needed {
+            self.logged_bytes = logged_bytes;
+            // The entries are released regardless, and `maintain` retries the rest.
+            let _ = wal.release_segments_before(first_needed);
+        }
+        self.checkpoints_due -= u32::from(is_wanted);
+        Ok(has_compacted || sweeps > 0 || is_wanted)
+    }
+
+    /// Applies the retention policy. Returns whether that has compacted anything.
+    fn compact(&mut self, writer: &mut Writer) -> Result<bool> {
+        let (oldest, latest) = (writer.store.compacted().max(1), writer.store.revision().0);
+        let wanted = match writer.retention {
+            Retention::Revisions(kept) => {
+                let kept = kept.min(i64::MAX as u64 / 2) as i64;
+                if latest - oldest > kept + kept / 4 { latest - kept } else { oldest }
+            }
+            Retention::Period(period) => self.expired(period, oldest, latest),
+            Retention::Manual => oldest,
+        };
+        if writer.store.is_compacting() {
+            // On a full disk, it continues only after a checkpoint.
+            let may_wait = writer.store.exports() == 0 && writer.store.dirty_bytes() > 0;
+            self.checkpoints_due = self.checkpoints_due.max(may_wait.into());
+            return Ok(false);
+        }
+        if wanted > oldest {
+            return writer.compact(wanted).map(|()| true);
+        }
+        Ok(!writer.quota.is_ample(writer.store.bytes_in_use()) && writer.halve_history()?)
+    }
+
+    /// The revision that was the latest one `period` ago, or `oldest`.
+    fn expired(&mut self, period: Duration, oldest: i64, latest: i64) -> i64 {
+        let (now, step) = (Instant::now(), period / 8);
+        self.samples.retain(|(_, revision)| *revision > oldest);
+        let last = self.samples.back().copied();
+        let is_unsampled = latest > last.map_or(oldest, |(_, revision)| revision);
+        let next_sample = last.map_or(Some(now), |(at, _)| at.checked_add(step));
+        if is_unsampled && next_sample.is_some_and(|at| at <= now) {
+            self.samples.push_back((now, latest));
+        }
+        let expiries = self.samples.iter().filter_map(|(at, _)| at.checked_add(period));
+        let times = expiries.chain(next_sample.filter(|_| is_unsampled));
+        self.next_expiry = times.filter(|at| *at > now).min();
+        let expired = self.samples.iter().rev().find(|(at, _)| now - *at >= period);
+        expired.map_or(oldest, |(_, revision)| *revision)
+    }
+}
+
+/// Runs one step of compaction. Returns false if there is none.
+fn sweep(shared: &Shared) -> Result<bool> {
+    let slot = shared.between_writes(|writer| Ok(Arc::clone(&writer.sweep)))?;
+    let (job, mut result) = shared
+        .between_writes(|writer| Ok((writer.run(|store| Ok(store.plan_sweep()))?, slot.lock())))?;
+    let Some(job) = job else { return Ok(false) };
+    *result = Some(job.run());
+    drop(result);
+    shared.between_writes(Writer::finish_sweep).map(|_| true)
+}
+
+/// Writes a checkpoint if `is_due`, or if the store has enough changes. Returns the first WAL entry
+/// that is then still needed.
+fn checkpoint(shared: &Shared, is_due: bool) -> Result<Option<u64>> {
+    let slot = shared.between_writes(|writer| {
+        let is_due = is_due || writer.store.dirty_bytes() >= CHECKPOINT_DIRTY_BYTES;
+        Ok(is_due.then(|| Arc::clone(&writer.checkpoint)))
+    })?;
+    let Some(slot) = slot else { return Ok(None) };
+    let (checkpoint, mut result) = shared.between_writes(|writer| {
+        let metadata = writer.progress.encode();
+        Ok((writer.run(|store| store.checkpoint(&metadata))?, slot.lock()))
+    })?;
+    let written = checkpoint.map(|mut checkpoint| {
+        checkpoint.keep_cached();
+        checkpoint.write().map(|written| *result = Some(written))
+    });
+    drop(result);
+    shared.between_writes(|writer| {
+        writer.run(|_| written.transpose().map_err(Fatal::before_change))?;
+        writer.finish_checkpoint();
+        Ok(Some(writer.first_needed()))
+    })
+}

@@ -1,0 +1,403 @@
+//! [`Db`]: a durable store that any number of threads share.
+//!
+//! It adds to a [`Store`](crate::Store) what that leaves to the application: a write-ahead log
+//! (WAL), a quota, and two threads. One of them runs the asynchronous writes and expires leases.
+//! The other one writes checkpoints and compacts the history.
+//!
+//! ```text
+//! put, delete, transact ──────────────┐
+//!                                     ▼
+//! put_async, … ──► inbox ──► thread ──► writer ──► WAL, one entry per group ──► publish
+//!                                     ▲                                            │
+//! maintenance thread ─────────────────┘              get, range, snapshot, watch ◄─┘
+//! ```
+
+// Read `writer` and `shared` first, and then `open` and `maintenance`.
+
+mod backup;
+mod error;
+mod format;
+mod inbox;
+mod iter;
+mod maintenance;
+mod open;
+mod options;
+mod pending;
+mod shared;
+mod snapshot;
+mod space;
+mod transaction;
+mod watcher;
+mod writer;
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+pub use error::{BoxError, Error, Result};
+pub use iter::Iter;
+pub use open::RepairReport;
+pub use options::{Options, Retention};
+pub use pending::Pending;
+pub use snapshot::Snapshot;
+pub use transaction::Transaction;
+pub use watcher::Watcher;
+
+use crate::{DeleteRange, Interval, KeyValue, LeaseId, Put};
+use shared::{Shared, Threads};
+
+/// A durable key-value store with revisions, transactions, watches and leases.
+///
+/// A write is durable and visible when it returns. Concurrent writes share one sync. Reads never
+/// wait for writes. Clones share the store, and dropping the last one closes it.
+///
+/// A new store is at *revision* 1, and each write that changes a key adds one. Keys are sorted
+/// bytewise, must not be empty, and must all fit in memory.
+///
+/// ```
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let dir = tempfile::tempdir()?;
+/// let db = revd_mvcc::Db::open(&dir)?;
+/// let revision = db.put("greeting", "hello")?;
+/// db.put("greeting", "goodbye")?;
+/// assert_eq!(db.get("greeting")?.unwrap(), "goodbye");
+/// assert_eq!(db.snapshot_at(revision)?.get("greeting")?.unwrap(), "hello");
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+///
+/// Any write may fail with [`Error::DiskFull`], and one that adds data with
+/// [`Error::QuotaExceeded`]. Any call may fail with [`Error::Corrupt`] or [`Error::Io`].
+#[derive(Clone)]
+pub struct Db {
+    // The order matters: the last clone drops this first, and then waits for the threads.
+    shared: Arc<Shared>,
+    _threads: Arc<Threads>,
+}
+
+/// Opening.
+impl Db {
+    /// Opens the store in the directory `dir`, or creates both. After a crash, it recovers every
+    /// write that had returned.
+    ///
+    /// # Errors
+    /// [`Error::Locked`] if it is open already. [`Error::Corrupt`] if durable data is damaged or
+    /// missing; see [`Db::repair`].
+    pub fn open(dir: impl AsRef<Path>) -> Result<Self> {
+        Self::open_with(dir, Options::default())
+    }
+
+    /// Like [`Db::open`], with other options. They are not stored.
+    ///
+    /// # Errors
+    /// As [`Db::open`].
+    pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<Self> {
+        let shared = Arc::new(open::open(dir.as_ref(), options)?);
+        Ok(Self { _threads: Arc::new(Threads::start(&shared)?), shared })
+    }
+
+    /// Reads the current state of the store in `dir`, without changing or locking any file. On
+    /// Linux, this also works while another process writes. The snapshot does not follow later
+    /// writes, and opening takes time in proportion to the number of keys.
+    ///
+    /// # Errors
+    /// As [`Db::open`]; [`Error::Invalid`] if there is no store.
+    pub fn open_read_only(dir: impl AsRef<Path>) -> Result<Snapshot> {
+        open::read_only(dir.as_ref(), &Options::default())
+    }
+
+    /// Makes a closed store with a corrupt WAL usable again. **It drops all writes from the first
+    /// corrupt one on**, but keeps the damaged files.
+    ///
+    /// # Errors
+    /// As [`Db::open`]. [`Error::Corrupt`] if the file `tree` is damaged: restore a backup.
+    pub fn repair(dir: impl AsRef<Path>) -> Result<RepairReport> {
+        open::repair(dir.as_ref(), Options::default())
+    }
+}
+
+/// Reading. Each call sees one state. Use a [`Snapshot`] for several reads of the same state.
+impl Db {
+    /// The value of a key.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        let path = &self.shared.tree_path;
+        self.shared.view.value(key.as_ref()).map_err(|fatal| Error::of_store(fatal, path))
+    }
+
+    /// The value of a key, with its revisions, its version and the number of its [`LeaseId`].
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn get_key_value(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
+        self.snapshot().get_key_value(key)
+    }
+
+    /// Iterates over a range of keys, such as `"a".."b"`, `"a"..` or `..`, from either end.
+    pub fn range(&self, keys: impl Into<Interval>) -> Iter<'static> {
+        self.snapshot().range(keys)
+    }
+
+    /// Iterates over the keys that start with `prefix`, from either end.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Iter<'static> {
+        self.snapshot().prefix(prefix)
+    }
+
+    /// The current state, which later writes and compactions do not change.
+    #[must_use]
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot::of(&self.shared.view, &self.shared.tree_path)
+    }
+
+    /// The state at a revision.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`]; [`Error::FutureRevision`].
+    pub fn snapshot_at(&self, revision: i64) -> Result<Snapshot> {
+        self.snapshot().at(revision)
+    }
+
+    /// The revision of the latest write.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.shared.view.revision().0
+    }
+
+    /// The oldest revision that can be read or watched.
+    #[must_use]
+    pub fn oldest_revision(&self) -> i64 {
+        self.shared.view.compacted().max(1)
+    }
+
+    /// The number of keys.
+    #[must_use]
+    pub fn key_count(&self) -> u64 {
+        self.shared.view.key_count().unsigned_abs()
+    }
+
+    /// The size of the keys, their values and their history, which the quota limits.
+    #[must_use]
+    pub fn bytes_in_use(&self) -> u64 {
+        self.shared.bytes_in_use.load(Relaxed)
+    }
+}
+
+/// Watching. A watcher gets each change from the revision `from` on, once and in order. To continue
+/// after a [`Snapshot`], pass its revision plus 1. With 0, it gets all changes from now on.
+impl Db {
+    /// Watches a range of keys, such as `"a".."b"` or `..`.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if `from` is too old.
+    pub fn watch_range(&self, keys: impl Into<Interval>, from: i64) -> Result<Watcher> {
+        Watcher::new(&self.shared, keys.into(), from)
+    }
+
+    /// Watches the keys that start with `prefix`.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if `from` is too old.
+    pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>, from: i64) -> Result<Watcher> {
+        self.watch_range(Interval::prefix(copy(prefix)), from)
+    }
+
+    /// Watches one key.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if `from` is too old.
+    pub fn watch(&self, key: impl AsRef<[u8]>, from: i64) -> Result<Watcher> {
+        self.watch_range(copy(key), from)
+    }
+}
+
+/// Writing. These calls block until the write is durable.
+impl Db {
+    /// Sets a key, and returns the revision of the write. The key no longer has a lease.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an empty key, or a value over 64 MiB.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<i64> {
+        self.put_with_lease(key, value, LeaseId(0))
+    }
+
+    /// Deletes a key. Returns whether it existed.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an empty key.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        Ok(self.delete_range(copy(key))? > 0)
+    }
+
+    /// Deletes a range of keys atomically. Returns their number.
+    ///
+    /// # Errors
+    /// [`Error::DiskFull`] if the disk is full and there are more than about a million keys.
+    /// Delete smaller ranges then.
+    pub fn delete_range(&self, keys: impl Into<Interval>) -> Result<u64> {
+        let delete = DeleteRange::new(keys);
+        self.shared.write(|writer| writer.delete(&delete))
+    }
+
+    /// Deletes the keys that start with `prefix`, atomically. Returns their number.
+    ///
+    /// # Errors
+    /// As [`Db::delete_range`].
+    pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
+        self.delete_range(Interval::prefix(copy(prefix)))
+    }
+
+    /// Runs `body` once, on the latest state. If it succeeds, all its writes take effect
+    /// atomically, at one revision. If it fails or panics, none does.
+    ///
+    /// Transactions never conflict, because other writes wait while `body` runs. So keep it short.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let dir = tempfile::tempdir()?;
+    /// # let db = revd_mvcc::Db::open(&dir)?;
+    /// let count = db.transact(|txn| {
+    ///     let stored = txn.get("count")?.unwrap_or("0".into());
+    ///     let count = str::from_utf8(&stored)?.parse::<u64>()? + 1;
+    ///     txn.put("count", count.to_string())?;
+    ///     Ok(count)
+    /// })?;
+    /// assert_eq!(count, 1);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Aborted`] holds any error of your own. [`Error::Invalid`] if `body` writes through
+    /// the `Db` instead of the [`Transaction`].
+    pub fn transact<T>(
+        &self,
+        body: impl FnOnce(&mut Transaction<'_>) -> Result<T, BoxError>,
+    ) -> Result<T> {
+        let outcome = self.shared.write(|writer| transaction::run(writer, body))?;
+        Ok(outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    }
+}
+
+/// Writing without blocking, on any async runtime or none. Each call queues the write at once, and
+/// the writes take effect in the order of the calls. Up to 65,536 writes with 256 MiB can wait;
+/// further ones fail with [`Error::QueueFull`].
+impl Db {
+    /// Like [`Db::put`].
+    pub fn put_async(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Pending<i64> {
+        let put = Put::new(copy(key), copy(value));
+        self.shared.inbox.submit(put.key.len() + put.value.len(), move |writer| writer.put(&put))
+    }
+
+    /// Like [`Db::delete`].
+    pub fn delete_async(&self, key: impl AsRef<[u8]>) -> Pending<bool> {
+        let delete = DeleteRange::new(copy(key));
+        self.shared.inbox.submit(delete.key.len(), move |writer| Ok(writer.delete(&delete)? > 0))
+    }
+
+    /// Like [`Db::transact`], but `body` runs on the store's thread. A panic in it is
+    /// [`Error::Aborted`].
+    pub fn transact_async<T: Send + 'static>(
+        &self,
+        body: impl FnOnce(&mut Transaction<'_>) -> Result<T, BoxError> + Send + 'static,
+    ) -> Pending<T> {
+        let aborted = |_| Error::of_body("the transaction has panicked".into());
+        self.shared.inbox.submit(0, move |writer| transaction::run(writer, body)?.map_err(aborted))
+    }
+}
+
+/// Leases. When a lease expires or is revoked, its keys are deleted at one revision. Opening the
+/// store restarts each lease at its full time to live (TTL).
+impl Db {
+    /// Creates a lease. The TTL is rounded up to whole seconds. IDs are never reused.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a TTL above [`LEASE_TTL_MAX`](crate::LEASE_TTL_MAX) seconds.
+    pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
+        let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)).max(1);
+        let lease = self.shared.write(|writer| writer.grant(seconds))?;
+        self.shared.inbox.start_lease(lease, Duration::from_secs(seconds));
+        Ok(lease)
+    }
+
+    /// Like [`Db::put`], and attaches the key to a lease.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`], and as [`Db::put`].
+    pub fn put_with_lease(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> Result<i64> {
+        let put = Put { lease: lease.0, ..Put::new(copy(key), copy(value)) };
+        self.shared.write(|writer| writer.put(&put))
+    }
+
+    /// Restarts a lease at its full TTL. This writes nothing, and does not block.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`].
+    pub fn keep_alive(&self, lease: LeaseId) -> Result<()> {
+        self.shared.inbox.renew_lease(lease)
+    }
+
+    /// Removes a lease, and deletes its keys.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`].
+    pub fn revoke_lease(&self, lease: LeaseId) -> Result<()> {
+        self.shared.write(|writer| writer.revoke(lease))?;
+        self.shared.inbox.end_lease(lease);
+        Ok(())
+    }
+}
+
+/// Maintenance. None of it is needed with the default [`Options`].
+impl Db {
+    /// Discards the history before `revision`, unless that is done already. Its space is freed in
+    /// the background.
+    ///
+    /// # Errors
+    /// [`Error::FutureRevision`].
+    pub fn compact(&self, revision: i64) -> Result<()> {
+        self.shared.write(|writer| writer.compact(revision))
+    }
+
+    /// Does the maintenance that is due, and blocks until it is done: applies the [`Retention`],
+    /// frees space, and writes a checkpoint if one is due.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn maintain(&self) -> Result<()> {
+        maintenance::catch_up(&self.shared)
+    }
+
+    /// Copies the store with its history to the directory `to`, which must be empty or absent,
+    /// while writes continue. Returns the revision of the copy. [`Db::open`] opens it.
+    ///
+    /// # Errors
+    /// If `to` cannot be written. It is then left empty. After a crash, an incomplete copy cannot
+    /// be opened.
+    pub fn backup(&self, to: impl AsRef<Path>) -> Result<i64> {
+        backup::write(&self.shared, to.as_ref())
+    }
+}
+
+impl fmt::Debug for Db {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut db = f.debug_struct("Db");
+        db.field("file", &self.shared.tree_path).field("revision", &self.revision());
+        db.finish_non_exhaustive()
+    }
+}
+
+fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(bytes.as_ref())
+}

@@ -1,0 +1,91 @@
+//! The settings of a [`Db`](super::Db).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use revd_disk::{Disk, Real};
+
+use crate::Quota;
+
+/// The store ID in the tree and in the WAL, which keeps other users of these crates from opening
+/// them.
+const STORE_ID: [u8; 16] = *b"revd-mvcc Db\0\0\0\0";
+
+/// The settings of a [`Db`](super::Db).
+///
+/// ```
+/// use revd_mvcc::db::{Options, Retention};
+///
+/// let options = Options::default().quota(100 << 20).retention(Retention::Revisions(1_000));
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Options {
+    pub(super) quota: Quota,
+    pub(super) retention: Retention,
+    pub(super) maintains_in_background: bool,
+    pub(super) disk: Arc<dyn Disk>,
+}
+
+/// How much history a store keeps, for watches and for reads of earlier revisions. Compaction runs
+/// in steps, so up to a quarter more is kept.
+///
+/// Current data comes first: if less than 10% of the quota is free, or a write does not fit, the
+/// store keeps less history, unless the retention is [`Retention::Manual`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Retention {
+    /// This many revisions before the latest one.
+    Revisions(u64),
+    /// The revisions of this period. Those from before the store was opened count as written then.
+    Period(Duration),
+    /// Everything, until you call [`Db::compact`](super::Db::compact).
+    Manual,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            quota: Quota::DEFAULT,
+            retention: Retention::Revisions(100_000),
+            maintains_in_background: true,
+            disk: Arc::new(Real::new()),
+        }
+    }
+}
+
+impl Options {
+    /// Limits the size of the keys, their values and their history, in bytes. At the limit, puts
+    /// fail until there is space again; reads, deletions and compaction still work. The files take
+    /// more space than this. Default: 2 GiB. The most is 32 GiB.
+    pub fn quota(self, bytes: u64) -> Self {
+        Self { quota: Quota::new(bytes.min(32 << 30)), ..self }
+    }
+
+    /// Sets how much history is kept. Default: 100,000 revisions.
+    pub fn retention(self, retention: Retention) -> Self {
+        Self { retention, ..self }
+    }
+
+    /// With `false`, maintenance happens only in [`Db::maintain`](super::Db::maintain), so that a
+    /// test is deterministic. Default: `true`.
+    pub fn background_maintenance(self, is_enabled: bool) -> Self {
+        Self { maintains_in_background: is_enabled, ..self }
+    }
+
+    /// Sets the file system, such as a [`Sim`](revd_disk::Sim) in a test. Default: the real one.
+    pub fn disk(self, disk: impl Disk + 'static) -> Self {
+        Self { disk: Arc::new(disk), ..self }
+    }
+}
+
+pub(super) fn for_store() -> crate::Options {
+    crate::Options::new(STORE_ID)
+}
+
+pub(super) fn for_wal() -> revd_wal::Options {
+    let mut options = revd_wal::Options::default();
+    (options.owner, options.segment_bytes) = (STORE_ID, 16 << 20);
+    options.fill_ahead_bytes = 4 << 20;
+    options
+}

@@ -1,0 +1,181 @@
+//! What the handles and the threads of a [`Db`](super::Db) share, and group commit.
+//!
+//! Each writer locks the [`Writer`], and applies its write on its own thread. If another thread is
+//! waiting for the lock, it leaves the commit to that one. So the last of the threads that have
+//! arrived during one sync commits for all, and a lone thread never waits for another.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::error::{Error, Result};
+use super::inbox::{self, Inbox};
+use super::maintenance::{self, Maintenance};
+use super::options::Options;
+use super::writer::Writer;
+use crate::{Hub, View};
+
+/// Bounds the time for which the first write of a group waits for later ones.
+const GROUP_WRITES_MAX: usize = 256;
+
+/// Identifies this thread among those that are running. It is not 0.
+fn this_thread() -> usize {
+    thread_local!(static ANCHOR: u8 = const { 0 });
+    ANCHOR.with(|anchor| std::ptr::from_ref(anchor).addr())
+}
+
+pub(super) struct Shared {
+    writer: Mutex<(Writer, Followers)>,
+    /// The threads that wait for `writer`. Each will commit, or leave that to a later one.
+    waiting: AtomicUsize,
+    /// The thread that has locked `writer`, or 0.
+    holder: AtomicUsize,
+    pub(super) view: View,
+    pub(super) hub: Hub,
+    pub(super) inbox: Inbox,
+    pub(super) maintenance: Maintenance,
+    pub(super) bytes_in_use: AtomicU64,
+    pub(super) failure: Arc<OnceLock<Error>>,
+    pub(super) tree_path: Arc<Path>,
+    pub(super) options: Options,
+}
+
+/// The result of the next commit, if any thread waits for it. Each of these holds a reference.
+type Followers = Option<Arc<OnceLock<Result<()>>>>;
+
+impl Shared {
+    pub(super) fn new(writer: Writer, options: Options) -> Self {
+        Self {
+            waiting: AtomicUsize::new(0),
+            holder: AtomicUsize::new(0),
+            view: writer.store.view(),
+            hub: writer.store.hub(),
+            inbox: Inbox::new(writer.store.leases()),
+            maintenance: Maintenance::default(),
+            bytes_in_use: AtomicU64::new(writer.store.bytes_in_use()),
+            failure: Arc::clone(&writer.failure),
+            tree_path: writer.path().into(),
+            options,
+            writer: Mutex::new((writer, None)),
+        }
+    }
+
+    /// Applies a write, and waits for its commit. So does a write that has failed or changed
+    /// nothing, because its result may depend on earlier writes of its group.
+    pub(super) fn write<T>(&self, apply: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
+        let mut locked = self.lock()?;
+        let (writer, followers) = &mut *locked.guard;
+        let result = apply(writer);
+        let has_room = followers.as_ref().map_or(0, Arc::strong_count) < GROUP_WRITES_MAX;
+        if has_room && writer.has_uncommitted() && self.waiting.load(Relaxed) > 0 {
+            let committed = Arc::clone(followers.get_or_insert_default());
+            drop(locked);
+            committed.wait().clone()?;
+        } else {
+            self.commit(&mut locked)?;
+            drop(locked);
+            self.maintenance.wake();
+        }
+        result
+    }
+
+    /// Runs `work` while all writes are committed.
+    pub(super) fn between_writes<T>(
+        &self,
+        work: impl FnOnce(&mut Writer) -> Result<T>,
+    ) -> Result<T> {
+        let mut locked = self.lock()?;
+        if locked.guard.1.is_some() {
+            self.commit(&mut locked)?;
+            self.maintenance.wake();
+        }
+        let result = work(&mut locked.guard.0);
+        self.commit(&mut locked).and(result)
+    }
+
+    fn commit(&self, locked: &mut Locked<'_>) -> Result<()> {
+        let (writer, followers) = &mut *locked.guard;
+        let result = writer.commit();
+        self.bytes_in_use.store(writer.store.bytes_in_use(), Relaxed);
+        if let Some(followers) = followers.take() {
+            followers.get_or_init(|| result.clone());
+        }
+        result
+    }
+
+    /// Fails in the body of a transaction, where waiting for the writer would be a deadlock.
+    pub(super) fn check_unlocked(&self) -> Result<()> {
+        if self.holder.load(Relaxed) != this_thread() {
+            return Ok(());
+        }
+        let text = "cannot write to a `Db` in its own transaction; use the `Transaction`";
+        Err(Error::Invalid(text.to_owned()))
+    }
+
+    fn lock(&self) -> Result<Locked<'_>> {
+        self.check_unlocked()?;
+        self.waiting.fetch_add(1, Relaxed);
+        let guard = self.writer.lock();
+        self.waiting.fetch_sub(1, Relaxed);
+        self.holder.store(this_thread(), Relaxed);
+        Ok(Locked { guard, holder: &self.holder })
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        // The WAL has everything. The checkpoint only saves the next open from replaying it.
+        let _ = self.writer.get_mut().0.save();
+    }
+}
+
+struct Locked<'a> {
+    guard: MutexGuard<'a, (Writer, Followers)>,
+    holder: &'a AtomicUsize,
+}
+
+impl Drop for Locked<'_> {
+    fn drop(&mut self) {
+        self.holder.store(0, Relaxed);
+    }
+}
+
+/// The threads of a store. Dropping this finishes the queued writes, and closes the store.
+pub(super) struct Threads {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Threads {
+    pub(super) fn start(shared: &Arc<Shared>) -> Result<Self> {
+        let mut threads = Self { shared: Arc::clone(shared), threads: Vec::new() };
+        threads.spawn("revd-db-writes", inbox::run)?;
+        if shared.options.maintains_in_background {
+            threads.spawn("revd-db-maint", maintenance::run)?;
+        }
+        Ok(threads)
+    }
+
+    fn spawn(&mut self, name: &str, run: fn(&Shared)) -> Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run(&shared));
+        let failed = |error| Error::Io(format!("cannot start the thread {name}: {error}"));
+        self.threads.push(thread.map_err(failed)?);
+        Ok(())
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.shared.inbox.close();
+        self.shared.maintenance.close();
+        // The body of an asynchronous transaction may own the last handle.
+        let current = thread::current().id();
+        if self.threads.iter().all(|it| it.thread().id() != current) {
+            self.threads.drain(..).for_each(|thread| drop(thread.join()));
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Admits the writes that add data. One that does not fit makes room first, on its own thread, so
+//! that it fails only if waiting would not help.
+
+use super::error::{Error, Result};
+use super::options::Retention;
+use super::writer::Writer;
+use crate::SpaceEstimate;
+
+/// After a sweep, one checkpoint stops using its blocks, one frees them, and one returns them to
+/// the file system.
+pub(super) const CHECKPOINTS_TO_FREE: u32 = 3;
+
+impl Writer {
+    /// Checks that a write fits in the quota and on the disk.
+    pub(super) fn admit(&mut self, estimate: SpaceEstimate) -> Result<()> {
+        let mut checkpoints = 0;
+        while let Some(shortage) = self.shortage(estimate)? {
+            if !self.quota.admits(0, estimate.bytes) {
+                return Err(shortage);
+            }
+            self.commit()?;
+            if self.sweep_now()? {
+                checkpoints = 0;
+            } else if checkpoints < CHECKPOINTS_TO_FREE {
+                // It writes nothing if there is nothing to free.
+                self.save()?;
+                checkpoints += 1;
+            } else if !self.halve_history()? {
+                return Err(shortage);
+            }
+        }
+        Ok(())
+    }
+
+    fn shortage(&mut self, estimate: SpaceEstimate) -> Result<Option<Error>> {
+        let (used, added) = (self.store.bytes_in_use(), estimate.bytes);
+        if !self.quota.admits(used, added) {
+            return Ok(Some(Error::QuotaExceeded { added, used, quota: self.quota.bytes() }));
+        }
+        let fits = self.run(|store| store.has_space(estimate))?;
+        Ok((!fits)
+            .then(|| Error::DiskFull(format!("the disk of {} is full", self.path().display()))))
+    }
+
+    /// Compacts the older half of the history. Returns false if that is not allowed or cannot help.
+    pub(super) fn halve_history(&mut self) -> Result<bool> {
+        let (oldest, latest) = (self.store.compacted().max(1), self.store.revision().0);
+        let has_history = oldest < latest && self.store.stats().spare > 0;
+        if !has_history || self.store.is_compacting() || self.retention == Retention::Manual {
+            return Ok(false);
+        }
+        self.compact(latest - (latest - oldest) / 2).map(|()| true)
+    }
+
+    /// Completes one step of compaction. Returns false if there is none.
+    fn sweep_now(&mut self) -> Result<bool> {
+        if !self.store.is_sweeping() {
+            let job = self.run(|store| Ok(store.plan_sweep()))?;
+            let mut slot = self.sweep.lock();
+            *slot = slot.take().or_else(|| job.map(|job| job.run()));
+        }
+        self.finish_sweep()
+    }
+
+    /// Waits for the step of compaction that runs in the background, if any, and applies it. All
+    /// writes must be committed.
+    pub(super) fn finish_sweep(&mut self) -> Result<bool> {
+        let Some(done) = self.sweep.lock().take() else { return Ok(false) };
+        self.run(|store| store.apply_sweep(done?).map(|()| store.publish())).map(|()| true)
+    }
+}

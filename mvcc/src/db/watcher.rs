@@ -1,0 +1,125 @@
+//! The changes to a range of keys, as an iterator or a future.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::{Duration, Instant};
+
+use super::error::{Error, Result};
+use super::shared::Shared;
+use crate::watch::ThreadWaker;
+use crate::{Event, Fatal, Interval, Watch, WatchStream};
+
+/// The changes to some keys. Each is durable before it is returned.
+///
+/// As an iterator it blocks until the next change, and ends when the [`Db`](super::Db) is closed,
+/// or after an error. A slow watcher delays nothing, because it reads the history. If that is
+/// compacted first, the watcher returns [`Error::Compacted`]; it never skips a change. Events have
+/// no `prev_kv`: read that with [`Db::snapshot_at`](super::Db::snapshot_at).
+#[derive(Debug)]
+#[must_use = "a watcher does nothing unless it is read"]
+pub struct Watcher {
+    /// `None` after the end.
+    stream: Option<WatchStream>,
+    events: VecDeque<Event>,
+    /// No earlier revision is needed.
+    next_revision: i64,
+    failure: Arc<OnceLock<Error>>,
+    path: Arc<Path>,
+}
+
+impl Watcher {
+    pub(super) fn new(shared: &Shared, keys: Interval, from: i64) -> Result<Self> {
+        let oldest = shared.view.compacted();
+        let next_revision = if from == 0 { shared.view.revision().0 + 1 } else { from };
+        if from < 0 {
+            return Err(Error::Invalid(format!("cannot watch from the negative revision {from}")));
+        }
+        if keys.is_empty() || keys.start().is_empty() {
+            return Err(Error::Invalid("cannot watch an empty key or range".to_owned()));
+        }
+        if (1..oldest).contains(&from) {
+            return Err(Error::Compacted { revision: from, oldest });
+        }
+        Ok(Self {
+            stream: Some(shared.hub.watch(Watch { start_revision: from, ..Watch::new(keys) })),
+            events: VecDeque::new(),
+            next_revision,
+            failure: Arc::clone(&shared.failure),
+            path: Arc::clone(&shared.tree_path),
+        })
+    }
+
+    /// Waits for the next change, on any async runtime. `None` after the end. Dropping the future
+    /// loses no change.
+    pub fn next_async(&mut self) -> impl Future<Output = Option<Result<Event>>> + Send + '_ {
+        poll_fn(|context| self.poll_next(context))
+    }
+
+    /// Blocks for at most `timeout`. `None` if there is no change by then.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`]. [`Error::Closed`] after the end.
+    pub fn next_timeout(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        match self.block(Instant::now().checked_add(timeout)) {
+            Poll::Ready(next) => next.unwrap_or(Err(Error::Closed)).map(Some),
+            Poll::Pending => Ok(None),
+        }
+    }
+
+    /// Whether the revision of the last change has more of them, which are ready. To show only
+    /// whole transactions, keep reading until this is false.
+    #[must_use]
+    pub fn is_within_revision(&self) -> bool {
+        self.events.front().is_some_and(|next| next.kv.mod_revision < self.next_revision)
+    }
+
+    /// Polls for the next change, like `Stream::poll_next`.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Event>>> {
+        while let (None, Some(stream)) = (self.events.front(), &self.stream) {
+            let error = match ready!(stream.poll_next(context.waker())) {
+                Ok(response) if !response.canceled => {
+                    self.events.extend(response.changes());
+                    continue;
+                }
+                Ok(response) => {
+                    let (revision, oldest) = (self.next_revision, response.compact_revision);
+                    Some(Error::Compacted { revision, oldest })
+                }
+                Err(Fatal::Closed) => self.failure.get().cloned(),
+                Err(fatal) => Some(Error::of_store(fatal, &self.path)),
+            };
+            self.stream = None;
+            return Poll::Ready(error.map(Err));
+        }
+        let event = self.events.pop_front();
+        event.iter().for_each(|event| self.next_revision = event.kv.mod_revision + 1);
+        Poll::Ready(event.map(Ok))
+    }
+
+    fn block(&mut self, deadline: Option<Instant>) -> Poll<Option<Result<Event>>> {
+        let thread = Arc::new(ThreadWaker::default());
+        let waker = Waker::from(Arc::clone(&thread));
+        loop {
+            let next = self.poll_next(&mut Context::from_waker(&waker));
+            let left = deadline.map_or(Duration::MAX, |at| at.duration_since(Instant::now()));
+            if next.is_ready() || !thread.wait_timeout(left) {
+                return next;
+            }
+        }
+    }
+}
+
+impl Iterator for Watcher {
+    type Item = Result<Event>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Poll::Ready(next) = self.block(None) {
+                return next;
+            }
+        }
+    }
+}

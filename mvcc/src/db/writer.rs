@@ -1,0 +1,223 @@
+//! Applies writes to the store, and commits them in groups.
+//!
+//! A write is applied first, where no reader sees it. A commit then makes all applied writes
+//! durable, and only then publishes them. The store has reserved the space for its next checkpoint,
+//! so a commit that the WAL has no space for writes that checkpoint instead. A write that was
+//! applied thus never has to be undone, and deletions work on a full disk.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use revd_wal::Wal;
+
+use super::error::{Error, Result};
+use super::format::{Group, Progress};
+use super::options::{Options, Retention};
+use crate::{
+    CheckpointResult, DeleteRange, Fatal, LeaseId, Op, Put, Quota, Rejected, SpaceEstimate, Store,
+    SweepJobResult, Txn,
+};
+
+/// A larger group is not logged, because its checkpoint is due anyway.
+const ENTRY_BYTES_MAX: usize = 8 << 20;
+
+/// The memory for changes since the last checkpoint. Beyond it, writes wait for the next one.
+const DIRTY_BYTES_MAX: u64 = 64 << 20;
+
+/// The largest buffer that is kept for the next entry.
+const KEPT_BUFFER_BYTES: usize = 256 << 10;
+
+/// The store and its WAL.
+pub(super) struct Writer {
+    pub(super) store: Store,
+    pub(super) wal: Arc<Wal>,
+    path: Arc<Path>,
+    pub(super) quota: Quota,
+    pub(super) retention: Retention,
+    /// As of the last commit, except for `last_lease`.
+    pub(super) progress: Progress,
+    group: Group,
+    entry: Vec<u8>,
+    /// Locked while a checkpoint is written in the background, and then holds its result. Taken
+    /// after the writer's lock.
+    pub(super) checkpoint: Arc<Mutex<Option<CheckpointResult>>>,
+    /// The same for a step of compaction.
+    pub(super) sweep: Arc<Mutex<Option<Result<SweepJobResult, Fatal>>>>,
+    /// The error after which the store accepts no more writes.
+    pub(super) failure: Arc<OnceLock<Error>>,
+}
+
+impl Writer {
+    pub(super) fn new(
+        store: Store,
+        wal: Wal,
+        path: Arc<Path>,
+        options: &Options,
+        progress: Progress,
+    ) -> Self {
+        Self {
+            store,
+            wal: Arc::new(wal),
+            path,
+            quota: options.quota,
+            retention: options.retention,
+            progress,
+            group: Group::default(),
+            entry: Vec::new(),
+            checkpoint: Arc::default(),
+            sweep: Arc::default(),
+            failure: Arc::default(),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn put(&mut self, put: &Put) -> Result<i64> {
+        put.check().map_err(|invalid| Error::Invalid(invalid.to_string()))?;
+        self.admit(put.space_estimate())?;
+        Ok(self.apply(LeaseId(put.lease), |store| store.put(put))?.revision.0)
+    }
+
+    pub(super) fn delete(&mut self, delete: &DeleteRange) -> Result<u64> {
+        Ok(self.apply(LeaseId(0), |store| store.delete_range(delete))?.deleted.unsigned_abs())
+    }
+
+    /// Applies valid operations on different keys atomically.
+    pub(super) fn apply_all(&mut self, success: Vec<Op>) -> Result<()> {
+        let txn = Txn { success, ..Txn::default() };
+        if txn.space_estimate().records > 0 {
+            self.admit(txn.space_estimate())?;
+        }
+        self.apply(LeaseId(0), |store| store.txn(&txn)).map(drop)
+    }
+
+    pub(super) fn grant(&mut self, seconds: u64) -> Result<LeaseId> {
+        let (lease, ttl) = (LeaseId(self.progress.last_lease + 1), seconds.min(i64::MAX as u64));
+        self.admit(SpaceEstimate { records: 1, ..SpaceEstimate::default() })?;
+        self.apply(lease, |store| store.grant(lease, ttl as i64))?;
+        self.progress.last_lease = lease.0;
+        self.group.granted.push((lease, ttl as i64));
+        Ok(lease)
+    }
+
+    pub(super) fn revoke(&mut self, lease: LeaseId) -> Result<()> {
+        self.apply(lease, |store| store.revoke(lease))?;
+        self.group.revoked.push(lease);
+        Ok(())
+    }
+
+    pub(super) fn compact(&mut self, revision: i64) -> Result<()> {
+        let latest = self.store.revision().0;
+        if revision > latest {
+            return Err(Error::FutureRevision { revision, latest });
+        }
+        if revision > self.store.compacted().max(1) {
+            self.apply(LeaseId(0), |store| store.compact(revision))?;
+            self.group.compacted = Some(revision);
+        }
+        Ok(())
+    }
+
+    /// `lease` is the lease that the write needs, if any.
+    fn apply<T>(
+        &mut self,
+        lease: LeaseId,
+        write: impl FnOnce(&mut Store) -> Result<Result<T, Rejected>, Fatal>,
+    ) -> Result<T> {
+        self.run(write)?.map_err(|rejected| match rejected {
+            Rejected::LeaseNotFound => Error::LeaseNotFound(lease),
+            rejected => Error::Invalid(rejected.to_string()),
+        })
+    }
+
+    /// Changes the store, unless it has failed.
+    pub(super) fn run<T>(
+        &mut self,
+        change: impl FnOnce(&mut Store) -> Result<T, Fatal>,
+    ) -> Result<T> {
+        self.failure.get().cloned().map_or(Ok(()), Err)?;
+        change(&mut self.store).map_err(|fatal| match fatal.is_recoverable() {
+            true => Error::of_store(fatal, &self.path),
+            false => self.fail(Error::of_store(fatal, &self.path)),
+        })
+    }
+
+    /// Stops all writes and watches.
+    fn fail(&self, error: Error) -> Error {
+        let error = match error {
+            Error::Corrupt(text) => Error::Corrupt(text),
+            Error::DiskFull(text) | Error::Io(text) => {
+                Error::Io(format!("{text}; the store accepts no writes until it is opened again"))
+            }
+            error => error,
+        };
+        let error = self.failure.get_or_init(|| error).clone();
+        self.store.hub().close();
+        error
+    }
+
+    pub(super) fn has_uncommitted(&self) -> bool {
+        !(self.store.unpublished().is_empty() && self.group.is_empty())
+    }
+
+    /// Makes the applied writes durable, and then visible.
+    pub(super) fn commit(&mut self) -> Result<()> {
+        if !self.has_uncommitted() {
+            return Ok(());
+        }
+        self.failure.get().cloned().map_or(Ok(()), Err)?;
+        self.progress.groups += 1;
+        let durable = self.log().and_then(|is_logged| if is_logged { Ok(()) } else { self.save() });
+        durable.map_err(|error| self.fail(error))?;
+        self.group = Group::default();
+        self.store.publish();
+        Ok(())
+    }
+
+    /// Appends the group to the WAL. Returns false if it needs a checkpoint instead.
+    fn log(&mut self) -> Result<bool> {
+        let changes = self.store.unpublished();
+        let bytes: usize = changes.iter().map(|it| 64 + it.kv.key.len() + it.kv.value.len()).sum();
+        if bytes > ENTRY_BYTES_MAX || self.store.dirty_bytes() > DIRTY_BYTES_MAX {
+            return Ok(false);
+        }
+        self.group.encode(self.progress.groups, changes, &mut self.entry);
+        let appended = self.wal.append(self.progress.next_index, &[&self.entry]);
+        self.entry.clear();
+        self.entry.shrink_to(KEPT_BUFFER_BYTES);
+        match appended {
+            Ok(()) => self.progress.next_index += 1,
+            Err(error) if error.is_full() => return Ok(false),
+            Err(error) => return Err(Error::of_wal(error)),
+        }
+        Ok(true)
+    }
+
+    /// Writes a checkpoint on this thread. It publishes nothing.
+    pub(super) fn save(&mut self) -> Result<()> {
+        self.finish_checkpoint();
+        let metadata = self.progress.encode();
+        self.run(|store| store.save_unpublished(&metadata))?;
+        self.release_wal();
+        Ok(())
+    }
+
+    /// Waits for the checkpoint that is being written in the background, if any.
+    pub(super) fn finish_checkpoint(&mut self) {
+        let written = self.checkpoint.lock().take();
+        written.into_iter().for_each(|written| self.store.finish_checkpoint(written));
+    }
+
+    /// The first WAL entry that the last checkpoint lacks.
+    pub(super) fn first_needed(&self) -> u64 {
+        Progress::decode(self.store.checkpoint_metadata()).map_or(0, |saved| saved.next_index)
+    }
+
+    fn release_wal(&self) {
+        // The entries are released regardless, and maintenance retries the removal of their files.
+        let _ = self.wal.release_segments_before(self.first_needed());
+    }
+}

@@ -1,0 +1,63 @@
+//! What [`Db`](crate::Db) needs from a store beyond its public interface.
+
+use revd_btree::{Key, ReadOnly, Reserve};
+
+use super::open::decode_revision;
+use super::tables::{META, SCHEDULED_COMPACTION_ROW};
+use super::{Outcome, ReplicatedBatch, Store};
+use crate::error::Fatal;
+use crate::events::Change;
+use crate::index::{IndexBuilder, NewRecord, RecentChanges, RecordPos};
+use crate::record;
+use crate::view::Snapshot;
+
+impl Store {
+    /// Like [`Store::save`], but readers and watchers see nothing before the next publish.
+    pub(crate) fn save_unpublished(&mut self, metadata: &[u8]) -> Result<(), Fatal> {
+        // Readers ignore the records in the tree that their index does not have.
+        self.poison_on_error(|store| store.tree.save(metadata).map_err(Fatal::before_change))
+    }
+
+    /// Applies writes again that this store had admitted, so they may use the whole reserve.
+    pub(crate) fn apply_logged(&mut self, batch: &ReplicatedBatch<'_>) -> Outcome<()> {
+        Ok(self.apply_batch(batch, Reserve::None)?.map(drop))
+    }
+
+    /// The create revision and the version of a key, if it exists.
+    pub(crate) fn generation(&self, key: &[u8]) -> Option<(i64, i64)> {
+        let (create, version) = self.keys.get(key).filter(|entry| entry.is_live())?.generation();
+        Some((create as i64, version as i64))
+    }
+}
+
+/// Indexes the records of a tree, followed by `changes` and by a compaction at `compacted`. The
+/// result has no leases.
+pub(crate) fn read_state(
+    tree: &ReadOnly,
+    changes: &[Change],
+    compacted: i64,
+) -> Result<Snapshot, Fatal> {
+    let (pin, row) = (tree.pin(), SCHEDULED_COMPACTION_ROW);
+    let compacted = compacted.max(decode_revision(row, pin.row(META, row)?)?);
+    let mut builder = IndexBuilder::new(compacted);
+    for stored in pin.history(Key { main: 0, sub: 0, kind: 0 }) {
+        let stored = stored?;
+        let pos = record::pos(stored.key)?;
+        let record::Head { create, version, .. } = record::decode_head(pos, stored.head)?;
+        let written = NewRecord { pos, create, version, lease: 0 };
+        builder.add(record::user_key(&stored)?, written, &mut |_| {});
+    }
+    let mut last = tree.last_key().map_or((0, 0), |key| (key.main, key.sub));
+    for Change { is_put, sub, kv } in changes {
+        let (main, before) = (kv.mod_revision as u64, last);
+        last = record::check_external(before, *is_put, *sub, kv.as_ref())
+            .map_err(|reason| Fatal::BadRecord { main, sub: *sub, reason })?;
+        let (create, version) = (kv.create_revision as u64, kv.version as u64);
+        let written =
+            NewRecord { pos: RecordPos::new(main, *sub, !is_put), create, version, lease: 0 };
+        builder.add(&kv.key, written, &mut |_| {});
+    }
+    let (keys, revision) = (builder.finish(&mut |_| {}), (last.0 as i64).max(compacted).max(1));
+    let recent = RecentChanges::since(revision);
+    Ok(Snapshot { keys, recent, revision, compacted, ..Snapshot::default() })
+}

@@ -1,0 +1,111 @@
+//! The quota, a full disk, and the retention policies.
+
+use std::time::Duration;
+
+use revd_disk::Sim;
+use revd_mvcc::Db;
+use revd_mvcc::db::{Error, Options, Retention};
+
+use super::{eventually, open};
+
+const VALUE: [u8; 3000] = [7; 3000];
+
+/// Puts new keys until that fails.
+fn fill(db: &Db) -> Error {
+    (0..).find_map(|n| db.put(format!("jobs/{n:059}"), VALUE).err()).unwrap()
+}
+
+#[test]
+fn at_the_quota_only_puts_fail_and_they_resume_after_a_deletion() {
+    let db = open(&Sim::new(1), Options::default().quota(4 << 20));
+    assert!(matches!(fill(&db), Error::QuotaExceeded { quota: 4_194_304, .. }));
+    assert!(db.key_count() > 1000 && db.range(..).count() as u64 == db.key_count());
+    assert!(matches!(
+        db.transact(|txn| Ok(txn.put("key", VALUE)?)),
+        Err(Error::QuotaExceeded { .. })
+    ));
+    db.transact(|txn| Ok(txn.delete(format!("jobs/{:059}", 0))?)).unwrap();
+    db.delete_prefix("jobs/").unwrap();
+    db.put("key", VALUE).unwrap();
+}
+
+#[test]
+fn history_gives_way_to_current_data_unless_it_is_compacted_manually() {
+    for retention in [Retention::Revisions(u64::MAX), Retention::Manual] {
+        let options = Options::default().quota(1 << 20).retention(retention);
+        let db = open(&Sim::new(1), options.background_maintenance(false));
+        let written = (0..1000).take_while(|_| db.put("key", VALUE).is_ok());
+        assert_eq!(written.count() == 1000, retention != Retention::Manual);
+        db.compact(db.revision()).unwrap();
+        db.put("key", VALUE).unwrap();
+    }
+}
+
+#[test]
+fn a_full_disk_allows_deleting_everything_and_gets_its_space_back() {
+    let disk = Sim::new(1);
+    disk.set_capacity(48 << 20);
+    let db = open(&disk, Options::default());
+    assert!(matches!(fill(&db), Error::DiskFull(text) if text.contains("/db/tree")));
+    let keys = db.key_count();
+    // The threads of `db` continue on the original.
+    let disk = disk.fork();
+    disk.crash(1);
+    let db = open(&disk, Options::default());
+    assert_eq!(db.delete_prefix("jobs/").unwrap(), keys);
+    db.put("key", vec![0; 4 << 20]).unwrap();
+}
+
+#[test]
+fn the_history_follows_the_retention() {
+    let db = open(&Sim::new(1), Options::default().retention(Retention::Revisions(100)));
+    (0..1000).for_each(|_| _ = db.put("key", VALUE).unwrap());
+    eventually("compaction", || db.oldest_revision() >= 1001 - 125 && db.bytes_in_use() < 1 << 20);
+    assert!(db.oldest_revision() <= 1001 - 100);
+
+    for (period, oldest) in [(Duration::from_millis(50), 4), (Duration::MAX, 1)] {
+        let db = open(&Sim::new(1), Options::default().retention(Retention::Period(period)));
+        (0..3).for_each(|_| _ = db.put("key", "").unwrap());
+        db.maintain().unwrap();
+        eventually("compaction without further writes", || db.oldest_revision() == oldest);
+    }
+}
+
+#[test]
+fn maintenance_ends_at_the_quota_and_on_a_full_disk() {
+    for quota in [1 << 20, u64::MAX] {
+        let disk = Sim::new(1);
+        disk.set_capacity(16 << 20);
+        let db = open(&disk, Options::default().quota(quota).background_maintenance(false));
+        db.put("key", "").unwrap();
+        db.put("key", "").unwrap();
+        let _pinned = db.snapshot();
+        fill(&db);
+        db.maintain().unwrap();
+        let used = db.bytes_in_use();
+        db.maintain().unwrap();
+        assert_eq!(db.bytes_in_use(), used);
+    }
+}
+
+#[test]
+fn overwrites_that_outrun_the_maintenance_make_room_themselves() {
+    for quota in [1 << 20, u64::MAX] {
+        let disk = Sim::new(1);
+        disk.set_capacity(20 << 20);
+        let db = open(&disk, Options::default().quota(quota));
+        let overwrite = || (0..100).for_each(|_| _ = db.put("key", vec![7; 100_000]).unwrap());
+        std::thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(overwrite)));
+    }
+}
+
+#[test]
+fn a_backup_that_does_not_fit_leaves_no_files() {
+    let disk = Sim::new(1);
+    let db = open(&disk, Options::default().background_maintenance(false));
+    db.put("key", vec![7; 8 << 20]).unwrap();
+    let allocated = disk.allocated();
+    disk.set_capacity(allocated + (6 << 20));
+    assert!(matches!(db.backup("/copy"), Err(Error::DiskFull(_))));
+    assert!(revd_sim::files::files(&disk, "/copy".as_ref()).is_empty());
+}

@@ -1,0 +1,196 @@
+//! Compares a `Db` with a model after a power cut or a full disk in each operation of its disk, and
+//! after any damage to its files.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use revd_disk::{Disk, Sim};
+use revd_mvcc::db::{Error, Options, Retention};
+use revd_mvcc::{Db, LeaseId};
+use revd_sim::Chance;
+use revd_sim::files::{Failure, each_damage};
+use revd_sim::runs::{self, Seeds};
+
+/// The value and the lease of each key.
+type Keys = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
+
+#[derive(Clone, Debug, PartialEq)]
+struct Model {
+    /// The keys at each revision, from 1 on.
+    history: Vec<Keys>,
+    leases: Vec<LeaseId>,
+    granted: i64,
+    compacted: i64,
+}
+
+fn open(disk: impl Disk + 'static) -> Result<Db, Error> {
+    let options = Options::default().retention(Retention::Manual).background_maintenance(false);
+    Db::open_with("/db", options.disk(disk))
+}
+
+impl Model {
+    fn new() -> Self {
+        Self { history: vec![Keys::new()], leases: Vec::new(), granted: 0, compacted: 1 }
+    }
+
+    fn revision(&self) -> i64 {
+        self.history.len() as i64
+    }
+
+    /// `change` returns whether it has changed a key.
+    fn change(&mut self, change: impl FnOnce(&mut Keys) -> bool) {
+        let mut keys = self.history.last().unwrap().clone();
+        let has_changed = change(&mut keys);
+        self.history.extend(has_changed.then_some(keys));
+    }
+
+    fn delete(&mut self, is_deleted: impl Fn(&[u8], i64) -> bool) {
+        self.change(|keys| keys.extract_if(.., |key, it| is_deleted(key, it.1)).count() > 0);
+    }
+
+    /// Makes one call, and changes the model as if it had succeeded.
+    fn step(&mut self, db: &Db, rng: &mut Chance) -> Result<(), Error> {
+        let (key, len) = (vec![b'a' + rng.below(8) as u8], rng.pick(&[10, 3000, 9000, 150_000]));
+        let (value, lease) = (vec![rng.next() as u8; len], self.leases.last().copied());
+        let mut put = |keys: &[&[u8]], lease| {
+            let written = keys.iter().map(|key| (key.to_vec(), (value.clone(), lease)));
+            self.change(|keys| (keys.extend(written), true).1);
+        };
+        match (rng.below(14), lease) {
+            (0, _) => {
+                self.delete(|other, _| other >= &key[..]);
+                db.delete_range(key..).map(drop)
+            }
+            (1, _) => {
+                self.granted += 1;
+                self.leases.push(LeaseId(self.granted));
+                db.grant_lease(Duration::from_secs(3600)).map(|id| assert_eq!(id.0, self.granted))
+            }
+            (2, Some(lease)) => {
+                self.leases.pop();
+                self.delete(|_, other| other == lease.0);
+                db.revoke_lease(lease)
+            }
+            (3, _) => {
+                self.compacted = rng.between(self.compacted as u64, self.revision() as u64) as i64;
+                db.compact(self.compacted)
+            }
+            (4 | 5, _) => db.maintain(),
+            (6 | 7, Some(lease)) => {
+                put(&[&key], lease.0);
+                db.put_with_lease(key, value, lease).map(drop)
+            }
+            (8 | 9, _) => {
+                put(&[&key, b"z"], 0);
+                db.transact(|txn| Ok(txn.put(&key, &value).and(txn.put("z", &value))?))
+            }
+            _ => {
+                put(&[&key], 0);
+                db.put_async(key, value).wait().map(drop)
+            }
+        }
+    }
+
+    /// Whether the store has this history and these leases.
+    fn matches(&self, db: &Db) -> Result<bool, Error> {
+        let leases = (1..=self.granted + 1).map(LeaseId).filter(|id| db.keep_alive(*id).is_ok());
+        let mut is_same = (db.oldest_revision(), db.revision())
+            == (self.compacted, self.revision())
+            && leases.eq(self.leases.iter().copied());
+        for revision in self.compacted..=self.revision() {
+            let read = |kv: revd_mvcc::KeyValue| (kv.key.to_vec(), (kv.value.to_vec(), kv.lease));
+            is_same = is_same
+                && db
+                    .snapshot_at(revision)?
+                    .range(..)
+                    .map(|kv| kv.map(read))
+                    .collect::<Result<Keys, _>>()?
+                    == self.history[revision as usize - 1];
+        }
+        Ok(is_same)
+    }
+}
+
+/// Runs the calls of a seed, with a restart, until one fails with an unknown outcome. Returns the
+/// states that the store may have, and the number of calls that a full disk has rejected.
+fn run(disk: &(impl Disk + Clone + 'static), seed: u64, steps: usize) -> (Vec<Model>, u64) {
+    let (mut model, mut rng, mut rejected) = (Model::new(), Chance::new(seed), 0);
+    for _ in 0..2 {
+        let Ok(db) = open(disk.clone()) else { break };
+        for _ in 0..steps / 2 {
+            let mut next = model.clone();
+            match next.step(&db, &mut rng) {
+                Ok(()) => model = next,
+                Err(Error::DiskFull(_)) => rejected += 1,
+                Err(Error::Io(_)) => return (vec![model, next], rejected),
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+    (vec![model], rejected)
+}
+
+revd_sim::totals! {
+    moments: "operations that have failed",
+    unknown: "calls with an unknown outcome",
+    rejected: "calls rejected by a full disk",
+}
+
+fn fail_each_operation(failure: Failure, seed: u64) -> Totals {
+    let (healthy, steps) = (Sim::new(seed), 80 / revd_sim::sample(2) as usize);
+    run(&healthy, seed, steps);
+    let mut totals = Totals { moments: healthy.operations(), ..Totals::default() };
+    for moment in 0..totals.moments {
+        let disk = Sim::new(seed);
+        let (states, rejected) = run(&failure.at(&disk, moment), seed, steps);
+        totals.unknown += states.len() as u64 - 1;
+        totals.rejected += rejected;
+        assert!(failure == Failure::PowerCut || states.len() == 1, "a full disk is no failure");
+        disk.crash(moment);
+        if states[0] == Model::new() {
+            // The disk may have been too full to create the store.
+            disk.heal();
+        }
+        // The power may fail again during the recovery.
+        drop(open(Failure::PowerCut.at(&disk, disk.operations() + moment % 16)));
+        disk.crash(moment);
+        let db = open(disk.clone()).unwrap_or_else(|error| panic!("at {moment}: {error}"));
+        let model = states.into_iter().find(|model| model.matches(&db).unwrap());
+        let mut model = model.unwrap_or_else(|| panic!("at {moment}: {db:?} differs"));
+        model.delete(|_, _| true);
+        db.delete_range(..).unwrap_or_else(|error| panic!("at {moment}: {error}"));
+        disk.crash(moment);
+        assert!(model.matches(&open(disk).unwrap()).unwrap(), "at {moment}, after the deletion");
+    }
+    totals
+}
+
+fn check(failure: Failure) -> Totals {
+    let seeds = Seeds::wanted(20 / revd_sim::sample(20));
+    let totals = runs::each(seeds, |seed| fail_each_operation(failure, seed)).totals;
+    println!("{totals}");
+    totals
+}
+
+#[test]
+fn a_power_cut_in_any_operation_loses_no_acknowledged_write() {
+    assert!(check(Failure::PowerCut).unknown > 50);
+}
+
+#[test]
+fn a_full_disk_from_any_operation_on_rejects_writes_cleanly_and_allows_deletions() {
+    assert!(check(Failure::FullDisk).rejected > 50);
+}
+
+#[test]
+fn any_damage_to_a_closed_store_is_harmless_or_an_error_that_names_the_file() {
+    let disk = Sim::new(1);
+    let (states, _) = run(&disk, 1, 30);
+    let counts = each_damage(&disk, Path::new("/db"), |disk| {
+        let is_same = open(disk).and_then(|db| states[0].matches(&db));
+        is_same.map(|is_same| assert!(is_same)).map_err(|error| error.to_string())
+    });
+    println!("harmless, errors: {counts:?}");
+    assert!(counts.0 > 100 && counts.1 > 100);
+}
