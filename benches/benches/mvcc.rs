@@ -1,22 +1,24 @@
-//! Benchmarks of revd-mvcc: puts, including the step that makes them visible to readers, and
-//! single-key reads from memory and from the B+tree.
+//! Benchmarks of revd-mvcc: durable puts through `Db`; puts into a `Store`, including the step that
+//! makes them visible to readers; and single-key reads.
 
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 
 use criterion::Criterion;
 use revd_disk::Real;
-use revd_mvcc::{Options, Put, Range, Store};
+use revd_mvcc::{Db, Options, Put, Range, Store};
 
 use crate::Bench;
 use crate::harness::{CHECKPOINT_RECORDS, Durability, Growing, WriteGroup, scratch, timed};
 
 /// The benchmarks of write throughput.
-pub(crate) const WRITES: &[Bench] = &[puts];
+pub(crate) const WRITES: &[Bench] = &[durable_puts, puts];
 
 /// The other benchmarks of this module.
-pub(crate) const BENCHES: &[Bench] = &[gets];
+pub(crate) const BENCHES: &[Bench] = &[gets, db_gets];
 
 pub(crate) fn new_store(dir: &Path) -> Store {
     Store::create(Arc::new(Real::new()), &dir.join("tree"), Options::new([1; 16]), b"note")
@@ -35,6 +37,46 @@ pub(crate) fn checkpoint(store: &mut Store) {
     if let Some(frozen) = store.checkpoint(b"note").expect("a frozen state") {
         store.finish_checkpoint(frozen.write().expect("a written checkpoint"));
     }
+}
+
+/// One of 10,000 keys, in random order.
+fn random_key(n: u64) -> [u8; 16] {
+    u128::from(n % 10_000).wrapping_mul(0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645).to_be_bytes()
+}
+
+fn new_db() -> (Db, tempfile::TempDir) {
+    let dir = scratch();
+    (Db::open(dir.path()).expect("a store"), dir)
+}
+
+fn durable_puts(c: &mut Criterion) {
+    let description = "Db: threads put to 10,000 random keys, with maintenance in the background";
+    let mut group = WriteGroup::new(c, "mvcc/durable put", Durability::Synced, description);
+    for threads in [1, 16] {
+        group.bench(&format!("272 B by {threads}"), 1, 272, new_db, |(db, _), puts| {
+            let (first, started) = (db.revision().unsigned_abs(), AtomicU64::new(0));
+            let write = || {
+                let numbers = std::iter::repeat_with(|| started.fetch_add(1, Ordering::Relaxed));
+                for n in numbers.take_while(|n| *n < puts) {
+                    db.put(random_key(first + n), [0x5a; 256]).expect("a put");
+                }
+            };
+            timed(1, || thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(write)))))
+        });
+    }
+}
+
+fn db_gets(c: &mut Criterion) {
+    let (db, _dir) = new_db();
+    db.transact(|txn| Ok((0..10_000).try_for_each(|n| txn.put(random_key(n), [0x5a; 256]))?))
+        .expect("a transaction");
+    let mut next = 0_u64;
+    c.bench_function("mvcc/Db get of 10,000 keys", |b| {
+        b.iter(|| {
+            next = next.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            black_box(db.get(random_key(next >> 33)).expect("a read"))
+        });
+    });
 }
 
 fn puts(c: &mut Criterion) {

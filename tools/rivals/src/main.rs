@@ -22,7 +22,7 @@ use crate::task::Task;
 /// Errors are only printed, so they need no type of their own.
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
-/// Benchmarks revd-wal, revd-btree and revd-raft against other engines and a baseline.
+/// Benchmarks revd's core crates against other engines and a baseline.
 #[derive(Debug, Parser)]
 #[command(version, args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -44,7 +44,7 @@ struct Arguments {
     /// Only cases whose name contains one of these texts.
     #[arg(long, value_delimiter = ';')]
     cases: Vec<String>,
-    /// Length of a run of a case of `log`, `commits` or `raft`, in milliseconds.
+    /// Length of a run of a case of `log`, `commits` or `raft`, in milliseconds; 12 times as long for `db`.
     #[arg(long)]
     millis: Option<u64>,
     /// Also `open` with 20 million records.
@@ -85,6 +85,8 @@ enum Workload {
     Compaction,
     /// Opening a store whose process was killed.
     Open,
+    /// Durable puts and gets of random keys.
+    Db,
     /// Proposals and elections among three replicas.
     Raft,
 }

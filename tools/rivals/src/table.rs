@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use crate::engines::{FLOOR, REVD_BTREE, REVD_WAL};
+use crate::engines::{FLOOR, REVD_BTREE, REVD_DB, REVD_WAL};
 use crate::raft::{OPENRAFT, RAFT_RS, REVD_RAFT};
 use crate::statistics::{Better, LEVEL, Standing, median};
 
@@ -26,7 +26,7 @@ pub(crate) struct Row {
 }
 
 /// The project's own engines. Each row has at most one of them.
-const OURS: &[&str] = &[REVD_WAL, REVD_BTREE, REVD_RAFT];
+const OURS: &[&str] = &[REVD_WAL, REVD_BTREE, REVD_DB, REVD_RAFT];
 
 /// Not an engine, but the better one of the rivals in each run.
 pub(crate) const BETTER_RIVAL: &str = "better rival";
@@ -56,6 +56,19 @@ impl Row {
     /// Adds the next run of an engine.
     pub(crate) fn add(&mut self, engine: &str, figure: Option<f64>) {
         self.figures.entry(engine.to_owned()).or_default().push(figure);
+    }
+
+    /// Adds the highest figure of the rivals in each run, as [`BETTER_RIVAL`].
+    pub(crate) fn add_better_rival(&mut self) {
+        let is_rival = |name: &str| name != FLOOR && !OURS.contains(&name);
+        let mut rivals = self.figures.iter().filter(|(name, _)| is_rival(name)).map(|it| it.1);
+        let Some(mut better) = rivals.next().cloned() else { return };
+        for rival in rivals {
+            for (better, other) in better.iter_mut().zip(rival) {
+                *better = [*better, *other].into_iter().flatten().reduce(f64::max);
+            }
+        }
+        self.figures.insert(BETTER_RIVAL.to_owned(), better);
     }
 
     /// The score of an engine: the median of its ratios to the base in the same run, or of its

@@ -73,6 +73,14 @@ pub(crate) enum Step {
     WriteOn,
     /// Opens the store.
     Open,
+    /// Fills a store with random keys.
+    DbFill,
+    /// Overwrites them for some time.
+    DbPuts,
+    /// Gets them, all with one snapshot.
+    DbGets,
+    /// Gets them from the latest state.
+    DbGetsFresh,
     /// Proposes for some time.
     Raft,
     /// Counts what proposals cost.

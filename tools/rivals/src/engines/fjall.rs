@@ -21,7 +21,7 @@ struct Fjall {
 }
 
 /// Without compression, because random bytes cannot be compressed.
-pub(super) fn open(dir: &Path) -> Result<Box<dyn Store>> {
+pub(super) fn create(dir: &Path) -> Result<(Database, Keyspace)> {
     let database = Database::builder(dir)
         .cache_size(CACHE_BYTES)
         .journal_compression(CompressionType::None)
@@ -30,6 +30,11 @@ pub(super) fn open(dir: &Path) -> Result<Box<dyn Store>> {
         KeyspaceCreateOptions::default()
             .data_block_compression_policy(CompressionPolicy::disabled())
     })?;
+    Ok((database, records))
+}
+
+pub(super) fn open(dir: &Path) -> Result<Box<dyn Store>> {
+    let (database, records) = create(dir)?;
     Ok(Box::new(Fjall { database, records, doomed: Doomed::new() }))
 }
 

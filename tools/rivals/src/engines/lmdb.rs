@@ -13,7 +13,7 @@ use crate::content::Key;
 /// The address space: more than any workload fills.
 const MAP_BYTES: usize = 64 << 30;
 
-type Records = Database<'static, Bytes, Bytes>;
+pub(super) type Records = Database<'static, Bytes, Bytes>;
 
 struct Lmdb {
     env: &'static Env,
@@ -34,6 +34,11 @@ pub(super) fn open_appending(dir: &Path) -> Result<Box<dyn Store>> {
 }
 
 fn open_with(dir: &Path, flags: PutFlags) -> Result<Box<dyn Store>> {
+    let (env, records) = create(dir)?;
+    Ok(Box::new(Lmdb { env, records, flags, open: None, doomed: Doomed::new() }))
+}
+
+pub(super) fn create(dir: &Path) -> Result<(&'static Env, Records)> {
     let mut options = EnvOpenOptions::new();
     options.map_size(MAP_BYTES);
     // A transaction borrows its environment, and one value holds both. So the environment is never
@@ -45,7 +50,7 @@ fn open_with(dir: &Path, flags: PutFlags) -> Result<Box<dyn Store>> {
         })?
         .commit()
         .ok_or("LMDB made no database")?;
-    Ok(Box::new(Lmdb { env, records, flags, open: None, doomed: Doomed::new() }))
+    Ok((env, records))
 }
 
 #[expect(unsafe_code, reason = "heed cannot know who else writes to the file")]

@@ -3,6 +3,7 @@
 mod fjall;
 mod floor;
 mod lmdb;
+mod maps;
 mod okaywal;
 mod raft_engine;
 mod redb;
@@ -15,6 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(crate) use floor::RECORD_BYTES_FILE;
+pub(crate) use maps::{MAPS, Map};
 
 use crate::Result;
 use crate::content::Key;
@@ -28,6 +30,8 @@ pub(crate) const FLOOR_LOCKED: &str = "floor-locked";
 pub(crate) const REVD_WAL: &str = "revd-wal";
 /// revd's tree.
 pub(crate) const REVD_BTREE: &str = "revd-btree";
+/// revd-mvcc's durable handle.
+pub(crate) const REVD_DB: &str = "revd-mvcc";
 /// LMDB, through the crate heed.
 pub(crate) const LMDB: &str = "lmdb";
 

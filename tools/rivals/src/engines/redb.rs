@@ -22,9 +22,12 @@ struct Redb {
 }
 
 /// With default options, except for the cache.
+pub(super) fn create(dir: &Path) -> Result<Database> {
+    Ok(Database::builder().set_cache_size(CACHE_BYTES).create(dir.join("redb"))?)
+}
+
 pub(super) fn open(dir: &Path) -> Result<Box<dyn Store>> {
-    let database = Database::builder().set_cache_size(CACHE_BYTES).create(dir.join("redb"))?;
-    Ok(Box::new(Redb { database, open: None, doomed: Doomed::new() }))
+    Ok(Box::new(Redb { database: create(dir)?, open: None, doomed: Doomed::new() }))
 }
 
 impl Redb {

@@ -4,6 +4,7 @@
 mod bulk;
 mod commits;
 mod compaction;
+mod db;
 mod log;
 mod open;
 mod raft;
@@ -30,6 +31,7 @@ pub(crate) const ALL: &[(Workload, Measure)] = &[
     (Workload::Scans, reads::measure_scans),
     (Workload::Compaction, compaction::measure),
     (Workload::Open, open::measure),
+    (Workload::Db, db::measure),
     (Workload::Raft, raft::measure),
 ];
 
@@ -50,6 +52,9 @@ pub(crate) fn perform(task: &Task) -> Result<()> {
         Step::Purge | Step::Control => compaction::load(task),
         Step::WriteOn => open::write_on(task),
         Step::Open => open::open(task),
+        Step::DbFill => db::fill(task),
+        Step::DbPuts => db::put(task),
+        Step::DbGets | Step::DbGetsFresh => db::get(task),
         Step::Raft => raft::propose(task),
         Step::RaftCosts => raft::count_costs(task),
         Step::Elect => raft::elect(task),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::Result;
 use crate::allocations::counted;
 use crate::engines::FLOOR;
-use crate::raft::{CLUSTERS, ClusterEngine, OPENRAFT, Payloads, RAFT_RS};
+use crate::raft::{CLUSTERS, ClusterEngine, Payloads};
 use crate::session::Session;
 use crate::statistics::{Better, median};
 use crate::table::{BETTER_RIVAL, Row};
@@ -77,20 +77,8 @@ fn measure_rate(session: &Session, what: String, outstanding: usize) -> Row {
         let figures = session.run_apart(&task);
         row.add(engine.name, figures.and_then(|figures| figures.get("rate").copied()));
     });
-    add_better_rival(&mut row);
+    row.add_better_rival();
     row
-}
-
-/// In each run, the others are compared with the faster rival.
-fn add_better_rival(row: &mut Row) {
-    let mut rivals = [RAFT_RS, OPENRAFT].iter().filter_map(|name| row.figures.get(*name));
-    let Some(mut better) = rivals.next().cloned() else { return };
-    for rival in rivals {
-        for (better, other) in better.iter_mut().zip(rival) {
-            *better = [*better, *other].into_iter().flatten().reduce(f64::max);
-        }
-    }
-    row.figures.insert(BETTER_RIVAL.to_owned(), better);
 }
 
 /// Measures a task that has several results. Each result becomes a row of plain figures.
