@@ -1,11 +1,11 @@
 //! The memory mapping of a B+tree file.
 //!
 //! Normally one mapping covers the largest size that the file may reach. On a 32-bit target, and in
-//! a process with an address-space limit, the mapping grows with the file instead. A mapping cannot move while slices
-//! borrow from it, so each time the file outgrows its mapping, this module creates a new, larger
-//! mapping. Each reader holds an *epoch*, a reference-counted handle for the period between two
-//! checkpoints. The epoch keeps alive the mappings that its readers have used, so an old mapping is
-//! unmapped when the last epoch that used it is dropped.
+//! a process with an address-space limit, the mapping grows with the file instead. A mapping cannot
+//! move while slices borrow from it, so each time the file outgrows its mapping, this module
+//! creates a new, larger mapping. Each reader holds an *epoch*, a reference-counted handle for the
+//! period between two checkpoints. The epoch keeps alive the mappings that its readers have used,
+//! so an old mapping is unmapped when the last epoch that used it is dropped.
 
 use std::sync::OnceLock;
 

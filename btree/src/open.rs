@@ -494,7 +494,8 @@ pub(crate) fn read_commit(pages: &Pages, slot: Slot) -> Result<Commit, Error> {
         .ok_or_else(|| pages.corrupt(block, "the commit record cannot be decoded", 1, 0))
 }
 
-/// Overwrites the slot that does not hold `sequence`, so that no open can select another checkpoint.
+/// Overwrites the slot that does not hold `sequence`, so that no open can select another
+/// checkpoint.
 pub(crate) fn vacate_other_slot(pages: &Pages, sequence: u64) -> Result<(), revd_disk::Error> {
     let vacant = Slot::vacant(sequence);
     pages.file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.index()]))
