@@ -130,7 +130,10 @@ impl Cluster {
             }
         };
         let driver = member.driver.as_ref().unwrap();
-        member.promised = driver.raft().hard_state();
+        // A run that returns completions may still wait for disk space.
+        if completions.is_empty() {
+            member.promised = driver.raft().hard_state();
+        }
         let list = &driver.state().0;
         self.model.extend(list.iter().skip(self.model.len()));
         assert!(self.model.starts_with(list), "member {} has diverged", at + 1);
