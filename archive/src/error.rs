@@ -90,7 +90,21 @@ fn unavailable(
     format!("{target} {why}; {nearest}")
 }
 
+const MISSING: &str = "it does not exist";
+
 impl Error {
+    pub(crate) fn missing(file: &str) -> Self {
+        Self::corrupt(file, MISSING)
+    }
+
+    /// The file, if this error is from [`Error::missing`].
+    pub(crate) fn missing_file(&self) -> Option<&str> {
+        match self {
+            Self::Corrupt { file, why } if why == MISSING => Some(file),
+            _ => None,
+        }
+    }
+
     pub(crate) fn corrupt(file: &str, why: impl Into<String>) -> Self {
         Self::Corrupt { file: file.to_owned(), why: why.into() }
     }

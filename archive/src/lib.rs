@@ -7,7 +7,7 @@
 //! ```text
 //!  a member's journal ──► Archiver ──► Store ──► Timeline ──► keys, leases and users at a Position
 //!                            └──► Job ───┘          └───────► changes between two revisions
-//!                         (bases, retention)
+//!                         (bases, merging, retention)
 //! ```
 //!
 //! All calls block. The crate knows nothing about gRPC, flags or the clock.
@@ -20,7 +20,7 @@ mod target;
 mod write;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 pub use error::Error;
 pub use format::Keys;
@@ -39,6 +39,8 @@ pub struct Archive {
     store: Arc<dyn Store>,
     keys: Arc<Keys>,
     random: Arc<Random>,
+    on_transfer: Arc<dyn Fn(u64) + Send + Sync>,
+    cache: Option<Arc<Mutex<format::Cache>>>,
 }
 
 impl Archive {
@@ -47,8 +49,25 @@ impl Archive {
     /// # Errors
     /// [`Error::Invalid`] for an invalid URL, key file or credentials.
     pub fn open(location: &Location) -> Result<Self, Error> {
+        Self::open_with(location, None)
+    }
+
+    /// Like [`Archive::open`], for work that must not start over, such as a restore: each request
+    /// is retried for up to 5 minutes instead of a second. `on_retry` gets the reason, at most
+    /// every 5 s.
+    ///
+    /// # Errors
+    /// As [`Archive::open`].
+    pub fn open_for_restore(
+        location: &Location,
+        on_retry: impl Fn(&str) + Send + Sync + 'static,
+    ) -> Result<Self, Error> {
+        Self::open_with(location, Some(Arc::new(on_retry)))
+    }
+
+    fn open_with(location: &Location, on_retry: Option<store::OnRetry>) -> Result<Self, Error> {
         let keys = location.key_file.as_deref().map(Keys::read).transpose()?;
-        Ok(Self::new(location.open()?, keys.unwrap_or_default()))
+        Ok(Self::new(location.open(on_retry)?, keys.unwrap_or_default()))
     }
 
     /// Uses any store. With [`Keys::default`], files are not encrypted.
@@ -56,7 +75,19 @@ impl Archive {
         let random = |bytes: &mut [u8]| {
             getrandom::fill(bytes).expect("the operating system provides random numbers");
         };
-        Self { store, keys: Arc::new(keys), random: Arc::new(random) }
+        Self {
+            store,
+            keys: Arc::new(keys),
+            random: Arc::new(random),
+            on_transfer: Arc::new(drop),
+            cache: None,
+        }
+    }
+
+    /// Calls `on_transfer` with the size of each file that is read or written.
+    #[must_use]
+    pub fn with_progress(self, on_transfer: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        Self { on_transfer: Arc::new(on_transfer), ..self }
     }
 
     /// Replaces the source of salts, for simulations. A repeated salt breaks the encryption.

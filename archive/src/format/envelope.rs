@@ -23,7 +23,7 @@ const KEY_ID_AT: usize = CIPHER_AT + 1;
 const SALT_AT: usize = KEY_ID_AT + 8;
 const HEADER_BYTES: usize = SALT_AT + 16 + 4;
 
-fn id(file: &[u8]) -> Id {
+pub(super) fn id(file: &[u8]) -> Id {
     Id(*digest(&SHA256, file).as_ref().first_chunk().expect("the digest has 32 bytes"))
 }
 
@@ -50,12 +50,9 @@ pub(super) fn seal(keys: &Keys, salt: [u8; 16], content: &[&[u8]]) -> (Bytes, Id
     (file.into(), id)
 }
 
-/// Verifies the file `name`, and returns its content.
-pub(super) fn open(keys: &Keys, name: &str, expected: Id, file: Bytes) -> Result<Bytes, Error> {
+/// Returns the content of the file `name`, whose id is verified.
+pub(super) fn open(keys: &Keys, name: &str, file: Bytes) -> Result<Bytes, Error> {
     let unreadable = |why: String| Error::Unreadable { file: name.to_owned(), why };
-    if id(&file) != expected {
-        return Err(Error::corrupt(name, "its checksum does not match"));
-    }
     if file.len() < HEADER_BYTES || !file.starts_with(MAGIC) {
         return Err(Error::corrupt(name, "it has no valid header"));
     }
@@ -71,6 +68,10 @@ pub(super) fn open(keys: &Keys, name: &str, expected: Id, file: Bytes) -> Result
         Ok(Status::StreamEnd) if content.len() == len => Ok(content.into()),
         _ => Err(Error::corrupt(name, "it cannot be decompressed")),
     }
+}
+
+pub(super) fn is_encrypted(file: &[u8]) -> bool {
+    file.get(CIPHER_AT) != Some(&0)
 }
 
 pub(super) fn is_encrypted_with(key: &Key, file: &[u8]) -> bool {

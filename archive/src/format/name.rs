@@ -28,6 +28,11 @@ impl fmt::Display for Id {
 pub(crate) enum Kind {
     Base,
     Changes,
+    /// The records of `count` consecutive segments of changes, the last of which had the ID `last`.
+    Merged {
+        last: Id,
+        count: u64,
+    },
 }
 
 /// What all files of a segment have in their names.
@@ -49,6 +54,11 @@ impl Stem {
         (self.end.index, self.sequence)
     }
 
+    /// The number of segments of changes that this one stands for.
+    pub(crate) const fn count(&self) -> u64 {
+        if let Kind::Merged { count, .. } = self.kind { count } else { 1 }
+    }
+
     /// The start of the names of all changes that end at `index`. The two levels of directories
     /// keep each directory small.
     pub(crate) fn changes_at(timeline: &str, index: u64) -> String {
@@ -61,8 +71,13 @@ impl Stem {
         let start = match self.kind {
             Kind::Base => format!("{timeline}/bases/{index:020}"),
             Kind::Changes => Self::changes_at(timeline, *index),
+            Kind::Merged { .. } => format!("{timeline}/merged/{index:020}"),
         };
-        format!("{start}-{sequence:010}-{revision}-{time}-{check:08x}-{parent}")
+        let name = format!("{start}-{sequence:010}-{revision}-{time}-{check:08x}-{parent}");
+        match self.kind {
+            Kind::Merged { last, count } => format!("{name}-{last}-{count}"),
+            Kind::Base | Kind::Changes => name,
+        }
     }
 
     pub(crate) fn part_name(&self, timeline: &str, id: Id) -> String {
@@ -84,7 +99,11 @@ pub(crate) struct Segment {
 impl Segment {
     /// Identifies the state at the end of the segment, by the changes that lead to it.
     pub(crate) fn state(&self) -> Id {
-        if self.stem.kind == Kind::Base { self.stem.parent } else { self.id }
+        match self.stem.kind {
+            Kind::Base => self.stem.parent,
+            Kind::Changes => self.id,
+            Kind::Merged { last, .. } => last,
+        }
     }
 
     /// The greatest segment of changes is the one that all members continue.
@@ -110,13 +129,20 @@ impl Name {
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let (name, is_temporary) = name.strip_suffix(".tmp").map_or((name, false), |it| (it, true));
         let (timeline, rest) = name.split_once('/')?;
-        let kind = if rest.starts_with("bases/") { Kind::Base } else { Kind::Changes };
         let fields: Vec<_> = rest.rsplit('/').next()?.split(['-', '_', '.']).collect();
-        let [index, sequence, revision, time, check, parent, id, ref rest @ ..] = fields[..] else {
-            return None;
-        };
+        let (&[index, sequence, revision, time, check, parent], more) =
+            fields.split_first_chunk()?;
         // The limit keeps sums of these numbers from overflowing.
         let number = |text: &str| text.parse::<i64>().ok().map(i64::unsigned_abs);
+        let (kind, id, rest) = match (rest.split('/').next()?, more) {
+            ("bases", [id, rest @ ..]) => (Kind::Base, id, rest),
+            ("changes", [id, rest @ ..]) => (Kind::Changes, id, rest),
+            ("merged", [last, count, id, rest @ ..]) => {
+                let count = number(count).filter(|count| (2..1 << 20).contains(count))?;
+                (Kind::Merged { last: Id::parse(last)?, count }, id, rest)
+            }
+            _ => return None,
+        };
         let check = u32::from_str_radix(check, 16).ok()?;
         let end = Point::new(number(index)?, revision.parse().ok()?, check);
         let (sequence, time, parent) = (number(sequence)?, number(time)?, Id::parse(parent)?);

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
-use revd_replica::journal::Record;
+use revd_replica::journal::{MARK_INTERVAL_MS, Record};
 
 use super::envelope;
 use super::name::{Id, Segment, Stem};
@@ -91,10 +91,8 @@ impl<'a> SegmentWriter<'a> {
     }
 
     fn put(&self, name: &str, file: Bytes) -> Result<(), Error> {
-        self.archive
-            .store
-            .put(name, file)
-            .map_err(|error| self.archive.failed("write", name, error))
+        self.archive.check_mounted()?;
+        self.archive.put(name, file)
     }
 }
 
@@ -125,7 +123,7 @@ impl Archive {
             });
             let batch;
             (batch, segments) = segments.split_at(fitting.count().max(1));
-            let names: Vec<_> = batch.iter().map(|segment| segment.name(timeline)).collect();
+            let names: Vec<_> = batch.iter().map(|it| (it.name(timeline), it.id)).collect();
             for (segment, file) in batch.iter().zip(self.get_all(&names)) {
                 if self.read_segment(timeline, segment, file?, visit)?.is_break() {
                     return Ok(());
@@ -137,13 +135,13 @@ impl Archive {
 
     /// Verifies the last file of a segment.
     pub(crate) fn probe(&self, timeline: &str, segment: &Segment) -> Result<(), Error> {
-        self.open_last(timeline, segment, self.get(&segment.name(timeline))?).map(drop)
+        self.open_last(timeline, segment, self.get(&segment.name(timeline), segment.id)?).map(drop)
     }
 
     /// Whether a segment needs another key than the one that encrypts new files.
     pub(crate) fn needs_other_key(&self, timeline: &str, segment: &Segment) -> Result<bool, Error> {
         let Some(key) = self.keys.0.first() else { return Ok(false) };
-        Ok(!envelope::is_encrypted_with(key, &self.get(&segment.name(timeline))?))
+        Ok(!envelope::is_encrypted_with(key, &self.get(&segment.name(timeline), segment.id)?))
     }
 
     /// Returns the parts, and the records that follow theirs.
@@ -154,7 +152,7 @@ impl Archive {
         file: Bytes,
     ) -> Result<(Vec<Id>, Bytes), Error> {
         let name = segment.name(timeline);
-        let mut content = envelope::open(&self.keys, &name, segment.id, file)?;
+        let mut content = envelope::open(&self.keys, &name, file)?;
         let manifest = Manifest::decode_length_delimited(&mut content).unwrap_or_default();
         let parts: Vec<_> = manifest.parts.as_chunks().0.iter().copied().map(Id).collect();
         if manifest.stem != segment.stem.name(timeline) || parts.len() != segment.parts as usize {
@@ -171,37 +169,23 @@ impl Archive {
         visit: Visit<'_>,
     ) -> Result<ControlFlow<()>, Error> {
         let (parts, rest) = self.open_last(timeline, segment, file)?;
+        // No record is later than the end of its segment. With marks that say so, a time selects
+        // the same state after the segment has been merged.
+        let mark_max = segment.stem.time.saturating_sub(MARK_INTERVAL_MS);
+        let visit: Visit<'_> = &mut |record, file| match record {
+            Record::Time(mark) => visit(Record::Time(mark.min(mark_max)), file),
+            record => visit(record, file),
+        };
         for ids in parts.chunks(self.store.concurrency().clamp(1, READ_AHEAD_PARTS)) {
             let names: Vec<_> =
-                ids.iter().map(|id| segment.stem.part_name(timeline, *id)).collect();
-            for ((name, id), file) in names.iter().zip(ids).zip(self.get_all(&names)) {
-                if records(envelope::open(&self.keys, name, *id, file?)?, name, visit)?.is_break() {
+                ids.iter().map(|id| (segment.stem.part_name(timeline, *id), *id)).collect();
+            for ((name, _), file) in names.iter().zip(self.get_all(&names)) {
+                if records(envelope::open(&self.keys, name, file?)?, name, visit)?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
         }
         records(rest, &segment.name(timeline), visit)
-    }
-
-    fn get(&self, name: &str) -> Result<Bytes, Error> {
-        let file = self.store.get(name).map_err(|error| self.failed("read", name, error))?;
-        file.ok_or_else(|| Error::corrupt(name, "it does not exist"))
-    }
-
-    fn get_all(&self, names: &[String]) -> Vec<Result<Bytes, Error>> {
-        if let [only] = names {
-            return vec![self.get(only)];
-        }
-        std::thread::scope(|scope| {
-            let spawn =
-                |name| std::thread::Builder::new().spawn_scoped(scope, move || self.get(name));
-            let threads: Vec<_> = names.iter().map(String::as_str).map(spawn).collect();
-            let files = names.iter().zip(threads).map(|(name, thread)| match thread {
-                Ok(thread) => thread.join().unwrap_or_else(|it| std::panic::resume_unwind(it)),
-                Err(_) => self.get(name),
-            });
-            files.collect()
-        })
     }
 }
 

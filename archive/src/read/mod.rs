@@ -1,6 +1,7 @@
 //! Reading an archive: what it can restore, the state at a position, and the changes between two.
 
 mod choose;
+mod damage;
 mod position;
 mod replay;
 mod restore;

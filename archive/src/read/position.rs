@@ -7,6 +7,9 @@ use revd_replica::journal::{MARK_INTERVAL_MS, Record};
 use super::timeline::Chain;
 use crate::{Change, Error, Moment, Target, Time, Timeline};
 
+/// An archiver with the default options merges no segment that is longer.
+const USUAL_MS_MAX: u64 = 150_000;
+
 /// A state that can be restored. It is valid only for the [`Timeline`] value that returned it.
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
@@ -41,11 +44,10 @@ impl Timeline {
         };
         let (nodes, mut position) = (&self.chains[chain].nodes, self.position(chain, node));
         // A member that was cut off gives its last segment too late a time, so the next one can
-        // still have earlier changes. An empty segment is written only with a quorum.
+        // still have earlier changes.
         while self.advance(&mut position, target)?
             && let Target::Time(time) = target
-            && let [start, read, next, ..] = &nodes[position.node..]
-            && start.stem.end != read.stem.end
+            && let [_, _, next, ..] = &nodes[position.node..]
             && next.stem.time > time.unix_ms()
         {
             position = self.position(chain, position.node + 1);
@@ -60,6 +62,9 @@ impl Timeline {
     fn advance(&self, position: &mut Position, target: Target) -> Result<bool, Error> {
         let (nodes, mut seen) = (&self.chains[position.chain].nodes, 0);
         let next = nodes.get(position.node + 1..position.node + 2).unwrap_or_default();
+        if next.iter().all(|next| next.stem.end == nodes[position.node].stem.end) {
+            return Ok(true);
+        }
         let mut time = position.moment.time;
         self.archive.read(&self.name, next, &mut |record, _| {
             seen += 1;
@@ -102,7 +107,8 @@ impl Timeline {
 }
 
 /// Returns the last node that is not after the target, and for a time, the duration of the next
-/// segment. If a clock has jumped, the shortest segment that contains the time is the right one.
+/// segment if that is unusually long. Such a segment may span a jump of the clock, so any other one
+/// that contains the time is the better choice.
 fn find(chain: &Chain, target: Target) -> Option<(usize, u64)> {
     let last = chain.nodes.len() - 1;
     match target {
@@ -115,7 +121,11 @@ fn find(chain: &Chain, target: Target) -> Option<(usize, u64)> {
         Target::Time(time) => {
             let periods = chain.nodes.windows(2).map(|pair| pair[0].stem.time..pair[1].stem.time);
             let periods = periods.enumerate().filter(|(_, it)| it.contains(&time.unix_ms()));
-            periods.map(|(node, it)| (node, it.end - it.start)).min_by_key(|(_, length)| *length)
+            let lengths = periods.map(|(node, it)| {
+                let length = (it.end - it.start) / chain.nodes[node + 1].stem.count();
+                (node, if length > USUAL_MS_MAX { length } else { 0 })
+            });
+            lengths.min_by_key(|(_, length)| *length)
         }
     }
 }

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::ops::ControlFlow::{Break, Continue};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use revd_replica::journal::Record;
+use revd_replica::journal::{MARK_INTERVAL_MS, Record};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::format::Segment;
-use crate::{Change, Error, Position, Tables, Target, Time, Timeline};
+use crate::{Archive, Change, Error, Position, Tables, Target, Time, Timeline};
 
 /// Receives each key of a state.
 type VisitKey<'a> = &'a mut dyn FnMut(Change) -> Result<(), Error>;
@@ -47,7 +47,8 @@ impl Timeline {
         visit: VisitKey<'_>,
     ) -> Result<Tables, Error> {
         let mut later = HashMap::<[u8; 16], u32>::new();
-        self.read_until(node, position, &mut |record, _| {
+        let cached = &self.archive.with_cache();
+        self.read_until(cached, node, position, &mut |record, _| {
             if let Record::Key(change) = record {
                 let key = Change::from(*change).kv.key;
                 if wanted(&key) {
@@ -72,30 +73,30 @@ impl Timeline {
         };
         self.archive
             .read(&self.name, &[base], &mut |it, file| apply(it, file, false).map(Continue))?;
-        self.read_until(node, position, &mut |record, file| apply(record, file, true))?;
+        self.read_until(cached, node, position, &mut |record, file| apply(record, file, true))?;
         Ok(tables)
     }
 
     /// Visits the records from the state `node` to `position`.
     fn read_until(
         &self,
+        archive: &Archive,
         node: usize,
         position: &Position,
         visit: &mut dyn FnMut(Record, &str) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let (whole, rest) = self.chains[position.chain].nodes.split_at(position.node + 1);
         let whole = &whole[node + 1..];
-        self.archive
-            .read(&self.name, whole, &mut |record, file| visit(record, file).map(Continue))?;
+        archive.read(&self.name, whole, &mut |record, file| visit(record, file).map(Continue))?;
         let mut left = position.records;
-        self.archive.read(&self.name, &rest[..usize::from(left > 0)], &mut |record, file| {
+        archive.read(&self.name, &rest[..usize::from(left > 0)], &mut |record, file| {
             left -= 1;
             visit(record, file).map(|()| if left == 0 { Break(()) } else { Continue(()) })
         })
     }
 
     /// Visits the changes to keys above the revision `after`, up to and including `last`, each with
-    /// its time. As with [`Timeline::read_state`], copy what you keep.
+    /// the first time that includes it. As with [`Timeline::read_state`], copy what you keep.
     ///
     /// # Errors
     /// [`Error::Unavailable`] unless one span has both revisions; that of `visit`; or a file cannot
@@ -118,7 +119,7 @@ impl Timeline {
         let (needed, mut time) = (needed.map(|pair| pair[1]).collect::<Vec<_>>(), 0);
         self.archive.read(&self.name, &needed, &mut |record, _| {
             match record {
-                Record::Time(mark) => time = mark,
+                Record::Time(mark) => time = mark + MARK_INTERVAL_MS,
                 Record::Key(change) => match Change::from(*change) {
                     change if change.kv.mod_revision > last => return Ok(Break(())),
                     change if change.kv.mod_revision <= after => {}

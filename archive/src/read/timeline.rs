@@ -74,8 +74,12 @@ pub struct Timeline {
     pub(crate) name: String,
     /// The complete segments, in order.
     pub(crate) segments: Vec<Segment>,
-    /// The segments that lack a part.
+    /// The segments that lack a part, or are `excluded`.
     pub(crate) incomplete: Vec<Segment>,
+    /// The segments that were found to be corrupt.
+    pub(crate) excluded: Vec<Stem>,
+    /// The segments that have files, but no last one.
+    pub(crate) unfinished: Vec<Stem>,
     /// In order, with a gap between each two.
     pub(crate) chains: Vec<Chain>,
     highest_revision: i64,
@@ -100,14 +104,25 @@ impl Timeline {
         archive.list(name, "", |name, _| match name {
             Name::Segment(segment) => segments.push(segment),
             Name::Part(stem) => *parts.entry(stem).or_default() += 1,
-            Name::Temporary(_) => {}
+            Name::Temporary(stem) => _ = parts.entry(stem).or_default(),
         })?;
         segments.sort_unstable_by_key(Segment::order);
         let highest_revision = segments.iter().map(|it| it.stem.end.revision).max().unwrap_or(0);
         let lacks_part = |it: &mut Segment| parts.get(&it.stem).copied().unwrap_or(0) < it.parts;
-        let incomplete = segments.extract_if(.., lacks_part).collect();
+        let incomplete: Vec<_> = segments.extract_if(.., lacks_part).collect();
+        segments.iter().chain(&incomplete).for_each(|it| _ = parts.remove(&it.stem));
+        let (excluded, unfinished) = (Vec::new(), parts.into_keys().collect());
         let (archive, name, chains) = (archive.clone(), name.to_owned(), chains(&segments));
-        Ok(Self { archive, name, segments, incomplete, chains, highest_revision })
+        Ok(Self {
+            archive,
+            name,
+            segments,
+            incomplete,
+            excluded,
+            unfinished,
+            chains,
+            highest_revision,
+        })
     }
 
     /// The name, which is also that of the timeline's directory.
@@ -159,53 +174,38 @@ impl Timeline {
     /// The end of the newest changes, if it cannot be restored because they follow no base.
     #[must_use]
     pub fn unrestorable_end(&self) -> Option<Moment> {
-        let newest = self.segments.iter().chain(&self.incomplete).max_by_key(|it| it.order())?;
+        let newest = self.newest()?;
         let last = self.chains.last().and_then(|chain| chain.nodes.last());
         last.is_none_or(|last| last.stem.order() < newest.stem.order()).then(|| newest.into())
     }
 
-    /// Runs `read`. If it finds a corrupt file, runs it again without that file, so that it uses an
-    /// older base, or reports the nearest restorable points. `read` must resolve its own positions.
-    ///
-    /// # Errors
-    /// That of the last run.
-    pub fn avoiding_damage<T>(
-        &mut self,
-        mut read: impl FnMut(&Self) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let mut damage = None;
-        loop {
-            match read(self) {
-                Err(error) if self.exclude(&error) => damage = Some(Box::new(error)),
-                Err(Error::Unavailable { target, before, after, damage: known }) => {
-                    let damage = damage.or(known);
-                    return Err(Error::Unavailable { target, before, after, damage });
-                }
-                result => return result,
-            }
-        }
+    pub(crate) fn listed(&self) -> impl Iterator<Item = &Segment> {
+        self.segments.iter().chain(&self.incomplete)
     }
 
-    /// Stops using the segment that `error` reports as corrupt. Returns whether there was one.
-    pub(crate) fn exclude(&mut self, error: &Error) -> bool {
-        let Error::Corrupt { file, .. } = error else { return false };
-        let (stem, known) = (Name::parse(file).map(Name::stem), self.incomplete.len());
-        self.incomplete.extend(self.segments.extract_if(.., |it| Some(it.stem) == stem));
+    pub(super) fn newest(&self) -> Option<&Segment> {
+        self.listed().max_by_key(|it| it.order())
+    }
+
+    /// Removes these segments, and returns them.
+    pub(crate) fn remove(&mut self, is_removed: impl Fn(&Stem) -> bool) -> Vec<Segment> {
+        let removed = self.segments.extract_if(.., |it| is_removed(&it.stem)).collect();
         self.chains = chains(&self.segments);
-        self.incomplete.len() > known
+        removed
     }
 }
 
 /// Two members can continue the same segment at once. Both branches are valid, and the chain takes
-/// the one that reaches further.
+/// the one that reaches further. It takes merged changes in place of those that they contain.
 fn chains(segments: &[Segment]) -> Vec<Chain> {
-    let of_kind = |kind| segments.iter().filter(move |segment| segment.stem.kind == kind);
-    let bases: HashMap<Id, &Segment> = of_kind(Kind::Base).map(|it| (it.stem.parent, it)).collect();
+    let is_base = |segment: &&Segment| segment.stem.kind == Kind::Base;
+    let bases: HashMap<_, _> = segments.iter().filter(is_base).map(|it| (it.state(), it)).collect();
     let mut reachable = HashMap::<Id, &Segment>::new();
-    for segment in of_kind(Kind::Changes) {
+    for segment in segments.iter().filter(|it| !is_base(it)) {
         let parent = reachable.get(&segment.stem.parent).or(bases.get(&segment.stem.parent));
         if parent.is_some_and(|parent| parent.stem.order() < segment.stem.order()) {
-            reachable.entry(segment.id).or_insert(segment);
+            let known = reachable.entry(segment.state()).or_insert(segment);
+            *known = std::cmp::max_by_key(segment, known, |it| it.stem.count());
         }
     }
     let mut chains = Vec::<Chain>::new();

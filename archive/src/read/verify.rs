@@ -3,12 +3,10 @@
 use std::collections::HashSet;
 use std::ops::ControlFlow::Continue;
 
+use super::damage::{PROBLEMS_MAX, REFRESHES_MAX};
 use super::replay::Fingerprint;
-use crate::format::{Id, Kind, Segment};
+use crate::format::Id;
 use crate::{Error, Timeline};
-
-/// After this many problems, the verification stops.
-const PROBLEMS_MAX: usize = 100;
 
 /// The result of [`Timeline::verify`].
 #[derive(Debug, Default)]
@@ -27,45 +25,28 @@ pub struct Verification {
 
 impl Timeline {
     /// Reads every file, replays all changes, and compares the result with each later base.
-    /// Afterwards [`Timeline::spans`] omits what the damage has made unrestorable.
+    /// Afterwards [`Timeline::spans`] omits what the damage has made unrestorable. It may also
+    /// differ by what the cluster has written and deleted meanwhile.
     ///
     /// # Errors
     /// The store fails, or a file needs another key.
     pub fn verify(&mut self) -> Result<Verification, Error> {
-        let mut result = Verification { problems: self.missing_files(), ..Verification::default() };
-        let mut replayed = HashSet::new();
+        if !self.missing_files().is_empty() {
+            *self = self.list_again()?;
+        }
+        let (mut result, mut replayed) = (Verification::default(), HashSet::new());
+        let mut refreshes = 0..REFRESHES_MAX;
         while result.problems.len() < PROBLEMS_MAX && !result.is_complete {
             match self.replay_all(&mut replayed, &mut result).and_then(|()| self.read_unused()) {
                 Ok(()) => result.is_complete = true,
+                Err(error) if refreshes.next().is_some() && self.refresh_after(&error)? => {}
                 Err(error) if self.exclude(&error) => result.problems.push(error),
                 Err(error) => return Err(error),
             }
         }
+        result.problems.extend(self.missing_files());
+        result.problems.truncate(PROBLEMS_MAX);
         Ok(result)
-    }
-
-    fn missing_files(&self) -> Vec<Error> {
-        let all = || self.segments.iter().chain(&self.incomplete);
-        let ids: HashSet<Id> = all().map(|segment| segment.id).chain([Id::NONE]).collect();
-        // Retention deletes the parents of the changes up to the first base, and of short branches.
-        let first_base = all().filter(|it| it.stem.kind == Kind::Base).map(|it| it.stem.sequence);
-        let first_base = first_base.min().unwrap_or(0);
-        let orphans =
-            all().filter(|it| it.stem.sequence > first_base && !ids.contains(&it.stem.parent));
-        let is_covered = |it: &&Segment| {
-            let mut chains = self.chains.iter().map(|chain| &chain.nodes);
-            let order = it.stem.order();
-            chains
-                .any(|all| all[0].stem.order() < order && order <= all[all.len() - 1].stem.order())
-        };
-        let orphans = orphans.filter(|it| !is_covered(it)).map(|it| {
-            let file = format!("{}/changes/*-{}-*.seg", self.name, it.stem.parent);
-            Error::corrupt(&file, format!("{} follows it", it.name(&self.name)))
-        });
-        let incomplete = self.incomplete.iter().map(|it| it.name(&self.name));
-        let incomplete =
-            incomplete.map(|name| Error::corrupt(&name, "one of its parts is missing"));
-        incomplete.chain(orphans).take(PROBLEMS_MAX).collect()
     }
 
     /// `replayed` has the pairs of bases that an earlier call has compared.

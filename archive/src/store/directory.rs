@@ -85,7 +85,7 @@ impl Store for Directory {
             let name = format!("{dir}/{entry}");
             // A `Disk` does not tell directories from files, but the archive's names do.
             let is_number = matches!(entry.len(), 4 | 12) && entry.parse::<u64>().is_ok();
-            let is_directory = is_number || entry == "bases" || entry == "changes";
+            let is_directory = is_number || matches!(&*entry, "bases" | "changes" | "merged");
             if is_directory && (*name > *after || after.starts_with(&name)) {
                 self.list(&name, after, visit)?;
             } else if !is_directory && *name > *after {
@@ -93,5 +93,9 @@ impl Store for Directory {
             }
         }
         Ok(())
+    }
+
+    fn is_mounted(&self) -> bool {
+        true
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use url::Url;
 
-use super::{Directory, Store};
+use super::{Directory, OnRetry, Store};
 use crate::Error;
 
 /// Where an archive is, and what is needed to access it.
@@ -40,13 +40,14 @@ impl Location {
         url.to_file_path().ok().filter(|_| is_path)
     }
 
-    pub(crate) fn open(&self) -> Result<Arc<dyn Store>, Error> {
+    #[cfg_attr(not(feature = "s3"), expect(unused_variables))]
+    pub(crate) fn open(&self, on_retry: Option<OnRetry>) -> Result<Arc<dyn Store>, Error> {
         if let Some(root) = self.directory() {
             return Ok(Arc::new(Directory::new(Arc::new(revd_disk::Real::new()), root)));
         }
         let why = match self.url.split_once(':') {
             #[cfg(feature = "s3")]
-            Some(("s3", _)) => return super::s3::open(self),
+            Some(("s3", _)) => return super::s3::open(self, on_retry),
             #[cfg(not(feature = "s3"))]
             Some(("s3", _)) => "needs the feature `s3`, which this build lacks",
             Some(("file", _)) => "needs an absolute path without ? or #, as in file:///mnt/archive",

@@ -15,6 +15,9 @@ pub use location::Location;
 /// No file of an archive is larger. Stores do not load more.
 pub(crate) const FILE_BYTES_MAX: usize = 128 << 20;
 
+/// Receives the reason for which a request is retried.
+pub(crate) type OnRetry = std::sync::Arc<dyn Fn(&str) + Send + Sync>;
+
 /// A set of immutable files, whose names are ASCII paths with `/` as the separator.
 ///
 /// Several processes may use a store at once. No name is ever written with two contents, so a store
@@ -42,5 +45,11 @@ pub trait Store: Send + Sync {
     /// How many files to read at once.
     fn concurrency(&self) -> usize {
         1
+    }
+
+    /// Whether the files are on a file system. Its requests are free, but it looks empty while it
+    /// is unmounted.
+    fn is_mounted(&self) -> bool {
+        false
     }
 }

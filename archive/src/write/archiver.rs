@@ -5,8 +5,8 @@ use std::time::Duration;
 use revd_mvcc::ExportError;
 use revd_replica::journal::Journal;
 
-use super::job::Schedule;
 use super::link::{self, Head, Link};
+use super::schedule::Schedule;
 use super::{Cluster, Event, Job, JobDone, Options, Status};
 use crate::format::{Id, Kind, SegmentWriter, Stem, timeline_name};
 use crate::{Archive, Error, Time};
@@ -15,8 +15,11 @@ use crate::{Archive, Error, Time};
 /// member takes over. A larger difference means that one of the clocks was wrong.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
-/// A follower that can continue the archive does so within two polls.
-const POLLS_BEFORE_GAP: u32 = 3;
+/// A follower that can continue the archive does so within three poll intervals.
+const POLLS_BEFORE_GAP: u32 = 4;
+
+/// The idle intervals between two checks that the newest base still exists.
+const BASE_CHECK_INTERVALS: u32 = 5;
 
 /// Moves one member's journal to the archive. Start it once the cluster has committed an entry of
 /// this member, because until then two new clusters can have equal histories.
@@ -31,6 +34,11 @@ pub struct Archiver {
     /// When the last round started, and when the head last changed.
     round_at: Option<Duration>,
     head_at: Duration,
+    /// When the last listing was, and whether it has shown that nobody writes what is due.
+    listed_at: Duration,
+    is_stalled: bool,
+    /// Whether the location is known to have the marker.
+    is_marked: bool,
     /// When to check next that the newest base still exists.
     base_check_at: Duration,
     /// The last head that this member has written or verified.
@@ -61,6 +69,9 @@ impl Archiver {
             waiting_since: None,
             round_at: None,
             head_at: Duration::ZERO,
+            listed_at: Duration::ZERO,
+            is_stalled: false,
+            is_marked: false,
             base_check_at: Duration::ZERO,
             intact: None,
             unusable: None,
@@ -85,12 +96,15 @@ impl Archiver {
         let is_joined = matches!(self.link, Link::Joined(_)) && !self.is_failing;
         let is_due = match self.is_active() {
             true => has_passed(self.options.interval) && (!is_joined || self.has_work(now)),
-            false => has_passed(self.options.poll_interval),
+            false if !is_joined || self.is_stalled => has_passed(self.options.poll_interval),
+            false if self.has_changes() => has_passed(2 * self.options.poll_interval),
+            false => has_passed(2 * self.options.idle_interval),
         };
         let is_urgent = match self.is_active() {
             true => progress.is_urgent || self.has_backlog,
             false => progress.is_urgent && has_passed(self.options.poll_interval / 10),
         };
+        self.is_writer &= !is_elected;
         if is_due || is_elected || (is_joined && is_urgent) {
             self.run_round(cluster, false);
         }
@@ -106,10 +120,17 @@ impl Archiver {
         std::mem::take(&mut self.events)
     }
 
+    /// Whether the last attempt to archive changes has failed, and some are left.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.is_failing && self.journal.progress().pending_since.is_some()
+    }
+
     /// Returns slow work for another thread. There is no other job until [`Archiver::finish`].
     pub fn take_job(&mut self, cluster: &dyn Cluster) -> Option<Job> {
-        let head = self.head().filter(|_| self.is_active()).map(|head| head.timeline.clone());
-        self.schedule.take_job(&self.archive, head, self.options, cluster.now())
+        let head = self.head().filter(|_| self.is_active() && self.is_marked);
+        let timeline = head.map(|head| head.timeline.clone());
+        self.schedule.take_job(&self.archive, timeline, self.options, cluster.now())
     }
 
     /// Takes the result of a job.
@@ -166,18 +187,23 @@ impl Archiver {
         self.is_failing = result.is_err();
         if let Err(error) = result {
             // The other members could not use the store either, so they get their time again.
-            self.waiting_since = None;
+            (self.waiting_since, self.is_marked) = (None, false);
             self.events.push(Event::Failed(error));
         }
     }
 
     fn round(&mut self, cluster: &dyn Cluster, is_forced: bool) -> Result<(), Error> {
-        let link = link::find(&self.archive, &self.journal, cluster, &mut self.events)?;
         let now = self.round_at.expect("a round has started");
-        self.observe(link, now);
+        if is_forced || !self.is_head_known(now) {
+            self.list(cluster, now)?;
+        }
         if self.intact.is_none() {
             // A follower with the wrong key should say so before it becomes the leader.
             self.verify_head()?;
+        }
+        if self.is_active() && self.head().is_some() {
+            // Jobs need the marker too, and release 0.1.2 has written none.
+            self.mark_location()?;
         }
         if self.link == Link::Unknown || !self.has_work(now) {
             return Ok(());
@@ -189,15 +215,64 @@ impl Archiver {
         let is_joined = matches!(self.link, Link::Joined(_));
         self.is_writer |= is_joined;
         self.verify_head()?;
+        self.mark_location()?;
         // A member that is cut off must not claim that its state is the current one.
         if (is_joined && self.has_changes()) || (!is_forced && cluster.catch_up()) {
             self.write(cluster)?;
         }
         if let (Link::Joined(head), true) = (&self.link, self.base_check_at <= now) {
-            self.base_check_at = now + self.options.idle_interval / 2;
+            self.base_check_at = now + BASE_CHECK_INTERVALS * self.options.idle_interval;
             self.schedule.check_base(&self.archive, &head.timeline)?;
         }
         Ok(())
+    }
+
+    /// Whether this leader has written the head so recently that no follower has taken over.
+    fn is_head_known(&self, now: Duration) -> bool {
+        let start = self.journal.progress().start;
+        matches!(&self.link, Link::Joined(head) if head.segment.stem.end == start)
+            && (self.was_leader && self.is_writer && !self.is_failing)
+            && now < self.head_at + self.options.poll_interval
+            && now < self.listed_at + self.options.idle_interval
+            && !self.archive.store.is_mounted()
+    }
+
+    fn list(&mut self, cluster: &dyn Cluster, now: Duration) -> Result<(), Error> {
+        let known = self.head().cloned();
+        let link =
+            link::find(&self.archive, &self.journal, cluster, known.as_ref(), &mut self.events)?;
+        self.listed_at = now;
+        self.observe(link, now);
+        let recent =
+            cluster.now().unix_ms.saturating_sub(self.options.poll_interval.as_millis() as u64);
+        let is_late = self.journal.progress().pending_since.is_some_and(|since| since < recent);
+        self.is_stalled = self.has_work(now) && (is_late || self.head() == known.as_ref());
+        match self.link {
+            Link::Absent { .. } => {
+                self.is_marked = false;
+                self.archive.check_location(self.has_used_location(), true)?;
+            }
+            Link::Joined(_) => self.journal.set_location(self.location()),
+            Link::Broken(_) | Link::Unknown => {}
+        }
+        Ok(())
+    }
+
+    fn mark_location(&mut self) -> Result<(), Error> {
+        if !self.is_marked {
+            self.archive.mark_location(self.has_used_location(), self.head().is_none())?;
+            self.is_marked = true;
+        }
+        Ok(())
+    }
+
+    fn location(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(self.archive.store.url().as_bytes())
+    }
+
+    /// Tells a directory that is not mounted from a new location.
+    fn has_used_location(&self) -> bool {
+        self.journal.location() == Some(self.location())
     }
 
     fn observe(&mut self, link: Link, now: Duration) {
@@ -296,6 +371,7 @@ impl Archiver {
             self.events.extend(self.journal.timeline().map(Event::Lost));
         }
         self.journal.release(&timeline, cut.end);
+        self.journal.set_location(self.location());
         match (previous, parent) {
             (None, _) => self.events.push(Event::Started(timeline.clone())),
             (Some(last), None) => self.events.push(Event::Gap((&last).into(), (&segment).into())),

@@ -1,186 +1,70 @@
-//! The slow work: writing bases, enforcing the retention, and listing the whole timeline to learn
-//! what can be restored and when the next base is due.
+//! The slow work: writing bases, merging, deleting, and listing the whole timeline to learn what
+//! can be restored and when the next base is due.
 
-use std::collections::HashSet;
-use std::ops::ControlFlow::Continue;
 use std::time::Duration;
 
 use revd_replica::journal::Base;
 
-use super::link::Head;
+use super::expire::Ages;
 use super::{Event, Now, Options};
-use crate::format::{Id, Kind, Name, Segment, SegmentWriter, Stem};
+use crate::format::{Kind, Segment, SegmentWriter, Stem};
 use crate::{Archive, Error, Span, Timeline};
 
 const BASE_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
-const JOB_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 /// A request takes a restore about as long as this many bytes do.
 const FILE_COST_BYTES: u64 = 64 << 10;
 
-/// No clock is plausibly further off, and no member still writes a base that is older and replaced.
-const HOUR_MS: u64 = 3_600_000;
-
-/// Limits the memory and the duration of a job.
-const DELETIONS_MAX: usize = 20_000;
-
 const PROGRESS_INTERVAL_PARTS: usize = 128;
 
-const fn cost(segment: &Segment) -> u64 {
-    segment.bytes + FILE_COST_BYTES
+/// Merged changes count as their originals, which stay until the next base.
+pub(super) const fn cost(segment: &Segment) -> u64 {
+    segment.bytes + FILE_COST_BYTES * segment.stem.count()
 }
 
 /// What a listing of the timeline has shown.
 #[derive(Debug)]
-struct Survey {
-    spans: Vec<Span>,
+pub(super) struct Survey {
+    pub(super) spans: Vec<Span>,
     /// The newest segment, if it can be restored.
-    end: Option<(u64, u64)>,
+    pub(super) end: Option<(u64, u64)>,
     /// The base that a restore of that segment starts from.
-    base: Option<Segment>,
+    pub(super) base: Option<Segment>,
     /// The next base is due after changes of this cost, or at this time.
-    cost_left: u64,
-    base_at: Duration,
+    pub(super) cost_left: u64,
+    pub(super) base_at: Duration,
+    /// Whether a limit has kept the job from merging or deleting everything.
+    pub(super) has_more: bool,
 }
 
-/// Decides when an archiver needs a job or a base.
-#[derive(Debug, Default)]
-pub(super) struct Schedule {
-    survey: Option<Survey>,
-    base: Option<(Head, Base)>,
-    /// The last segment that this member has written.
-    written: Option<Segment>,
-    is_running: bool,
-    /// Whether the running job's survey is already outdated.
-    is_outdated: bool,
-    job_at: Duration,
-    /// Nothing starts before this time, after this many consecutive failures.
-    retry_at: Duration,
-    failures: u32,
-}
-
-impl Schedule {
-    pub(super) const fn is_idle(&self) -> bool {
-        !self.is_running && self.base.is_none()
-    }
-
-    pub(super) const fn is_failing(&self) -> bool {
-        self.failures > 0
-    }
-
-    pub(super) fn is_base_due(&self, now: Duration) -> bool {
-        let is_due = |survey: &Survey| survey.cost_left == 0 || survey.base_at <= now;
-        self.is_idle() && self.retry_at <= now && self.survey.as_ref().is_some_and(is_due)
-    }
-
-    pub(super) fn spans(&self) -> Option<Vec<Span>> {
-        Some(self.survey.as_ref()?.spans.clone())
-    }
-
-    /// Checks that the newest base still exists, which takes one short listing. If it does not, the
-    /// next survey is due at once.
-    pub(super) fn check_base(&mut self, archive: &Archive, timeline: &str) -> Result<(), Error> {
-        let Some(base) = self.survey.as_ref().and_then(|it| it.base) else { return Ok(()) };
-        let mut files = 0;
-        archive.list(&format!("{timeline}/bases"), &base.stem.name(timeline), |name, _| {
-            files += u32::from(name.stem() == base.stem);
-        })?;
-        if files <= base.parts {
-            self.job_at = Duration::ZERO;
-        }
-        Ok(())
-    }
-
-    /// The head no longer follows from the last survey and this member's own changes.
-    pub(super) fn invalidate(&mut self) {
-        (self.survey, self.written) = (None, None);
-        (self.is_outdated, self.job_at) = (true, Duration::ZERO);
-    }
-
-    pub(super) fn wrote(&mut self, head: &Head, base: Option<Base>) {
-        if head.segment.stem.parent == Id::NONE {
-            self.invalidate();
-            self.retry_at = Duration::ZERO;
-        }
-        self.written = Some(head.segment);
-        self.extend_survey();
-        if let Some(base) = base {
-            self.base = Some((head.clone(), base));
-        }
-    }
-
-    fn extend_survey(&mut self) {
-        if let (Some(survey), Some(segment)) = (&mut self.survey, &self.written)
-            && let (Some(end), Some(span)) = (&mut survey.end, survey.spans.last_mut())
-            && *end < segment.stem.order()
-        {
-            (*end, span.last) = (segment.stem.order(), segment.into());
-            span.files += u64::from(segment.parts) + 1;
-            span.bytes += segment.bytes;
-            survey.cost_left = survey.cost_left.saturating_sub(cost(segment));
-        }
-    }
-
-    pub(super) fn take_job(
-        &mut self,
-        archive: &Archive,
-        timeline: Option<String>,
-        options: Options,
-        now: Now,
-    ) -> Option<Job> {
-        // After a failure, a job without a base would end the backoff, and hide the failure.
-        let slack =
-            if self.is_base_due(now.monotonic) { 2 * options.interval } else { Duration::ZERO };
-        let is_due = !self.is_running && self.job_at.max(self.retry_at + slack) <= now.monotonic;
-        let (timeline, base) = match self.base.take() {
-            Some((head, base)) => (head.timeline, Some((head.segment, base))),
-            None => (timeline.filter(|_| is_due)?, None),
-        };
-        (self.is_running, self.is_outdated) = (true, false);
-        Some(Job { archive: archive.clone(), timeline, base, options, now })
-    }
-
-    pub(super) fn finish(&mut self, done: JobDone, options: &Options, now: Now) -> Vec<Event> {
-        let (JobDone { timeline, survey, mut events }, now) = (done, now.monotonic);
-        self.is_running = false;
-        if !self.is_outdated {
-            let is_restorable = |it: &Option<Survey>| it.as_ref().map(|it| it.end.is_some());
-            if (is_restorable(&self.survey), is_restorable(&survey)) == (Some(true), Some(false)) {
-                events.push(Event::Lost(timeline));
-            }
-            self.survey = survey;
-            self.extend_survey();
-            self.job_at = now + (options.retention / 4).min(JOB_INTERVAL_MAX).max(options.interval);
-        }
-        if events.iter().any(|event| matches!(event, Event::Failed(_))) {
-            let backoff = options.interval * (1 << self.failures.min(16));
-            (self.retry_at, self.job_at) = (now + backoff.min(JOB_INTERVAL_MAX), now);
-            self.failures += 1;
-        } else {
-            self.failures = 0;
-        }
-        events
-    }
+#[derive(Debug)]
+pub(super) enum Work {
+    /// Merges consecutive changes, which follow the first of these segments.
+    Merge(Vec<Segment>),
+    /// Lists the timeline, and deletes and merges what is due.
+    Survey,
+    /// Writes the state to which these changes lead, and then surveys.
+    Base(Box<(Segment, Base)>),
 }
 
 /// Work that can take minutes, for a thread of low priority.
 #[derive(Debug)]
 #[must_use = "the archiver writes no base until it has the job's result"]
 pub struct Job {
-    archive: Archive,
-    timeline: String,
-    /// A state, and the changes that lead to it.
-    base: Option<(Segment, Base)>,
-    options: Options,
-    now: Now,
+    pub(super) archive: Archive,
+    pub(super) timeline: String,
+    pub(super) work: Work,
+    pub(super) options: Options,
+    pub(super) now: Now,
 }
 
 /// The result of a [`Job`], for [`Archiver::finish`](super::Archiver::finish).
 #[derive(Debug)]
 pub struct JobDone {
-    timeline: String,
-    survey: Option<Survey>,
-    events: Vec<Event>,
+    pub(super) timeline: String,
+    pub(super) has_surveyed: bool,
+    pub(super) survey: Option<Survey>,
+    pub(super) events: Vec<Event>,
 }
 
 impl Job {
@@ -195,12 +79,20 @@ impl Job {
     #[must_use]
     pub fn run_with_progress(mut self, progress: impl FnMut(u64)) -> JobDone {
         let mut events = Vec::new();
-        if let Some((changes, base)) = self.base.take() {
-            events.push(self.write_base(&changes, &base, progress).unwrap_or_else(Event::Failed));
+        let has_surveyed = !matches!(self.work, Work::Merge(_));
+        match std::mem::replace(&mut self.work, Work::Survey) {
+            // The next survey finds the same files, and reports any damage.
+            Work::Merge(nodes) => {
+                events.extend(self.merge_block(&nodes, &mut Vec::new()).err().map(Event::Failed));
+            }
+            Work::Base(it) => {
+                events.push(self.write_base(&it.0, &it.1, progress).unwrap_or_else(Event::Failed));
+            }
+            Work::Survey => {}
         }
-        let survey = self.expire_and_survey(&mut events);
-        let survey = survey.map_err(|error| events.push(Event::Failed(error))).ok();
-        JobDone { timeline: self.timeline, survey, events }
+        let survey = has_surveyed.then(|| self.maintain(&mut events)).transpose();
+        let survey = survey.map_err(|error| events.push(Event::Failed(error))).ok().flatten();
+        JobDone { timeline: self.timeline, has_surveyed, survey, events }
     }
 
     fn write_base(
@@ -224,22 +116,29 @@ impl Job {
         Ok(Event::Base(changes.into(), writer.finish()?.bytes))
     }
 
-    fn expire_and_survey(&self, events: &mut Vec<Event>) -> Result<Survey, Error> {
-        let mut timeline = Timeline::load(&self.archive, &self.timeline)?;
-        match self.expire(&timeline) {
-            Ok(0) => {}
-            Ok(files) => {
-                events.push(Event::Expired(files));
-                timeline = Timeline::load(&self.archive, &self.timeline)?;
-            }
-            Err(error) => {
-                timeline.exclude(&error);
+    /// Deleting comes first, so the originals of what this job merges stay until the next one. A
+    /// restore that is in progress then rarely needs a new listing.
+    fn maintain(&self, events: &mut Vec<Event>) -> Result<Survey, Error> {
+        let (mut timeline, mut damage) =
+            (Timeline::load(&self.archive, &self.timeline)?, Vec::new());
+        let mut has_more = false;
+        let deleted = self.delete(&mut timeline, &mut damage, events);
+        for result in [deleted, self.merge(&timeline, &mut damage)] {
+            has_more |= result.map_err(|error| events.push(Event::Failed(error))).unwrap_or(false);
+        }
+        for error in damage {
+            // Another member may have deleted the file, and an earlier refresh may have shown that.
+            if !timeline.refresh_after(&error)? && timeline.exclude(&error) {
                 events.push(Event::Failed(error));
             }
         }
-        let base_at = self.now.monotonic;
+        Ok(Survey { has_more, ..self.survey(&timeline)? })
+    }
+
+    fn survey(&self, timeline: &Timeline) -> Result<Survey, Error> {
+        let (spans, base_at) = (timeline.spans(), self.now.monotonic);
         let mut survey =
-            Survey { spans: timeline.spans(), end: None, base: None, cost_left: 0, base_at };
+            Survey { spans, end: None, base: None, cost_left: 0, base_at, has_more: false };
         let head = timeline.segments.iter().rfind(|segment| segment.stem.kind == Kind::Changes);
         if let Some(chain) = timeline.chains.last()
             && chain.nodes.last().map(Segment::state) == head.map(Segment::state)
@@ -247,7 +146,7 @@ impl Job {
         {
             let (node, base) = chain.bases[chain.bases.len() - 1];
             let spent = chain.nodes[node + 1..].iter().map(cost).sum();
-            let age = Duration::from_millis(self.now.unix_ms.saturating_sub(base.stem.time));
+            let age = Ages::new(timeline, self).of(&base.stem);
             survey.end = chain.nodes.last().map(|last| last.stem.order());
             survey.base = Some(base);
             survey.cost_left = base.bytes.max(self.options.segment_bytes).saturating_sub(spent);
@@ -258,46 +157,5 @@ impl Job {
             }
         }
         Ok(survey)
-    }
-
-    /// Deletes what precedes the last base before the retention period, and abandoned parts.
-    fn expire(&self, timeline: &Timeline) -> Result<usize, Error> {
-        let now = self.now.unix_ms;
-        let age = |stem: &Stem| Duration::from_millis(now.saturating_sub(stem.time));
-        let bases = || timeline.chains.iter().flat_map(|chain| &chain.bases).map(|(_, base)| *base);
-        let plausible = bases().filter(|base| base.stem.time <= now + HOUR_MS);
-        let kept = plausible.take_while(|base| age(&base.stem) >= self.options.retention).last();
-        let is_expired = |stem: &Stem| kept.is_some_and(|kept| stem.order() < kept.stem.order());
-        let listed = timeline.segments.iter().chain(&timeline.incomplete).map(|it| it.stem);
-        let finished: HashSet<Stem> = listed.collect();
-        let newest = bases().next_back().map_or((0, 0), |base| base.stem.order());
-        let is_abandoned = |stem: &Stem| {
-            let is_replaced = stem.order() < newest && stem.time + HOUR_MS < now;
-            is_replaced && !finished.contains(stem)
-        };
-        // The oldest segment goes first, and its last file before its parts, so that what is left
-        // after an interruption does not look damaged.
-        let mut files = std::collections::BTreeSet::new();
-        let mut has_expired = false;
-        self.archive.list(&self.timeline, "", |name, text| {
-            let stem = name.stem();
-            has_expired |= is_expired(&stem);
-            if is_expired(&stem) || is_abandoned(&stem) {
-                let is_part = !matches!(name, Name::Segment(_));
-                files.insert((stem.order(), stem.kind != Kind::Base, is_part, text.to_owned()));
-                if files.len() > DELETIONS_MAX {
-                    files.pop_last();
-                }
-            }
-        })?;
-        if has_expired {
-            // The older files may be the only intact chain.
-            self.archive.read(&self.timeline, kept.as_slice(), &mut |_, _| Ok(Continue(())))?;
-        }
-        for (.., name) in &files {
-            let deleted = self.archive.store.delete(name);
-            deleted.map_err(|error| self.archive.failed("delete", name, error))?;
-        }
-        Ok(files.len())
     }
 }

@@ -25,16 +25,24 @@ pub(super) enum Link {
     Unknown,
 }
 
-/// Also releases the journal up to the head that it finds.
+/// Also releases the journal up to the head that it finds. `known` is the previous result.
 pub(super) fn find(
     archive: &Archive,
     journal: &Journal,
     cluster: &dyn Cluster,
+    known: Option<&Head>,
     events: &mut Vec<Event>,
 ) -> Result<Link, Error> {
     let is_shared = |head: &Head| head.segment.stem.end.index < cluster.history_start();
     let compare = |timeline: &str| -> Result<Option<(Head, Relation)>, Error> {
-        let recent = Stem::changes_at(timeline, journal.progress().start.index);
+        let start = journal.progress().start.index;
+        let mut recent = Stem::changes_at(timeline, start);
+        // All segments of an idle cluster have the same index.
+        if let Some(Head { segment, .. }) = known.filter(|known| known.timeline == timeline)
+            && segment.stem.end.index == start
+        {
+            recent += &format!("-{:010}", segment.stem.sequence);
+        }
         let head = match newest(archive, timeline, &recent)? {
             None => newest(archive, timeline, "")?,
             found => found,

@@ -1,14 +1,20 @@
 //! Writing an archive. Each member runs an [`Archiver`] for the changes, which hands the slow work
-//! of bases and retention to a [`Job`].
+//! of bases, merging and retention to a [`Job`].
 //!
 //! The members coordinate only through the store. They write only committed changes, so two that
 //! write at once do no harm. Normally the leader writes, and the others check the archive's end, to
 //! release their journals. A follower writes if the archive stops growing, which covers a leader
 //! that cannot reach the store or lacks the changes, and a directory that is not shared.
+//!
+//! Object stores charge for each write and each page of a listing. So a leader lists only once per
+//! minute, a follower only as often as it needs to take over, and both from the last known file on.
 
 mod archiver;
+mod expire;
 mod job;
 mod link;
+mod merge;
+mod schedule;
 
 use std::time::Duration;
 
@@ -28,7 +34,8 @@ pub struct Options {
     /// The same for an idle cluster; 1 min by default. An empty segment shows that the store works
     /// and that nothing has changed.
     pub idle_interval: Duration,
-    /// How often a follower checks the archive; 10 s by default.
+    /// How long a follower lets changes wait before it writes them; 10 s by default. While another
+    /// member writes, it checks the archive after two such intervals, or after two idle ones.
     pub poll_interval: Duration,
     /// The size at which a file ends, before compression; 4 MiB by default, and at most 32 MiB.
     pub part_bytes: usize,
@@ -47,6 +54,13 @@ impl Default for Options {
             part_bytes: 4 << 20,
             segment_bytes: 64 << 20,
         }
+    }
+}
+
+impl Options {
+    /// A longer time between two segments shows an outage, or a jump of the clock.
+    fn step_ms_max(&self) -> u64 {
+        (self.idle_interval.max(self.interval).as_millis() as u64).saturating_mul(5) / 2
     }
 }
 
@@ -106,7 +120,7 @@ pub enum Event {
     Lost(String),
     /// A base for this state, of this many bytes, is complete.
     Base(Moment, u64),
-    /// Retention has deleted this many files.
+    /// This many files have expired or were merged, and are deleted.
     Expired(usize),
     /// An operation has failed, and will be retried.
     Failed(Error),

@@ -74,7 +74,7 @@ fn every_truncation_and_bit_flip_is_detected() {
         check_sample(&archive);
         let (listed, files) = (timeline(&archive), store.0.lock().clone());
         assert!(files.keys().any(|name| name.ends_with(".part")));
-        for (name, file) in files {
+        for (name, file) in files.into_iter().filter(|(name, _)| !name.starts_with('.')) {
             let flips = (0..file.len() * 8).map(|bit| {
                 let mut flipped = file.to_vec();
                 flipped[bit / 8] ^= 1 << (bit % 8);

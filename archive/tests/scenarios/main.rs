@@ -4,5 +4,10 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod files;
+mod location;
 mod member;
+mod merging;
+mod months;
+#[cfg(feature = "s3")]
+mod servers;
 mod writing;

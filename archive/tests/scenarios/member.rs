@@ -80,17 +80,14 @@ impl Cluster for Clock {
     }
 }
 
-pub(crate) struct Member {
+/// A cluster of one member, without an archiver.
+pub(crate) struct Replica {
     pub(crate) opened: Opened,
-    pub(crate) store: Arc<Memory>,
-    pub(crate) archive: Archive,
-    archiver: Archiver,
-    journal: Journal,
-    clock: Clock,
+    pub(crate) journal: Journal,
 }
 
-impl Member {
-    pub(crate) fn start(keys: Keys, options: Options) -> Self {
+impl Replica {
+    pub(crate) fn start() -> Self {
         let identity = Identity { cluster: 7, member: 1 };
         let mut log = revd_wal::Options::default();
         log.segment_bytes = 1 << 20;
@@ -100,40 +97,40 @@ impl Member {
             raft: Config::new(NodeId(1)),
             log,
             store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention::default(),
+            retention: Retention { entries: 10, ..Retention::default() },
             seed: 1,
         };
         let disk = Arc::new(revd_disk::Sim::new(1));
         let mut opened = recover::open(disk, Path::new("data"), settings).unwrap();
-        let (store, count) = (Arc::new(Memory::default()), AtomicU64::new(0));
-        let archive = Archive::new(store.clone(), keys).with_random(move |bytes| {
-            bytes[..4].copy_from_slice(&count.fetch_add(1, Relaxed).to_le_bytes()[..4]);
-        });
         let journal = opened.machine.enable_journal().unwrap();
-        let archiver = Archiver::new(archive.clone(), journal.clone(), options);
         opened.consensus.handle(RaftInput::Campaign).unwrap();
-        let mut member = Self { opened, store, archive, archiver, journal, clock: Clock(0) };
-        member.drive();
-        member
+        let mut replica = Self { opened, journal };
+        replica.apply_committed(START_MS);
+        replica.maintain();
+        replica
     }
 
-    pub(crate) fn restart_archiver(&mut self, keys: Keys) {
-        self.archive = Archive::new(self.store.clone(), keys);
-        self.archiver =
-            Archiver::new(self.archive.clone(), self.journal.clone(), Options::default());
+    pub(crate) fn apply(&mut self, command: RaftCommand, unix_ms: u64) {
+        let (author, request) = (Author::default(), RequestId(1));
+        let bytes = command.encode(request, &author);
+        self.opened.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
+        self.apply_committed(unix_ms);
     }
 
-    /// Applies, sweeps and checkpoints everything.
-    pub(crate) fn drive(&mut self) {
+    fn apply_committed(&mut self, unix_ms: u64) {
         let Opened { consensus, machine, .. } = &mut self.opened;
-        machine.set_journal_time(|| START_MS + self.clock.0);
+        machine.set_journal_time(|| unix_ms);
         loop {
             let output = consensus.take_output();
-            if output.persist.is_none() && output.committed.is_empty() {
+            if output.persist.is_none() && output.committed.is_empty() && output.jobs.is_empty() {
                 break;
             }
             if let Some(persist) = output.persist {
                 consensus.done(persist.run().unwrap()).unwrap();
+            }
+            for job in output.jobs {
+                let JobDone::Log(done) = job.run().unwrap() else { unreachable!() };
+                consensus.done(done).unwrap();
             }
             let application = machine
                 .apply_entries(output.committed, &|_| true)
@@ -141,20 +138,58 @@ impl Member {
                 .unwrap();
             consensus.applied(machine.applied().index, application.reconfigured).unwrap();
         }
+    }
+
+    /// Sweeps and checkpoints everything.
+    pub(crate) fn maintain(&mut self) {
+        let Opened { consensus, machine, .. } = &mut self.opened;
         let durable = consensus.status().persisted;
         while let Some(job) =
             machine.sweep().unwrap().or_else(|| machine.checkpoint(durable).unwrap())
         {
             let JobDone::Tree(done) = job.run().unwrap() else { unreachable!() };
-            machine.done(done).unwrap();
+            machine
+                .done(done)
+                .unwrap()
+                .into_iter()
+                .for_each(|it| consensus.checkpointed(it).unwrap());
         }
+    }
+}
+
+pub(crate) struct Member {
+    pub(crate) replica: Replica,
+    pub(crate) store: Arc<Memory>,
+    pub(crate) archive: Archive,
+    archiver: Archiver,
+    clock: Clock,
+}
+
+impl Member {
+    pub(crate) fn start(keys: Keys, options: Options) -> Self {
+        let (store, count) = (Arc::new(Memory::default()), AtomicU64::new(0));
+        let archive = Archive::new(store.clone(), keys).with_random(move |bytes| {
+            bytes[..4].copy_from_slice(&count.fetch_add(1, Relaxed).to_le_bytes()[..4]);
+        });
+        Self { store, ..Self::on(archive, options) }
+    }
+
+    /// Uses another store than `self.store`.
+    pub(crate) fn on(archive: Archive, options: Options) -> Self {
+        let replica = Replica::start();
+        let archiver = Archiver::new(archive.clone(), replica.journal.clone(), options);
+        Self { replica, store: Arc::default(), archive, archiver, clock: Clock(0) }
+    }
+
+    pub(crate) fn restart_archiver(&mut self, archive: Archive) {
+        let journal = self.replica.journal.clone();
+        self.archiver = Archiver::new(archive.clone(), journal, Options::default());
+        self.archive = archive;
     }
 
     pub(crate) fn apply(&mut self, command: RaftCommand) {
-        let (author, request) = (Author::default(), RequestId(1));
-        let bytes = command.encode(request, &author);
-        self.opened.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
-        self.drive();
+        self.replica.apply(command, START_MS + self.clock.0);
+        self.replica.maintain();
     }
 
     pub(crate) fn put(&mut self, key: &'static str, value: &str, lease: i64) {
@@ -174,6 +209,30 @@ impl Member {
         }
         events
     }
+
+    /// Sets `a` to the new revision once per segment, and asserts that nothing fails.
+    pub(crate) fn write_segments(&mut self, count: u64) {
+        for _ in 0..count {
+            let value = (self.replica.journal.progress().end.revision + 1).to_string().into();
+            let put = revd_mvcc::Put { key: "a".into(), value, ..Default::default() };
+            self.replica.apply(RaftCommand::Put(put), START_MS + self.clock.0 + 1);
+            assert_eq!(failures(&self.pass(4)), "");
+        }
+    }
+}
+
+/// The texts of the errors among the events.
+pub(crate) fn failures(events: &[Event]) -> String {
+    let text =
+        |it: &Event| if let Event::Failed(error) = it { Some(error.to_string()) } else { None };
+    events.iter().filter_map(text).collect()
+}
+
+/// Options with which a base follows this many small segments.
+pub(crate) fn with_base_after(segments: u64) -> Options {
+    let mut options = Options::default();
+    options.segment_bytes = segments * (64 << 10);
+    options
 }
 
 pub(crate) fn timeline(archive: &Archive) -> Timeline {

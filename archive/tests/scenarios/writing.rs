@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use revd_archive::{Event, Keys, Options, Target};
+use revd_archive::{Archive, Event, Keys, Options, Target};
 use revd_replica::RaftCommand;
 
 use crate::member::{Member, START_MS, state, timeline};
@@ -50,15 +50,15 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         (0..100).for_each(|_| member.put("a", &"x".repeat(20_000), 0));
         (0..20).for_each(|_| member.put("b", &"x".repeat(2_000), 0));
         member.apply(RaftCommand::Compact { revision: 121, physical: true });
-        let machine = &mut member.opened.machine;
+        let machine = &mut member.replica.opened.machine;
         assert!(!machine.is_compacting() && machine.store().bytes_in_use() > 2_000_000);
         assert_eq!(machine.limit_journal(Some(quota), false).is_some(), has_gap);
 
         assert_eq!(member.pass(5).iter().any(|it| matches!(it, Event::Gap(..))), has_gap);
         assert_eq!(state(&member.archive, Target::Revision(50)).is_err(), has_gap);
         assert!(state(&member.archive, Target::Revision(121)).is_ok());
-        member.drive();
-        assert!(member.opened.machine.store().bytes_in_use() < 1_000_000);
+        member.replica.maintain();
+        assert!(member.replica.opened.machine.store().bytes_in_use() < 1_000_000);
     }
 }
 
@@ -70,7 +70,7 @@ fn deleted_files_are_reported_and_replaced_by_a_new_base() {
         let losses = |all: Vec<Event>| all.iter().filter(|it| matches!(it, Event::Lost(_))).count();
         assert_eq!(losses(member.pass(130)), 0);
         member.store.0.lock().retain(|name, _| !name.contains(deleted));
-        assert_eq!(losses(member.pass(70)), 1, "{deleted}");
+        assert_eq!(losses(member.pass(370)), 1, "{deleted}");
         assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=1");
     }
 }
@@ -82,7 +82,7 @@ fn after_a_rotation_the_newest_state_needs_only_the_new_key() {
     };
     let mut member = Member::start(keys(&[1]), Options::default());
     for (order, bases) in [(&[1][..], 1), (&[1, 2], 1), (&[2, 1], 2), (&[2], 2)] {
-        member.restart_archiver(keys(order));
+        member.restart_archiver(Archive::new(member.store.clone(), keys(order)));
         member.put("a", &format!("{order:?}"), 0);
         member.pass(20);
         assert_eq!(timeline(&member.archive).spans()[0].bases, bases, "{order:?}");

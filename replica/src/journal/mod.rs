@@ -167,6 +167,7 @@ struct Shared {
     memory_max: usize,
     /// The name of the timeline that has this member's history; empty if unknown.
     timeline: String,
+    location: Option<u64>,
     /// The time of the oldest discarded change, until the archive continues.
     lost_since: Option<u64>,
     base: Option<BaseHold>,
@@ -218,6 +219,16 @@ impl Journal {
     /// The timeline of the last successful [`Journal::release`]. It survives restarts.
     pub fn timeline(&self) -> Option<String> {
         Some(self.0.lock().timeline.clone()).filter(|name| !name.is_empty())
+    }
+
+    /// The argument of the last [`Journal::set_location`]. It survives restarts.
+    pub fn location(&self) -> Option<u64> {
+        self.0.lock().location
+    }
+
+    /// Stores a hash that identifies the location of the archive.
+    pub fn set_location(&self, hash: u64) {
+        self.0.lock().location = Some(hash);
     }
 
     /// Forgets the timeline, because it has another history than this member.

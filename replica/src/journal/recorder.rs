@@ -82,6 +82,7 @@ impl Machine {
             bytes_max: UNLIMITED_QUOTA_BYTES_MAX,
             memory_max: MEMORY_BYTES_MAX,
             timeline: String::new(),
+            location: None,
             lost_since: None,
             base: None,
             is_suspended: self.members.source().is_some(),

@@ -32,6 +32,8 @@ struct StateRow {
     timeline: String,
     #[prost(uint64, optional, tag = "6")]
     lost_since: Option<u64>,
+    #[prost(fixed64, optional, tag = "7")]
+    location: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -70,6 +72,7 @@ pub(super) fn load(store: &Store, shared: &mut Shared) -> Result<Saved, Fatal> {
         true
     })?;
     (shared.timeline, shared.lost_since) = (state.timeline.clone(), state.lost_since);
+    shared.location = state.location;
     if entries.last_index() != state.end.index {
         return Ok(Saved(None));
     }
@@ -81,10 +84,10 @@ pub(super) fn load(store: &Store, shared: &mut Shared) -> Result<Saved, Fatal> {
 /// the disk has no space are left out, and a restart then discards the journal.
 pub(super) fn save(store: &mut Store, journal: &Journal, saved: &mut Saved) -> Result<(), Fatal> {
     let shared = journal.0.lock();
-    let Shared { ref entries, end, written, lost_since, .. } = *shared;
+    let Shared { ref entries, end, written, lost_since, location, .. } = *shared;
     let (start, start_time, timeline) =
         (entries.start, entries.start_time, shared.timeline.clone());
-    let state = StateRow { start, end, start_time, written, timeline, lost_since };
+    let state = StateRow { start, end, start_time, written, timeline, lost_since, location };
     if saved.0.as_ref() == Some(&state) {
         return Ok(());
     }

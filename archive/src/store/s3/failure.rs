@@ -13,8 +13,12 @@ const QUOTED_CHARS_MAX: usize = 200;
 pub(super) enum Failure {
     /// The bucket exists, but the file does not.
     NoFile,
-    /// Worth an immediate retry. All requests are idempotent.
+    /// Worth a retry. All requests are idempotent.
     Transient(String),
+    /// The same, without a response.
+    Connection(String),
+    /// The server does not accept the request in this form.
+    Rejected(String),
     Permanent(String),
 }
 
@@ -26,7 +30,12 @@ impl Failure {
             Some(other) => (format!("the TLS handshake failed: {other}"), "its scheme"),
             None => (cause.to_string(), "the network"),
         };
-        Self::Transient(format!("{why}; check the endpoint and {setting}"))
+        Self::Connection(format!("{why}; check the endpoint and {setting}"))
+    }
+
+    /// A proxy may respond in place of a server that is down.
+    pub(super) fn not_from_s3(why: &str) -> Self {
+        Self::Transient(format!("the response {why}; check the endpoint, and any proxy before it"))
     }
 
     pub(super) fn response(head: &Parts, body: &str) -> Self {
@@ -57,21 +66,31 @@ impl Failure {
         let is_transient =
             matches!(status, 408 | 429 | 500 | 502..=504) || code == "RequestTimeout";
         let text = format!("{why} ({label})");
-        if is_transient { Self::Transient(text) } else { Self::Permanent(text) }
+        // These say that a checksum is wrong, not that it is unwanted.
+        let is_damaged = matches!(code, "BadDigest" | "XAmzContentSHA256Mismatch");
+        match status {
+            _ if is_transient || is_damaged => Self::Transient(text),
+            400 | 501 => Self::Rejected(text),
+            _ => Self::Permanent(text),
+        }
     }
 
     /// Wraps the failure for [`cause`]. `object_store` retries errors of the kind `Request`.
     pub(super) fn at(self, server: &str) -> HttpError {
         let (retry, kind, why) = match &self {
             Self::NoFile => (HttpErrorKind::Unknown, ErrorKind::NotFound, "there is no such file"),
-            Self::Transient(why) => (HttpErrorKind::Request, ErrorKind::Other, why.as_str()),
+            Self::Rejected(why) => (HttpErrorKind::Unknown, ErrorKind::InvalidInput, why.as_str()),
+            Self::Transient(why) | Self::Connection(why) => {
+                (HttpErrorKind::Request, ErrorKind::Other, why.as_str())
+            }
             Self::Permanent(why) => (HttpErrorKind::Unknown, ErrorKind::Other, why.as_str()),
         };
         HttpError::new(retry, io::Error::new(kind, format!("{server}: {why}")))
     }
 }
 
-/// Removes `object_store`'s wrappers. The kind is `NotFound` only for [`Failure::NoFile`].
+/// Removes `object_store`'s wrappers. The kind is `NotFound` only for [`Failure::NoFile`], and
+/// `InvalidInput` only for [`Failure::Rejected`].
 pub(super) fn cause(error: &object_store::Error) -> io::Error {
     let http = chain(error).find(|error| error.is::<HttpError>());
     match http.and_then(|http| http.source()?.downcast_ref::<io::Error>()) {
@@ -93,7 +112,7 @@ fn chain<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn 
     })
 }
 
-fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
+pub(super) fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim())
 }
 

@@ -1,17 +1,21 @@
-//! An archive in an S3 bucket. `object_store` signs the requests and renews the credentials.
+//! An archive in an S3 bucket. `object_store` signs and retries the requests, and renews the
+//! credentials.
 
 mod client;
+mod credentials;
 mod failure;
+mod listing;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use object_store::aws::AmazonS3;
+use object_store::aws::{AmazonS3, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{ListResult, ObjectStoreExt, RetryConfig};
@@ -19,7 +23,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use self::client::Client;
 use self::settings::Settings;
-use super::{Location, Store};
+use super::{Location, OnRetry, Store};
 use crate::Error;
 
 const CONCURRENCY: usize = 16;
@@ -27,17 +31,26 @@ const CONCURRENCY: usize = 16;
 /// The timeout for a request, and for its response's body. Large bodies get more time.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An archiver reports a failure and repeats its work, so retries only cover brief faults.
-const RETRIES_MAX: usize = 3;
-const RETRY_PERIOD: Duration = Duration::from_secs(5);
+fn retries(is_restore: bool) -> RetryConfig {
+    // An archiver reports a failure and repeats its work, so its retries only cover brief faults. A
+    // retry reuses the signature, whose temporary credentials are valid for at least 5 minutes.
+    let (max_retries, seconds) = if is_restore { (usize::MAX, 300) } else { (3, 5) };
+    RetryConfig { max_retries, retry_timeout: Duration::from_secs(seconds), ..Default::default() }
+}
 
 /// Validates the settings, without using the network.
-pub(super) fn open(location: &Location) -> Result<Arc<dyn Store>, Error> {
-    Ok(Arc::new(Bucket::new(location, TIMEOUT).map_err(Error::Invalid)?))
+pub(super) fn open(
+    location: &Location,
+    on_retry: Option<OnRetry>,
+) -> Result<Arc<dyn Store>, Error> {
+    Ok(Arc::new(Bucket::new(location, TIMEOUT, on_retry).map_err(Error::Invalid)?))
 }
 
 struct Bucket {
     client: AmazonS3,
+    /// Adds a checksum to uploads. Object Lock needs one, and some other stores reject it.
+    checksumming: AmazonS3,
+    sends_checksums: AtomicBool,
     url: String,
     /// Empty, or ends with a slash.
     prefix: String,
@@ -46,23 +59,36 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn new(location: &Location, timeout: Duration) -> Result<Self, String> {
-        let Settings { builder, bucket, prefix, ca_file } = Settings::parse(location)?;
+    fn new(
+        location: &Location,
+        timeout: Duration,
+        on_retry: Option<OnRetry>,
+    ) -> Result<Self, String> {
+        let Settings { builder, bucket, prefix, ca_file, proxy } = Settings::parse(location)?;
         let url = format!("s3://{bucket}/{prefix}").trim_end_matches('/').to_owned();
-        let (max_retries, retry_timeout) = (RETRIES_MAX, RETRY_PERIOD);
-        let client = builder
-            .with_http_connector(Client::new(ca_file, timeout)?)
-            .with_retry(RetryConfig { max_retries, retry_timeout, ..RetryConfig::default() })
-            .with_disable_bulk_delete(true)
-            .build()
-            .map_err(|error| format!("cannot use {url}: {error}"))?;
+        let builder = builder
+            .with_retry(retries(on_retry.is_some()))
+            .with_http_connector(Client::new(ca_file, proxy, timeout, on_retry)?)
+            .with_disable_bulk_delete(true);
+        let invalid = |error| format!("cannot use {url}: {error}");
+        let client = builder.clone().build().map_err(invalid)?;
+        let builder = builder.with_credentials(Arc::clone(client.credentials()));
+        let checksumming =
+            builder.with_checksum_algorithm(Checksum::SHA256).build().map_err(invalid)?;
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("revd-s3")
             .enable_all()
             .build()
             .map_err(|error| format!("cannot start a thread for {url}: {error}"))?;
-        Ok(Self { client, url, prefix, runtime: Some(runtime) })
+        Ok(Self {
+            client,
+            checksumming,
+            sends_checksums: true.into(),
+            url,
+            prefix,
+            runtime: Some(runtime),
+        })
     }
 
     fn wait<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
@@ -112,7 +138,20 @@ impl Store for Bucket {
     }
 
     fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        self.wait(self.client.put(&self.path(name)?, bytes.into())).map(drop)
+        let path = self.path(name)?;
+        let put = |has_checksum| {
+            let client = if has_checksum { &self.checksumming } else { &self.client };
+            self.wait(client.put(&path, bytes.clone().into())).map(drop)
+        };
+        let has_checksum = self.sends_checksums.load(Relaxed);
+        match put(has_checksum) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                put(!has_checksum).map_err(|_| error)?;
+                self.sends_checksums.store(!has_checksum, Relaxed);
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     fn get(&self, name: &str) -> io::Result<Option<Bytes>> {

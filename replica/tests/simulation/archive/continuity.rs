@@ -106,7 +106,9 @@ impl Archiving {
         let spans: Vec<_> = timelines.iter().flat_map(Timeline::spans).collect();
         let has_end = spans.iter().any(|span| span.last.revision == revision);
         ensure!(has_end, "the archive does not reach revision {revision}: {spans:?}");
-        let chains = spans.len().max(timelines.len());
+        // If a first base is on a branch that another one overtakes, it stays a span of its own.
+        let alone = spans.iter().filter(|it| it.first == it.last && it.last.revision < revision);
+        let chains = (spans.len() - alone.count()).max(timelines.len());
         ensure!(chains <= self.chains, "the archive has a gap without a reason: {spans:?}");
         for timeline in &mut timelines {
             let verified = timeline.verify().map_err(|error| Violation(error.to_string()))?;

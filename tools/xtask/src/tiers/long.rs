@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 19] = [
+const PARTS: [Part; 20] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -71,6 +71,11 @@ const PARTS: [Part; 19] = [
         name: "file-systems",
         what: "a member on ext2, XFS, Btrfs, tmpfs and overlayfs; needs root",
         command: "cargo test --workspace --test system -- --ignored file_systems::",
+    },
+    Part {
+        name: "object-stores",
+        what: "the archive in MinIO and SeaweedFS, with versioning and Object Lock",
+        command: "cargo test --workspace --test scenarios -- --ignored servers::",
     },
     Part {
         name: "large-data",

@@ -152,6 +152,8 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         &[Built("helm/bin/helm"), Program("yq")],
         "run .ci/install, which needs micromamba",
     ),
+    tool("minio", &[Built("minio/bin/minio"), Program("curl")], "run .ci/install long"),
+    tool("seaweedfs", &[Built("seaweedfs/bin/weed"), Program("curl")], "run .ci/install long"),
     tool("rclone", &[Built("rclone/bin/rclone")], "run .ci/install, which needs micromamba"),
     tool(
         "kubernetes",
