@@ -63,6 +63,7 @@ impl Plan {
         plan.summary.is_unconfirmed =
             request.checks_source && !source_check::sample(source, live, target)?;
         plan.summary.has_unrelated_revisions = matches!(request.goal, Goal::Without(_));
+        let mut granted = Ttls::new();
         while let Some((key, versions)) = rows.next_row()? {
             plan.summary.has_keys = true;
             plan.summary.has_unrelated_revisions &= versions[UNDONE].is_none();
@@ -70,7 +71,11 @@ impl Plan {
                 let is_equal = source_check::confirms(stored, versions[CURRENT].as_ref())?;
                 plan.summary.is_unconfirmed &= !(is_equal && stored.mod_revision <= target);
             }
-            let Some(mut action) = decide(request, limit, &key, &versions) else { continue };
+            let has_new_lease =
+                request.includes_leased && plan.has_new_lease(live, &mut granted, &versions)?;
+            let Some(mut action) = decide(request, limit, &key, &versions, has_new_lease) else {
+                continue;
+            };
             if action.writes() && !plan.add_step(live, action, &key, &versions)? {
                 action = Action::SkipExpired;
             }
@@ -126,6 +131,27 @@ impl Plan {
         Ok(table)
     }
 
+    /// Whether the key has the wanted value, and a lease as an undo grants it in place of one that
+    /// has ended. `granted` caches the TTLs of the cluster's leases.
+    fn has_new_lease(
+        &self,
+        live: &LiveSource<impl Channel>,
+        granted: &mut Ttls,
+        versions: &Versions,
+    ) -> Outcome<bool> {
+        let [Some(old), Some(new)] = [WANTED, CURRENT].map(|it| existing(&versions[it])) else {
+            return Ok(false);
+        };
+        if old.value != new.value || old.lease == new.lease || old.lease == 0 || new.lease == 0 {
+            return Ok(false);
+        }
+        let mut ttl = |lease| match granted.entry(lease) {
+            Entry::Occupied(known) => Ok(*known.get()),
+            Entry::Vacant(unknown) => live.ttl(lease).map(|ttl| *unknown.insert(ttl)),
+        };
+        Ok(ttl(old.lease)? <= 0 && self.ttls.get(&old.lease) == Some(&ttl(new.lease)?))
+    }
+
     /// Returns false if the key's lease can be neither used nor replaced.
     fn add_step(
         &mut self,
@@ -169,7 +195,13 @@ fn existing(version: &Option<KeyValue>) -> Option<&KeyValue> {
 }
 
 /// Returns `None` if the key is as wanted, or the request does not concern it.
-fn decide(request: &Request, limit: i64, key: &[u8], versions: &Versions) -> Option<Action> {
+fn decide(
+    request: &Request,
+    limit: i64,
+    key: &[u8],
+    versions: &Versions,
+    has_new_lease: bool,
+) -> Option<Action> {
     let revision = |column: usize| versions[column].as_ref().map(|kv| kv.mod_revision);
     // Whether a revision between those that are taken back has changed the key again.
     let is_superseded = match request.goal {
@@ -177,9 +209,8 @@ fn decide(request: &Request, limit: i64, key: &[u8], versions: &Versions) -> Opt
         Goal::Without(_) => revision(WANTED).unwrap_or(0) > revision(FIRST_UNDONE)?,
     };
     let (wanted, current) = (existing(&versions[WANTED]), existing(&versions[CURRENT]));
-    // The lease's ID does not count, because an earlier run may have replaced the lease.
-    let [old, new] = [wanted, current].map(|it| it.map(|kv| (&kv.value, kv.lease != 0)));
-    if (old == new && !is_superseded) || key == kubernetes::COMPACTION_KEY {
+    let [old, new] = [wanted, current].map(|it| it.map(|kv| (&kv.value, kv.lease)));
+    if ((old == new || has_new_lease) && !is_superseded) || key == kubernetes::COMPACTION_KEY {
         return None;
     }
     let is_leased = [wanted, current].into_iter().flatten().any(|kv| kv.lease != 0);

@@ -65,7 +65,7 @@ fn an_archive_serves_its_cluster_and_a_restored_one_and_shows_corruption() {
     assert_eq!(dump(&cluster, ""), BEFORE_MISTAKE);
     // That wait separates the times of revisions 7 and 8.
     let change =
-        json(run(&cluster, &format!("history a/y --from 8 --to 8 -w json --archive {url}")));
+        json(run(&cluster, &format!("history a/y --from 7 --to 7 -w json --archive {url}")));
     let time = change["time"].as_str().unwrap();
     let undo = format!("undo a/ --to {time} --delete-created --yes --archive {url}");
     expect(&cluster, &undo, 0, "to revision 7, from the archive's timeline");
@@ -98,4 +98,18 @@ fn an_archive_serves_its_cluster_and_a_restored_one_and_shows_corruption() {
     expect(&cluster, &format!("{verify} -w json"), 1, "\"passed\":false");
     fs::remove_dir_all(bases).unwrap();
     expect(&cluster, &verify, 1, "not restorable: the newest changes");
+}
+
+#[test]
+fn a_key_that_has_moved_to_another_lease_returns_to_its_own() {
+    let cluster = &start_with(Kind::Revd, &[]);
+    with_client(cluster, async |client| {
+        client.lease_grant(600, 1).await.unwrap();
+        client.lease_grant(600, 2).await.unwrap();
+    });
+    run(cluster, "put a v --lease 1; put a v --lease 2");
+    expect(cluster, "undo a --revisions 3 --yes", 0, "1 key skipped: with a lease");
+    expect(cluster, "undo a --revisions 3 --yes --include-leased", 0, "Changed 1 of 1 key");
+    run(cluster, "lease revoke 2");
+    assert_eq!(dump(cluster, "a"), "a v");
 }
