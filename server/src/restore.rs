@@ -24,7 +24,7 @@ pub use revd_replica::downgrade::NewerFeatures;
 use revd_replica::recovery::import;
 
 pub(crate) use self::archive::restore_plan;
-pub use self::archive::{archive_to_snapshot, restore_archive};
+pub use self::archive::{archive_to_snapshot, restore_archive, temporary_member};
 pub use crate::archive::Restored;
 use crate::bootstrap::{self, DataDir, DirectoryError, Layout};
 pub use crate::bootstrap::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};

@@ -1,5 +1,6 @@
-//! SIGTERM and SIGINT, which stop the server and the proxies.
+//! SIGTERM and SIGINT, which stop the server, the proxies and a restore.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -27,6 +28,22 @@ impl ShutdownSignals {
         tracing::info!(signal = name, "received signal; shutting down");
         number
     }
+}
+
+/// Makes either signal remove a directory before it terminates the process. Without the resources
+/// for that, the signals keep their default effect.
+pub(super) fn remove_on_shutdown(dir: PathBuf) {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() else {
+        return;
+    };
+    let Ok(mut signals) = runtime.block_on(async { ShutdownSignals::install() }) else { return };
+    std::thread::spawn(move || {
+        let number = runtime.block_on(signals.recv());
+        // Another thread may still add a file.
+        (0..3).for_each(|_| drop(std::fs::remove_dir_all(&dir)));
+        reraise(number);
+        std::process::exit(1)
+    });
 }
 
 /// Terminates the process with the signal that it received, so that its parent sees the cause.

@@ -3,7 +3,9 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use revd_archive::{Archive, Error, Location, Moment, Target, Timeline};
 use revd_disk::Disk;
 use revd_member::Bootstrap;
@@ -14,6 +16,8 @@ use crate::limits::REVISION_BUMP_MAX;
 
 /// How many revisions a restored cluster may write before its first base, and still be recognized.
 const REVISIONS_BEFORE_BASE_MAX: i64 = 1_000_000;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a restore from an archive has chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +42,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// `cluster` is the new cluster's ID, if other members of it may have started already.
     pub(crate) fn new(point: &RestorePoint, cluster: Option<u64>) -> Result<Self, Error> {
-        let all = Archive::open(&point.location)?.timelines()?;
+        let all = open(&point.location)?.timelines()?;
         Self::choose(&all, point.timeline.as_deref(), point, cluster)
     }
 
@@ -155,8 +159,24 @@ pub(crate) fn check_empty(dir: &Path, is_suspect: impl Fn(&Path) -> bool) -> io:
     Ok(())
 }
 
+/// Opens an archive whose retries and progress are logged.
+fn open(location: &Location) -> Result<Archive, Error> {
+    let archive = Archive::open_for_restore(location, |error| {
+        tracing::warn!(error, "waiting for the archive; retrying for up to 5 minutes");
+    })?;
+    let progress = Mutex::new((Instant::now(), 0));
+    Ok(archive.with_progress(move |read| {
+        let (logged_at, bytes) = &mut *progress.lock();
+        *bytes += read;
+        if logged_at.elapsed() >= PROGRESS_INTERVAL {
+            *logged_at = Instant::now();
+            tracing::info!(bytes = *bytes, "still reading the archive");
+        }
+    }))
+}
+
 fn timelines(location: &Location) -> Result<Vec<Timeline>, Error> {
-    match Archive::open(location)?.timelines() {
+    match open(location)?.timelines() {
         Err(Error::Empty(_)) => Ok(Vec::new()),
         all => all,
     }

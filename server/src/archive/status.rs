@@ -74,7 +74,7 @@ impl ArchiveStatus {
             gauge(
                 "revd_archive_lag_seconds",
                 "Age of the oldest change that this member does not know to be archived. A \
-                 follower checks the archive every 10 s.",
+                 follower checks the archive every 20 s.",
                 since.map_or(0, |since| super::unix_ms().saturating_sub(since) / 1000),
             ),
             gauge(
@@ -179,7 +179,9 @@ fn log(event: Event) {
         Event::Base(Moment { revision, .. }, bytes) => {
             tracing::info!(revision, bytes, "wrote a base to the archive");
         }
-        Event::Expired(files) => tracing::info!(files, "deleted expired files from the archive"),
+        Event::Expired(files) => {
+            tracing::info!(files, "deleted expired or merged files from the archive")
+        }
         Event::Failed(error) => tracing::warn!(%error, "failed to use the archive; retrying"),
         event => tracing::info!(?event, "the archive has changed"),
     }

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -21,8 +22,10 @@ use crate::config::Config;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a graceful shutdown waits for the store.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a graceful shutdown waits for the store: for its next write, and in all. Kubernetes
+/// kills a pod after 30 s by default.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Added to the nice value of the thread for jobs.
 const NICE_INCREMENT: i32 = 10;
@@ -33,6 +36,8 @@ type FlushRequest = oneshot::Sender<()>;
 /// Archives a member's changes until it is dropped.
 pub(crate) struct ArchiveTask {
     journal: Journal,
+    /// The bytes that the archiver has read and written.
+    written: Arc<AtomicU64>,
     flush: SyncSender<FlushRequest>,
 }
 
@@ -53,6 +58,9 @@ impl ArchiveTask {
         if config.enable_v2 {
             tracing::warn!("v2 keys are not archived; save them with `revd snapshot --own-form`");
         }
+        let written = Arc::new(AtomicU64::new(0));
+        let count = Arc::clone(&written);
+        let archive = archive.with_progress(move |bytes| _ = count.fetch_add(bytes, Relaxed));
         let archiver = Archiver::new(archive, journal.clone(), options);
         let (flush, requests) = sync_channel(1);
         let ((jobs, queued), (finished, results)) = (sync_channel::<Job>(1), sync_channel(1));
@@ -69,19 +77,27 @@ impl ArchiveTask {
             let member = LocalMember::new(member, config.placement().tag());
             Worker { archiver, member, status, jobs, results, has_job: false }.run(&requests);
         });
-        Self { journal, flush }
+        Self { journal, written, flush }
     }
 
     /// Archives the remaining changes, and waits for a base in progress. The member must still run.
     pub(crate) async fn flush(self) {
-        let (end, (request, done)) = (self.journal.progress().end, oneshot::channel());
+        let (end, (request, mut done)) = (self.journal.progress().end, oneshot::channel());
         // If the thread has ended, this drops the request.
         drop(self.flush.try_send(request));
-        let is_late = tokio::time::timeout(FLUSH_TIMEOUT, done).await.is_err();
+        let (started, mut written) = (Instant::now(), self.written.load(Relaxed));
+        let is_late = loop {
+            let is_done = tokio::time::timeout(WRITE_TIMEOUT, &mut done).await.is_ok();
+            let before = std::mem::replace(&mut written, self.written.load(Relaxed));
+            if is_done || written == before || started.elapsed() >= FLUSH_TIMEOUT {
+                break !is_done;
+            }
+        };
         let left = self.journal.progress();
         let is_pending = left.pending_since.is_some() && left.start.index < end.index;
         if is_late || (is_pending && !left.is_suspended) {
             tracing::warn!(
+                "first-unarchived-revision" = is_pending.then_some(left.start.revision + 1),
                 revision = end.revision,
                 "stopping before the archive is complete; another member or the next start \
                  continues it"
@@ -144,6 +160,10 @@ impl Worker {
             }
         };
         self.advance(Archiver::flush);
+        while self.archiver.has_failed() && !request.is_closed() {
+            std::thread::sleep(STEP_INTERVAL);
+            self.advance(Archiver::flush);
+        }
         while self.has_job && !request.is_closed() {
             let Ok(done) = self.results.recv_timeout(FLUSH_TIMEOUT) else { return };
             self.finish_job(done);

@@ -2,10 +2,11 @@
 
 use std::error::Error;
 use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
 
 use revd_disk::{Disk, Real};
 use revd_member::Bootstrap;
@@ -67,8 +68,7 @@ pub fn archive_to_snapshot(point: &RestorePoint, file: &Path) -> Result<Restored
     }
     let mut plan = Plan::new(point, None)?;
     let initial = bootstrap::found(&Config::default())?;
-    let random = u32::from_le_bytes(crate::auth::random_bytes());
-    let scratch = file.with_file_name(format!("revd-restore-{random:08x}.part"));
+    let scratch = temporary_member(file);
     fs::DirBuilder::new().mode(0o700).create(&scratch).map_err(failed)?;
     let disk: Arc<dyn Disk> = Arc::new(Real::without_sync());
     let written = match plan.create_member(&disk, &scratch, &initial) {
@@ -79,6 +79,14 @@ pub fn archive_to_snapshot(point: &RestorePoint, file: &Path) -> Result<Restored
         tracing::warn!(path = %scratch.display(), %error, "cannot remove the temporary member");
     }
     written.map(|()| plan.outcome)
+}
+
+/// The directory that [`archive_to_snapshot`] uses for `file` in this process, and that a signal
+/// handler should remove.
+#[must_use]
+pub fn temporary_member(file: &Path) -> PathBuf {
+    static RANDOM: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    file.with_file_name(format!("revd-restore-{:08x}.part", RANDOM.hash_one(file) as u32))
 }
 
 fn write_snapshot(

@@ -13,6 +13,11 @@ use crate::output::terminal::{Unit, progress};
 use crate::output::{Format, Output, text};
 use crate::syntax;
 
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+
+const FUTURE: &str = "the newest restorable point has a time in the future, so its age is unknown; \
+                      check the clocks of the members and of this machine";
+
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// List the timelines, with their restorable spans and gaps, from the names of the files
@@ -43,7 +48,10 @@ impl Command {
         let (Self::List(selection) | Self::Verify(selection)) = &self;
         // Ages are as of the listing, so that a long verification does not add to them.
         let now = Time::from(SystemTime::now());
-        let mut timelines = selection.access.open(&selection.archive)?.timelines()?;
+        let spinner = progress("Reading", Unit::Bytes, None);
+        let counter = spinner.clone();
+        let archive = selection.access.open(&selection.archive)?;
+        let mut timelines = archive.with_progress(move |bytes| counter.inc(bytes)).timelines()?;
         if let Some(name) = selection.access.timeline.as_deref() {
             timelines = vec![Timeline::choose(timelines, Some(name), None)?];
         }
@@ -51,16 +59,17 @@ impl Command {
         for timeline in &mut timelines {
             let result = match self {
                 Self::List(_) => None,
-                Self::Verify(_) => Some(verify(timeline)?),
+                Self::Verify(_) => Some(timeline.verify()?),
             };
             if result.as_ref().is_some_and(|result| !has_passed(timeline, result)) {
                 failed.push(timeline.name().to_owned());
             }
             match out.format {
                 Format::Json => objects.push(object(timeline, result.as_ref(), now)),
-                _ => print(out, timeline, result.as_ref(), now)?,
+                _ => spinner.suspend(|| print(out, timeline, result.as_ref(), now))?,
             }
         }
+        spinner.finish_and_clear();
         if out.format == Format::Json {
             out.json(&json!({ "timelines": objects }))?;
         }
@@ -76,9 +85,15 @@ impl Command {
     }
 }
 
-/// The age of the newest restorable point.
+/// Whether a clock was wrong: the timeline ends well after the present.
+fn ends_in_future(timeline: &Timeline) -> bool {
+    let limit = Time::from(SystemTime::now() + CLOCK_SKEW_MAX);
+    timeline.spans().last().is_some_and(|span| span.last.time > limit)
+}
+
+/// The age of the newest restorable point, if it is known.
 fn age(timeline: &Timeline, now: Time) -> Option<Duration> {
-    let end = timeline.spans().last()?.last.time;
+    let end = timeline.spans().last().filter(|_| !ends_in_future(timeline))?.last.time;
     Some(Duration::from_millis(now.unix_ms().saturating_sub(end.unix_ms())))
 }
 
@@ -86,6 +101,7 @@ fn age(timeline: &Timeline, now: Time) -> Option<Duration> {
 fn check_age(timelines: &[Timeline], now: Time, limit: Duration) -> Outcome {
     let why = match timelines.iter().filter_map(|timeline| age(timeline, now)).min() {
         Some(age) if age <= limit => return Ok(()),
+        _ if timelines.iter().any(ends_in_future) => return Err(Failure::error(FUTURE)),
         Some(age) => {
             let [age, limit] = [age, limit].map(text::duration);
             format!("the newest restorable point is {age} old, which exceeds --max-age {limit}")
@@ -95,12 +111,6 @@ fn check_age(timelines: &[Timeline], now: Time, limit: Duration) -> Outcome {
     Err(Failure::error(format!(
         "{why}; check that the cluster runs with this --archive-url, and the members' log output"
     )))
-}
-
-fn verify(timeline: &mut Timeline) -> Outcome<Verification> {
-    let spinner = progress("Verifying", Unit::Bytes, None);
-    spinner.set_position(timeline.spans().iter().map(|span| span.bytes).sum());
-    Ok(timeline.verify()?)
 }
 
 fn has_passed(timeline: &Timeline, result: &Verification) -> bool {
@@ -124,6 +134,8 @@ fn print(
     }
     if let Some(age) = age(timeline, now).map(text::duration) {
         out.line(format_args!("  age: the newest restorable point is {age} old"))?;
+    } else if ends_in_future(timeline) {
+        out.line(format_args!("  age: {FUTURE}"))?;
     }
     if let Some(end) = timeline.unrestorable_end() {
         out.line(format_args!(

@@ -40,7 +40,12 @@ impl ArchiveFlags {
     pub(super) fn open(&self, url: &str) -> Outcome<Archive> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        Ok(Archive::open(&Location::new(url, self.archive_key_file.clone(), variables))?)
+        let location = Location::new(url, self.archive_key_file.clone(), variables);
+        Ok(Archive::open_for_restore(&location, |why| {
+            crate::output::terminal::note(format_args!(
+                "Waiting for the archive, for up to 5 minutes: {why}"
+            ));
+        })?)
     }
 }
 

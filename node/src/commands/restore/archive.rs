@@ -12,6 +12,7 @@ use revd_server::config::{ClusterSize, InitialCluster, RestorePoint};
 use revd_server::restore::{self, Restored};
 
 use super::{Stop, process, split_flag, usage};
+use crate::commands::signals;
 use crate::config::{Config, Parsed};
 
 /// The name, value name and help of each flag that only an archive has.
@@ -43,7 +44,10 @@ pub(super) fn run(url: &str, arguments: &[OsString]) -> Result<ExitCode, Stop> {
     let (parsed, point, file) = read(url, arguments)?;
     Ok(super::with_logging(&parsed, |config| {
         let restored = match &file {
-            Some(file) => restore::archive_to_snapshot(&point, file)?,
+            Some(file) => {
+                signals::remove_on_shutdown(restore::temporary_member(file));
+                restore::archive_to_snapshot(&point, file)?
+            }
             None => restore::restore_archive(config, &point)?,
         };
         let Restored { timeline, moment, start_revision, .. } = restored;

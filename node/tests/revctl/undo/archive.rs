@@ -22,6 +22,19 @@ fn remove_files(directory: &Path, revision: &str) {
     }
 }
 
+/// Changes the first digit of the time, which is the fourth field of a name.
+fn move_to_future(directory: &Path) {
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        if path.is_dir() {
+            move_to_future(&path);
+        } else if let Some(time) = name.split('-').nth(3) {
+            let future = name.replace(time, &format!("9{}", &time[1..]));
+            fs::rename(&path, path.with_file_name(future)).unwrap();
+        }
+    }
+}
+
 #[test]
 fn an_intact_archive_fails_the_check_once_it_exceeds_the_maximum_age() {
     let (archive, mut cluster) = start_archiving();
@@ -38,6 +51,8 @@ fn an_intact_archive_fails_the_check_once_it_exceeds_the_maximum_age() {
             expect(&cluster, &line(flags), 1, "exceeds --max-age 1s");
         }
     }
+    move_to_future(archive.path());
+    expect(&cluster, &format!("archive list {url} --max-age 24h"), 1, "a time in the future");
 }
 
 #[test]

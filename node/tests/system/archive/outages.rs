@@ -129,3 +129,38 @@ async fn a_member_that_loses_its_archive_flag_warns() {
     cluster.server(0).signal(rustix::process::Signal::TERM);
     assert_has(&cluster.server(0).ended().await.1, "last ran with --archive-url");
 }
+
+#[tokio::test]
+async fn a_graceful_stop_outlasts_a_brief_failure_of_the_store() {
+    let store = Store::new();
+    let mut cluster = store.cluster(1, &[]).await;
+    fs::rename(store.path("archive"), store.path("away")).unwrap();
+    set(&mut cluster, "last").await;
+    cluster.server(0).signal(rustix::process::Signal::TERM);
+    cluster.server(0).logs("the archive has disappeared").await;
+    fs::rename(store.path("away"), store.path("archive")).unwrap();
+    let (_, log) = cluster.server(0).ended().await;
+    assert!(!log.contains("before the archive is complete"), "{log}");
+    assert_eq!(value(&mut store.restored("--at latest"), 0).await, "last");
+}
+
+#[tokio::test]
+async fn an_interrupted_conversion_to_a_snapshot_leaves_no_temporary_member() {
+    let store = Store::new();
+    destroy(&mut store.cluster(1, &[]).await);
+    // Opening the base then blocks.
+    let is_base = |file: &PathBuf| file.parent().unwrap().ends_with("bases");
+    let base = files(&store.path("archive")).into_iter().rfind(is_base).unwrap();
+    fs::remove_file(&base).unwrap();
+    rustix::fs::mkfifoat(rustix::fs::CWD, &base, rustix::fs::Mode::RWXU).unwrap();
+    let mut restore = store.command("--at latest --to-snapshot a.db").spawn().unwrap();
+    let (entries, start) = (|| store.0.path().read_dir().unwrap().count(), Instant::now());
+    while entries() == 1 {
+        assert!(start.elapsed() < WAIT_TIMEOUT && restore.try_wait().unwrap().is_none());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let pid = rustix::process::Pid::from_child(&restore);
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+    assert!(!restore.wait().unwrap().success());
+    assert_eq!(entries(), 1);
+}

@@ -200,7 +200,8 @@ async fn a_copy_of_a_quiet_cluster_writes_a_timeline_of_its_own() {
     let mut original = store.cluster(1, &[]).await;
     set(&mut original, "original").await;
     original.members[0].server.take().unwrap().terminate();
-    let timeline = store.path("archive").read_dir().unwrap().next().unwrap().unwrap().file_name();
+    let timeline =
+        store.path("archive").read_dir().unwrap().map(|it| it.unwrap().file_name()).max().unwrap();
 
     let mut copy = Cluster::configure(1, "http", &[&store.flag()]);
     run(Command::new("cp").arg("-a").args([data(&original, 0), data(&copy, 0)])).unwrap();

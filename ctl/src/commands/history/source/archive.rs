@@ -96,21 +96,40 @@ impl Source for ArchiveSource {
     }
 
     fn state(&mut self, scope: &Scope, revision: i64, visit: VisitKey<'_>) -> Outcome<Ttls> {
+        let mut visited = 0;
         let tables = self.timeline.avoiding_damage(|timeline| {
+            let mut is_new = skip_visited(&mut visited);
             let position = timeline.resolve(Target::Revision(revision))?;
             timeline.read_state(&position, &|key| scope.contains(key), &mut |change| {
-                visit(key_value(change)).map_err(visitor_error)
+                if is_new() { visit(key_value(change)).map_err(visitor_error) } else { Ok(()) }
             })
         })?;
         Ok(tables.leases().clone())
     }
 
     fn changes(&mut self, scope: &Scope, after: i64, last: i64, visit: VisitChange<'_>) -> Outcome {
-        let mut filter = |time: Time, change: Change| match scope.contains(&change.kv.key) {
-            true => visit(Some(time), key_value(change)).map_err(visitor_error),
-            false => Ok(()),
-        };
-        Ok(self.timeline.read_changes(after, last, &mut filter)?)
+        let mut visited = 0;
+        Ok(self.timeline.avoiding_damage(|timeline| {
+            let mut is_new = skip_visited(&mut visited);
+            timeline.read_changes(after, last, &mut |time, change| match scope
+                .contains(&change.kv.key)
+                && is_new()
+            {
+                true => visit(Some(time), key_value(change)).map_err(visitor_error),
+                false => Ok(()),
+            })
+        })?)
+    }
+}
+
+/// A read that starts over yields the same items. The result tells for each one whether it is new.
+fn skip_visited(visited: &mut u64) -> impl FnMut() -> bool {
+    let mut seen = 0;
+    move || {
+        seen += 1;
+        let is_new = seen > *visited;
+        *visited += u64::from(is_new);
+        is_new
     }
 }
 
