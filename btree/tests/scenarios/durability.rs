@@ -44,7 +44,7 @@ fn small(allows_fallback: bool) -> Options {
 }
 
 fn value(main: u64) -> Vec<u8> {
-    format!("value {main:03}").repeat(if main % 10 == 0 { 600 } else { 60 }).into_bytes()
+    format!("value {main:03}").repeat(if main.is_multiple_of(10) { 600 } else { 60 }).into_bytes()
 }
 
 /// A closed tree with 100 records, saved in two checkpoints.

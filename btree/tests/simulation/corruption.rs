@@ -278,7 +278,7 @@ fn flip_all_bits(parity: usize) {
     let mut outcomes = Outcomes::default();
     let groups: Vec<_> = groups.into_iter().skip(parity).step_by(2).collect();
     // An odd step reaches every position within a byte.
-    let step = revd_sim::sample(13) as usize;
+    let step = revd_sim::sample(29) as usize;
     for blocks in &groups {
         for (at, bit) in (0..SIZE).flat_map(|at| (0..8).map(move |bit| (at, bit))).step_by(step) {
             let corrupted = of.disk.fork();

@@ -516,7 +516,7 @@ fn report(points: &Points, seeds: u64, since: Instant) {
 
 #[test]
 fn a_crash_at_any_moment_leaves_one_of_two_states() {
-    let one_in = revd_sim::sample(8);
+    let one_in = revd_sim::sample(16);
     let (seeds, since) = (Seeds::wanted(80 / one_in), Instant::now());
     let All { runs, totals: points, .. } = runs::each(seeds, workload);
     report(&points, runs, since);

@@ -46,7 +46,11 @@ impl Model {
     }
 
     fn delete(&mut self, is_deleted: impl Fn(&[u8], i64) -> bool) {
-        self.change(|keys| keys.extract_if(.., |key, it| is_deleted(key, it.1)).count() > 0);
+        self.change(|keys| {
+            let count = keys.len();
+            keys.retain(|key, it| !is_deleted(key, it.1));
+            keys.len() < count
+        });
     }
 
     /// Makes one call, and changes the model as if it had succeeded.

@@ -95,7 +95,7 @@ fn the_loss_of_the_newest_segment_is_detected_after_a_crash_too() {
 fn metadata_prefix_removal_and_reset_are_atomic_and_durable() {
     type Step = fn(&Wal) -> Result<(), Error>;
     // Each step, and the metadata's last byte and the bounds after it.
-    let steps: [(Step, (u8, (u64, u64))); 6] = [
+    let steps: [(Step, _); 6] = [
         (|_| Ok(()), (b'e', (9, 25))),
         (|wal| wal.set_metadata([1; METADATA_BYTES_MAX]), (1, (9, 25))),
         (|wal| wal.remove_prefix(20), (1, (20, 25))),

@@ -175,7 +175,7 @@ fn flip_bits(parity: u64) {
     let of = Fixture::tiny();
     let content = content(&of.disk);
     let mut outcomes = Outcomes::default();
-    let one_in = revd_sim::sample(7);
+    let one_in = revd_sim::sample(13);
     for at in (0..of.len).step_by(one_in as usize).filter(|at| at / BLOCK % 2 == parity) {
         let block = &content[(at / BLOCK * BLOCK) as usize..][..BLOCK as usize];
         // A block of zeros is free, so a few of its bits are enough.

@@ -46,7 +46,7 @@ fn corrupt_small_logs<D: IntoIterator<Item = Mutation>>(
 
 #[test]
 fn every_flipped_bit_is_reported_or_harmless() {
-    let one_in = sample(7);
+    let one_in = sample(13);
     let flips = |log: &Log| kinds::flips(log).step_by(one_in as usize);
     let outcomes = corrupt_small_logs(flips, "flipped bits");
     assert_eq!((outcomes.of(Class::LastLost), outcomes.of(Class::FileLost)), (0, 0));

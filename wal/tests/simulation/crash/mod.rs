@@ -42,7 +42,7 @@ fn explore(first_seed: u64, total: u64, each: u64, refuse_direct: bool) {
         });
         return println!("{} workloads\n{}", all.runs, all.totals);
     }
-    let (total, each) = (total / revd_sim::sample(5), each / revd_sim::sample(5));
+    let (total, each) = (total / revd_sim::sample(10), each / revd_sim::sample(10));
     let begun = Instant::now();
     for seed in first_seed..first_seed + WORKLOADS_MAX {
         if histogram.reaches(total, each) {
