@@ -27,7 +27,11 @@ pub fn list(
     // Revision 1 is the empty store.
     let mut after = match from {
         None => 1,
-        Some(Target::Time(time)) if Some(time) < start => 1,
+        Some(Target::Time(time)) if Some(time) <= start => 1,
+        // The changes at that time are included.
+        Some(Target::Time(time)) => {
+            source.resolve(Target::Time(Time::from_unix_ms(time.unix_ms().saturating_sub(1))))?
+        }
         Some(Target::Revision(revision)) => (revision - 1).max(1),
         Some(Target::Latest) => (source.resolve(Target::Latest)? - 1).max(1),
         Some(time) => source.resolve(time)?,

@@ -120,12 +120,6 @@ impl Archiver {
         std::mem::take(&mut self.events)
     }
 
-    /// Whether the last attempt to archive changes has failed, and some are left.
-    #[must_use]
-    pub fn has_failed(&self) -> bool {
-        self.is_failing && self.journal.progress().pending_since.is_some()
-    }
-
     /// Returns slow work for another thread. There is no other job until [`Archiver::finish`].
     pub fn take_job(&mut self, cluster: &dyn Cluster) -> Option<Job> {
         let head = self.head().filter(|_| self.is_active() && self.is_marked);

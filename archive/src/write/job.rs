@@ -79,11 +79,13 @@ impl Job {
     #[must_use]
     pub fn run_with_progress(mut self, progress: impl FnMut(u64)) -> JobDone {
         let mut events = Vec::new();
-        let has_surveyed = !matches!(self.work, Work::Merge(_));
+        let mut has_surveyed = true;
         match std::mem::replace(&mut self.work, Work::Survey) {
-            // The next survey finds the same files, and reports any damage.
             Work::Merge(nodes) => {
-                events.extend(self.merge_block(&nodes, &mut Vec::new()).err().map(Event::Failed));
+                let mut damage = Vec::new();
+                events.extend(self.merge_block(&nodes, &mut damage).err().map(Event::Failed));
+                // A survey reports the damage, and makes a new base due.
+                has_surveyed = !damage.is_empty();
             }
             Work::Base(it) => {
                 events.push(self.write_base(&it.0, &it.1, progress).unwrap_or_else(Event::Failed));

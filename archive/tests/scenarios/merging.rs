@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use revd_archive::{Archive, Keys, Location, Target, Time, Timeline};
+use revd_archive::{Archive, Event, Keys, Location, Options, Target, Time, Timeline};
 use revd_requires::requires;
 
 use crate::member::{Member, Memory, START_MS, failures, state, timeline, with_base_after};
@@ -89,6 +89,19 @@ fn originals_stay_while_their_merged_file_is_corrupt() {
     assert!(failures(&member.pass(600)).contains("/merged/"));
     assert_eq!(failures(&member.pass(4_000)), "");
     check_history(&member.archive);
+}
+
+#[test]
+fn a_merge_that_finds_a_corrupt_file_is_reported_and_followed_by_a_base() {
+    let mut member = Member::start(Keys::default(), Options::default());
+    member.write_segments(30);
+    let mut files = member.store.0.lock();
+    *files.iter_mut().find(|(name, _)| name.contains("-0000000003-")).unwrap().1 = "x".into();
+    drop(files);
+    let events = member.pass(260);
+    assert!(failures(&events).contains("-0000000003-"), "{events:?}");
+    assert!(events.iter().any(|it| matches!(it, Event::Lost(_))), "{events:?}");
+    assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=31");
 }
 
 #[test]

@@ -57,7 +57,7 @@ const PLANTED: [(Bug, u64, &str); 44] = [
     (Replica(LeadWithoutAppends), 600, "a healthy majority that does not serve"),
     (Replica(IgnoreStranded), 100, "a healthy member that does not serve"),
     (Replica(AlarmForOwnDisk), 100, "a healthy majority that rejects puts"),
-    (Replica(AcknowledgeRevokeEarly), 100, "a renewal after a revocation"),
+    (Replica(AcknowledgeRevokeEarly), 600, "a renewal after a revocation"),
     (Replica(RenewWhileRevoking), 100, "a renewal after a revocation"),
     (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
     (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
@@ -71,16 +71,18 @@ const PLANTED: [(Bug, u64, &str); 44] = [
 
 /// Seeds that find the rare bugs, to be tried first. If a change of the simulation outdates one,
 /// the search only takes longer, and prints the new seed.
-const KNOWN_SEEDS: [(Bug, u64); 9] = [
+const KNOWN_SEEDS: [(Bug, u64); 11] = [
+    (Consensus(ReadWithoutRound), 36),
+    (Replica(AlarmForOwnDisk), 16),
+    (Replica(CheckpointOnlyWhenDurable), 158),
     (Replica(DoubtAgain), 29),
     (Replica(ForgetAlarms), 169),
-    (Replica(CheckpointOnlyWhenDurable), 158),
+    (Replica(IgnoreStranded), 48),
+    (Replica(InstallWithoutUsers), 10),
     (Replica(LeadWhileStalled), 32),
     (Replica(LeadWithoutAppends), 129),
-    (Replica(IgnoreStranded), 48),
-    (Replica(AlarmForOwnDisk), 19),
+    (Replica(RenewBehindCheckpoint), 28),
     (Replica(AcknowledgeRevokeEarly), 74),
-    (Consensus(ReadWithoutRound), 36),
 ];
 
 fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {

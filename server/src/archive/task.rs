@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use revd_archive::{Archive, Archiver, Cluster, Event, Job, JobDone, Now, Options};
+use revd_archive::{Archive, Archiver, Cluster, Error, Event, Job, JobDone, Now, Options};
 use revd_member::Handle;
 use revd_replica::journal::Journal;
 use tokio::runtime::{Builder, Runtime};
@@ -159,10 +159,9 @@ impl Worker {
                 _ => return,
             }
         };
-        self.advance(Archiver::flush);
-        while self.archiver.has_failed() && !request.is_closed() {
+        // Only the store may recover in time.
+        while self.advance(Archiver::flush) && !request.is_closed() {
             std::thread::sleep(STEP_INTERVAL);
-            self.advance(Archiver::flush);
         }
         while self.has_job && !request.is_closed() {
             let Ok(done) = self.results.recv_timeout(FLUSH_TIMEOUT) else { return };
@@ -175,12 +174,15 @@ impl Worker {
         self.advance(|archiver, member| archiver.finish(done, member));
     }
 
-    fn advance(&mut self, call: impl FnOnce(&mut Archiver, &dyn Cluster) -> Vec<Event>) {
+    /// Returns whether a request to the store has failed.
+    fn advance(&mut self, call: impl FnOnce(&mut Archiver, &dyn Cluster) -> Vec<Event>) -> bool {
         let events = call(&mut self.archiver, &self.member);
+        let has_failed = events.iter().any(|it| matches!(it, Event::Failed(Error::Store { .. })));
         if let Some(job) = self.archiver.take_job(&self.member) {
             self.has_job = self.jobs.send(job).is_ok();
         }
         self.status.record(self.archiver.status(), events);
+        has_failed
     }
 }
 

@@ -28,7 +28,7 @@ impl Failure {
         let (why, setting) = match cause.downcast_ref() {
             Some(rustls::Error::General(why)) => (name_ca_variable(why), "AWS_CA_BUNDLE"),
             Some(other) => (format!("the TLS handshake failed: {other}"), "its scheme"),
-            None => (cause.to_string(), "the network"),
+            None => (cause.to_string(), "the network, and AWS_PROXY_URL if it is set"),
         };
         Self::Connection(format!("{why}; check the endpoint and {setting}"))
     }
@@ -47,9 +47,11 @@ impl Failure {
             (301 | 307, _, Some(region)) | (_, "AuthorizationHeaderMalformed", Some(region)) => {
                 &format!("the bucket is in another region; set region={region} in the URL")
             }
-            (_, "InvalidAccessKeyId", _) => "the access key is unknown; check AWS_ACCESS_KEY_ID",
+            (_, "InvalidAccessKeyId", _) => {
+                "the access key is unknown; check AWS_ACCESS_KEY_ID, or the credentials file"
+            }
             (_, "SignatureDoesNotMatch", _) => {
-                "the signature is wrong; check AWS_SECRET_ACCESS_KEY"
+                "the signature is wrong; check AWS_SECRET_ACCESS_KEY, or the credentials file"
             }
             (_, "ExpiredToken" | "InvalidToken", _) => {
                 "the token is invalid; renew AWS_SESSION_TOKEN"

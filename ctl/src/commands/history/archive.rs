@@ -77,9 +77,10 @@ impl Command {
             return selection.max_age.map_or(Ok(()), |limit| check_age(&timelines, now, limit));
         }
         Err(Failure::error(format!(
-            "a part of {} cannot be restored; check the store and the members' log output. If that \
-             includes the newest changes, take a backup with `revctl snapshot save`, and move any \
-             corrupt file out of the archive, so that a member writes a new base",
+            "{} has corrupt or missing files, or lacks a base; only the listed spans can be \
+             restored. Check the store, any proxy, and the members' log output. If the newest \
+             changes cannot be restored, take a backup with `revctl snapshot save`, move any \
+             corrupt file out of the archive, and restart the leader, which then writes a new base",
             failed.join(" and ")
         )))
     }

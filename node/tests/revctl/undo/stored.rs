@@ -67,6 +67,12 @@ fn an_archive_serves_its_cluster_and_a_restored_one_and_shows_corruption() {
     let change =
         json(run(&cluster, &format!("history a/y --from 7 --to 7 -w json --archive {url}")));
     let time = change["time"].as_str().unwrap();
+    expect(
+        &cluster,
+        &format!("history a/y --from {time} --to 7 --archive {url}"),
+        0,
+        "1 change up",
+    );
     let undo = format!("undo a/ --to {time} --delete-created --yes --archive {url}");
     expect(&cluster, &undo, 0, "to revision 7, from the archive's timeline");
     assert_eq!(dump(&cluster, ""), AFTER_MISTAKE);
