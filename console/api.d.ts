@@ -4,6 +4,9 @@
 // A call is `POST api/NAME` with `Content-Type: application/json`, and after a login with
 // `Authorization: Bearer TOKEN`. Any status but 200 has a `Failure` as its body. Reads come from
 // the member's own state, so they work without a quorum.
+//
+// Each response names its console in the header `revd-console`. A request with that header fails
+// with `misdirected` at any other console, without an effect.
 
 /**
  * A key or a part of one, as it is shown and typed: `\\` is a backslash, and `\xNN` is a byte that
@@ -20,7 +23,7 @@ type Empty = Record<string, never>;
 export interface Failure {
   /** `uncertain` means that a write may have been applied. */
   kind: 'invalid' | 'login' | 'denied' | 'not-found' | 'conflict' | 'compacted' | 'busy'
-    | 'unavailable' | 'uncertain' | 'failed';
+    | 'misdirected' | 'unavailable' | 'uncertain' | 'failed';
   message: string;
 }
 
@@ -113,13 +116,15 @@ export type Charts = { time: number[] } & Record<
   (number | null)[]
 >;
 
-/** Current keys and values. `name` follows the parent's prefix. The largest children are first. */
+/** `bytes` counts current data. `name` follows the parent's prefix. Large children are first. */
 export interface Usage {
   name: Key;
   /** Whether the name is incomplete. */
   isCut: boolean;
   keys: number;
   bytes: number;
+  /** Older versions and deleted keys. */
+  historyBytes: number;
   children: Usage[];
 }
 
@@ -129,10 +134,20 @@ export interface ShortKey {
   isCut: boolean;
 }
 
-/** `preview` is the start of the value, written like a key. */
+/** `preview` is the start of the value, written like a key, or describes a Kubernetes object. */
 export type Change = ShortKey & Version & { preview: string };
 
+/** The changes of one revision: their number, the first few, and what all their keys start with. */
+export interface RecentRevision {
+  revision: Revision;
+  count: number;
+  deletions: number;
+  changes: Change[];
+  prefix: ShortKey;
+}
+
 export interface Lease {
+  mayRevoke: boolean;
   id: Id;
   /** Seconds. */
   ttl: number;
@@ -155,6 +170,8 @@ export interface UndoRequest {
   revision: Revision;
   deletesCreated: boolean;
   includesLeased: boolean;
+  /** Takes back only the revision after `revision`. Keys that have changed again are conflicts. */
+  isOneRevision: boolean;
 }
 
 export type UndoAction = 'create' | 'overwrite' | 'replace' | 'delete' | 'conflict' | 'skip-created'
@@ -195,17 +212,37 @@ export interface Calls {
     { prefix: Key; from?: Key; revision?: Revision },
     Paged<Key> & { entries: Entry[]; total: number },
   ];
-  /** Keys that contain `text`, ignoring ASCII case. This call examined `scanned` of `total`. */
+  /** Keys that contain `text`, ignoring case. This call examined `scanned` of `total`. */
   search: [
     { prefix: Key; text: Key; inValues: boolean; from?: Key },
     Paged<Key> & { entries: Entry[]; scanned: number; total: number },
   ];
-  /** Two levels. It reads all keys and values of the prefix. */
-  usage: [{ prefix: Key }, Usage];
+  /** Two levels. It reads the whole prefix, and its history if the user may read all of it. */
+  usage: [{ prefix: Key }, Usage & { hasHistory: boolean }];
   /** Without `isWhole`, only the first 16 KiB of the value. */
-  get: [{ key: Key; revision?: Revision; isWhole?: boolean }, Version & { value: Base64 }];
+  get: [
+    { key: Key; revision?: Revision; isWhole?: boolean },
+    Version & { value: Base64; isSecret: boolean },
+  ];
   count: [{ prefix: Key }, { keys: number; revision: Revision }];
 
+  /** Whether the user may change this key, all keys that start with it, or some of those. */
+  access: [{ key: Key }, Record<'writesKey' | 'writesPrefix' | 'writesSome', boolean>];
+  /**
+   * Kubernetes objects as YAML; `null` for other values. With `before`, both are prepared for a
+   * comparison, and an empty value stands for a missing version.
+   */
+  describe: [
+    { key: Key; before?: Base64; after: Base64; showsSecrets: boolean },
+    { yaml: [before: string, after: string] | null; isSecret: boolean },
+  ];
+  /** The revisions that have changed a prefix, newest first. */
+  recent: [
+    { prefix: Key; from?: Revision },
+    Paged<Revision> & { revisions: RecentRevision[]; isCompacted: boolean },
+  ];
+  /** The size of this member's database, and the revisions that it holds. */
+  space: [Empty, { bytes: number; quota: number | null; first: Revision; last: Revision }];
   /** The revisions that can be read. */
   revisions: [Empty, { first: Revision; last: Revision }];
   /** Newest first. With `next: null`, `isCompacted` says that older versions may have existed. */
@@ -234,6 +271,8 @@ export interface Calls {
 
   /** A relative URL from which the browser can download a snapshot once, within 30 s. */
   snapshot: [Empty, { url: string }];
+  /** The same for the keys of a prefix. `isWhole` says that the user may read all of them. */
+  export: [{ prefix: Key }, { url: string; keys: number; revision: Revision; isWhole: boolean }];
 
   // Writes. `expected` is the revision that the key must still have, or "0" if it must not exist.
   /** An existing key keeps its lease. */
@@ -246,6 +285,8 @@ export interface Calls {
     UndoRequest & { plannedAt: Revision },
     { done: number; left: number; problem: string | null },
   ];
+  compact: [{ revision: Revision }, Empty];
+  'revoke-lease': [{ lease: Id }, Empty];
   'transfer-leadership': [{ member: Id }, Empty];
   'promote-member': [{ member: Id }, Empty];
   'remove-member': [{ member: Id }, Empty];

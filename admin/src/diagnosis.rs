@@ -13,7 +13,7 @@ const REMEDIES: [(StatusKind, &str); 7] = [
     (StatusKind::ResponseTooLarge, "raise --max-recv-bytes"),
     (StatusKind::RequestTooLarge, "send less, or raise the servers' --max-request-bytes"),
     (StatusKind::Timeout, "check that a quorum of the members is running"),
-    (StatusKind::NoSpace, "run 'compaction' and 'defrag', and then 'alarm disarm'"),
+    (StatusKind::NoSpace, "`revctl du` shows what fills it, and `revctl doctor` how to free it"),
     (StatusKind::Compacted, "use a later revision"),
     (StatusKind::FutureRevision, "use an earlier revision"),
 ];
@@ -84,7 +84,7 @@ fn remedy(kind: Kind, has_tls: bool) -> Option<&'static str> {
         Kind::Tls => "check --cacert, --cert and --key, and the member's log",
         Kind::NoLeader => {
             "the member is degraded or has no quorum; list others in --endpoints, or run `revctl \
-             doctor`"
+             doctor`. With --consistency s, `get`, `export` and `du` read the member's own data"
         }
         Kind::Learner => "list a voting member in --endpoints",
         Kind::CredentialsRequired => "authentication is enabled, so set --user",

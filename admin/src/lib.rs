@@ -11,6 +11,7 @@ pub mod failure;
 pub mod history;
 pub mod kubernetes;
 pub mod read;
+pub mod record;
 pub mod sort;
 pub mod text;
 pub mod undo;

@@ -67,6 +67,29 @@ fn is_printable(character: char) -> bool {
     character.escape_debug().len() == 1 || format!(" {character}").escape_debug().count() == 2
 }
 
+/// Quotes a word for a shell, unless it needs no quotes. Backticks are escaped too, because
+/// messages enclose commands in them.
+pub fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/.,:@_-".contains(byte);
+    match std::str::from_utf8(bytes) {
+        Ok(word) if !word.is_empty() && bytes.iter().all(is_plain) => word.to_owned(),
+        Ok(word) if !word.contains(|it: char| it.is_control() || it == '`') => {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
+        _ => format!("$'{}'", hex(bytes)),
+    }
+}
+
+/// The lines that differ, after `-` or `+`, with three lines around them. `...` marks a gap.
+pub fn difference(old: &str, new: &str) -> Vec<String> {
+    let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
+    let groups = diff.grouped_ops(3).into_iter().map(|group| {
+        let changes = group.iter().flat_map(|operation| diff.iter_changes(operation));
+        Vec::from_iter(changes.map(|it| format!("{} {}", it.tag(), it.value().trim_end_matches('\n'))))
+    });
+    groups.collect::<Vec<_>>().join(&"  ...".to_owned())
+}
+
 /// Formats a size in decimal units, such as `25 kB` or `2.1 GB`.
 pub fn size(bytes: u64) -> String {
     if bytes < 10 {
@@ -108,5 +131,11 @@ mod tests {
         assert_eq!([0, 999, 24_576, 2 << 30].map(size), ["0 B", "999 B", "25 kB", "2.1 GB"]);
         let durations = [0, 1_500, 90_000_000].map(Duration::from_micros).map(duration);
         assert_eq!(durations, ["0s", "1.5ms", "1m30s"]);
+    }
+
+    #[test]
+    fn words_are_quoted_for_the_shell() {
+        let words: [&[u8]; 4] = [b"/a/", b"", b"it's $x&", b"\xff\n"];
+        assert_eq!(words.map(shell_word), ["/a/", "''", r"'it'\''s $x&'", r"$'\xff\x0a'"]);
     }
 }

@@ -67,6 +67,21 @@ impl<C: Channel> Client<C> {
         self.call(Mode::Read, request, rpc!(AuthClient::authenticate)).await
     }
 
+    /// Like [`Self::request_token`], also at a member that has no leader.
+    #[cfg(feature = "connect")]
+    pub(crate) async fn request_local_token(
+        &self,
+        name: String,
+        password: String,
+    ) -> Result<pb::AuthenticateResponse, Status> {
+        let send = |channel, mut request: tonic::Request<_>| async move {
+            let value = tonic::metadata::MetadataValue::from_static("true");
+            request.metadata_mut().insert(crate::LOCAL_LOGIN, value);
+            AuthClient::new(channel).authenticate(request).await
+        };
+        self.call(Mode::LocalRead, pb::AuthenticateRequest { name, password }, send).await
+    }
+
     /// Adds a user with a password.
     ///
     /// # Errors

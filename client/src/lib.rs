@@ -96,6 +96,10 @@ pub const FORWARDED: &str = "revd-forwarded";
 /// With this metadata set to `true`, a follower forwards `MoveLeader` instead of rejecting it.
 pub const TO_LEADER: &str = "revd-to-leader";
 
+/// With this metadata set to `true`, a revd member without a leader serves `Authenticate` from its
+/// own state. The token may be valid only at that member.
+pub const LOCAL_LOGIN: &str = "revd-local-login";
+
 /// Compiles the examples of the README.
 #[cfg(all(doctest, feature = "connect"))]
 #[doc = include_str!("../README.md")]

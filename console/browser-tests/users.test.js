@@ -46,11 +46,7 @@ suite('with users', cluster, async () => {
     await tab.go('keys', { key: '/services/api/host-a' });
     await tab.sees('Not permitted', tab.card('Value'));
     await tab.go('keys', { key: '/config/search' });
-    await tab.click('Delete');
-    await tab.click('Delete key');
-    await tab.sees('Not permitted', tab.dialog);
-    await tab.finish('Cancel');
-    assert.equal(await cluster.count('/config/search'), 1);
+    assert(await tab.control('Delete').isDisabled());
     await tab.click('Live');
     await tab.sees('Watching');
     await tab.click('Leases');

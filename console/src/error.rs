@@ -17,6 +17,8 @@ pub(crate) enum Kind {
     Conflict,
     Compacted,
     Busy,
+    /// The request is for the console of another member, and was not executed.
+    Misdirected,
     Unavailable,
     /// A write may have been applied.
     Uncertain,
@@ -45,6 +47,7 @@ impl Kind {
             Self::Conflict => ("conflict", StatusCode::CONFLICT),
             Self::Compacted => ("compacted", StatusCode::GONE),
             Self::Busy => ("busy", StatusCode::TOO_MANY_REQUESTS),
+            Self::Misdirected => ("misdirected", StatusCode::MISDIRECTED_REQUEST),
             Self::Unavailable => ("unavailable", StatusCode::SERVICE_UNAVAILABLE),
             Self::Uncertain => ("uncertain", StatusCode::GATEWAY_TIMEOUT),
             Self::Failed => ("failed", StatusCode::UNPROCESSABLE_ENTITY),

@@ -74,6 +74,8 @@ pub struct Caller {
     pub is_admin: bool,
     /// The `key` and `range_end` of each read permission; `None` if nothing is known to be denied.
     pub readable: Option<Vec<(Bytes, Bytes)>>,
+    /// The same for each write permission.
+    pub writable: Option<Vec<(Bytes, Bytes)>>,
     pub(crate) transport: Transport,
 }
 
@@ -81,7 +83,7 @@ impl Caller {
     /// The caller of a store without users.
     #[must_use]
     pub fn new(transport: Transport) -> Self {
-        Self { name: None, is_admin: true, readable: None, transport }
+        Self { name: None, is_admin: true, readable: None, writable: None, transport }
     }
 }
 

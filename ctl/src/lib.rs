@@ -5,12 +5,14 @@
 //! or a `Failure`, which has etcdctl's exit code.
 
 mod cli;
+mod command_line;
 mod commands;
 mod compat;
 mod connect;
 mod context;
 mod globals;
 mod output;
+mod stdin;
 mod syntax;
 
 use revd_admin::failure;

@@ -1,7 +1,6 @@
 //! Reads files that hold a password or another short secret.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use zeroize::Zeroizing;
@@ -10,30 +9,31 @@ use zeroize::Zeroizing;
 const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Reads a secret, without the byte order mark and the final line breaks that editors add. Spaces
-/// are part of it, and it may be empty.
+/// are part of it, and it may be empty. It may be random bytes, so it is not decoded.
 ///
 /// # Errors
 /// The file cannot be read, or is longer than 64 KiB.
 pub fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    // A buffer that grows would leave copies in freed memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
-    File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(io::Error::other("it is longer than 64 KiB"));
-    }
-    let mut secret = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    let bytes = revd_files::read_bytes(path, FILE_BYTES_MAX)?;
+    let secret = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    Ok(Zeroizing::new(without_line_breaks(secret).to_vec()))
+}
+
+/// Like [`read`], for a secret that must be text. The file may be UTF-16 or compressed.
+///
+/// # Errors
+/// As [`read`], or the file is not text.
+pub fn read_password(path: &Path) -> io::Result<String> {
+    let bytes = revd_files::read_text(path, FILE_BYTES_MAX)?;
+    let text = str::from_utf8(without_line_breaks(&bytes));
+    text.map(str::to_owned).map_err(|_| io::Error::other("it is not UTF-8"))
+}
+
+fn without_line_breaks(mut secret: &[u8]) -> &[u8] {
     while let [rest @ .., b'\r' | b'\n'] = secret {
         secret = rest;
     }
-    Ok(Zeroizing::new(secret.to_vec()))
-}
-
-/// Like [`read`], for a secret that must be text.
-///
-/// # Errors
-/// As [`read`], or the file is not UTF-8.
-pub fn read_password(path: &Path) -> io::Result<String> {
-    str::from_utf8(&read(path)?).map(str::to_owned).map_err(|_| io::Error::other("it is not UTF-8"))
+    secret
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use revd_requires::requires;
 
-#[requires(browser, node, etcd)]
+#[requires(browser, node, etcd, nginx)]
 #[test]
 fn every_page_and_action_of_the_console_works_in_chromium() {
     let output = Command::new("npm")

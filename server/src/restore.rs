@@ -9,13 +9,14 @@
 
 mod archive;
 mod founders;
+mod input;
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use revd_disk::{Disk, Open, Real};
+use revd_disk::{Disk, Real};
 pub use revd_etcd::RestoreHandle;
 use revd_etcd::{NewCluster, Progress};
 use revd_member::Bootstrap;
@@ -25,6 +26,7 @@ use revd_replica::recovery::import;
 
 pub(crate) use self::archive::restore_plan;
 pub use self::archive::{archive_to_snapshot, restore_archive, temporary_member};
+use self::input::SnapshotInput;
 pub use crate::archive::Restored;
 use crate::bootstrap::{self, DataDir, DirectoryError, Layout};
 pub use crate::bootstrap::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
@@ -39,7 +41,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The snapshot to restore. All members of the new cluster must use the same one.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// A file written by `etcdctl snapshot save`, from revd or etcd.
+    /// A file written by `etcdctl snapshot save`, from revd or etcd. It may be compressed with gzip
+    /// or zstd, or be a pipe; `-` is standard input.
     pub file: PathBuf,
     /// How much to increase the revision. All earlier history is then compacted, so that clients
     /// which saw revisions after the snapshot notice the restore. At most 2^62.
@@ -64,6 +67,8 @@ pub enum RestoreError {
     BumpTooLarge,
     /// The archive cannot be read or lacks the state, or the member's files cannot be written.
     Archive(revd_archive::Error),
+    /// This snapshot file cannot be read or decompressed.
+    Input(PathBuf, std::io::Error),
     /// This snapshot file cannot be created.
     Output(PathBuf, std::io::Error),
     /// The settings do not determine the members of the new cluster, for this reason.
@@ -81,6 +86,7 @@ impl FlagError for RestoreError {
             Self::Cluster(error) => error.to_string(),
             Self::Snapshot(error) => format!("cannot restore the snapshot: {error}"),
             Self::Archive(error) => error.to_string(),
+            Self::Input(path, error) => format!("cannot read {}: {error}", path.display()),
             Self::Output(path, error) => format!("cannot write {}: {error}", path.display()),
             Self::Members(why) => why.clone(),
             Self::BumpTooLarge => format!(
@@ -97,7 +103,7 @@ impl FlagError for RestoreError {
             Self::Cluster(error) => error.source(),
             Self::Snapshot(error) => Some(error),
             Self::Archive(error) => error.source(),
-            Self::Output(_, error) => Some(error),
+            Self::Input(_, error) | Self::Output(_, error) => Some(error),
         }
     }
 }
@@ -152,7 +158,7 @@ pub(crate) fn restore_into(
 ) -> Result<(), RestoreError> {
     let (disk, data_dir) = (Arc::clone(layout.disk()), layout.root().display());
     // A mistyped name must not leave an unfinished restore, which would block the next start.
-    disk.open(&file, Open::read()).map_err(revd_etcd::Error::from)?;
+    let input = SnapshotInput::open(&file)?;
     tracing::info!(path = %file.display(), "data-dir" = %data_dir, "restoring snapshot");
     let cluster = NewCluster { identity, founders, bump, skip_hash_check };
     let staging = layout.begin_import(false)?;
@@ -166,8 +172,10 @@ pub(crate) fn restore_into(
             }
         }
     };
-    revd_etcd::restore_with(&disk, &file, &staging, cluster, &mut log, handle)
-        .inspect_err(|_| layout.discard_import())?;
+    let restore = |file: &Path| {
+        Ok(revd_etcd::restore_with(&disk, file, &staging, cluster, &mut log, handle)?)
+    };
+    input.with_plain_file(&staging, handle, restore).inspect_err(|_| layout.discard_import())?;
     let fingerprint = import::fingerprint(disk, &staging).map_err(revd_etcd::Error::from)?;
     layout.commit_import(Origin::Snapshot(fingerprint))?;
     tracing::info!(

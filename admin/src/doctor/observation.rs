@@ -5,7 +5,8 @@ use std::time::Duration;
 use revd_api::etcdserverpb as pb;
 use serde_json::Value;
 
-use super::metrics::Metrics;
+use super::Invocation;
+use super::metrics::{Metrics, Sample};
 
 const ALARMS_METRIC: &str = "etcd_debugging_server_alarms";
 
@@ -25,6 +26,8 @@ pub struct Cluster {
     pub catch_up_timeout: Duration,
     /// The Unix time in seconds.
     pub now: i64,
+    /// What the commands in the remedies need.
+    pub invocation: Invocation,
 }
 
 /// Whether a member was reached.
@@ -116,7 +119,35 @@ impl Cluster {
         catch_up_timeout: Duration,
         now: i64,
     ) -> Self {
-        Self { member_list, members, goal, catch_up_timeout, now }
+        let invocation =
+            Invocation { flags: String::new(), knows_endpoints: false, has_endpoints_variable: false };
+        Self { member_list, members, goal, catch_up_timeout, now, invocation }
+    }
+
+    /// Whether any member that responds is connected to this one. `None` if none of them reports
+    /// its connections.
+    pub(super) fn is_connected(&self, member: &Member) -> Option<bool> {
+        let id = format!("{:x}", member.listed.as_ref()?.id);
+        let peers = self.members.iter().filter(|peer| peer.responds() && peer.listed.is_some());
+        let pages = peers.filter_map(|peer| peer.metrics.as_ref().ok());
+        let is_active = |it: Sample<'_>| it.label("Remote") == Some(&id) && it.value > 0.0;
+        pages.map(|page| page.samples("etcd_network_active_peers").any(is_active)).max()
+    }
+
+    /// Whether the member runs, or nothing suggests otherwise.
+    pub(super) fn may_run(&self, member: &Member) -> bool {
+        matches!(member.contact, Contact::Responds | Contact::NoAddress(_))
+            || self.is_connected(member) == Some(true)
+    }
+
+    /// Whether a member has a leader, so that a quorum has every acknowledged write.
+    pub(super) fn has_leader(&self) -> bool {
+        self.members.iter().any(|member| member.progress().is_ok_and(|it| it.has_leader))
+    }
+
+    /// Whether the members manage their membership themselves (`--cluster-peers`).
+    pub(super) fn is_self_managed(&self) -> bool {
+        self.members.iter().any(|member| member.metric("revd_membership_blocked").is_ok())
     }
 }
 

@@ -7,6 +7,7 @@ use revd_archive::{Target, Time};
 use revd_client::KeyValue;
 
 use crate::failure::{Failure, Outcome};
+use crate::sort::Table;
 
 /// The keys to read.
 #[non_exhaustive]
@@ -71,6 +72,17 @@ pub trait Source {
     /// Visits each key that exists at `revision` at least once, in any order. Returns the leases
     /// that the source has recorded.
     fn state(&mut self, scope: &Scope, revision: i64, visit: VisitKey<'_>) -> Outcome<Ttls>;
+
+    /// Like [`Source::state`], but visits each key once, in key order.
+    fn sorted_state(&mut self, scope: &Scope, revision: i64, visit: VisitKey<'_>) -> Outcome {
+        let mut table = Table::<KeyValue, 1>::default();
+        self.state(scope, revision, &mut |kv| table.set(&kv.key, 0, &kv))?;
+        let mut rows = table.into_rows()?;
+        while let Some((_, [Some(kv)])) = rows.next_row()? {
+            visit(kv)?;
+        }
+        Ok(())
+    }
 
     /// Visits the changes above the revision `after`, up to `last`, in order. A deletion has
     /// version 0.

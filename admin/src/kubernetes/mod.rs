@@ -1,5 +1,8 @@
-//! Recognizes the keys and values of a Kubernetes API server.
+//! Recognizes the keys and values of a Kubernetes API server, and shows its objects as YAML.
 
+mod display;
+mod protobuf;
+mod schema;
 mod type_meta;
 
 use bytes::Bytes;
@@ -7,6 +10,7 @@ use prost::Message;
 use revd_client::KeyValue;
 use serde_json::Value;
 
+pub use self::display::{Secrets, is_secret, label, yaml, yaml_pair};
 pub use self::type_meta::kind;
 
 /// The API servers agree on compactions through the version of this key.

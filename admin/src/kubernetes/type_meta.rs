@@ -5,7 +5,7 @@ use std::fmt;
 use prost::Message;
 use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 
-use super::{ENCRYPTED, PROTOBUF, is_object};
+use super::{CBOR, ENCRYPTED, PROTOBUF, is_object};
 
 const KIND_CHARACTERS_MAX: usize = 64;
 
@@ -17,6 +17,8 @@ pub fn kind(key: &[u8], value: &[u8]) -> Option<String> {
         "Encrypted".to_owned()
     } else if let Some(message) = value.strip_prefix(PROTOBUF) {
         Envelope::decode(message).ok()?.type_meta?.kind
+    } else if is_object(key) && value.starts_with(CBOR) {
+        super::display::decode(value)?["kind"].as_str()?.to_owned()
     } else if is_object(key) && value.starts_with(b"{") {
         serde_json::Deserializer::from_slice(value).deserialize_map(KindVisitor).ok()??
     } else {

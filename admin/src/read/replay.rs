@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_client::etcdserverpb::WatchCreateRequest;
-use revd_client::{Channel, Client, Error, Event, KeyValue, Keys, request};
+use revd_client::{Channel, Client, Error, Event, KeyValue, Keys, Notification, request};
 use tokio::time::{Instant, timeout};
 
 use super::Limits;
@@ -51,12 +51,11 @@ impl<'a, C: Channel> Replay<'a, C> {
         alternative: &str,
         mut visit: impl FnMut(KeyValue, Option<KeyValue>) -> Outcome,
     ) -> Outcome {
-        let mut watch = self.client.watch_all(vec![WatchCreateRequest {
+        let mut watch = self.client.watch_in_parts(WatchCreateRequest {
             start_revision: after + 1,
             prev_kv: self.prev_kv,
-            fragment: true,
             ..request::watch(self.keys)
-        }]);
+        });
         let (mut reached, mut last_response) = (after, Instant::now());
         let mut interval = PROGRESS_INTERVAL_MIN;
         while reached < last {
@@ -74,8 +73,8 @@ impl<'a, C: Channel> Replay<'a, C> {
                 interval = (interval * 2).min(PROGRESS_INTERVAL_MAX);
                 continue;
             };
-            let changes =
-                next.map_err(|error| watch_failure(error, prefix, last, alternative))?.changes;
+            let Notification { changes, is_partial, .. } =
+                next.map_err(|error| watch_failure(error, prefix, last, alternative))?;
             if !changes.events.is_empty() {
                 // The watch may have caught up with these.
                 interval = PROGRESS_INTERVAL_MIN;
@@ -84,8 +83,8 @@ impl<'a, C: Channel> Replay<'a, C> {
             }
             for Event { kv, prev_kv, .. } in changes.events {
                 let kv = kv.unwrap_or_default();
-                reached = kv.mod_revision;
-                if reached <= last {
+                reached = kv.mod_revision - i64::from(is_partial);
+                if kv.mod_revision <= last {
                     visit(kv, prev_kv)?;
                 }
             }

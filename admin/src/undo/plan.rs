@@ -47,6 +47,16 @@ impl Plan {
         request: &Request,
         mut visit: impl FnMut(Action, &[u8], u64) -> Outcome,
     ) -> Outcome<Self> {
+        Self::with_versions(source, live, request, |action, key, count, _| visit(action, key, count))
+    }
+
+    /// Like [`Plan::new`], and also passes the current and the wanted version of each key.
+    pub fn with_versions(
+        source: &mut dyn Source,
+        live: &mut LiveSource<impl Channel>,
+        request: &Request,
+        mut visit: impl FnMut(Action, &[u8], u64, [Option<&KeyValue>; 2]) -> Outcome,
+    ) -> Outcome<Self> {
         let summary = Summary { revision: live.span.last, ..Summary::default() };
         let mut plan = Self { summary, steps: Table::default(), ttls: Ttls::new() };
         let (target, limit) = match &request.goal {
@@ -80,7 +90,8 @@ impl Plan {
                 action = Action::SkipExpired;
             }
             *plan.summary.counts.entry(action).or_default() += 1;
-            visit(action, &key, plan.summary.count(action))?;
+            let change = [CURRENT, WANTED].map(|column| existing(&versions[column]));
+            visit(action, &key, plan.summary.count(action), change)?;
         }
         let bytes = plan.summary.put_bytes;
         plan.summary.may_exceed_quota = bytes > 0 && live.free_bytes().is_some_and(|it| it < bytes);

@@ -1,7 +1,6 @@
 //! The key file, and the keys that are derived from it.
 
 use std::fmt;
-use std::io::Read;
 use std::path::Path;
 
 use aws_lc_rs::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
@@ -12,7 +11,7 @@ use zeroize::Zeroizing;
 use crate::Error;
 
 const KEY_BYTES: usize = 32;
-const FILE_BYTES_MAX: u64 = 64 << 10;
+const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Encryption keys. The first encrypts new files, and all of them decrypt.
 #[derive(Default)]
@@ -60,16 +59,7 @@ impl Keys {
 
     pub(crate) fn read(path: &Path) -> Result<Self, Error> {
         let read = || -> Result<Self, Error> {
-            let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX as usize + 1));
-            std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-            if bytes.len() as u64 > FILE_BYTES_MAX {
-                return Err(Error::Invalid("it is larger than 64 KiB".to_owned()));
-            }
-            // Windows PowerShell redirects output as UTF-16.
-            if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-                bytes.retain(|byte| (1..0x80).contains(byte));
-            }
-            Self::parse(&String::from_utf8_lossy(&bytes))
+            Self::parse(&String::from_utf8_lossy(&revd_files::read_text(path, FILE_BYTES_MAX)?))
         };
         let path = path.display();
         read()

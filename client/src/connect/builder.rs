@@ -26,6 +26,7 @@ pub struct Builder {
     keepalive: (Duration, Duration),
     sync_interval: Duration,
     token: Option<String>,
+    is_login_local: bool,
 }
 
 /// Omits the token.
@@ -38,7 +39,7 @@ impl fmt::Debug for Builder {
 impl Builder {
     pub(super) const fn new(options: Options) -> Self {
         let keepalive = (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT);
-        Self { options, keepalive, sync_interval: Duration::ZERO, token: None }
+        Self { options, keepalive, sync_interval: Duration::ZERO, token: None, is_login_local: false }
     }
 
     /// While calls are open, pings a server that has been silent for `interval`, and closes the
@@ -60,6 +61,13 @@ impl Builder {
     /// when the token is rejected.
     pub fn token(self, token: impl Into<String>) -> Self {
         Self { token: Some(token.into()), ..self }
+    }
+
+    /// Logs in even at a revd member that has no leader, for calls that need no quorum. Such a
+    /// member checks the password against its own state, which may be stale. At etcd, the login
+    /// still needs a quorum.
+    pub fn local_login(self, is_login_local: bool) -> Self {
+        Self { is_login_local, ..self }
     }
 
     /// As [`Connection::open`].
@@ -85,7 +93,7 @@ impl Builder {
     }
 
     async fn open_over(self, connector: Connector) -> Result<Connection, ConnectError> {
-        let Self { options, keepalive, sync_interval, token } = self;
+        let Self { options, keepalive, sync_interval, token, is_login_local } = self;
         let settings = Settings {
             connector,
             tls_by_default: options.tls.is_some(),
@@ -99,12 +107,12 @@ impl Builder {
         let login = match (options.user, token.transpose()?) {
             (None, None) => None,
             (Some((user, password)), None) => {
-                let login = Login::new(Some((user.clone(), password)), None);
+                let login = Login::new(Some((user.clone(), password)), None, is_login_local);
                 let logged_in = login.renew(&endpoints, None).await;
                 logged_in.map_err(|status| ConnectError::LogIn { user, status })?;
                 Some(Arc::new(login))
             }
-            (user, token) => Some(Arc::new(Login::new(user, token))),
+            (user, token) => Some(Arc::new(Login::new(user, token, is_login_local))),
         };
         if !sync_interval.is_zero() {
             tokio::spawn(auto_sync(Arc::downgrade(&endpoints), login.clone(), sync_interval));

@@ -22,6 +22,8 @@ pub(super) struct Login {
     /// The user name and password. `None` if only a token was supplied, which cannot be renewed.
     user: Option<(String, String)>,
     token: RwLock<Option<HeaderValue>>,
+    /// See [`Builder::local_login`](super::Builder::local_login).
+    is_local: bool,
     /// Held during a login, so that concurrent calls share it.
     in_progress: tokio::sync::Mutex<()>,
 }
@@ -33,8 +35,21 @@ pub(super) fn token_header(token: &str) -> Option<HeaderValue> {
 }
 
 impl Login {
-    pub(super) fn new(user: Option<(String, String)>, token: Option<HeaderValue>) -> Self {
-        Self { user, token: RwLock::new(token), in_progress: tokio::sync::Mutex::default() }
+    pub(super) fn new(
+        user: Option<(String, String)>,
+        token: Option<HeaderValue>,
+        is_local: bool,
+    ) -> Self {
+        let in_progress = tokio::sync::Mutex::default();
+        Self { user, token: RwLock::new(token), is_local, in_progress }
+    }
+
+    /// The login for a connection to one of the members. Local tokens must not replace each other.
+    pub(super) fn for_one_member(self: &Arc<Self>) -> Arc<Self> {
+        match self.is_local {
+            true => Arc::new(Self::new(self.user.clone(), self.token(), true)),
+            false => Arc::clone(self),
+        }
     }
 
     pub(super) fn token(&self) -> Option<HeaderValue> {
@@ -58,7 +73,11 @@ impl Login {
         let anonymous = Connection { endpoints: Arc::clone(endpoints), login: None };
         let client =
             Client::new(anonymous).with_call_timeout(limit.saturating_sub(start.elapsed()));
-        let token = match client.request_token(name.clone(), password.clone()).await {
+        let response = match self.is_local {
+            true => client.request_local_token(name.clone(), password.clone()).await,
+            false => client.request_token(name.clone(), password.clone()).await,
+        };
+        let token = match response {
             Ok(response) => {
                 let invalid = || Status::internal("the server's token is not a valid header value");
                 Some(token_header(&response.token).ok_or_else(invalid)?)

@@ -274,7 +274,8 @@ impl Connection {
     /// # Errors
     /// [`ConnectError`].
     pub fn to_endpoint(&self, endpoint: impl Into<String>) -> Result<Self, ConnectError> {
-        Ok(Self { endpoints: self.endpoints.only(endpoint.into())?, login: self.login.clone() })
+        let login = self.login.as_ref().map(Login::for_one_member);
+        Ok(Self { endpoints: self.endpoints.only(endpoint.into())?, login })
     }
 }
 

@@ -68,6 +68,8 @@ pub struct Notification {
     pub range: Option<usize>,
     /// Without events, this is a progress notification.
     pub changes: Changes,
+    /// Whether more changes of the last revision may follow, in [`Client::watch_in_parts`].
+    pub is_partial: bool,
 }
 
 /// Requests progress notifications, which advance an idle watch's resume revision. Otherwise that
@@ -91,11 +93,7 @@ impl<C: Channel> Client<C> {
     /// # Errors
     /// [`Error::Call`].
     pub async fn watch_with(&self, ranges: Vec<pb::WatchCreateRequest>) -> Result<Watch<C>, Error> {
-        let mut subscription = Box::new(Subscription::new(self.clone(), ranges));
-        match timeout(self.call_timeout(), subscription.start()).await {
-            Ok(started) => started.map(|()| Watch::idle(subscription)),
-            Err(_) => Err(subscription.timed_out()),
-        }
+        Watch::idle(Box::new(Subscription::new(self.clone(), ranges))).started().await
     }
 
     /// Watches keys from a past or future revision. Revision 0 means from now on.
@@ -134,6 +132,15 @@ impl<C: Channel> Client<C> {
         Watch { state: State::Busy(Mutex::new(Box::pin(started))), progress_requests }
     }
 
+    /// Watches one range, and delivers a large revision in several parts, so that it need not fit
+    /// in memory. The watch starts when it is first polled, or by [`Watch::started`].
+    pub fn watch_in_parts(&self, range: pb::WatchCreateRequest) -> Watch<C> {
+        let ranges = vec![pb::WatchCreateRequest { fragment: true, ..range }];
+        let mut subscription = Box::new(Subscription::new(self.clone(), ranges));
+        subscription.delivered_part = Some(0);
+        Watch::idle(subscription)
+    }
+
     /// Like [`Client::watch_from`] without a background task, for a caller that polls immediately.
     pub(crate) fn watch_lazily(&self, keys: impl Into<Keys>, revision: i64) -> Watch<C> {
         Watch::idle(Box::new(Subscription::new(self.clone(), from_revision(keys, revision))))
@@ -170,6 +177,18 @@ impl<C: Channel> Watch<C> {
     /// up.
     pub fn request_progress(&self) {
         self.progress_requests.notify_one();
+    }
+
+    /// Waits until a server has confirmed a watch that starts when it is first polled.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn started(self) -> Result<Self, Error> {
+        let State::Idle(mut subscription) = self.state else { return Ok(self) };
+        match timeout(subscription.call_timeout(), subscription.start()).await {
+            Ok(started) => started.map(|()| Self::idle(subscription)),
+            Err(_) => Err(subscription.timed_out()),
+        }
     }
 
     /// Whether the watch has returned an error, and so has ended.

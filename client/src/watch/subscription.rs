@@ -46,6 +46,9 @@ pub(crate) struct Subscription<C> {
     /// Why the last stream failed.
     last_failure: Option<Error>,
     progress_requests: Arc<Notify>,
+    /// Set if fragments are delivered as they arrive: the number of events of the resume revision
+    /// that were delivered.
+    pub(super) delivered_part: Option<usize>,
 }
 
 struct OpenStream {
@@ -55,6 +58,8 @@ struct OpenStream {
     created: usize,
     /// The events of a fragment's last revision, which may continue in the next fragment.
     partial: Vec<Event>,
+    /// How many of its next events an earlier stream has delivered.
+    repeated: usize,
     /// Dropping this closes the request stream. HTTP/2 frees a stream only after both directions
     /// are closed.
     _requests: oneshot::Sender<()>,
@@ -120,11 +125,16 @@ impl<C: Channel> Subscription<C> {
             rejected: None,
             last_failure: None,
             progress_requests: Arc::default(),
+            delivered_part: None,
         }
     }
 
     pub(super) fn progress_requests(&self) -> Arc<Notify> {
         Arc::clone(&self.progress_requests)
+    }
+
+    pub(super) fn call_timeout(&self) -> std::time::Duration {
+        self.client.call_timeout()
     }
 
     /// The error for a start that took too long.
@@ -205,7 +215,8 @@ impl<C: Channel> Subscription<C> {
         let opened = self.client.open_stream(mode, requests, rpc!(WatchClient::watch)).await;
         let responses = opened.map_err(|status| failed(&self.ranges, status))?;
         self.streams += 1;
-        Ok(OpenStream { responses, created: 0, partial: Vec::new(), _requests })
+        let repeated = self.delivered_part.unwrap_or(0);
+        Ok(OpenStream { responses, created: 0, partial: Vec::new(), repeated, _requests })
     }
 
     /// Handles one response. Returns the stream unless it must be reopened.
@@ -230,7 +241,7 @@ impl<C: Channel> Subscription<C> {
             // etcd 3.4 may send this ahead of events, so it does not move the resume revision.
             if response.watch_id == ALL_RANGES && !response.canceled {
                 let changes = Changes { header, events: Vec::new() };
-                self.received.push_back(Notification { range: None, changes });
+                self.received.push_back(Notification { range: None, changes, is_partial: false });
             }
             return Ok(Some(stream));
         };
@@ -240,7 +251,7 @@ impl<C: Channel> Subscription<C> {
         if response.created {
             Box::pin(self.created(index, header.revision)).await?;
         } else {
-            self.deliver(index, header, &response, &mut stream.partial).map_err(Failure::Final)?;
+            self.deliver(index, header, &response, &mut stream).map_err(Failure::Final)?;
         }
         self.seen = self.seen.max(header.revision);
         self.rejected = self.rejected.filter(|rejected| *rejected != index);
@@ -271,29 +282,38 @@ impl<C: Channel> Subscription<C> {
         index: usize,
         header: pb::ResponseHeader,
         response: &pb::WatchResponse,
-        partial: &mut Vec<Event>,
+        stream: &mut OpenStream,
     ) -> Result<(), Error> {
-        let mut events = std::mem::take(partial);
+        let mut events = std::mem::take(&mut stream.partial);
         events.extend(response.decode_events().map_err(|why| Error::Answer {
             attempt: "decode watch events".to_owned(),
             why: why.to_string(),
         })?);
-        if response.fragment {
-            let last = events.last().map(revision);
-            let whole = events.partition_point(|event| Some(revision(event)) < last);
-            *partial = events.split_off(whole);
-            if events.is_empty() {
-                return Ok(());
+        let (last, start) = (events.last().map(revision), self.ranges[index].start_revision);
+        let is_partial = response.fragment && self.delivered_part.is_some();
+        // A progress notification covers everything up to the revision of its header.
+        let mut delivered = last.unwrap_or(header.revision) - i64::from(is_partial);
+        if let Some(part) = &mut self.delivered_part {
+            let of_start = events.partition_point(|event| revision(event) == start);
+            stream.repeated -= events.drain(..of_start.min(stream.repeated)).count();
+            if delivered >= start {
+                (*part, stream.repeated) = (0, 0);
             }
+            *part += events.iter().filter(|event| revision(event) > delivered).count();
+        } else if response.fragment {
+            let whole = events.partition_point(|event| Some(revision(event)) < last);
+            stream.partial = events.split_off(whole);
+            let Some(event) = events.last() else { return Ok(()) };
+            delivered = revision(event);
         }
         if !planted(Bug::RepeatChanges) {
-            // A progress notification covers everything up to the revision of its header.
-            let delivered = events.last().map_or(header.revision, revision);
-            let start = &mut self.ranges[index].start_revision;
-            *start = (*start).max(delivered + 1);
+            self.ranges[index].start_revision = start.max(delivered + 1);
         }
-        let changes = Changes { header, events };
-        self.received.push_back(Notification { range: Some(index), changes });
+        // Repeated events that were dropped are not a progress notification.
+        if last.is_none() || !events.is_empty() {
+            let changes = Changes { header, events };
+            self.received.push_back(Notification { range: Some(index), changes, is_partial });
+        }
         Ok(())
     }
 

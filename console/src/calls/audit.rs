@@ -1,4 +1,4 @@
-//! Writes exactly one audit line for each write and each snapshot. It never has a value.
+//! Writes exactly one audit line for each write and each download. It never has a value.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use crate::wire::key;
 
 /// The arguments that say what a call changes, and their maximum lengths. Together they fit into
 /// the log's field, so that one cannot displace another.
-const SUBJECTS: [(&str, usize); 5] =
-    [("key", 400), ("prefix", 400), ("revision", 20), ("member", 20), ("alarm", 20)];
+const SUBJECTS: [(&str, usize); 6] =
+    [("key", 400), ("prefix", 400), ("revision", 20), ("member", 20), ("alarm", 20), ("lease", 20)];
 
 pub(super) struct AuditEntry {
     /// `None` once the line is written.
@@ -30,6 +30,12 @@ impl AuditEntry {
         });
         let (host, user) = (Some(Arc::clone(&context.host)), context.user().to_owned());
         Self { host, user, method, subject: parts.collect::<Vec<_>>().join(" ") }
+    }
+
+    /// For a download, whose request has no arguments.
+    pub(super) fn for_prefix(mut self, prefix: &[u8]) -> Self {
+        self.subject = format!("prefix={}", key::start(prefix, SUBJECTS[1].1).0);
+        self
     }
 
     pub(super) fn finish(mut self, result: Result<Value>) -> Result<Value> {

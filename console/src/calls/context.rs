@@ -1,5 +1,6 @@
 //! What a handler works with: the caller, the arguments, and the state that all calls share.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use parking_lot::Mutex;
 use revd_client::{Client, Keys};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::download::Ticket;
 use crate::charts::Charts;
 use crate::error::{Kind, Result};
 use crate::health::Health;
@@ -24,10 +26,11 @@ const SCANS_MAX: usize = 2;
 const SCAN_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Shared {
+    /// Tells the consoles behind a load balancer apart. It is not a secret.
+    pub(crate) instance: String,
     pub(super) allows_writes: bool,
     pub(super) sessions: Mutex<Tokens<Credentials>>,
-    /// The session token for each permitted download.
-    pub(super) tickets: Mutex<Tokens<String>>,
+    pub(super) tickets: Mutex<Tokens<Ticket>>,
     pub(crate) charts: Mutex<Charts>,
     pub(super) health: Health,
     scans: Arc<Semaphore>,
@@ -36,6 +39,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(allows_writes: bool) -> Self {
         Self {
+            instance: format!("{:016x}", RandomState::new().hash_one(())),
             allows_writes,
             sessions: Mutex::new(Tokens::new(SESSION_LIFETIME)),
             tickets: Mutex::new(Tokens::new(TICKET_LIFETIME)),
@@ -86,6 +90,15 @@ impl Context {
         Ranges::new(Keys::prefix(prefix.clone()), self.caller.readable.as_deref())
     }
 
+    pub(super) fn may_read(&self, keys: &Keys) -> bool {
+        Ranges::covers(keys, self.caller.readable.as_deref())
+    }
+
+    /// Every write of the console also reads its keys.
+    pub(super) fn may_write(&self, keys: &Keys) -> bool {
+        self.may_read(keys) && Ranges::covers(keys, self.caller.writable.as_deref())
+    }
+
     /// Like [`Self::readable`], but does not let a forbidden prefix look empty.
     pub(super) fn require_readable(&self, prefix: &Bytes) -> Result<Ranges> {
         let why = "permission denied: none of the user's roles may read a key with this prefix";
@@ -94,7 +107,7 @@ impl Context {
     }
 
     /// Returns a cursor at the argument `from`, and the number of readable keys in the prefix.
-    pub(super) async fn cursor(&self, prefix: &Bytes, revision: i64) -> Result<(Cursor<'_>, i64)> {
+    pub(super) async fn cursor(&self, prefix: &Bytes, revision: i64) -> Result<(Cursor, i64)> {
         let mut ranges = self.require_readable(prefix)?;
         let total = ranges.count(&self.client, revision).await?;
         ranges.skip_to(self.arguments.optional("from", Arguments::key)?.unwrap_or_default());

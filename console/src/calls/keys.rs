@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use crate::error::{Error, Kind, Result};
-use crate::store;
+use crate::store::{self, Ranges};
 use crate::wire::{self, Arguments, merge};
 
 const VALUE_START_BYTES: usize = 16 << 10;
@@ -24,8 +24,21 @@ pub(super) async fn get(Context { client, arguments, host, .. }: &Context) -> Re
     let value = &kv.value[..kv.value.len().min(bytes_max)];
     let _memory = host.reserve(2 * value.len())?;
     let mut response = wire::version(&kv);
+    response["isSecret"] = revd_admin::kubernetes::is_secret(&kv.key, &kv.value).into();
     response["value"] = BASE64_STANDARD.encode(value).into();
     Ok(response)
+}
+
+/// Lets the pages offer only the changes that the API would permit.
+pub(super) fn access(context: &Context) -> Result<Value> {
+    let key = context.arguments.key("key")?;
+    let (one, prefix) = (Keys::one(key.clone()), Keys::prefix(key));
+    let writable = Ranges::new(prefix.clone(), context.caller.writable.as_deref());
+    Ok(json!({
+        "writesKey": context.may_write(&one),
+        "writesPrefix": context.may_write(&prefix),
+        "writesSome": writable.start().is_some(),
+    }))
 }
 
 pub(super) async fn count(Context { client, arguments, .. }: &Context) -> Result<Value> {

@@ -1,9 +1,10 @@
 //! Lists the leases, with their remaining time and their keys.
 
+use revd_client::Keys;
 use serde_json::{Value, json};
 
 use super::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::wire::{self, Arguments, Page};
 
 /// On a follower, each lease takes a request to the leader.
@@ -34,6 +35,11 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
     Ok(json!({ "leases": page.items, "total": total, "next": next }))
 }
 
+pub(super) async fn revoke(Context { client, arguments, .. }: &Context) -> Result<Value> {
+    let response = client.lease_revoke(arguments.id("lease")? as i64).await;
+    response.map(|_| json!({})).map_err(Error::of_write)
+}
+
 /// Returns `None` if the lease has ended since it was listed.
 async fn describe(context: &Context, id: i64) -> Result<Option<Value>> {
     let client = context.client.clone().with_message_limits(None, Some(KEYS_BYTES_MAX));
@@ -48,6 +54,7 @@ async fn describe(context: &Context, id: i64) -> Result<Option<Value>> {
         "id": format!("{id:x}"),
         "ttl": lease.ttl.max(0),
         "grantedTtl": lease.granted_ttl,
+        "mayRevoke": lease.keys.iter().all(|key| context.may_write(&Keys::one(key.clone()))),
         "keyCount": has_keys.then_some(lease.keys.len()),
         "keys": keys.collect::<Value>(),
     });

@@ -5,11 +5,16 @@ mod audit;
 mod changes;
 mod cluster;
 mod context;
+mod download;
+mod export;
 mod keys;
 mod leases;
 mod locks;
+mod objects;
+mod recent;
 pub(crate) mod session;
 mod snapshot;
+mod space;
 mod tree;
 mod undo;
 mod versions;
@@ -20,7 +25,7 @@ use serde_json::Value;
 use self::Effect::{Read, Write};
 use self::audit::AuditEntry;
 pub(crate) use self::context::{Context, Shared};
-pub(crate) use self::snapshot::download;
+pub(crate) use self::download::download;
 use crate::error::{Kind, Result};
 use crate::host::Reservation;
 
@@ -36,16 +41,20 @@ pub(crate) enum Effect {
 /// A call's name, its effect, the KiB of memory that it works with, and its handler.
 type Route = (&'static str, Effect, usize, fn(&Context) -> BoxFuture<'_, Result<Value>>);
 
-pub(crate) static ROUTES: [Route; 24] = [
+pub(crate) static ROUTES: [Route; 31] = [
     ("session", Read, 16, |it| Box::pin(session::describe(it))),
     ("cluster", Read, 512, |it| Box::pin(cluster::health(it))),
     ("charts", Read, 768, |it| Box::pin(async { cluster::charts(it) })),
     ("migration", Read, 16, |it| Box::pin(cluster::migration(it))),
     ("list", Read, 1024, |it| Box::pin(tree::list(it))),
     ("search", Read, 1024, |it| Box::pin(tree::search(it))),
-    ("usage", Read, 1024, |it| Box::pin(tree::usage(it))),
+    ("usage", Read, 1024, |it| Box::pin(space::usage(it))),
     ("get", Read, 16, |it| Box::pin(keys::get(it))),
     ("count", Read, 16, |it| Box::pin(keys::count(it))),
+    ("access", Read, 16, |it| Box::pin(async { keys::access(it) })),
+    ("describe", Read, 16, |it| Box::pin(objects::describe(it))),
+    ("recent", Read, 2048, |it| Box::pin(recent::list(it))),
+    ("space", Read, 16, |it| Box::pin(space::totals(it))),
     ("revisions", Read, 16, |it| Box::pin(versions::span(it))),
     ("versions", Read, 2048, |it| Box::pin(versions::list(it))),
     ("undo-plan", Read, 16, |it| Box::pin(undo::show_plan(it))),
@@ -53,10 +62,13 @@ pub(crate) static ROUTES: [Route; 24] = [
     ("leases", Read, 1024, |it| Box::pin(leases::list(it))),
     ("locks", Read, 2048, |it| Box::pin(locks::list(it))),
     ("snapshot", Read, 16, |it| Box::pin(async { snapshot::ticket(it) })),
+    ("export", Read, 16, |it| Box::pin(export::ticket(it))),
     ("put", Write("ConsolePut"), 16, |it| Box::pin(keys::put(it))),
     ("delete", Write("ConsoleDelete"), 16, |it| Box::pin(keys::delete(it))),
     ("delete-prefix", Write("ConsoleDeletePrefix"), 16, |it| Box::pin(keys::delete_prefix(it))),
     ("undo", Write("ConsoleUndo"), 16, |it| Box::pin(undo::apply(it))),
+    ("compact", Write("ConsoleCompact"), 16, |it| Box::pin(space::compact(it))),
+    ("revoke-lease", Write("ConsoleRevokeLease"), 16, |it| Box::pin(leases::revoke(it))),
     ("transfer-leadership", Write("ConsoleTransferLeadership"), 16, |it| {
         Box::pin(cluster::transfer(it))
     }),

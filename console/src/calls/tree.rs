@@ -1,23 +1,13 @@
-//! Lists, searches and sums up the keys of a prefix.
+//! Lists and searches the keys of a prefix.
 
 use bytes::Bytes;
-use revd_admin::du::{Node, Shape, Tree, Usage};
+use revd_admin::du::Shape;
 use revd_client::KeyValue;
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::error::Result;
-use crate::store::Cursor;
 use crate::wire::{self, Arguments, Page, key, merge};
-
-/// The levels of the picture of space, and the entries of each.
-const USAGE_DEPTH: usize = 2;
-const USAGE_TOP: usize = 12;
-const USAGE_NAME_BYTES_MAX: usize = 128;
-
-fn shape(prefix: &[u8], depth: usize) -> Shape {
-    Shape::new(prefix.len(), Bytes::from_static(b"/"), depth, USAGE_TOP)
-}
 
 fn entry(prefix: &[u8], kv: &KeyValue) -> Value {
     merge(json!({ "name": key::escape(&kv.key[prefix.len()..]) }), wire::version(kv))
@@ -29,7 +19,8 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
     let prefix = arguments.key("prefix")?;
     let revision = arguments.optional("revision", Arguments::revision)?.unwrap_or(0);
     let (cursor, total) = context.cursor(&prefix, revision).await?;
-    let (mut cursor, mut page, shape) = (cursor.keys_only(true), Page::new(), shape(&prefix, 1));
+    let shape = Shape::new(prefix.len(), Bytes::from_static(b"/"), 1, 0);
+    let (mut cursor, mut page) = (cursor.keys_only(true), Page::new());
     while let Some(kv) = cursor.next().await? {
         let subtree = kv.key.slice_ref(shape.deepest_prefix(&kv.key));
         let name = &subtree[prefix.len()..];
@@ -70,30 +61,22 @@ pub(super) async fn search(context: &Context) -> Result<Value> {
     Ok(json!({ "entries": page.items, "scanned": scanned, "total": total, "next": next }))
 }
 
-/// Finds `text` in linear time, ignoring ASCII case.
+/// Finds `text` in linear time, ignoring case.
 pub(super) fn matcher(text: &[u8]) -> impl Fn(&[u8]) -> bool + use<> {
-    let finder = memchr::memmem::Finder::new(&text.to_ascii_lowercase()).into_owned();
-    move |bytes| finder.find(&bytes.to_ascii_lowercase()).is_some()
+    let finder = memchr::memmem::Finder::new(&without_case(text)).into_owned();
+    move |bytes| finder.find(&without_case(bytes)).is_some()
 }
 
-pub(super) async fn usage(context: &Context) -> Result<Value> {
-    let prefix = context.arguments.key("prefix")?;
-    let mut cursor = Cursor::new(&context.client, context.require_readable(&prefix)?, 0);
-    let _permit = context.shared.scan_permit().await?;
-    let mut tree = Tree::new(shape(&prefix, USAGE_DEPTH));
-    while let Some(kv) = cursor.next().await? {
-        tree.add(&kv.key, Usage::of_key((kv.key.len() + kv.value.len()) as u64));
+/// Upper case comes first, so that `ß` matches `SS`, and both forms of a small sigma are equal.
+fn without_case(bytes: &[u8]) -> Vec<u8> {
+    if bytes.is_ascii() {
+        return bytes.to_ascii_lowercase();
     }
-    Ok(usage_of(&tree.finish()))
-}
-
-fn usage_of(node: &Node) -> Value {
-    let (name, is_cut) = key::start(&node.name, USAGE_NAME_BYTES_MAX);
-    json!({
-        "name": name,
-        "isCut": is_cut,
-        "keys": node.usage.keys,
-        "bytes": node.usage.bytes,
-        "children": node.children.iter().map(usage_of).collect::<Value>(),
-    })
+    let mut folded = Vec::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        let characters = chunk.valid().chars().flat_map(char::to_uppercase);
+        folded.extend(String::from_iter(characters.flat_map(char::to_lowercase)).bytes());
+        folded.extend(chunk.invalid());
+    }
+    folded
 }

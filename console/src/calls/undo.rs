@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
 use revd_admin::history::LiveSource;
-use revd_admin::undo::{self, Action, Goal, Plan, Request};
+use revd_admin::undo::{self, Action, Goal, Plan, Request, Revisions};
 use revd_client::{Keys, StatusKind};
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -33,6 +33,8 @@ struct Planned {
 async fn plan(context: &Context, unchanged_since: Option<i64>) -> Result<Planned> {
     let Context { client, arguments, .. } = context;
     let (prefix, revision) = (arguments.key("prefix")?, arguments.revision("revision")?);
+    // The state to return to is the one before the revision that is taken back.
+    let undone = arguments.flag("isOneRevision")?.then(|| Revisions::parse(&(revision + 1).to_string()));
     if revision == 0 {
         return Err(Kind::Invalid.error("there is no revision 0; the empty store is revision 1"));
     }
@@ -45,7 +47,8 @@ async fn plan(context: &Context, unchanged_since: Option<i64>) -> Result<Planned
             )));
         }
     }
-    let mut request = Request::new(prefix.clone(), Goal::State { revision, unchanged_since });
+    let goal = undone.flatten().map_or(Goal::State { revision, unchanged_since }, Goal::Without);
+    let mut request = Request::new(prefix.clone(), goal);
     request.deletes_created = arguments.flag("deletesCreated")?;
     request.includes_leased = arguments.flag("includesLeased")?;
     let status = client.status().await?;

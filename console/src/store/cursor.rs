@@ -16,8 +16,8 @@ const BATCH_KEYS_MAX: i64 = 1024;
 /// It does not apply to a single key.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 
-pub(crate) struct Cursor<'a> {
-    client: &'a Client<Channel>,
+pub(crate) struct Cursor {
+    client: Client<Channel>,
     revision: i64,
     keys_only: bool,
     batch: VecDeque<KeyValue>,
@@ -29,11 +29,11 @@ pub(crate) struct Cursor<'a> {
     limit: i64,
 }
 
-impl<'a> Cursor<'a> {
+impl Cursor {
     /// With revision 0, each batch is read at the revision that is current then.
-    pub(crate) fn new(client: &'a Client<Channel>, rest: Ranges, revision: i64) -> Self {
+    pub(crate) fn new(client: &Client<Channel>, rest: Ranges, revision: i64) -> Self {
         Self {
-            client,
+            client: client.clone(),
             revision,
             keys_only: false,
             batch: VecDeque::new(),

@@ -55,6 +55,16 @@ impl Ranges {
         Self(ranges)
     }
 
+    /// Whether the permissions cover all of these keys.
+    pub(crate) fn covers(keys: &Keys, permissions: Option<&[(Bytes, Bytes)]>) -> bool {
+        let (first, last) = from_wire(keys.clone().into_wire());
+        let mut ranges = Self::new(keys.clone(), permissions).0.into_iter();
+        let reached = ranges.try_fold(End::Before(first), |reached, (start, end)| {
+            (reached == End::Before(start)).then_some(end)
+        });
+        reached == Some(last)
+    }
+
     pub(crate) fn start(&self) -> Option<&Bytes> {
         self.0.front().map(|(start, _)| start)
     }

@@ -53,14 +53,19 @@ pub(super) fn check_host(head: &Parts, is_protected: bool) -> Result<()> {
 pub(super) fn check_origin(head: &Parts) -> Result<()> {
     let is_json = header(head, CONTENT_TYPE).split(';').next() == Some("application/json");
     let site = header(head, HeaderName::from_static("sec-fetch-site"));
-    let is_own = match header(head, ORIGIN) {
-        "" => true,
-        origin => origin.split_once("://").is_some_and(|(_, host)| host == header(head, HOST)),
+    let (origin, host) = (header(head, ORIGIN), header(head, HOST));
+    let origin_host = origin.split_once("://").map(|(_, host)| host);
+    // nginx's `$host` has no port. Another port is another origin, which the browser then reports.
+    let lacks_port = origin_host.and_then(|it| it.rsplit_once(':')).is_some_and(|it| it.0 == host);
+    let is_own = origin.is_empty() || origin_host == Some(host) || lacks_port && !site.is_empty();
+    let why = match (is_json && matches!(site, "" | "same-origin"), is_own) {
+        (true, true) => return Ok(()),
+        (true, false) => format!(
+            "the console accepts only its own pages, but this one is from {origin:.100} and the Host \
+             header is {host:.100}; a proxy must pass that header on with its port, as nginx does \
+             with `proxy_set_header Host $http_host`"
+        ),
+        (false, _) => "the console accepts only JSON from its own pages".to_owned(),
     };
-    if is_json && is_own && matches!(site, "" | "same-origin") {
-        return Ok(());
-    }
-    Err(Kind::Denied.error(
-        "the console accepts only JSON from its own pages; a proxy must not change the Host header",
-    ))
+    Err(Kind::Denied.error(why))
 }

@@ -1,5 +1,6 @@
 //! HTTP: checks and routes a request, reads its body, and encodes the response.
 
+mod affinity;
 mod assets;
 mod guard;
 
@@ -31,6 +32,7 @@ pub(crate) async fn respond(
     host: Arc<dyn Host>,
     request: Request<Body>,
 ) -> Response<Body> {
+    let instance = HeaderValue::from_str(&shared.instance).expect("it is a number");
     let mut response = route(shared, host, request).await.unwrap_or_else(|error| {
         let (kind, status) = error.kind.name_and_status();
         let text = json!({ "kind": kind, "message": error.message }).to_string();
@@ -38,6 +40,7 @@ pub(crate) async fn respond(
         *response.status_mut() = status;
         response
     });
+    response.headers_mut().insert(affinity::INSTANCE, instance);
     guard::add_headers(response.headers_mut());
     response
 }
@@ -52,13 +55,14 @@ async fn route(
     match (&head.method, head.uri.path(), head.uri.path().strip_prefix("/api/")) {
         (&Method::POST, _, Some(name)) => {
             guard::check_origin(&head)?;
+            affinity::check(&head, &shared.instance)?;
             let text = call(shared, Arc::clone(&host), name, &head, body).await?.to_string();
             Ok(with_type("application/json", charged(&*host, text.into_bytes())?))
         }
-        (&Method::GET, "/download", _) => {
-            let ticket = head.uri.query().and_then(|query| query.strip_prefix("ticket="));
-            calls::download(shared, host, ticket.unwrap_or_default()).await
-        }
+        (&Method::GET, "/download", _) => match affinity::redirect(&head, &shared.instance) {
+            Some(redirect) => Ok(redirect),
+            None => calls::download(shared, host, affinity::parameter(&head, "ticket")).await,
+        },
         (&Method::GET | &Method::HEAD, _, None) => assets::respond(&head, &*host),
         _ => Err(Kind::Denied.error("use GET for the console's pages, and POST below /api/")),
     }

@@ -10,16 +10,19 @@ pub(crate) fn escape(key: &[u8]) -> String {
 
 /// About the first `bytes_max` bytes of the text, and whether there is more.
 pub(crate) fn start(key: &[u8], bytes_max: usize) -> (String, bool) {
+    // Spaces at the end would be invisible.
+    let (key, spaces) = key.split_at(key.iter().rposition(|it| *it != b' ').map_or(0, |it| it + 1));
+    let units = key[..key.len().min(bytes_max.saturating_add(8))].utf8_chunks().flat_map(|chunk| {
+        chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().map(Err))
+    });
     let mut text = String::new();
-    for chunk in key[..key.len().min(bytes_max.saturating_add(8))].utf8_chunks() {
-        for unit in chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().map(Err)) {
-            match unit {
-                _ if text.len() >= bytes_max => return (text, true),
-                Ok('\\') => text.push_str(r"\\"),
-                Ok(it) if is_visible(it) => text.push(it),
-                Ok(it) => push_hex(&mut text, it.encode_utf8(&mut [0; 4]).as_bytes()),
-                Err(byte) => push_hex(&mut text, &[*byte]),
-            }
+    for unit in units.chain(spaces.iter().map(Err)) {
+        match unit {
+            _ if text.len() >= bytes_max => return (text, true),
+            Ok('\\') => text.push_str(r"\\"),
+            Ok(it) if is_visible(it) => text.push(it),
+            Ok(it) => push_hex(&mut text, it.encode_utf8(&mut [0; 4]).as_bytes()),
+            Err(byte) => push_hex(&mut text, &[*byte]),
         }
     }
     (text, false)

@@ -2,7 +2,7 @@
 
 import { h, span, useLayoutEffect, useRef } from '../lib/dom.js';
 import { shortened } from '../lib/format.js';
-import { refresh } from '../lib/requests.js';
+import { refresh, useCall } from '../lib/requests.js';
 import { href, hrefWith, keyHref } from '../lib/route.js';
 import { icon } from './icon.js';
 
@@ -35,6 +35,24 @@ export function writeDenial({ allowsWrites, hasLeader }) {
     return 'This console is read-only. To make changes, start revd with --console-allow-writes.';
   }
   return hasLeader ? '' : 'Changes need a leader.';
+}
+
+/**
+ * Like `writeDenial`, and also by the user's permissions: for this key, for all keys that start
+ * with it, and for at least one of those.
+ * @param {Session} session
+ * @param {string} key
+ */
+export function useDenials(session, key) {
+  const { data } = useCall('access', session.isAdmin ? null : { key });
+  const denial = (/** @type {keyof NonNullable<typeof data>} */ right) => writeDenial(session)
+    || (session.isAdmin || data?.[right] ? '' : 'Your roles do not permit this change.');
+  return { key: denial('writesKey'), prefix: denial('writesPrefix'), some: denial('writesSome') };
+}
+
+/** @param {boolean} isShown @param {(isShown: boolean) => void} setShown */
+export function secretsButton(isShown, setShown) {
+  return button(isShown ? 'Mask secret data' : 'Show secret data', () => setShown(!isShown));
 }
 
 /** A cut key links to the keys that start with it. @param {ShortKey} key */

@@ -1,10 +1,13 @@
 // The difference between two values, within limits of time and size.
 
 import { diffArrays } from 'diff';
-import { div, h, p, useMemo } from '../lib/dom.js';
+import { call } from '../lib/api.js';
+import { div, h, p, useMemo, useState } from '../lib/dom.js';
 import { counted, size } from '../lib/format.js';
-import { areEqual, hexLines, indentJson, toText } from '../lib/values.js';
-import { notice, scrollable } from './display.js';
+import { useLoad } from '../lib/requests.js';
+import { areEqual, hexLines, indentJson, toBase64, toText } from '../lib/values.js';
+import { secretsButton } from './controls.js';
+import { loaded, notice, scrollable } from './display.js';
 
 const CONTEXT_LINES = 3;
 const RUN_LINES_MAX = 200;
@@ -37,12 +40,13 @@ function rows({ added, removed, value }) {
   return [...show(value.slice(0, kept)), div('gap', `${gap} hidden`), ...show(value.slice(-kept))];
 }
 
-/** @param {Uint8Array} before @param {Uint8Array} after */
-function difference(before, after) {
+/** @param {Uint8Array} before @param {Uint8Array} after @param {string[] | null} [yaml] */
+function difference(before, after, yaml) {
   if (areEqual(before, after)) {
     return notice('info', after.length ? 'The values are equal.' : 'The value is empty.');
   }
-  const [form, [old, changed]] = comparable([before, after]);
+  const [form, [old, changed]] =
+    yaml ? ['YAML', yaml.map((text) => lines(text.trimEnd()))] : comparable([before, after]);
   const runs = diffArrays(old, changed, { timeout: TIMEOUT_MS })
     ?? [{ removed: true, value: old }, { added: true, value: changed }];
   const all = runs.flatMap(rows);
@@ -54,7 +58,28 @@ function difference(before, after) {
   ];
 }
 
-/** @param {{ before: Uint8Array, after: Uint8Array }} props */
-export function Diff({ before, after }) {
-  return useMemo(() => difference(before, after), [before, after]);
+/** The member decides. @param {string} key @param {Uint8Array} value */
+function mayBeObject(key, value) {
+  return key.startsWith('/registry/') || String.fromCharCode(...value.subarray(0, 3)) === 'k8s';
+}
+
+/** @typedef {{ name: string, before: Uint8Array, after: Uint8Array }} Props */
+
+/** @param {Props} props */
+function ObjectDiff({ name: key, before, after }) {
+  const [showsSecrets, setShowsSecrets] = useState(false);
+  const request = useMemo(() => ({ key, before: toBase64(before), after: toBase64(after) }),
+    [key, before, after]);
+  const state = useLoad([request, showsSecrets],
+    (signal) => call('describe', { ...request, showsSecrets }, signal));
+  const shown = useMemo(() => state.data && difference(before, after, state.data.yaml), [state]);
+  return loaded(state, ({ isSecret }) =>
+    [shown, isSecret && div('row', secretsButton(showsSecrets, setShowsSecrets))]);
+}
+
+/** @param {Props} props */
+export function Diff(props) {
+  const { name, before, after } = props;
+  return useMemo(() => (mayBeObject(name, before) || mayBeObject(name, after)
+    ? h(ObjectDiff, props) : difference(before, after)), [name, before, after]);
 }

@@ -2,7 +2,7 @@
 
 import { CallError, call } from '../lib/api.js';
 import { div, h, p, span, useLayoutEffect, useMemo, useState } from '../lib/dom.js';
-import { editable } from '../lib/editable.js';
+import { breaksJson, editable } from '../lib/editable.js';
 import { size } from '../lib/format.js';
 import { useAction } from '../lib/requests.js';
 import { keyHref } from '../lib/route.js';
@@ -81,6 +81,7 @@ function Editor({ title, data, close }) {
   const { isBusy, error, run } = useAction();
   const { key, base, bytes } = draft;
   const denial = isBusy && 'In progress';
+  const isBroken = useMemo(() => breaksJson(base.bytes, bytes), [base, bytes]);
   useLayoutEffect(() => {
     window.onbeforeunload = isDirty ? (event) => event.preventDefault() : null;
     return () => { window.onbeforeunload = null; };
@@ -116,12 +117,14 @@ function Editor({ title, data, close }) {
         base.lease ? 'The key keeps its current lease.' : 'The key will never expire.'),
       data.base.lease && !base.lease && !data.old?.lease
         && notice('warning', 'The key no longer has its lease. If you save, it will never expire.'),
-      h(Diff, { before: base.bytes, after: bytes }),
+      isBroken && notice('warning', 'The value was valid JSON, and this one is not.'),
+      h(Diff, { name: key, before: base.bytes, after: bytes }),
       writeFailure(error),
       div('actions', isBusy && p('muted grow', 'Saving…'),
         button('Cancel', close, { denial }),
         button('Back to editing', () => setStep('input'), { denial }),
-        button(step === 'conflict' ? 'Save anyway' : 'Save', null, { kind: 'primary', denial })));
+        button(step === 'conflict' || isBroken ? 'Save anyway' : 'Save', null,
+          { kind: 'primary', denial })));
   // Each step opens a dialog of its own, which moves the focus to its start. A repeated Enter
   // therefore cannot overwrite a conflicting value.
   return h(Modal, { key: step, title, isWide: true, close: isDirty || isBusy ? undefined : close },

@@ -47,7 +47,7 @@ function banner({ member, hasLeader }, error) {
  * @param {import('../lib/dom.js').Child[]} content
  */
 export function shell(page, session, error, ...content) {
-  const hasWrites = ['keys', 'history', 'operations'].includes(page);
+  const hasWrites = ['keys', 'history', 'leases', 'operations'].includes(page);
   return div(error ? 'shell stale' : 'shell',
     h('header', { class: 'sidebar' },
       button('Skip to content', () => document.querySelector('main')?.focus(), { kind: 'skip' }),

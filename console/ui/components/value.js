@@ -1,17 +1,19 @@
-// A value as text, JSON or hexadecimal. Only one part of a large value is in the document.
+// A value as text, JSON, YAML or hexadecimal. Only one part of a large value is in the document.
 
 import { call } from '../lib/api.js';
 import { div, download, h, span, useMemo, useState } from '../lib/dom.js';
 import { number, size } from '../lib/format.js';
-import { useAction, useCall } from '../lib/requests.js';
+import { useAction, useCall, useLoad } from '../lib/requests.js';
 import { href, hrefWith } from '../lib/route.js';
 import { fromBase64, hexLines, indentJson, toText } from '../lib/values.js';
-import { button, views } from './controls.js';
+import { button, secretsButton, views } from './controls.js';
 import { badge, card, empty, facts, failure, loaded, scrollable } from './display.js';
 
 /** @import { Calls, Version } from '../../api.js' */
 
 const PART_LENGTH = 16 * 1024;
+const INTERVAL_MS = 2000;
+const VIEWS = { text: 'Text', json: 'JSON', hex: 'Hex' };
 
 /** @param {string} json */
 function highlighted(json) {
@@ -19,8 +21,9 @@ function highlighted(json) {
     (index % 2 ? span(part.endsWith(':') ? 'json-name' : 'json-string', part) : part));
 }
 
-/** @param {Calls['get'][1]} stored @param {string} [chosen] */
-function decode(stored, chosen) {
+/** @param {Calls['get'][1]} stored @param {string} [chosen] @param {string} [yaml] */
+function decode(stored, chosen, yaml) {
+  if (chosen === 'yaml') return { view: chosen, isCut: false, content: yaml ?? '' };
   const bytes = fromBase64(stored.value);
   const isCut = bytes.length < stored.bytes;
   const text = toText(bytes, isCut);
@@ -44,14 +47,22 @@ function part({ view, content }, start) {
   return scrollable('Content', lines.join('\n'), 'code hex');
 }
 
-/** @param {{ stored: Calls['get'][1], view?: string, loadAll: () => void }} props */
-function Content({ stored, view, loadAll }) {
-  const decoded = useMemo(() => decode(stored, view), [stored, view]);
+/**
+ * @param {object} props
+ * @param {Calls['get'][1]} props.stored
+ * @param {string} [props.view]
+ * @param {string} [props.yaml]
+ * @param {Record<string, string>} props.choices
+ * @param {import('../lib/dom.js').Child} props.secrets
+ * @param {() => void} props.loadAll
+ */
+function Content({ stored, view, yaml, choices, secrets, loadAll }) {
+  const decoded = useMemo(() => decode(stored, view, yaml), [stored.value, view, yaml]);
   const [chosen, choose] = useState(0);
   const last = Math.max(0, Math.ceil((decoded.content?.length ?? 0) / PART_LENGTH) - 1);
   const index = Math.min(chosen, last);
   return [
-    div('toolbar', views({ text: 'Text', json: 'JSON', hex: 'Hex' }, decoded.view)),
+    div('toolbar', views(choices, decoded.view), secrets),
     useMemo(() => part(decoded, index * PART_LENGTH), [decoded, index]),
     decoded.isCut && div('card-foot', span('muted grow', `The start of ${size(stored.bytes)}`),
       button('Load all', loadAll)),
@@ -77,13 +88,24 @@ async function downloadValue(key, revision) {
  * @param {string} [props.view]
  * @param {(version: Version) => import('../lib/dom.js').Child} props.actions
  */
-export function Value({ name: key, revision, view, actions }) {
+export function Value({ name: key, revision, view: chosen, actions }) {
   const [wantsAll, setWantsAll] = useState(false);
-  const start = useCall('get', { key, revision });
+  const [showsSecrets, setShowsSecrets] = useState(false);
+  const start = useCall('get', { key, revision }, revision ? undefined : INTERVAL_MS);
+  const isObject = Boolean(start.data?.kind || start.data?.isSecret);
+  // The other views would show the data.
+  const isMasked = start.data?.isSecret && !showsSecrets;
+  const asked = chosen === 'yaml' ? undefined : chosen;
+  const view = isMasked || (isObject && !asked) ? 'yaml' : asked;
   const isLarge = start.data && start.data.bytes > atob(start.data.value).length;
-  const isWhole = isLarge && (wantsAll || view === 'json');
-  const whole = useCall('get', isWhole ? { key, revision, isWhole } : null);
+  const isWhole = isLarge && (wantsAll || view === 'json' || view === 'yaml');
+  const whole = useLoad(isWhole ? [key, start.data?.revision] : null,
+    (signal) => call('get', { key, revision, isWhole }, signal));
   const state = isWhole ? whole : start;
+  const after = state.data?.value ?? '';
+  const object = useLoad(view === 'yaml' && after ? [after, showsSecrets] : null,
+    (signal) => call('describe', { key, after, showsSecrets }, signal));
+  const choices = { ...(isObject && { yaml: 'YAML' }), ...(!isMasked && VIEWS) };
   const { error, run } = useAction();
   return card('Value', [
     state.data && actions(state.data),
@@ -103,6 +125,13 @@ export function Value({ name: key, revision, view, actions }) {
       'Create revision': stored.createRevision,
       Lease: stored.lease && span('key', stored.lease),
     }),
-    h(Content, { stored, view, loadAll: () => setWantsAll(true) }),
+    view === 'yaml' && !object.data ? loaded(object, () => null) : h(Content, {
+      stored,
+      view,
+      yaml: object.data?.yaml?.[1],
+      choices,
+      secrets: stored.isSecret && secretsButton(showsSecrets, setShowsSecrets),
+      loadAll: () => setWantsAll(true),
+    }),
   ]));
 }

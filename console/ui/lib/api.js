@@ -2,10 +2,17 @@
 
 /** @import { Calls, Failure } from '../../api.js' */
 
-const TOKEN = 'revd-token';
+/** The login is stored as the instance of its console, a space, and the token. */
+const LOGIN = 'revd-token';
+const INSTANCE = 'revd-console';
+/** A load balancer misses one of three members that often in a row once in 190,000 times. */
+const ATTEMPTS_MAX = 30;
 /** Short, because this call detects a frozen member. */
 const SESSION_TIMEOUT_MS = 6000;
 const CALL_TIMEOUT_MS = 600_000;
+
+/** The console that this page uses, even if a load balancer leads to several. */
+let instance = '';
 
 export class CallError extends Error {
   /** @param {Failure['kind'] | 'unreachable'} kind @param {string} message */
@@ -22,6 +29,24 @@ export class CallError extends Error {
 }
 
 /**
+ * @param {string} name
+ * @param {{ headers: Headers, body: string, signal: AbortSignal }} request
+ * @param {string} wanted The instance.
+ */
+async function send(name, request, wanted) {
+  for (let attempt = 1; ; attempt++) {
+    // If its console has stopped, the page continues with any other.
+    request.headers.set(INSTANCE, attempt < ATTEMPTS_MAX ? wanted : '');
+    const response = await fetch(`api/${name}`, { method: 'POST', ...request });
+    if (response.status !== 421 || attempt >= ATTEMPTS_MAX) {
+      if (wanted || !instance) instance = response.headers.get(INSTANCE) ?? instance;
+      return response;
+    }
+    await response.arrayBuffer();
+  }
+}
+
+/**
  * @template {keyof Calls} Name
  * @param {Name} name
  * @param {Calls[Name][0]} request
@@ -30,17 +55,17 @@ export class CallError extends Error {
  */
 export async function call(name, request, signal) {
   const headers = new Headers({ 'Content-Type': 'application/json' });
-  const token = localStorage.getItem(TOKEN);
-  if (token && name !== 'log-in') headers.set('Authorization', `Bearer ${token}`);
+  const login = name === 'log-in' ? null : localStorage.getItem(LOGIN);
+  const [wanted, token] = login?.split(' ') ?? [instance];
+  if (token) headers.set('Authorization', `Bearer ${token}`);
   const timeout = AbortSignal.timeout(name === 'session' ? SESSION_TIMEOUT_MS : CALL_TIMEOUT_MS);
   let response, body;
   try {
-    response = await fetch(`api/${name}`, {
-      method: 'POST',
+    response = await send(name, {
       headers,
       body: JSON.stringify(request),
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
-    });
+    }, wanted);
     body = await response.json();
   } catch {
     throw new CallError('unreachable', response
@@ -49,21 +74,22 @@ export async function call(name, request, signal) {
   }
   signal?.throwIfAborted();
   // An ended login must not hide a client certificate.
-  const hasEnded = response.status === 401 && localStorage.getItem(TOKEN) === token;
-  if (hasEnded) localStorage.removeItem(TOKEN);
+  const hasEnded = response.status === 401 && localStorage.getItem(LOGIN) === login;
+  if (hasEnded) localStorage.removeItem(LOGIN);
   if (!response.ok) throw new CallError(body.kind, body.message);
   return body;
 }
 
 /** @param {string} name @param {string} password */
 export async function logIn(name, password) {
-  localStorage.setItem(TOKEN, (await call('log-in', { name, password })).token);
+  const { token } = await call('log-in', { name, password });
+  localStorage.setItem(LOGIN, `${instance} ${token}`);
 }
 
 export async function logOut() {
   const revoked = call('log-out', {}, AbortSignal.timeout(SESSION_TIMEOUT_MS));
   // The browser forgets the token even if the member is unreachable.
-  localStorage.removeItem(TOKEN);
+  localStorage.removeItem(LOGIN);
   await Promise.allSettled([revoked]);
   location.reload();
 }

@@ -1,6 +1,6 @@
 // Chooses a form in which a text area can hold a value without changing any byte of it.
 
-import { chunks, toHex, toText } from './values.js';
+import { chunks, compactJson, indentJson, isJson, toHex, toText } from './values.js';
 
 /** A larger text area blocks the page on every keystroke. */
 const CHARACTERS_MAX = 256 * 1024;
@@ -32,6 +32,16 @@ export function editable(bytes) {
     const hint = `This value ${reason}, so it is edited in hexadecimal.`;
     return { text: chunks(bytes, 16).map(toHex).join('\n'), hint, parse: fromHex };
   }
+  const compact = /^([{[].*[}\]])(\r?\n)?$/.exec(text);
+  const indented = compact && compactJson(compact[1]) === compact[1] && indentJson(compact[1]);
+  if (indented && indented.length <= CHARACTERS_MAX) {
+    return {
+      text: indented,
+      hint: 'The JSON is indented for editing, and saved on one line again.',
+      parse: (edited) => new TextEncoder()
+        .encode(isJson(edited) ? compactJson(edited) + (compact[2] ?? '') : edited),
+    };
+  }
   const mark = text.startsWith('\ufeff') ? '\ufeff' : '';
   return {
     text: lines.join('\n').slice(mark.length),
@@ -39,4 +49,10 @@ export function editable(bytes) {
       + (mark && 'The byte order mark is kept.'),
     parse: (edited) => new TextEncoder().encode(mark + edited.replaceAll('\n', ending)),
   };
+}
+
+/** Whether an edit has broken a JSON object or array. @param {Uint8Array[]} values */
+export function breaksJson(...values) {
+  const [before, after] = values.map((bytes) => (toText(bytes) ?? '').replace(/^\ufeff/, ''));
+  return /^\s*[{[]/.test(before) && isJson(before) && !isJson(after);
 }

@@ -53,17 +53,26 @@ export function hexLines(bytes) {
     `${toHex(chunk).padEnd(47)}  ${ascii.slice(line * 16, line * 16 + 16)}`);
 }
 
+/** @param {string} text */
+export function isJson(text) {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** The reverse of `indentJson`. @param {string} json */
+export const compactJson = (json) => json.replace(/("[^"\\]*(?:\\.[^"\\]*)*")|\s+/g, '$1');
+
 /**
  * Changes only white space, so that large numbers, escapes and repeated names stay as they are.
  * @param {string} text
  * @returns `null` if the text is not JSON.
  */
 export function indentJson(text) {
-  try {
-    JSON.parse(text);
-  } catch {
-    return null;
-  }
+  if (!isJson(text)) return null;
   let level = 0;
   const newline = (change = 0) => `\n${'  '.repeat(Math.min(level += change, INDENT_LEVELS_MAX))}`;
   return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {

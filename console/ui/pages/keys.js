@@ -1,4 +1,4 @@
-import { button, field, filters, option, writeDenial } from '../components/controls.js';
+import { button, field, filters, option, useDenials } from '../components/controls.js';
 import { card, heading } from '../components/display.js';
 import { createKey, editKey } from '../components/editor.js';
 import { breadcrumbs, permittedPrefixes, tree, useTree } from '../components/tree.js';
@@ -8,6 +8,7 @@ import { counted } from '../lib/format.js';
 import { refresh } from '../lib/requests.js';
 import { href, hrefWith } from '../lib/route.js';
 import { deleteKey, deletePrefix } from './keys/deletion.js';
+import { exportPrefix } from './keys/export.js';
 import { Space } from './keys/space.js';
 
 /** @param {import('../lib/route.js').PageProps} props */
@@ -15,7 +16,8 @@ export default function Keys({ session, params }) {
   const { prefix = '', key = '', search, values, view, from } = params;
   const scan = useTree({ prefix, search, values, from });
   const total = scan.data?.last.total;
-  const denial = writeDenial(session);
+  const denials = useDenials(session, prefix);
+  const denial = useDenials(session, key).key;
   const actions = (/** @type {import('../../api.js').Version} */ { revision }) => [
     button('Edit', () => editKey(key), { icon: 'edit', denial }),
     button('Delete', () => deleteKey(key, revision),
@@ -24,9 +26,9 @@ export default function Keys({ session, params }) {
   return [
     heading('Keys', 'Browse, search and edit what the cluster stores.',
       button('Watch', href('live', { prefix }), { icon: 'live' }),
-      button('Earlier state', href('history', { scope: 'prefix', prefix }), { icon: 'history' }),
+      button('Recent changes', href('history', { prefix }), { icon: 'history' }),
       button('New key', () => createKey(prefix),
-        { icon: 'add', kind: 'primary', denial })),
+        { icon: 'add', kind: 'primary', denial: denials.some })),
     permittedPrefixes(session),
     div('locator', breadcrumbs(prefix), filters(
       field('Search text', 'search', search, { placeholder: 'Search here' }),
@@ -37,10 +39,11 @@ export default function Keys({ session, params }) {
         search ? button('Clear search', hrefWith({ search: '', from: '' }))
           : total !== undefined && span('muted small', counted(total, 'key')),
         prefix && !search && button('Delete prefix',
-          () => deletePrefix(prefix), { icon: 'delete', denial }),
+          () => deletePrefix(prefix), { icon: 'delete', denial: denials.prefix }),
+        !search && button('Export', () => exportPrefix(prefix), { icon: 'download', kind: 'bare' }),
         button('Refresh', refresh, { icon: 'refresh', kind: 'bare' }),
       ], tree(scan, params)),
       key ? h(Value, { key, name: key, view, actions })
-        : !scan.error && h(Space, { key: prefix, prefix, total })),
+        : !scan.error && h(Space, { key: prefix, session, prefix, total })),
   ];
 }

@@ -1,4 +1,5 @@
-import { button, field, filters, keyLink } from '../components/controls.js';
+import { button, field, filters, keyLink, writeDenial } from '../components/controls.js';
+import { confirm } from '../components/dialog.js';
 import { badge, card, empty, heading, loaded, progress, table } from '../components/display.js';
 import { SMALL_STORE_KEYS, pager, useScan } from '../components/paging.js';
 import { call } from '../lib/api.js';
@@ -11,6 +12,7 @@ import { href } from '../lib/route.js';
 
 const INTERVAL_MS = 3000;
 const LOCKS_PER_PAGE = 50;
+const NOT_PERMITTED = 'Your roles do not permit deleting its keys.';
 
 /** Two responses can have the same lock. @param {Lock[]} locks */
 const distinct = (locks) => [...new Map(locks.map((lock) => [lock.key, lock])).values()];
@@ -19,7 +21,7 @@ const distinct = (locks) => [...new Map(locks.map((lock) => [lock.key, lock])).v
 function queue(lock) {
   const hidden = lock.length - lock.queue.length;
   return h('div', { class: 'group', key: lock.key },
-    div('row', keyLink(lock, href('keys', { prefix: lock.key })),
+    div('row', keyLink(lock, href('keys', { prefix: `${lock.key}/` })),
       lock.length > 1 && span('muted small', `${number(lock.length - 1)} waiting`)),
     h('ol', { class: 'queue' }, lock.queue.map(({ lease, ttl, revision, preview }, position) =>
       h('li', null,
@@ -66,6 +68,23 @@ function attachedKeys({ keys, keyCount }) {
   ];
 }
 
+/** @param {Lease} lease */
+function revoke(lease) {
+  confirm(`Revoke the lease ${lease.id}?`, () => ({
+    content: [
+      p('', 'This deletes all its keys. A client that holds a lock with it loses the lock, and '
+        + 'may not notice at once.'),
+      div('', attachedKeys(lease)),
+    ],
+    label: 'Revoke lease',
+    isDestructive: true,
+    async action() {
+      await call('revoke-lease', { lease: lease.id });
+      return 'Revoked the lease.';
+    },
+  }));
+}
+
 /** @param {import('../lib/route.js').PageProps} props */
 export default function Leases({ session, params: { prefix = '', from, lease } }) {
   const state = useCall('leases', { from: lease }, INTERVAL_MS);
@@ -76,12 +95,17 @@ export default function Leases({ session, params: { prefix = '', from, lease } }
       loaded(state, ({ leases, next }) => [
         leases.length === 0
           ? empty('history', 'No leases', 'A lease deletes its keys unless a client renews it.')
-          : table({ Lease: '', Keys: '', 'Time left': 'fit' }, leases.map((one) => [
+          : table({ Lease: '', Keys: '', 'Time left': 'fit', Action: 'fit' }, leases.map((one) => [
             one.id,
             span('key', one.id),
             attachedKeys(one),
             [duration(one.ttl), span('muted optional', ` of ${duration(one.grantedTtl)}`),
               progress('Time left', one.ttl, one.grantedTtl)],
+            button('Revoke', () => revoke(one), {
+              icon: 'delete',
+              kind: 'bare',
+              denial: writeDenial(session) || (one.mayRevoke ? '' : NOT_PERMITTED),
+            }),
           ])),
         pager(lease, next, 'lease'),
       ])),

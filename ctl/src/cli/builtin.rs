@@ -9,6 +9,7 @@ use clap_complete::Shell;
 
 use super::tool::Tool;
 use super::words::Line;
+use crate::commands::cluster::arguments::warn_of_ignored;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::note;
 use crate::output::{Format, Output};
@@ -47,6 +48,9 @@ pub(super) fn commands(tool: Tool) -> Vec<Command> {
 /// Runs the command that `matches` selects, if it is one of [`commands`].
 pub(super) fn run(tool: Tool, matches: &ArgMatches) -> Option<Outcome> {
     let (name, matches) = matches.subcommand()?;
+    if ["version", "options"].contains(&name) {
+        warn_of_ignored(&Vec::from_iter(matches.get_raw("COMMAND").into_iter().flatten()));
+    }
     Some(match name {
         "version" => print_version(tool),
         "options" => print_options(tool),

@@ -7,6 +7,15 @@ use revd_net::fields::redact;
 
 const HIDDEN: &str = "***";
 
+/// What etcdctl's v2 commands and other tools call a command.
+const OTHER_NAMES: [(&[&str], &str); 5] = [
+    (&["set", "mk", "update"], "put"),
+    (&["rm", "rmdir"], "del"),
+    (&["ls", "cat", "keys"], "get"),
+    (&["cluster-health"], "endpoint health"),
+    (&["backup"], "snapshot save"),
+];
+
 /// The value of the flag or variable `name`, without secrets.
 pub(super) fn redact_value(name: &str, value: &str) -> String {
     if name.to_ascii_lowercase().ends_with("jwt_token") && !value.is_empty() {
@@ -49,6 +58,11 @@ pub(super) fn describe(mut error: clap::Error, arguments: &[OsString]) -> String
         _ => ContextKind::InvalidValue,
     };
     let word = error.get(culprit).map(ToString::to_string).unwrap_or_default();
+    // The most similar name is not the command that users of other stores mean.
+    let meant = OTHER_NAMES.iter().find(|(names, _)| names.contains(&&*word));
+    if let (Some((_, name)), ContextKind::InvalidSubcommand) = (meant, culprit) {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::String((*name).to_owned()));
+    }
     let is_flag_name = word.starts_with('-')
         && word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
         && word.strip_prefix("--password").is_none_or(str::is_empty);

@@ -12,6 +12,7 @@ pub(crate) mod load;
 pub(crate) mod migration;
 pub(crate) mod mirror;
 pub(crate) mod offline;
+mod source;
 pub(crate) mod transfer;
 pub(crate) mod v2;
 

@@ -3,6 +3,8 @@
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
+use revd_files::Reader;
+
 use crate::failure::{Failure, Outcome};
 use crate::globals::{Globals, non_empty};
 use crate::output::{Format, Output};
@@ -64,9 +66,15 @@ fn read_line() -> io::Result<String> {
     {
         line.extend(byte);
     }
-    line.pop_if(|last| *last == b'\r');
     if line.len() > PASSWORD_BYTES_MAX {
         return Err(io::Error::other("it is longer than 64 KiB"));
     }
-    String::from_utf8(line).map_err(|_| io::Error::other("it is not UTF-8"))
+    // The line feed of UTF-16 has a second byte.
+    match line[..] {
+        [0xff, 0xfe, ..] => drop(rustix::io::read(io::stdin(), &mut byte)?),
+        [0xfe, 0xff, ..] if line.len() % 2 == 1 => drop(line.pop()),
+        _ => {}
+    }
+    let text = io::read_to_string(Reader::new(io::Cursor::new(line))?.text()?)?;
+    Ok(text.strip_suffix('\r').unwrap_or(&text).to_owned())
 }

@@ -9,7 +9,7 @@ mod probe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revd_client::{Client, ConnectError, Connection, Options};
+use revd_client::{Client, ConnectError, Connection, Options, StatusKind};
 use revd_net::fields::redact;
 use revd_net::tls::{Dialler, Protocol, Settings, TlsContext, TlsRole};
 
@@ -37,6 +37,7 @@ pub(crate) struct Target {
     /// The user name and password.
     pub(crate) user: Option<(String, String)>,
     token: Option<String>,
+    is_login_local: bool,
     /// Whether endpoints use TLS unless their scheme is `http`.
     has_tls: bool,
     dial_timeout: Duration,
@@ -64,6 +65,7 @@ impl Target {
             message_limits: message_limits(globals)?,
             user: if token.is_some() { None } else { credentials::of(globals)? },
             token,
+            is_login_local: false,
             dial_timeout: match globals.dial_timeout {
                 Duration::ZERO => DIAL_TIMEOUT_MAX,
                 limit => limit.min(DIAL_TIMEOUT_MAX),
@@ -72,6 +74,11 @@ impl Target {
             keepalive: keepalive(globals.keepalive_time, globals.keepalive_timeout),
             is_verbose: globals.debug,
         })
+    }
+
+    /// For calls that need no quorum: a revd member then accepts the login without one too.
+    pub(crate) fn with_local_login(self, is_login_local: bool) -> Self {
+        Self { is_login_local, ..self }
     }
 
     /// Completes an endpoint to a URL.
@@ -83,15 +90,33 @@ impl Target {
     ///
     /// As in etcdctl, the first endpoint decides for all whether they use TLS.
     pub(crate) async fn connect(&self, endpoints: &[String]) -> Outcome<Connection> {
+        let connected = self.connect_as(endpoints, self.user.clone()).await;
+        match (&connected, &self.user) {
+            // `user passwd` drops the spaces that a file may have around the password, as etcdctl
+            // does. Others set a password with them, so the exact one is tried first.
+            (Err(failure), Some((name, password)))
+                if failure.kind == Some(StatusKind::AuthFailed) && password.trim() != password =>
+            {
+                self.connect_as(endpoints, Some((name.clone(), password.trim().to_owned()))).await
+            }
+            _ => connected,
+        }
+    }
+
+    async fn connect_as(
+        &self,
+        endpoints: &[String],
+        user: Option<(String, String)>,
+    ) -> Outcome<Connection> {
         let uses_tls = endpoints.first().is_some_and(|first| dial::uses_tls(first, self.has_tls));
         let mut urls: Vec<_> = endpoints.iter().map(|text| dial::url(text, uses_tls)).collect();
         let responding = probe::first_to_respond(self, &urls).await;
         urls.rotate_left(responding.unwrap_or(0));
         let mut options = Options::new(urls);
-        options.user.clone_from(&self.user);
+        options.user = user;
         options.connect_timeout = self.dial_timeout;
         let mut builder =
-            Connection::builder(options).keepalive(self.keepalive.0, self.keepalive.1);
+            Connection::builder(options).keepalive(self.keepalive.0, self.keepalive.1).local_login(self.is_login_local);
         if let Some(token) = &self.token {
             builder = builder.token(token);
         }

@@ -13,6 +13,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 
 use clap::builder::styling::Style;
 use prost::Message;
+use revd_admin::kubernetes::Secrets;
 pub(crate) use revd_admin::text;
 
 use crate::failure::{Failure, Outcome, code};
@@ -20,7 +21,7 @@ use crate::failure::{Failure, Outcome, code};
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// The exit code that shells report for a process that SIGPIPE ended, as it ends etcdctl.
-const CLOSED_PIPE_CODE: u8 = 141;
+pub(crate) const CLOSED_PIPE_CODE: u8 = 141;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -57,13 +58,15 @@ pub(crate) struct Output {
     pub(crate) format: Format,
     pub(crate) hex: bool,
     pub(crate) is_terminal: bool,
+    /// Set if Kubernetes objects are printed as YAML.
+    pub(crate) objects: Option<Secrets>,
     writer: BufWriter<io::Stdout>,
 }
 
 impl Output {
     pub(crate) fn new(format: Format, hex: bool) -> Self {
         let writer = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
-        Self { format, hex, is_terminal: io::stdout().is_terminal(), writer }
+        Self { format, hex, is_terminal: io::stdout().is_terminal(), objects: None, writer }
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Outcome {

@@ -33,6 +33,12 @@ const GAUGES: &[Gauge<Handle>] = &[
     ("revd_failover_enabled", "Whether fast failover is enabled on this member.", |member| {
         member.shared.has_fast_failover.load(std::sync::atomic::Ordering::Relaxed).into()
     }),
+    ("revd_log_last_index", "Index of the last entry in this member's Raft log.", |member| {
+        member.last_position().index.0 as i64
+    }),
+    ("revd_log_last_term", "Term of the last entry in this member's Raft log.", |member| {
+        member.last_position().term.0 as i64
+    }),
     ("revd_leader_priority", "This member's --leader-priority.", |member| {
         member.member_config().leader_priority.into()
     }),

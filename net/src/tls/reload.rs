@@ -1,7 +1,6 @@
 //! Certificate reload: a value that is loaded from files, and reloaded when they change.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::Read;
 use std::time::{Duration, SystemTime};
 
 use super::TlsError;
@@ -11,7 +10,7 @@ use super::TlsError;
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// The size limit of a file. A revocation list of a million entries fits.
-const FILE_BYTES_MAX: u64 = 64 << 20;
+const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// The content of a file.
 #[derive(Hash)]
@@ -98,17 +97,8 @@ fn stamp(path: &str) -> Option<(SystemTime, u64)> {
 
 fn read(paths: &(String, String)) -> Result<File, ((String, String), String)> {
     let (flag, path) = paths;
-    let mut bytes = Vec::new();
-    let result = std::fs::File::open(path).and_then(|file| {
-        let size = file.metadata()?.len();
-        // A device or a pipe reports no size.
-        if size > FILE_BYTES_MAX
-            || file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)? as u64 == FILE_BYTES_MAX
-        {
-            return Err(std::io::Error::other("the file must be smaller than 64 MiB"));
-        }
-        Ok(File { name: format!("{flag} {path}"), bytes })
-    });
+    let result = revd_files::read_text(path.as_ref(), FILE_BYTES_MAX)
+        .map(|bytes| File { name: format!("{flag} {path}"), bytes: bytes.to_vec() });
     result.map_err(|error| (paths.clone(), error.to_string()))
 }
 
@@ -150,7 +140,7 @@ mod tests {
     #[test]
     fn a_file_beyond_the_limit_is_rejected() {
         let large = tempfile::NamedTempFile::new().unwrap();
-        large.as_file().set_len(FILE_BYTES_MAX + 1).unwrap();
+        large.as_file().set_len(FILE_BYTES_MAX as u64 + 1).unwrap();
         let paths = vec![("--a-file".to_owned(), large.path().display().to_string())];
         let why = Reloadable::new(paths, length).refresh().unwrap_err().to_string();
         assert!(why.ends_with("the file must be smaller than 64 MiB"), "{why}");

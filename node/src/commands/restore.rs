@@ -38,7 +38,8 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("FILE")
                 .required(true)
-                .help("A revd or etcd snapshot, or the URL of an archive. It must come first."),
+                .help("A revd or etcd snapshot, - for standard input, or the URL of an archive. It \
+                     must come first."),
         )
         .args(archive::arguments())
         .arg(Arg::new("bump-revision").long("bump-revision").value_name("N").help(
@@ -187,7 +188,8 @@ pub fn read(
 /// Splits `-name`, `--name` or `--name=value` into the name and the value. Returns `None` for an
 /// argument that is not a flag.
 fn split_flag(argument: &str) -> Option<(&str, Option<&str>)> {
-    let flag = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
+    let flag = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'));
+    let flag = flag.filter(|_| argument != "-")?;
     Some(flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value))))
 }
 

@@ -1,8 +1,9 @@
 //! SIGTERM and SIGINT, which stop the server, the proxies and a restore.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use revd_files::PartialFile;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -30,9 +31,10 @@ impl ShutdownSignals {
     }
 }
 
-/// Makes either signal remove a directory before it terminates the process. Without the resources
-/// for that, the signals keep their default effect.
-pub(super) fn remove_on_shutdown(dir: PathBuf) {
+/// Makes either signal remove a directory and an unfinished output before it terminates the
+/// process. Without the resources for that, the signals keep their default effect.
+pub(super) fn remove_on_shutdown(dir: PathBuf, output: &Path) {
+    let partial = (!revd_files::is_stream(output)).then(|| PartialFile::path_for(output));
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() else {
         return;
     };
@@ -41,6 +43,7 @@ pub(super) fn remove_on_shutdown(dir: PathBuf) {
         let number = runtime.block_on(signals.recv());
         // Another thread may still add a file.
         (0..3).for_each(|_| drop(std::fs::remove_dir_all(&dir)));
+        drop(partial.map(std::fs::remove_file));
         reraise(number);
         std::process::exit(1)
     });

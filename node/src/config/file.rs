@@ -14,7 +14,7 @@ use super::value::{self, Kind, unquote};
 use super::{Error, Notice, Stop, file_text, options};
 
 /// The size limit for the file, far above any real configuration.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// etcd's nested keys: the dotted path of each, and the option that it sets.
 const NESTED_KEYS: &[(&str, &str)] = &[
@@ -62,14 +62,8 @@ const NESTED_KEYS: &[(&str, &str)] = &[
 /// # Errors
 /// [`Stop::Refused`], with the path and, for an invalid value, the line and the key.
 pub(crate) fn read(path: &Path) -> Result<OptionValues, Stop> {
-    let unreadable = |reason: String| file_error(path, &reason);
-    let size = std::fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
-    if size > FILE_BYTES_MAX {
-        return Err(unreadable(format!(
-            "the file has {size} bytes; the limit is {FILE_BYTES_MAX}"
-        )));
-    }
-    let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+    let bytes = revd_files::read_text(path, FILE_BYTES_MAX)
+        .map_err(|error| file_error(path, &error.to_string()))?;
     parse(path, &bytes)
 }
 

@@ -1,28 +1,11 @@
 //! Decodes a configuration file to text, and finds the line of a key for error messages.
 
-/// Decodes UTF-8 or UTF-16, with or without a byte order mark, and normalizes line endings and
-/// indentation.
+/// Normalizes line endings and indentation.
 ///
 /// # Errors
-/// The file has another encoding, or is invalid UTF-16.
+/// The file is not UTF-8.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        // A zero byte in the first character means UTF-16 without a byte order mark: UTF-8 text
-        // contains no zero bytes.
-        [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes)?,
-        [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes)?,
-        _ => utf8(bytes)?,
-    };
-    Ok(text.trim_start_matches('\u{feff}').lines().map(normalize_line).collect())
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-    let has_even_length = bytes.len().is_multiple_of(2);
-    let text = String::from_utf16(&units).ok().filter(|_| has_even_length);
-    text.ok_or_else(|| "it looks like UTF-16, but cannot be decoded; save it as UTF-8".to_owned())
+    Ok(utf8(bytes)?.lines().map(normalize_line).collect())
 }
 
 /// Decodes UTF-8. Invalid bytes are tolerated in comments, which the parser skips.
@@ -83,23 +66,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_supported_encodings_decode_to_the_same_text() {
+    fn line_endings_and_indentation_are_normalized() {
         let text = "name:\u{a0}é\r\nsocket-options:\r\n\treuse-port: true\r\n";
         let expected = "name: é\nsocket-options:\n  reuse-port: true\n";
-        let units: Vec<u16> = text.encode_utf16().collect();
-        let little: Vec<u8> = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
-        let big: Vec<u8> = units.iter().flat_map(|unit| unit.to_be_bytes()).collect();
-        for bytes in [
-            text.as_bytes().to_vec(),
-            [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-            [&[0xff, 0xfe][..], &little].concat(),
-            [&[0xfe, 0xff][..], &big].concat(),
-            little.clone(),
-            big,
-        ] {
-            assert_eq!(decode(&bytes).as_deref(), Ok(expected), "{bytes:?}");
-        }
-        assert!(decode(&little[..little.len() - 1]).unwrap_err().contains("cannot be decoded"));
+        assert_eq!(decode(text.as_bytes()).as_deref(), Ok(expected));
     }
 
     #[test]

@@ -160,6 +160,7 @@ impl Authenticator {
         account: &Account,
         name: &str,
         password: &str,
+        scope: TokenScope,
     ) -> Result<String, Status> {
         let auth = self.permissions.auth();
         if !auth.is_enabled() {
@@ -167,7 +168,7 @@ impl Authenticator {
         }
         let done = self.check(account, &auth, name, password.as_bytes()).await;
         let done = match done {
-            Ok(()) => self.issue(&auth, name).await,
+            Ok(()) => self.issue(&auth, name, scope).await,
             Err(status) => Err(status),
         };
         if let Err(status) = &done {
@@ -219,8 +220,9 @@ impl Authenticator {
         }
     }
 
-    async fn issue(&self, auth: &Auth, name: &str) -> Result<String, Status> {
+    async fn issue(&self, auth: &Auth, name: &str, scope: TokenScope) -> Result<String, Status> {
         match &self.issuer {
+            Issuer::Simple(tokens) if scope == TokenScope::Member => tokens.issue_local(auth, name),
             Issuer::Simple(tokens) => tokens.issue(auth, name).await,
             Issuer::Jwt(jwt) => {
                 let signed = jwt.sign(name, auth.revision(), SystemTime::now());
@@ -229,6 +231,14 @@ impl Authenticator {
             Issuer::Disabled => Err(EtcdError::AuthFailed.into()),
         }
     }
+}
+
+/// Where a new token must be valid.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TokenScope {
+    Cluster,
+    /// For a member without a quorum, which cannot register a signing key.
+    Member,
 }
 
 /// Strips an optional, case-insensitive `Bearer` prefix from a token.

@@ -15,7 +15,7 @@ mod jwt;
 mod passwords;
 mod tokens;
 
-pub(crate) use authenticator::{Authenticator, NotYetApplied, validate_settings};
+pub(crate) use authenticator::{Authenticator, NotYetApplied, TokenScope, validate_settings};
 pub(crate) use authorize::{deny, verified_caller};
 pub(crate) use identity::{AccessLevel, CallerIdentity, IdentitySource, MethodInfo};
 pub(crate) use passwords::HashError;

@@ -69,6 +69,11 @@ enum Signer {
     Key {
         epoch: u64,
     },
+    /// The token of a local login has no signature, and exists only in the cache.
+    Member {
+        epoch: u64,
+        disabled_at: u64,
+    },
 }
 
 /// The result of verifying a token.
@@ -112,6 +117,9 @@ impl Verifier {
         let is_signer_valid = match token.signer {
             Signer::Secret(secret) => secret == *auth.secret(),
             Signer::Key { epoch } => epoch == auth.token_keys().epoch(),
+            Signer::Member { epoch, disabled_at } => {
+                (epoch, disabled_at) == (auth.token_keys().epoch(), auth.disabled_at())
+            }
         };
         let is_current = auth.user(user).is_some_and(|it| it.password_since() == *password_since);
         if !is_signer_valid || !is_current || token.expires_ms <= now.monotonic_ms {

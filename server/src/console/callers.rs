@@ -189,7 +189,9 @@ impl Callers<'_> {
             None => user.is_some_and(User::is_admin),
         };
         caller.name = Some(login.name.clone());
-        caller.readable = user.filter(|_| !caller.is_admin).map(|user| readable(&auth, user));
+        let limited = user.filter(|_| !caller.is_admin);
+        caller.readable = limited.map(|user| permitted(&auth, user, Type::Read));
+        caller.writable = limited.map(|user| permitted(&auth, user, Type::Write));
         Ok(caller)
     }
 
@@ -242,9 +244,9 @@ impl Callers<'_> {
     }
 }
 
-fn readable(auth: &Auth, user: &User) -> Vec<(Bytes, Bytes)> {
+fn permitted(auth: &Auth, user: &User, access: Type) -> Vec<(Bytes, Bytes)> {
     let roles = user.roles().filter_map(|role| auth.role(role));
     let permissions = roles.flat_map(|role| role.permissions());
-    let reads = permissions.filter(|permission| permission.perm_type() != Type::Write);
-    reads.map(|permission| (permission.key.clone(), permission.range_end.clone())).collect()
+    let matching = permissions.filter(|it| [access, Type::Readwrite].contains(&it.perm_type()));
+    matching.map(|permission| (permission.key.clone(), permission.range_end.clone())).collect()
 }

@@ -1,18 +1,18 @@
 //! Restores an archived state into a data directory, or into an etcd snapshot.
 
 use std::error::Error;
-use std::fs::{self, File};
+use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use revd_disk::{Disk, Real};
+use revd_files::Writer;
 use revd_member::Bootstrap;
 use revd_member::peer::Origin;
 use revd_replica::recovery::stopped;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{RestoreError, lock_empty};
 use crate::archive::{Plan, Restored};
@@ -54,17 +54,19 @@ pub(crate) fn restore_plan(
 }
 
 /// Writes an archived state to a new file, as an etcd snapshot that only the owner can read. It
-/// needs space for a temporary member next to the file. Blocks like [`restore_archive`].
+/// needs space for a temporary member next to the file, or for a pipe or `-` in the temporary
+/// directory. The extensions `.gz` and `.zst` select compression.
+///
+/// Blocks like [`restore_archive`].
 ///
 /// # Errors
 /// [`RestoreError`]. An existing file is never replaced, and no partial one is left.
 pub fn archive_to_snapshot(point: &RestorePoint, file: &Path) -> Result<Restored, RestoreError> {
     let failed = |why| RestoreError::Output(file.to_owned(), why);
-    if file.symlink_metadata().is_ok() {
-        return Err(failed(io::Error::new(
-            ErrorKind::AlreadyExists,
-            "it exists; choose a new name",
-        )));
+    // This rejects an unusable name before the work. The output is created again afterwards, so
+    // that a signal meanwhile leaves only the temporary member to remove.
+    if !revd_files::is_stream(file) {
+        Writer::create_new(file).map_err(failed)?;
     }
     let mut plan = Plan::new(point, None)?;
     let initial = bootstrap::found(&Config::default())?;
@@ -86,7 +88,11 @@ pub fn archive_to_snapshot(point: &RestorePoint, file: &Path) -> Result<Restored
 #[must_use]
 pub fn temporary_member(file: &Path) -> PathBuf {
     static RANDOM: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-    file.with_file_name(format!("revd-restore-{:08x}.part", RANDOM.hash_one(file) as u32))
+    let name = format!("revd-restore-{:08x}.part", RANDOM.hash_one(file) as u32);
+    match revd_files::is_stream(file) {
+        true => std::env::temp_dir().join(name),
+        false => file.with_file_name(name),
+    }
 }
 
 fn write_snapshot(
@@ -96,14 +102,9 @@ fn write_snapshot(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut member = stopped::replay(disk, scratch)?;
     let mut backup = member.machine.backup()?.ok_or("another backup is in progress")?.measure()?;
-    let partial = scratch.join("snapshot");
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
+    let mut file = Writer::create_new(path)?.binary()?;
     while let Some(chunk) = backup.next_chunk(CHUNK_BYTES)? {
         file.write_all(&chunk)?;
     }
-    file.sync_all()?;
-    // Neither call replaces a file. NFS lacks the first, and FAT the second.
-    renameat_with(CWD, &partial, CWD, path, RenameFlags::NOREPLACE)
-        .or_else(|_| fs::hard_link(&partial, path))?;
-    Ok(Real::new().sync_dir(path.parent().unwrap_or(Path::new("")))?)
+    Ok(file.finish()?)
 }

@@ -48,15 +48,27 @@ pub(super) fn hash(parts: &[&[u8]]) -> u64 {
     u64::from_le_bytes(*hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
-/// Reads a file with a size, a secret or a password. `flag` is the setting that names it.
+/// Reads a file with a size or a password. `flag` is the setting that names it.
 ///
 /// # Errors
 /// A message for the operator, if the file cannot be read, is empty or is too long.
-pub(crate) fn read_secret(flag: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+pub(crate) fn read_text(flag: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+    non_empty(flag, path, revd_net::secret::read_password(path).map(|it| Zeroizing::new(it.into())))
+}
+
+fn read_secret(flag: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+    non_empty(flag, path, revd_net::secret::read(path))
+}
+
+fn non_empty(
+    flag: &str,
+    path: &Path,
+    content: std::io::Result<Zeroizing<Vec<u8>>>,
+) -> Result<Zeroizing<Vec<u8>>, String> {
     let failed =
         |why: &dyn std::fmt::Display| format!("cannot use {flag} {}: {why}", path.display());
-    let secret = revd_net::secret::read(path).map_err(|error| failed(&error))?;
-    if secret.is_empty() { Err(failed(&"it is empty")) } else { Ok(secret) }
+    let content = content.map_err(|error| failed(&error))?;
+    if content.is_empty() { Err(failed(&"it is empty")) } else { Ok(content) }
 }
 
 pub(crate) fn read_size(settings: &SelfManaged) -> Result<u32, String> {
@@ -64,7 +76,7 @@ pub(crate) fn read_size(settings: &SelfManaged) -> Result<u32, String> {
         ClusterSize::Fixed(size) => return Ok(*size),
         ClusterSize::File(path) => path,
     };
-    let bytes = read_secret("--cluster-size-file", path)?;
+    let bytes = read_text("--cluster-size-file", path)?;
     // The content is not quoted, in case the operator has mixed up this file and the secret.
     let size = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok());
     let size = size.ok_or_else(|| "it must contain only a number, such as 3".to_owned());

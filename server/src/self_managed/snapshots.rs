@@ -1,10 +1,13 @@
 //! Finds the snapshot that founders would restore.
 
+use std::collections::BTreeMap;
+use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use revd_disk::{Disk, Real};
 use revd_net::fields::causes;
 
@@ -13,6 +16,8 @@ use crate::archive::check_empty;
 
 /// Both snapshot formats end with a checksum of at most this length.
 const TAIL_BYTES: u64 = 32;
+
+const KNOWN_RANKS_MAX: usize = 4096;
 
 /// What may lie next to snapshots, and is never one.
 const IGNORED_SUFFIXES: [&str; 7] = [".part", ".sha256", ".md5", ".sig", ".json", ".md", ".txt"];
@@ -32,7 +37,6 @@ pub(super) fn find(from: &Path, bump: u64) -> io::Result<Choice> {
 
 /// The snapshot with the highest revision, and its rank. File times change with every copy.
 fn newest(dir: &Path) -> io::Result<Option<((i64, u64), PathBuf)>> {
-    let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let mut newest = None;
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
@@ -44,11 +48,11 @@ fn newest(dir: &Path) -> io::Result<Option<((i64, u64), PathBuf)>> {
         if is_ignored || path.metadata().is_ok_and(|it| !it.is_file()) {
             continue;
         }
-        let rank = revd_etcd::snapshot_rank(&disk, &path).map_err(|error| {
+        let rank = rank(&path).map_err(|error| {
             io::Error::other(format!(
                 "{name} may be the newest snapshot, but is unreadable: {}. Move it away to restore \
                  another one",
-                causes(&error)
+                causes(&*error)
             ))
         })?;
         newest = newest.max(Some((rank, path)));
@@ -56,7 +60,32 @@ fn newest(dir: &Path) -> io::Result<Option<((i64, u64), PathBuf)>> {
     Ok(newest)
 }
 
+fn rank(path: &Path) -> Result<(i64, u64), Box<dyn Error + Send + Sync>> {
+    /// By fingerprint, because founders look at the directory repeatedly while they wait.
+    static COMPRESSED: Mutex<BTreeMap<u64, (i64, u64)>> = Mutex::new(BTreeMap::new());
+    let disk: Arc<dyn Disk> = Arc::new(Real::new());
+    if revd_files::is_plain_file(path)? {
+        return Ok(revd_etcd::snapshot_rank(&disk, path)?);
+    }
+    let (fingerprint, mut known) = (backup(path.to_owned(), 0)?.fingerprint, COMPRESSED.lock());
+    if let Some(rank) = known.get(&fingerprint) {
+        return Ok(*rank);
+    }
+    let mut copy = tempfile::NamedTempFile::with_prefix("revd-snapshot-")
+        .map_err(|error| format!("cannot decompress it: {error}; set TMPDIR"))?;
+    io::copy(&mut revd_files::Reader::open(path)?, &mut copy)?;
+    let rank = revd_etcd::snapshot_rank(&disk, copy.path())?;
+    if known.len() >= KNOWN_RANKS_MAX {
+        known.pop_first();
+    }
+    known.insert(fingerprint, rank);
+    Ok(rank)
+}
+
 fn backup(path: PathBuf, bump: u64) -> io::Result<Backup> {
+    if revd_files::is_standard_input(&path) || !path.metadata()?.is_file() {
+        return Err(io::Error::other("the founders read it repeatedly, so it cannot be a pipe"));
+    }
     let mut file = File::open(&path)?;
     let (len, mut bytes) = (file.metadata()?.len(), Vec::new());
     file.seek(SeekFrom::Start(len.saturating_sub(TAIL_BYTES)))?;

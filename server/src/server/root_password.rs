@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 use super::StartError;
 use crate::config::Config;
 use crate::limits::PASSWORD_BYTES_MAX;
-use crate::self_managed::read_secret;
+use crate::self_managed::read_text;
 use crate::services::ServiceSet;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -22,9 +22,8 @@ impl RootPassword {
     #[expect(clippy::result_large_err, reason = "`StartError` is public, and a start fails once")]
     pub(super) fn read(config: &Config) -> Result<Option<Self>, StartError> {
         let Some(path) = &config.root_password_file else { return Ok(None) };
-        let password = read_secret("--root-password-file", path).map_err(StartError::File)?;
-        let is_text = std::str::from_utf8(&password).is_ok_and(|text| !text.contains('\n'));
-        if password.len() > PASSWORD_BYTES_MAX || !is_text {
+        let password = read_text("--root-password-file", path).map_err(StartError::File)?;
+        if password.len() > PASSWORD_BYTES_MAX || password.contains(&b'\n') {
             return Err(StartError::File(format!(
                 "cannot use --root-password-file {}: a password is one line of UTF-8, with at \
                  most {PASSWORD_BYTES_MAX} bytes",

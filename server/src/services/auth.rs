@@ -23,6 +23,10 @@ use crate::errors::{self, EtcdError};
 use crate::grpc::call::Call;
 use crate::limits::Account;
 use crate::status::{Code, Status};
+use crate::auth::TokenScope;
+
+/// How long a local login waits for this member to apply the latest changes to users.
+const LOCAL_LOGIN_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The handlers of the Auth service.
 pub(crate) struct AuthService {
@@ -40,6 +44,12 @@ impl AuthService {
 
     async fn read_barrier(&self) -> Result<(), Status> {
         self.context.member.barrier().await.map_err(errors::call_failed)
+    }
+
+    /// A member that has just lost its quorum still names a leader.
+    async fn reaches_quorum(&self) -> bool {
+        let barrier = || tokio::time::timeout(LOCAL_LOGIN_DELAY, self.read_barrier());
+        self.context.member.status().leader != 0 && matches!(barrier().await, Ok(Ok(())))
     }
 
     /// Proposes a change and records it in the audit log under `method` and `subject`.
@@ -147,9 +157,13 @@ impl AuthService {
         call: Call<pb::AuthenticateRequest>,
     ) -> Result<pb::AuthenticateResponse, Status> {
         self.context.admit(&call)?;
-        self.read_barrier().await?;
+        let scope = match call.metadata.get(revd_client::LOCAL_LOGIN) {
+            Some(value) if value == "true" && !self.reaches_quorum().await => TokenScope::Member,
+            _ => self.read_barrier().await.map(|()| TokenScope::Cluster)?,
+        };
         let pb::AuthenticateRequest { name, password } = call.message;
-        let token = self.context.authenticator.log_in(&call.account, &name, &password).await?;
+        let authenticator = &self.context.authenticator;
+        let token = authenticator.log_in(&call.account, &name, &password, scope).await?;
         Ok(pb::AuthenticateResponse { header: self.header(), token })
     }
 

@@ -3,7 +3,7 @@
 use super::super::address;
 use super::super::observation::{Cluster, Contact, Member};
 use super::Grade::{Critical, Warning};
-use super::{Verdict, list, replacement};
+use super::{Verdict, list, recovery};
 
 pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
     let severity = if cluster.members.iter().any(Member::responds) { Warning } else { Critical };
@@ -15,36 +15,54 @@ pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
                 verdict.skip(Some(member), why);
                 continue;
             }
-            (Contact::Unreachable(why), Some(_)) => (
-                format!("{name} is unreachable"),
-                why.clone(),
-                format!(
-                    "start or restart it, until `revctl endpoint health --endpoints {url}` \
-                     succeeds. If it is lost and the others have a quorum: {}",
-                    replacement(member)
-                ),
-            ),
-            (Contact::Unreachable(why), None) => (
-                format!("{name} is unreachable"),
-                why.clone(),
-                format!(
-                    "start the member, or correct --endpoints and the TLS flags, until \
-                     `revctl endpoint health --endpoints {url}` succeeds"
-                ),
-            ),
+            (Contact::Unreachable(why), _) if cluster.may_run(member) => {
+                let reason = format!(
+                    "it is connected to its peers, but does not respond from this machine ({why}); \
+                     check its client port, or add a URL that leads to it to --endpoints"
+                );
+                verdict.skip(Some(member), reason);
+                continue;
+            }
+            (Contact::Unreachable(why), _) => unreachable(cluster, member, why),
             (Contact::NeverStarted, _) => (
                 format!("member {name} was added, but has never started"),
                 "it has no client URL".to_owned(),
-                format!("start it, or run `revctl member remove {:x}`", member.id().unwrap_or(0)),
+                match cluster.has_leader() && !cluster.is_self_managed() {
+                    true => {
+                        let remove = format!("member remove {:x}", member.id().unwrap_or(0));
+                        format!("start it, or run {}", cluster.revctl(&remove))
+                    }
+                    false => format!("start it; {} shows its peer URL", cluster.revctl("member list --consistency s")),
+                },
             ),
             (Contact::OtherCluster(id), _) => (
                 format!("{url} belongs to another cluster"),
                 format!("its cluster ID is {id:x}"),
-                format!("correct --endpoints; `revctl member list --endpoints {url}` shows it"),
+                format!("correct --endpoints; {} shows it", cluster.revctl_at([member], "member list")),
             ),
         };
         verdict.report(severity, problem, evidence, remedy);
     }
+}
+
+/// The problem, the evidence and the remedy. Only its peers can tell that a member is down.
+fn unreachable(cluster: &Cluster, member: &Member, why: &str) -> (String, String, String) {
+    let problem = format!("{} is unreachable", member.name());
+    let health = cluster.revctl_at([member], "endpoint health");
+    if cluster.is_connected(member).is_none() {
+        let remedy = format!(
+            "check that it runs, and check the route from this machine, --endpoints and the TLS \
+             flags, until {health} succeeds"
+        );
+        return (problem, why.to_owned(), remedy);
+    }
+    let replace = recovery::replacement(cluster, member);
+    let replace = replace.map(|steps| format!(". If its data is lost, {steps}")).unwrap_or_default();
+    (
+        problem,
+        format!("{why}; the members that respond are not connected to it either"),
+        format!("start or restart it, until {health} succeeds{replace}"),
+    )
 }
 
 pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
@@ -61,13 +79,15 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
         verdict.skips.clear();
         if !leaderless.is_empty() {
             let problem = format!("the leader has no contact with {}", leaderless.join(", "));
-            let remedy = "check the network and the TLS settings between the peer URLs that \
-                          `revctl member list` shows";
-            verdict.report(Warning, problem, evidence, remedy.to_owned());
+            let remedy = format!(
+                "check the network and the TLS settings between the peer URLs that {} shows",
+                cluster.revctl("member list --consistency s")
+            );
+            verdict.report(Warning, problem, evidence, remedy);
         }
     } else if !known.is_empty() {
         let problem = "no member that responds has a leader, so writes fail".to_owned();
-        verdict.report(Critical, problem, evidence, quorum_remedy(cluster));
+        verdict.report(Critical, problem, evidence, recovery::without_quorum(cluster));
     }
     stalled_quorum(cluster, verdict);
 }
@@ -75,9 +95,8 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
 /// Reports a cluster that may have a leader, but has no quorum without its stalled voters.
 fn stalled_quorum(cluster: &Cluster, verdict: &mut Verdict) {
     let voters = || cluster.members.iter().filter(|it| it.listed.is_some() && !it.is_learner());
-    let may_run = |it: &&Member| matches!(it.contact, Contact::Responds | Contact::NoAddress(_));
     let (stalled, working): (Vec<_>, Vec<_>) =
-        voters().filter(may_run).partition(|it| is_stalled(it));
+        voters().filter(|it| cluster.may_run(it)).partition(|it| is_stalled(it));
     let (count, quorum) = (voters().count(), voters().count() / 2 + 1);
     if working.len() < quorum && working.len() + stalled.len() >= quorum {
         let names = list(stalled.into_iter().map(Member::name));
@@ -90,42 +109,15 @@ fn stalled_quorum(cluster: &Cluster, verdict: &mut Verdict) {
     }
 }
 
-fn quorum_remedy(cluster: &Cluster) -> String {
-    let may_run = |it: &&Member| matches!(it.contact, Contact::Responds | Contact::NoAddress(_));
-    let (running, absent): (Vec<_>, Vec<_>) = cluster.members.iter().partition(may_run);
-    let first = match list(absent.into_iter().map(Member::name)) {
-        names if names.is_empty() => "start all members, and check their network".to_owned(),
-        names => format!("start {names}"),
-    };
-    // With authentication, `endpoint status` needs a login, and so a quorum. Every voter is named,
-    // because one that could not be examined may be the only one with the newest writes.
-    let voters = cluster.members.iter().filter(|member| !member.is_learner());
-    let indexes = list(voters.map(|member| match member.progress() {
-        Ok(progress) => format!("{} {}", member.name(), progress.committed),
-        Err(_) => format!("{} unknown", member.name()),
-    }));
-    let unexamined = running.into_iter().filter(|it| !it.is_learner() && it.progress().is_err());
-    let caution = match list(unexamined.map(Member::name)) {
-        names if names.is_empty() => String::new(),
-        names => format!(". First get the index of {names}: run `revctl doctor` there"),
-    };
-    format!(
-        "{first}. Only if a majority is lost for good, restart the voter with the highest Raft \
-         index ({indexes}) once as `revd --force-new-cluster`, with its usual flags{caution}"
-    )
-}
-
 pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
     let is_voter = |member: &&Member| member.listed.as_ref().is_some_and(|it| !it.is_learner);
     let voters: Vec<_> = cluster.members.iter().filter(is_voter).collect();
     let (mut working, mut failed) = (0, Vec::new());
     for &member in &voters {
-        match (&member.contact, member.progress()) {
+        match member.progress() {
             _ if is_unavailable(member) || is_stalled(member) => failed.push(member.name()),
-            (_, Ok(progress)) if progress.has_leader => working += 1,
-            (Contact::Responds | Contact::NoAddress(_), Err(why)) => {
-                verdict.skip(Some(member), why);
-            }
+            Ok(progress) if progress.has_leader => working += 1,
+            Err(why) if cluster.may_run(member) => verdict.skip(Some(member), why),
             _ => failed.push(member.name()),
         }
     }
@@ -141,13 +133,12 @@ pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
         verdict.skip(None, "fewer than a quorum of the voters were seen working");
     } else if count - failed.len() == quorum {
         let remedy = match failed.is_empty() {
-            true => "grow to three voters: `revctl member add NAME --learner --peer-urls URL`, \
-                     start it, and `revctl member promote ID`"
-                .to_owned(),
+            true if cluster.is_self_managed() => "raise `--cluster-size` to 3".to_owned(),
+            true => "grow to three voters, one at a time; see `revctl help member add`".to_owned(),
             false => format!(
-                "stop no other member until {} is back, and `revctl endpoint health --cluster` \
-                 succeeds",
-                failed.join(", ")
+                "stop no other member until {} is back, and {} succeeds",
+                failed.join(", "),
+                cluster.revctl("endpoint health --cluster")
             ),
         };
         let problem = "no fault tolerance: one more failure stops the cluster".to_owned();
@@ -187,7 +178,7 @@ fn is_stalled(member: &Member) -> bool {
 }
 
 /// Reports a member of revd that has found itself to make no progress.
-fn degraded(member: &Member, verdict: &mut Verdict) -> Option<()> {
+fn degraded(cluster: &Cluster, member: &Member, verdict: &mut Verdict) -> Option<()> {
     let metrics = member.metrics.as_ref().ok()?;
     let cause = |name| metrics.samples(name).find(|it| it.value > 0.0)?.label("cause");
     let (cause, state) = match cause("revd_member_degraded") {
@@ -212,14 +203,14 @@ fn degraded(member: &Member, verdict: &mut Verdict) -> Option<()> {
         Warning,
         format!("{} makes no progress: {problem}", member.name()),
         format!("its metrics report the cause {cause}; {state}"),
-        format!("{remedy}. It recovers by itself, as `revctl endpoint health --cluster` shows"),
+        format!("{remedy}. It recovers by itself, as {} shows", cluster.revctl_at([member], "endpoint health")),
     );
     Some(())
 }
 
 pub(super) fn lag(cluster: &Cluster, verdict: &mut Verdict) {
     for member in &cluster.members {
-        degraded(member, verdict);
+        degraded(cluster, member, verdict);
     }
     let goal = cluster.goal.committed;
     for (member, progress) in verdict.gather(cluster, Member::progress) {
@@ -228,48 +219,12 @@ pub(super) fn lag(cluster: &Cluster, verdict: &mut Verdict) {
                 "it has applied entry {}, although entry {goal} was committed {:?} earlier",
                 progress.applied, cluster.catch_up_timeout
             );
-            let remedy = "check its disk, CPU and network, and follow its applied index with \
-                          `revctl endpoint status --cluster -w table`";
+            let remedy = format!(
+                "check its disk, CPU and network, and follow its applied index with {}",
+                cluster.revctl_at([member], "endpoint status -w table")
+            );
             let problem = format!("{} lags behind", member.name());
-            verdict.report(Warning, problem, evidence, remedy.to_owned());
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use revd_api::etcdserverpb as pb;
-
-    use super::*;
-    use crate::doctor::{Progress, findings, run};
-
-    /// The findings for an examined voter `a`, an unexamined `b` and a stopped `c`.
-    fn report(leader: u64) -> String {
-        let mut members = [
-            ("a", Contact::Responds),
-            ("b", Contact::NoAddress(String::new())),
-            ("c", Contact::Unreachable(String::new())),
-        ]
-        .map(|(name, contact)| Member {
-            listed: Some(pb::Member { name: name.into(), ..Default::default() }),
-            ..Member::new(String::new(), contact)
-        });
-        members[0].status = Ok(pb::StatusResponse { leader, raft_index: 68, ..Default::default() });
-        let (listed, timeout) = Default::default();
-        let verdicts =
-            run(&Cluster::new(Ok(listed), members.into(), Progress::default(), timeout, 0));
-        list(findings(&verdicts).iter().map(|(_, it)| format!("{}: {}", it.evidence, it.remedy)))
-    }
-
-    #[test]
-    fn an_unexamined_voter_does_not_count_as_stopped() {
-        for (leader, text) in [
-            (0, "start c. "),
-            (0, "(a 68, b unknown, c unknown)"),
-            (0, "First get the index of b:"),
-            (1, "up to 2 of 3 voters work"),
-        ] {
-            assert!(report(leader).contains(text), "no {text:?} in {}", report(leader));
+            verdict.report(Warning, problem, evidence, remedy);
         }
     }
 }

@@ -47,7 +47,7 @@ fn slow_syncs(member: &Member) -> Observed<Option<String>> {
 pub(super) fn disk(cluster: &Cluster, verdict: &mut Verdict) {
     for (member, evidence) in verdict.gather(cluster, slow_syncs) {
         let Some(evidence) = evidence else { continue };
-        let remedy = "look for other users of the disk with `iostat -x 1`, or move the WAL to a \
+        let remedy = "look for other users of the disk with `iostat -x 1 5`, or move the WAL to a \
                       dedicated SSD with --wal-dir";
         let problem = format!("the disk of {} is slow", member.name());
         verdict.report(Warning, problem, evidence, remedy.to_owned());
@@ -94,10 +94,12 @@ pub(super) fn versions(cluster: &Cluster, verdict: &mut Verdict) {
             (_, Ok(true)) => format!("{} runs revd fd2efc3 or earlier", member.name()),
             ((None, etcd), _) => format!("{} runs etcd {etcd}", member.name()),
         });
-        let remedy = "finish the upgrade one member at a time, and wait after each until \
-                      `revctl endpoint health --cluster` succeeds";
+        let remedy = format!(
+            "finish the upgrade one member at a time, and wait after each until {} succeeds",
+            cluster.revctl("endpoint health --cluster")
+        );
         let problem = "the members run different versions".to_owned();
-        verdict.report(Warning, problem, list(versions), remedy.to_owned());
+        verdict.report(Warning, problem, list(versions), remedy);
     }
     downgrade(cluster, verdict);
 }
@@ -112,9 +114,12 @@ fn downgrade(cluster: &Cluster, verdict: &mut Verdict) {
     if !enabled.is_empty() {
         let (count, all) = (enabled.len(), cluster.members.len());
         let problem = format!("a downgrade is enabled on {count} of {all} members");
-        let remedy = "to stay on this release, run `revctl downgrade cancel`; to roll back a newer \
-                      member that is not listed, run `revctl downgrade enable` again";
-        verdict.report(Warning, problem, list(enabled), remedy.to_owned());
+        let remedy = format!(
+            "to stay on this release, run {}; to roll back a newer member that is not listed, \
+             enable the downgrade again",
+            cluster.revctl("downgrade cancel")
+        );
+        verdict.report(Warning, problem, list(enabled), remedy);
     }
 }
 
@@ -137,8 +142,8 @@ pub(super) fn certificates(cluster: &Cluster, verdict: &mut Verdict) {
         all.retain(|(_, days)| *days < CERTIFICATE_WARNING_DAYS);
         let Some(least) = all.iter().map(|(_, days)| *days).min() else { continue };
         let when = if least < 0 { "has expired" } else { "expires soon" };
-        let remedy = "issue a new certificate, check it with `openssl x509 -enddate -in FILE`, \
-                      and replace the member's files; it reloads them without a restart";
+        let remedy = "issue a new certificate, and replace the member's files, such as that of \
+                      `--cert-file`; it reloads them without a restart";
         verdict.report(
             if least < CERTIFICATE_CRITICAL_DAYS { Critical } else { Warning },
             format!("a certificate of {} {when}", member.name()),
@@ -167,8 +172,8 @@ pub(super) fn authentication(cluster: &Cluster, verdict: &mut Verdict) {
             Critical,
             "anyone who can reach the client port can read and change all keys".to_owned(),
             format!("a read without credentials succeeded at {}", list(open)),
-            "give each application a user, then `revctl user add root` and `revctl auth enable`; \
-             or use TLS with --client-cert-auth; or listen only on 127.0.0.1"
+            "give each application a user, and only then enable authentication; or use TLS with \
+             `--client-cert-auth`; or listen only on 127.0.0.1"
                 .to_owned(),
         );
     }
@@ -181,8 +186,8 @@ pub(super) fn authentication(cluster: &Cluster, verdict: &mut Verdict) {
             Warning,
             "anyone who can reach the peer port can act as a member".to_owned(),
             format!("no TLS at {plain}"),
-            "give the members peer certificates and --peer-client-cert-auth, and change each URL \
-             with `revctl member update ID --peer-urls https://HOST:PORT`"
+            "give the members peer certificates and `--peer-client-cert-auth`, one at a time, as \
+             \"TLS\" in the manual describes"
                 .to_owned(),
         );
     }

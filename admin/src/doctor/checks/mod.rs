@@ -5,6 +5,7 @@
 
 mod availability;
 mod machines;
+mod recovery;
 mod storage;
 
 use super::observation::{Cluster, Member, Observed};
@@ -165,18 +166,4 @@ impl Verdict {
 
 fn list(items: impl IntoIterator<Item = String>) -> String {
     items.into_iter().collect::<Vec<_>>().join(", ")
-}
-
-/// The commands that give a member a new ID and a copy of the leader's data.
-fn replacement(member: &Member) -> String {
-    let Some(listed) = &member.listed else {
-        return "`revctl member remove ID`, and `revctl member add` with no data".to_owned();
-    };
-    let name = if listed.name.is_empty() { "NAME" } else { &listed.name };
-    let (id, urls) = (listed.id, listed.peer_urls.join(","));
-    let learner = if listed.is_learner { " --learner" } else { "" };
-    format!(
-        "`revctl member remove {id:x}`, delete its data, and \
-         `revctl member add {name}{learner} --peer-urls {urls}`"
-    )
 }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use super::super::observation::{Cluster, Member};
 use super::Grade::{Critical, Warning};
-use super::{Verdict, list, replacement};
+use super::{Verdict, list, recovery};
 use crate::text;
 
 const QUOTA_WARNING_PERCENT: i64 = 80;
@@ -23,9 +23,25 @@ fn size(bytes: i64) -> String {
     text::size(bytes.max(0).unsigned_abs())
 }
 
-/// A compaction at today's revision would keep the values that are deleted after it.
-const DELETE_AND_COMPACT: &str = "delete keys (`revctl du` shows the largest), read the revision \
-    from `revctl endpoint status -w fields`, run `revctl compaction --physical REVISION`";
+/// A compaction keeps the values that are deleted after its revision, hence the second run.
+fn free_space(cluster: &Cluster) -> String {
+    let (revision, du) = (cluster.goal.revision, cluster.revctl("du"));
+    let compacted = |member: &Member| member.metric("etcd_debugging_mvcc_compact_revision").ok();
+    let mut remedy = format!(
+        "{du} shows what takes the space. If it is current keys, delete some and run doctor again, \
+         or raise --quota-backend-bytes"
+    );
+    if cluster.members.iter().filter_map(compacted).max().is_none_or(|it| it < revision) {
+        let compact = cluster.revctl(&format!("compaction --physical {revision}"));
+        remedy += &format!(". {compact} discards the history, which `undo` and watches need");
+    }
+    let etcds = || cluster.members.iter().filter(|it| it.responds() && it.is_revd() != Ok(true));
+    if etcds().next().is_some() {
+        let defrag = cluster.revctl_at(etcds(), "defrag");
+        remedy += &format!(". etcd frees space only in {defrag}, which blocks each member in turn");
+    }
+    remedy
+}
 
 fn percent(bytes: i64, quota: i64) -> i64 {
     if quota > 0 { bytes.saturating_mul(100) / quota } else { 0 }
@@ -46,13 +62,15 @@ pub(super) fn alarms(cluster: &Cluster, verdict: &mut Verdict) {
     for (kind, names) in alarms {
         let remedy = match kind {
             "NOSPACE" => format!(
-                "free disk space, or {DELETE_AND_COMPACT} and, for etcd, \
-                 `revctl defrag --cluster`; then `revctl alarm disarm`"
+                "if a disk is full, free space there. Otherwise {}. Finally run {}",
+                free_space(cluster),
+                cluster.revctl("alarm disarm")
             ),
-            _ => "leave it if a live migration has replaced this cluster. Otherwise compare \
-                  `revctl endpoint hashkv --cluster`, replace the members that differ or restore \
-                  a backup, and only then run `revctl alarm disarm`"
-                .to_owned(),
+            _ => format!(
+                "leave it if a live migration has replaced this cluster. Otherwise compare {}, and \
+                 follow \"The CORRUPT alarm\" in the manual. Do not disarm it before that",
+                cluster.revctl_at(cluster.responding_voters(), "endpoint hashkv")
+            ),
         };
         let problem = format!("the {kind} alarm is active, so the cluster rejects writes");
         verdict.report(Critical, problem, format!("raised for {}", list(names)), remedy);
@@ -76,13 +94,10 @@ pub(super) fn quota(cluster: &Cluster, verdict: &mut Verdict) {
         if share < QUOTA_WARNING_PERCENT {
             continue;
         }
-        let defrag = format!("`revctl defrag --endpoints {}`", member.url);
+        let defrag = cluster.revctl_at([member], "defrag");
         let remedy = match percent(space.in_use, space.quota) < QUOTA_WARNING_PERCENT {
             true => format!("release the unused space with {defrag}, which blocks the member"),
-            false => format!(
-                "{DELETE_AND_COMPACT}{}, or raise --quota-backend-bytes",
-                if member.is_revd() == Ok(true) { String::new() } else { format!(" and {defrag}") }
-            ),
+            false => free_space(cluster),
         };
         let [file, in_use, quota] = [space.file, space.in_use, space.quota].map(size);
         verdict.report(
@@ -117,7 +132,8 @@ pub(super) fn compaction(cluster: &Cluster, verdict: &mut Verdict) {
             format!("{revision} revisions of {keys} keys take {}", size(space.in_use)),
             format!(
                 "start all members with --auto-compaction-retention=8h; to discard the history \
-                 now, run `revctl compaction {revision}`"
+                 now, run {}",
+                cluster.revctl(&format!("compaction {revision}"))
             ),
         );
     }
@@ -137,13 +153,15 @@ pub(super) fn archive(cluster: &Cluster, verdict: &mut Verdict) {
             false if lag > ARCHIVE_LAG_SECONDS_MAX => format!("the archive lags behind {name}"),
             false => continue,
         };
-        let remedy = "find the cause in the member's log output; until `revctl archive verify URL` \
-                      shows recent changes, take backups with `revctl snapshot save FILE`";
+        let remedy = format!(
+            "find the cause in the member's log output; until it is fixed, take backups with {}",
+            cluster.snapshot_command(member)
+        );
         let evidence = match lag {
             0 => "its last request to the archive has failed".to_owned(),
             _ => format!("the archive is {lag} s behind"),
         };
-        verdict.report(Warning, problem, evidence, remedy.into());
+        verdict.report(Warning, problem, evidence, remedy);
     }
 }
 
@@ -175,7 +193,7 @@ pub(super) fn hashes(cluster: &Cluster, verdict: &mut Verdict) {
     }
     for ((revision, _), hashes) in ranges {
         let subject = format!("hashes at revision {revision}");
-        compare(verdict, "data", &subject, &hashes);
+        compare(cluster, verdict, "data", &subject, &hashes);
     }
 }
 
@@ -193,11 +211,12 @@ fn revisions(cluster: &Cluster, verdict: &mut Verdict) {
     // A member that merely lags has no vote.
     known.retain(|(_, it)| it.applied == applied || it.revision >= goal);
     let revisions: Vec<_> = known.iter().map(|(member, it)| (*member, it.revision)).collect();
-    compare(verdict, "revision", &format!("revisions by entry {applied}"), &revisions);
+    compare(cluster, verdict, "revision", &format!("revisions by entry {applied}"), &revisions);
 }
 
 /// Reports each member whose value differs from the majority's, or all if there is no majority.
 fn compare<T: PartialEq + Display>(
+    cluster: &Cluster,
     verdict: &mut Verdict,
     what: &str,
     subject: &str,
@@ -206,28 +225,40 @@ fn compare<T: PartialEq + Display>(
     let all = list(values.iter().map(|(member, value)| format!("{} {value}", member.name())));
     let evidence = format!("{subject}: {all}");
     let votes = |value: &T| values.iter().filter(|(_, other)| other == value).count();
-    let Some((_, majority)) = values.iter().find(|(_, it)| votes(it) * 2 > values.len()) else {
+    if values.iter().all(|(_, value)| votes(value) == values.len()) {
+        return;
+    }
+    // The members that were not examined may agree with the others.
+    let voters = cluster.members.iter().filter(|member| !member.is_learner()).count();
+    let majority = values.iter().find(|(_, it)| votes(it) * 2 > values.len().max(voters));
+    let Some((_, majority)) = majority else {
         let names = list(values.iter().map(|(member, _)| member.name()));
         let problem = format!(
             "{names} differ in their {what}; without a majority, doctor cannot tell which is right"
         );
-        let remedy = "stop writing, save each member with `revctl snapshot save FILE --endpoints \
-                      URL`, and restore all from the snapshot that you trust";
-        verdict.report(Critical, problem, evidence, remedy.to_owned());
+        let remedy = format!(
+            "stop writing, run {}, and restore all members from the snapshot that you trust",
+            list(values.iter().map(|(member, _)| cluster.snapshot_command(member)))
+        );
+        verdict.report(Critical, problem, evidence, remedy);
         return;
     };
     for (member, _) in values.iter().filter(|(_, value)| value != majority) {
         let problem = format!("the {what} of {} has diverged", member.name());
-        verdict.report(Critical, problem, evidence.clone(), repair(member));
+        verdict.report(Critical, problem, evidence.clone(), repair(cluster, member));
     }
 }
 
-fn repair(member: &Member) -> String {
+fn repair(cluster: &Cluster, member: &Member) -> String {
     let wait = match member.is_revd() {
         Ok(true) => "revd repairs this by itself within minutes; if it does not, ",
         _ => "",
     };
-    format!("{wait}check its disk and memory, and replace it: {}", replacement(member))
+    let steps = recovery::replacement(cluster, member).map_or_else(
+        || format!("save its data with {}", cluster.snapshot_command(member)),
+        |steps| format!("replace it: stop it, {steps}"),
+    );
+    format!("{wait}check its disk and memory, and {steps}")
 }
 
 #[cfg(test)]
@@ -251,6 +282,7 @@ mod tests {
             goal: Progress { revision, ..Progress::default() },
             catch_up_timeout: std::time::Duration::ZERO,
             now: 0,
+            invocation: Default::default(),
         };
         let mut verdict =
             Verdict { check: "", findings: Vec::new(), skips: Vec::new(), is_applicable: true };

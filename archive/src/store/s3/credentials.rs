@@ -1,13 +1,12 @@
 //! Credentials from a file in the format of `~/.aws/credentials`. Each request reads it, so that
 //! they can be rotated without a restart.
 
-use std::io::Read;
 use std::sync::Arc;
 
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct CredentialsFile {
@@ -17,12 +16,11 @@ pub(super) struct CredentialsFile {
 
 impl CredentialsFile {
     pub(super) fn read(&self) -> Result<AwsCredential, String> {
-        let (mut text, Self { path, profile }) = (String::new(), self);
-        let file = std::fs::File::open(path);
-        let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
-        read.map_err(|error| format!("cannot read AWS_SHARED_CREDENTIALS_FILE {path}: {error}"))?;
-        let (heading, lines) =
-            (format!("[{profile}]"), text.trim_start_matches('\u{feff}').lines());
+        let Self { path, profile } = self;
+        let bytes = revd_files::read_text(path.as_ref(), FILE_BYTES_MAX)
+            .map_err(|error| format!("cannot read AWS_SHARED_CREDENTIALS_FILE {path}: {error}"))?;
+        let text = String::from_utf8_lossy(&bytes);
+        let (heading, lines) = (format!("[{profile}]"), text.lines());
         let section = lines.map(str::trim).skip_while(|line| *line != heading).skip(1);
         let settings = section.take_while(|line| !line.starts_with('['));
         let get = |name: &str| {

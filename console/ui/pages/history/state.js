@@ -1,6 +1,6 @@
 // A prefix as it was at a revision.
 
-import { button, writeDenial } from '../../components/controls.js';
+import { button, useDenials } from '../../components/controls.js';
 import { card, empty } from '../../components/display.js';
 import { restoreKey } from '../../components/editor.js';
 import { breadcrumbs, tree, useTree } from '../../components/tree.js';
@@ -14,8 +14,9 @@ import { Undo } from './undo.js';
 export default function State({ session, params }) {
   const { prefix = '', revision = '', key = '', view, from } = params;
   const scan = useTree({ prefix, revision, from });
+  const denial = useDenials(session, key).key;
   const actions = () => button('Restore this version',
-    () => restoreKey(key, revision), { denial: writeDenial(session) });
+    () => restoreKey(key, revision), { denial });
   const undo = view === 'undo' ? h(Undo, { session, params }) : card('Undo plan', null,
     empty('history', `Return this prefix to revision ${revision}`,
       'The plan lists what would change. Nothing is written until you apply it.',

@@ -1,13 +1,14 @@
 // The plan that returns a prefix to a revision.
 
-import { button, keyLink, option, writeDenial } from '../../components/controls.js';
+import { button, keyLink, option, useDenials } from '../../components/controls.js';
 import { confirm, target } from '../../components/dialog.js';
 import { badge, card, empty, loaded, notice, prose } from '../../components/display.js';
 import { call } from '../../lib/api.js';
-import { div, p, span } from '../../lib/dom.js';
+import { div, h, p, span, useState } from '../../lib/dom.js';
 import { counted, number } from '../../lib/format.js';
 import { useCall } from '../../lib/requests.js';
 import { href } from '../../lib/route.js';
+import { useComparison } from './comparison.js';
 
 /** @import { UndoAction, UndoPlan, UndoRequest } from '../../../api.js' */
 /** @import { Tone } from '../../components/display.js' */
@@ -34,7 +35,9 @@ function summary({ action, count }) {
 
 /** @param {UndoRequest} request @param {UndoPlan} plan */
 function apply(request, { plannedAt, writes, actions }) {
-  confirm(`Return this prefix to revision ${request.revision}?`, () => ({
+  const title = request.isOneRevision ? `Take back revision ${BigInt(request.revision) + 1n}?`
+    : `Return this prefix to revision ${request.revision}?`;
+  confirm(title, () => ({
     content: [target(request.prefix, true), actions.map(summary), p('muted',
       `The undo is not atomic. Keys that changed after revision ${plannedAt} stay as they are.`)],
     label: `Change ${counted(writes, 'key')}`,
@@ -48,22 +51,41 @@ function apply(request, { plannedAt, writes, actions }) {
   }));
 }
 
+/** @param {{ name: string, revision: string }} props */
+function PlannedChange({ name, revision }) {
+  return useComparison(name, undefined, revision).content;
+}
+
+/** @param {{ name: import('../../../api.js').ShortKey, revision: string }} props */
+function PlannedKey({ name, revision }) {
+  const [isOpen, setOpen] = useState(false);
+  return [
+    div('planned', keyLink(name, href('history', { key: name.key })),
+      !name.isCut && button(isOpen ? 'Hide change' : 'Show change', () => setOpen(!isOpen))),
+    isOpen && h(PlannedChange, { name: name.key, revision }),
+  ];
+}
+
 /** @param {import('../../lib/route.js').PageProps} props */
-export function Undo({ session, params: { prefix = '', revision = '', created, leased } }) {
-  const request = { prefix, revision, deletesCreated: !!created, includesLeased: !!leased };
+export function Undo({ session, params: { prefix = '', revision = '', created, leased, only } }) {
+  const request = {
+    prefix, revision, deletesCreated: !!created, includesLeased: !!leased, isOneRevision: !!only,
+  };
+  const denial = useDenials(session, prefix).some;
   const state = useCall('undo-plan', request);
   const plan = state.data;
   return card('Undo plan',
     plan && plan.writes > 0 && button('Apply', () => apply(request, plan),
-      { kind: 'primary', denial: writeDenial(session) }),
+      { kind: 'primary', denial }),
     div('toolbar',
+      option(`Only the changes of revision ${BigInt(revision) + 1n}`, 'only', only),
       option('Delete keys created since', 'created', created),
       option('Include keys with a lease', 'leased', leased)),
     loaded(state, ({ actions, warnings }) => [
       warnings.map((warning) => notice('warning', prose(warning))),
       actions.length === 0 && empty('good', 'Nothing to undo', 'The keys are as they were then.'),
       actions.map((group) => div('group', summary(group),
-        group.keys.map((one) => p('', keyLink(one, href('history', { key: one.key })))),
+        group.keys.map((one) => h(PlannedKey, { key: one.key, name: one, revision })),
         group.count > group.keys.length
           && p('muted small', `and ${number(group.count - group.keys.length)} more`))),
     ]));

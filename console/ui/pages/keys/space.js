@@ -1,16 +1,20 @@
-// A treemap of the space that keys and values take.
+// A treemap of the space that current keys and their history take.
 
-import { button } from '../../components/controls.js';
-import { card, empty, loaded } from '../../components/display.js';
+import { button, writeDenial } from '../../components/controls.js';
+import { card, empty, facts, loaded } from '../../components/display.js';
 import { SMALL_STORE_KEYS } from '../../components/paging.js';
 import { prefixHref } from '../../components/tree.js';
 import { div, h, span, useRef, useState } from '../../lib/dom.js';
 import { counted, shortened, size } from '../../lib/format.js';
 import { useCall } from '../../lib/requests.js';
+import { compact } from './compaction.js';
 
-/** @import { Usage } from '../../../api.js' */
+/** @import { Session, Usage } from '../../../api.js' */
 /** @import { Child } from '../../lib/dom.js' */
 
+const INTERVAL_MS = 3000;
+/** Up to this size, the page reads the history without a request from the user. */
+const SMALL_STORE_BYTES = 64 * 1024 * 1024;
 const HUES = [232, 178, 32, 285, 205, 345];
 const ASPECT_RATIO = 4 / 3;
 /** Smaller tiles cannot be read or clicked, so they are merged. */
@@ -18,7 +22,11 @@ const SHARE_MIN = 0.015;
 /** A smaller group has no space for a title and its children. */
 const NESTED_SHARE_MIN = 0.1;
 
-/** @param {Usage[]} nodes @param {'bytes' | 'keys'} field */
+/** From here on, `bytes` includes the history. @param {Usage} node @returns {Usage} */
+const withHistory = (node) =>
+  ({ ...node, bytes: node.bytes + node.historyBytes, children: node.children.map(withHistory) });
+
+/** @param {Usage[]} nodes @param {'bytes' | 'historyBytes' | 'keys'} field */
 const sum = (nodes, field) => nodes.reduce((total, node) => total + node[field], 0);
 
 /**
@@ -31,7 +39,8 @@ function parts(parent, bytesMin) {
   const large = parent.children.filter(({ bytes }) => bytes >= bytesMin);
   const [bytes, keys] = [parent.bytes - sum(large, 'bytes'), parent.keys - sum(large, 'keys')];
   if (large.length === 0 || bytes <= 0) return large;
-  return [...large, { name: '', isCut: false, bytes, keys, children: [] }];
+  const historyBytes = parent.historyBytes - sum(large, 'historyBytes');
+  return [...large, { name: '', isCut: false, bytes, historyBytes, keys, children: [] }];
 }
 
 /**
@@ -56,12 +65,14 @@ function divide(nodes, ratio, show) {
 }
 
 /** @param {string} prefix @param {Usage} node @param {string} classes */
-function tile(prefix, { name, isCut, bytes, keys }, classes) {
+function tile(prefix, { name, isCut, bytes, historyBytes, keys }, classes) {
   const label = name ? shortened(name, 60) + (isCut ? '…' : '') : 'Small entries';
   return h(/** @type {string} */ (name ? 'a' : 'span'), {
     class: classes,
     href: name ? prefixHref(prefix + name) : undefined,
-    title: `${label}: ${size(bytes)} in ${counted(keys, 'key')}`,
+    title: `${label}: ${size(bytes - historyBytes)} in ${counted(keys, 'key')}, and `
+      + `${size(historyBytes)} of history`,
+    style: { '--history': `${100 * historyBytes / bytes}%` },
   }, h('strong', null, label), span('', size(bytes)));
 }
 
@@ -86,16 +97,29 @@ function treemap(prefix, usage) {
   }));
 }
 
-/** @param {{ prefix: string, total?: number }} props */
-export function Space({ prefix, total }) {
+/** @param {{ session: Session, prefix: string, total?: number }} props */
+export function Space({ session, prefix, total }) {
   const [isRequested, setRequested] = useState(false);
   // The total is unknown while another page of the list loads, which must not repeat the call.
   const known = useRef(total);
   const keys = known.current = total ?? known.current;
-  const isLarge = keys !== undefined && keys > SMALL_STORE_KEYS && !isRequested;
-  const usage = useCall('usage', keys === undefined || isLarge ? null : { prefix });
-  return card('Space by prefix', usage.data && span('muted small', size(usage.data.bytes)), isLarge
-    ? empty('prefix', 'See what takes the space', `This reads all ${counted(keys, 'key')}.`,
-      button('Measure space', () => setRequested(true)))
-    : loaded(usage, (data) => treemap(prefix, data)));
+  const space = useCall('space', {}, INTERVAL_MS);
+  const { data: database } = space;
+  const isKnown = keys !== undefined && (database || space.error);
+  const isLarge = isKnown && !isRequested
+    && (keys > SMALL_STORE_KEYS || (database?.bytes ?? 0) > SMALL_STORE_BYTES);
+  const usage = useCall('usage', isKnown && !isLarge ? { prefix } : null);
+  const denial = session.isAdmin ? writeDenial(session) : 'A compaction needs the root role.';
+  return card('Space by prefix', button('Compact history', compact, { denial }),
+    facts({
+      'Current data': usage.data ? size(usage.data.bytes) : null,
+      History: usage.data?.hasHistory ? [span('hatched'), size(usage.data.historyBytes)] : null,
+      'Whole database': database
+        ? size(database.bytes) + (database.quota ? ` of ${size(database.quota)}` : '') : null,
+    }),
+    isLarge
+      ? empty('prefix', 'See what takes the space',
+        `This reads all ${counted(keys, 'key')} and their history.`,
+        button('Measure space', () => setRequested(true)))
+      : loaded(usage, (data) => treemap(prefix, withHistory(data))));
 }

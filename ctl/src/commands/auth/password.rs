@@ -5,6 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Read};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 use crate::output::terminal::note;
+use crate::stdin;
 
 /// Far more than the 72 bytes that bcrypt accepts.
 const LINE_BYTES_MAX: usize = 4096;
@@ -61,7 +62,7 @@ fn read_word() -> Outcome<String> {
 
 fn read_line() -> io::Result<String> {
     let mut line = String::new();
-    match io::stdin().lock().take(LINE_BYTES_MAX as u64).read_line(&mut line)? {
+    match stdin::with_text(|text| text.take(LINE_BYTES_MAX as u64).read_line(&mut line))? {
         LINE_BYTES_MAX => Err(io::Error::other("the line is too long")),
         _ => Ok(line),
     }

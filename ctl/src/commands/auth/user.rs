@@ -8,6 +8,7 @@ use crate::commands::cluster::arguments::{Surplus, exactly};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
+use crate::output::terminal::note;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -124,6 +125,12 @@ impl Add {
         let Self { arguments, new_user_password, no_password, source } = self;
         let [argument] = exactly(arguments, "a user name")?;
         let flag = new_user_password.filter(|password| !password.is_empty());
+        if no_password && flag.is_some() {
+            note("Warning: --new-user-password is ignored, because --no-password is set");
+        }
+        if (no_password || flag.is_some()) && argument.contains(':') {
+            note("Warning: the colon and the text after it become part of the user's name");
+        }
         let (name, password) = match (flag, argument.split_once(':')) {
             _ if no_password => (&*argument, String::new()),
             (Some(password), _) => (&*argument, password),

@@ -41,7 +41,8 @@ impl Command {
     pub(super) async fn run(self, context: &mut Context, selection: Selection) -> Outcome {
         let (Self::Health(surplus) | Self::Status(surplus) | Self::Hashkv { surplus, .. }) = &self;
         surplus.ignore();
-        let target = context.target().await?;
+        let is_local = !matches!(self, Self::Health(_));
+        let target = context.target().await?.with_local_login(is_local);
         let endpoints = selection.endpoints(&target).await?;
         let out = &mut context.out;
         match self {

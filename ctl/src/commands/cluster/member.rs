@@ -88,7 +88,8 @@ impl Command {
             Self::List { consistency, surplus } => {
                 surplus.ignore();
                 let linearizable = is_linearizable(&consistency)?;
-                let response = context.client().await?.member_list(linearizable).await?;
+                let target = context.target().await?.with_local_login(!linearizable);
+                let response = target.client().await?.member_list(linearizable).await?;
                 print_list(&mut context.out, &response)
             }
         }

@@ -1,7 +1,7 @@
 //! The commands that manage a cluster: members, endpoints, alarms and maintenance.
 
 mod alarm;
-pub(super) mod arguments;
+pub(crate) mod arguments;
 mod endpoint;
 mod health;
 mod maintenance;

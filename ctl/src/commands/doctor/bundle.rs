@@ -1,13 +1,10 @@
 //! Packs the observations and the report into a `.tar.gz` file that can be given to others.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use revd_admin::doctor::{Cluster, Observed};
+use revd_files::Writer;
 use revd_net::fields::redact;
 use serde_json::{Value, json};
 
@@ -68,8 +65,8 @@ fn files(cluster: &Cluster, report: &Value) -> Vec<(String, Observed<String>)> {
     files
 }
 
-fn pack(file: File, cluster: &Cluster, report: &Value) -> io::Result<()> {
-    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+fn pack(output: Writer, cluster: &Cluster, report: &Value) -> io::Result<()> {
+    let mut archive = tar::Builder::new(output.compressed());
     for (name, content) in files(cluster, report) {
         let (name, content) = match content {
             Ok(content) => (name, content),
@@ -81,20 +78,13 @@ fn pack(file: File, cluster: &Cluster, report: &Value) -> io::Result<()> {
         header.set_mtime(cluster.now.unsigned_abs());
         archive.append_data(&mut header, format!("doctor/{name}"), content.as_bytes())?;
     }
-    archive.into_inner()?.finish()?.sync_all()
+    archive.into_inner()?.finish()
 }
 
 /// Never overwrites a file, which might have a wider mode or be a link.
 pub(super) fn write(path: &Path, cluster: &Cluster, report: &Value) -> Outcome {
-    let failed = |error: io::Error| {
-        let path = path.display();
-        Failure::error(format!("cannot write the bundle {path}: {error}; choose another path"))
-    };
-    let file =
-        File::options().write(true).create_new(true).mode(MODE).open(path).map_err(failed)?;
-    pack(file, cluster, report).map_err(|error| {
-        // The first error is the one to report.
-        let _ = std::fs::remove_file(path);
-        failed(error)
+    let output = Writer::create_new(path).and_then(Writer::binary);
+    output.and_then(|output| pack(output, cluster, report)).map_err(|error| {
+        Failure::error(format!("cannot write the bundle {}: {error}", path.display()))
     })
 }

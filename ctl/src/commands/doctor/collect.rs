@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use revd_admin::doctor::{
-    ClockOffset, Cluster, Contact, Member, Metrics, Observed, Progress, address,
+    ClockOffset, Cluster, Contact, Invocation, Member, Metrics, Observed, Progress, address,
 };
 use revd_api::etcdserverpb as pb;
 use revd_client::{Client, Connection, EndpointFailure, FailureKind, Options, StatusKind};
@@ -19,9 +19,10 @@ use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
 use super::bundle;
+use crate::command_line::{CommandLine, has_variable};
 use crate::connect::Target;
 use crate::failure::{Failure, Outcome};
-use crate::globals::Globals;
+use crate::globals::{DEFAULT_ENDPOINT, Globals, non_empty};
 
 /// How often [`observe`] reports a finished step.
 pub(super) const STEPS: u64 = 5;
@@ -69,7 +70,25 @@ pub(super) async fn observe(
     join_all(responding.map(|member| collector.inspect(member, has_peers, goal.revision))).await;
     finish_step();
     let (catch_up_timeout, now) = (collector.request_timeout, Timestamp::now().as_second());
-    Ok(Cluster::new(member_list, members, goal, catch_up_timeout, now))
+    let mut cluster = Cluster::new(member_list, members, goal, catch_up_timeout, now);
+    cluster.invocation = invocation(&cluster, globals);
+    Ok(cluster)
+}
+
+fn invocation(cluster: &Cluster, globals: &Globals) -> Invocation {
+    let mut globals = globals.clone();
+    // A member that responds withholds its status only from a caller without the permission.
+    if cluster.members.iter().any(|member| member.responds() && member.status.is_err()) {
+        globals.user.get_or_insert_with(|| "root".to_owned());
+    }
+    let mut invocation = Invocation::default();
+    invocation.flags = CommandLine::default().access(&globals).into_flags();
+    invocation.has_endpoints_variable = has_variable("endpoints");
+    let is_ours = |member: &Member| !matches!(member.contact, Contact::OtherCluster(_));
+    invocation.knows_endpoints = cluster.members.iter().all(is_ours)
+        && non_empty(&globals.discovery_srv).is_none()
+        && (invocation.has_endpoints_variable || globals.endpoints == [DEFAULT_ENDPOINT]);
+    invocation
 }
 
 /// Takes the most recent member list of the first cluster that responded, and drops endpoints that
@@ -108,6 +127,7 @@ impl Collector {
         let dial_timeout = dial_timeout.unwrap_or(request_timeout).min(request_timeout);
         let mut bare = globals.clone();
         (bare.cert, bare.key, bare.user, bare.password) = (None, None, None, None);
+        bare.password_file = None;
         let anonymous = Target::new(&bare).await?.dialler;
         let failovers = dial_timeout.saturating_mul(endpoints.len().saturating_sub(1) as u32);
         let limit = request_timeout.saturating_add(failovers);

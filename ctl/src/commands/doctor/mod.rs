@@ -45,13 +45,15 @@ impl Command {
         if !matches!(context.out.format, Format::Simple | Format::Json) {
             return Err(context.out.unsupported());
         }
-        let target = context.target().await?;
+        let target = context.target().await?.with_local_login(true);
         let spinner = progress("steps of the examination:", Unit::Items, Some(collect::STEPS));
         let cluster = collect::observe(target, &context.globals, || spinner.inc(1)).await?;
         drop(spinner);
         let verdicts = doctor::run(&cluster);
         let json = doctor::json(&cluster, &verdicts);
         match context.out.format {
+            // The bundle has the report.
+            _ if bundle.as_deref().is_some_and(revd_files::is_standard_output) => {}
             Format::Json => context.out.json(&json)?,
             _ => report::print(&mut context.out, &cluster, &verdicts)?,
         }

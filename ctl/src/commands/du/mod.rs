@@ -1,18 +1,17 @@
 //! `du`: shows which prefixes fill the store.
-//!
-//! The history arrives in the order of revisions, so it is read first and sorted by key. It is then
-//! merged with a scan of the current keys into a tree, which keeps only its largest branches.
 
 mod history;
 mod print;
 
 use std::ffi::OsString;
 
+use bytes::Bytes;
 use clap::value_parser;
-use revd_admin::du::{Shape, Tree, Usage};
-use revd_admin::read::Scan;
+use revd_admin::du::{Counter, History, Shape};
+use revd_admin::history::Scope;
 
-use self::history::History;
+use self::print::Report;
+use super::source::{StateFlags, read_on_thread};
 use super::transfer::prefix_argument;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
@@ -24,7 +23,7 @@ use crate::syntax;
 pub(crate) enum Command {
     /// Show keys, bytes and stored revisions by prefix
     #[command(after_help = "Examples:\n  revctl du\n  revctl du /registry/ --depth 3 --top 5\n  \
-                            revctl du --separator : -w json")]
+                            revctl du --snapshot backup.db --separator : -w json")]
     Du(Du),
 }
 
@@ -48,6 +47,8 @@ pub(crate) struct Du {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     history: Option<bool>,
+    #[command(flatten)]
+    state: StateFlags,
 }
 
 impl Command {
@@ -64,37 +65,47 @@ impl Command {
         }
         let separator = syntax::bytes(&du.separator);
         let shape = Shape::new(prefix.len(), separator, du.depth.into(), du.top.into());
-        let target = context.target().await?;
-        let mut scan =
-            Scan::start(target.client().await?, context.globals.limits(), prefix).await?;
-        let mut history = match du.history {
-            Some(false) => None,
-            wanted => History::read(&target, &scan, &shape, wanted.is_some()).await?,
-        };
-        let mut tree = Tree::new(shape);
-        let bar = progress("Reading keys", Unit::Items, Some(scan.total));
-        while let Some(kvs) = scan.next().await? {
-            for kv in &kvs {
-                let mut usage = Usage::of_key(history::bytes(kv));
-                if let Some(history) = &mut history {
-                    history.add_to(&mut tree, Some(&kv.key))?;
-                    // The history has the newer revisions.
-                    if kv.mod_revision <= history.compacted {
-                        (usage.revisions, usage.stored_bytes) = (1, usage.bytes);
-                    }
-                }
-                tree.add(&kv.key, usage);
-            }
-            bar.inc(kvs.len() as u64);
-        }
-        history.iter_mut().try_for_each(|history| history.add_to(&mut tree, None))?;
-        drop(bar);
-        let report = print::Report {
-            root: tree.finish(),
-            prefix: scan.prefix,
-            revision: scan.revision,
-            compacted: history.map(|history| history.compacted),
+        let report = match du.state.source.is_live() {
+            true => du.of_cluster(context, prefix, shape).await?,
+            false => du.of_stored(context, prefix, shape).await?,
         };
         report.print(&mut context.out)
+    }
+}
+
+impl Du {
+    async fn of_cluster(self, context: &Context, prefix: Bytes, shape: Shape) -> Outcome<Report> {
+        let (target, mut scan) = self.state.scan(context, prefix).await?;
+        let (compacted, history) = match self.history {
+            Some(false) => (None, None),
+            wanted => history::read(&target, &scan, &shape, wanted.is_some()).await?.unzip(),
+        };
+        let mut counter = Counter::new(shape, history);
+        let bar = progress("Reading keys", Unit::Items, Some(scan.total));
+        while let Some(kvs) = scan.next().await? {
+            kvs.iter().try_for_each(|kv| counter.add(kv))?;
+            bar.inc(kvs.len() as u64);
+        }
+        Ok(Report { root: counter.finish()?, prefix: scan.prefix, revision: scan.revision, compacted })
+    }
+
+    async fn of_stored(self, context: &Context, prefix: Bytes, shape: Shape) -> Outcome<Report> {
+        let StateFlags { source, rev, .. } = self.state;
+        // An archive keeps what the cluster has compacted, so its history says nothing about space.
+        let counts_history = self.history.unwrap_or(!source.is_archive());
+        if counts_history && source.is_archive() {
+            return Err(Failure::bad_arguments("--history needs a cluster or a snapshot"));
+        }
+        let (mut source, revision) = source.open_at(context, rev.as_deref()).await?;
+        read_on_thread(context, move |_| {
+            let scope = Scope::Prefix(prefix.clone());
+            let read = || History::of_snapshot(&mut *source, &scope, revision, &shape);
+            let history = counts_history.then(read).transpose()?;
+            let compacted = source.spans().first().map(|it| it.first).filter(|_| counts_history);
+            let mut counter = Counter::new(shape, history);
+            source.sorted_state(&scope, revision, &mut |kv| counter.add(&kv))?;
+            Ok(Report { root: counter.finish()?, prefix, revision, compacted })
+        })
+        .await
     }
 }

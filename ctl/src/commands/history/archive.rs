@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use revd_archive::{Moment, Span, Time, Timeline, Verification};
 use serde_json::{Value, json};
 
-use super::flags::ArchiveFlags;
-use super::source::ArchiveSource;
+use crate::commands::source::ArchiveFlags;
+use crate::commands::source::ArchiveSource;
 use crate::commands::transfer::counted;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::{Unit, progress};

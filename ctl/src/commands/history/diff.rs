@@ -7,8 +7,9 @@ use revd_admin::history::diff::{NO_KEYS, compare};
 use revd_client::KeyValue;
 use serde_json::json;
 
-use super::flags::{PrefixFlag, SourceFlags, target};
-use super::{print, read_on_thread};
+use super::flags::{ObjectFlags, PrefixFlag};
+use crate::commands::source::{SourceFlags, read_on_thread, target};
+use super::print;
 use crate::commands::transfer::counted;
 use crate::context::Context;
 use crate::failure::Outcome;
@@ -32,11 +33,14 @@ pub(crate) struct Diff {
     #[arg(long)]
     keys_only: bool,
     #[command(flatten)]
+    objects: ObjectFlags,
+    #[command(flatten)]
     source: SourceFlags,
 }
 
 impl Diff {
-    pub(super) async fn run(mut self, context: &Context) -> Outcome {
+    pub(super) async fn run(mut self, context: &mut Context) -> Outcome {
+        self.objects.apply(&mut context.out);
         let (from, to) = (target("--from", &self.from)?, target("--to", &self.to)?);
         let prefix = syntax::bytes(&self.prefix);
         let mut source = self.source.open(context, &prefix, None).await?;
@@ -74,8 +78,13 @@ impl Diff {
             return out.json(&print::with_bytes(object, "key", key));
         }
         let shown = pair.iter().flatten().filter(|_| !self.keys_only);
-        let values: Vec<_> = shown.map(|kv| print::excerpt(out, kv, equal_bytes)).collect();
+        let mut values: Vec<_> = shown.map(|kv| print::excerpt(out, kv, equal_bytes)).collect();
+        values.dedup();
         let line = format!("{sign} {}  {}", print::quote(out, key), values.join(" -> "));
-        out.line(line.trim_end())
+        out.line(line.trim_end())?;
+        match self.keys_only {
+            true => Ok(()),
+            false => print::object_change(out, key, pair.each_ref().map(Option::as_ref), usize::MAX),
+        }
     }
 }

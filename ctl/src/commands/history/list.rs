@@ -7,8 +7,9 @@ use revd_admin::history::versions::{self, Entry};
 use revd_archive::Time;
 use revd_client::KeyValue;
 
-use super::flags::{SourceFlags, target};
-use super::{print, read_on_thread};
+use super::flags::ObjectFlags;
+use crate::commands::source::{SourceFlags, read_on_thread, target};
+use super::print;
 use crate::commands::transfer::counted;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
@@ -33,11 +34,14 @@ pub(crate) struct History {
     #[arg(long)]
     keys_only: bool,
     #[command(flatten)]
+    objects: ObjectFlags,
+    #[command(flatten)]
     source: SourceFlags,
 }
 
 impl History {
-    pub(super) async fn run(mut self, context: &Context) -> Outcome {
+    pub(super) async fn run(mut self, context: &mut Context) -> Outcome {
+        self.objects.apply(&mut context.out);
         let key = syntax::bytes(&self.key);
         if key.is_empty() && !self.prefix {
             return Err(Failure::bad_arguments("the key is empty; for all keys, add --prefix"));
@@ -47,8 +51,9 @@ impl History {
         let mut source = self.source.open(context, &key, None).await?;
         let scope = if self.prefix { Scope::Prefix(key) } else { Scope::Key(key) };
         let keys_only = self.keys_only;
+        let previous = (!self.prefix && !keys_only).then(KeyValue::default);
         read_on_thread(context, move |out| {
-            let mut printer = Printer { out, keys_only, line: None, changes: 0 };
+            let mut printer = Printer { out, keys_only, line: None, changes: 0, previous };
             let last = versions::list(&mut *source, &scope, (from, to), |it| printer.add(it));
             printer.end_line()?;
             let (changes, name) = (counted(printer.changes, "change"), source.name());
@@ -71,6 +76,8 @@ struct Printer<'a> {
     /// The first change of the next line, and the number of further ones.
     line: Option<(Option<Time>, KeyValue, u64)>,
     changes: u64,
+    /// The last printed version, if the history is that of one key and shows values.
+    previous: Option<KeyValue>,
 }
 
 const fn kind(kv: &KeyValue) -> &'static str {
@@ -117,7 +124,14 @@ impl Printer<'_> {
             _ => format!(" and {}", counted(more, "more key")),
         };
         let key = print::quote(self.out, &kv.key);
-        self.out.line(format_args!("{}  {time}{}  {key}{detail}", kv.mod_revision, kind(&kv)))
+        self.out.line(format_args!("{}  {time}{}  {key}{detail}", kv.mod_revision, kind(&kv)))?;
+        let Some(previous) = self.previous.take() else { return Ok(()) };
+        // The lines above a deletion already show the object.
+        if kv.version > 0 {
+            print::object_change(self.out, &kv.key, [Some(&previous), Some(&kv)], usize::MAX)?;
+        }
+        self.previous = Some(kv);
+        Ok(())
     }
 
     fn note(&mut self, text: &str) -> Outcome {

@@ -1,19 +1,17 @@
 //! `history`, `diff`, `undo` and `archive`: their flags and output. `revd_admin` has the logic.
 
 mod archive;
-mod command_line;
 mod diff;
 mod flags;
 mod list;
 mod print;
-mod source;
 mod undo;
 mod undo_output;
 
-use crate::context::{Context, interruption};
-use crate::failure::{Failure, Outcome, code};
-use crate::output::terminal::note;
-use crate::output::{Format, Output};
+use crate::commands::source::read_on_thread;
+use crate::context::Context;
+use crate::failure::Outcome;
+use crate::output::Format;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -45,26 +43,6 @@ impl Command {
             Self::Diff(diff) => diff.run(context).await,
             Self::Undo(undo) => undo.run(context).await,
             Self::Archive(command) => read_on_thread(context, |out| command.run(out)).await,
-        }
-    }
-}
-
-/// Runs blocking work that changes nothing, so that a signal may end it at any point.
-async fn read_on_thread<T: Send + 'static>(
-    context: &Context,
-    work: impl FnOnce(&mut Output) -> Outcome<T> + Send + 'static,
-) -> Outcome<T> {
-    let (interrupted, mut out) =
-        (interruption()?, Output::new(context.out.format, context.out.hex));
-    let thread = tokio::task::spawn_blocking(move || {
-        work(&mut out).and_then(|result| out.flush().map(|()| result))
-    });
-    tokio::select! {
-        done = thread => done.map_err(Failure::error)?,
-        () = interrupted => {
-            note("Error: interrupted; nothing was changed");
-            // Returning would shut the runtime down, which makes the thread's timers panic.
-            std::process::exit(code::INTERRUPTED.into())
         }
     }
 }

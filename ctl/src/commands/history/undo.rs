@@ -1,7 +1,6 @@
 //! `undo`: plans, asks for confirmation, writes, and prints the commands that can follow.
 
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,9 +11,10 @@ use revd_admin::undo::{Action, Goal, Plan, Request, Revisions, apply};
 use revd_archive::Target;
 use revd_client::{Client, Connection};
 
-use super::command_line::CommandLine;
-use super::flags::{PrefixFlag, SourceFlags, connect, target};
-use super::{print, read_on_thread, undo_output};
+use crate::command_line::CommandLine;
+use super::flags::{ObjectFlags, PrefixFlag};
+use crate::commands::source::{SourceFlags, connect, read_on_thread, target};
+use super::{print, undo_output};
 use crate::commands::transfer::counted;
 use crate::context::{Context, interruption};
 use crate::failure::{Failure, Outcome};
@@ -25,7 +25,9 @@ use crate::syntax;
 
 /// A longer list of revisions is saved to a file, to keep the printed command short.
 const INLINE_REVISIONS_BYTES_MAX: usize = 200;
-const REVISIONS_FILE_BYTES_MAX: u64 = 256 << 20;
+/// How much of the change to a Kubernetes object the plan shows.
+const OBJECT_LINES_MAX: usize = 20;
+const REVISIONS_FILE_BYTES_MAX: usize = 256 << 20;
 const SNAPSHOT_FILE: &str = "before-compaction.db";
 const REPLY_BYTES_MAX: u64 = 1024;
 
@@ -65,6 +67,8 @@ pub(crate) struct Undo {
     #[arg(long, value_name = "N", default_value_t = 10)]
     show: u64,
     #[command(flatten)]
+    objects: ObjectFlags,
+    #[command(flatten)]
     source: SourceFlags,
     /// Use a snapshot or an archive even if it contradicts the cluster's history
     #[arg(long)]
@@ -73,6 +77,7 @@ pub(crate) struct Undo {
 
 impl Undo {
     pub(super) async fn run(mut self, context: &mut Context) -> Outcome {
+        self.objects.apply(&mut context.out);
         let revisions = self.revisions.as_deref().map(read_revisions).transpose()?;
         let target = match &revisions {
             Some(revisions) => Target::Revision(revisions.before()),
@@ -134,9 +139,13 @@ impl Undo {
         request.includes_leased = self.include_leased;
         request.includes_ephemeral = self.include_ephemeral;
         request.checks_source = !self.source.is_live() && !self.skip_source_check;
-        Plan::new(source, &mut live, &request, |action, key, number| {
-            let is_shown = self.show == 0 || number <= self.show;
-            if is_shown { undo_output::planned_key(out, action, key) } else { Ok(()) }
+        let lines_max = if self.show == 0 { usize::MAX } else { OBJECT_LINES_MAX };
+        Plan::with_versions(source, &mut live, &request, |action, key, number, change| {
+            if self.show != 0 && number > self.show {
+                return Ok(());
+            }
+            undo_output::planned_key(out, action, key)?;
+            if action.writes() { print::object_change(out, key, change, lines_max) } else { Ok(()) }
         })
     }
 
@@ -213,7 +222,7 @@ impl Undo {
     fn finish_command(&self, line: CommandLine, globals: &Globals) -> String {
         line.switch("include-leased", self.include_leased)
             .switch("include-ephemeral", self.include_ephemeral)
-            .finish(&self.prefix(), globals)
+            .finish("undo", &self.prefix(), globals)
     }
 }
 
@@ -245,13 +254,10 @@ fn confirm(keys: u64) -> Outcome {
 fn read_revisions(argument: &str) -> Outcome<Revisions> {
     let text = match argument.strip_prefix('@') {
         None => argument.to_owned(),
-        Some(path) => File::open(path)
-            .and_then(|file| io::read_to_string(file.take(REVISIONS_FILE_BYTES_MAX + 1)))
+        Some(path) => revd_files::read_text(path.as_ref(), REVISIONS_FILE_BYTES_MAX)
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .map_err(|error| Failure::error(format!("cannot read {path}: {error}")))?,
     };
-    if text.len() as u64 > REVISIONS_FILE_BYTES_MAX {
-        return Err(Failure::bad_arguments(format!("{argument} exceeds 256 MiB; divide it")));
-    }
     Revisions::parse(&text).ok_or_else(|| {
         let forms = "write them as 7, 7..9 or 7..9,12";
         Failure::bad_arguments(format!(

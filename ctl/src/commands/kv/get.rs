@@ -9,15 +9,18 @@ use revd_client::{Client, Connection, request};
 
 use super::input::integer;
 use super::range::RangeReader;
-use super::select_keys;
+use super::{ObjectFlags, select_keys, stored};
+use crate::commands::source::SourceFlags;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
+use crate::output::terminal::note;
 use crate::output::{Format, Output};
 
 const EXAMPLES: &str = "Examples:
   revctl get app/name
   revctl get app/ --prefix --keys-only
   revctl get a c --rev 42 -w json
+  revctl get /registry/deployments/default/web --yaml --snapshot backup.db
   revctl get '' --prefix --count-only -w fields";
 
 /// Read a key or a range of keys
@@ -72,6 +75,13 @@ pub(crate) struct Get {
     /// Have the server send the range in parts, which saves its memory; cannot sort or filter
     #[arg(long)]
     stream: bool,
+    #[command(flatten)]
+    objects: ObjectFlags,
+    /// With --archive, read at this time instead of a revision
+    #[arg(long, value_name = "TIME", conflicts_with = "rev")]
+    at: Option<String>,
+    #[command(flatten)]
+    source: SourceFlags,
 }
 
 impl Get {
@@ -83,7 +93,16 @@ impl Get {
         if self.print_value_only && context.out.format != Format::Simple {
             return Err(Failure::bad_arguments("--print-value-only needs --write-out=simple"));
         }
-        let client = context.client().await?;
+        self.objects.apply(&mut context.out)?;
+        if !self.source.is_live() {
+            let at = self.at.or((request.revision > 0).then(|| request.revision.to_string()));
+            return stored::get(context, self.source, at, request, self.print_value_only).await;
+        }
+        if self.at.is_some() {
+            return Err(Failure::bad_arguments("--at needs --archive; for a revision, use --rev"));
+        }
+        let target = context.target().await?.with_local_login(request.serializable);
+        let client = target.client().await?;
         let (out, values_only) = (&mut context.out, self.print_value_only);
         if self.stream {
             return print_stream(&client, request, out, values_only).await;
@@ -108,7 +127,19 @@ impl Get {
         out.range_end(&reader.summary, !is_first)
     }
 
-    pub(super) fn request(&self) -> Outcome<RangeRequest> {
+    /// The request for a line of `txn`.
+    pub(super) fn txn_request(&self) -> Outcome<RangeRequest> {
+        if !self.source.is_live() || self.at.is_some() {
+            return Err(Failure::bad_arguments("a transaction reads only from the cluster"));
+        }
+        self.objects.warn_if_set();
+        if self.print_value_only || self.stream {
+            note("Warning: a transaction ignores --print-value-only and --stream");
+        }
+        self.request()
+    }
+
+    fn request(&self) -> Outcome<RangeRequest> {
         let keys = select_keys(&self.operands, self.prefix, self.from_key)?;
         if self.keys_only && self.count_only {
             let problem = "--keys-only and --count-only exclude each other; use one of them";

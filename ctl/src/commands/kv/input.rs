@@ -1,16 +1,21 @@
 //! Reads standard input, and parses the lines that `txn` and `watch --interactive` accept.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
+use revd_files::Reader;
 
 use crate::failure::{Failure, Outcome, code};
+use crate::output::terminal::note;
+use crate::stdin;
 use crate::syntax::go_flags;
 
 /// The limit for the input of one request. It is far more than servers accept by default.
 pub(super) const INPUT_BYTES_MAX: usize = 64 << 20;
+
+const REST_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(250);
 
 pub(super) fn invalid(problem: impl std::fmt::Display) -> Failure {
     Failure::new(code::INVALID_INPUT, problem)
@@ -22,7 +27,8 @@ pub(super) fn too_long() -> Failure {
 
 pub(super) fn read_all() -> Outcome<Bytes> {
     let mut bytes = Vec::new();
-    match io::stdin().take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes) {
+    let read = |input: Reader| input.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+    match Reader::open_exact("-".as_ref()).and_then(read) {
         Ok(..=INPUT_BYTES_MAX) => Ok(bytes.into()),
         Ok(_) => Err(too_long()),
         Err(error) => Err(Failure::bad_arguments(format!("cannot read standard input: {error}"))),
@@ -34,13 +40,24 @@ pub(super) fn read_all() -> Outcome<Bytes> {
 pub(super) async fn read_line() -> Outcome<Option<Vec<u8>>> {
     let read = || {
         let mut line = Vec::new();
-        match io::stdin().lock().take(INPUT_BYTES_MAX as u64).read_until(b'\n', &mut line) {
+        match stdin::with_text(|text| text.take(INPUT_BYTES_MAX as u64).read_until(b'\n', &mut line)) {
             Ok(INPUT_BYTES_MAX) => Err(too_long()),
             Ok(_) => Ok(line.ends_with(b"\n").then_some(line)),
             Err(error) => Err(invalid(format!("cannot read standard input: {error}"))),
         }
     };
     tokio::task::spawn_blocking(read).await.map_err(Failure::error)?
+}
+
+/// Whether anything but white space follows in a file or a pipe. Whoever writes to a pipe may keep
+/// it open until the result arrives, so this waits only briefly.
+pub(super) async fn has_more_text() -> bool {
+    let read = || {
+        let is_text = |byte: io::Result<u8>| !byte.is_ok_and(|it| it.is_ascii_whitespace());
+        stdin::with_text(|text| Ok(text.take(INPUT_BYTES_MAX as u64).bytes().any(is_text)))
+    };
+    let wait = async || tokio::time::timeout(REST_TIMEOUT, tokio::task::spawn_blocking(read)).await;
+    !io::stdin().is_terminal() && matches!(wait().await, Ok(Ok(Ok(true))))
 }
 
 /// Parses the words of a line as a command line. The error is the first line of clap's message.
@@ -65,7 +82,10 @@ pub(super) fn words(line: &[u8]) -> Result<Vec<OsString>, String> {
             b'"' | b'\'' => match split_quoted(rest) {
                 Some((inner, rest)) if *first == b'"' => (Some(unescape(inner)?), rest),
                 Some((inner, rest)) => (Some(inner.to_vec()), rest),
-                None => (None, after),
+                None => {
+                    note("Warning: a quote that is not closed is ignored");
+                    (None, after)
+                }
             },
             _ => {
                 let (word, rest) = split_word(rest);

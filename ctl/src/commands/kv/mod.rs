@@ -2,8 +2,10 @@
 
 mod get;
 mod input;
+mod objects;
 mod print;
 mod range;
+mod stored;
 mod txn;
 mod watch;
 mod write;
@@ -12,13 +14,15 @@ use std::ffi::OsString;
 
 use revd_client::Keys;
 
+use self::objects::ObjectFlags;
+use crate::commands::cluster::arguments::warn_of_ignored;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::syntax::bytes;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
-    Get(get::Get),
+    Get(Box<get::Get>),
     Put(write::Put),
     Del(write::Del),
     Txn(txn::Txn),
@@ -47,7 +51,10 @@ fn select_keys(operands: &[OsString], prefix: bool, from_key: bool) -> Outcome<K
         ([key], true, _) => return Ok(Keys::prefix(bytes(key))),
         ([key], _, true) => return Ok(Keys::from_on(bytes(key))),
         ([key], ..) => return Ok(Keys::one(bytes(key))),
-        ([key, end, ..], false, false) => return Ok(Keys::from_wire(bytes(key), bytes(end))),
+        ([key, end, ignored @ ..], false, false) => {
+            warn_of_ignored(ignored);
+            return Ok(Keys::from_wire(bytes(key), bytes(end)));
+        }
         (_, true, _) => "a range end and --prefix exclude each other; use one of them",
         _ => "a range end and --from-key exclude each other; use one of them",
     };

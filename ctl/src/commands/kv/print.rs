@@ -9,6 +9,7 @@ use std::io::Write as _;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
+use revd_admin::kubernetes;
 use revd_api::Kvs;
 use revd_api::etcdserverpb::response_op::Response;
 use revd_api::etcdserverpb::{
@@ -39,11 +40,19 @@ impl Output {
     pub(super) fn key_value(&mut self, prefix: &str, kv: &KeyValue) -> Outcome {
         if self.format == Format::Simple {
             self.data_line(&kv.key)?;
-            return self.data_line(&kv.value);
+            return self.value(kv);
         }
         let mut text = Vec::new();
         push_fields(&mut text, prefix, kv, self.hex);
         self.write(&text)
+    }
+
+    /// An object is a YAML document, so that the values of a range can be parsed as a stream.
+    fn value(&mut self, kv: &KeyValue) -> Outcome {
+        match self.objects.and_then(|secrets| kubernetes::yaml(&kv.key, &kv.value, secrets)) {
+            Some(yaml) => self.write(format!("---\n{yaml}").as_bytes()),
+            None => self.data_line(&kv.value),
+        }
     }
 
     pub(crate) fn range(&mut self, response: &RangeResponse, values_only: bool) -> Outcome {
@@ -94,7 +103,7 @@ impl Output {
                     push_fields(&mut fields, "", &kv, self.hex);
                     self.write(&fields)?;
                 }
-                _ if values_only => self.data_line(&kv.value)?,
+                _ if values_only => self.value(&kv)?,
                 _ => self.key_value("", &kv)?,
             }
         }

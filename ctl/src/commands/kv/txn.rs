@@ -13,6 +13,7 @@ use super::write::{Del, Put};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
+use crate::output::terminal::note;
 
 /// etcdctl has no timeout for transactions, so the default of 5 s could fail a script that works.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +43,7 @@ pub(crate) struct Txn {
 #[derive(clap::Parser)]
 #[command(no_binary_name = true, infer_subcommands = true)]
 enum Request {
-    Get(Get),
+    Get(Box<Get>),
     Put(Put),
     Del(Del),
 }
@@ -62,7 +63,15 @@ impl Txn {
             success: reader.list("success requests (get, put, del):", parse_request).await?,
             failure: reader.list("failure requests (get, put, del):", parse_request).await?,
         };
-        out.txn(&client.txn(txn.into()).await?)
+        let lines = reader.lines;
+        let (response, has_more) = tokio::join!(client.txn(txn.into()), input::has_more_text());
+        if has_more {
+            note(format_args!(
+                "Warning: the input after line {lines} is ignored, because each empty line ends \
+                 one of the three lists; remove the extra empty lines"
+            ));
+        }
+        out.txn(&response?)
     }
 }
 
@@ -114,7 +123,7 @@ async fn parse_request(line: &[u8]) -> Outcome<RequestOp> {
         return Err(invalid("a request is get, put or del with a key"));
     }
     Ok(match input::parse(&words).map_err(invalid)? {
-        Request::Get(get) => get.request()?.into_request(),
+        Request::Get(get) => get.txn_request()?.into_request(),
         Request::Put(put) => put.request(|| Ok(Bytes::new()))?.into_request(),
         Request::Del(del) => del.request().await?.into_request(),
     })
@@ -126,11 +135,14 @@ fn parse_comparison(line: &[u8]) -> Outcome<Compare> {
         let (key, rest) = string_literal(&rest[1..])?;
         let (b")", rest) = split_word(rest) else { return None };
         let (operator, rest) = split_word(rest.trim_ascii_start());
-        Some((target, Bytes::from(key), operator, string_literal(rest)?.0))
+        Some((target, Bytes::from(key), operator, string_literal(rest)?))
     };
-    let (target, key, operator, operand) = split().ok_or_else(|| {
+    let (target, key, operator, (operand, rest)) = split().ok_or_else(|| {
         invalid(r#"a comparison looks like mod("key") > "0", with these quotes and spaces"#)
     })?;
+    if !rest.is_empty() {
+        note("Warning: the text after a comparison is ignored; write each one on its own line");
+    }
     let operator = match operator {
         b"=" => CompareResult::Equal,
         b"!=" => CompareResult::NotEqual,

@@ -14,7 +14,8 @@ use revd_client::{Changes, Client, Connection, Error, Notification, request};
 use serde_json::{Value, json};
 
 use super::input::{self, integer, invalid};
-use super::select_keys;
+use super::{ObjectFlags, select_keys};
+use crate::commands::cluster::arguments::warn_of_ignored;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::note;
@@ -55,12 +56,19 @@ pub(crate) struct Watch {
     /// Read the lines `watch ...` and `progress` from standard input
     #[arg(short, long)]
     interactive: bool,
+    #[command(flatten)]
+    objects: ObjectFlags,
 }
 
 impl Watch {
     pub(super) async fn run(mut self, context: &mut Context) -> Outcome {
         let implied = operands_from_environment()?;
+        self.objects.apply(&mut context.out)?;
         if self.interactive {
+            warn_of_ignored(&[&self.operands[..], &self.command].concat());
+            if self.prefix || self.prev_kv || self.progress_notify || self.rev.is_some() {
+                note("Warning: --interactive ignores the other flags; write them on its lines");
+            }
             return interact(context, &implied).await;
         }
         self.complete(&implied, env::args_os().next_back().as_ref())?;
@@ -97,7 +105,11 @@ impl Watch {
 
     fn request(&self) -> Outcome<WatchCreateRequest> {
         // etcdctl uses only the first of three or more operands.
-        let operands = if self.operands.len() > 2 { &self.operands[..1] } else { &self.operands };
+        let (operands, ignored) = match &self.operands[..] {
+            all @ [_, _, _, ..] => all.split_at(1),
+            all => (all, &[][..]),
+        };
+        warn_of_ignored(ignored);
         Ok(WatchCreateRequest {
             start_revision: self.rev.unwrap_or(0),
             prev_kv: self.prev_kv,
@@ -144,6 +156,7 @@ async fn interact(context: &mut Context, implied: &[OsString]) -> Outcome {
             Some("watch") if words.len() > 1 || !implied.is_empty() => {
                 let mut options: Watch = input::parse(&words).map_err(Failure::bad_arguments)?;
                 options.complete(implied, words.last())?;
+                options.objects.warn_if_set();
                 let started = match options.request() {
                     Ok(request) => Running::start(&client, request, options, out).await?,
                     Err(failure) => Err(failure),
@@ -179,7 +192,7 @@ impl Running {
         options: Watch,
         out: &mut Output,
     ) -> Outcome<Result<Self, Failure>> {
-        Ok(match client.watch_with(vec![request.clone()]).await {
+        Ok(match client.watch_in_parts(request.clone()).started().await {
             Ok(watch) => Ok(Self { watch, request, options: Arc::new(options) }),
             Err(error) => Err(print_cancellation(error, &request, client, out).await?),
         })

@@ -62,7 +62,13 @@ impl Put {
             ([], _) => return Err(Failure::bad_arguments("put needs a key and a value")),
             ([key], true) => (key, Bytes::new()),
             (_, true) => return Err(Failure::bad_arguments("--ignore-value allows no value")),
-            ([key, value, ..], false) => (key, bytes(value)),
+            ([key, value, ignored @ ..], false) => {
+                // They are not quoted, because they may be part of a secret.
+                if !ignored.is_empty() {
+                    note("Warning: only the first word after the key is stored; quote the value");
+                }
+                (key, bytes(value))
+            }
             ([key], false) => match read_value()? {
                 value if value.is_empty() => {
                     let problem = "the value is missing; for an empty value, write \"\"";

@@ -13,19 +13,25 @@ use revd_client::{Client, Code, Connection, Keys, Txn, Watch, compare, request};
 use tokio::time::timeout;
 
 use super::generator::{Cause, Interrupt, Length, Load, Measurements};
+use super::quota::Room;
 use super::report;
 use super::scratch::{KEY_BYTES_MIN, Scratch};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
 use crate::output::terminal::note;
-use crate::output::text::quote;
+use crate::output::text::{quote, size};
 use crate::syntax::{bytes, duration};
 
 const WATCHES_MAX: usize = 100_000;
 
 /// A lease that the benchmark cannot revoke expires after this time.
 const LEASE_TTL_SECONDS: i64 = 60;
+
+/// Applications keep the rest of the quota. `doctor` warns from this share on.
+const QUOTA_PERCENT_MAX: i64 = 80;
+/// What a record takes besides its key and value, and the name of a run.
+const RECORD_OVERHEAD_BYTES: usize = 96;
 
 fn between(least: usize, most: u64) -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::new().range(least as u64..=most)
@@ -101,6 +107,9 @@ pub(crate) struct Flags {
     /// Prefix below which the benchmark creates a unique prefix for its keys
     #[arg(long, default_value = "/revctl-bench/")]
     prefix: OsString,
+    /// Afterwards, compact the history of all keys, not only that of the benchmark's
+    #[arg(long)]
+    auto_compact: bool,
 }
 
 impl Workload {
@@ -133,6 +142,27 @@ impl Workload {
         }))
     }
 
+    /// How many requests fit. Fails if the flags ask for more.
+    fn requests_max(&self, flags: &Flags, room: Room) -> Outcome<u64> {
+        let key = flags.prefix.len() + flags.key_size + RECORD_OVERHEAD_BYTES;
+        // Pages are not full.
+        let (tombstone, put) = (key as u64 * 3 / 2, (key + flags.value_size) as u64 * 3 / 2);
+        let per_request = match self {
+            Self::Range { .. } => {
+                let needed = flags.keys.saturating_mul(put + tombstone);
+                return room.require(needed, "lower --keys or --value-size").map(|()| u64::MAX);
+            }
+            Self::Txn { puts, .. } => puts * put,
+            Self::Lease(_) => put + tombstone,
+            Self::Put(_) | Self::Watch { .. } => put,
+        };
+        let at_rate = flags.rate.map(|it| (f64::from(it) * flags.duration.as_secs_f64()) as u64);
+        let planned = flags.total.or(at_rate).unwrap_or(flags.clients as u64);
+        let remedy = "lower --total, --rate, --duration or --value-size";
+        room.require(planned.saturating_mul(per_request), remedy)?;
+        Ok(room.bytes / per_request)
+    }
+
     pub(super) async fn run(self, context: &mut Context) -> Outcome {
         let (name, flags) = self.name_and_flags();
         self.validate(flags)?;
@@ -145,13 +175,16 @@ impl Workload {
         let prefix = [&bytes(&flags.prefix)[..], format!("{run_id:016x}/").as_bytes()].concat();
         let connections = flags.connections.unwrap_or(target.endpoints.len().min(flags.clients));
         let words = (0_u64..).flat_map(|index| random.hash_one(index).to_le_bytes());
+        let scratch = Scratch::open(&target, prefix.into(), connections).await?;
+        let room = Room::below(&target, QUOTA_PERCENT_MAX).await;
         let bench = Bench {
             workload: &self,
             flags,
             value: words.take(flags.value_size).collect(),
             first_lease: (run_id >> 2) as i64 + 1,
             event_timeout: context.globals.request_timeout(),
-            scratch: Scratch::open(&target, prefix.into(), connections).await?,
+            requests_max: self.requests_max(flags, room)?,
+            scratch,
             interrupt: Interrupt::listen()?,
         };
         note(format_args!("Writing under {}", quote(&bench.scratch.prefix)));
@@ -160,6 +193,13 @@ impl Workload {
         let cleaned = bench.clean_up(workers).await;
         let reported = measured.and_then(|measured| {
             report::print(&mut context.out, name, flags.clients, connections, &measured)?;
+            if flags.total.is_none() && measured.latencies.len() + measured.failed() >= bench.requests_max {
+                note(format_args!(
+                    "Warning: the run has ended early, after about {}, to stay below \
+                     {QUOTA_PERCENT_MAX}% of the space quota",
+                    size(room.bytes)
+                ));
+            }
             bench.interrupt.check()?;
             match measured.failed() {
                 0 => Ok(()),
@@ -201,6 +241,7 @@ struct Bench<'a> {
     /// The benchmark chooses the IDs, so that it can revoke a lease whose grant timed out.
     first_lease: i64,
     event_timeout: Duration,
+    requests_max: u64,
     scratch: Scratch,
     interrupt: Interrupt,
 }
@@ -235,7 +276,8 @@ impl Bench<'_> {
             _ => {}
         }
         let length = self.flags.total.map_or(Length::Time(self.flags.duration), Length::Requests);
-        let load = Load { label, length, rate: self.flags.rate, counts_backlog: true };
+        let (requests_max, rate) = (self.requests_max, self.flags.rate);
+        let load = Load { label, length, requests_max, rate, counts_backlog: true };
         let send = async |worker: &mut Worker, number| self.send(worker, number).await;
         Ok(load.run(workers, &self.interrupt, send).await)
     }
@@ -243,7 +285,7 @@ impl Bench<'_> {
     /// Writes the keys that the `range` workload reads.
     async fn fill(&self, workers: &mut [Worker]) -> Outcome {
         let length = Length::Requests(self.flags.keys);
-        let load = Load { label: "Preparing", length, rate: None, counts_backlog: false };
+        let load = Load { label: "Preparing", length, requests_max: u64::MAX, rate: None, counts_backlog: false };
         let put = async |worker: &mut Worker, number| self.put(worker, number).await;
         let errors = load.run(workers, &self.interrupt, put).await.errors;
         match errors.keys().next() {
@@ -327,7 +369,11 @@ impl Bench<'_> {
 
     async fn clean_up(&self, workers: Vec<Worker>) -> Outcome {
         let revoked = join_all(workers.into_iter().map(async |mut it| it.revoke().await)).await;
-        self.scratch.clear().await?;
+        let revision = self.scratch.clear().await?;
+        match self.flags.auto_compact {
+            true => self.scratch.compact(revision).await?,
+            false => note("The keys are deleted. Their history takes space until a compaction"),
+        }
         revoked.into_iter().collect::<Result<(), _>>().map_err(|error| {
             Failure::error(format!(
                 "cannot revoke the test's leases, which expire within {LEASE_TTL_SECONDS}s: {}",

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use revd_client::{Client, Connection};
 
 use super::generator::{Interrupt, Length, Load, Measurements};
+use super::quota::Room;
 use super::scratch::Scratch;
 use crate::commands::cluster::arguments::warn_of_ignored;
 use crate::connect::Target;
@@ -97,6 +98,12 @@ impl Check {
         | Self::Datascale { prefix, load, afterwards }) = &self;
         warn_of_ignored(&afterwards.ignored);
         let run = Run::start(context, prefix, Size::parse(load)?).await?;
+        // etcdctl runs any load, so this rejects only one that is certain to fill the quota.
+        let needed = match self {
+            Self::Perf { .. } => u64::from(run.size.rate) * PERF_DURATION.as_secs() * (256 + 1024),
+            Self::Datascale { .. } => run.size.keys * 1024,
+        };
+        Room::below(&run.target, 100).await.require(needed, "choose a smaller --load")?;
         match self {
             Self::Perf { .. } => run.perf(&mut context.out, afterwards).await,
             Self::Datascale { .. } => run.datascale(&mut context.out, afterwards).await,
@@ -162,7 +169,7 @@ impl Run {
             client.put(self.scratch.key(number.reverse_bits(), key_bytes), value.clone()).await?;
             Ok(())
         };
-        let load = Load { label: "Writing", length, rate, counts_backlog: false };
+        let load = Load { label: "Writing", length, requests_max: u64::MAX, rate, counts_backlog: false };
         load.run(&mut self.scratch.clients(self.size.clients), &self.interrupt, put).await
     }
 

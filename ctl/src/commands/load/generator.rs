@@ -68,6 +68,8 @@ pub(super) enum Length {
 pub(super) struct Load {
     pub(super) label: &'static str,
     pub(super) length: Length,
+    /// Ends the run early.
+    pub(super) requests_max: u64,
     /// Requests per second, of all clients together.
     pub(super) rate: Option<u32>,
     /// Whether the latency includes the time for which a request was overdue because all clients
@@ -169,6 +171,6 @@ impl Load {
             Length::Requests(total) => number < total,
             Length::Time(time) => offset.max(elapsed) < time,
         };
-        is_in_run.then(|| started + offset)
+        (is_in_run && number < self.requests_max).then(|| started + offset)
     }
 }

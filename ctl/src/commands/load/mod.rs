@@ -5,6 +5,7 @@
 mod bench;
 mod check;
 mod generator;
+mod quota;
 mod report;
 mod scratch;
 

@@ -24,6 +24,8 @@ const DELETE_BATCH_KEYS: i64 = 10_000;
 /// Longer than a request's timeout, because the cluster may still be overloaded.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
+const COMPACTION_TIMEOUT: Duration = Duration::from_secs(600);
+
 pub(super) struct Scratch {
     pub(super) prefix: Bytes,
     connections: Vec<Client<Connection>>,
@@ -55,6 +57,12 @@ impl Scratch {
         let clients = stream::iter(0..connections.max(1)).map(connect);
         let connections = clients.buffered(CONCURRENT_DIALS).try_collect().await?;
         Ok(Self { prefix, connections })
+    }
+
+    /// Compacts the history of all keys, and waits until the space is free.
+    pub(super) async fn compact(&self, revision: i64) -> Outcome {
+        let client = self.connections[0].clone().with_call_timeout(COMPACTION_TIMEOUT);
+        Ok(client.compact(revision, true).await.map(drop)?)
     }
 
     /// Clients that share the connections evenly.

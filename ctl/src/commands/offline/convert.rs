@@ -37,7 +37,7 @@ impl Input {
     /// The input in etcd's format.
     pub(super) fn database(&self, scratch: &Path) -> Work<Database> {
         if matches!(self.kind, Kind::EtcdFile) {
-            return Ok(Database::open_path(&self.path)?);
+            return Ok(Database::open_path(self.file())?);
         }
         database_of(&mut self.member(scratch)?, scratch)
     }
@@ -57,7 +57,7 @@ impl Input {
                 let identity = Identity { cluster: 1, member: 1 };
                 let founders = vec![Member { id: identity.member, ..Member::default() }];
                 let cluster = NewCluster { identity, founders, bump: None, skip_hash_check: false };
-                revd_etcd::restore(&disk, &self.path, &copy, cluster, &mut drop)?;
+                revd_etcd::restore(&disk, self.file(), &copy, cluster, &mut drop)?;
             }
         }
         Ok(copy)
@@ -137,7 +137,7 @@ pub(super) fn database_of(member: &mut Stopped, scratch: &Path) -> Work<Database
 }
 
 /// Writes the snapshot that the member would send.
-pub(super) fn write_snapshot(member: &mut Stopped, own_form: bool, file: &mut File) -> Work {
+pub(super) fn write_snapshot(member: &mut Stopped, own_form: bool, file: &mut impl Write) -> Work {
     let source = member.machine.backup()?.ok_or("the member cannot create a snapshot")?;
     let mut write = |chunk: Vec<u8>| {
         file.write_all(&chunk)

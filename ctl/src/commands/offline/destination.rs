@@ -1,9 +1,15 @@
-//! Keeps a snapshot or an export from replacing the files of a member.
+//! Creates the output of a snapshot or an export, which must not replace the files of a member.
 
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use revd_files::Writer;
+
 use super::input::{ETCD_DATABASE, Work, is_member_file};
+use crate::context::interruption;
+use crate::failure::Outcome;
+use crate::output::terminal::note;
 
 /// The parts of a data directory that may be mount points or symbolic links.
 const PARTS: [&str; 9] = [
@@ -24,16 +30,38 @@ pub(super) fn check_outside(output: &Path, data_dir: &Path, wal_dir: Option<&Pat
     let inode = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     let parts = PARTS.iter().map(|part| data_dir.join(part)).chain(wal_dir.map(Path::to_owned));
     let parts: Vec<_> = parts.filter_map(|part| inode(&part)).collect();
-    if enclosing(output).iter().filter_map(|path| inode(path)).any(|it| parts.contains(&it)) {
+    let is_inside = || enclosing(output).iter().filter_map(|path| inode(path)).any(|it| parts.contains(&it));
+    if !revd_files::is_stream(output) && is_inside() {
         return Err("it is inside the input's data or WAL directory; choose another path".into());
     }
     Ok(())
 }
 
-/// Fails if `output` is one of a member's own files, or is not a regular file. Other files in a
-/// data directory may be created and replaced, because that directory is often the only volume of a
-/// container.
-pub(crate) fn check_replaceable(output: &Path) -> Work {
+pub(crate) fn create_output(path: &Path) -> io::Result<Writer> {
+    if !revd_files::is_stream(path) {
+        check_replaceable(path).map_err(io::Error::other)?;
+    }
+    if let Some(format) = revd_files::unsupported_compression(path) {
+        note(format_args!("Warning: the file is not compressed with {format}; use .gz or .zst"));
+    }
+    Writer::create(path)
+}
+
+/// Completes at a signal, after which the caller drops its unfinished output. For a stream, a
+/// signal just ends the process, because a write to a pipe can block the thread.
+pub(crate) fn cleanup_interruption(output: &Path) -> Outcome<impl Future<Output = ()> + use<>> {
+    let interrupted = (!revd_files::is_stream(output)).then(interruption).transpose()?;
+    Ok(async {
+        match interrupted {
+            Some(interrupted) => interrupted.await,
+            None => std::future::pending().await,
+        }
+    })
+}
+
+/// Fails if `output` is one of a member's own files. Other files in a data directory may be created
+/// and replaced, because that directory is often the only volume of a container.
+fn check_replaceable(output: &Path) -> Work {
     let is_members = |path: &PathBuf| {
         let is_named = |names: [&str; 4]| names.iter().any(|name| path.ends_with(name));
         // Released versions keep their files directly in the data directory.
@@ -41,9 +69,6 @@ pub(crate) fn check_replaceable(output: &Path) -> Work {
         is_named(["member/snap", "member/wal", "member/revd", "member/etcd-before-revd"])
             || is_next_to_vote && is_named(["vote", "tree", "wal", "lock"])
     };
-    if output.metadata().is_ok_and(|found| !found.is_file()) {
-        return Err("it is not a regular file; choose another path".into());
-    }
     let exists = output.symlink_metadata().is_ok();
     if exists && (is_member_file(output) || enclosing(output).iter().any(is_members)) {
         return Err("it would replace a file of a member; choose another path".into());

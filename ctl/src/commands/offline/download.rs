@@ -1,7 +1,7 @@
 //! Downloads a snapshot into a file, and verifies it. `revd snapshot` uses this too.
 
 use std::error::Error;
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -11,9 +11,8 @@ use revd_mvcc::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
 use sha2::{Digest, Sha256};
 use tonic::metadata::MetadataValue;
 
-use super::destination::check_replaceable;
+use super::destination::create_output;
 use super::input::OWN_FORM_MAGIC;
-use super::partial_file::PartialFile;
 
 /// The gRPC metadata key that requests revd's own snapshot format.
 const OWN_FORM_KEY: &str = "revd-own-form";
@@ -25,6 +24,7 @@ const NO_OWN_FORM: &str =
 
 /// Saves a snapshot at `path`, and returns the version that the server reports. `progress` is
 /// called for each part. After an error, or if the future is dropped, no new file remains.
+/// `path` may be a pipe or `-`, and the extensions `.gz` and `.zst` select compression.
 ///
 /// # Errors
 /// A `tonic::Status` from the server, an I/O error, a failed verification, or a `path` that would
@@ -36,20 +36,19 @@ pub async fn download_snapshot(
     own_form: bool,
     mut progress: impl FnMut(&SnapshotResponse),
 ) -> Result<String, Box<dyn Error + Send + Sync>> {
-    check_replaceable(path)?;
     let mut client = MaintenanceClient::new(connection).max_decoding_message_size(usize::MAX);
     let mut request = tonic::Request::new(SnapshotRequest {});
     if own_form {
         request.metadata_mut().insert(OWN_FORM_KEY, MetadataValue::from_static("true"));
     }
     let mut parts = client.snapshot(request).await?.into_inner();
-    let mut partial = PartialFile::create(path)?;
+    let mut output = create_output(path)?.binary()?;
     let (mut hasher, mut unverified, mut version) = (Sha256::new(), Vec::new(), None);
     while let Some(part) = parts.message().await? {
         if own_form && version.is_none() && !part.blob.starts_with(OWN_FORM_MAGIC) {
             return Err(io::Error::new(io::ErrorKind::Unsupported, NO_OWN_FORM).into());
         }
-        partial.append(&part.blob)?;
+        output.write_all(&part.blob)?;
         unverified.extend_from_slice(&part.blob);
         if own_form {
             verify_chunks(&mut unverified)?;
@@ -62,7 +61,7 @@ pub async fn download_snapshot(
     match own_form {
         true if version.is_none() || !unverified.is_empty() => return Err(WRONG_CHECKSUM.into()),
         false if hasher.finalize()[..] != unverified => return Err(WRONG_HASH.into()),
-        _ => partial.rename(path)?,
+        _ => output.finish()?,
     }
     Ok(version.unwrap_or_default())
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Real};
 use revd_etcd::Directory;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir, TempPath};
 
 use crate::context::interruption;
 use crate::failure::{Failure, Outcome, code};
@@ -61,6 +61,8 @@ pub(super) struct Input {
     pub(super) path: PathBuf,
     pub(super) kind: Kind,
     _locks: Arc<[File]>,
+    /// The content of a pipe or a compressed file.
+    copy: Option<Arc<TempPath>>,
 }
 
 impl Input {
@@ -68,6 +70,12 @@ impl Input {
         let failed = |error: &dyn std::fmt::Display| {
             Failure::error(format!("cannot read {}: {error}", path.display()))
         };
+        if !is_in_place(path) {
+            let copy = copy_stream(path).await?.map_err(|error| failed(&error))?;
+            let kind = file_kind(&copy).map_err(|error| failed(&error))?;
+            let copy = Some(Arc::new(copy));
+            return Ok(Self { path: path.to_owned(), kind, _locks: Arc::new([]), copy });
+        }
         let metadata = path.metadata().map_err(|error| match error.kind() {
             io::ErrorKind::NotADirectory if path.ends_with("snap/db") => {
                 failed(&"revd has no such file; name the data directory instead")
@@ -76,8 +84,7 @@ impl Input {
         })?;
         let lock_files = match metadata.is_dir() {
             true => ["lock", "member/lock", ETCD_DATABASE].map(|name| path.join(name)).to_vec(),
-            false if metadata.is_file() => vec![path.to_owned()],
-            false => return Err(failed(&"it is neither a regular file nor a directory")),
+            false => vec![path.to_owned()],
         };
         let mut locks = Vec::new();
         for file in lock_files.iter().filter(|file| file.is_file()) {
@@ -88,7 +95,20 @@ impl Input {
             false => file_kind(path),
         };
         let kind = kind.map_err(|error| failed(&error))?;
-        Ok(Self { path: path.to_owned(), kind, _locks: locks.into() })
+        Ok(Self { path: path.to_owned(), kind, _locks: locks.into(), copy: None })
+    }
+
+    /// Where a snapshot can be read at any offset.
+    pub(super) fn file(&self) -> &Path {
+        self.copy.as_deref().map_or(&self.path, |copy| copy)
+    }
+
+    /// Removes the name of the copy, so that nothing remains if the process is killed. Files that
+    /// are open stay readable.
+    pub(super) fn unlink_copy(&self) {
+        if let Some(copy) = &self.copy {
+            drop(std::fs::remove_file(&**copy));
+        }
     }
 
     pub(super) fn is_directory(&self) -> bool {
@@ -117,7 +137,9 @@ impl Input {
     ) -> Outcome<T> {
         let (input, has_scratch) = (self.clone(), scratch.0.is_some());
         let scratch = scratch.0.as_ref().map(|dir| dir.path().to_owned()).unwrap_or_default();
-        let result = in_background(move || work(&input, &scratch)).await?;
+        let result = in_background(move || work(&input, &scratch)).await;
+        // After a signal, the thread keeps its clone of the input.
+        let result = result.inspect_err(|_| self.unlink_copy())?;
         result.map_err(|error| {
             let mut cause = Failure::from_error(&*error).to_string();
             let is_write = matches!(error.downcast_ref(), Some(revd_etcd::Error::Write(_)));
@@ -130,6 +152,28 @@ impl Input {
             Failure::error(format!("cannot read {}: {cause}", self.path.display()))
         })
     }
+}
+
+/// Whether `path` is read where it is, or is missing. Anything else is read as a stream.
+pub(super) fn is_in_place(path: &Path) -> bool {
+    !revd_files::is_standard_input(path) && path.is_dir()
+        || revd_files::is_plain_file(path).unwrap_or(true)
+}
+
+async fn copy_stream(path: &Path) -> Outcome<Work<TempPath>> {
+    let (mut file, copy) = NamedTempFile::with_prefix("revctl-").map_err(|error| {
+        Failure::error(format!("cannot create a temporary file: {error}; set TMPDIR"))
+    })?.into_parts();
+    let path = path.to_owned();
+    let work = move || io::copy(&mut revd_files::Reader::open(&path)?, &mut file);
+    Ok(match with_spinner("Reading", in_background(work)).await? {
+        Ok(0) => Err("it is empty".into()),
+        Ok(_) => Ok(copy),
+        Err(error) if is_disk_full(&error) => {
+            Err(format!("cannot copy it to {}: {error}; set TMPDIR", copy.display()).into())
+        }
+        Err(error) => Err(error.into()),
+    })
 }
 
 pub(super) struct Scratch(Option<TempDir>);

@@ -91,7 +91,7 @@ fn examine(input: &Input, scratch: &Path, entries: Option<mpsc::Sender<Entry>>) 
     if matches!(input.kind, Kind::EtcdFile) {
         let file = input.database(scratch)?;
         extend(&mut report, data_facts(&file)?);
-        extend(&mut report, file_facts(&input.path, &file)?);
+        extend(&mut report, file_facts(input, &file)?);
         return Ok(report);
     }
     let copy = input.copy(scratch)?;
@@ -201,7 +201,7 @@ fn data_facts(file: &Database) -> Work<Value> {
     }))
 }
 
-fn file_facts(path: &Path, file: &Database) -> Work<Value> {
+fn file_facts(input: &Input, file: &Database) -> Work<Value> {
     let (mut members, mut alarms) = (Vec::new(), Vec::new());
     for record in database::records(file, "members")? {
         let member: Value = serde_json::from_slice(&record?.value)?;
@@ -218,7 +218,7 @@ fn file_facts(path: &Path, file: &Database) -> Work<Value> {
         let AlarmMember { member_id, alarm } = AlarmMember::decode(record?.key)?;
         alarms.extend(AlarmType::from_number(alarm).map(|alarm| alarm_json(member_id, alarm)));
     }
-    let checksums = if verify_file(path, file)? { "verified" } else { "none" };
+    let checksums = if verify_file(input, file)? { "verified" } else { "none" };
     Ok(json!({ "members": members, "alarms": alarms, "checksums": checksums }))
 }
 

@@ -36,7 +36,7 @@ impl KeyHistory {
     fn load(input: &Input, scratch: &Path) -> Work<Self> {
         let (database, path) = (input.database(scratch)?, input.path.clone());
         if matches!(input.kind, Kind::EtcdFile) {
-            verify_file(&path, &database)?;
+            verify_file(input, &database)?;
         }
         let compacted = database::compacted(&database)?.max(1);
         let (mut revision, mut ttls) = (compacted, BTreeMap::new());
@@ -47,6 +47,7 @@ impl KeyHistory {
             let lease = LeaseRow::decode(record?.value)?;
             ttls.insert(lease.id, lease.ttl);
         }
+        input.unlink_copy();
         Ok(Self { database, _input: input.clone(), path, compacted, revision, ttls })
     }
 

@@ -5,11 +5,11 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use revd_files::PartialFile;
 use revd_bolt::{Database, Layout};
 
 use super::database;
 use super::input::{Access, ETCD_DATABASE, Input, Kind, Work, in_background, with_spinner};
-use super::partial_file::PartialFile;
 use crate::commands::cluster::arguments::warn_of_ignored;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::note;
@@ -83,11 +83,11 @@ async fn defragment(path: &Path) -> Work {
     let (source, original) = (Database::open_path(path)?, path.metadata()?);
     let partial = PartialFile::create(path)?;
     // An etcd that opens the new file must wait until this command has ended.
-    partial.file.try_lock()?;
+    partial.file().try_lock()?;
     // root often runs this command for an etcd that runs as another user.
-    fchown(&partial.file, Some(original.uid()), Some(original.gid()))?;
-    partial.file.set_permissions(original.permissions())?;
-    let (mut file, copy) = (partial.file.try_clone()?, partial.path.clone());
+    fchown(partial.file(), Some(original.uid()), Some(original.gid()))?;
+    partial.file().set_permissions(original.permissions())?;
+    let (mut file, copy) = (partial.file().try_clone()?, PartialFile::path_for(path));
     let work = move || -> Work {
         copy_records(&source, &mut file)?;
         match database::status(&Database::open_path(copy)?)?.hash == database::status(&source)?.hash
@@ -97,7 +97,7 @@ async fn defragment(path: &Path) -> Work {
         }
     };
     in_background(work).await??;
-    Ok(partial.rename(path)?)
+    Ok(partial.rename()?)
 }
 
 fn copy_records(source: &Database, file: &mut std::fs::File) -> Work {

@@ -12,7 +12,6 @@ mod input;
 mod inspect;
 mod key_history;
 mod maintenance;
-mod partial_file;
 mod restore;
 mod retention;
 mod save;
@@ -23,11 +22,10 @@ use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
 
-pub(crate) use self::destination::check_replaceable;
+pub(crate) use self::destination::{cleanup_interruption, create_output};
 pub use self::download::download_snapshot;
 use self::input::Access;
 pub(crate) use self::key_history::KeyHistory;
-pub(crate) use self::partial_file::PartialFile;
 use crate::context::{Context, ServerCommands};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, Output};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use revd_etcd::RestoreHandle;
 
 use super::convert::write_snapshot;
-use super::input::{Access, Input, Kind, Work, with_spinner};
+use super::input::{Access, Input, Kind, Work, is_in_place, with_spinner};
 use super::only_path;
 use super::status::note_missing_hash;
 use crate::context::{ServerCommands, interruption};
@@ -35,7 +35,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
     --initial-advertise-peer-urls http://10.0.0.1:2380"
 )]
 pub(crate) struct Restore {
-    /// The snapshot, or a stopped data directory
+    /// The snapshot, - for standard input, or a stopped data directory
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// The data directory to create [default: NAME.etcd]
@@ -82,10 +82,16 @@ impl Restore {
         let (data_dir, wal_dir) =
             (PathBuf::from(data_dir), given(&self.wal_dir).map(PathBuf::from));
         check_unused(&data_dir, wal_dir.as_deref())?;
-        let input = Input::open(path, Access { timeout, ..Access::default() }).await?;
-        let scratch = input.is_directory().then(|| input.scratch()).transpose()?;
-        let snapshot = match &scratch {
-            Some(scratch) => with_spinner("Reading", input.read(scratch, snapshot_of)).await?,
+        // The server copies a stream to the data directory's volume, which has room for it.
+        let input = match is_in_place(path) {
+            true => Some(Input::open(path, Access { timeout, ..Access::default() }).await?),
+            false => None,
+        };
+        let directory = input.as_ref().filter(|input| input.is_directory());
+        let scratch = directory.map(Input::scratch).transpose()?;
+        let snapshot = match directory.zip(scratch.as_ref()) {
+            Some((input, scratch)) => with_spinner("Reading", input.read(scratch, snapshot_of)).await?,
+            None if revd_files::is_standard_input(path) => path.to_owned(),
             // A relative path could look like a flag.
             None => Path::new(".").join(path),
         };
@@ -97,7 +103,7 @@ impl Restore {
             return Err(failure);
         }
         let is_database = path.metadata().is_ok_and(|file| file.len().is_multiple_of(512));
-        if matches!(input.kind, Kind::EtcdFile) && is_database {
+        if input.is_some_and(|it| matches!(it.kind, Kind::EtcdFile)) && is_database {
             note_missing_hash(path);
         }
         let data_dir = data_dir.display();

@@ -1,25 +1,28 @@
 //! `snapshot save`, from a running member or from a stopped data directory.
 
+use std::io::Write;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use revd_files::Writer;
+
 use super::convert::write_snapshot;
-use super::destination::{check_outside, check_replaceable};
+use super::destination::{check_outside, cleanup_interruption, create_output};
 use super::input::{Input, with_spinner};
-use super::partial_file::PartialFile;
 use super::{WalDir, download_snapshot, only_path, retention};
 use crate::connect::Target;
-use crate::context::{Context, interruption};
+use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
-use crate::output::terminal::{Unit, progress};
+use crate::output::terminal::{Unit, note, progress};
 
 /// Save a snapshot of one running member, or of a stopped data directory
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  revctl snapshot save backup.db\n  \
                         revctl snapshot save --data-dir /var/lib/etcd backup.db")]
 pub(crate) struct Save {
-    /// The file to write
+    /// The file to write, or - for standard output. .gz and .zst select compression
     #[arg(value_name = "FILE")]
     paths: Vec<PathBuf>,
     /// Use revd's own format. It is smaller and includes the v2 keys, but etcd cannot read it
@@ -38,12 +41,18 @@ pub(crate) struct Save {
 impl Save {
     pub(super) async fn run(self, context: &mut Context) -> Outcome {
         let path = only_path("snapshot save", &self.paths)?;
+        if self.keep.is_some() && revd_files::is_stream(path) {
+            return Err(Failure::bad_arguments("--keep needs a directory"));
+        }
+        if self.data_dir.is_none() && self.wal.wal_dir.is_some() {
+            note("Warning: --wal-dir is ignored, because --data-dir is not set");
+        }
         let named_by_time = self.keep.map(|_| retention::new_path(path));
         let path = named_by_time.as_deref().unwrap_or(path);
         let saved = match &self.data_dir {
             Some(data_dir) => self.convert(data_dir, path).await.map(|()| String::new()),
             None => {
-                let target = context.target().await?;
+                let target = context.target().await?.with_local_login(true);
                 self.download(&target, path, context.globals.command_timeout).await
             }
         };
@@ -51,6 +60,10 @@ impl Save {
             let message = format!("no snapshot was saved at {}: {failure}", path.display());
             Failure::new(code::INTERRUPTED, message)
         })?;
+        if revd_files::is_standard_output(path) {
+            note("Snapshot written to standard output");
+            return Ok(());
+        }
         context.out.write(b"Snapshot saved at ")?;
         context.out.write(path.as_os_str().as_encoded_bytes())?;
         context.out.write(b"\n")?;
@@ -74,7 +87,7 @@ impl Save {
         if target.endpoints.len() != 1 {
             return Err(Failure::error("a snapshot is of one member; set --endpoints to one URL"));
         }
-        let interrupted = interruption()?;
+        let interrupted = cleanup_interruption(path)?;
         let download = async {
             let connection = target.connect(&target.endpoints).await?;
             // The size of revd's own format is not known in advance.
@@ -103,15 +116,39 @@ impl Save {
             return Err(Failure::error(format!("{} is not a directory", data_dir.display())));
         }
         check_outside(path, data_dir, self.wal.wal_dir.as_deref()).map_err(Failure::error)?;
-        check_replaceable(path).map_err(Failure::error)?;
         let (scratch, own_form) = (input.scratch()?, self.own_form);
-        let partial = PartialFile::create(path).map_err(Failure::error)?;
-        let mut file = partial.file.try_clone().map_err(Failure::error)?;
+        let output = create_output(path).and_then(Writer::binary).map_err(Failure::error)?;
+        // After a signal the thread continues, so this function must be able to drop the file.
+        let output = SharedOutput(Arc::new(Mutex::new(Some(output))));
+        let mut shared = output.clone();
         let write = input.read(&scratch, move |input, scratch| {
             // A full destination must not be reported as a full scratch directory.
-            Ok(write_snapshot(&mut input.member(scratch)?, own_form, &mut file))
+            Ok(write_snapshot(&mut input.member(scratch)?, own_form, &mut shared))
         });
-        with_spinner("Saving", write).await?.map_err(|error| Failure::from_error(&*error))?;
-        partial.rename(path).map_err(Failure::error)
+        let written = with_spinner("Saving", write).await;
+        // The thread may be blocked on a pipe, which leaves nothing to remove.
+        let output = (written.is_ok() || !revd_files::is_stream(path)).then(|| output.take());
+        written?.map_err(|error| Failure::from_error(&*error))?;
+        output.flatten().map_or(Ok(()), Writer::finish).map_err(Failure::error)
+    }
+}
+
+#[derive(Clone)]
+struct SharedOutput(Arc<Mutex<Option<Writer>>>);
+
+impl SharedOutput {
+    fn take(&self) -> Option<Writer> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+impl Write for SharedOutput {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let mut output = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        output.as_mut().ok_or(std::io::ErrorKind::BrokenPipe)?.write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
     }
 }

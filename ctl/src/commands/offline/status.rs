@@ -109,7 +109,7 @@ async fn read<T: Send + 'static>(
         let database = input.database(scratch)?;
         let result = compute(&database)?;
         let verified = match input.kind {
-            Kind::EtcdFile => verify_file(&input.path, &database).map(drop),
+            Kind::EtcdFile => verify_file(input, &database).map(drop),
             _ => Ok(()),
         };
         let corrupt = |error| Failure::error(format!("{}: {error}", input.path.display()));
@@ -119,15 +119,15 @@ async fn read<T: Send + 'static>(
 }
 
 /// Verifies a file against its trailing hash. Returns false, with a note, if it has none.
-pub(super) fn verify_file(path: &Path, database: &Database) -> Work<bool> {
+pub(super) fn verify_file(input: &Input, database: &Database) -> Work<bool> {
     match database.verify() {
         Ok(()) => Ok(true),
         // A database consists of whole pages, so any other length is a truncated hash.
-        Err(revd_bolt::Error::NoHash) if !path.metadata()?.len().is_multiple_of(512) => {
+        Err(revd_bolt::Error::NoHash) if !input.file().metadata()?.len().is_multiple_of(512) => {
             Err("its hash is truncated; copy it again".into())
         }
         Err(revd_bolt::Error::NoHash) => {
-            note_missing_hash(path);
+            note_missing_hash(&input.path);
             Ok(false)
         }
         Err(error) => Err(error.into()),

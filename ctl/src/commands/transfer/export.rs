@@ -1,27 +1,37 @@
 //! `export`: writes a prefix to standard output, or to a file that appears only when complete.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
+use revd_admin::history::{Scope, Source};
 use revd_admin::read::Scan;
-use revd_client::Connection;
+use revd_admin::record;
+use revd_client::{Connection, KeyValue};
+use revd_files::Writer;
+use tokio::sync::mpsc;
 
-use super::{counted, prefix_argument, record};
-use crate::commands::offline::{PartialFile, check_replaceable};
-use crate::context::{Context, interruption};
+use super::{counted, prefix_argument};
+use crate::commands::offline::{cleanup_interruption, create_output};
+use crate::commands::source::StateFlags;
+use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
-use crate::output::Format;
 use crate::output::terminal::{Unit, note, progress};
+use crate::output::{CLOSED_PIPE_CODE, Format};
+
+const PART_BYTES: usize = 64 << 10;
 
 #[derive(clap::Args)]
 pub(crate) struct Export {
     /// Export the keys that start with this. The default is all keys
     #[arg(value_name = "PREFIX")]
     arguments: Vec<OsString>,
-    /// Write to this file, which appears only when it is complete
+    /// Write to this file, which appears only when it is complete. .gz and .zst select compression
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    state: StateFlags,
 }
 
 impl Export {
@@ -30,21 +40,23 @@ impl Export {
         if !matches!(context.out.format, Format::Simple | Format::Json) {
             return Err(context.out.unsupported());
         }
-        let mut scan =
-            Scan::start(context.client().await?, context.globals.limits(), prefix).await?;
-        let leased = match self.output.filter(|path| path.as_os_str() != "-") {
-            Some(path) => to_file(&mut scan, &path).await?,
-            None => {
-                let out = &mut context.out;
-                // A bar would be drawn between the lines.
-                let has_bar = !out.is_terminal;
-                let leased = copy(&mut scan, has_bar, |lines| out.write(lines)).await?;
-                out.flush()?;
-                leased
+        let path = self.output.unwrap_or_else(|| "-".into());
+        // The rename must not replace a symbolic link.
+        let is_link = path.is_symlink() && !revd_files::is_stream(&path);
+        let target = if is_link { path.canonicalize().map_err(failed(&path))? } else { path.clone() };
+        let (mut keys, revision) = Keys::open(context, self.state, prefix).await?;
+        // A bar would be drawn between the lines.
+        let has_bar = !(context.out.is_terminal && revd_files::is_standard_output(&path));
+        let interrupted = cleanup_interruption(&target)?;
+        let output = create_output(&target).map_err(failed(&path))?;
+        let (exported, leased) = tokio::select! {
+            counts = copy(&mut keys, has_bar, output, &path) => counts?,
+            () = interrupted => {
+                let why = format!("the export was interrupted; {} was not written", path.display());
+                return Err(Failure::new(code::INTERRUPTED, why));
             }
         };
-        let keys = counted(scan.total, "key");
-        note(format_args!("Exported {keys} at revision {}", scan.revision));
+        note(format_args!("Exported {} at revision {revision}", counted(exported, "key")));
         if leased > 0 {
             let keys = counted(leased, "key");
             note(format_args!("Import will skip {keys} with a lease, unless given --keep-leased"));
@@ -53,46 +65,91 @@ impl Export {
     }
 }
 
-/// Returns the number of keys that have a lease.
-async fn copy(
-    scan: &mut Scan<Connection>,
-    has_bar: bool,
-    mut write: impl FnMut(&[u8]) -> Outcome,
-) -> Outcome<u64> {
-    let bar = has_bar.then(|| progress("Exporting", Unit::Items, Some(scan.total)));
+enum Keys {
+    Live(Box<Scan<Connection>>),
+    /// From the thread that reads a snapshot or an archive. It ends with `None`, or a failure.
+    Stored(mpsc::Receiver<Outcome<Option<Vec<KeyValue>>>>),
+}
+
+impl Keys {
+    /// Also returns the revision.
+    async fn open(context: &Context, flags: StateFlags, prefix: Bytes) -> Outcome<(Self, i64)> {
+        if flags.source.is_live() {
+            let (_, scan) = flags.scan(context, prefix).await?;
+            let revision = scan.revision;
+            return Ok((Self::Live(Box::new(scan)), revision));
+        }
+        let (source, revision) = flags.source.open_at(context, flags.rev.as_deref()).await?;
+        let (sender, receiver) = mpsc::channel(1);
+        tokio::task::spawn_blocking(move || {
+            let send = |part| sender.blocking_send(part).map_err(|_| Failure::silent(code::ERROR));
+            let read = read_parts(source, prefix, revision, |part| send(Ok(Some(part))));
+            send(read.map(|()| None))
+        });
+        Ok((Self::Stored(receiver), revision))
+    }
+
+    async fn next(&mut self) -> Outcome<Option<Vec<KeyValue>>> {
+        match self {
+            Self::Live(scan) => scan.next().await,
+            Self::Stored(parts) => {
+                parts.recv().await.unwrap_or_else(|| Err(Failure::error("its reader has stopped")))
+            }
+        }
+    }
+}
+
+fn read_parts(
+    mut source: Box<dyn Source + Send>,
+    prefix: Bytes,
+    revision: i64,
+    send: impl Fn(Vec<KeyValue>) -> Outcome,
+) -> Outcome {
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    source.sorted_state(&Scope::Prefix(prefix), revision, &mut |kv| {
+        bytes += kv.key.len() + kv.value.len();
+        part.push(kv);
+        if bytes >= PART_BYTES {
+            bytes = 0;
+            send(std::mem::take(&mut part))?;
+        }
+        Ok(())
+    })?;
+    send(part)
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| match (revd_files::is_standard_output(path), error.kind()) {
+        (true, io::ErrorKind::BrokenPipe) => Failure::silent(CLOSED_PIPE_CODE),
+        (true, _) => Failure::error(format!("cannot write to standard output: {error}")),
+        (false, _) => Failure::error(format!("cannot write {}: {error}", path.display())),
+    }
+}
+
+/// Returns the number of keys, and of those that have a lease.
+async fn copy(keys: &mut Keys, has_bar: bool, mut output: Writer, path: &Path) -> Outcome<(u64, u64)> {
+    let total = if let Keys::Live(scan) = keys { Some(scan.total) } else { None };
+    let bar = has_bar.then(|| progress("Exporting", Unit::Items, total));
+    let is_terminal = revd_files::is_standard_output(path) && !has_bar;
+    let mut write = |lines: &[u8]| match is_terminal {
+        true => output.write_all(crate::output::terminal::escape(lines).as_bytes()),
+        false => output.write_all(lines),
+    };
     let incomplete = |why| Failure::error(format!("the export is incomplete: {why}"));
-    let (mut lines, mut leased) = (Vec::new(), 0);
-    while let Some(kvs) = scan.next().await.map_err(incomplete)? {
+    let (mut lines, mut exported, mut leased) = (Vec::new(), 0, 0);
+    while let Some(kvs) = keys.next().await.map_err(incomplete)? {
         for kv in &kvs {
             record::write(kv, &mut lines);
             leased += u64::from(kv.lease != 0);
-            if lines.len() >= 64 << 10 {
-                write(&lines)?;
+            if lines.len() >= PART_BYTES {
+                write(&lines).map_err(failed(path))?;
                 lines.clear();
             }
         }
-        bar.iter().for_each(|bar| bar.inc(kvs.len() as u64));
+        exported += kvs.len() as u64;
+        bar.iter().for_each(|bar| bar.set_position(exported));
     }
-    write(&lines)?;
-    Ok(leased)
-}
-
-async fn to_file(scan: &mut Scan<Connection>, path: &Path) -> Outcome<u64> {
-    let failed = |error| Failure::error(format!("cannot write {}: {error}", path.display()));
-    // The rename must not replace a symbolic link.
-    let target = if path.is_symlink() { &path.canonicalize().map_err(failed)? } else { path };
-    check_replaceable(target).map_err(|why| failed(io::Error::other(why)))?;
-    let interrupted = interruption()?;
-    let mut partial = PartialFile::create(target).map_err(failed)?;
-    let leased = tokio::select! {
-        leased = copy(scan, true, |lines| partial.append(lines).map_err(failed)) => {
-            leased?
-        }
-        () = interrupted => {
-            let message = format!("the export was interrupted; {} was not written", path.display());
-            return Err(Failure::new(code::INTERRUPTED, message));
-        }
-    };
-    partial.rename(target).map_err(failed)?;
-    Ok(leased)
+    write(&lines).map_err(failed(path))?;
+    output.finish().map_err(failed(path))?;
+    Ok((exported, leased))
 }

@@ -26,7 +26,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(clap::Args)]
 pub(crate) struct Import {
-    /// JSON Lines, optionally compressed with gzip, or - for standard input
+    /// JSON Lines or the output of `get -w json`, or - for standard input
     #[arg(value_name = "FILE")]
     arguments: Vec<PathBuf>,
     /// Only check the file, without connecting to the cluster

@@ -1,5 +1,6 @@
 //! `export` and `import`, which copy keys to and from JSON Lines.
 
+mod dump;
 mod export;
 mod import;
 mod input;
@@ -17,9 +18,9 @@ use crate::syntax;
 pub(crate) enum Command {
     /// Write the keys of a prefix, at one revision, as JSON Lines
     #[command(after_help = "Examples:\n  revctl export /app/ --output app.jsonl\n  \
-                            revctl export | gzip > all.jsonl.gz")]
+                            revctl export --snapshot backup.db --output all.jsonl.gz")]
     Export(export::Export),
-    /// Put the keys of a file that export wrote, after checking all of it
+    /// Put the keys that export or `get -w json` wrote, after checking all of it
     #[command(after_help = "Examples:\n  revctl import app.jsonl\n  \
                             revctl import --dry-run all.jsonl.gz\n  \
                             revctl export /app/ | revctl --endpoints other:2379 import -")]

@@ -1,13 +1,9 @@
-//! One line of an export: a JSON object such as `{"key":"a","value":"b"}`.
-//!
-//! A key or value that is not UTF-8 is in `key_base64` or `value_base64` instead. A key that has a
-//! lease also has `lease`, the ID in hexadecimal.
+//! Parses one line of an export, which [`revd_admin::record`] describes.
 
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use revd_client::KeyValue;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 
@@ -18,27 +14,6 @@ pub(super) struct Record {
     pub(super) key: Vec<u8>,
     pub(super) value: Vec<u8>,
     pub(super) is_leased: bool,
-}
-
-/// Appends the line of a key.
-pub(super) fn write(kv: &KeyValue, line: &mut Vec<u8>) {
-    for (start, bytes) in [("{\"key", &kv.key), (",\"value", &kv.value)] {
-        line.extend_from_slice(start.as_bytes());
-        match std::str::from_utf8(bytes) {
-            Ok(text) => {
-                line.extend_from_slice(b"\":");
-                serde_json::to_writer(&mut *line, text).expect("a vector can grow");
-            }
-            Err(_) => {
-                let field = format!("_base64\":\"{}\"", STANDARD.encode(bytes));
-                line.extend_from_slice(field.as_bytes());
-            }
-        }
-    }
-    if kv.lease != 0 {
-        line.extend_from_slice(format!(",\"lease\":\"{:016x}\"", kv.lease).as_bytes());
-    }
-    line.extend_from_slice(b"}\n");
 }
 
 /// Parses a line. The error says what is wrong with it, and does not quote values, which may be
@@ -57,6 +32,10 @@ pub(super) fn parse(line: &[u8]) -> Result<Record, String> {
         return Err(format!("not a JSON object; write one object on each line, as in {EXAMPLE}"));
     }
     let Fields(fields) = serde_json::from_str(line).map_err(syntax_error)?;
+    // `jq -c '.kvs[]'` makes such lines of etcdctl's output.
+    if fields.iter().any(|(name, _)| name == "mod_revision") {
+        return super::dump::record(&fields.into_iter().collect());
+    }
     let (mut key, mut value, mut lease) = (None, None, None);
     for (name, content) in fields {
         let slot = match name.as_str() {
@@ -129,6 +108,9 @@ impl<'de> Visitor<'de> for Fields {
 
 #[cfg(test)]
 mod tests {
+    use revd_admin::record::write;
+    use revd_client::KeyValue;
+
     use super::*;
 
     #[test]

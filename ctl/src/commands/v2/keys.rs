@@ -333,7 +333,8 @@ pub(super) fn percent_encode(bytes: &[u8]) -> String {
 
 fn read_value() -> Outcome<OsString> {
     let mut value = Vec::new();
-    match std::io::stdin().take(VALUE_BYTES_MAX + 1).read_to_end(&mut value) {
+    let input = revd_files::Reader::open_exact("-".as_ref());
+    match input.and_then(|input| input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value)) {
         Err(error) => Err(Failure::error(format!("cannot read standard input: {error}"))),
         Ok(0) => Err(Failure::error("no value; pass it after the key or on standard input")),
         Ok(length) if length as u64 > VALUE_BYTES_MAX => {

@@ -59,10 +59,24 @@ impl ConnectionFlags {
         self.connect_as(endpoints, self.user()?).await
     }
 
+    /// For calls that need no quorum.
+    pub(super) async fn connect_locally(&self) -> Result<Connection, Failure> {
+        self.open(self.endpoints.clone(), self.user()?, true).await
+    }
+
     pub(super) async fn connect_as(
         &self,
         endpoints: Vec<String>,
         user: Option<(String, String)>,
+    ) -> Result<Connection, Failure> {
+        self.open(endpoints, user, false).await
+    }
+
+    async fn open(
+        &self,
+        endpoints: Vec<String>,
+        user: Option<(String, String)>,
+        is_login_local: bool,
     ) -> Result<Connection, Failure> {
         let path = |path: &Option<PathBuf>| {
             path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
@@ -84,7 +98,7 @@ impl ConnectionFlags {
             let dialler = dialler.clone();
             async move { dialler.dial(&url).await }
         };
-        Ok(Connection::open_with(options, dial).await?)
+        Ok(Connection::builder(options).local_login(is_login_local).open_with(dial).await?)
     }
 }
 

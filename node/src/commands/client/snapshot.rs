@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::Status;
 
 use super::connection::ConnectionFlags;
@@ -15,7 +15,7 @@ pub(super) const NAME: &str = "snapshot";
 
 #[derive(clap::Parser)]
 pub(super) struct Arguments {
-    /// The snapshot file to write
+    /// The snapshot file to write, or - for standard output. .gz and .zst select compression
     file: PathBuf,
     /// Use revd's own snapshot format. It is smaller, faster to save and includes the v2 keys, but
     /// etcd cannot read it
@@ -35,21 +35,27 @@ pub(crate) fn command() -> Command {
 pub(super) async fn run(
     Arguments { file: path, own_form, cluster }: Arguments,
 ) -> Result<String, Failure> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    // A write to a pipe can block this thread, and a signal leaves nothing to remove there.
+    let listen = |kind| (!revd_files::is_stream(&path)).then(|| signal(kind)).transpose();
+    let received = async |signal: Option<Signal>| match signal {
+        Some(mut signal) => signal.recv().await,
+        None => std::future::pending().await,
+    };
+    let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     let error: Failure = tokio::select! {
         saved = download(&path, own_form, &cluster) => match saved {
+            Ok(()) if revd_files::is_standard_output(&path) => return Ok(String::new()),
             Ok(()) => return Ok(format!("Snapshot saved at {}\n", path.display())),
             Err(error) => error,
         },
-        _ = interrupt.recv() => "interrupted".into(),
-        _ = terminate.recv() => "terminated".into(),
+        _ = received(interrupt) => "interrupted".into(),
+        _ = received(terminate) => "terminated".into(),
     };
     Err(format!("no snapshot was saved at {}: {error}", path.display()).into())
 }
 
 async fn download(path: &Path, own_form: bool, cluster: &ConnectionFlags) -> Result<(), Failure> {
-    let connection = cluster.connect(cluster.endpoints.clone()).await?;
+    let connection = cluster.connect_locally().await?;
     let save = |own_form| revd_ctl::download_snapshot(connection.clone(), path, own_form, |_| {});
     let is_unsupported = |error: &Failure| {
         error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::Unsupported)

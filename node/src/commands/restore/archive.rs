@@ -29,7 +29,7 @@ const FLAGS: [[&str; 3]; 4] = [
         "to-snapshot",
         "FILE",
         "Write the archived state to this new file as an etcd snapshot, instead of creating a \
-         member.",
+         member. - is standard output.",
     ],
 ];
 
@@ -45,7 +45,7 @@ pub(super) fn run(url: &str, arguments: &[OsString]) -> Result<ExitCode, Stop> {
     Ok(super::with_logging(&parsed, |config| {
         let restored = match &file {
             Some(file) => {
-                signals::remove_on_shutdown(restore::temporary_member(file));
+                signals::remove_on_shutdown(restore::temporary_member(file), file);
                 restore::archive_to_snapshot(&point, file)?
             }
             None => restore::restore_archive(config, &point)?,
@@ -70,6 +70,9 @@ pub(super) fn run(url: &str, arguments: &[OsString]) -> Result<ExitCode, Stop> {
                  --at {at} --timeline {timeline} --bump-revision {}\n",
                 start_revision - moment.revision
             );
+        }
+        if file.as_deref().is_some_and(revd_files::is_standard_output) {
+            eprint!("{}", std::mem::take(&mut text));
         }
         Ok(text)
     }))

@@ -1,7 +1,6 @@
 //! Loads the JWT key files, and detects changes to them.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::PathBuf;
 
 use aws_lc_rs::digest::{Context, SHA256};
@@ -65,7 +64,7 @@ impl KeyFiles {
     /// Reads the files.
     pub(super) fn read(&self) -> Contents {
         let [public, private] =
-            [&self.public, &self.private].map(|file| file.as_ref().map(KeyFile::read));
+            [&self.public, &self.private].map(|file| file.as_ref().map(|file| file.read(self.method)));
         Contents { public, private }
     }
 
@@ -119,14 +118,12 @@ fn readable(
 }
 
 impl KeyFile {
-    fn read(&self) -> Content {
-        // Large enough for most keys, so that reallocation leaves no copy in memory.
-        let mut content = Zeroizing::new(Vec::with_capacity(KEY_FILE_BYTES_MAX / 8));
-        File::open(&self.path)?.take(KEY_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
-        if content.len() > KEY_FILE_BYTES_MAX {
-            return Err(io::Error::other("the file exceeds the 64 KiB limit for keys"));
+    fn read(&self, method: &Method) -> Content {
+        // As in etcd, every byte of the file is part of an HMAC secret.
+        match method.name().starts_with("HS") {
+            true => revd_files::read_bytes(&self.path, KEY_FILE_BYTES_MAX),
+            false => revd_files::read_text(&self.path, KEY_FILE_BYTES_MAX),
         }
-        Ok(content)
     }
 
     fn unusable(&self, method: &Method) -> JwtError {

@@ -83,6 +83,26 @@ impl SimpleTokens {
         Ok(Claims::new(auth, user, issued).sign_with_key(&key.pair))
     }
 
+    /// Issues a random token that only this process knows. It is revoked like any other.
+    pub(in crate::auth) fn issue_local(&self, auth: &Auth, user: &str) -> Result<String, Status> {
+        let (random, now): ([u8; 32], _) = (crate::auth::random_bytes(), self.now());
+        let text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let token = super::Token {
+            claims: Claims::new(auth, user, 0),
+            signer: super::Signer::Member {
+                epoch: auth.token_keys().epoch(),
+                disabled_at: auth.disabled_at(),
+            },
+            expires_ms: now.monotonic_ms + self.verifier.ttl_ms,
+        };
+        let mut cache = self.verifier.cache.lock();
+        cache.insert(&text, token, now);
+        match cache.tokens.contains_key(&text) {
+            true => Ok(text),
+            false => Err(EtcdError::NoLeader.into()),
+        }
+    }
+
     /// The shared secret for `AuthEnable`. It is empty unless a member may lack support for keys.
     pub(crate) async fn initial_secret(&self) -> Secret {
         let auth = self.member.permissions().auth();

@@ -4,13 +4,14 @@ use super::Finding;
 use super::workspace::{Crate, Workspace};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
-const ALLOWED: [(&str, &[&str]); 27] = [
+const ALLOWED: [(&str, &[&str]); 28] = [
     ("disk", &[]),
     // Only with the feature `storage`.
     ("raft", &["wal"]),
     ("api", &[]),
     ("http2", &[]),
-    ("net", &[]),
+    ("files", &[]),
+    ("net", &["files"]),
     ("client", &["api"]),
     ("wal", &["disk"]),
     ("btree", &["disk"]),
@@ -18,7 +19,7 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("mvcc", &["btree", "wal", "disk"]),
     ("replica", &["mvcc", "raft", "wal", "btree", "disk", "api", "bolt"]),
     ("etcd", &["replica", "mvcc", "raft", "disk", "bolt", "api"]),
-    ("archive", &["replica", "mvcc", "raft", "disk", "net"]),
+    ("archive", &["replica", "mvcc", "raft", "disk", "net", "files"]),
     // The member uses the crates below replica only for the types in replica's interface.
     ("member", &["replica", "mvcc", "raft", "wal", "disk", "net"]),
     ("admin", &["api", "client", "net", "archive"]),
@@ -28,19 +29,19 @@ const ALLOWED: [(&str, &[&str]); 27] = [
         "server",
         &[
             "member", "client", "http2", "api", "etcd", "archive", "replica", "mvcc", "disk",
-            "net", "console",
+            "net", "console", "files",
         ],
     ),
     // The proxies are independent of members, storage and consensus.
     ("proxy", &["client", "http2", "api", "net"]),
     // The client and its messages are for the commands that connect to a running cluster.
-    ("node", &["server", "proxy", "client", "api", "ctl", "archive", "net"]),
+    ("node", &["server", "proxy", "client", "api", "ctl", "archive", "net", "files"]),
     // The storage crates are for the commands that read snapshots and data directories.
     (
         "ctl",
         &[
             "api", "client", "net", "etcd", "archive", "member", "replica", "mvcc", "wal", "bolt",
-            "disk", "admin",
+            "disk", "admin", "files",
         ],
     ),
     // Other crates use these two only in tests.

@@ -33,6 +33,10 @@ impl Source for KeyHistory {
         Ok(self.ttls.clone())
     }
 
+    fn sorted_state(&mut self, scope: &Scope, revision: i64, visit: VisitKey<'_>) -> Outcome {
+        self.state(scope, revision, visit).map(drop)
+    }
+
     fn changes(&mut self, scope: &Scope, after: i64, last: i64, visit: VisitChange<'_>) -> Outcome {
         self.read(last, |kv| match kv.mod_revision > after && scope.contains(&kv.key) {
             true => visit(None, kv),

@@ -5,28 +5,46 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
 /// A single sync of gigabytes would stall the WAL of a member on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 16 << 20;
 
 /// The temporary file `NAME.part`. It is removed on drop, unless it has been renamed.
-pub(crate) struct PartialFile {
-    pub(crate) path: PathBuf,
-    pub(crate) file: File,
+#[derive(Debug)]
+pub struct PartialFile {
+    path: PathBuf,
+    target: PathBuf,
+    file: File,
     unsynced_bytes: usize,
 }
 
 impl PartialFile {
     /// Creates the file with mode 0600. An existing one is replaced, not reused: it may have a
     /// wider mode, be open in another process, or be a symbolic link.
-    pub(crate) fn create(target: &Path) -> io::Result<Self> {
-        let mut path = target.as_os_str().to_owned();
-        path.push(".part");
+    ///
+    /// # Errors
+    /// The file cannot be created.
+    pub fn create(target: &Path) -> io::Result<Self> {
+        let path = Self::path_for(target);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        Ok(Self { path: path.into(), file, unsynced_bytes: 0 })
+        Ok(Self { path, target: target.to_owned(), file, unsynced_bytes: 0 })
+    }
+
+    /// The temporary name for this final name.
+    #[must_use]
+    pub fn path_for(target: &Path) -> PathBuf {
+        target.with_added_extension("part")
+    }
+
+    /// The open file.
+    #[must_use]
+    pub const fn file(&self) -> &File {
+        &self.file
     }
 
     /// Appends to the file, and syncs it at intervals.
@@ -34,7 +52,7 @@ impl PartialFile {
         self.file.write_all(bytes)?;
         self.unsynced_bytes += bytes.len();
         if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
-            self.file.sync_data()?;
+            sync(&self.file)?;
             self.unsynced_bytes = 0;
         }
         Ok(())
@@ -46,19 +64,45 @@ impl PartialFile {
         inodes.is_some_and(|(open, named)| open.ino() == named.ino())
     }
 
-    pub(crate) fn rename(self, target: &Path) -> io::Result<()> {
-        self.file.sync_all()?;
+    /// Makes the file durable under its final name, which it takes from any other file.
+    ///
+    /// # Errors
+    /// The file cannot be synced or renamed, or another process is writing to the same name.
+    pub fn rename(self) -> io::Result<()> {
+        self.finish(|from, to| std::fs::rename(from, to))
+    }
+
+    /// Like [`Self::rename`], but fails if the name exists.
+    pub(crate) fn rename_to_new(self) -> io::Result<()> {
+        // NFS lacks the first call, and FAT the second.
+        self.finish(|from, to| {
+            renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)
+                .or_else(|_| std::fs::hard_link(from, to))
+        })
+    }
+
+    fn finish(self, rename: fn(&Path, &Path) -> io::Result<()>) -> io::Result<()> {
+        sync(&self.file)?;
         if !self.owns_path() {
             return Err(io::Error::other("another process is writing to the same path"));
         }
-        std::fs::rename(&self.path, target)?;
-        let directory = target.parent().filter(|parent| !parent.as_os_str().is_empty());
+        rename(&self.path, &self.target)?;
+        let directory = self.target.parent().filter(|parent| !parent.as_os_str().is_empty());
         match File::open(directory.unwrap_or(Path::new("."))) {
-            Ok(directory) => directory.sync_all(),
+            Ok(directory) => sync(&directory),
             // A backup directory may be writable but not readable, and then cannot be synced.
             Err(_) => Ok(()),
         }
     }
+}
+
+/// On macOS, `sync_all` uses `F_FULLFSYNC`, which network file systems reject.
+fn sync(file: &File) -> io::Result<()> {
+    use rustix::io::Errno;
+    file.sync_all().or_else(|error| match Errno::from_io_error(&error) {
+        Some(Errno::NOTSUP | Errno::NOTTY | Errno::INVAL) => Ok(rustix::fs::fsync(file)?),
+        _ => Err(error),
+    })
 }
 
 impl Drop for PartialFile {

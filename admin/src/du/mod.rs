@@ -3,9 +3,13 @@
 //! Keys arrive in ascending order, so a prefix is complete when the first key without it arrives.
 //! Its totals are then exact, and it is kept only if it is among the largest below its parent.
 
+mod history;
+
 use std::ops::AddAssign;
 
 use bytes::Bytes;
+
+pub use self::history::{Counter, History};
 
 /// With many levels, the largest entries of every level would still be too many.
 const NODES_MAX: usize = 20_000;

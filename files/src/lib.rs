@@ -1,0 +1,24 @@
+//! Reads and writes the files that a user names, so that all commands treat them alike.
+//!
+//! ```text
+//!  file, pipe or `-` ─► decompress ─► Reader ─► decode UTF-16 ─► Reader::text
+//!  Writer ─► compress ─► a partial file that is renamed, a pipe, or `-`
+//! ```
+//!
+//! [`read_text`] and [`read_bytes`] read a small file whole, such as a certificate.
+
+mod compression;
+mod partial;
+mod peek;
+mod reader;
+mod small;
+mod text;
+mod writer;
+
+pub use partial::PartialFile;
+pub use reader::{Reader, is_plain_file, is_standard_input};
+pub use small::{read_bytes, read_text};
+pub use writer::{Writer, is_standard_output, is_stream, unsupported_compression};
+
+#[cfg(test)]
+mod tests;
