@@ -246,12 +246,12 @@ async fn read(
     &Handshake { from, to, .. }: &Handshake,
     mut upgraded: Upgraded,
 ) -> Result<(), FrameError> {
-    let stats = arrivals.traffic.of(from);
+    let (stats, deployment) = (arrivals.traffic.of(from), arrivals.routes.deployment.clone());
     // A message whose sender or recipient does not match the handshake is ignored, but the stream
-    // stays open.
+    // stays open. So is one to a duplicate, because it may refer to the other process's log.
     let admit = move |message: &RaftMessage, bytes| {
         stats.received(bytes);
-        message.from.0 == from && message.to.0 == to
+        message.from.0 == from && message.to.0 == to && !deployment.is_duplicate()
     };
     if let Some(Polling { poller, deliver, on_partial }) = arrivals.polling.clone() {
         match upgraded.downcast::<TokioIo<Connection>>() {
