@@ -23,6 +23,7 @@ use hyper::body::{Body, Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use revd_http2::{Connection, Event, Field, Fields, Head, Limits, PREFACE};
+use revd_measure::thread_cpu_time;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::Bench;
@@ -280,20 +281,13 @@ async fn hyper(client: Client) {
         .expect("the client follows the protocol");
 }
 
-/// The CPU time of this thread so far.
-fn spent() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux has it");
-    let nanoseconds = stat.split(' ').next().and_then(|number| number.parse().ok());
-    Duration::from_nanos(nanoseconds.expect("the first number"))
-}
-
 fn calls(c: &mut Criterion) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let timed = |run: &dyn Fn(Client), calls, at_a_time| -> Duration {
-        let start = spent();
+        let start = thread_cpu_time();
         run(Client::new(calls, at_a_time));
         // A short run may measure as zero.
-        (spent() - start).max(Duration::from_nanos(calls))
+        (thread_cpu_time() - start).max(Duration::from_nanos(calls))
     };
     let mut group = c.benchmark_group("http2/one call, by server and calls in flight");
     for at_a_time in [1, 50] {

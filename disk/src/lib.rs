@@ -49,8 +49,8 @@
 //!   lost pages as clean, so a second sync would report success without having written them.
 //! - Mapped and positional reads return the same bytes, on both [`Real`] and [`Sim`].
 //! - `unsafe` code exists only in the modules `mapping` (the one unsafe function,
-//!   [`Mapping::slice`], and the signal handler of [`report_bus_errors`]), `system::marks` and
-//!   `system::time_slice` (system calls).
+//!   [`Mapping::slice`], and the signal handler of [`report_bus_errors`]), and `system` (system
+//!   calls).
 
 mod disk;
 mod file;
@@ -83,7 +83,8 @@ pub use system::{free_bytes, request_default_time_slices, request_short_time_sli
 #[expect(deprecated, reason = "keeps the former name importable")]
 pub use compat::take_short_turns;
 
-/// The unit of direct writes, in bytes: the size of a memory page and of a file system block.
+/// The unit of direct writes, in bytes: the size of a file system block. A memory page may be
+/// larger, such as 16 KiB on a Mac.
 pub const BLOCK: usize = 4096;
 
 /// The unit that a disk writes atomically, in bytes. Real disks may have larger sectors, and then

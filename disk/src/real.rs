@@ -1,7 +1,7 @@
 //! [`Real`]: the implementation of [`Disk`] for the operating system's file system.
 //!
-//! It uses the Linux-specific calls in `system` where the kernel and the file system support them,
-//! and otherwise falls back to the standard library.
+//! It uses the platform-specific calls in `system` where the kernel and the file system support
+//! them, and otherwise falls back to the standard library.
 
 use std::fs;
 use std::io;
@@ -18,7 +18,7 @@ use crate::{in_process, system};
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug)]
 pub struct Real {
-    /// Whether Linux-specific calls may be used.
+    /// Whether platform-specific calls may be used.
     is_native: bool,
     allows_direct: bool,
     syncs: bool,
@@ -45,8 +45,8 @@ impl Real {
         Real { allows_direct: false, ..Real::default() }
     }
 
-    /// The file system through the standard library only, as on platforms other than Linux. For
-    /// tests.
+    /// The file system through the standard library only, as where it has no direct writes,
+    /// preallocation or hole punching. For tests.
     #[must_use]
     pub fn plain() -> Real {
         Real { is_native: false, ..Real::without_direct() }
@@ -59,7 +59,7 @@ impl Real {
         Real { syncs: false, ..Real::without_direct() }
     }
 
-    /// Makes a Linux-specific call, or returns `Unsupported` if those are disabled.
+    /// Makes a platform-specific call, or returns `Unsupported` if those are disabled.
     fn native<T>(self, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         if self.is_native { call() } else { Err(io::ErrorKind::Unsupported.into()) }
     }
@@ -69,11 +69,11 @@ impl Real {
         if !self.syncs {
             return Ok(());
         }
-        match dir.sync_all() {
+        match system::sync(&dir, fs::File::sync_all) {
             // This file system cannot sync directories, and there is no alternative.
             Err(error)
-                if [io::ErrorKind::InvalidInput, io::ErrorKind::Unsupported]
-                    .contains(&error.kind()) =>
+                if error.kind() == io::ErrorKind::InvalidInput
+                    || system::is_unsupported(&error) =>
             {
                 Ok(())
             }
@@ -263,7 +263,7 @@ fn open_to_lock(path: &Path) -> io::Result<fs::File> {
 
 /// True for the errors of a file system that has no locks.
 fn has_no_locks(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::Unsupported || error.raw_os_error() == Some(libc::ENOLCK)
+    system::is_unsupported(error) || error.raw_os_error() == Some(libc::ENOLCK)
 }
 
 /// Fails on a directory, for calls that would otherwise do something that [`Disk`] does not
@@ -459,7 +459,7 @@ impl File for RealFile {
         if !self.settings.syncs {
             return Ok(());
         }
-        self.file.sync_data().map_err(|source| {
+        system::sync(&self.file, fs::File::sync_data).map_err(|source| {
             self.poisoned.store(true, Ordering::Release);
             self.error(Operation::Sync, source)
         })
@@ -609,6 +609,7 @@ mod tests {
         assert_eq!(&kept, b"kept\0");
     }
 
+    #[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: direct writes")]
     #[test]
     fn a_failed_direct_write_poisons_the_handle_and_a_full_disk_does_not() {
         let dir = tempfile::tempdir().unwrap();

@@ -49,8 +49,7 @@ fn spawn<T: Send + 'static>(
 ) -> std::io::Result<(JoinHandle<()>, oneshot::Receiver<T>)> {
     let (sender, done) = oneshot::channel();
     let thread = std::thread::Builder::new().name("revd-snapshot".into()).spawn(move || {
-        // On Linux this affects only the calling thread. The work can run at any priority.
-        let _ = rustix::process::nice(NICE_INCREMENT);
+        revd_net::system::lower_thread_priority(NICE_INCREMENT);
         // Fails if the caller was cancelled.
         let _ = sender.send(work());
     })?;
@@ -74,6 +73,10 @@ mod tests {
 
     const NICE_MAX: i32 = 19;
 
+    #[cfg_attr(
+        any(not(target_os = "linux"), revd_portable),
+        ignore = "needs Linux: thread priorities"
+    )]
     #[tokio::test]
     async fn work_runs_at_a_lower_priority() {
         let own = getpriority_process(None).unwrap();

@@ -6,6 +6,7 @@
 //! - [`dns`]: host name lookups, and retries at startup;
 //! - [`tls`]: TLS settings, handshakes, certificate verification and certificate reload;
 //! - [`secret`]: password files;
+//! - [`system`]: what differs between operating systems;
 //! - [`url`]: the URLs of listeners and servers;
 //! - `srv`: DNS SRV lookups, with the feature `srv`;
 //! - [`fields`]: log field values in etcd's formats.
@@ -24,6 +25,7 @@ mod socket;
 #[cfg(feature = "srv")]
 pub mod srv;
 mod static_libc;
+pub mod system;
 pub mod tls;
 pub mod url;
 

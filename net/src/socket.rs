@@ -7,12 +7,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use rustix::net::{RecvFlags, SendFlags, sockopt};
+use rustix::net::{RecvFlags, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::connect::connect;
 use crate::connection::Accepted;
+use crate::system;
 use crate::url::Url;
 
 /// The idle time before, and the interval between, TCP keepalive probes, which detect dead hosts.
@@ -62,13 +63,10 @@ impl Socket {
         Ok(Self::Tcp(stream))
     }
 
-    /// Sets `TCP_USER_TIMEOUT`. Does nothing for a Unix socket.
+    /// Sets `TCP_USER_TIMEOUT` on Linux. Does nothing for a Unix socket.
     pub(crate) fn set_delivery_limit(&self, limit: Duration) -> io::Result<()> {
         match self {
-            Self::Tcp(stream) => {
-                let limit = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
-                Ok(sockopt::set_tcp_user_timeout(stream, limit)?)
-            }
+            Self::Tcp(stream) => system::set_delivery_limit(stream, limit),
             Self::Unix(_) => Ok(()),
         }
     }
@@ -118,7 +116,7 @@ impl Direct {
     /// # Errors
     /// An I/O error, or `WouldBlock` if the send buffer is full.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        Ok(rustix::net::send(&self.0, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)?)
+        Ok(rustix::net::send(&self.0, bytes, system::SEND_FLAGS)?)
     }
 }
 

@@ -75,7 +75,9 @@ impl Resolver {
             Err(_) if name_server.is_some() => {
                 (ResolverConfig::from_name_servers(Vec::new()), ResolverOpts::default())
             }
-            system => system?,
+            // The type of the error depends on the platform.
+            system => system
+                .map_err(|error| LookupError { reason: causes(&error), is_not_found: false })?,
         };
         let (domain, search, mut servers) = config.into_parts();
         if let Some(address) = name_server {

@@ -44,13 +44,12 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: abstract sockets")]
     fn pathname_and_abstract_sockets_are_notified() {
         let dir = tempfile::tempdir_in("/tmp").unwrap();
         let path = dir.path().join("notify");
         let abstract_name = format!("revd-test-{}", std::process::id());
-        use std::os::linux::net::SocketAddrExt as _;
-        let abstract_socket =
-            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&abstract_name).unwrap());
+        let abstract_socket = UnixDatagram::bind_addr(&abstract_address(&abstract_name).unwrap());
         for (socket, name) in [
             (UnixDatagram::bind(&path).unwrap(), path.to_str().unwrap().to_owned()),
             (abstract_socket.unwrap(), format!("@{abstract_name}")),

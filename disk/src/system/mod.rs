@@ -1,35 +1,35 @@
-//! Linux-specific system calls, with stubs for other platforms.
+//! The system calls that differ between platforms.
 //!
-//! The stubs in `other.rs` return [`Unsupported`](std::io::ErrorKind::Unsupported), as Linux does
-//! when a file system lacks a feature. In both cases [`Real`](crate::Real) falls back to the
+//! A call that a platform lacks returns [`Unsupported`](std::io::ErrorKind::Unsupported), as Linux
+//! does when a file system lacks a feature. In both cases [`Real`](crate::Real) falls back to the
 //! standard library and to the locks in [`in_process`](crate::in_process). So every operation works
 //! on every platform, but it may be slower, and a lock may be visible only to this process.
+//!
+//! | module | platform |
+//! | --- | --- |
+//! | `linux` | Linux |
+//! | `portable` | all others, and Linux with `--cfg revd_portable` |
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(revd_portable)))]
 mod linux;
-#[cfg(target_os = "linux")]
-mod marks;
-#[cfg(not(target_os = "linux"))]
-mod other;
-#[cfg(target_os = "linux")]
-mod time_slice;
+#[cfg(any(not(target_os = "linux"), revd_portable))]
+mod portable;
 
-#[cfg(target_os = "linux")]
-pub(crate) use linux::{
-    BUS_FAULTS, allocate, keep_in_place, lock_holder, memory_file, open_direct, punch_hole,
-    use_huge_pages, write_durably,
-};
-#[cfg(target_os = "linux")]
-pub(crate) use marks::Mark;
-#[cfg(not(target_os = "linux"))]
-pub(crate) use other::{
+#[cfg(all(target_os = "linux", not(revd_portable)))]
+use linux as platform;
+pub(crate) use platform::{
     BUS_FAULTS, Mark, allocate, keep_in_place, lock_holder, memory_file, open_direct, punch_hole,
-    use_huge_pages, write_durably,
+    sync, use_huge_pages, write_durably,
 };
-#[cfg(not(target_os = "linux"))]
-pub use other::{request_default_time_slices, request_short_time_slices};
-#[cfg(target_os = "linux")]
-pub use time_slice::{request_default_time_slices, request_short_time_slices};
+pub use platform::{request_default_time_slices, request_short_time_slices};
+#[cfg(any(not(target_os = "linux"), revd_portable))]
+use portable as platform;
+
+/// Whether a call has failed because the file system lacks it. On macOS, `ENOTSUP` differs from
+/// `EOPNOTSUPP`, and the standard library recognizes only the latter.
+pub(crate) fn is_unsupported(error: &std::io::Error) -> bool {
+    error.kind() == std::io::ErrorKind::Unsupported || error.raw_os_error() == Some(libc::ENOTSUP)
+}
 
 /// The space that is available on the file system of `path`. `None` if `path` does not exist, or if
 /// the file system has no size limit.
@@ -43,10 +43,6 @@ pub fn free_bytes(path: &std::path::Path) -> Option<u64> {
 /// simulations, which never call it, stay deterministic.
 #[inline]
 pub(crate) fn coarse_milliseconds() -> u64 {
-    #[cfg(not(target_os = "linux"))]
-    use rustix::time::ClockId::Monotonic as Clock;
-    #[cfg(target_os = "linux")]
-    use rustix::time::ClockId::MonotonicCoarse as Clock;
-    let now = rustix::time::clock_gettime(Clock);
+    let now = rustix::time::clock_gettime(platform::COARSE_CLOCK);
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }

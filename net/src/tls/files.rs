@@ -177,9 +177,6 @@ fn certificate(block: &Block) -> Result<Certificate, String> {
 fn missing(what: &str, file: &File) -> String {
     let hint = match (file.bytes.as_slice(), pem::parse(&file.bytes).malformed.first()) {
         ([], _) => "the file is empty".to_owned(),
-        ([0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => {
-            "the file starts with a byte order mark; save it as plain ASCII".to_owned()
-        }
         ([SEQUENCE, 0x81..=0x84, ..], _) => {
             "the file seems to be DER; convert it to PEM".to_owned()
         }

@@ -143,6 +143,6 @@ mod tests {
         large.as_file().set_len(FILE_BYTES_MAX as u64 + 1).unwrap();
         let paths = vec![("--a-file".to_owned(), large.path().display().to_string())];
         let why = Reloadable::new(paths, length).refresh().unwrap_err().to_string();
-        assert!(why.ends_with("the file must be smaller than 64 MiB"), "{why}");
+        assert!(why.ends_with("it is longer than 64 MiB"), "{why}");
     }
 }

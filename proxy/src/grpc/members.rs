@@ -48,7 +48,7 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn new(registration: Registration, servers: Upstream, namespace: Namespace) -> Self {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let host = revd_net::system::host_name();
         let host = match host.trim() {
             "" => registration.advertise_client_url.clone(),
             host => host.to_owned(),

@@ -98,7 +98,7 @@ impl Metrics {
 
 /// The resident set size in bytes, or 0 if the system does not report it.
 fn resident_memory() -> usize {
-    let monitoring = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let monitoring = revd_net::system::kernel_file("/proc/self/statm");
     let monitoring =
         monitoring.split(' ').nth(1).and_then(|monitoring| monitoring.parse::<usize>().ok());
     monitoring.unwrap_or(0) * rustix::param::page_size()

@@ -207,6 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /dev/shm")]
     fn a_wal_on_another_disk_is_quarantined_in_place() {
         let (dir, other) = (tempfile::tempdir_in("/var/tmp"), tempfile::tempdir_in("/dev/shm"));
         let (Ok(dir), Ok(other)) = (dir, other) else { return };

@@ -2,18 +2,19 @@
 
 use std::path::Path;
 
-/// The memory that is assumed if `/proc/meminfo` cannot be read.
+use revd_net::system::kernel_file;
+
+/// The memory that is assumed if `/proc/meminfo` cannot be read, as on macOS.
 const FALLBACK_BYTES: u64 = 2 << 30;
 
 /// The machine's memory in bytes, or the process's cgroup limit if that is lower.
 #[must_use]
 pub fn machine_memory() -> u64 {
-    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
-    let machine = total(&read(Path::new("/proc/meminfo"))).unwrap_or(FALLBACK_BYTES);
-    let groups = read(Path::new("/proc/self/cgroup"));
+    let machine = total(&kernel_file("/proc/meminfo")).unwrap_or(FALLBACK_BYTES);
+    let groups = kernel_file("/proc/self/cgroup");
     let limits = limit_files(&groups);
     // An unlimited cgroup has "max" (v2) or a huge number (v1).
-    let limits = limits.iter().filter_map(|path| read(Path::new(path)).trim().parse().ok());
+    let limits = limits.iter().filter_map(|path| kernel_file(path).trim().parse().ok());
     limits.fold(machine, u64::min)
 }
 

@@ -26,9 +26,7 @@ pub(super) fn respond(member: &impl Member) -> Reply {
 
 /// The process's command line. Passwords are redacted, because these endpoints need no token.
 pub(super) fn command_line() -> Vec<String> {
-    let words = std::fs::read("/proc/self/cmdline").unwrap_or_default();
-    let words = words.strip_suffix(b"\0").unwrap_or(&words).split(|byte| *byte == 0);
-    redact::arguments(words.map(|word| String::from_utf8_lossy(word).into_owned()))
+    redact::arguments(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))
 }
 
 /// `Sys` is the resident memory. `Alloc` excludes file-backed pages, such as the database's, which

@@ -82,8 +82,7 @@ const SECTIONS: &str = "%YAML 1.2\n---\nName: &name a # comment\ninitial_cluster
     snapshot-count: 1e4\nunknown: {a: !!str 0x10, b: ~}\ndata-dir: >-\n  data\n";
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let utf16 = "\u{feff}name: a\r\n".encode_utf16().flat_map(u16::to_le_bytes);
-    let mut seeds = vec![tagged(b'y', SECTIONS), tagged(b'y', utf16.collect::<Vec<u8>>())];
+    let mut seeds = vec![tagged(b'y', SECTIONS), tagged(b'y', "name: a\r\n")];
     for options in SETTINGS {
         let text = |line: fn(&str, &str) -> String| -> String {
             options.iter().map(|(name, value)| line(name, value) + "\n").collect()

@@ -32,8 +32,13 @@ pub fn free_port() -> Result<u16, String> {
 /// Binds without listening. A child process that another thread starts has a copy of the socket
 /// until its exec, and a listening copy would accept a client and fail the server's bind.
 fn can_bind(port: u16) -> Result<bool, Errno> {
-    let socket =
-        net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    #[cfg(target_os = "linux")]
+    let flags = SocketFlags::CLOEXEC;
+    // macOS can set it only afterwards.
+    #[cfg(not(target_os = "linux"))]
+    let flags = SocketFlags::empty();
+    let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
     net::sockopt::set_socket_reuseaddr(&socket, true)?;
     Ok(net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).is_ok())
 }

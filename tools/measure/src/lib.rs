@@ -6,3 +6,9 @@ pub mod results;
 pub mod statistics;
 pub mod summary;
 pub mod volume;
+
+/// The CPU time of the calling thread so far.
+pub fn thread_cpu_time() -> std::time::Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.try_into().expect("it is not negative")
+}

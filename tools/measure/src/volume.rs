@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use rustix::fs::{fstatvfs, major, minor, syncfs};
+use rustix::fs::{fstatvfs, major, minor};
 
 /// The unit of the kernel's block counts, whatever the device's sector size is.
 pub const SECTOR_BYTES: u64 = 512;
@@ -36,7 +36,9 @@ impl Volume {
         let (source, file_system) = mount_of(&mounts, &path).unwrap_or(("unknown", "unknown"));
         // Btrfs gives its files a device number of its own.
         let numbers = [Ok(path.metadata()?.dev()), fs::metadata(source).map(|node| node.rdev())];
-        let in_sys = |n| PathBuf::from(format!("/sys/dev/block/{}:{}", major(n), minor(n)));
+        let in_sys = |number: u64| {
+            PathBuf::from(format!("/sys/dev/block/{}:{}", major(number as _), minor(number as _)))
+        };
         let device = numbers.into_iter().flatten().map(in_sys).find(|path| path.exists());
         let (source, file_system) = (source.to_owned(), file_system.to_owned());
         Ok(Self { dir: File::open(path)?, file_system, source, device })
@@ -57,7 +59,8 @@ impl Volume {
     /// file system first, so that buffered writes count in the period in which they were made.
     pub fn written_bytes(&self) -> Option<u64> {
         let device = self.device.as_ref()?;
-        syncfs(&self.dir).ok()?;
+        #[cfg(target_os = "linux")]
+        rustix::fs::syncfs(&self.dir).ok()?;
         let stat = fs::read_to_string(device.join("stat")).ok()?;
         Some(stat.split_whitespace().nth(6)?.parse::<u64>().ok()? * SECTOR_BYTES)
     }

@@ -1,5 +1,6 @@
 //! Process metrics, read from `/proc` and the resource limits. Unavailable values are omitted.
 
+use revd_net::system::{kernel_file, kernel_path};
 use rustix::process::{Resource, getrlimit};
 
 use super::Page;
@@ -18,7 +19,7 @@ pub(crate) struct Memory {
 /// Reads the memory usage of the process; `None` if `/proc` is unavailable.
 pub(crate) fn memory() -> Option<Memory> {
     let page_bytes = rustix::param::page_size() as u64;
-    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let statm = kernel_file("/proc/self/statm");
     let mut fields = statm.split_ascii_whitespace().map_while(|field| field.parse::<u64>().ok());
     let mut next = || Some(fields.next()? * page_bytes);
     let (virtual_bytes, resident, shared) = (next()?, next()?, next()?);
@@ -30,7 +31,7 @@ pub(super) fn render(page: &mut Page) {
         page.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", virtual_bytes);
         page.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", resident);
     }
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let stat = kernel_file("/proc/self/stat");
     let fields = fields(&stat);
     if let Some(seconds) = cpu_seconds(&fields) {
         let help = "Total user and system CPU time spent in seconds.";
@@ -40,8 +41,9 @@ pub(super) fn render(page: &mut Page) {
         let help = "Start time of the process since unix epoch in seconds.";
         page.gauge("process_start_time_seconds", help, seconds);
     }
-    let open = std::fs::read_dir("/proc/self/fd").map(Iterator::count);
-    if let Ok(open) = open {
+    let open =
+        kernel_path("/proc/self/fd").and_then(|path| path.read_dir().ok()).map(Iterator::count);
+    if let Some(open) = open {
         page.gauge("process_open_fds", "Number of open file descriptors.", open);
         page.gauge("os_fd_used", "Number of open file descriptors.", open);
     }
@@ -74,14 +76,14 @@ fn cpu_seconds(fields: &[&str]) -> Option<f64> {
 
 /// The Unix time at which the process started, in seconds. The kernel reports it relative to boot.
 fn start_seconds(fields: &[&str]) -> Option<f64> {
-    let stat = std::fs::read_to_string("/proc/stat").ok()?;
+    let stat = kernel_file("/proc/stat");
     let booted = stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim();
     Some(booted.parse::<f64>().ok()? + seconds(fields.get(19)?.parse().ok()?))
 }
 
 /// Renders the bytes received and sent in the process's whole network namespace.
 fn network(page: &mut Page) {
-    let text = std::fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
+    let text = kernel_file("/proc/self/net/netstat");
     for (field, name, help) in [
         ("InOctets", "process_network_receive_bytes_total", "Bytes received over the network."),
         ("OutOctets", "process_network_transmit_bytes_total", "Bytes sent over the network."),
@@ -105,6 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: /proc")]
     fn start_time_and_descriptor_metrics_are_present() {
         let mut page = Page::default();
         render(&mut page);

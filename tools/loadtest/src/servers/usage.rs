@@ -172,7 +172,7 @@ pub fn written_bytes(process: u32) -> Result<u64, String> {
 /// `major:minor` of the device that holds `dir`.
 pub(crate) fn device(dir: &Path) -> Result<String, String> {
     let device = fs::metadata(dir).map_err(|e| format!("{}: {e}", dir.display()))?.dev();
-    Ok(format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device)))
+    Ok(format!("{}:{}", rustix::fs::major(device as _), rustix::fs::minor(device as _)))
 }
 
 /// The disk space that is allocated to a file or a directory tree, as `du` counts it.

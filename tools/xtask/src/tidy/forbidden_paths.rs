@@ -84,6 +84,9 @@ const DB: &str = "mvcc/src/db";
 /// The one service module that is a gRPC client: it forwards calls during a live migration.
 const FORWARDING: &str = "server/src/services/forward.rs";
 
+/// It shows the command line at `/debug/vars`, as Go programs do, and takes no setting from it.
+const SHOWS_ARGUMENTS: &str = "server/src/observability/vars.rs";
+
 /// The crates below the server, except the one that reaches the file system for all others.
 const ABOVE_DISK: [&str; 8] = ["wal", "btree", "raft", "mvcc", "replica", "api", "bolt", DB];
 
@@ -118,6 +121,7 @@ impl Visitor<'_> {
         let applies = |rule: &&Forbidden| rule.crates.contains(&self.crate_dir);
         let hit = FORBIDDEN.iter().filter(applies).find(|rule| reaches(&path, rule.path));
         if let Some(rule) = hit
+            && !(path == "std::env::args_os" && self.source.path.ends_with(SHOWS_ARGUMENTS))
             && !self.source.is_test(line)
         {
             let advice = format!("{} must not use {}: {}", self.crate_dir, rule.path, rule.instead);

@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 20] = [
+const PARTS: [Part; 23] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -102,6 +102,22 @@ const PARTS: [Part; 20] = [
         what: "the benchmarks against other engines compile, without lint warnings",
         command: "cargo clippy --manifest-path tools/rivals/Cargo.toml --all-targets --locked \
                   -- -D warnings",
+    },
+    Part {
+        name: "portable",
+        what: "the standard tests, with the code for macOS in place of that for Linux",
+        command: "cargo test --workspace --target-dir target/portable \
+                  --config build.rustflags=[\"--cfg=revd_portable\"]",
+    },
+    Part {
+        name: "apple",
+        what: "every crate, test and benchmark compiles for macOS, without lint warnings",
+        command: "bash .ci/apple",
+    },
+    Part {
+        name: "armv7",
+        what: "the storage crates' examples on 32-bit ARM, under qemu",
+        command: "bash .ci/armv7",
     },
     Part {
         name: "dist",

@@ -1,12 +1,13 @@
-//! What the threads of the event loop wait for: peer sockets, a timer, and notifications.
+//! The poller on Linux.
 //!
-//! All of them are edge-triggered in one epoll instance, so an event wakes exactly one waiting
-//! thread, and neither the timer nor the notification has to be read.
+//! All events are edge-triggered in one epoll instance, so an event wakes exactly one waiting
+//! thread, and neither the timer nor the notification has to be read. mio and polling let only one
+//! thread wait, and mio rounds a timeout up to milliseconds.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -17,6 +18,8 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::Errno;
 use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 
+use super::Source;
+
 /// The keys of the events. Those of sockets follow.
 const NOTIFICATION: u64 = 0;
 const TIMER: u64 = 1;
@@ -26,13 +29,6 @@ const EVENTS_MAX: usize = 32;
 
 const INTEREST: EventFlags = EventFlags::IN.union(EventFlags::RDHUP).union(EventFlags::ET);
 const ZERO: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };
-
-/// A socket, and what to do with its bytes.
-pub(crate) trait Source: AsFd + Send {
-    /// Reads a bounded number of bytes, and returns whether more may be available. `is_closed`
-    /// means that the stream has ended or failed, for which no further event comes.
-    fn read(&mut self, is_closed: bool) -> bool;
-}
 
 /// The event sources of one member.
 pub(crate) struct Poller {

@@ -1,5 +1,8 @@
 //! Linux-specific file operations: direct I/O, synchronous writes, `fallocate` and `memfd`.
 
+mod marks;
+mod time_slice;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -12,7 +15,11 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, ReadWriteFlags, pwritev2};
 
+pub(crate) use self::marks::Mark;
+pub use self::time_slice::{request_default_time_slices, request_short_time_slices};
 use crate::BLOCK;
+
+pub(super) const COARSE_CLOCK: rustix::time::ClockId = rustix::time::ClockId::MonotonicCoarse;
 
 /// The `si_code` values of a SIGBUS that was caused by the thread's own memory access.
 pub(crate) const BUS_FAULTS: [libc::c_int; 3] =
@@ -79,6 +86,11 @@ pub(crate) fn write_durably(file: &File, mut buf: &[u8], mut offset: u64) -> io:
         }
     }
     Ok(())
+}
+
+/// Calls [`File::sync_data`] or [`File::sync_all`].
+pub(crate) fn sync(file: &File, sync: fn(&File) -> io::Result<()>) -> io::Result<()> {
+    sync(file)
 }
 
 /// Reserves disk space, and grows the file to the end of the range.
