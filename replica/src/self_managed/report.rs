@@ -223,6 +223,14 @@ impl Report {
         }
     }
 
+    /// Whether the process is a member of this cluster whose log ends after that of `view`.
+    #[must_use]
+    pub fn is_ahead_of(&self, view: &MemberView) -> bool {
+        self.cluster() == Some(view.identity.cluster)
+            && self.lists(self.id)
+            && self.last > (view.last.term.0, view.last.index.0)
+    }
+
     pub(super) fn lists(&self, id: u64) -> bool {
         matches!(&self.state, State::Member { members, .. } if members.iter().any(|m| m.id == id))
     }

@@ -251,6 +251,9 @@ fn check_force(view: &MemberView, round: &Round) -> Result<(), &'static str> {
         Err(HAS_LEADER)
     } else if view.members.is_empty() {
         Err("this member has not received any data yet; choose another one")
+    } else if round.responses.iter().any(|report| report.is_ahead_of(view)) {
+        Err("another member has newer data, which would be lost. Run the command for the member \
+             that /readyz names, or stop that one first")
     } else {
         Ok(())
     }

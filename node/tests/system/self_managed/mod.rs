@@ -415,3 +415,21 @@ async fn a_member_with_a_root_password_serves_nobody_while_authentication_is_off
         assert_eq!(response.0, status, "{response:?}");
     }
 }
+
+#[tokio::test]
+async fn a_survivor_is_not_forced_while_another_has_newer_data() {
+    let mut pods = Pods::new(4, 4);
+    pods.start(0..4);
+    for n in 0..4 {
+        pods.shows(n, "/readyz", 200, "ok").await;
+    }
+    pods.stop([0]);
+    pods.revctl(1, "put k later").unwrap();
+    pods.stop([1, 2, 3]);
+    pods.start([0, 1]);
+    pods.is_not_ready(0, "m1 has the newest data").await;
+    let why = String::from_utf8(pods.force(0).stderr).unwrap();
+    assert!(why.contains("another member has newer data"), "{why}");
+    assert!(pods.force(1).status.success());
+    assert_eq!(pods.revctl(1, "get k").unwrap(), "k\nlater\n");
+}
