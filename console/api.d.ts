@@ -172,6 +172,7 @@ export interface UndoRequest {
   includesLeased: boolean;
   /** Takes back only the revision after `revision`. Keys that have changed again are conflicts. */
   isOneRevision: boolean;
+  isOneKey: boolean;
 }
 
 export type UndoAction = 'create' | 'overwrite' | 'replace' | 'delete' | 'conflict' | 'skip-created'

@@ -85,7 +85,9 @@ pub fn difference(old: &str, new: &str) -> Vec<String> {
     let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
     let groups = diff.grouped_ops(3).into_iter().map(|group| {
         let changes = group.iter().flat_map(|operation| diff.iter_changes(operation));
-        Vec::from_iter(changes.map(|it| format!("{} {}", it.tag(), it.value().trim_end_matches('\n'))))
+        Vec::from_iter(
+            changes.map(|it| format!("{} {}", it.tag(), it.value().trim_end_matches('\n'))),
+        )
     });
     groups.collect::<Vec<_>>().join(&"  ...".to_owned())
 }

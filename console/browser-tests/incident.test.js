@@ -36,6 +36,20 @@ suite('incidents', cluster, () => cluster.start(), {
     assert.equal(await cluster.get(`${DEPLOYMENT}-later`), 'stays');
   },
 
+  async 'restoring a version of an object plans an undo of only that key'(tab) {
+    const key = `${DEPLOYMENT}-2`;
+    for (const image of ['shop:1', 'shop:2']) await cluster.put(key, deployment(image));
+    await cluster.ctl('del', key);
+    await cluster.put(`${key}-other`, 'stays');
+    await open(tab, 'history', { key });
+    await tab.click('Restore the deleted value');
+    await tab.sees('Only this key');
+    assert.doesNotMatch(await tab.card('Undo plan').innerText(), /-other/);
+    await tab.click('Apply');
+    await tab.finish('Change 1 key');
+    assert.equal(await cluster.get(key, 'hex'), deployment('shop:2').toString('hex'));
+  },
+
   async 'a Secret is masked until it is asked for, and an encrypted value names its key'(tab) {
     const key = '/registry/secrets/shop/db';
     for (const password of ['hush-1', 'hush-2']) await cluster.put(key, secret(password));

@@ -65,7 +65,7 @@ suite('with users', cluster, async () => {
     await tab.logIn('ada', 'changed');
     await tab.lacks('Log in again');
     await tab.click('Review');
-    await tab.finish('Save');
+    await tab.finish('Save anyway');
     assert.equal(await cluster.get('/config/flags/new-cart'), 'on');
   },
 

@@ -51,8 +51,11 @@ impl CommandLine {
         // A pipe cannot be read again. Without its file, the command prompts for the password.
         let is_file = |path: &&str| Path::new(path).is_file() && !path.starts_with("/dev/");
         let password_file = globals.password_file.as_deref().and_then(Path::to_str).filter(is_file);
-        for (name, path) in [("cacert", &globals.cacert), ("cert", &globals.cert), ("key", &globals.key)] {
-            self = self.global(name, path.as_deref().map(|it| if is_file(&it) { it } else { "FILE" }));
+        for (name, path) in
+            [("cacert", &globals.cacert), ("cert", &globals.cert), ("key", &globals.key)]
+        {
+            self =
+                self.global(name, path.as_deref().map(|it| if is_file(&it) { it } else { "FILE" }));
         }
         let request_bytes = globals.max_request_bytes.to_string();
         for (name, value) in [

@@ -18,7 +18,7 @@ mod writer;
 pub use partial::PartialFile;
 pub use reader::{Reader, is_plain_file, is_standard_input};
 pub use small::{read_bytes, read_text};
-pub use writer::{Writer, is_standard_output, is_stream, unsupported_compression};
+pub use writer::{Writer, is_standard_output, is_stream, scratch_path, unsupported_compression};
 
 #[cfg(test)]
 mod tests;

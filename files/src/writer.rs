@@ -30,7 +30,13 @@ pub fn is_standard_output(path: &Path) -> bool {
     names.iter().any(|name| path.as_os_str() == *name)
 }
 
-/// Whether a [`Writer`] writes to `path` directly, so that an interruption leaves nothing to remove.
+/// A place for temporary data that `output` is made from: next to it, or for a stream in `$TMPDIR`.
+#[must_use]
+pub fn scratch_path(output: &Path, name: &str) -> std::path::PathBuf {
+    if is_stream(output) { std::env::temp_dir().join(name) } else { output.with_file_name(name) }
+}
+
+/// Whether a [`Writer`] writes to `path` directly, so that an interruption leaves no file.
 #[must_use]
 pub fn is_stream(path: &Path) -> bool {
     let kind = path.metadata().map(|metadata| metadata.file_type());

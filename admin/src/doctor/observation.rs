@@ -119,8 +119,11 @@ impl Cluster {
         catch_up_timeout: Duration,
         now: i64,
     ) -> Self {
-        let invocation =
-            Invocation { flags: String::new(), knows_endpoints: false, has_endpoints_variable: false };
+        let invocation = Invocation {
+            flags: String::new(),
+            knows_endpoints: false,
+            has_endpoints_variable: false,
+        };
         Self { member_list, members, goal, catch_up_timeout, now, invocation }
     }
 

@@ -7,8 +7,8 @@ use crate::text::size;
 
 /// A parsed value takes up to 100 times its size. Servers accept 1.5 MiB by default.
 const VALUE_BYTES_MAX: usize = 2 << 20;
-/// It holds a copy of the manifest, including the data of a Secret.
-const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
+/// kubectl, kapp and OpenShift copy the data of a Secret into them.
+const ANNOTATIONS: &str = "/metadata/annotations";
 /// The fields of a Secret that are not masked.
 const PUBLIC_FIELDS: [&str; 5] = ["apiVersion", "kind", "metadata", "type", "immutable"];
 
@@ -37,7 +37,11 @@ pub fn is_secret(key: &[u8], value: &[u8]) -> bool {
 /// A damaged Secret must stay masked.
 fn kind_or_damage(key: &[u8], value: &[u8]) -> Option<String> {
     let is_in_secrets = super::is_in(key, &["secrets/"]) && !value.is_empty();
-    kind(key, value).or_else(|| is_in_secrets.then(|| "Secret".to_owned()))
+    is_in_secrets.then(|| "Secret".to_owned()).or_else(|| kind(key, value)).or_else(|| {
+        let is_encoded =
+            value.starts_with(PROTOBUF) || super::is_object(key) && value.starts_with(CBOR);
+        is_encoded.then(|| "Kubernetes object".to_owned())
+    })
 }
 
 /// One line about an object, such as `Deployment, 1.2 kB`. `None` for any other value.
@@ -53,7 +57,9 @@ pub fn label(key: &[u8], value: &[u8]) -> Option<String> {
 pub fn yaml(key: &[u8], value: &[u8], secrets: Secrets) -> Option<String> {
     let label = label(key, value)?;
     let mut object = decode(value);
-    if let Some(object) = object.as_mut().filter(|_| secrets == Secrets::Masked && is_secret(key, value)) {
+    if let Some(object) =
+        object.as_mut().filter(|_| secrets == Secrets::Masked && is_secret(key, value))
+    {
         mask(object, None);
     }
     Some(render(object.as_ref(), value, &label))
@@ -65,7 +71,9 @@ pub fn yaml_pair(key: &[u8], values: [Option<&[u8]>; 2], secrets: Secrets) -> Op
     let labels = values.map(|value| value.map_or(Some(String::new()), |it| label(key, it)));
     let [Some(old_label), Some(new_label)] = labels else { return None };
     let [mut old, mut new] = values.map(|value| value.and_then(decode));
-    for metadata in [&mut old, &mut new].into_iter().flatten().filter_map(|it| it.get_mut("metadata")) {
+    for metadata in
+        [&mut old, &mut new].into_iter().flatten().filter_map(|it| it.get_mut("metadata"))
+    {
         metadata.as_object_mut().map(|fields| fields.shift_remove("managedFields"));
     }
     if secrets == Secrets::Masked && values.iter().flatten().any(|value| is_secret(key, value)) {
@@ -118,7 +126,8 @@ fn from_cbor(item: ciborium::Value) -> Option<Value> {
         Item::Bytes(bytes) => String::from_utf8_lossy(&bytes).into(),
         Item::Array(items) => items.into_iter().map(from_cbor).collect::<Option<_>>()?,
         Item::Map(entries) => {
-            let entry = |(name, item)| Some((from_cbor(name)?.as_str()?.to_owned(), from_cbor(item)?));
+            let entry =
+                |(name, item)| Some((from_cbor(name)?.as_str()?.to_owned(), from_cbor(item)?));
             let mut object = Value::Object(entries.into_iter().map(entry).collect::<Option<_>>()?);
             // The API server stores them in random order.
             object.as_object_mut()?.sort_keys();
@@ -134,18 +143,18 @@ fn mask(secret: &mut Value, earlier: Option<&Value>) {
         let has_changed = old.is_some_and(|old| old != value);
         *value = if has_changed { "(masked, changed)" } else { "(masked)" }.into();
     };
-    if let Some(manifest) = secret.pointer_mut(LAST_APPLIED) {
-        hide(manifest, earlier.and_then(|it| it.pointer(LAST_APPLIED)));
+    let hide_entries = |field: &mut Value, old: Option<&Value>| match field.as_object_mut() {
+        Some(entries) => {
+            entries.iter_mut().for_each(|(name, it)| hide(it, old.and_then(|old| old.get(name))));
+        }
+        None => hide(field, old),
+    };
+    if let Some(annotations) = secret.pointer_mut(ANNOTATIONS) {
+        hide_entries(annotations, earlier.and_then(|it| it.pointer(ANNOTATIONS)));
     }
     let fields = secret.as_object_mut().into_iter().flatten();
     for (name, field) in fields.filter(|(name, _)| !PUBLIC_FIELDS.contains(&name.as_str())) {
-        let old = earlier.and_then(|it| it.get(name));
-        match field.as_object_mut() {
-            Some(entries) => {
-                entries.iter_mut().for_each(|(name, it)| hide(it, old.and_then(|old| old.get(name))));
-            }
-            None => hide(field, old),
-        }
+        hide_entries(field, earlier.and_then(|it| it.get(name)));
     }
 }
 

@@ -108,7 +108,11 @@ impl Decoder {
             }
             (Some(("list", form)), _) => {
                 let value = self.value(form, raw)?;
-                object.entry(field.name).or_insert(Value::Array(Vec::new())).as_array_mut()?.push(value);
+                object
+                    .entry(field.name)
+                    .or_insert(Value::Array(Vec::new()))
+                    .as_array_mut()?
+                    .push(value);
             }
             _ => match self.value(field.form, raw)? {
                 Value::Object(inner) if field.name == "-" => object.extend(inner),
@@ -153,10 +157,15 @@ impl Decoder {
             Raw::Number(number) => return (number as i64).into(),
             Raw::Bytes(bytes) => bytes,
         };
-        let is_plain = |text: &&str| !text.starts_with('\n') && !text.contains(|it: char| it.is_control() && !matches!(it, '\n' | '\t'));
+        let is_plain = |text: &&str| {
+            !text.starts_with('\n')
+                && !text.contains(|it: char| it.is_control() && !matches!(it, '\n' | '\t'))
+        };
         match str::from_utf8(bytes).ok().filter(is_plain) {
             Some(text) => text.into(),
-            None => self.message("", bytes).map_or_else(|| STANDARD.encode(bytes).into(), Value::from),
+            None => {
+                self.message("", bytes).map_or_else(|| STANDARD.encode(bytes).into(), Value::from)
+            }
         }
     }
 }

@@ -39,6 +39,8 @@ pub enum Goal {
 pub struct Request {
     prefix: Bytes,
     goal: Goal,
+    /// Whether to change only the key that equals the prefix.
+    pub is_one_key: bool,
     /// Whether to delete the keys that did not exist in the earlier state.
     pub deletes_created: bool,
     /// Whether to change keys that had or have a lease. Looking up a lease needs a leader.
@@ -55,6 +57,7 @@ impl Request {
         Self {
             prefix,
             goal,
+            is_one_key: false,
             deletes_created: false,
             includes_leased: false,
             includes_ephemeral: false,

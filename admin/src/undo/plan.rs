@@ -47,7 +47,9 @@ impl Plan {
         request: &Request,
         mut visit: impl FnMut(Action, &[u8], u64) -> Outcome,
     ) -> Outcome<Self> {
-        Self::with_versions(source, live, request, |action, key, count, _| visit(action, key, count))
+        Self::with_versions(source, live, request, |action, key, count, _| {
+            visit(action, key, count)
+        })
     }
 
     /// Like [`Plan::new`], and also passes the current and the wanted version of each key.
@@ -106,7 +108,8 @@ impl Plan {
         request: &Request,
         limit: i64,
     ) -> Outcome<Table<KeyValue, COLUMNS>> {
-        let (scope, span) = (&Scope::Prefix(request.prefix.clone()), live.span);
+        let scope = if request.is_one_key { Scope::Key } else { Scope::Prefix };
+        let (scope, span) = (&scope(request.prefix.clone()), live.span);
         let mut table = Table::<KeyValue, COLUMNS>::default();
         let mut set = |column: usize, kv: KeyValue| {
             if column == UNDONE {

@@ -39,7 +39,13 @@ impl fmt::Debug for Builder {
 impl Builder {
     pub(super) const fn new(options: Options) -> Self {
         let keepalive = (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT);
-        Self { options, keepalive, sync_interval: Duration::ZERO, token: None, is_login_local: false }
+        Self {
+            options,
+            keepalive,
+            sync_interval: Duration::ZERO,
+            token: None,
+            is_login_local: false,
+        }
     }
 
     /// While calls are open, pings a server that has been silent for `interval`, and closes the

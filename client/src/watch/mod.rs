@@ -319,4 +319,27 @@ mod tests {
         }
         assert_eq!(delivered, [7, 8, 8, 8, 9]);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn parts_of_a_revision_are_delivered_once_across_failovers() {
+        let calls = Arc::new(AtomicUsize::new(0));
+        let client = scripted::client(&["http://a"], move |_, _| {
+            let responses = match calls.fetch_add(1, Ordering::Relaxed) {
+                0 => vec![changes(&[7, 8], true), changes(&[8], true)],
+                1 => vec![changes(&[8], true)],
+                2 => vec![changes(&[8, 8, 8, 9], true)],
+                3 => vec![changes(&[9], false)],
+                _ => vec![changes(&[10], false)],
+            };
+            let end = Some(Status::unavailable("the server is stopping"));
+            Reply::Stream([vec![WATCH_CREATED.to_vec()], responses].concat(), end)
+        });
+        let range = pb::WatchCreateRequest { start_revision: 7, ..request::watch("key") };
+        let mut watch = client.await.watch_in_parts(range);
+        for expected in [(vec![7, 8], true), (vec![8], true), (vec![8, 9], true), (vec![10], false)]
+        {
+            let Notification { changes, is_partial, .. } = watch.next_notification().await.unwrap();
+            assert_eq!((changes.events.iter().map(revision).collect(), is_partial), expected);
+        }
+    }
 }

@@ -72,10 +72,11 @@ pub(crate) async fn download(
         Subject::Export(measured) => export::open(&context, measured),
     };
     let (length, parts) = opened.inspect_err(|error| entry.fail(error))?;
-    let frames = stream::try_unfold((Transfer { parts, left: length, entry }, memory), |mut state| async {
-        let part = state.0.next().await;
-        part.map(|part| part.map(|bytes| (Frame::data(bytes), state)))
-    });
+    let frames =
+        stream::try_unfold((Transfer { parts, left: length, entry }, memory), |mut state| async {
+            let part = state.0.next().await;
+            part.map(|part| part.map(|bytes| (Frame::data(bytes), state)))
+        });
     let response = Response::builder()
         .header(CONTENT_TYPE, "application/octet-stream")
         .header(CONTENT_LENGTH, length)
@@ -110,7 +111,9 @@ impl Transfer {
         let wrong = || Kind::Failed.error("the content does not have the declared length");
         let part = self.parts.next().await.ok_or_else(wrong)??;
         self.left = self.left.checked_sub(part.len() as u64).ok_or_else(wrong)?;
-        while self.left == 0 && let Some(surplus) = self.parts.next().await {
+        while self.left == 0
+            && let Some(surplus) = self.parts.next().await
+        {
             surplus?.is_empty().then_some(()).ok_or_else(wrong)?;
         }
         Ok(Some(part))

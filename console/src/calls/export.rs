@@ -40,7 +40,10 @@ pub(super) async fn ticket(context: &Context) -> Result<Value> {
     }
     let is_whole = context.may_read(&Keys::prefix(prefix.clone()));
     let ticket = download::ticket(context, Subject::Export(Measured { prefix, revision, length }));
-    Ok(merge(ticket, json!({ "keys": keys, "revision": revision.to_string(), "isWhole": is_whole })))
+    Ok(merge(
+        ticket,
+        json!({ "keys": keys, "revision": revision.to_string(), "isWhole": is_whole }),
+    ))
 }
 
 /// Returns the length and the content.
@@ -56,7 +59,9 @@ pub(super) fn open(context: &Context, measured: Measured) -> Result<(u64, Parts)
 /// The next lines, and their number.
 async fn next_part(cursor: &mut Cursor) -> Result<Option<(Vec<u8>, u64)>> {
     let (mut lines, mut count) = (Vec::new(), 0);
-    while lines.len() < PART_BYTES && let Some(kv) = cursor.next().await? {
+    while lines.len() < PART_BYTES
+        && let Some(kv) = cursor.next().await?
+    {
         record::write(&kv, &mut lines);
         count += 1;
     }

@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn the_pages_know_exactly_these_calls() {
         let (_, calls) = include_str!("../../api.d.ts").split_once("interface Calls").unwrap();
-        let names = calls.lines().filter_map(|line| Some(line.split_once(": [")?.0));
+        let names = calls.lines().filter(|line| !line.starts_with("    "));
+        let names = names.filter_map(|line| Some(line.split_once(": [")?.0));
         let names: Vec<_> = names.map(|name| name.trim_matches([' ', '\''])).collect();
         assert_eq!(names, Vec::from_iter(crate::calls()));
     }

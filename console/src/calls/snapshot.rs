@@ -23,7 +23,8 @@ pub(super) fn ticket(context: &Context) -> Result<Value> {
 /// Returns the length and the content.
 pub(super) async fn open(context: &Context) -> Result<(u64, Parts)> {
     let mut snapshot = context.client.snapshot().await?;
-    let first = snapshot.next().await?.ok_or_else(|| Kind::Failed.error("the snapshot is empty"))?;
+    let first =
+        snapshot.next().await?.ok_or_else(|| Kind::Failed.error("the snapshot is empty"))?;
     let length = first.blob.len() as u64 + first.remaining_bytes + HASH_BYTES;
     let rest = stream::try_unfold(snapshot, |mut snapshot| async {
         Ok(snapshot.next().await?.map(|part| (part.blob, snapshot)))

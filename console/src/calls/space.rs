@@ -54,7 +54,8 @@ pub(super) async fn usage(context: &Context) -> Result<Value> {
         revision = span.1;
     }
     let has_history = history.is_some();
-    let (mut cursor, mut counter) = (Cursor::new(client, ranges, revision), Counter::new(shape, history));
+    let (mut cursor, mut counter) =
+        (Cursor::new(client, ranges, revision), Counter::new(shape, history));
     while let Some(kv) = cursor.next().await? {
         counter.add(&kv)?;
     }

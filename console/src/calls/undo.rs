@@ -34,7 +34,8 @@ async fn plan(context: &Context, unchanged_since: Option<i64>) -> Result<Planned
     let Context { client, arguments, .. } = context;
     let (prefix, revision) = (arguments.key("prefix")?, arguments.revision("revision")?);
     // The state to return to is the one before the revision that is taken back.
-    let undone = arguments.flag("isOneRevision")?.then(|| Revisions::parse(&(revision + 1).to_string()));
+    let undone =
+        arguments.flag("isOneRevision")?.then(|| Revisions::parse(&(revision + 1).to_string()));
     if revision == 0 {
         return Err(Kind::Invalid.error("there is no revision 0; the empty store is revision 1"));
     }
@@ -49,6 +50,7 @@ async fn plan(context: &Context, unchanged_since: Option<i64>) -> Result<Planned
     }
     let goal = undone.flatten().map_or(Goal::State { revision, unchanged_since }, Goal::Without);
     let mut request = Request::new(prefix.clone(), goal);
+    request.is_one_key = arguments.flag("isOneKey")?;
     request.deletes_created = arguments.flag("deletesCreated")?;
     request.includes_leased = arguments.flag("includesLeased")?;
     let status = client.status().await?;

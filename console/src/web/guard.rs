@@ -61,9 +61,9 @@ pub(super) fn check_origin(head: &Parts) -> Result<()> {
     let why = match (is_json && matches!(site, "" | "same-origin"), is_own) {
         (true, true) => return Ok(()),
         (true, false) => format!(
-            "the console accepts only its own pages, but this one is from {origin:.100} and the Host \
-             header is {host:.100}; a proxy must pass that header on with its port, as nginx does \
-             with `proxy_set_header Host $http_host`"
+            "the console accepts only its own pages, but this one is from {origin:.100} and the \
+             Host header is {host:.100}; a proxy must pass that header on with its port, as nginx \
+             does with `proxy_set_header Host $http_host`"
         ),
         (false, _) => "the console accepts only JSON from its own pages".to_owned(),
     };

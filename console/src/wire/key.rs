@@ -12,9 +12,9 @@ pub(crate) fn escape(key: &[u8]) -> String {
 pub(crate) fn start(key: &[u8], bytes_max: usize) -> (String, bool) {
     // Spaces at the end would be invisible.
     let (key, spaces) = key.split_at(key.iter().rposition(|it| *it != b' ').map_or(0, |it| it + 1));
-    let units = key[..key.len().min(bytes_max.saturating_add(8))].utf8_chunks().flat_map(|chunk| {
-        chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().map(Err))
-    });
+    let units = key[..key.len().min(bytes_max.saturating_add(8))]
+        .utf8_chunks()
+        .flat_map(|chunk| chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().map(Err)));
     let mut text = String::new();
     for unit in units.chain(spaces.iter().map(Err)) {
         match unit {

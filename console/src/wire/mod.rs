@@ -75,7 +75,8 @@ pub(crate) fn preview(value: &[u8]) -> String {
 }
 
 pub(crate) fn change(kv: &KeyValue) -> Value {
-    let preview = revd_admin::kubernetes::label(&kv.key, &kv.value).unwrap_or_else(|| preview(&kv.value));
+    let preview =
+        revd_admin::kubernetes::label(&kv.key, &kv.value).unwrap_or_else(|| preview(&kv.value));
     merge(merge(short_key(&kv.key), version(kv)), json!({ "preview": preview }))
 }
 

@@ -5,7 +5,7 @@ import { div, h, p, span, useLayoutEffect, useMemo, useState } from '../lib/dom.
 import { breaksJson, editable } from '../lib/editable.js';
 import { size } from '../lib/format.js';
 import { useAction } from '../lib/requests.js';
-import { keyHref } from '../lib/route.js';
+import { href, keyHref } from '../lib/route.js';
 import { areEqual, fromBase64, toBase64 } from '../lib/values.js';
 import { button, field, form } from './controls.js';
 import { Modal, openDialog, target, writeFailure } from './dialog.js';
@@ -13,7 +13,8 @@ import { Diff } from './diff.js';
 import { notice } from './display.js';
 
 /** @typedef {{ bytes: Uint8Array, revision: string, lease: string | null }} Stored */
-/** @typedef {{ key: string, base: Stored, bytes: Uint8Array }} Draft */
+/** @typedef {{ bytes: Uint8Array, typed: string | null }} Typing The form, to return to. */
+/** @typedef {{ key: string, base: Stored, bytes: Uint8Array, input?: Typing }} Draft */
 
 /** Protects the page. The member applies its own limit. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024;
@@ -33,9 +34,9 @@ async function read(key, revision) {
 
 /** @param {{ draft: Draft, isNew?: boolean, close(): void, review(draft: Draft): void }} props */
 function Input({ draft, isNew, close, review }) {
-  const [bytes, setBytes] = useState(draft.bytes);
+  const [bytes, setBytes] = useState(draft.input?.bytes ?? draft.bytes);
   const { text, hint, parse } = useMemo(() => editable(bytes), [bytes]);
-  const [typed, setTyped] = useState(/** @type {string | null} */ (null));
+  const [typed, setTyped] = useState(draft.input?.typed ?? null);
   const { isBusy, error, run } = useAction();
   const onChange = (/** @type {Event} */ event) => run(async () => {
     const file = /** @type {HTMLInputElement} */ (event.target).files?.[0];
@@ -50,6 +51,7 @@ function Input({ draft, isNew, close, review }) {
     key,
     base: key === draft.key ? draft.base : ABSENT,
     bytes: typed === null ? bytes : parse(typed),
+    input: { bytes, typed },
   }));
   return form('stack', submit,
     isNew ? [
@@ -147,6 +149,12 @@ export function editKey(key) {
 
 /** @param {string} key @param {string} revision */
 export function restoreKey(key, revision) {
+  // Only an undo follows the rules for the UIDs and deletions of Kubernetes objects.
+  if (key.startsWith('/registry/')) {
+    const plan = { scope: 'prefix', prefix: key, revision, view: 'undo', exact: '1' };
+    location.hash = href('history', plan);
+    return;
+  }
   openDialog(`Restore the value of revision ${revision}`, async () => {
     const old = await read(key, revision);
     return { key, base: await read(key), bytes: old.bytes, old };

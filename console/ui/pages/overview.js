@@ -4,11 +4,19 @@ import { icon } from '../components/icon.js';
 import { div, h, p, span } from '../lib/dom.js';
 import { capitalized, counted, number, size } from '../lib/format.js';
 import { useCall } from '../lib/requests.js';
+import { href } from '../lib/route.js';
 import { Charts } from './overview/charts.js';
 
 /** @import { Cluster } from '../../api.js' */
 
 const INTERVAL_MS = 3000;
+const COMMAND_NOTE = 'Run these commands on a member’s machine, with your `--user` and TLS flags.';
+/** The page on which the finding of a check can be cleared. @type {Record<string, string[]>} */
+const REMEDIES = {
+  quota: ['keys', 'See what takes the space, and compact'],
+  compaction: ['keys', 'See what takes the space, and compact'],
+  alarms: ['operations', 'Disarm the alarm, once its cause is removed'],
+};
 
 /** @param {Cluster} cluster */
 function health({ health, result, findings, skipped, members, keys, revision, bytes, quota }) {
@@ -16,10 +24,13 @@ function health({ health, result, findings, skipped, members, keys, revision, by
   const up = members.filter(({ state }) => state === 'up');
   return h('section', { class: 'card', 'aria-label': 'Health' },
     div('health', span(`emblem ${tone}`, icon(tone)), h('h2', null, prose(health))),
-    findings.map(({ severity, problem, evidence, remedy }) => div('finding',
+    findings.map(({ check, severity, problem, evidence, remedy }) => div('finding',
       badge(capitalized(severity), severity),
       div('', h('strong', null, prose(problem)),
-        p('muted', prose(evidence)), p('', prose(capitalized(remedy)))))),
+        p('muted', prose(evidence)), p('', prose(capitalized(remedy))),
+        check in REMEDIES && h('a', { href: href(REMEDIES[check][0]) }, REMEDIES[check][1])))),
+    findings.some(({ remedy }) => remedy.includes('revctl'))
+      && p('muted small', prose(COMMAND_NOTE)),
     skipped.length > 0 && h('details', { class: 'muted small' },
       h('summary', null,
         `${counted(new Set(skipped.map((it) => it.check)).size, 'check')} skipped`),

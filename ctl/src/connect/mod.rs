@@ -115,8 +115,9 @@ impl Target {
         let mut options = Options::new(urls);
         options.user = user;
         options.connect_timeout = self.dial_timeout;
-        let mut builder =
-            Connection::builder(options).keepalive(self.keepalive.0, self.keepalive.1).local_login(self.is_login_local);
+        let mut builder = Connection::builder(options)
+            .keepalive(self.keepalive.0, self.keepalive.1)
+            .local_login(self.is_login_local);
         if let Some(token) = &self.token {
             builder = builder.token(token);
         }

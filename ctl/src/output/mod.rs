@@ -60,13 +60,16 @@ pub(crate) struct Output {
     pub(crate) is_terminal: bool,
     /// Set if Kubernetes objects are printed as YAML.
     pub(crate) objects: Option<Secrets>,
+    /// Whether an excerpt of a value must not show a Kubernetes Secret.
+    pub(crate) hides_secrets: bool,
     writer: BufWriter<io::Stdout>,
 }
 
 impl Output {
     pub(crate) fn new(format: Format, hex: bool) -> Self {
         let writer = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
-        Self { format, hex, is_terminal: io::stdout().is_terminal(), objects: None, writer }
+        let is_terminal = io::stdout().is_terminal();
+        Self { format, hex, is_terminal, objects: None, hides_secrets: false, writer }
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Outcome {

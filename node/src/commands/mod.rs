@@ -87,6 +87,7 @@ fn runner(name: &OsStr) -> Option<Runner> {
 /// and signal handlers, and terminates the process after SIGINT or SIGTERM.
 #[must_use]
 pub fn dispatch() -> ExitCode {
+    revd_net::system::raise_open_file_limit();
     dispatch_arguments(&std::env::args_os().skip(1).collect::<Vec<_>>())
 }
 

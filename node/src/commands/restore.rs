@@ -35,12 +35,10 @@ pub(super) fn command() -> Command {
             "revd restore <FILE> [OPTIONS] [SERVER FLAGS]\n       \
              revd restore <URL> --at <WHEN> [OPTIONS] [SERVER FLAGS]",
         )
-        .arg(
-            Arg::new("FILE")
-                .required(true)
-                .help("A revd or etcd snapshot, - for standard input, or the URL of an archive. It \
-                     must come first."),
-        )
+        .arg(Arg::new("FILE").required(true).help(
+            "A revd or etcd snapshot, - for standard input, or the URL of an archive. It \
+                     must come first.",
+        ))
         .args(archive::arguments())
         .arg(Arg::new("bump-revision").long("bump-revision").value_name("N").help(
             "Increase the revision by N, so that clients that have seen revisions newer than the \

@@ -66,8 +66,7 @@ pub(crate) fn overridden(values: &OptionValues) -> Vec<Notice> {
 
 /// The host name without its domain: the default name, so that all members can have the same flags.
 pub(crate) fn host_name() -> Option<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-    name.trim().split('.').next().map(str::to_owned)
+    revd_net::system::host_name().split('.').next().map(str::to_owned)
 }
 
 /// Derives the advertised URLs that were not given from this member's URL in `--cluster-peers`.

@@ -18,6 +18,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::deployment::{Deployment, Kind, Plan, REVCTL, TIMEOUT, kinds, text, wait_until};
+use crate::remedies::paste_all;
 use crate::support::certificates::Authority;
 use crate::support::etcds::{LONG_TIMEOUTS, Release, release_0_1_1};
 use crate::support::{self, free_port, system};
@@ -209,7 +210,8 @@ fn a_loaded_cluster_is_healthy_until_members_fail() {
 
         let expected = ["warning members: m2 is unreachable", "2 of 3 voters work"];
         cluster.signal(2, Signal::STOP);
-        assert_skipped(&await_findings(&cluster, &expected), "disk", "does not respond");
+        // Its peers keep their connections, so it does not count as down.
+        assert_skipped(&await_findings(&cluster, &expected[..1]), "disk", "does not respond");
         cluster.kill_member(2);
         await_findings(&cluster, &expected);
         cluster.kill_member(1);
@@ -241,7 +243,7 @@ fn a_secure_cluster_is_healthy_and_missing_access_skips_checks() {
         let rejected = cluster.revctl(&doctor);
         assert_eq!((rejected.status.code(), text(&rejected.stdout).as_str()), (Some(2), ""));
         assert!(text(&rejected.stderr).contains("invalid user ID or password"));
-        // The login needs a quorum, too.
+        // At etcd, the login needs a quorum too.
         set(&mut cluster, "ETCDCTL_USER", Some("root:secret"));
         (1..3).for_each(|member| cluster.kill_member(member));
         await_findings(&cluster, &["critical quorum", "is unreachable", "is unreachable"]);
@@ -266,6 +268,7 @@ fn mixed_versions_are_named() {
     let cluster = start_programs(&[revd, revd, &release_0_1_1()]);
     let report = examine(&cluster);
     assert_findings(&report, &["warning versions"]);
+    paste_all(&cluster, &report);
     assert_findings(&report, &["m2 runs revd fd2efc3 or earlier"]);
 }
 
@@ -276,7 +279,10 @@ fn unstarted_members_and_other_clusters_are_named() {
     cluster.succeed(&["member", "add", "new", "--learner", &peer]);
     let endpoints = format!("{0},{0},{1}", cluster.endpoints[0], other.endpoints[0]);
     set(&mut cluster, "ETCDCTL_ENDPOINTS", Some(&endpoints));
-    assert_findings(&examine(&cluster), &["has never started", "belongs to another cluster"]);
+    let report = examine(&cluster);
+    assert_findings(&report, &["has never started", "belongs to another cluster"]);
+    paste_all(&cluster, &report);
+    assert_findings(&examine(&cluster), &["belongs to another cluster"]);
 }
 
 #[test]
@@ -316,13 +322,12 @@ fn growing_history_is_named_and_then_the_quota_and_the_alarms() {
         fill(40);
         await_findings(&cluster, &["quota: m0 has used", history]);
         fill(25);
-        await_findings(&cluster, &["critical alarms: the NOSPACE", "quota: m0 has used", history]);
+        let findings = ["critical alarms: the NOSPACE", "quota: m0 has used", history];
+        let mut report = await_findings(&cluster, &findings);
 
-        // The remedy works.
-        let revision = with_client(&cluster, async |it| it.status().await.unwrap().header);
-        cluster.succeed(&["compaction", "--physical", &revision.unwrap().revision.to_string()]);
-        cluster.succeed(&["defrag", "--cluster"]);
-        cluster.succeed(&["alarm", "disarm"]);
+        // The first remedy ends the other findings too.
+        report["findings"].as_array_mut().unwrap().truncate(1);
+        paste_all(&cluster, &report);
         await_findings(&cluster, &[]);
 
         with_client(&cluster, async |client| {
@@ -332,6 +337,8 @@ fn growing_history_is_named_and_then_the_quota_and_the_alarms() {
         let report = examine(&cluster);
         assert_findings(&report, &["critical alarms: the CORRUPT"]);
         assert_findings(&report, &["raised for m0"]);
+        paste_all(&cluster, &report);
+        assert_findings(&examine(&cluster), &["critical alarms: the CORRUPT"]);
     }
 }
 
@@ -350,7 +357,14 @@ fn a_diverged_member_is_named() {
     }
     std::fs::write(&path, bytes).unwrap();
     restart(&mut cluster, 2);
-    assert_findings(&examine(&cluster), &["critical hashes: the data of m2 has diverged"]);
+    let report = examine(&cluster);
+    assert_findings(&report, &["critical hashes: the data of m2 has diverged"]);
+    cluster.kill_member(2);
+    paste_all(&cluster, &report);
+    std::fs::remove_dir_all(cluster.dir().join("m2")).unwrap();
+    cluster.plan.server_flags.push("--initial-cluster-state=existing".to_owned());
+    restart(&mut cluster, 2);
+    await_findings(&cluster, &[]);
 }
 
 #[test]
@@ -407,7 +421,8 @@ fn a_slow_disk_clock_skew_and_lag_are_named_and_missing_metrics_skip_checks() {
             let name = "etcd_server_proposals_applied_total";
             if line.starts_with(name) { format!("{name} 1") } else { line.to_owned() }
         });
-        await_findings(&cluster, &["lags behind: it has applied entry 1,"]);
+        let report = await_findings(&cluster, &["lags behind: it has applied entry 1,"]);
+        assert!(report.to_string().contains("endpoint status -w table --user root`"), "{report}");
     }
 }
 
@@ -552,7 +567,9 @@ fn a_lagging_or_failing_archive_is_found() {
     edit_first_member(&mut cluster, with_archive::<61, 0>);
     assert_findings(&examine(&cluster), &["warning archive: the archive lags behind m0"]);
     edit_first_member(&mut cluster, with_archive::<0, 1>);
-    assert_findings(&examine(&cluster), &["warning archive: archiving fails on m0"]);
+    let report = examine(&cluster);
+    assert_findings(&report, &["warning archive: archiving fails on m0"]);
+    paste_all(&cluster, &report);
 }
 
 #[test]
@@ -563,7 +580,9 @@ fn a_member_that_makes_no_progress_is_named_with_the_cause() {
     }
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     edit_first_member(&mut cluster, with_hung_disk);
-    assert_findings(&examine(&cluster), &["warning lag: m0 makes no progress: its disk is slow"]);
+    let report = examine(&cluster);
+    assert_findings(&report, &["warning lag: m0 makes no progress: its disk is slow"]);
+    paste_all(&cluster, &report);
 }
 
 #[test]

@@ -4,12 +4,12 @@ use std::fs;
 use std::io::{Read, copy};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt, symlink};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use revd_launcher::OwnedChild;
 use revd_requires::requires;
-use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -269,9 +269,11 @@ fn mistaken_paths_leave_a_data_directory_unchanged() {
         }
         fail(&cluster, &format!("snapshot save link/{database}"), 5, "would replace a file");
         fail(&cluster, &format!("export -o link/{database}"), 1, "would replace a file");
-        // `bind` would limit the length of the path.
-        mknodat(CWD, cluster.dir().join("socket"), FileType::Socket, Mode::RWXU, 0).unwrap();
-        fail(&cluster, "snapshot save socket", 5, "not a regular file");
+        // The length of a socket's path is limited.
+        let short = tempfile::tempdir_in("/tmp").unwrap();
+        let socket = short.path().join("socket");
+        UnixListener::bind(&socket).unwrap();
+        fail(&cluster, &format!("snapshot save {}", socket.display()), 5, "not a regular file");
         cluster.kill_member(0);
         let before = modification_times(&cluster.dir().join("m0"));
         for output in [&format!("m0/member/{database}"), "link/other.db"] {

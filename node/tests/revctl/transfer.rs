@@ -134,7 +134,6 @@ fn files_are_read_as_people_save_them_or_rejected_as_a_whole() {
         (br#"{"key":"a","value_base64":"?"}"#, "\"value_base64\" is not base64"),
         (br#"{"key":"k/000001","value":""}"#, "the key \"k/000001\" is also on line 2"),
         (b"{\"key\":\"\xe9\",\"value\":\"\"}", "byte 9 is not UTF-8"),
-        (b"\xff\xfe{\0", "the text is UTF-16"),
     ] {
         save(&cluster, [lines(300, 1).as_bytes(), b"\n", line].concat());
         fails(&cluster, &["import", "in"], 3, &format!("in, line 302: {why}"));

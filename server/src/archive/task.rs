@@ -65,8 +65,7 @@ impl ArchiveTask {
         let (flush, requests) = sync_channel(1);
         let ((jobs, queued), (finished, results)) = (sync_channel::<Job>(1), sync_channel(1));
         spawn("revd-archive-bg", status, move |_| {
-            // On Linux this affects only the calling thread. Jobs can run at any priority.
-            let _ = rustix::process::nice(NICE_INCREMENT);
+            revd_net::system::lower_thread_priority(NICE_INCREMENT);
             let log = |bytes: u64| tracing::info!(bytes, "still writing a base to the archive");
             queued.iter().try_for_each(|job| finished.send(job.run_with_progress(log)).ok());
         });

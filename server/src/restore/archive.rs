@@ -89,10 +89,7 @@ pub fn archive_to_snapshot(point: &RestorePoint, file: &Path) -> Result<Restored
 pub fn temporary_member(file: &Path) -> PathBuf {
     static RANDOM: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let name = format!("revd-restore-{:08x}.part", RANDOM.hash_one(file) as u32);
-    match revd_files::is_stream(file) {
-        true => std::env::temp_dir().join(name),
-        false => file.with_file_name(name),
-    }
+    revd_files::scratch_path(file, &name)
 }
 
 fn write_snapshot(

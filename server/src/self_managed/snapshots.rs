@@ -135,6 +135,14 @@ mod tests {
         assert_ne!(fingerprint("z.db", 0), newest.fingerprint);
         assert!(find(&at("missing"), 0).is_err());
 
+        save(&at("plain"), 9_001);
+        let mut compressed = revd_files::Writer::create(&at("b.db.zst")).unwrap();
+        std::io::copy(&mut File::open(at("plain")).unwrap(), &mut compressed).unwrap();
+        compressed.finish().unwrap();
+        std::fs::remove_file(at("plain")).unwrap();
+        assert_eq!(find(dir, 0).unwrap().rank, Some((9_001, 0)));
+        std::fs::remove_file(at("b.db.zst")).unwrap();
+
         File::options().write(true).open(at("m.db")).unwrap().set_len(20_000).unwrap();
         let error = find(dir, 0).err().unwrap().to_string();
         assert!(error.starts_with("m.db may be the newest snapshot"), "{error}");

@@ -18,12 +18,12 @@ use revd_replica::{Caller, RaftCommand};
 
 use super::checks::ServiceContext;
 use crate::auth::HashError;
+use crate::auth::TokenScope;
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::Call;
 use crate::limits::Account;
 use crate::status::{Code, Status};
-use crate::auth::TokenScope;
 
 /// How long a local login waits for this member to apply the latest changes to users.
 const LOCAL_LOGIN_DELAY: std::time::Duration = std::time::Duration::from_secs(1);

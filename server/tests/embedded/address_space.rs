@@ -26,6 +26,7 @@ async fn check(server: &Server, n: u8) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: RLIMIT_AS")]
 async fn the_database_grows_and_reopens_under_an_address_space_limit() {
     if std::env::var_os(IS_CHILD).is_none() {
         let name = "address_space::the_database_grows_and_reopens_under_an_address_space_limit";

@@ -7,20 +7,18 @@ use super::{Verdict, list, recovery};
 
 pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
     let severity = if cluster.members.iter().any(Member::responds) { Warning } else { Critical };
+    let has_peers = cluster.members.iter().filter(|it| it.listed.is_some()).count() > 1;
     for member in &cluster.members {
         let (name, url) = (member.name(), &member.url);
         let (problem, evidence, remedy) = match (&member.contact, &member.listed) {
+            (Contact::Responds, _) if is_forced(member) && has_peers => (
+                format!("{name} would replace the cluster at its next start, and lose writes"),
+                "it runs with `--force-new-cluster`".to_owned(),
+                "remove the flag from its service or script, and only then restart it".to_owned(),
+            ),
             (Contact::Responds, _) => continue,
             (Contact::NoAddress(why), _) => {
                 verdict.skip(Some(member), why);
-                continue;
-            }
-            (Contact::Unreachable(why), _) if cluster.may_run(member) => {
-                let reason = format!(
-                    "it is connected to its peers, but does not respond from this machine ({why}); \
-                     check its client port, or add a URL that leads to it to --endpoints"
-                );
-                verdict.skip(Some(member), reason);
                 continue;
             }
             (Contact::Unreachable(why), _) => unreachable(cluster, member, why),
@@ -32,32 +30,56 @@ pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
                         let remove = format!("member remove {:x}", member.id().unwrap_or(0));
                         format!("start it, or run {}", cluster.revctl(&remove))
                     }
-                    false => format!("start it; {} shows its peer URL", cluster.revctl("member list --consistency s")),
+                    false => format!(
+                        "start it; {} shows its peer URL",
+                        cluster.revctl("member list --consistency s")
+                    ),
                 },
             ),
             (Contact::OtherCluster(id), _) => (
                 format!("{url} belongs to another cluster"),
                 format!("its cluster ID is {id:x}"),
-                format!("correct --endpoints; {} shows it", cluster.revctl_at([member], "member list")),
+                format!(
+                    "correct --endpoints; {} shows it",
+                    cluster.revctl_at([member], "member list")
+                ),
             ),
         };
         verdict.report(severity, problem, evidence, remedy);
     }
 }
 
+fn is_forced(member: &Member) -> bool {
+    let mut flags = member.arguments.iter().flatten().filter_map(|it| it.strip_prefix('-'));
+    flags.any(|it| {
+        matches!(it.trim_start_matches('-'), "force-new-cluster" | "force-new-cluster=true")
+    })
+}
+
 /// The problem, the evidence and the remedy. Only its peers can tell that a member is down.
 fn unreachable(cluster: &Cluster, member: &Member, why: &str) -> (String, String, String) {
     let problem = format!("{} is unreachable", member.name());
     let health = cluster.revctl_at([member], "endpoint health");
+    if cluster.may_run(member) {
+        let remedy = format!(
+            "add a URL that leads to it to --endpoints. If {health} also fails on the member's own \
+             machine, its client port or its process hangs: stop no other member until it responds"
+        );
+        let evidence = format!("{why}; its peers are connected to it, so its process exists");
+        return (format!("{problem} from this machine"), evidence, remedy);
+    }
     if cluster.is_connected(member).is_none() {
+        let is_unlisted = member.listed.is_none() && cluster.member_list.is_ok();
+        let removed = if is_unlisted { ". No member advertises it; was it removed?" } else { "" };
         let remedy = format!(
             "check that it runs, and check the route from this machine, --endpoints and the TLS \
-             flags, until {health} succeeds"
+             flags, until {health} succeeds{removed}"
         );
         return (problem, why.to_owned(), remedy);
     }
     let replace = recovery::replacement(cluster, member);
-    let replace = replace.map(|steps| format!(". If its data is lost, {steps}")).unwrap_or_default();
+    let replace =
+        replace.map(|steps| format!(". If its data is lost, {steps}")).unwrap_or_default();
     (
         problem,
         format!("{why}; the members that respond are not connected to it either"),
@@ -129,11 +151,14 @@ pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
         verdict.is_applicable = false;
     } else if working > quorum {
         verdict.skips.clear();
-    } else if count - failed.len() < quorum {
+    } else if working == 0 || count - failed.len() < quorum {
         verdict.skip(None, "fewer than a quorum of the voters were seen working");
     } else if count - failed.len() == quorum {
         let remedy = match failed.is_empty() {
-            true if cluster.is_self_managed() => "raise `--cluster-size` to 3".to_owned(),
+            true if cluster.is_self_managed() => {
+                "start the members that are missing, or if none is, set `--cluster-size` to 3"
+                    .into()
+            }
             true => "grow to three voters, one at a time; see `revctl help member add`".to_owned(),
             false => format!(
                 "stop no other member until {} is back, and {} succeeds",
@@ -203,7 +228,10 @@ fn degraded(cluster: &Cluster, member: &Member, verdict: &mut Verdict) -> Option
         Warning,
         format!("{} makes no progress: {problem}", member.name()),
         format!("its metrics report the cause {cause}; {state}"),
-        format!("{remedy}. It recovers by itself, as {} shows", cluster.revctl_at([member], "endpoint health")),
+        format!(
+            "{remedy}. It recovers by itself, as {} shows",
+            cluster.revctl_at([member], "endpoint health")
+        ),
     );
     Some(())
 }

@@ -1,6 +1,8 @@
 //! The remedies that discard data. They are given only if the observations show that no member has
 //! a write that they would lose.
 
+use std::cmp::Reverse;
+
 use super::super::observation::{Cluster, Contact, Member};
 use super::list;
 use crate::text::shell_word;
@@ -24,7 +26,8 @@ pub(super) fn replacement(cluster: &Cluster, member: &Member) -> Option<String> 
         return Some("start it with an empty data directory, and it joins as a new member".into());
     }
     let learner = if listed.is_learner { " --learner" } else { "" };
-    let [name, urls] = [member.name(), listed.peer_urls.join(",")].map(|it| shell_word(it.as_bytes()));
+    let [name, urls] =
+        [member.name(), listed.peer_urls.join(",")].map(|it| shell_word(it.as_bytes()));
     Some(format!(
         "run {} and {}, and start it with an empty data directory and the printed variables",
         cluster.revctl_at(others(), &format!("member remove {:x}", listed.id)),
@@ -51,7 +54,7 @@ pub(super) fn without_quorum(cluster: &Cluster) -> String {
     };
     let is_unknown = |it: &&&Member| match it.contact {
         Contact::NeverStarted => false,
-        _ if cluster.may_run(it) => it.progress().is_err(),
+        _ if cluster.may_run(it) => it.progress().is_err() || it.metrics.is_err(),
         _ => cluster.is_connected(it).is_none(),
     };
     let unknown = Vec::from_iter(running.iter().chain(&absent).filter(is_unknown).copied());
@@ -82,7 +85,9 @@ fn forced_cluster(cluster: &Cluster, survivors: &[&Member]) -> String {
     };
     // etcd cannot force a learner.
     let candidates = survivors.iter().filter(|member| has_logs || !member.is_learner());
-    let Some(best) = candidates.max_by_key(|member| (rank(member), !member.is_learner())) else {
+    // Among equals, a self-managed member's /readyz names the lowest ordinal too.
+    let ordinal = |member: &Member| Reverse((member.name().len(), member.name()));
+    let Some(best) = candidates.max_by_key(|it| (rank(it), !it.is_learner(), ordinal(it))) else {
         return "If all voters are lost, restore a backup".to_owned();
     };
     let positions = list(survivors.iter().map(|member| match rank(member) {
@@ -91,17 +96,19 @@ fn forced_cluster(cluster: &Cluster, survivors: &[&Member]) -> String {
     }));
     let step = match (cluster.is_self_managed(), best.flag("data-dir")) {
         (true, Some(dir)) => format!(
-            "run `revd force-new-cluster --data-dir {}` on its machine",
+            "run `revd force-new-cluster --data-dir {}` on its machine, in its working directory",
             shell_word(dir.as_bytes())
         ),
-        (true, None) => "run `revd force-new-cluster` with its variables or configuration".into(),
+        (true, None) => "run `revd force-new-cluster` with its variables or --config-file".into(),
         (false, _) => {
-            "stop all members, and start it once with its usual flags and `--force-new-cluster`".into()
+            "stop all members, and start it once with its usual flags and `--force-new-cluster`. \
+             Then remove that flag, and add new members"
+                .into()
         }
     };
     format!(
-        "Only if you have made sure that they are stopped and their data is lost for good, continue \
-         from {}, the survivor with the newest data ({positions}): {step}",
+        "Only if you have made sure that their data is lost for good, and that they do not \
+         run with it, continue from {}, the survivor with the newest data ({positions}): {step}",
         best.name()
     )
 }
@@ -146,13 +153,34 @@ mod tests {
     #[test]
     fn the_survivor_with_the_newest_log_is_chosen() {
         let advice = advice(&cluster([log(2, 90), log(3, 70), silent(), silent(), silent()]));
-        assert!(advice.contains("continue from m 2,") && !advice.contains("remove"), "{advice}");
+        assert!(
+            advice.contains("continue from m 2,") && !advice.contains("member remove"),
+            "{advice}"
+        );
+    }
+
+    #[test]
+    fn the_first_of_equal_survivors_is_chosen() {
+        let advice = advice(&cluster([log(2, 9), log(2, 9), silent(), silent(), silent()]));
+        assert!(advice.contains("continue from m 1,"), "{advice}");
+    }
+
+    #[test]
+    fn a_member_that_would_force_a_cluster_again_is_named() {
+        for (flag, is_named) in
+            [("--force-new-cluster", true), ("--force-new-cluster=false", false)]
+        {
+            let mut cluster = cluster([(); 3].map(|()| responding(1, "")));
+            cluster.members[0].arguments = Ok(vec![flag.to_owned()]);
+            assert_eq!(advice(&cluster).contains("remove the flag"), is_named, "{flag}");
+        }
     }
 
     #[test]
     fn partial_knowledge_gives_no_advice_that_discards_data() {
         const CONNECTED: &str = "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 1";
-        let without_page = |leader| Member { metrics: Err(String::new()), ..responding(leader, "") };
+        let without_page =
+            |leader| Member { metrics: Err(String::new()), ..responding(leader, "") };
         let unaddressed = Member::new(String::new(), Contact::NoAddress(String::new()));
         for cluster in [
             cluster([responding(0, CONNECTED), silent(), silent(), silent(), silent()]),
@@ -174,10 +202,17 @@ mod tests {
         let mut lost = cluster([responding(1, ""), responding(1, ""), silent()]);
         let urls = "'http://[::1]:1,http://[::1]:1'";
         let add = "revctl member add 'm 3' --peer-urls ''";
-        assert!(advice(&lost).contains(&format!("`{add} --endpoints {urls}`")), "{}", advice(&lost));
-        (lost.invocation.has_endpoints_variable, lost.invocation.flags) = (true, " --user a".into());
+        assert!(
+            advice(&lost).contains(&format!("`{add} --endpoints {urls}`")),
+            "{}",
+            advice(&lost)
+        );
+        (lost.invocation.has_endpoints_variable, lost.invocation.flags) =
+            (true, " --user a".into());
         assert!(advice(&lost).contains(&format!("`ETCDCTL_ENDPOINTS={urls} {add} --user a`")));
         lost.members[0].metrics = Ok(Metrics::new("revd_membership_blocked 0".into()));
-        assert!(advice(&lost).contains("joins as a new member") && !advice(&lost).contains("remove"));
+        assert!(
+            advice(&lost).contains("joins as a new member") && !advice(&lost).contains("remove")
+        );
     }
 }

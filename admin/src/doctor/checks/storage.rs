@@ -34,6 +34,7 @@ fn free_space(cluster: &Cluster) -> String {
     if cluster.members.iter().filter_map(compacted).max().is_none_or(|it| it < revision) {
         let compact = cluster.revctl(&format!("compaction --physical {revision}"));
         remedy += &format!(". {compact} discards the history, which `undo` and watches need");
+        remedy += archive_caution(cluster);
     }
     let etcds = || cluster.members.iter().filter(|it| it.responds() && it.is_revd() != Ok(true));
     if etcds().next().is_some() {
@@ -41,6 +42,13 @@ fn free_space(cluster: &Cluster) -> String {
         remedy += &format!(". etcd frees space only in {defrag}, which blocks each member in turn");
     }
     remedy
+}
+
+fn archive_caution(cluster: &Cluster) -> &'static str {
+    match cluster.members.iter().any(|it| it.metric("revd_archive_failing") == Ok(1)) {
+        true => ". Repair the archive first, or it will lack that history for good",
+        false => "",
+    }
 }
 
 fn percent(bytes: i64, quota: i64) -> i64 {
@@ -132,8 +140,9 @@ pub(super) fn compaction(cluster: &Cluster, verdict: &mut Verdict) {
             format!("{revision} revisions of {keys} keys take {}", size(space.in_use)),
             format!(
                 "start all members with --auto-compaction-retention=8h; to discard the history \
-                 now, run {}",
-                cluster.revctl(&format!("compaction {revision}"))
+                 now, run {}{}",
+                cluster.revctl(&format!("compaction {revision}")),
+                archive_caution(cluster)
             ),
         );
     }
@@ -153,9 +162,11 @@ pub(super) fn archive(cluster: &Cluster, verdict: &mut Verdict) {
             false if lag > ARCHIVE_LAG_SECONDS_MAX => format!("the archive lags behind {name}"),
             false => continue,
         };
+        let applied = |it: &&Member| it.progress().map_or(0, |progress| progress.applied);
+        let newest = cluster.responding_voters().max_by_key(applied).unwrap_or(member);
         let remedy = format!(
             "find the cause in the member's log output; until it is fixed, take backups with {}",
-            cluster.snapshot_command(member)
+            cluster.snapshot_command(newest)
         );
         let evidence = match lag {
             0 => "its last request to the archive has failed".to_owned(),
@@ -189,7 +200,7 @@ pub(super) fn hashes(cluster: &Cluster, verdict: &mut Verdict) {
         ranges.entry(range).or_default().push((member, hash));
     }
     if ranges.len() > 1 {
-        verdict.skip(None, "a compaction ran during the comparison; try again");
+        verdict.skip(None, "the members hashed different revisions; try again after a write");
     }
     for ((revision, _), hashes) in ranges {
         let subject = format!("hashes at revision {revision}");

@@ -54,7 +54,12 @@ fn the_yaml_of_every_built_in_kind_equals_its_json() {
         let mut pair = [shown, without_nulls(json)];
         pair.iter_mut().for_each(Value::sort_all_objects);
         let [shown, expected] = pair.map(|it| format!("{it:#}"));
-        assert_eq!(crate::text::difference(&expected, &shown), [""; 0], "{:?}", label(KEY, &stored));
+        assert_eq!(
+            crate::text::difference(&expected, &shown),
+            [""; 0],
+            "{:?}",
+            label(KEY, &stored)
+        );
         count += 1;
     }
     assert!(count > 200, "{count}");
@@ -74,13 +79,17 @@ fn unknown_kinds_and_fields_appear_by_number() {
 
 #[test]
 fn secrets_are_masked_in_every_encoding_and_when_damaged() {
-    let manifest = json!({ "kubectl.kubernetes.io/last-applied-configuration": "hush" });
+    let manifest = json!({ "kapp.k14s.io/original": "hush" });
     let json = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": { "annotations": manifest },
         "data": { "password": "hush" }, "later": ["hush"],
     });
     let entry = |name: &[u8]| [field(1, name), field(2, b"hush")].concat();
     let protobuf = object("Secret", &[field(4, &entry(b"password")), field(9, b"hush")]);
+    let misnamed = object("Secreu", &[field(2, b"hush")]);
+    assert!(!yaml(b"/registry/secrets/a", &misnamed, Secrets::Masked).unwrap().contains("hush"));
+    let cut = yaml(b"/other/a", &protobuf[..protobuf.len() - 1], Secrets::Masked).unwrap();
+    assert!(cut.contains("damaged") && !cut.contains("hush"), "{cut}");
     for value in [json.to_string().into_bytes(), protobuf] {
         let key = b"/registry/secrets/a";
         assert!(yaml(key, &value, Secrets::Shown).unwrap().contains("password: hush"));

@@ -24,7 +24,7 @@ const ACTIONS = {
   'skip-leased': ['Skip', '', 'with a lease'],
   'skip-expired': ['Skip', '', 'with an expired lease'],
   'skip-ephemeral': ['Skip', '', 'that Kubernetes maintains itself'],
-  'skip-terminating': ['Skip', '', 'that Kubernetes was already deleting'],
+  'skip-terminating': ['Skip', '', 'that Kubernetes was already deleting; go further back'],
 };
 
 /** @param {UndoPlan['actions'][0]} group */
@@ -36,9 +36,9 @@ function summary({ action, count }) {
 /** @param {UndoRequest} request @param {UndoPlan} plan */
 function apply(request, { plannedAt, writes, actions }) {
   const title = request.isOneRevision ? `Take back revision ${BigInt(request.revision) + 1n}?`
-    : `Return this prefix to revision ${request.revision}?`;
+    : `Return this ${request.isOneKey ? 'key' : 'prefix'} to revision ${request.revision}?`;
   confirm(title, () => ({
-    content: [target(request.prefix, true), actions.map(summary), p('muted',
+    content: [target(request.prefix, !request.isOneKey), actions.map(summary), p('muted',
       `The undo is not atomic. Keys that changed after revision ${plannedAt} stay as they are.`)],
     label: `Change ${counted(writes, 'key')}`,
     isDestructive: true,
@@ -67,9 +67,11 @@ function PlannedKey({ name, revision }) {
 }
 
 /** @param {import('../../lib/route.js').PageProps} props */
-export function Undo({ session, params: { prefix = '', revision = '', created, leased, only } }) {
+export function Undo({ session, params }) {
+  const { prefix = '', revision = '', created, leased, only, exact } = params;
   const request = {
     prefix, revision, deletesCreated: !!created, includesLeased: !!leased, isOneRevision: !!only,
+    isOneKey: !!exact,
   };
   const denial = useDenials(session, prefix).some;
   const state = useCall('undo-plan', request);
@@ -79,6 +81,7 @@ export function Undo({ session, params: { prefix = '', revision = '', created, l
       { kind: 'primary', denial }),
     div('toolbar',
       option(`Only the changes of revision ${BigInt(revision) + 1n}`, 'only', only),
+      exact && option('Only this key', 'exact', exact),
       option('Delete keys created since', 'created', created),
       option('Include keys with a lease', 'leased', leased)),
     loaded(state, ({ actions, warnings }) => [

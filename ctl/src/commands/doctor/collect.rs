@@ -220,7 +220,13 @@ impl Collector {
             }
         }
         let mut member = Member::new(url.to_owned(), Contact::Responds);
-        (member.status, member.metrics, member.version) = (status, metrics, version);
+        member.metrics = metrics;
+        let page_id = member.id();
+        (member.status, member.version) = (status, version);
+        if page_id.is_some_and(|id| Some(id) != member.id()) {
+            let why = "it leads to several members; give doctor their own URLs".to_owned();
+            return (Member::new(member.url, Contact::NoAddress(why)), list);
+        }
         (member.clock, member.certificate_expiry) = (clock, certificate_expiry);
         member.arguments = arguments;
         let retention = member.flag("auto-compaction-retention").unwrap_or_default();
@@ -346,7 +352,10 @@ impl Collector {
                     if let Ok(metrics) = self.metrics(&member.url).await {
                         member.metrics = Ok(metrics);
                     }
-                } else if let Ok(status) = client.status().await {
+                } else if let Ok(status) = client.status().await
+                    // A load balancer may lead to another member.
+                    && status.header.map(|header| header.member_id) == member.id()
+                {
                     member.status = Ok(status);
                 }
                 if member.progress().is_ok_and(is_behind) {
@@ -376,6 +385,10 @@ impl Collector {
             }
         };
         (member.hash, member.public_urls) = tokio::join!(hash, join_all(probes));
+        let header = member.hash.as_ref().ok().and_then(|hash| hash.header);
+        if header.zip(member.id()).is_some_and(|(header, id)| header.member_id != id) {
+            member.hash = Err("its URL leads to several members".to_owned());
+        }
     }
 
     async fn hash(&self, url: &str, revision: i64) -> Observed<pb::HashKvResponse> {

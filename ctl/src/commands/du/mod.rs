@@ -86,7 +86,12 @@ impl Du {
             kvs.iter().try_for_each(|kv| counter.add(kv))?;
             bar.inc(kvs.len() as u64);
         }
-        Ok(Report { root: counter.finish()?, prefix: scan.prefix, revision: scan.revision, compacted })
+        Ok(Report {
+            root: counter.finish()?,
+            prefix: scan.prefix,
+            revision: scan.revision,
+            compacted,
+        })
     }
 
     async fn of_stored(self, context: &Context, prefix: Bytes, shape: Shape) -> Outcome<Report> {

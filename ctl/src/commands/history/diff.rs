@@ -8,8 +8,8 @@ use revd_client::KeyValue;
 use serde_json::json;
 
 use super::flags::{ObjectFlags, PrefixFlag};
-use crate::commands::source::{SourceFlags, read_on_thread, target};
 use super::print;
+use crate::commands::source::{SourceFlags, read_on_thread, target};
 use crate::commands::transfer::counted;
 use crate::context::Context;
 use crate::failure::Outcome;
@@ -84,7 +84,9 @@ impl Diff {
         out.line(line.trim_end())?;
         match self.keys_only {
             true => Ok(()),
-            false => print::object_change(out, key, pair.each_ref().map(Option::as_ref), usize::MAX),
+            false => {
+                print::object_change(out, key, pair.each_ref().map(Option::as_ref), usize::MAX)
+            }
         }
     }
 }

@@ -28,5 +28,6 @@ pub(super) struct ObjectFlags {
 impl ObjectFlags {
     pub(super) fn apply(self, out: &mut Output) {
         out.objects = (self.yaml && !out.hex).then_some(Secrets::shown_if(self.show_secrets));
+        out.hides_secrets = !self.show_secrets;
     }
 }

@@ -8,8 +8,8 @@ use revd_archive::Time;
 use revd_client::KeyValue;
 
 use super::flags::ObjectFlags;
-use crate::commands::source::{SourceFlags, read_on_thread, target};
 use super::print;
+use crate::commands::source::{SourceFlags, read_on_thread, target};
 use crate::commands::transfer::counted;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};

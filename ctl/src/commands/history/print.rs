@@ -19,7 +19,10 @@ pub(super) fn quote(out: &Output, bytes: &[u8]) -> String {
 /// The value and the lease. Of a long value, it has only the part around `position`.
 pub(super) fn excerpt(out: &Output, kv: &KeyValue, position: usize) -> String {
     let lease = if kv.lease == 0 { String::new() } else { format!(" (lease {:016x})", kv.lease) };
-    if let Some(label) = out.objects.and_then(|_| kubernetes::label(&kv.key, &kv.value)) {
+    let is_hidden = out.hides_secrets && kubernetes::is_secret(&kv.key, &kv.value);
+    if (out.objects.is_some() || is_hidden)
+        && let Some(label) = kubernetes::label(&kv.key, &kv.value)
+    {
         return label + &lease;
     }
     let length = kv.value.len();

@@ -11,10 +11,10 @@ use revd_admin::undo::{Action, Goal, Plan, Request, Revisions, apply};
 use revd_archive::Target;
 use revd_client::{Client, Connection};
 
-use crate::command_line::CommandLine;
 use super::flags::{ObjectFlags, PrefixFlag};
-use crate::commands::source::{SourceFlags, connect, read_on_thread, target};
 use super::{print, undo_output};
+use crate::command_line::CommandLine;
+use crate::commands::source::{SourceFlags, connect, read_on_thread, target};
 use crate::commands::transfer::counted;
 use crate::context::{Context, interruption};
 use crate::failure::{Failure, Outcome};
@@ -38,6 +38,9 @@ pub(crate) struct Undo {
     prefix: Option<OsString>,
     #[command(flatten)]
     _prefix_flag: PrefixFlag,
+    /// Change only the key that equals PREFIX, such as one Kubernetes object
+    #[arg(long, requires = "prefix")]
+    exact: bool,
     /// Take back all changes after this state
     #[arg(long, value_name = "TIME|REVISION", required_unless_present = "revisions")]
     to: Option<String>,
@@ -135,6 +138,7 @@ impl Undo {
             out.flush()?;
         }
         let mut request = Request::new(self.prefix(), goal);
+        request.is_one_key = self.exact;
         request.deletes_created = self.delete_created;
         request.includes_leased = self.include_leased;
         request.includes_ephemeral = self.include_ephemeral;
@@ -220,7 +224,8 @@ impl Undo {
     }
 
     fn finish_command(&self, line: CommandLine, globals: &Globals) -> String {
-        line.switch("include-leased", self.include_leased)
+        line.switch("exact", self.exact)
+            .switch("include-leased", self.include_leased)
             .switch("include-ephemeral", self.include_ephemeral)
             .finish("undo", &self.prefix(), globals)
     }

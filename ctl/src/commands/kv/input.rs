@@ -40,7 +40,9 @@ pub(super) fn read_all() -> Outcome<Bytes> {
 pub(super) async fn read_line() -> Outcome<Option<Vec<u8>>> {
     let read = || {
         let mut line = Vec::new();
-        match stdin::with_text(|text| text.take(INPUT_BYTES_MAX as u64).read_until(b'\n', &mut line)) {
+        match stdin::with_text(|text| {
+            text.take(INPUT_BYTES_MAX as u64).read_until(b'\n', &mut line)
+        }) {
             Ok(INPUT_BYTES_MAX) => Err(too_long()),
             Ok(_) => Ok(line.ends_with(b"\n").then_some(line)),
             Err(error) => Err(invalid(format!("cannot read standard input: {error}"))),

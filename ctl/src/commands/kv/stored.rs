@@ -61,7 +61,8 @@ fn scope(RangeRequest { key, range_end, .. }: &RangeRequest) -> Scope {
 }
 
 fn is_in_range(request: &RangeRequest, key: &[u8]) -> bool {
-    key >= &request.key[..] && (matches!(request.range_end[..], [] | [0]) || key < &request.range_end[..])
+    key >= &request.key[..]
+        && (matches!(request.range_end[..], [] | [0]) || key < &request.range_end[..])
 }
 
 fn passes_filters(request: &RangeRequest, kv: &KeyValue) -> bool {

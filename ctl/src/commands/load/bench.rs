@@ -12,7 +12,7 @@ use revd_api::etcdserverpb::RangeRequest;
 use revd_client::{Client, Code, Connection, Keys, Txn, Watch, compare, request};
 use tokio::time::timeout;
 
-use super::generator::{Cause, Interrupt, Length, Load, Measurements};
+use super::generator::{Cause, Interrupt, Length, Load, Measurements, is_out_of_space};
 use super::quota::Room;
 use super::report;
 use super::scratch::{KEY_BYTES_MIN, Scratch};
@@ -145,8 +145,8 @@ impl Workload {
     /// How many requests fit. Fails if the flags ask for more.
     fn requests_max(&self, flags: &Flags, room: Room) -> Outcome<u64> {
         let key = flags.prefix.len() + flags.key_size + RECORD_OVERHEAD_BYTES;
-        // Pages are not full.
-        let (tombstone, put) = (key as u64 * 3 / 2, (key + flags.value_size) as u64 * 3 / 2);
+        // A value that is just longer than a page takes two.
+        let (tombstone, put) = (key as u64 * 2, (key + flags.value_size) as u64 * 2);
         let per_request = match self {
             Self::Range { .. } => {
                 let needed = flags.keys.saturating_mul(put + tombstone);
@@ -193,16 +193,24 @@ impl Workload {
         let cleaned = bench.clean_up(workers).await;
         let reported = measured.and_then(|measured| {
             report::print(&mut context.out, name, flags.clients, connections, &measured)?;
-            if flags.total.is_none() && measured.latencies.len() + measured.failed() >= bench.requests_max {
+            if flags.total.is_none()
+                && measured.latencies.len() + measured.failed() >= bench.requests_max
+            {
                 note(format_args!(
-                    "Warning: the run has ended early, after about {}, to stay below \
-                     {QUOTA_PERCENT_MAX}% of the space quota",
+                    "Warning: the run has ended early, because it may have used the {} that were \
+                     free below {QUOTA_PERCENT_MAX}% of the space quota",
                     size(room.bytes)
                 ));
             }
             bench.interrupt.check()?;
             match measured.failed() {
                 0 => Ok(()),
+                _ if measured.errors.keys().any(|cause| is_out_of_space(cause)) => {
+                    Err(Failure::error(
+                        "the run has ended early, because the quota or a disk is full. All writes \
+                         fail until you follow the advice of `revctl doctor`",
+                    ))
+                }
                 failed => Err(Failure::error(format!("{failed} of the requests failed"))),
             }
         });
@@ -285,7 +293,13 @@ impl Bench<'_> {
     /// Writes the keys that the `range` workload reads.
     async fn fill(&self, workers: &mut [Worker]) -> Outcome {
         let length = Length::Requests(self.flags.keys);
-        let load = Load { label: "Preparing", length, requests_max: u64::MAX, rate: None, counts_backlog: false };
+        let load = Load {
+            label: "Preparing",
+            length,
+            requests_max: u64::MAX,
+            rate: None,
+            counts_backlog: false,
+        };
         let put = async |worker: &mut Worker, number| self.put(worker, number).await;
         let errors = load.run(workers, &self.interrupt, put).await.errors;
         match errors.keys().next() {

@@ -169,7 +169,8 @@ impl Run {
             client.put(self.scratch.key(number.reverse_bits(), key_bytes), value.clone()).await?;
             Ok(())
         };
-        let load = Load { label: "Writing", length, requests_max: u64::MAX, rate, counts_backlog: false };
+        let load =
+            Load { label: "Writing", length, requests_max: u64::MAX, rate, counts_backlog: false };
         load.run(&mut self.scratch.clients(self.size.clients), &self.interrupt, put).await
     }
 

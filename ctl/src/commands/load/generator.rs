@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
+use revd_client::StatusKind;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -57,6 +58,10 @@ impl From<revd_client::Error> for Cause {
     fn from(error: revd_client::Error) -> Self {
         Self(error.status().map_or_else(|| error.to_string(), |status| status.message().to_owned()))
     }
+}
+
+pub(super) fn is_out_of_space(cause: &str) -> bool {
+    StatusKind::of_message(cause) == Some(StatusKind::NoSpace)
 }
 
 #[derive(Clone, Copy)]
@@ -137,6 +142,7 @@ impl Load {
                 let sent = if self.counts_backlog && !is_early { due } else { Instant::now() };
                 let result = send(client, number).await;
                 let has_failed = result.is_err();
+                let is_full = result.as_ref().is_err_and(|cause| is_out_of_space(&cause.0));
                 measurements.borrow_mut().record(result, sent.elapsed());
                 match self.length {
                     Length::Requests(_) => bar.inc(1),
@@ -144,7 +150,7 @@ impl Load {
                 }
                 match has_failed {
                     false => last_success.set(Instant::now()),
-                    true if last_success.get().elapsed() > OUTAGE_MAX => break,
+                    true if is_full || last_success.get().elapsed() > OUTAGE_MAX => break,
                     // A request can fail without waiting, which would starve the signal handler.
                     true => tokio::task::yield_now().await,
                 }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use revd_api::etcdserverpb::RangeRequest;
 use revd_client::{Client, Connection, Keys, request};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::connect::Target;
 use crate::failure::{Failure, Outcome, code};
@@ -36,8 +35,7 @@ impl Scratch {
     pub(super) async fn open(target: &Target, prefix: Bytes, connections: usize) -> Outcome<Self> {
         // The usual soft limit is too low for a thousand connections. If it cannot be raised,
         // connecting reports the problem.
-        let files = getrlimit(Resource::Nofile);
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+        revd_net::system::raise_open_file_limit();
         let bar = progress("Connecting", Unit::Items, Some(connections as u64));
         let connect = async |number: usize| {
             let mut endpoints = target.endpoints.clone();

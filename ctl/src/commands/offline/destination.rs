@@ -30,7 +30,8 @@ pub(super) fn check_outside(output: &Path, data_dir: &Path, wal_dir: Option<&Pat
     let inode = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     let parts = PARTS.iter().map(|part| data_dir.join(part)).chain(wal_dir.map(Path::to_owned));
     let parts: Vec<_> = parts.filter_map(|part| inode(&part)).collect();
-    let is_inside = || enclosing(output).iter().filter_map(|path| inode(path)).any(|it| parts.contains(&it));
+    let is_inside =
+        || enclosing(output).iter().filter_map(|path| inode(path)).any(|it| parts.contains(&it));
     if !revd_files::is_stream(output) && is_inside() {
         return Err("it is inside the input's data or WAL directory; choose another path".into());
     }

@@ -161,9 +161,11 @@ pub(super) fn is_in_place(path: &Path) -> bool {
 }
 
 async fn copy_stream(path: &Path) -> Outcome<Work<TempPath>> {
-    let (mut file, copy) = NamedTempFile::with_prefix("revctl-").map_err(|error| {
-        Failure::error(format!("cannot create a temporary file: {error}; set TMPDIR"))
-    })?.into_parts();
+    let (mut file, copy) = NamedTempFile::with_prefix("revctl-")
+        .map_err(|error| {
+            Failure::error(format!("cannot create a temporary file: {error}; set TMPDIR"))
+        })?
+        .into_parts();
     let path = path.to_owned();
     let work = move || io::copy(&mut revd_files::Reader::open(&path)?, &mut file);
     Ok(match with_spinner("Reading", in_background(work)).await? {

@@ -5,8 +5,8 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revd_files::PartialFile;
 use revd_bolt::{Database, Layout};
+use revd_files::PartialFile;
 
 use super::database;
 use super::input::{Access, ETCD_DATABASE, Input, Kind, Work, in_background, with_spinner};

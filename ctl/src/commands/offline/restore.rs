@@ -90,7 +90,9 @@ impl Restore {
         let directory = input.as_ref().filter(|input| input.is_directory());
         let scratch = directory.map(Input::scratch).transpose()?;
         let snapshot = match directory.zip(scratch.as_ref()) {
-            Some((input, scratch)) => with_spinner("Reading", input.read(scratch, snapshot_of)).await?,
+            Some((input, scratch)) => {
+                with_spinner("Reading", input.read(scratch, snapshot_of)).await?
+            }
             None if revd_files::is_standard_input(path) => path.to_owned(),
             // A relative path could look like a flag.
             None => Path::new(".").join(path),

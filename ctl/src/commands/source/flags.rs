@@ -1,6 +1,6 @@
 //! The flags that choose a source, and a state in it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -57,6 +57,12 @@ impl SourceFlags {
         self.snapshot.is_none() && self.archive.is_none()
     }
 
+    /// Whether this file is the snapshot that is read.
+    pub(crate) fn reads(&self, file: &Path) -> bool {
+        let snapshot = self.snapshot.as_ref().and_then(|path| path.canonicalize().ok());
+        snapshot.is_some() && snapshot == file.canonicalize().ok()
+    }
+
     pub(crate) const fn is_archive(&self) -> bool {
         self.archive.is_some()
     }
@@ -93,7 +99,8 @@ impl SourceFlags {
     ) -> Outcome<(Box<dyn Source + Send>, i64)> {
         let at = at.map_or(Ok(Target::Latest), |text| target("the revision or time", text))?;
         let mut source = self.open(context, &Bytes::new(), None).await?;
-        read_on_thread(context, move |_| source.resolve(at).map(|revision| (source, revision))).await
+        read_on_thread(context, move |_| source.resolve(at).map(|revision| (source, revision)))
+            .await
     }
 
     pub(crate) fn add_to(&self, line: CommandLine) -> CommandLine {
@@ -141,7 +148,8 @@ impl StateFlags {
         let client = cluster.client().await?;
         let client = if limits.serializable { client.with_one_server() } else { client };
         let Some(at) = at else { return Ok((cluster, Scan::start(client, limits, prefix).await?)) };
-        let revision = LiveSource::open(client.clone(), limits, prefix.clone()).await?.resolve(at)?;
+        let revision =
+            LiveSource::open(client.clone(), limits, prefix.clone()).await?.resolve(at)?;
         Ok((cluster, Scan::at(client, limits, prefix, revision).await?))
     }
 }

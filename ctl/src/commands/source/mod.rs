@@ -18,7 +18,7 @@ pub(super) async fn read_on_thread<T: Send + 'static>(
 ) -> Outcome<T> {
     let (interrupted, mut out) =
         (interruption()?, Output::new(context.out.format, context.out.hex));
-    out.objects = context.out.objects;
+    (out.objects, out.hides_secrets) = (context.out.objects, context.out.hides_secrets);
     let thread = tokio::task::spawn_blocking(move || {
         work(&mut out).and_then(|result| out.flush().map(|()| result))
     });

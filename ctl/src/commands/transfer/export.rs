@@ -41,9 +41,15 @@ impl Export {
             return Err(context.out.unsupported());
         }
         let path = self.output.unwrap_or_else(|| "-".into());
+        if self.state.source.reads(&path) {
+            return Err(Failure::bad_arguments(
+                "--output would replace the snapshot; choose another",
+            ));
+        }
         // The rename must not replace a symbolic link.
         let is_link = path.is_symlink() && !revd_files::is_stream(&path);
-        let target = if is_link { path.canonicalize().map_err(failed(&path))? } else { path.clone() };
+        let target =
+            if is_link { path.canonicalize().map_err(failed(&path))? } else { path.clone() };
         let (mut keys, revision) = Keys::open(context, self.state, prefix).await?;
         // A bar would be drawn between the lines.
         let has_bar = !(context.out.is_terminal && revd_files::is_standard_output(&path));
@@ -127,7 +133,12 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> Failure {
 }
 
 /// Returns the number of keys, and of those that have a lease.
-async fn copy(keys: &mut Keys, has_bar: bool, mut output: Writer, path: &Path) -> Outcome<(u64, u64)> {
+async fn copy(
+    keys: &mut Keys,
+    has_bar: bool,
+    mut output: Writer,
+    path: &Path,
+) -> Outcome<(u64, u64)> {
     let total = if let Keys::Live(scan) = keys { Some(scan.total) } else { None };
     let bar = has_bar.then(|| progress("Exporting", Unit::Items, total));
     let is_terminal = revd_files::is_standard_output(path) && !has_bar;

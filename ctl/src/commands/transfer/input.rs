@@ -59,7 +59,9 @@ impl Input {
         let text = match is_stdin && io::stdin().is_terminal() {
             // A bar would overwrite what the user types.
             true => revd_files::Reader::new(stored),
-            false => revd_files::Reader::new(progress("Checking", Unit::Bytes, bytes).wrap_read(stored)),
+            false => {
+                revd_files::Reader::new(progress("Checking", Unit::Bytes, bytes).wrap_read(stored))
+            }
         };
         let mut text = text.and_then(revd_files::Reader::text).map_err(unreadable)?;
         let mut start = Vec::new();

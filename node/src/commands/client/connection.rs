@@ -55,10 +55,6 @@ impl ConnectionFlags {
         self.user.as_deref().map(|user| self.credentials(user)).transpose()
     }
 
-    pub(super) async fn connect(&self, endpoints: Vec<String>) -> Result<Connection, Failure> {
-        self.connect_as(endpoints, self.user()?).await
-    }
-
     /// For calls that need no quorum.
     pub(super) async fn connect_locally(&self) -> Result<Connection, Failure> {
         self.open(self.endpoints.clone(), self.user()?, true).await

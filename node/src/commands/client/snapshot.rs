@@ -41,7 +41,8 @@ pub(super) async fn run(
         Some(mut signal) => signal.recv().await,
         None => std::future::pending().await,
     };
-    let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let (interrupt, terminate) =
+        (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     let error: Failure = tokio::select! {
         saved = download(&path, own_form, &cluster) => match saved {
             Ok(()) if revd_files::is_standard_output(&path) => return Ok(String::new()),

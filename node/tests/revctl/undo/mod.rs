@@ -20,13 +20,13 @@ const REVERSE: &str = "To undo this run: revctl ";
 const RESUME: &str = "continue with: revctl ";
 
 /// Runs revctl with arguments that a shell splits, so that printed commands run as if pasted.
-fn output(cluster: &Deployment, line: &str) -> Output {
+pub fn output(cluster: &Deployment, line: &str) -> Output {
     cluster.command("sh").args(["-c", &format!("exec \"$0\" {line}"), REVCTL]).output().unwrap()
 }
 
 /// Checks the exit code and a part of the output. Returns standard output and error.
 #[track_caller]
-fn expect(cluster: &Deployment, line: &str, code: i32, part: &str) -> String {
+pub fn expect(cluster: &Deployment, line: &str, code: i32, part: &str) -> String {
     let output = output(cluster, line);
     let all = text(&output.stdout) + &text(&output.stderr);
     assert!(output.status.code() == Some(code), "{line}: {}\n{all}", output.status);
@@ -36,7 +36,7 @@ fn expect(cluster: &Deployment, line: &str, code: i32, part: &str) -> String {
 
 /// Runs commands that are separated by semicolons. Returns the last one's standard output.
 #[track_caller]
-fn run(cluster: &Deployment, lines: &str) -> String {
+pub fn run(cluster: &Deployment, lines: &str) -> String {
     let mut last = String::new();
     for line in lines.split(';') {
         let output = output(cluster, line);
@@ -66,12 +66,12 @@ fn compact(cluster: &Deployment) {
     run(cluster, &format!("compaction --physical {}", revision(cluster)));
 }
 
-fn url(archive: &Path) -> String {
+pub fn url(archive: &Path) -> String {
     format!("file://{}", archive.display())
 }
 
 /// Starts a member with an archive, and waits for its first base.
-fn start_archiving() -> (TempDir, Deployment) {
+pub fn start_archiving() -> (TempDir, Deployment) {
     let archive = scratch();
     let cluster = start_with(Kind::Revd, &["--archive-url", &url(archive.path())]);
     let verify = format!("archive verify {}", url(archive.path()));

@@ -152,7 +152,7 @@ async fn an_interrupted_conversion_to_a_snapshot_leaves_no_temporary_member() {
     let is_base = |file: &PathBuf| file.parent().unwrap().ends_with("bases");
     let base = files(&store.path("archive")).into_iter().rfind(is_base).unwrap();
     fs::remove_file(&base).unwrap();
-    rustix::fs::mkfifoat(rustix::fs::CWD, &base, rustix::fs::Mode::RWXU).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&base).status().unwrap().success());
     let mut restore = store.command("--at latest --to-snapshot a.db").spawn().unwrap();
     let (entries, start) = (|| store.0.path().read_dir().unwrap().count(), Instant::now());
     while entries() == 1 {

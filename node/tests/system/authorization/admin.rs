@@ -204,6 +204,7 @@ impl Admin {
         let mut variables = self.variables.clone();
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         variables.set("$N", number);
+        variables.set("$LEASE", format!("{number:x}"));
         variables.set("$URL", variables.expand("unix://$DIR/peer$N"));
         self.run(setup, &mut variables).await;
         variables

@@ -217,7 +217,7 @@ impl Mode {
             }
             "POST /api/migration" if self.is_migrating() => Permission::Admin,
             // The console does not know yet which key another user could read.
-            "POST /api/revisions" if self.is_before_copy() => Permission::Admin,
+            "POST /api/revisions" | "POST /api/space" if self.is_before_copy() => Permission::Admin,
             // The proxy lists only itself.
             "Cluster/MemberList" if self == Self::Proxy => Permission::Public,
             _ => operation.permission,

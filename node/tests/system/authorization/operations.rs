@@ -6,7 +6,7 @@
 //!
 //! | variable | value |
 //! | --- | --- |
-//! | `$N` | a number that is unique to the request and its setup |
+//! | `$N`, `$LEASE` | a number that is unique to the request and its setup; the same in hexadecimal |
 //! | `$REV` | the revision in the last response of the setup |
 //! | `$ID`, `$HEX` | the id of the member that the setup or the request has added |
 //! | `$SELF`, `$OWN_HEX`, `$OWN_URL` | the id and the peer URL of the member under test |
@@ -127,7 +127,7 @@ impl Operation {
     pub fn is_forwarded(&self) -> bool {
         if let Some(call) = self.name.strip_prefix("POST /api/") {
             let local = "log-out session cluster charts migration snapshot transfer-leadership \
-                         promote-member remove-member disarm-alarm";
+                         promote-member remove-member disarm-alarm access describe";
             return !local.split(' ').any(|name| name == call);
         }
         let local = ["Cluster/", "Maintenance/", "Follow/", "Migration/", "Health/"];
@@ -286,6 +286,15 @@ pub static OPERATIONS: &[Operation] = &[
         .returns("plannedAt").needs(Voter),
     console("POST /api/leases", Read, "").returns("grantedTtl").needs(VoterAndQuorum),
     console("POST /api/snapshot", Admin, "").returns("ticket").serial(),
+    console("POST /api/access", User, "key: app/secret").returns("writesKey"),
+    console("POST /api/describe", User, "key: app/secret, after: ''").returns("yaml"),
+    console("POST /api/recent", Read, "prefix: app/secret").returns("revisions").needs(Voter),
+    console("POST /api/space", Read, "").returns("quota"),
+    console("POST /api/export", Read, "prefix: app/s").returns("ticket").serial(),
+    console("POST /api/compact", Admin, "revision: '999999999'").fails_with("future revision")
+        .needs(VoterAndQuorum),
+    console("POST /api/revoke-lease", Write, "lease: '$LEASE'").setup(&[LEASE, LEASED_KEY])
+        .needs(VoterAndQuorum),
     console("POST /api/put", ReadWrite, "key: app/$N, value: '', expected: '0'")
         .needs(VoterAndQuorum),
     console("POST /api/delete", ReadWrite, "key: app/$N/key, expected: '$REV'")

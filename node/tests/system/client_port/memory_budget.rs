@@ -16,6 +16,7 @@ use crate::client_port::isolation::{MIB, read_all, run_with_memory_bound, start}
 use crate::support::{self, Server, scratch};
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn unfinished_streams_stay_within_the_budget() {
     const STREAMS: usize = 200_000;
     let dir = scratch();
@@ -40,6 +41,7 @@ async fn unfinished_streams_stay_within_the_budget() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn unread_responses_stay_within_the_budget() {
     const VALUE: usize = 1 << 20;
     let dir = scratch();
@@ -66,6 +68,7 @@ async fn unread_responses_stay_within_the_budget() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 async fn unfinished_messages_stay_within_the_budget() {
     let dir = scratch();
     let mut server = start(dir.path(), &[]);

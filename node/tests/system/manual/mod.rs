@@ -87,6 +87,11 @@ fn console() {
     run("guides/console.md");
 }
 
+#[test]
+fn kubernetes_objects() {
+    run("guides/kubernetes-objects.md");
+}
+
 #[requires(curl)]
 #[test]
 fn install() {

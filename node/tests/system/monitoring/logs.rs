@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_requires::requires;
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::get;
@@ -191,6 +191,7 @@ async fn a_full_disk_is_logged_with_its_path() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: prlimit")]
 async fn exhausted_address_space_is_logged_and_does_not_stop_the_member() {
     let (dir, mut command) = (scratch(), support::command("sh"));
     command.args(["-c", r#"ulimit -v 16000000 && exec "$0" "$@""#, env!("CARGO_BIN_EXE_revd")]);
@@ -201,7 +202,12 @@ async fn exhausted_address_space_is_logged_and_does_not_stop_the_member() {
     let statm = std::fs::read_to_string(format!("/proc/{}/statm", server.id())).unwrap();
     let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
     let bytes = Some(pages * rustix::param::page_size() as u64 + (300 << 20));
-    prlimit(Some(pid(&server)), Resource::As, Rlimit { current: bytes, maximum: bytes }).unwrap();
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::process::{Resource, Rlimit, prlimit};
+        let limit = Rlimit { current: bytes, maximum: bytes };
+        prlimit(Some(pid(&server)), Resource::As, limit).unwrap();
+    }
     let line = fill(&mut server).await;
     assert!(line["msg"].as_str().unwrap().contains("address-space limit"), "{line}");
     assert_eq!(line["address-space-limit-bytes"].as_u64(), bytes);

@@ -179,6 +179,7 @@ async fn work(server: &Scraped) -> tonic::Streaming<pb::WatchResponse> {
 }
 
 #[tokio::test]
+#[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: /proc")]
 async fn the_metrics_for_alerts_and_dashboards_change_under_load() {
     let dir = scratch();
     let server = start(env!("CARGO_BIN_EXE_revd"), dir.path()).await;

@@ -63,8 +63,8 @@ impl KeyFiles {
 
     /// Reads the files.
     pub(super) fn read(&self) -> Contents {
-        let [public, private] =
-            [&self.public, &self.private].map(|file| file.as_ref().map(|file| file.read(self.method)));
+        let [public, private] = [&self.public, &self.private]
+            .map(|file| file.as_ref().map(|file| file.read(self.method)));
         Contents { public, private }
     }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::thread::Builder;
 
 use parking_lot::Mutex;
-use rustix::process::{getpriority_process, setpriority_process};
 use tokio::sync::oneshot;
 
 use super::Busy;
@@ -13,9 +12,6 @@ use super::queue::{FairQueue, Requester};
 /// How much higher the nice value of these threads is than that of the threads that serve clients.
 /// When the CPUs are saturated, a check gets about 33% of the CPU time of such a thread.
 const NICE_INCREMENT: i32 = 5;
-
-/// The nice value of the lowest priority.
-const NICE_MAX: i32 = 19;
 
 /// Runs CPU-intensive work with bounded concurrency.
 pub(super) struct Pool {
@@ -100,7 +96,7 @@ impl Pool {
             let sender = sender;
             // The thread keeps the permit, because it continues when its caller has cancelled.
             let permit = permit;
-            lower_priority();
+            revd_net::system::lower_thread_priority(NICE_INCREMENT);
             let result = work();
             drop(permit);
             // Sending fails if the caller was canceled.
@@ -112,14 +108,6 @@ impl Pool {
             return Err(Busy);
         }
         done.await.map_err(|_| Busy)
-    }
-}
-
-/// Lowers the priority of the calling thread. On Linux, `PRIO_PROCESS` applies to one thread.
-fn lower_priority() {
-    // Errors are ignored, because the work succeeds at any priority.
-    if let Ok(priority) = getpriority_process(None) {
-        let _ = setpriority_process(None, (priority + NICE_INCREMENT).min(NICE_MAX));
     }
 }
 
@@ -179,8 +167,14 @@ mod tests {
         assert_eq!(pool.run(CLIENT, || "next").await, Ok("next"));
     }
 
+    #[cfg_attr(
+        any(not(target_os = "linux"), revd_portable),
+        ignore = "needs Linux: thread priorities"
+    )]
     #[tokio::test]
     async fn work_has_a_lower_priority_than_its_caller() {
+        use rustix::process::getpriority_process;
+        const NICE_MAX: i32 = 19;
         let own = getpriority_process(None).unwrap();
         let its = Pool::new(1, 0).run(CLIENT, || getpriority_process(None).unwrap()).await;
         assert_eq!(its, Ok((own + NICE_INCREMENT).min(NICE_MAX)));

@@ -48,9 +48,11 @@ enum Expected {
     /// With a part of revd's error.
     Fails(&'static str),
     Exception(&'static str),
+    /// Only revd accepts it.
+    Addition,
 }
 
-use Expected::{Exception, Fails, Works};
+use Expected::{Addition, Exception, Fails, Works};
 
 type Case = (&'static str, Expected, fn(&mut Files));
 
@@ -121,7 +123,7 @@ const PEM: &[Case] = &[
     }),
     ("indented", Fails("indented"), |f| f.all(|text| format!(" {}", text.replace('\n', "\n ")))),
     ("on one line", Fails("malformed"), |f| f.all(|text| text.replace('\n', " "))),
-    ("byte order mark", Fails("byte order mark"), |f| f.ca.insert(0, '\u{feff}')),
+    ("byte order mark", Addition, |f| f.ca.insert(0, '\u{feff}')),
     ("joined without a newline", Fails("line 1"), |f| f.ca = f.ca.trim_end().repeat(2)),
     ("empty certificate file", Fails("empty"), |f| f.cert.clear()),
     ("garbage after the certificate", Works, |f| f.cert += &pem("CERTIFICATE", NULL)),
@@ -168,7 +170,7 @@ async fn compare(cases: &[Case]) {
         change(&mut files);
         let ((revd, log), (etcd, _)) =
             tokio::join!(works(Path::new(REVD), &files, &client), works(&etcd, &files, &client));
-        let both = [matches!(expected, Works), !matches!(expected, Fails(_))];
+        let both = [matches!(expected, Works | Addition), matches!(expected, Works | Exception(_))];
         findings.compare(name, [revd, etcd], both);
         if let Fails(text) | Exception(text) = expected
             && !log.lines().any(|line| line.contains(text) && line.contains("-file /"))
