@@ -176,6 +176,7 @@ fn start(path: &Path) -> (Child, impl FnMut() -> Vec<u64>) {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: marks")]
 fn a_second_process_reads_while_the_first_one_writes() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tree");

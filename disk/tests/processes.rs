@@ -39,6 +39,7 @@ fn hear(lines: &mut impl BufRead, word: &str) {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: marks")]
 fn a_mark_is_seen_by_another_process_until_its_holder_ends() {
     if let Some(path) = std::env::var_os(FILE) {
         let reader = Real::new().open(path.as_ref(), Open::read()).unwrap();
@@ -78,7 +79,8 @@ fn a_lock_excludes_another_process_until_its_holder_ends() {
     hear(&mut BufReader::new(child.stdout.take().unwrap()), "locked");
     let error = Real::new().lock(&path).unwrap_err();
     assert!(error.is_locked());
-    assert_eq!(error.holder(), Some(child.id()), "{error}");
+    let is_linux = cfg!(all(target_os = "linux", not(revd_portable)));
+    assert_eq!(error.holder(), is_linux.then(|| child.id()), "{error}");
     child.kill().unwrap();
     child.wait().unwrap();
     drop(Real::new().lock(&path).unwrap());

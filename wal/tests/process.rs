@@ -39,6 +39,9 @@ fn directory() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
+/// Only Linux names the holder of a lock.
+const NAMES_HOLDER: bool = cfg!(all(target_os = "linux", not(revd_portable)));
+
 #[test]
 fn a_log_stays_in_its_directory_when_the_process_leaves_it() {
     let base = directory();
@@ -89,7 +92,7 @@ fn a_log_can_be_open_only_once() {
         let (wal, _) = open(Arc::clone(&disk), dir.path()).unwrap();
         wal.push(&["one"]).unwrap();
         let error = rejected(Arc::clone(&disk), dir.path());
-        assert_eq!(error.holder(), Some(std::process::id()), "{error}");
+        assert!(error.holder() == Some(std::process::id()) || !NAMES_HOLDER, "{error}");
         inspect(&*disk, dir.path(), &mut |_| {}).unwrap();
         let replay = wal.replay(1).unwrap();
         drop(wal);
@@ -126,7 +129,7 @@ fn a_log_is_locked_until_its_process_is_killed() {
     let mut said = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(said.any(|line| line.unwrap().contains("open")), "the process never opened the log");
     let error = rejected(Arc::new(Real::new()), dir.path());
-    assert_eq!(error.holder(), Some(child.id()), "{error}");
+    assert_eq!(error.holder(), NAMES_HOLDER.then(|| child.id()), "{error}");
     child.kill().unwrap();
     child.wait().unwrap();
     assert_eq!(open_real(dir.path()).1.last, 1);

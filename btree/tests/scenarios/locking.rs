@@ -6,10 +6,15 @@ use std::sync::Arc;
 use revd_btree::{Key, OpenError, Options, ReadOnly, Table, Tree};
 use revd_disk::{Disk, Real, Sim};
 
+const IS_LINUX: bool = cfg!(all(target_os = "linux", not(revd_portable)));
+
 fn assert_rejected(opened: Result<Tree, OpenError>) {
     match opened {
         Err(OpenError::Disk(error)) if error.is_locked() => {
-            assert_eq!(error.holder(), Some(std::process::id()), "{error}");
+            // Only Linux names the holder.
+            if IS_LINUX {
+                assert_eq!(error.holder(), Some(std::process::id()), "{error}");
+            }
         }
         other => panic!("{:?}", other.map(drop)),
     }
@@ -30,7 +35,8 @@ fn assert_open_once(disk: Arc<dyn Disk>, dir: &Path) {
     let tree = open().unwrap();
     assert_eq!(tree.last_key(), Some(Key::new(1, 0, 0)));
     assert_rejected(open());
-    ReadOnly::open(disk.clone(), &path, options.clone()).unwrap();
+    // Without marks, a reader needs the lock.
+    assert!(ReadOnly::open(disk.clone(), &path, options.clone()).is_ok() || !IS_LINUX);
     drop(tree);
     open().unwrap();
 }

@@ -109,6 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: /proc")]
     fn metrics_are_rendered_with_their_current_values() {
         let metrics = Metrics::default();
         metrics.watches.add(3);

@@ -206,6 +206,7 @@ mod tests {
     use crate::observability::endpoints::tests::{FakeMember, content};
 
     #[tokio::test]
+    #[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: /proc")]
     async fn the_page_uses_etcds_metric_names() {
         let mut member = FakeMember::leading();
         let metric = |name, value| Metric { name, help: "Help.", value };

@@ -61,6 +61,7 @@ mod tests {
     use crate::observability::endpoints::tests::{FakeMember, content};
 
     #[tokio::test]
+    #[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: /proc")]
     async fn the_variables_have_the_expvar_format() {
         let mut member = FakeMember::leading();
         (member.facts.term, member.facts.commit, member.facts.applied) = (3, 9, 8);

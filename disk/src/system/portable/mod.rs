@@ -62,7 +62,8 @@ pub(crate) fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
 /// A hole must consist of whole blocks of the file system, so the ends are overwritten instead.
 pub(crate) fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
     let block = rustix::fs::fstatvfs(file)?.f_frsize.max(1);
-    let end = offset.saturating_add(len).min(file.metadata()?.len()).max(offset);
+    let end = offset.checked_add(len).filter(|end| i64::try_from(*end).is_ok());
+    let end = end.ok_or(io::ErrorKind::InvalidInput)?.min(file.metadata()?.len()).max(offset);
     let first = offset.checked_next_multiple_of(block).map_or(end, |first| first.min(end));
     let last = (end - end % block).max(first);
     if first < last {

@@ -8,8 +8,10 @@ conformance!(
     locks_exclude_and_are_released,
     a_lock_follows_its_file_through_a_rename,
     locking_a_directory_creates_no_file,
-    marks_without_a_file_system_are_seen_here;
-    beyond_plain:
+    marks_without_a_file_system_are_seen_here,
+);
+conformance!(
+    with_marks:
     a_lock_does_not_hinder_reads_and_writes,
     marks_are_seen_by_other_handles_only,
     a_mark_moves_and_ends_with_its_handle,
@@ -46,9 +48,11 @@ fn locking_a_directory_creates_no_file(place: &Place) {
     let held = place.disk.lock(&dir).unwrap();
     let error = place.disk.lock(&dir).unwrap_err();
     assert!(error.is_locked());
-    assert_eq!(error.holder(), Some(std::process::id()), "{error}");
-    let told = format!("cannot lock {}: this process has locked it already", dir.display());
-    assert_eq!(error.to_string(), told);
+    if super::IS_LINUX {
+        assert_eq!(error.holder(), Some(std::process::id()), "{error}");
+        let told = format!("cannot lock {}: this process has locked it already", dir.display());
+        assert_eq!(error.to_string(), told);
+    }
     place.disk.lock(&place.dir).map(drop).unwrap();
     place.disk.open(&dir.join("file"), Open::new_file(Access::Buffered)).unwrap();
     drop(held);

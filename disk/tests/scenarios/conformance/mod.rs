@@ -9,24 +9,34 @@ use std::sync::Arc;
 
 use revd_disk::{Access, BLOCK, Buffer, Disk, Error, File, Kind, Open, Real, Sim};
 
-/// Makes a test of each claim for each disk. The claims `beyond_plain` need holes or marks, which
-/// the plain way does not have.
+/// Makes a test of each claim for each disk. The claims `beyond_plain` need holes, which the plain
+/// way does not have, and those `with_marks` need Linux.
 macro_rules! conformance {
+    (with_marks: $($claim:ident),* $(,)?) => {
+        mod marks {
+            use super::{$($claim),*};
+            conformance!(@all $($claim,)*; cfg_attr(
+                any(not(target_os = "linux"), revd_portable),
+                ignore = "needs Linux: open file description locks"
+            ));
+        }
+    };
     ($($claim:ident),* $(,)? $(; beyond_plain: $($more:ident),* $(,)?)?) => {
         #[cfg(not(miri))]
         mod of_real_plain {
             $(#[test] fn $claim() { super::$claim(&crate::conformance::real_plain()); })*
         }
-        conformance!(@all $($claim,)* $($($more,)*)?);
+        conformance!(@all $($claim,)* $($($more,)*)?; cfg(test));
     };
-    (@all $($claim:ident,)*) => {
+    (@all $($claim:ident,)*; $on_real:meta) => {
         #[cfg(not(miri))]
         mod of_real {
-            $(#[test] fn $claim() { super::$claim(&crate::conformance::real()); })*
+            $(#[test] #[$on_real] fn $claim() { super::$claim(&crate::conformance::real()); })*
         }
         #[cfg(not(miri))]
         mod of_real_without_direct {
-            $(#[test] fn $claim() { super::$claim(&crate::conformance::real_without_direct()); })*
+            use crate::conformance::real_without_direct;
+            $(#[test] #[$on_real] fn $claim() { super::$claim(&real_without_direct()); })*
         }
         mod of_sim {
             $(#[test] fn $claim() { super::$claim(&crate::conformance::simulated()); })*
@@ -49,6 +59,9 @@ mod names;
 #[cfg(not(miri))]
 mod random;
 
+/// Only Linux has direct I/O, and names the holder of a lock.
+const IS_LINUX: bool = cfg!(all(target_os = "linux", not(revd_portable)));
+
 /// A disk, and a directory on it that is removed when the test ends.
 struct Place {
     disk: Arc<dyn Disk>,
@@ -65,7 +78,7 @@ fn real_place(disk: Real, knows_direct: bool) -> Place {
 }
 
 fn real() -> Place {
-    real_place(Real::new(), true)
+    real_place(Real::new(), IS_LINUX)
 }
 
 fn real_without_direct() -> Place {

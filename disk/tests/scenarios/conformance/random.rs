@@ -9,6 +9,7 @@ use revd_disk::{Access, BLOCK, Buffer, Create, Disk, Error, File, Kind, Lock, Op
 use super::Place;
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: direct I/O")]
 fn random_operations_have_equal_results() {
     run(|| (super::real(), super::simulated()), 1);
 }
@@ -205,7 +206,7 @@ impl Pair {
         }
         let (which, start, len) =
             (self.random.below(8) as usize, self.random.below(20), self.random.below(6));
-        if which < self.files.len() {
+        if which < self.files.len() && super::IS_LINUX {
             self.on_file(which, "mark", |file| file.mark(start));
             let other = (which + 1) % self.files.len();
             self.on_file(other, "is_marked", |file| file.is_marked(start..start + len));

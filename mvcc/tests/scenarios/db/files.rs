@@ -64,10 +64,13 @@ fn a_process_that_is_killed_loses_no_acknowledged_write() {
             Some((thread.parse::<usize>().ok()?, own.parse::<u64>().ok()?))
         });
         let mut acknowledged: Vec<_> = lines.by_ref().take(1 + 70 * round).collect();
-        let process = child.id().to_string();
-        assert!(matches!(Db::open(&dir), Err(Error::Locked(text)) if text.contains(&process)));
-        let live = counters(&Db::open_read_only(&dir).unwrap());
-        assert!(acknowledged.iter().all(|(thread, own)| live[*thread] >= *own));
+        let Err(Error::Locked(text)) = Db::open(&dir) else { panic!("it is not locked") };
+        // Only Linux names the holder of a lock, and lets another process read meanwhile.
+        if cfg!(all(target_os = "linux", not(revd_portable))) {
+            assert!(text.contains(&child.id().to_string()), "{text}");
+            let live = counters(&Db::open_read_only(&dir).unwrap());
+            assert!(acknowledged.iter().all(|(thread, own)| live[*thread] >= *own));
+        }
         child.kill().unwrap();
         child.wait().unwrap();
         acknowledged.extend(lines);

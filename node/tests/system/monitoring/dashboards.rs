@@ -173,6 +173,7 @@ fn unknown_metrics_labels_and_values_are_found() {
 }
 
 #[tokio::test]
+#[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: /proc")]
 async fn every_query_names_series_that_a_member_exports() {
     // Some series need a certificate, a peer, a write or an alarm.
     let dir = scratch();

@@ -168,6 +168,7 @@ async fn generate() -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: /proc")]
 async fn the_page_is_current() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     let expected = generate().await;
