@@ -124,7 +124,7 @@ suite('incidents', cluster, () => cluster.start(), {
   async 'trailing spaces are visible, search ignores any case, and an open value refreshes'(tab) {
     await cluster.putAll([['/text/ÜBER ', 'first'], ['/text/other', '']]);
     await open(tab, 'keys', { prefix: '/text/', search: 'über' });
-    await tab.click(/ÜBER\\x20/);
+    await tab.click(/ÜBER\\x20/, tab.card('Matches'));
     await tab.sees('first', tab.card('Value'));
     await cluster.put('/text/ÜBER ', 'second');
     await tab.sees('second', tab.card('Value'));
