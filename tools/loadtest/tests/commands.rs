@@ -24,7 +24,6 @@ fn compares(line: &str, figure: &str) {
 
 #[test]
 #[ignore = "full tier: cargo xtask full"]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 fn loads_on_one_member_report_their_figures() {
     compares("single --rounds 1 --seconds 1 --starts 1 --clients 1", "JSON 1×1: calls/s");
     compares("crowd --clients 20 --starts 1", "full recovery");
@@ -37,7 +36,6 @@ fn loads_on_one_member_report_their_figures() {
 
 #[test]
 #[ignore = "full tier: cargo xtask full"]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 fn loads_on_a_cluster_report_their_figures() {
     compares("clusters --rounds 1 --seconds 1 --rows 10×100 --failovers 1 --keys 0", "frozen");
     compares("everyday --rounds 1 --seconds 1 kube --nodes 50", "writes: p50");

@@ -4,6 +4,7 @@ mod cost;
 mod disturbance;
 mod disturbed;
 mod failover;
+#[cfg(target_os = "linux")]
 mod floor;
 mod footprint;
 mod loads;
@@ -50,6 +51,7 @@ enum Command {
     /// A cluster without clients.
     Idle(loads::Idle),
     /// The cost of only the system calls that a write needs; runs no server.
+    #[cfg(target_os = "linux")]
     Floor(floor::Options),
     /// The disk space of a new member, and the time to its first put.
     Footprint(footprint::Options),
@@ -85,6 +87,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         Command::Kube(load) => cost::compare(arguments, async |c| load.run(arguments, c).await),
         Command::Puts(load) => cost::compare(arguments, async |c| load.run(arguments, c).await),
         Command::Idle(load) => cost::compare(arguments, async |c| load.run(arguments, c).await),
+        #[cfg(target_os = "linux")]
         Command::Floor(options) => floor::measure(arguments, options),
         Command::Footprint(options) => footprint::compare(arguments, options),
         Command::Failover(options) => failover::compare(arguments, options),
