@@ -33,7 +33,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     })?;
     let last = wal.push(&["-wash 1", "-cook 1", "-wash 2"])? + 2;
     wal.truncate_suffix(last)?; // day 2 is not washed after all
-    while wal.upkeep()? {} // preallocates space, so that the next appends are fast
+    while wal.maintain()? {} // preallocates space, so that the next appends are fast
     drop(wal);
 
     let wal = Wal::open_dir(&dir)?;
