@@ -145,6 +145,7 @@ async fn a_graceful_stop_outlasts_a_brief_failure_of_the_store() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: mkfifoat")]
 async fn an_interrupted_conversion_to_a_snapshot_leaves_no_temporary_member() {
     let store = Store::new();
     destroy(&mut store.cluster(1, &[]).await);
@@ -152,7 +153,8 @@ async fn an_interrupted_conversion_to_a_snapshot_leaves_no_temporary_member() {
     let is_base = |file: &PathBuf| file.parent().unwrap().ends_with("bases");
     let base = files(&store.path("archive")).into_iter().rfind(is_base).unwrap();
     fs::remove_file(&base).unwrap();
-    assert!(std::process::Command::new("mkfifo").arg(&base).status().unwrap().success());
+    #[cfg(target_os = "linux")]
+    rustix::fs::mkfifoat(rustix::fs::CWD, &base, rustix::fs::Mode::RWXU).unwrap();
     let mut restore = store.command("--at latest --to-snapshot a.db").spawn().unwrap();
     let (entries, start) = (|| store.0.path().read_dir().unwrap().count(), Instant::now());
     while entries() == 1 {

@@ -87,6 +87,7 @@ fn console() {
     run("guides/console.md");
 }
 
+#[requires(curl)]
 #[test]
 fn kubernetes_objects() {
     run("guides/kubernetes-objects.md");
