@@ -260,7 +260,7 @@ impl fmt::Display for Error {
                     "this process has locked it already"
                 }
                 Some(process) => return write!(f, ": process {process} has locked it"),
-                None => "another process has locked it",
+                None => "this or another process has locked it",
             },
             Kind::NotFound => "not found",
             Kind::Exists => "it already exists",
