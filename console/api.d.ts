@@ -218,7 +218,10 @@ export interface Calls {
     { prefix: Key; text: Key; inValues: boolean; from?: Key },
     Paged<Key> & { entries: Entry[]; scanned: number; total: number },
   ];
-  /** Two levels. It reads the whole prefix, and its history if the user may read all of it. */
+  /**
+   * Two levels. It reads the whole prefix, and its history if the user may read all of it and the
+   * client memory budget allows.
+   */
   usage: [{ prefix: Key }, Usage & { hasHistory: boolean }];
   /** Without `isWhole`, only the first 16 KiB of the value. */
   get: [

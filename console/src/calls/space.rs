@@ -40,15 +40,16 @@ pub(super) async fn usage(context: &Context) -> Result<Value> {
     let _permit = context.shared.scan_permit().await?;
     let shape = Shape::new(prefix.len(), Bytes::from_static(b"/"), DEPTH, TOP);
     let status = client.status().await?;
+    let bytes = (status.db_size_in_use as usize).saturating_mul(MEMORY_FACTOR);
+    // With a small budget, the current data is still shown.
+    let memory = context.host.reserve(bytes.min(MEMORY_BYTES_MAX)).ok();
     // A watch needs the permission for its whole range, and a learner serves none.
-    let replay = match context.may_read(&keys) && !status.is_learner {
+    let replay = match memory.is_some() && context.may_read(&keys) && !status.is_learner {
         true => Replay::new(client, keys, store::limits()).await,
         false => None,
     };
-    let (mut history, mut revision, mut _memory) = (None, 0, None);
+    let (mut history, mut revision) = (None, 0);
     if let Some(replay) = replay {
-        let bytes = (status.db_size_in_use as usize).saturating_mul(MEMORY_FACTOR);
-        _memory = Some(context.host.reserve(bytes.min(MEMORY_BYTES_MAX))?);
         let span = store::revisions(client, ranges.start().unwrap_or(&prefix)).await?;
         history = Some(History::replay(replay, &prefix, span, &shape, drop).await?);
         revision = span.1;

@@ -34,6 +34,7 @@ impl Run {
             ("changes", "200", r#""prefix":"big/","text":"","after":"1""#.to_owned()),
             // A plan needs more than this budget.
             ("undo-plan", "429", format!(r#""prefix":"big/",{undo}"#)),
+            ("space", "200", String::new()),
             ("leases", "200", String::new()),
             ("cluster", "200", String::new()),
             ("put", "409", format!(r#""key":"k","expected":"1","value":"{}""#, long())),
