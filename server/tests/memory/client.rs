@@ -191,7 +191,8 @@ impl Http1 {
     pub fn send(path: &Path, request: &Request) -> Self {
         let Request { method, path: target, headers, body, bodies, .. } = request;
         let mut socket = UnixStream::connect(path).unwrap();
-        socket.set_write_timeout(Some(BLOCKED)).unwrap();
+        // A request that is cut short on a busy machine would never get its response.
+        socket.set_write_timeout(Some(TIMEOUT)).unwrap();
         let length = body.len() * bodies;
         let mut head = format!("{method} {target} HTTP/1.1\r\nhost: localhost\r\n");
         headers.iter().for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
@@ -218,6 +219,7 @@ impl Http1 {
             let Some(byte) = client.read_byte() else { return client };
             head.push(byte);
         }
+        client.0.set_write_timeout(Some(BLOCKED)).unwrap();
         let _ = (0..times).try_for_each(|_| client.0.write_all(frames));
         client
     }
