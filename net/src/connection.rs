@@ -16,8 +16,11 @@ use tokio_rustls::TlsStream;
 use crate::socket::Socket;
 use crate::tls::Dialler;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "released API")]
+pub use crate::compat::Direct;
 pub use crate::detached::Detached;
-pub use crate::socket::Direct;
+pub use crate::sender::Sender;
 
 /// A bidirectional byte stream. Writes may be buffered until the stream is flushed.
 pub struct Connection {
@@ -128,7 +131,7 @@ impl Connection {
         self.unread = bytes;
     }
 
-    fn socket(&self) -> &Socket {
+    pub(crate) fn socket(&self) -> &Socket {
         match &self.stream {
             Stream::Plain(socket) => socket,
             Stream::Secure(secure) => secure.stream.get_ref().0,
@@ -177,27 +180,29 @@ impl Connection {
     /// # Errors
     /// The runtime cannot deregister the socket.
     pub fn detach(self, read: &[u8]) -> io::Result<Detached> {
-        fn split(parts: (Socket, impl Into<Session>)) -> (Socket, Option<Session>) {
-            (parts.0, Some(parts.1.into()))
-        }
-        let (socket, tls) = match self.stream {
-            Stream::Plain(socket) => (socket, None),
-            Stream::Secure(secure) => match secure.stream {
-                TlsStream::Client(stream) => split(stream.into_inner()),
-                TlsStream::Server(stream) => split(stream.into_inner()),
-            },
-        };
+        let (socket, tls) = self.stream.into_parts();
         Ok(Detached::new(socket.into_fd()?, tls, [read, &self.unread].concat().into()))
     }
 
-    /// A handle with which another thread can write to the socket directly. `None` with TLS,
-    /// because that thread would have to spend time on encryption.
+    /// Gives up reading, so that any thread can write. The runtime must keep running.
     #[must_use]
-    pub fn direct(&self) -> Option<Direct> {
-        match &self.stream {
-            // If no file descriptor is available, all writes use the connection itself.
-            Stream::Plain(socket) => socket.direct().ok(),
-            Stream::Secure(_) => None,
+    pub fn into_sender(self) -> Sender {
+        let (socket, tls) = self.stream.into_parts();
+        Sender::new(socket, tls)
+    }
+}
+
+impl Stream {
+    fn into_parts(self) -> (Socket, Option<Session>) {
+        fn split(parts: (Socket, impl Into<Session>)) -> (Socket, Option<Session>) {
+            (parts.0, Some(parts.1.into()))
+        }
+        match self {
+            Self::Plain(socket) => (socket, None),
+            Self::Secure(secure) => match secure.stream {
+                TlsStream::Client(stream) => split(stream.into_inner()),
+                TlsStream::Server(stream) => split(stream.into_inner()),
+            },
         }
     }
 }

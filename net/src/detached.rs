@@ -31,7 +31,7 @@ impl Detached {
     /// that would fail with `WouldBlock`. The end of the stream may still be unread.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.socket.is_drained && self.tls.is_none()
+        self.socket.is_drained
     }
 }
 
@@ -51,6 +51,8 @@ impl Read for Socket {
 
 impl Read for Detached {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        // Bytes may have arrived since the socket was last read.
+        self.socket.is_drained = false;
         if !self.unread.is_empty() {
             let count = self.unread.len().min(bytes.len());
             bytes[..count].copy_from_slice(&self.unread.split_to(count));
@@ -60,7 +62,11 @@ impl Read for Detached {
         loop {
             match tls.reader().read(bytes) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                result => return result,
+                result => {
+                    // The session may hold more.
+                    self.socket.is_drained &= result.as_ref().is_ok_and(|n| *n < bytes.len());
+                    return result;
+                }
             }
             tls.read_tls(&mut self.socket)?;
             tls.process_new_packets().map_err(|error| {

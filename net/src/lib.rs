@@ -15,12 +15,14 @@
 
 pub mod backoff;
 pub mod closing;
+mod compat;
 mod connect;
 pub mod connection;
 mod detached;
 pub mod dns;
 pub mod fields;
 pub mod secret;
+mod sender;
 mod socket;
 #[cfg(feature = "srv")]
 pub mod srv;

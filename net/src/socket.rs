@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -99,24 +99,30 @@ impl Socket {
         either!(self, socket => socket.into_std().map(OwnedFd::from))
     }
 
-    /// Duplicates the file descriptor, for writes from another thread.
-    pub(crate) fn direct(&self) -> io::Result<Direct> {
-        either!(self, socket => socket.as_fd().try_clone_to_owned().map(Direct))
+    pub(crate) async fn readable(&self) -> io::Result<()> {
+        either!(self, socket => socket.readable().await)
+    }
+
+    pub(crate) async fn writable(&self) -> io::Result<()> {
+        either!(self, socket => socket.writable().await)
+    }
+
+    pub(crate) fn try_read(&self, bytes: &mut [u8]) -> io::Result<usize> {
+        either!(self, socket => socket.try_read(bytes))
+    }
+
+    pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        either!(self, socket => socket.try_write(bytes))
+    }
+
+    pub(crate) fn try_write_vectored(&self, buffers: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        either!(self, socket => socket.try_write_vectored(buffers))
     }
 }
 
-/// A handle for writing to a connection's socket from another thread. The handle and the connection
-/// must not write concurrently.
-#[derive(Debug)]
-pub struct Direct(OwnedFd);
-
-impl Direct {
-    /// Writes as much as possible without waiting.
-    ///
-    /// # Errors
-    /// An I/O error, or `WouldBlock` if the send buffer is full.
-    pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        Ok(rustix::net::send(&self.0, bytes, system::SEND_FLAGS)?)
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        either!(self, socket => socket.as_fd())
     }
 }
 

@@ -4,8 +4,6 @@
 //! waking the stream's task would cost more than the write. All other messages go through a bounded
 //! queue, and the task writes them in batches. The calling thread and the task never write
 //! concurrently: direct writes are disabled while the queue or the task holds a message.
-//!
-//! With TLS, all messages go through the queue, and the task encrypts them.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -20,11 +18,9 @@ use hyper::client::conn::http1;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use revd_net::connection::Connection;
-use revd_net::connection::Direct;
+use revd_net::connection::{Connection, Sender};
 use revd_raft::{NodeId, RaftMessage, Rpc};
 use revd_replica::identity::Rejection;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, mpsc};
 
@@ -87,22 +83,22 @@ pub(super) struct Stream {
     /// Encoded frames that the next flush writes directly to the socket.
     bytes: Vec<u8>,
     /// The socket for those frames.
-    direct: Option<Arc<Direct>>,
+    direct: Option<Arc<Sender>>,
 }
 
 /// An item in the queue.
 enum Item {
     Message(RaftMessage),
     /// The unwritten remainder of a direct write, which is valid only for the same socket.
-    Remainder(Arc<Direct>, Vec<u8>),
+    Remainder(Arc<Sender>, Vec<u8>),
 }
 
 /// The state that the sending half shares with the task.
 struct Shared {
     /// The number of items that the queue or the task holds. Only the sending half increments it.
     queued: AtomicUsize,
-    /// The socket for direct writes, while there is a connection without TLS.
-    socket: Mutex<Option<Arc<Direct>>>,
+    /// The socket for direct writes, while there is a connection.
+    socket: Mutex<Option<Arc<Sender>>>,
     stats: Arc<PeerStats>,
 }
 
@@ -198,7 +194,7 @@ impl Stream {
         let written = socket.try_write(&self.bytes).unwrap_or(0);
         let rest = self.bytes.split_off(written);
         self.bytes.clear();
-        rest.is_empty() || self.enqueue(Item::Remainder(socket, rest))
+        (rest.is_empty() && socket.is_flushed()) || self.enqueue(Item::Remainder(socket, rest))
     }
 
     fn enqueue(&self, item: Item) -> bool {
@@ -211,7 +207,7 @@ impl Stream {
     }
 
     /// Returns the socket if this message may bypass the queue.
-    fn direct_socket(&self, message: &RaftMessage) -> Option<Arc<Direct>> {
+    fn direct_socket(&self, message: &RaftMessage) -> Option<Arc<Sender>> {
         let bytes: usize = match &message.body {
             Rpc::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
             Rpc::Propose { proposals } => {
@@ -362,17 +358,17 @@ impl Queue {
     /// Writes queued messages until the sending half is dropped, or the connection fails.
     async fn drain_into(
         &mut self,
-        mut connection: Connection,
+        connection: Connection,
         kind: StreamKind,
     ) -> std::io::Result<()> {
         let (Delivery { limit, timed_out }, is_rest) =
             (self.delivery.clone(), kind == StreamKind::Rest);
         // The limit also applies to a full window, which only a large append causes.
         connection.set_delivery_limit(if is_rest { limit } else { WRITE_TIMEOUT })?;
-        let direct = connection.direct().map(Arc::new);
-        self.shared.socket.lock().clone_from(&direct);
+        let socket = Arc::new(connection.into_sender());
+        *self.shared.socket.lock() = Some(Arc::clone(&socket));
         let outcome = tokio::select! {
-            outcome = self.write_all(&mut connection, direct) => outcome,
+            outcome = self.write_all(&socket) => outcome,
             () = timed_out.notified(), if !is_rest => Err(ErrorKind::TimedOut.into()),
         };
         *self.shared.socket.lock() = None;
@@ -382,18 +378,12 @@ impl Queue {
         outcome
     }
 
-    async fn write_all(
-        &mut self,
-        connection: &mut Connection,
-        direct: Option<Arc<Direct>>,
-    ) -> std::io::Result<()> {
-        let is_own =
-            |socket: &Arc<Direct>| direct.as_ref().is_some_and(|own| Arc::ptr_eq(own, socket));
+    async fn write_all(&mut self, socket: &Arc<Sender>) -> std::io::Result<()> {
         let (mut batch, mut bytes) = (Vec::with_capacity(BATCH_MESSAGES_MAX), Vec::new());
         loop {
             let count = tokio::select! {
                 count = self.items.recv_many(&mut batch, BATCH_MESSAGES_MAX) => count,
-                end = wait_for_close(connection) => return end,
+                error = socket.failure() => return Err(error),
             };
             if count == 0 {
                 return Ok(());
@@ -405,12 +395,12 @@ impl Queue {
                         frame::encode(&message, &mut bytes);
                         self.shared.stats.sent(bytes.len() - before);
                     }
-                    Item::Remainder(socket, rest) if is_own(&socket) => bytes.extend(rest),
+                    Item::Remainder(of, rest) if Arc::ptr_eq(&of, socket) => bytes.extend(rest),
                     Item::Remainder(..) => {}
                 }
             }
             let taken = Taken { queued: &self.shared.queued, count };
-            write(connection, &bytes).await?;
+            write(socket, &bytes).await?;
             drop(taken);
             bytes.clear();
             bytes.shrink_to(BUFFER_RETAINED_BYTES);
@@ -438,23 +428,14 @@ impl Drop for Taken<'_> {
     }
 }
 
-/// Waits until the peer closes the connection. The stream is unidirectional, so any completed read
-/// is an error.
-async fn wait_for_close(connection: &mut Connection) -> std::io::Result<()> {
-    match connection.read(&mut [0; 1]).await {
-        Err(error) => Err(error),
-        Ok(_) => Err(ErrorKind::ConnectionAborted.into()),
-    }
-}
-
 /// Writes all bytes. The timeout applies to each partial write, because on a slow link the largest
 /// entries take longer than [`WRITE_TIMEOUT`] in total.
-async fn write(connection: &mut Connection, mut bytes: &[u8]) -> std::io::Result<()> {
-    while !bytes.is_empty() {
-        let written = tokio::time::timeout(WRITE_TIMEOUT, connection.write(bytes)).await??;
+async fn write(socket: &Sender, mut bytes: &[u8]) -> std::io::Result<()> {
+    while !bytes.is_empty() || !socket.is_flushed() {
+        let written = tokio::time::timeout(WRITE_TIMEOUT, socket.write(bytes)).await??;
         bytes = &bytes[written..];
     }
-    tokio::time::timeout(WRITE_TIMEOUT, connection.flush()).await?
+    Ok(())
 }
 
 #[cfg(test)]
@@ -462,6 +443,7 @@ mod tests {
     use std::time::Instant;
 
     use revd_raft::{Entry, EntryKind, Index, Position, Term};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
@@ -512,7 +494,7 @@ mod tests {
     }
 
     /// Waits until the stream has a socket.
-    async fn connected(stream: &Stream) -> Arc<Direct> {
+    async fn connected(stream: &Stream) -> Arc<Sender> {
         let start = Instant::now();
         loop {
             let socket = stream.shared.socket.lock().clone();

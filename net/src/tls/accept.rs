@@ -278,6 +278,51 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_sender_keeps_what_a_full_socket_rejects_and_notices_the_end() {
+        let dir = tempfile::tempdir().unwrap();
+        let one = member(dir.path(), &authority(dir.path()), "one", &["127.0.0.1"]);
+        let (near, far) = dial(&one, &one).await;
+        let (sender, mut far) = (near.unwrap().into_sender(), far.unwrap());
+        let mut sent = Vec::new();
+        while sender.is_flushed() {
+            let bytes = [(sent.len() % 251) as u8; 10_000];
+            sent.extend_from_slice(&bytes[..sender.try_write(&bytes).unwrap()]);
+        }
+        let flush = async {
+            while !sender.is_flushed() {
+                sender.write(&[]).await.unwrap();
+            }
+        };
+        let mut found = vec![0; sent.len()];
+        tokio::select! {
+            _ = async { tokio::join!(flush, far.read_exact(&mut found)) } => {}
+            error = sender.failure() => panic!("{error}"),
+        }
+        assert!(found == sent);
+        drop(far);
+        sender.failure().await;
+    }
+
+    #[tokio::test]
+    async fn a_detached_connection_is_drained_only_when_nothing_is_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let one = member(dir.path(), &authority(dir.path()), "one", &["127.0.0.1"]);
+        let (near, far) = dial(&one, &one).await;
+        let (sender, mut far) = (near.unwrap().into_sender(), far.unwrap().detach(&[]).unwrap());
+        let mut read = |most: usize| loop {
+            match std::io::Read::read(&mut far, &mut [0; 100][..most]) {
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
+                count => return (count.unwrap(), far.is_drained()),
+            }
+        };
+        assert_eq!(sender.write(&[1; 15]).await.unwrap(), 15);
+        assert_eq!(read(10), (10, false));
+        assert_eq!(sender.write(&[2; 3]).await.unwrap(), 3);
+        assert_eq!(read(100), (5, false), "the socket was not read again");
+        assert_eq!(read(100), (3, true));
+    }
+
+    #[tokio::test]
     async fn a_connection_carries_bytes_in_both_directions_and_has_the_client_name() {
         let dir = tempfile::tempdir().unwrap();
         let issuer = authority(dir.path());
@@ -285,7 +330,6 @@ mod tests {
         let (near, far) = dial(&one, &one).await;
         let (mut near, mut far) = (near.unwrap(), far.unwrap());
         assert_eq!((far.certificate_name(), near.certificate_name()), (Some("one"), None));
-        assert!(near.direct().is_none(), "direct writes would bypass TLS");
         let sent = vec![7; 300_000];
         let (written, mut found) = (
             async {
