@@ -1,56 +1,38 @@
 //! The keys of an index node, packed into one buffer.
 //!
-//! Cloning them takes two `memcpy`s, with no per-key allocation or reference count. The overhead is
-//! 4 bytes per key, or none if all keys in the node have the same length, as in most applications.
+//! Clones share that buffer, because most writes change no key of the nodes that they copy. The
+//! overhead is 4 bytes per key, or none if all keys in the node have the same length.
 
 use std::hint::black_box;
+
+use super::buffer::Buffer;
 
 const CACHE_LINE_BYTES: usize = 64;
 /// The number of cache lines prefetched before a search: as many as the CPU can load in parallel,
 /// and slightly more than the keys of most leaves occupy.
 const PREFETCH_LINES: usize = 24;
-/// Extra capacity in a clone, because most clones are made to insert one key.
-const SLACK_BYTES: usize = 32;
+/// The spare capacity after an insertion. It is small, because most nodes are then kept unchanged.
+const SPARE_BYTES: usize = 32;
+const SPARE_ENDS: usize = 3;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
-    bytes: Vec<u8>,
+    bytes: Buffer<u8>,
     bounds: Bounds,
 }
 
 /// The key boundaries within the buffer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Bounds {
     /// All `len` keys have `width` bytes.
     Uniform { width: u32, len: u32 },
     /// The end offset of each key, which is also the start of the next.
-    Ends(Vec<u32>),
+    Ends(Buffer<u32>),
 }
 
 impl Default for Bounds {
     fn default() -> Self {
         Self::Uniform { width: 0, len: 0 }
-    }
-}
-
-impl Clone for Bounds {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Uniform { width, len } => Self::Uniform { width: *width, len: *len },
-            Self::Ends(ends) => {
-                let mut copy = Vec::with_capacity(ends.len() + 1);
-                copy.extend_from_slice(ends);
-                Self::Ends(copy)
-            }
-        }
-    }
-}
-
-impl Clone for Keys {
-    fn clone(&self) -> Self {
-        let mut bytes = Vec::with_capacity(self.bytes.len() + SLACK_BYTES);
-        bytes.extend_from_slice(&self.bytes);
-        Self { bytes, bounds: self.bounds.clone() }
     }
 }
 
@@ -84,11 +66,9 @@ impl Bounds {
     }
 
     /// Switches to explicit end offsets, so that a key of a different length can be added.
-    fn ends(&mut self) -> &mut Vec<u32> {
+    fn ends(&mut self) -> &mut Buffer<u32> {
         if let Self::Uniform { width, len } = *self {
-            let mut ends = Vec::with_capacity(len as usize + 1);
-            ends.extend((1..=len).map(|nth| nth * width));
-            *self = Self::Ends(ends);
+            *self = Self::Ends((1..=len).map(|nth| nth * width).collect());
         }
         match self {
             Self::Ends(ends) => ends,
@@ -97,7 +77,7 @@ impl Bounds {
     }
 
     /// Adds the boundary for a key of `added` bytes at `at`.
-    fn insert(&mut self, at: usize, added: u32) {
+    fn insert(&mut self, at: usize, added: u32, spare: usize) {
         if let Self::Uniform { width, len } = self
             && (*len == 0 || *width == added)
         {
@@ -105,9 +85,8 @@ impl Bounds {
             return;
         }
         let begin = self.begin(at) as u32;
-        let ends = self.ends();
-        super::column::insert_tight(ends, at, begin);
-        ends[at..].iter_mut().for_each(|end| *end += added);
+        let later = self.ends().splice(at..at, &[begin + added], spare);
+        later.iter_mut().for_each(|end| *end += added);
     }
 
     fn remove(&mut self, at: usize) {
@@ -115,8 +94,8 @@ impl Bounds {
             Self::Uniform { len, .. } => *len -= 1,
             Self::Ends(ends) => {
                 let begin = at.checked_sub(1).map_or(0, |before| ends[before]);
-                let removed = ends.remove(at) - begin;
-                ends[at..].iter_mut().for_each(|end| *end -= removed);
+                let removed = ends[at] - begin;
+                ends.splice(at..at + 1, &[], 0).iter_mut().for_each(|end| *end -= removed);
             }
         }
     }
@@ -147,9 +126,9 @@ impl Bounds {
                 (*width, *len) = (*other, *len + *more);
             }
             _ => {
-                let shift = self.begin(self.len()) as u32;
+                let (len, shift) = (self.len(), self.begin(self.len()) as u32);
                 let more = (1..=right.len()).map(|nth| right.begin(nth) as u32 + shift);
-                self.ends().extend(more);
+                self.ends().splice(len..len, &more.collect::<Vec<_>>(), 0);
             }
         }
     }
@@ -158,7 +137,7 @@ impl Bounds {
 impl Keys {
     /// Creates an empty list with capacity for `bytes` bytes of keys.
     pub(super) fn with_capacity(bytes: usize) -> Self {
-        Self { bytes: Vec::with_capacity(bytes), ..Self::default() }
+        Self { bytes: Buffer::with_capacity(&[], bytes), ..Self::default() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -215,24 +194,16 @@ impl Keys {
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) {
         let begin = self.bounds.begin(at);
         let len = u32::try_from(key.len()).expect("a key's length fits in a u32");
-        let before = self.bytes.len();
-        if self.bytes.capacity() - before < key.len() {
-            self.bytes.reserve_exact(key.len() + SLACK_BYTES);
-        }
-        self.bytes.resize(before + key.len(), 0);
-        self.bytes.copy_within(begin..before, begin + key.len());
-        self.bytes[begin..begin + key.len()].copy_from_slice(key);
-        self.bounds.insert(at, len);
+        self.bytes.splice(begin..begin, key, SPARE_BYTES);
+        self.bounds.insert(at, len, SPARE_ENDS);
     }
 
-    /// Appends a key that sorts after all existing ones.
+    /// Appends a key, and leaves space for many more.
     pub(super) fn push(&mut self, key: &[u8]) {
         let len = u32::try_from(key.len()).expect("a key's length fits in a u32");
-        self.bytes.extend_from_slice(key);
-        match &mut self.bounds {
-            Bounds::Ends(ends) => ends.push(self.bytes.len() as u32),
-            Bounds::Uniform { .. } => self.bounds.insert(self.len(), len),
-        }
+        let (end, count) = (self.bytes.len(), self.len());
+        self.bytes.splice(end..end, key, end / 2);
+        self.bounds.insert(count, len, count + SPARE_ENDS);
     }
 
     pub(super) fn shrink_to_fit(&mut self) {
@@ -244,24 +215,23 @@ impl Keys {
 
     pub(super) fn remove(&mut self, at: usize) {
         let (begin, end) = (self.bounds.begin(at), self.bounds.begin(at + 1));
-        self.bytes.copy_within(end.., begin);
-        self.bytes.truncate(self.bytes.len() - (end - begin));
+        self.bytes.splice(begin..end, &[], 0);
         self.bounds.remove(at);
     }
 
     /// Removes and returns the keys from `at` on.
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         let begin = self.bounds.begin(at);
-        let bytes = self.bytes[begin..].to_vec();
-        self.bytes.truncate(begin);
-        self.bytes.shrink_to_fit();
+        let bytes = self.bytes[begin..].into();
+        self.bytes = self.bytes[..begin].into();
         Self { bytes, bounds: self.bounds.split_off(at) }
     }
 
     /// Appends keys that sort after all existing ones.
     pub(super) fn append(&mut self, right: &Self) {
         self.bounds.append(&right.bounds);
-        self.bytes.extend_from_slice(&right.bytes);
+        let end = self.bytes.len();
+        self.bytes.splice(end..end, &right.bytes, 0);
     }
 
     /// A position that divides the keys into two halves with about the same number of bytes.

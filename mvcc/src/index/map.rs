@@ -46,45 +46,46 @@ struct Inner<C> {
     /// One fewer than `children`. `separators[i]` is greater than all keys of child `i`, and less
     /// than or equal to all keys of child `i + 1`.
     separators: Keys,
-    children: Vec<Arc<Node<C>>>,
-    weights: Vec<Weight>,
+    children: Vec<Subtree<C>>,
 }
 
-/// A node that will become the child of a new inner node.
+#[derive(Clone, Debug)]
+struct Subtree<C> {
+    node: Arc<Node<C>>,
+    weight: Weight,
+}
+
+/// A node that will become the child of an inner node.
 struct Child<C> {
     /// Greater than all keys before the node, and less than or equal to all keys in it. Unused for
     /// the first child.
     separator: Vec<u8>,
-    weight: Weight,
-    node: Arc<Node<C>>,
+    subtree: Subtree<C>,
 }
 
-impl<C> Child<C> {
+fn total<C>(children: &[Subtree<C>]) -> Weight {
+    children.iter().fold(Weight::default(), |sum, child| sum + child.weight)
+}
+
+impl<C: Clone> Child<C> {
     /// Makes an inner node with these children.
     fn from_sorted(children: &[Self]) -> Self {
         let mut separators = Keys::default();
         children[1..].iter().for_each(|child| separators.push(&child.separator));
         separators.shrink_to_fit();
-        let weights: Vec<_> = children.iter().map(|child| child.weight).collect();
-        let weight = weights.iter().fold(Weight::default(), |sum, weight| sum + *weight);
-        let nodes = children.iter().map(|child| Arc::clone(&child.node)).collect();
-        let node = Arc::new(Node::Inner(Inner { separators, children: nodes, weights }));
-        Self { separator: children[0].separator.clone(), weight, node }
+        let subtrees: Vec<_> = children.iter().map(|child| child.subtree.clone()).collect();
+        let weight = total(&subtrees);
+        let node = Arc::new(Node::Inner(Inner { separators, children: subtrees }));
+        Self { separator: children[0].separator.clone(), subtree: Subtree { node, weight } }
     }
-}
-
-/// The right part of a node that was split because it was too large.
-struct Split<C> {
-    separator: Vec<u8>,
-    right: Arc<Node<C>>,
-    right_weight: Weight,
 }
 
 /// The effect of a write on a subtree.
 struct Effect<C, R> {
     before: Weight,
     after: Weight,
-    split: Option<Split<C>>,
+    /// The right part of the subtree, if it has become too large.
+    split: Option<Child<C>>,
     result: R,
 }
 
@@ -109,12 +110,13 @@ impl<C: Column> Map<C> {
             let separator = last.map_or_else(Vec::new, |last| separator(&last, first).to_vec());
             last = Some(leaf.keys.get(leaf.keys.len() - 1).to_vec());
             let weight = sum(&leaf.entries, leaf.entries.len());
-            row.push(Child { separator, weight, node: Arc::new(Node::Leaf(leaf)) });
+            let node = Arc::new(Node::Leaf(leaf));
+            row.push(Child { separator, subtree: Subtree { node, weight } });
         }
         while row.len() > 1 {
             row = row.chunks(INNER_CHILDREN_MAX).map(Child::from_sorted).collect();
         }
-        let root = row.pop();
+        let root = row.pop().map(|root| root.subtree);
         root.map_or_else(Self::default, |root| Self { root: root.node, weight: root.weight })
     }
 
@@ -132,7 +134,7 @@ impl<C: Column> Map<C> {
                     let at = leaf.keys.find(key).ok()?;
                     return Some(EntryRef { column: &leaf.entries, at });
                 }
-                Node::Inner(inner) => node = &inner.children[inner.separators.not_above(key)],
+                Node::Inner(inner) => node = &inner.children[inner.separators.not_above(key)].node,
             }
         }
     }
@@ -153,8 +155,8 @@ impl<C: Column> Map<C> {
                 }
                 Node::Inner(inner) => {
                     let at = inner.separators.not_above(key);
-                    below += inner.weights[..at].iter().map(|weight| weight.live).sum::<u64>();
-                    node = &inner.children[at];
+                    below += total(&inner.children[..at]).live;
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -209,9 +211,10 @@ impl<C: Column> Map<C> {
         if let Some(split) = written.split {
             let mut separators = Keys::default();
             separators.insert(0, &split.separator);
-            let weights = vec![total - split.right_weight, split.right_weight];
-            let children = vec![Arc::clone(&self.root), split.right];
-            self.root = Arc::new(Node::Inner(Inner { separators, children, weights }));
+            let left =
+                Subtree { node: Arc::clone(&self.root), weight: total - split.subtree.weight };
+            let children = vec![left, split.subtree];
+            self.root = Arc::new(Node::Inner(Inner { separators, children }));
         }
         written.result
     }
@@ -236,7 +239,7 @@ impl<C: Column> Map<C> {
         while let Node::Inner(inner) = &*self.root
             && inner.children.len() == 1
         {
-            self.root = Arc::clone(&inner.children[0]);
+            self.root = Arc::clone(&inner.children[0].node);
         }
         true
     }
@@ -262,10 +265,10 @@ fn modify_in<C: Column, R>(
         Node::Inner(inner) => {
             let at = inner.separators.not_above(key);
             let is_rightmost = is_rightmost && at + 1 == inner.children.len();
-            let mut written = modify_in(&mut inner.children[at], key, is_rightmost, change);
-            inner.weights[at] = inner.weights[at] - written.before + written.after;
+            let mut written = modify_in(&mut inner.children[at].node, key, is_rightmost, change);
+            inner.children[at].weight = inner.children[at].weight - written.before + written.after;
             if let Some(split) = written.split.take() {
-                inner.weights[at] = inner.weights[at] - split.right_weight;
+                inner.children[at].weight = inner.children[at].weight - split.subtree.weight;
                 written.split = inner.insert(at, split, is_rightmost);
             }
             written
@@ -303,7 +306,7 @@ impl<C: Column> Leaf<C> {
 
     /// Splits a leaf that is too large. If the new key is the last of the map, only that key moves
     /// to the new leaf. So keys that are written in order fill their leaves completely.
-    fn split_if_full(&mut self, is_appended: bool) -> Option<Split<C>> {
+    fn split_if_full(&mut self, is_appended: bool) -> Option<Child<C>> {
         let len = self.entries.len();
         let at = if len > C::LEN_MAX {
             if is_appended { len - 1 } else { len / 2 }
@@ -315,9 +318,9 @@ impl<C: Column> Leaf<C> {
         let keys = self.keys.split_off(at);
         let entries = self.entries.split_off(at);
         let separator = separator(self.keys.get(at - 1), keys.get(0)).to_vec();
-        let right_weight = sum(&entries, entries.len());
-        let right = Arc::new(Node::Leaf(Self { keys, entries }));
-        Some(Split { separator, right, right_weight })
+        let weight = sum(&entries, entries.len());
+        let node = Arc::new(Node::Leaf(Self { keys, entries }));
+        Some(Child { separator, subtree: Subtree { node, weight } })
     }
 }
 
@@ -329,10 +332,9 @@ fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
 impl<C: Column> Inner<C> {
     /// Adds the right part of child `at`, which was split. Splits this node if it then has too many
     /// children.
-    fn insert(&mut self, at: usize, split: Split<C>, is_rightmost: bool) -> Option<Split<C>> {
+    fn insert(&mut self, at: usize, split: Child<C>, is_rightmost: bool) -> Option<Child<C>> {
         self.separators.insert(at, &split.separator);
-        insert_tight(&mut self.children, at + 1, split.right);
-        insert_tight(&mut self.weights, at + 1, split.right_weight);
+        insert_tight(&mut self.children, at + 1, split.subtree);
         let len = self.children.len();
         if len <= INNER_CHILDREN_MAX {
             return None;
@@ -342,22 +344,21 @@ impl<C: Column> Inner<C> {
         let separator = self.separators.get(cut - 1).to_vec();
         self.separators.remove(cut - 1);
         let children = self.children.split_off(cut);
-        let weights = self.weights.split_off(cut);
-        let right_weight = weights.iter().fold(Weight::default(), |sum, weight| sum + *weight);
-        let right = Arc::new(Node::Inner(Self { separators, children, weights }));
-        Some(Split { separator, right, right_weight })
+        let weight = total(&children);
+        let node = Arc::new(Node::Inner(Self { separators, children }));
+        Some(Child { separator, subtree: Subtree { node, weight } })
     }
 
     /// Removes child `at` if it is empty, or merges it with a neighbour if both are small.
     fn rebalance(&mut self, at: usize) {
-        if self.children[at].len() == 0 {
+        if self.children[at].node.len() == 0 {
             self.remove_child(at);
             return;
         }
-        if self.children[at].is_small() {
+        if self.children[at].node.is_small() {
             let left = if at + 1 < self.children.len() { Some(at) } else { at.checked_sub(1) };
             if let Some(left) = left
-                && self.children[left].fits_with(&self.children[left + 1])
+                && self.children[left].node.fits_with(&self.children[left + 1].node)
             {
                 self.join(left);
             }
@@ -366,7 +367,6 @@ impl<C: Column> Inner<C> {
 
     fn remove_child(&mut self, at: usize) {
         self.children.remove(at);
-        self.weights.remove(at);
         if self.separators.len() > 0 {
             self.separators.remove(at.saturating_sub(1));
         }
@@ -377,9 +377,9 @@ impl<C: Column> Inner<C> {
         let separator = self.separators.get(left).to_vec();
         self.separators.remove(left);
         let right = self.children.remove(left + 1);
-        let weight = self.weights.remove(left + 1);
-        self.weights[left] = self.weights[left] + weight;
-        match (Arc::make_mut(&mut self.children[left]), &*right) {
+        let left = &mut self.children[left];
+        left.weight = left.weight + right.weight;
+        match (Arc::make_mut(&mut left.node), &*right.node) {
             (Node::Leaf(into), Node::Leaf(from)) => {
                 into.keys.append(&from.keys);
                 into.entries.append(&from.entries);
@@ -388,7 +388,6 @@ impl<C: Column> Inner<C> {
                 into.separators.insert(into.separators.len(), &separator);
                 into.separators.append(&from.separators);
                 into.children.extend_from_slice(&from.children);
-                into.weights.extend_from_slice(&from.weights);
             }
             _ => unreachable!("all leaves of a map are at the same depth"),
         }
@@ -422,8 +421,10 @@ impl<C: Column> Node<C> {
         };
         let each = |at| match self {
             Self::Leaf(leaf) => visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at }),
-            Self::Inner(inner) if is_live_only && inner.weights[at].live == 0 => true,
-            Self::Inner(inner) => inner.children[at].visit(bounds, is_reverse, is_live_only, visit),
+            Self::Inner(inner) if is_live_only && inner.children[at].weight.live == 0 => true,
+            Self::Inner(inner) => {
+                inner.children[at].node.visit(bounds, is_reverse, is_live_only, visit)
+            }
         };
         if is_reverse { positions.rev().all(each) } else { positions.all(each) }
     }
@@ -460,8 +461,8 @@ fn remove_in<C: Column>(node: &mut Arc<Node<C>>, key: &[u8]) -> Weight {
         }
         Node::Inner(inner) => {
             let at = inner.separators.not_above(key);
-            let removed = remove_in(&mut inner.children[at], key);
-            inner.weights[at] = inner.weights[at] - removed;
+            let removed = remove_in(&mut inner.children[at].node, key);
+            inner.children[at].weight = inner.children[at].weight - removed;
             inner.rebalance(at);
             removed
         }
@@ -482,8 +483,8 @@ fn visit_historical_in<C: Column>(
         Node::Inner(inner) => {
             let from = inner.separators.not_above(start);
             (from..inner.children.len())
-                .filter(|&at| inner.weights[at].historical > 0)
-                .all(|at| visit_historical_in(&inner.children[at], start, visit))
+                .filter(|&at| inner.children[at].weight.historical > 0)
+                .all(|at| visit_historical_in(&inner.children[at].node, start, visit))
         }
     }
 }
@@ -518,8 +519,11 @@ fn assert_invariants_in<C: Column>(
             for (at, child) in inner.children.iter().enumerate() {
                 let from = if at == 0 { from } else { Some(keys.get(at - 1)) };
                 let to = if at == keys.len() { to } else { Some(keys.get(at)) };
-                let weight = assert_invariants_in(child, from, to);
-                assert_eq!(weight, inner.weights[at], "the cached counts of child {at} are wrong");
+                let weight = assert_invariants_in(&child.node, from, to);
+                assert_eq!(
+                    weight, inner.children[at].weight,
+                    "the cached counts of child {at} are wrong"
+                );
                 total = total + weight;
             }
             total
@@ -548,7 +552,7 @@ impl<'a, C: Column> Cursor<'a, C> {
                 Node::Inner(inner) => {
                     let at = inner.separators.not_above(start);
                     above.push((inner, at + 1));
-                    node = &inner.children[at];
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -570,10 +574,10 @@ impl<'a, C: Column> Cursor<'a, C> {
                 continue;
             };
             *next += 1;
-            if self.is_live_only && inner.weights[at].live == 0 {
+            if self.is_live_only && inner.children[at].weight.live == 0 {
                 continue;
             }
-            match &**child {
+            match &*child.node {
                 Node::Leaf(leaf) => return Some(leaf),
                 Node::Inner(inner) => self.above.push((inner, 0)),
             }

@@ -21,6 +21,7 @@
 //! share of the nodes, which random writes leave about 67% full. Each older
 //! version of a key takes 12 bytes, or at most 22 bytes if the key has more than 12 versions.
 
+mod buffer;
 mod column;
 mod entry;
 mod keys;

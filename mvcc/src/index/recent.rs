@@ -71,7 +71,7 @@ impl RecentChanges {
     /// Adds an event: revision `main` has created or deleted a key. Revisions must not decrease.
     pub(crate) fn push(&mut self, main: u64, key: &[u8], gain: i64) {
         let tail = Arc::make_mut(&mut self.tail);
-        tail.keys.insert(tail.keys.len(), key);
+        tail.keys.push(key);
         tail.deltas.push(Delta { main, gain });
         if tail.deltas.len() >= BLOCK_EVENTS {
             self.seal();
@@ -121,13 +121,15 @@ impl Block {
     fn new(tail: &Events) -> Self {
         let mut order: Vec<usize> = (0..tail.deltas.len()).collect();
         order.sort_by(|a, b| tail.keys.get(*a).cmp(tail.keys.get(*b)));
-        let mut events = Events::default();
+        let keys = Keys::with_capacity(tail.keys.bytes_len());
+        let mut events = Events { keys, deltas: Vec::with_capacity(order.len()) };
         let mut sums = vec![0];
         for at in order {
-            events.keys.insert(events.keys.len(), tail.keys.get(at));
+            events.keys.push(tail.keys.get(at));
             events.deltas.push(tail.deltas[at]);
             sums.push(sums[sums.len() - 1] + tail.deltas[at].gain);
         }
+        events.keys.shrink_to_fit();
         let main = |delta: Option<&Delta>| delta.map_or(0, |delta| delta.main);
         Self { events, sums, first: main(tail.deltas.first()), last: main(tail.deltas.last()) }
     }
