@@ -270,6 +270,13 @@ impl fmt::Display for Error {
             Kind::OtherDisk => "the destination is on another file system",
             Kind::Crashed => "the simulated machine has crashed",
             Kind::Io => match &self.0.source {
+                Some(source)
+                    if self.0.operation == Operation::Map
+                        && source.raw_os_error() == Some(libc::ENODEV) =>
+                {
+                    "the file system does not support shared memory mappings; use a local one, \
+                     or a volume instead of a shared folder"
+                }
                 Some(source) if source.raw_os_error() != Some(libc::EIO) => {
                     return write!(f, ": {source}");
                 }

@@ -263,7 +263,8 @@ fn open_to_lock(path: &Path) -> io::Result<fs::File> {
 
 /// True for the errors of a file system that has no locks.
 fn has_no_locks(error: &io::Error) -> bool {
-    system::is_unsupported(error) || error.raw_os_error() == Some(libc::ENOLCK)
+    system::is_unsupported(error)
+        || matches!(error.raw_os_error(), Some(libc::ENOLCK | libc::EINVAL))
 }
 
 /// Fails on a directory, for calls that would otherwise do something that [`Disk`] does not

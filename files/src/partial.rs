@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 
 /// A single sync of gigabytes would stall the WAL of a member on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 16 << 20;
@@ -74,10 +75,14 @@ impl PartialFile {
 
     /// Like [`Self::rename`], but fails if the name exists.
     pub(crate) fn rename_to_new(self) -> io::Result<()> {
-        // NFS lacks the first call, and FAT the second.
+        // NFS lacks the first call, FAT the second, and a shared folder may lack both.
         self.finish(|from, to| {
             renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)
                 .or_else(|_| std::fs::hard_link(from, to))
+                .or_else(|_| match to.symlink_metadata() {
+                    Ok(_) => Err(Errno::EXIST.into()),
+                    Err(_) => std::fs::rename(from, to),
+                })
         })
     }
 
@@ -88,21 +93,23 @@ impl PartialFile {
         }
         rename(&self.path, &self.target)?;
         let directory = self.target.parent().filter(|parent| !parent.as_os_str().is_empty());
-        match File::open(directory.unwrap_or(Path::new("."))) {
-            Ok(directory) => sync(&directory),
-            // A backup directory may be writable but not readable, and then cannot be synced.
-            Err(_) => Ok(()),
-        }
+        // A backup directory may be writable but not readable, and then cannot be synced.
+        let Ok(directory) = File::open(directory.unwrap_or(Path::new("."))) else { return Ok(()) };
+        // Some shared folders cannot sync any directory.
+        sync(&directory).or_else(|error| if is_unsupported(&error) { Ok(()) } else { Err(error) })
     }
 }
 
 /// On macOS, `sync_all` uses `F_FULLFSYNC`, which network file systems reject.
 fn sync(file: &File) -> io::Result<()> {
-    use rustix::io::Errno;
-    file.sync_all().or_else(|error| match Errno::from_io_error(&error) {
-        Some(Errno::NOTSUP | Errno::NOTTY | Errno::INVAL) => Ok(rustix::fs::fsync(file)?),
-        _ => Err(error),
-    })
+    match file.sync_all() {
+        Err(error) if is_unsupported(&error) => Ok(rustix::fs::fsync(file)?),
+        synced => synced,
+    }
+}
+
+fn is_unsupported(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOTSUP | Errno::NOTTY | Errno::INVAL))
 }
 
 impl Drop for PartialFile {

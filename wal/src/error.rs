@@ -62,7 +62,7 @@ pub enum Error {
     Disk(#[from] disk::Error),
     /// An earlier write or sync failed, so it is unknown what is on the disk. The log must be
     /// opened again.
-    #[error("an earlier write or sync of the WAL failed; reopen the WAL")]
+    #[error("a write or sync of the WAL failed; check the disk and its free space, and reopen it")]
     Poisoned,
     /// Entries must be appended in order, without a gap.
     #[error("cannot append entry {found}: the next index in the WAL is {expected}")]
