@@ -68,6 +68,11 @@ const IGNORED_NAMES: &[&str] = &[
     INCARNATIONS_FILE,
 ];
 
+/// File managers and backup programs leave hidden files, such as `.DS_Store`, in any directory.
+fn is_ignored(name: &str) -> bool {
+    name.starts_with('.') || IGNORED_NAMES.contains(&name)
+}
+
 /// The files through which `revd force-new-cluster` talks to the running member.
 pub(crate) const FORCE_REQUEST: &str = "force-new-cluster";
 pub(crate) const FORCE_RESPONSE: &str = "force-new-cluster.response";
@@ -382,9 +387,7 @@ fn check_names(
     let is_data_dir = has(LOCK) || has(VOTE);
     let foreign: Vec<String> = names
         .iter()
-        .filter(|name| {
-            !MEMBER_FILES.contains(&name.as_str()) && !IGNORED_NAMES.contains(&name.as_str())
-        })
+        .filter(|name| !MEMBER_FILES.contains(&name.as_str()) && !is_ignored(name))
         .filter(|name| {
             *name != MEMBER && *name != ETCD_BLOCKER && !contains_wal_dir(path, name, log)
         })
@@ -438,11 +441,11 @@ pub(super) fn link_wal_dir(
         let siblings = disk.list(&wal_dir).map_err(unusable)?;
         let siblings = siblings.into_iter().filter(|name| name != WAL);
         let mut names = siblings.chain(disk.list(&target).map_err(unusable)?);
-        let is_ignored = |name: &str| {
+        let may_stay = |name: &str| {
             let is_etcds = name.starts_with(ETCD_ASIDE) || (has_etcd && is_etcd_wal(name));
-            IGNORED_NAMES.contains(&name) || is_etcds
+            is_ignored(name) || is_etcds
         };
-        if let Some(name) = names.find(|name| !is_ignored(name)) {
+        if let Some(name) = names.find(|name| !may_stay(name)) {
             return Err(DirectoryError::LogNotEmpty { path: wal_dir, name });
         }
     }
@@ -526,6 +529,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let [data, fast, other] = ["data", "fast", "other"].map(|name| root.path().join(name));
         std::fs::create_dir_all(fast.join("lost+found")).unwrap();
+        std::fs::write(fast.join(".DS_Store"), "").unwrap();
         drop(open_with_log(&data, &fast).unwrap());
         std::fs::write(data.join("wal/segment"), "").unwrap();
         assert!(fast.join("wal/segment").exists());

@@ -43,6 +43,7 @@
 
 mod budget;
 mod fairness;
+mod free_space;
 mod memory;
 mod reservation;
 mod text;
@@ -54,6 +55,7 @@ use std::time::Duration;
 pub(crate) use budget::ReadClass;
 pub use budget::{Account, Budget, Charge, Exhausted, ReadPermit};
 pub(crate) use fairness::{Admission, Capacity, FairSemaphore, Permit, Waiter};
+pub(crate) use free_space::FreeSpace;
 pub use memory::machine_memory;
 pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};

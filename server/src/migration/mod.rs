@@ -55,6 +55,7 @@ use revd_replica::{Follow, MigrationPhase, MigrationState, RaftCommand};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
+use crate::limits::FreeSpace;
 use clients::ForwardedCalls;
 use cutover::Request;
 use monitor::Monitor;
@@ -77,6 +78,7 @@ struct Shared {
     source: Option<Source>,
     /// The member's directory, for snapshots of the source.
     dir: PathBuf,
+    free_space: FreeSpace,
     max_txn_ops: u32,
     monitor: Mutex<Monitor>,
     forwarded: ForwardedCalls,
@@ -101,6 +103,7 @@ impl Migration {
             member: member.clone(),
             source: config.follow.clone().zip(tls).map(|(flags, tls)| Source::new(flags, tls)),
             dir: dir.to_owned(),
+            free_space: FreeSpace::default(),
             max_txn_ops: config.max_txn_ops,
             monitor: Mutex::new(Monitor::new()),
             forwarded: ForwardedCalls::default(),

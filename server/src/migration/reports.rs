@@ -97,7 +97,7 @@ impl Migration {
                 shared.max_txn_ops.into(),
             ],
             used_bytes: sizes.db_in_use.unsigned_abs(),
-            free_bytes: revd_disk::free_bytes(&shared.dir),
+            free_bytes: shared.free_space.least_bytes(vec![shared.dir.clone()]),
             calls: shared.forwarded.now(),
             error: error.map(|error| truncate(&error, ERROR_BYTES_MAX).into_owned()),
         }

@@ -159,6 +159,7 @@ impl Ports {
             migration,
             membership,
             archive,
+            free_space: crate::limits::FreeSpace::default(),
         };
         let context = context.with_tracing(&self.stopper);
         let port = Port::new(context.member.clone());

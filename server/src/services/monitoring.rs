@@ -31,13 +31,13 @@ fn features(config: &Config) -> Family {
     }
 }
 
-fn free_space(config: &Config) -> Option<Metric> {
+fn free_space(ServerContext { config, free_space, .. }: &ServerContext) -> Option<Metric> {
     let dirs = config.wal_dir.iter().chain([&config.data_dir]);
-    let free = dirs.filter_map(|dir| revd_disk::free_bytes(dir));
+    let free = free_space.least_bytes(dirs.cloned().collect())?;
     Some(Metric {
         name: "revd_disk_free_bytes",
         help: "Free space for the data directory, or for the WAL directory if that is less.",
-        value: Value::Gauge(free.min()?.try_into().unwrap_or(i64::MAX)),
+        value: Value::Gauge(free.try_into().unwrap_or(i64::MAX)),
     })
 }
 
@@ -62,7 +62,7 @@ impl Member for ServerContext {
 
     fn metrics(&self) -> Vec<Metric> {
         let mut all = self.member.metrics();
-        all.extend(free_space(&self.config));
+        all.extend(free_space(self));
         all.extend(self.tracer.iter().flat_map(|tracer| tracer.metrics()));
         all.extend(self.migration.iter().flat_map(Migration::metrics));
         all.extend(self.membership.iter().map(MembershipStatus::metric));

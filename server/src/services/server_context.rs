@@ -8,6 +8,7 @@ use revd_member::Handle;
 use crate::archive::ArchiveStatus;
 use crate::config::Config;
 use crate::grpc::Traffic;
+use crate::limits::FreeSpace;
 use crate::migration::Migration;
 use crate::observability::HealthResults;
 use crate::observability::traces::Tracer;
@@ -36,6 +37,7 @@ pub struct ServerContext {
     pub(crate) membership: Option<MembershipStatus>,
     /// The state of the archive, if the member has a journal.
     pub(crate) archive: ArchiveStatus,
+    pub(crate) free_space: FreeSpace,
 }
 
 impl ServerContext {
@@ -47,6 +49,7 @@ impl ServerContext {
             member,
             config,
             verdicts: Arc::default(),
+            free_space: FreeSpace::default(),
             traffic,
             tracer: None,
             tls: None,

@@ -4,6 +4,7 @@
 //! lists all limits. Connections that outlast a graceful shutdown are dropped after a timeout.
 
 use std::future::Future;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,7 +91,14 @@ pub(crate) async fn accept_all<S, F>(
     S: Fn(Connection, Account, Stopping) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
+    let mut was_at_limit = false;
     loop {
+        if bounds.connections.available_permits() == 0 && !mem::replace(&mut was_at_limit, true) {
+            tracing::warn!(
+                "a port has reached its limit of connections, so new ones wait; for clients, raise \
+                 the limit of open files (ulimit -n)"
+            );
+        }
         let accepted = async {
             let permit = Arc::clone(&bounds.connections).acquire_owned().await;
             (permit, accept(&listener).await)

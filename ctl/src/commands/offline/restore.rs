@@ -167,7 +167,9 @@ async fn run_with_progress(server: ServerCommands, arguments: Vec<OsString>) -> 
 /// Runs before `revd restore`, which creates lock files even in a directory that it rejects. If
 /// root owns them, the server cannot start.
 fn check_unused(data_dir: &Path, wal_dir: Option<&Path>) -> Outcome {
-    let is_foreign = |name: OsString| !OWN_NAMES.iter().any(|own| name == *own);
+    let is_foreign = |name: OsString| {
+        !OWN_NAMES.iter().any(|own| name == *own) && !name.as_encoded_bytes().starts_with(b".")
+    };
     let mut entries = data_dir.read_dir().into_iter().flatten().flatten();
     let message = match wal_dir {
         _ if entries.any(|entry| is_foreign(entry.file_name())) => {
