@@ -85,6 +85,9 @@ pub struct MemberConfig {
     pub journal: bool,
     /// Leadership goes to a healthy voter with the highest priority.
     pub leader_priority: i32,
+    /// Under a moderate load from many clients, the leader appends proposals at most once per this
+    /// interval, which is capped at 250 ms. Zero disables that.
+    pub write_batch_interval: Duration,
     /// What the settings say about the other members. With `None`, only the member list counts.
     pub deployment: Option<Deployment>,
 }
@@ -121,6 +124,7 @@ impl Default for MemberConfig {
             recover_lost_entries: false,
             journal: false,
             leader_priority: 0,
+            write_batch_interval: Duration::from_millis(4),
             deployment: None,
         }
     }

@@ -24,6 +24,7 @@ use revd_replica::{
 };
 
 use super::admission::Admission;
+use super::batching::{Batching, Replication};
 use super::checkpoints::CheckpointSchedule;
 use super::cluster::UnsealedChange;
 use super::commit_writer::CommitWriter;
@@ -79,6 +80,7 @@ pub(super) struct Core {
     /// The current period without a leader, if there is no leader.
     pub(super) leaderless: Option<Outage>,
     pub(super) ticks: Ticks,
+    pub(super) batching: Batching,
     pub(super) deferral: Deferral,
     pub(super) detector: Detector,
     pub(super) next_write: NextWrite,
@@ -141,6 +143,9 @@ impl Core {
     /// [`Fatal`] if the member must stop. Unacknowledged writes may or may not have taken effect.
     pub(super) fn iterate(&mut self, batch: &mut Vec<Request>) -> Result<Option<Ended>, Fatal> {
         let now = Instant::now();
+        if self.batching.filter(batch, self.replication(), now) {
+            return Ok(None);
+        }
         self.begin_iteration(now);
         self.tick(now);
         let mut stop = false;
@@ -154,6 +159,10 @@ impl Core {
             return Err(error.into());
         }
         self.check_leader_silence(now);
+        if self.batching.is_active() && self.replication() == Replication::Idle {
+            // No entry follows soon, with which the deferred messages could be sent.
+            self.deferral.flush();
+        }
         self.process_ready(now)?;
         let (store, at) = (self.machine.store(), self.clock.at(now));
         self.shared.leases.lock().expire_by_keys(&mut self.consensus, store, at);
@@ -176,6 +185,17 @@ impl Core {
             return Ok(Some(if stop { Ended::Stopped } else { Ended::Removed }));
         }
         Ok(None)
+    }
+
+    fn replication(&self) -> Replication {
+        let raft = self.consensus.status();
+        if raft.role != Role::Leader || self.consensus.is_lone() {
+            Replication::None
+        } else if raft.commit < raft.last.index {
+            Replication::Busy
+        } else {
+            Replication::Idle
+        }
     }
 
     /// Returns how long to linger for more reads. Returns `None` if few reads are in flight, or if
@@ -205,6 +225,7 @@ impl Core {
             promotion,
             self.removal_deadline(),
             self.failover_deadline(),
+            self.batching.deadline(),
             self.deferral.deadline().map(|at| self.clock.instant(at)),
         ]
         .into_iter()

@@ -12,6 +12,7 @@
 //! thread, against the latest state that the core thread has made visible.
 
 mod admission;
+mod batching;
 mod checkpoints;
 mod cluster;
 mod commit_writer;
@@ -186,6 +187,7 @@ impl Driver {
             role: RoleChange::default(),
             leaderless: None,
             ticks: Ticks::new(now),
+            batching: batching::Batching::new(config.write_batch_interval, now),
             deferral: Deferral::default(),
             detector: Detector::new(failover::options(&config), Now(0)),
             next_write: Arc::default(),

@@ -136,6 +136,8 @@ pub struct Config {
     /// Whether a frozen or partitioned leader is replaced before the election timeout. With `None`,
     /// it is if `election_timeout` has its default value.
     pub fast_failover: Option<bool>,
+    /// See [`MemberConfig::write_batch_interval`].
+    pub write_batch_interval: Duration,
     /// The storage quota in bytes: 0 means the default, and a negative number no quota. See
     /// [`Config::quota`].
     pub quota_backend_bytes: i64,
@@ -266,6 +268,7 @@ impl Default for Config {
             heartbeat_interval: 100,
             election_timeout: 1000,
             fast_failover: None,
+            write_batch_interval: Duration::from_millis(4),
             quota_backend_bytes: 0,
             warning_apply: Duration::from_millis(100),
             warning_request: Duration::from_millis(300),
@@ -354,6 +357,7 @@ impl Config {
         member.consistency_check_interval = self.comparison_interval;
         member.compaction_batch = self.compaction_batch;
         member.compaction_pause = self.compaction_pause;
+        member.write_batch_interval = self.write_batch_interval;
         member.no_sync = self.without_sync;
         member.fast_failover = self.has_fast_failover();
         member.initial_election_tick_advance = self.initial_election_tick_advance;

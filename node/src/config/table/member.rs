@@ -104,6 +104,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
     option(
         MEMBER,
+        "write-batch-interval",
+        Field::Duration(|c| &mut c.write_batch_interval),
+        "4ms",
+        "How long the leader may delay a write to batch it with others, at most 250ms. It does so \
+         only under a moderate load from many clients, which saves CPU time and disk writes. 0 \
+         gives the lowest latency.",
+    ),
+    option(
+        MEMBER,
         "quota-backend-bytes",
         Field::Bytes(|c| &mut c.quota_backend_bytes),
         "0",

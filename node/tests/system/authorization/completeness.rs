@@ -161,7 +161,7 @@ const OTHER_FLAGS: &str = "
     debug endpoints-auto-sync-interval dial-keepalive- experimental-serializable-ordering
     experimental-enable-grpc-logging experimental-dns-wait initial-election-tick-advance
     compact-hash-check-time memory-mlock cluster- root-password-file fast-failover archive-
-    leader-priority";
+    leader-priority write-batch-interval";
 
 /// An operator selects a mode with a flag, so a new flag has to be classified.
 #[test]

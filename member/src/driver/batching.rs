@@ -1,0 +1,189 @@
+//! Adaptive batching: under a moderate load from many clients, the leader appends proposals at most
+//! once per interval.
+//!
+//! Most of the cost of such a load is per batch: syncs, messages and wakeups on every member. Under
+//! a heavy load, batches form by themselves while the previous one is written. And a client that
+//! waits for each response before its next request only becomes slower if it is delayed. The leader
+//! cannot see which kind of clients it has, so it tries: it keeps batching only while the rate of
+//! proposals stays as high as without.
+//!
+//! A proposal waits before Raft sees it, as if the network were slower, so no safety property
+//! depends on this.
+
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use revd_raft::Rpc;
+
+use crate::handle::Request;
+use crate::peer::PeerEvent;
+
+/// The period over which proposals are counted.
+const WINDOW: Duration = Duration::from_millis(250);
+
+/// The moderate load, in proposals per second.
+const RATES: RangeInclusive<f64> = 400.0..=4_000.0;
+
+/// The share of proposals that arrive while another one is uncommitted. With fewer, there may be
+/// only one client. With more, the leader is rarely idle and has batches already.
+const OVERLAPS: RangeInclusive<f64> = 0.03..=0.8;
+
+/// Batching stops if the rate falls below this share of the rate without it.
+const RATE_SHARE_MIN: f64 = 0.75;
+
+/// After this time, one window without batching measures the load again.
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// The time until the next try, which doubles each time that the rate falls.
+const BACKOFFS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(64);
+
+/// A batch of this size does not wait.
+const BATCH_PROPOSALS_MAX: usize = 64;
+const BATCH_BYTES_MAX: usize = 64 << 10;
+
+/// What a member does for its followers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replication {
+    /// It has none.
+    None,
+    /// All entries are committed.
+    Idle,
+    Busy,
+}
+
+/// The proposals that wait for the next batch.
+pub(super) struct Batching {
+    interval: Duration,
+    policy: Policy,
+    waiting: Vec<Request>,
+    /// The earliest time for the next batch.
+    next_at: Instant,
+}
+
+impl Batching {
+    /// An `interval` of zero disables batching.
+    pub(super) fn new(interval: Duration, now: Instant) -> Self {
+        Self { interval, policy: Policy::new(now), waiting: Vec::new(), next_at: now }
+    }
+
+    /// Takes the proposals that are to wait out of `requests`, or puts the waiting ones first.
+    /// Returns whether all requests wait.
+    pub(super) fn filter(
+        &mut self,
+        requests: &mut Vec<Request>,
+        replication: Replication,
+        now: Instant,
+    ) -> bool {
+        let (count, _) = size(requests);
+        let is_enabled = replication != Replication::None && !self.interval.is_zero();
+        let is_busy = replication == Replication::Busy;
+        self.policy.record(if is_enabled { count } else { 0 }, is_busy, now);
+        if is_enabled && self.is_active() && now < self.next_at && !requests.iter().any(is_final) {
+            self.waiting.extend(requests.extract_if(.., |request| proposals(request).0 > 0));
+            let (waiting, bytes) = size(&self.waiting);
+            if waiting < BATCH_PROPOSALS_MAX && bytes < BATCH_BYTES_MAX {
+                return count > 0 && requests.is_empty();
+            }
+        }
+        if count > 0 || !self.waiting.is_empty() {
+            self.next_at = now + self.interval.min(WINDOW);
+            requests.splice(0..0, self.waiting.drain(..));
+        }
+        false
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.policy.trial.is_some()
+    }
+
+    /// When [`Batching::filter`] must be called again.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (!self.waiting.is_empty()).then_some(self.next_at)
+    }
+}
+
+/// Whether the leader may accept no proposal after this request.
+fn is_final(request: &Request) -> bool {
+    matches!(request, Request::Stop | Request::Transfer { .. } | Request::TransferToBestVoter(_))
+}
+
+/// The number and the bytes of a request's proposals.
+fn proposals(request: &Request) -> (usize, usize) {
+    match request {
+        Request::Propose(proposal) => (1, proposal.entry.len()),
+        Request::Peer(PeerEvent::Message(message)) => match &message.body {
+            Rpc::Propose { proposals } => {
+                (proposals.len(), proposals.iter().map(|proposal| proposal.data().len()).sum())
+            }
+            _ => (0, 0),
+        },
+        _ => (0, 0),
+    }
+}
+
+fn size(requests: &[Request]) -> (usize, usize) {
+    requests.iter().map(proposals).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+}
+
+/// Decides from the arrivals of proposals whether to batch them.
+struct Policy {
+    window: Window,
+    trial: Option<Trial>,
+    next_trial_at: Instant,
+    backoff: Duration,
+}
+
+struct Window {
+    start: Instant,
+    proposals: usize,
+    overlaps: usize,
+}
+
+/// A period of batching.
+struct Trial {
+    /// The rate before it.
+    rate: f64,
+    end: Instant,
+}
+
+impl Policy {
+    fn new(now: Instant) -> Self {
+        let window = Window { start: now, proposals: 0, overlaps: 0 };
+        Self { window, trial: None, next_trial_at: now, backoff: *BACKOFFS.start() }
+    }
+
+    /// Counts proposals that have arrived together. `is_busy` means that an entry is uncommitted.
+    fn record(&mut self, proposals: usize, is_busy: bool, now: Instant) {
+        if now >= self.window.start + WINDOW {
+            self.decide(now);
+            self.window = Window { start: now, proposals: 0, overlaps: 0 };
+        }
+        self.window.proposals += proposals;
+        self.window.overlaps += proposals.saturating_sub(usize::from(!is_busy));
+    }
+
+    fn decide(&mut self, now: Instant) {
+        let Window { start, proposals, overlaps } = self.window;
+        let rate = proposals as f64 / (now - start).as_secs_f64();
+        match &self.trial {
+            Some(trial) if rate < RATE_SHARE_MIN * trial.rate => {
+                (self.trial, self.next_trial_at) = (None, now + self.backoff);
+                self.backoff = (2 * self.backoff).min(*BACKOFFS.end());
+            }
+            Some(trial) if now >= trial.end => {
+                (self.trial, self.backoff) = (None, *BACKOFFS.start())
+            }
+            None if now >= self.next_trial_at
+                && RATES.contains(&rate)
+                && OVERLAPS.contains(&(overlaps as f64 / proposals as f64)) =>
+            {
+                self.trial = Some(Trial { rate, end: now + PERIOD });
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "batching_tests.rs"]
+mod tests;

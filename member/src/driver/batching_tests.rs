@@ -1,0 +1,134 @@
+//! Runs clients against a model of a leader, in simulated time.
+
+use revd_raft::{ForwardedProposal, NodeId, RaftMessage, Term};
+
+use super::*;
+
+const INTERVAL: Duration = Duration::from_millis(4);
+const STEP: Duration = Duration::from_micros(50);
+const SECONDS: u32 = 30;
+
+/// The term names the client.
+fn request(client: usize, bytes: usize) -> Request {
+    let body = Rpc::Propose { proposals: vec![ForwardedProposal::Normal(vec![0; bytes].into())] };
+    let (from, to, term) = (NodeId(2), NodeId(1), Term(client as u64));
+    Request::Peer(PeerEvent::Message(RaftMessage { from, to, term, body }))
+}
+
+#[derive(Clone, Copy, Default)]
+struct Load {
+    /// Writes per second that wait for no other.
+    rate: u32,
+    /// Clients that wait for each response, and then for `think_micros`.
+    sequential: usize,
+    think_micros: u64,
+    commit_micros: u64,
+}
+
+#[derive(Debug, Default)]
+struct Outcome {
+    batches: u32,
+    writes: u32,
+    sequential_writes: u32,
+    longest_wait: Duration,
+}
+
+fn run(load: Load, interval: Duration) -> Outcome {
+    let (mut now, mut outcome, mut random) = (Instant::now(), Outcome::default(), 1_u64);
+    let mut batching = Batching::new(interval, now);
+    let mut next_at = vec![Some(now); load.sequential];
+    let (mut appended, mut writing, mut written_at) = (Vec::new(), Vec::new(), now);
+    let mut first_arrival = None;
+    for _ in 0..SECONDS * 20_000 {
+        now += STEP;
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        for client in writing.extract_if(.., |_| now >= written_at) {
+            outcome.writes += 1;
+            if let Some(at) = next_at.get_mut(client) {
+                *at = Some(now + Duration::from_micros(load.think_micros + (random >> 20) % 200));
+                outcome.sequential_writes += 1;
+            }
+        }
+        let is_due = |client: &usize| next_at[*client].take_if(|at| *at <= now).is_some();
+        let independent = ((random >> 33) % 20_000 < load.rate.into()).then_some(usize::MAX);
+        let clients = (0..load.sequential).filter(is_due).chain(independent);
+        let mut requests: Vec<_> = clients.map(|client| request(client, 100)).collect();
+        first_arrival = first_arrival.or((!requests.is_empty()).then_some(now));
+        let replication = if writing.is_empty() { Replication::Idle } else { Replication::Busy };
+        if !requests.is_empty() || batching.deadline().is_some_and(|at| at <= now) {
+            batching.filter(&mut requests, replication, now);
+        }
+        for request in requests {
+            let Request::Peer(PeerEvent::Message(message)) = request else { unreachable!() };
+            appended.push(message.term.0 as usize);
+            let wait = now - first_arrival.take().unwrap_or(now);
+            outcome.longest_wait = outcome.longest_wait.max(wait);
+        }
+        if writing.is_empty() && !appended.is_empty() {
+            std::mem::swap(&mut writing, &mut appended);
+            written_at = now + Duration::from_micros(load.commit_micros);
+            outcome.batches += 1;
+        }
+    }
+    outcome
+}
+
+fn with_and_without(load: Load) -> [Outcome; 2] {
+    [INTERVAL, Duration::ZERO].map(|interval| run(load, interval))
+}
+
+#[test]
+fn independent_writes_share_batches_and_wait_for_one_interval_at_most() {
+    for rate in [725, 2_000] {
+        let [with, without] =
+            with_and_without(Load { rate, commit_micros: 400, ..Load::default() });
+        assert!(with.batches < without.batches * 2 / 3, "{rate}: {with:?}, {without:?}");
+        assert!(with.writes + 20 > without.writes, "{rate}: {with:?}, {without:?}");
+        assert!(with.longest_wait <= INTERVAL, "{rate}: {with:?}");
+        assert_eq!(without.longest_wait, Duration::ZERO);
+    }
+}
+
+#[test]
+fn a_lone_client_and_a_light_load_never_wait() {
+    for commit_micros in [200, 500, 2_000] {
+        let none = Load { commit_micros, ..Load::default() };
+        for load in [Load { sequential: 1, ..none }, Load { rate: 200, ..none }] {
+            assert_eq!(run(load, INTERVAL).longest_wait, Duration::ZERO, "{commit_micros} µs");
+        }
+    }
+}
+
+#[test]
+fn sequential_clients_keep_their_throughput() {
+    for (sequential, rate) in [(1, 725), (2, 0), (4, 0), (10, 0)] {
+        for (commit_micros, think_micros) in [(400, 0), (400, 1_000), (1_000, 100), (5_000, 100)] {
+            let [with, without] =
+                with_and_without(Load { rate, sequential, think_micros, commit_micros });
+            let share = f64::from(with.sequential_writes) / f64::from(without.sequential_writes);
+            assert!(share > 0.9, "{sequential}, {rate}, {commit_micros}, {think_micros}: {share}");
+        }
+    }
+}
+
+#[test]
+fn a_full_batch_a_stop_and_lost_leadership_end_the_wait() {
+    let endings: [(Vec<Request>, Replication); 4] = [
+        ((1..BATCH_PROPOSALS_MAX).map(|_| request(1, 1)).collect(), Replication::Idle),
+        (vec![request(1, BATCH_BYTES_MAX)], Replication::Idle),
+        (vec![Request::Stop], Replication::Idle),
+        (vec![Request::Timer], Replication::None),
+    ];
+    for (mut requests, replication) in endings {
+        let now = Instant::now();
+        let mut batching = Batching::new(INTERVAL, now);
+        batching.policy.trial = Some(Trial { rate: 1_000.0, end: now + PERIOD });
+        assert!(!batching.filter(&mut vec![request(1, 1)], Replication::Idle, now));
+        assert!(batching.filter(&mut vec![request(7, 1)], Replication::Idle, now));
+        assert_eq!(batching.deadline(), Some(now + INTERVAL));
+        let count = requests.len();
+        assert!(!batching.filter(&mut requests, replication, now));
+        assert_eq!((requests.len(), batching.deadline()), (count + 1, None));
+        assert!(matches!(&requests[0], Request::Peer(PeerEvent::Message(it)) if it.term.0 == 7));
+    }
+}
