@@ -56,15 +56,6 @@ impl Better {
             Standing::Level
         }
     }
-
-    /// Whether `value` is at least as good as `bar`.
-    #[must_use]
-    pub(crate) fn reaches(self, value: f64, bar: f64) -> bool {
-        match self {
-            Better::Higher => value >= bar,
-            Better::Lower => value <= bar,
-        }
-    }
 }
 
 #[cfg(test)]
@@ -88,6 +79,5 @@ mod tests {
         assert_eq!(Better::Higher.standing(1.08, 1.0), Standing::Ahead);
         assert_eq!(Better::Lower.standing(1.08, 1.0), Standing::Behind);
         assert_eq!(Better::Lower.standing(0.9, 1.0), Standing::Ahead);
-        assert!(Better::Lower.reaches(0.5, 0.5) && !Better::Higher.reaches(0.49, 0.5));
     }
 }

@@ -17,10 +17,6 @@ pub(crate) struct Row {
     pub better: Better,
     /// The engine to which the others are compared; `None` if the table shows plain figures.
     pub base: Option<&'static str>,
-    /// The goal for the project's own engine: a ratio if there is a base, else a figure.
-    pub wanted: Option<f64>,
-    /// Whether the goal also counts as missed if another engine is faster.
-    pub foremost: bool,
     /// The figures of each engine, one for each run; `None` where the run failed.
     pub figures: BTreeMap<String, Vec<Option<f64>>>,
 }
@@ -50,7 +46,7 @@ impl Row {
     /// A row without figures.
     #[must_use]
     pub(crate) fn new(what: String, better: Better) -> Row {
-        Row { what, better, base: None, wanted: None, foremost: false, figures: BTreeMap::new() }
+        Row { what, better, base: None, figures: BTreeMap::new() }
     }
 
     /// Adds the next run of an engine.
@@ -71,15 +67,19 @@ impl Row {
         self.figures.insert(BETTER_RIVAL.to_owned(), better);
     }
 
-    /// The score of an engine: the median of its ratios to the base in the same run, or of its
-    /// plain figures.
+    /// An engine's ratios to the base in the same run, or its plain figures.
+    fn scores(&self, engine: &str) -> Vec<f64> {
+        let own = self.figures.get(engine).into_iter().flatten();
+        match self.base.and_then(|base| self.figures.get(base)) {
+            Some(base) => {
+                own.zip(base).filter_map(|(own, base)| Some((*own)? / (*base)?)).collect()
+            }
+            None => own.copied().flatten().collect(),
+        }
+    }
+
     fn score(&self, engine: &str) -> Option<f64> {
-        let own = self.figures.get(engine)?;
-        let Some(base) = self.base else { return plain(own) };
-        let base = self.figures.get(base)?;
-        let ratios: Vec<f64> =
-            own.iter().zip(base).filter_map(|(own, base)| Some((*own)? / (*base)?)).collect();
-        median(&ratios)
+        median(&self.scores(engine))
     }
 
     fn ours(&self) -> Option<f64> {
@@ -91,13 +91,11 @@ impl Row {
         let Some(engine) = engines.iter().find(|engine| self.figures.contains_key(**engine)) else {
             return String::new();
         };
-        let Some(figure) = self.figures.get(*engine).and_then(|figures| plain(figures)) else {
-            return "failed".to_owned();
+        let figures: Vec<f64> = self.figures[*engine].iter().copied().flatten().collect();
+        let Some(figure) = median(&figures) else { return "failed".to_owned() };
+        let Some(score) = self.score(engine).filter(|_| self.base != Some(*engine)) else {
+            return format!("{}{}", short(figure), range(&figures));
         };
-        if self.base == Some(*engine) {
-            return short(figure);
-        }
-        let Some(score) = self.score(engine) else { return short(figure) };
         let is_ours = OURS.contains(engine);
         let mark = match self.ours().filter(|_| !is_ours && *engine != FLOOR) {
             None => "",
@@ -107,39 +105,9 @@ impl Row {
                 Standing::Behind => "",
             },
         };
-        let shown = if self.base.is_some() { format!("{score:.2}x") } else { short(figure) };
-        format!("{shown}{mark}")
-    }
-
-    fn wanted(&self) -> String {
-        let Some(wanted) = self.wanted else { return String::new() };
-        let sign = if self.better == Better::Higher { ">=" } else { "<=" };
-        let unit = if self.base.is_some() { "x" } else { "" };
-        format!("{sign} {wanted}{unit}")
-    }
-
-    /// Whether the project's engine has reached its goal.
-    fn verdict(&self) -> String {
-        let Some(ours) = self.ours() else { return String::new() };
-        let mut parts = Vec::new();
-        if let Some(wanted) = self.wanted {
-            let is_level = self.better.standing(ours, wanted) == Standing::Level;
-            parts.push(match (self.better.reaches(ours, wanted), is_level) {
-                (true, _) => "yes".to_owned(),
-                (false, true) => "level".to_owned(),
-                (false, false) => "MISSED".to_owned(),
-            });
-        }
-        let rivals = self.figures.keys().map(String::as_str);
-        let is_rival = |name: &&str| ![FLOOR, BETTER_RIVAL].contains(name) && !OURS.contains(name);
-        let ahead = rivals.filter(is_rival).filter(|name| {
-            let score = self.score(name);
-            score.is_some_and(|score| self.better.standing(score, ours) == Standing::Ahead)
-        });
-        if self.foremost {
-            parts.extend(ahead.map(|name| format!("BEHIND {name}")));
-        }
-        parts.join(", ")
+        let is_ratio = self.base.is_some_and(|base| self.figures.contains_key(base));
+        let unit = if is_ratio { "x" } else { "" };
+        format!("{}{unit}{}{mark}", short(score), range(&self.scores(engine)))
     }
 }
 
@@ -159,26 +127,27 @@ pub(crate) fn render(rows: &[Row], markdown: bool) -> String {
     let name = |engines: &&[&str]| if engines.len() > 1 { "revd" } else { engines[0] }.to_owned();
     let mut header = vec!["workload".to_owned()];
     header.extend(columns.iter().map(name));
-    header.extend(["wanted".to_owned(), "reached".to_owned()]);
     table.set_header(header);
     for row in rows {
         let mut cells = vec![row.what.clone()];
         cells.extend(columns.iter().map(|engines| row.cell(engines)));
-        cells.extend([row.wanted(), row.verdict()]);
         table.add_row(cells);
     }
     for column in table.column_iter_mut().skip(1).take(columns.len()) {
         column.set_cell_alignment(CellAlignment::Right);
     }
     format!(
-        "{table}\nMedians; `x` is a multiple of the first engine with a plain figure, in the same \
-         run. Beside a rival: `=` level with revd (within {:.0} %), `>` ahead of it.",
+        "{table}\nMedians, with the range of the runs; `x` is a multiple of the first engine with \
+         a plain figure, in the same run. Beside a rival: `=` within {:.0}% of revd, `>` better.",
         LEVEL * 100.0
     )
 }
 
-fn plain(figures: &[Option<f64>]) -> Option<f64> {
-    median(&figures.iter().copied().flatten().collect::<Vec<_>>())
+/// Empty if all runs agree.
+fn range(values: &[f64]) -> String {
+    let bound = |bound: fn(f64, f64) -> f64| short(values.iter().copied().fold(f64::NAN, bound));
+    let (low, high) = (bound(f64::min), bound(f64::max));
+    if low == high { String::new() } else { format!(" ({low}–{high})") }
 }
 
 /// A number in few characters.
@@ -200,8 +169,6 @@ mod tests {
     fn row() -> Row {
         let mut row = Row::new("x".to_owned(), Better::Higher);
         row.base = Some(FLOOR);
-        row.wanted = Some(1.1);
-        row.foremost = true;
         for (floor, ours, rival) in [(10.0, 12.0, 12.5), (20.0, 22.0, 26.0), (10.0, 11.5, 14.0)] {
             row.add(FLOOR, Some(floor));
             row.add(REVD_WAL, Some(ours));
@@ -213,9 +180,8 @@ mod tests {
     #[test]
     fn ratios_compare_figures_of_the_same_run() {
         assert_eq!(row().score(REVD_WAL), Some(1.15));
-        assert_eq!(row().cell(&["okaywal"]), "1.30x >");
-        assert_eq!(row().cell(&[FLOOR]), "10.0");
-        assert_eq!(row().verdict(), "yes, BEHIND okaywal");
+        assert_eq!(row().cell(&["okaywal"]), "1.30x (1.25–1.40) >");
+        assert_eq!(row().cell(&[FLOOR]), "10.0 (10.0–20.0)");
     }
 
     #[test]
@@ -223,6 +189,5 @@ mod tests {
         let mut row = row();
         row.figures.insert("okaywal".to_owned(), vec![None, None, None]);
         assert_eq!(row.cell(&["okaywal"]), "failed");
-        assert_eq!(row.verdict(), "yes");
     }
 }

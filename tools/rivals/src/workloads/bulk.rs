@@ -15,28 +15,24 @@ use crate::task::{Step, Task};
 
 const RECORDS: u64 = 2_000_000;
 const QUICK_RECORDS: u64 = 300_000;
-/// The bytes of a value, and the goal for them: most bytes of the file for each byte of keys and
-/// values.
-const VALUES: &[(usize, f64)] = &[(256, 1.05), (1024, 1.10)];
-const WANTED_MICROS: f64 = 0.5;
+const VALUE_BYTES: &[usize] = &[256, 1024];
 
 /// The rows: CPU time, wall time, bytes.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for &(bytes, wanted) in VALUES {
+    for &bytes in VALUE_BYTES {
         let what = format!("bulk, {}", size(bytes));
         if session.has(&what) {
-            rows.extend(measure_case(session, &what, bytes, wanted));
+            rows.extend(measure_case(session, &what, bytes));
         }
     }
     Ok(rows)
 }
 
-fn measure_case(session: &Session, what: &str, bytes: usize, wanted: f64) -> [Row; 3] {
+fn measure_case(session: &Session, what: &str, bytes: usize) -> [Row; 3] {
     let mut cpu = Row::new(format!("{what}, CPU us/put"), Better::Lower);
     let mut wall = Row::new(format!("{what}, us/put"), Better::Lower);
     let mut file = Row::new(format!("{what}, bytes of file a byte"), Better::Lower);
-    (cpu.wanted, file.wanted) = (Some(WANTED_MICROS), Some(wanted));
     session.in_turns(&stores(session, false), |run, engine| {
         let dir = session.dir(&format!("bulk-{run}-{}", engine.name));
         let mut task = Task::new(Step::Fill, engine.name, &dir);

@@ -14,26 +14,26 @@ use crate::table::Row;
 use crate::task::{Step, Task};
 
 const VALUE_BYTES: &[usize] = &[256, 1024];
-/// The records in a batch, and the goal as a share of the floor.
-const BATCHES: &[(usize, f64)] = &[(1, 0.7), (10, 0.55), (100, 0.5), (1000, 0.5), (10_000, 0.5)];
+/// The records in a batch.
+const BATCHES: &[usize] = &[1, 10, 100, 1000, 10_000];
 
 /// The rows.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for &bytes in VALUE_BYTES {
-        for &(batch, wanted) in BATCHES {
+        for &batch in BATCHES {
             let what = format!("commits, {} x {batch}, puts/s", size(bytes));
             if session.has(&what) {
-                rows.push(measure_case(session, what, bytes, batch, wanted));
+                rows.push(measure_case(session, what, bytes, batch));
             }
         }
     }
     Ok(rows)
 }
 
-fn measure_case(session: &Session, what: String, bytes: usize, batch: usize, wanted: f64) -> Row {
+fn measure_case(session: &Session, what: String, bytes: usize, batch: usize) -> Row {
     let mut row = Row::new(what, Better::Higher);
-    (row.base, row.wanted) = (Some(FLOOR), Some(wanted));
+    row.base = Some(FLOOR);
     session.in_turns(&stores(session, false), |run, engine| {
         let dir = session.dir(&format!("commits-{run}-{}", engine.name));
         let mut task = Task::new(Step::Commits, engine.name, &dir);

@@ -32,24 +32,16 @@ const AFTERMATH: Duration = Duration::from_millis(300);
 /// Commits after the last delete, so that the store can free what it no longer needs.
 const LAST_COMMITS: usize = 4;
 
-const WANTED_BYTES: f64 = 60.0;
-const WANTED_LATENCY: f64 = 1.5;
-const WANTED_ROOM: f64 = 1.25;
-
 /// The rows.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
-    let row = |what: &str, wanted| {
-        let mut row = Row::new(format!("compaction, {what}"), Better::Lower);
-        row.wanted = wanted;
-        row
-    };
     let mut rows = [
-        row("bytes written a delete", Some(WANTED_BYTES)),
-        row("p99 of a put, of the control's", Some(WANTED_LATENCY)),
-        row("p99 of a put, ms", None),
-        row("bytes of file a byte that stays", Some(WANTED_ROOM)),
-        row("seconds", None),
-    ];
+        "bytes written a delete",
+        "p99 of a put, of the control's",
+        "p99 of a put, ms",
+        "bytes of file a byte that stays",
+        "seconds",
+    ]
+    .map(|what| Row::new(format!("compaction, {what}"), Better::Lower));
     if !rows.iter().any(|row| session.has(&row.what)) {
         return Ok(Vec::new());
     }

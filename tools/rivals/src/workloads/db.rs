@@ -12,12 +12,12 @@ use crate::statistics::Better;
 use crate::table::{BETTER_RIVAL, Row};
 use crate::task::{Step, Task};
 
-/// Each case with its step, its threads, the base, and the goal as a multiple of that.
-const CASES: &[(&str, Step, usize, &str, f64)] = &[
-    ("db, 1 thread, puts/s", Step::DbPuts, 1, BETTER_RIVAL, 1.0),
-    ("db, 16 threads, puts/s", Step::DbPuts, 16, BETTER_RIVAL, 2.0),
-    ("db, latest state, gets/s", Step::DbGetsFresh, 1, "redb", 1.0),
-    ("db, one snapshot, gets/s", Step::DbGets, 1, "redb", 1.0),
+/// Each case with its step, its threads and the base.
+const CASES: &[(&str, Step, usize, &str)] = &[
+    ("db, 1 thread, puts/s", Step::DbPuts, 1, BETTER_RIVAL),
+    ("db, 16 threads, puts/s", Step::DbPuts, 16, BETTER_RIVAL),
+    ("db, latest state, gets/s", Step::DbGetsFresh, 1, "redb"),
+    ("db, one snapshot, gets/s", Step::DbGets, 1, "redb"),
 ];
 
 /// The rows. All cases use the same store of each engine, so that it has aged.
@@ -31,9 +31,9 @@ pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     };
     engines.iter().try_for_each(|engine| task(Step::DbFill, engine).run().map(drop))?;
     let mut rows = Vec::new();
-    for &(what, step, threads, base, wanted) in CASES.iter().filter(|case| session.has(case.0)) {
+    for &(what, step, threads, base) in CASES.iter().filter(|case| session.has(case.0)) {
         let mut row = Row::new(what.to_owned(), Better::Higher);
-        (row.base, row.wanted) = (Some(base), Some(wanted));
+        row.base = Some(base);
         session.in_turns(&engines, |run, engine| {
             let task = Task { threads, run: run as u64, ..task(step, engine) };
             row.add(engine, session.run(&task).and_then(|figures| figures.get("rate").copied()));

@@ -21,13 +21,6 @@ const APPENDERS: &[usize] = &[1, 8];
 const QUICK_RECORD_BYTES: &[usize] = &[128, 1024, 16384];
 const QUICK_BATCHES: &[usize] = &[1, 64];
 
-/// Up to this many bytes for each sync, direct writes are at their best, and the goal is
-/// [`WANTED_SMALL`].
-const SMALL_SYNC_BYTES: usize = 64 << 10;
-const WANTED_SMALL: f64 = 1.1;
-const WANTED_LARGE: f64 = 0.95;
-const WANTED_SHARED: f64 = 1.1;
-
 /// The rows.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     let sizes = if session.quick { QUICK_RECORD_BYTES } else { RECORD_BYTES };
@@ -56,12 +49,6 @@ fn measure_case(
 ) -> Row {
     let mut row = Row::new(format!("{what}, records/s"), Better::Higher);
     row.base = Some(FLOOR);
-    row.foremost = true;
-    row.wanted = Some(match appenders {
-        1 if bytes * batch <= SMALL_SYNC_BYTES => WANTED_SMALL,
-        1 => WANTED_LARGE,
-        _ => WANTED_SHARED,
-    });
     let is_in = |engine: &&LogEngine| match engine.name {
         FLOOR_LOCKED => appenders > 1 && session.takes(FLOOR),
         name => session.takes(name),

@@ -21,7 +21,6 @@ const LARGE_RECORDS: u64 = 20_000_000;
 const WRITES: Duration = Duration::from_millis(200);
 /// How many records the process commits at a time.
 const BATCH: u64 = 10;
-const WANTED_MILLIS: f64 = 50.0;
 
 /// The rows.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
@@ -40,7 +39,6 @@ pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
 
 fn measure_case(session: &Session, what: String, population: u64) -> Row {
     let mut row = Row::new(what, Better::Lower);
-    row.wanted = Some(WANTED_MILLIS);
     // One engine after another, so that the page cache has to hold only one store at a time.
     for engine in stores(session, true) {
         let dir = session.dir(&format!("open-{}", engine.name));

@@ -25,9 +25,6 @@ const STRETCH: usize = 4096;
 /// How many times a run holds elections.
 const ELECTIONS: u64 = 200;
 
-const WANTED: f64 = 2.0;
-const WANTED_ALLOCATIONS: f64 = 0.0;
-
 /// The rows.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
@@ -70,7 +67,7 @@ fn engines(session: &Session) -> Vec<&'static ClusterEngine> {
 
 fn measure_rate(session: &Session, what: String, outstanding: usize) -> Row {
     let mut row = Row::new(what, Better::Higher);
-    (row.base, row.wanted) = (Some(BETTER_RIVAL), Some(WANTED));
+    row.base = Some(BETTER_RIVAL);
     session.in_turns(&engines(session), |run, engine| {
         let mut task = Task::new(Step::Raft, engine.name, &session.dir("raft"));
         (task.batch, task.millis, task.run) = (outstanding, session.millis(), run as u64);
@@ -97,7 +94,6 @@ fn measure_figures(session: &Session, task: &Task, named: &[(&str, String)]) -> 
         task.run = run as u64;
         let figures = session.run_apart(&task).unwrap_or_default();
         for (row, (figure, _)) in rows.iter_mut().zip(named) {
-            row.wanted = (*figure == "allocations").then_some(WANTED_ALLOCATIONS);
             row.add(engine.name, figures.get(*figure).copied());
         }
     });

@@ -21,8 +21,6 @@ const QUICK_GETS: u64 = 100_000;
 /// How many records all scans of a run read together.
 const SCANNED: u64 = 2_000_000;
 const QUICK_SCANNED: u64 = 400_000;
-const WANTED_GETS: f64 = 2.0;
-const WANTED_SCANS: f64 = 1.0;
 
 /// The rows of the gets.
 pub(super) fn measure_gets(session: &Session) -> Result<Vec<Row>> {
@@ -34,7 +32,7 @@ pub(super) fn measure_gets(session: &Session) -> Result<Vec<Row>> {
             let mut task = Task::new(step, "", &session.dir("reads"));
             task.threads = threads;
             task.count = if session.quick { QUICK_GETS } else { GETS };
-            rows.push((row(what, WANTED_GETS), task));
+            rows.push((row(what), task));
         }
     }
     measure(session, rows)
@@ -47,14 +45,14 @@ pub(super) fn measure_scans(session: &Session) -> Result<Vec<Row>> {
         let mut task = Task::new(Step::Scans, "", &session.dir("reads"));
         task.batch = length;
         task.count = if session.quick { QUICK_SCANNED } else { SCANNED };
-        rows.push((row(format!("scans of {length}, items/s"), WANTED_SCANS), task));
+        rows.push((row(format!("scans of {length}, items/s")), task));
     }
     measure(session, rows)
 }
 
-fn row(what: String, wanted: f64) -> Row {
+fn row(what: String) -> Row {
     let mut row = Row::new(what, Better::Higher);
-    (row.base, row.wanted) = (Some(LMDB), Some(wanted));
+    row.base = Some(LMDB);
     row
 }
 

@@ -19,7 +19,6 @@ const LOG_BYTES: usize = 400 << 20;
 const QUICK_LOG_BYTES: usize = 100 << 20;
 /// Bytes of a batch while the log is filled.
 const FILL_BYTES: usize = 1 << 20;
-const WANTED: f64 = 0.8;
 
 /// The rows: the time of the replay, the same with the opening before it, and the memory.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
@@ -37,7 +36,7 @@ fn measure_case(session: &Session, what: &str, bytes: usize) -> [Row; 3] {
     let mut replay = Row::new(format!("{what}, bytes/s"), Better::Higher);
     let mut whole = Row::new(format!("{what} with open, bytes/s"), Better::Higher);
     let mut memory = Row::new(format!("{what}, MiB of memory"), Better::Lower);
-    (replay.base, replay.wanted, replay.foremost) = (Some(FLOOR), Some(WANTED), true);
+    replay.base = Some(FLOOR);
     whole.base = Some(FLOOR);
     let is_in = |engine: &&LogEngine| engine.replay.is_some() && session.takes(engine.name);
     let engines: Vec<_> = LOGS.iter().filter(is_in).collect();
