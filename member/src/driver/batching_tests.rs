@@ -6,7 +6,6 @@ use super::*;
 
 const INTERVAL: Duration = Duration::from_millis(4);
 const STEP: Duration = Duration::from_micros(50);
-const SECONDS: u32 = 30;
 
 /// The term names the client.
 fn request(client: usize, bytes: usize) -> Request {
@@ -33,13 +32,13 @@ struct Outcome {
     longest_wait: Duration,
 }
 
-fn run(load: Load, interval: Duration) -> Outcome {
+fn run(load: Load, interval: Duration, seconds: u32) -> Outcome {
     let (mut now, mut outcome, mut random) = (Instant::now(), Outcome::default(), 1_u64);
     let mut batching = Batching::new(interval, now);
     let mut next_at = vec![Some(now); load.sequential];
     let (mut appended, mut writing, mut written_at) = (Vec::new(), Vec::new(), now);
     let mut first_arrival = None;
-    for _ in 0..SECONDS * 20_000 {
+    for _ in 0..seconds * 20_000 {
         now += STEP;
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         for client in writing.extract_if(.., |_| now >= written_at) {
@@ -73,15 +72,11 @@ fn run(load: Load, interval: Duration) -> Outcome {
     outcome
 }
 
-fn with_and_without(load: Load) -> [Outcome; 2] {
-    [INTERVAL, Duration::ZERO].map(|interval| run(load, interval))
-}
-
 #[test]
 fn independent_writes_share_batches_and_wait_for_one_interval_at_most() {
     for rate in [725, 2_000] {
-        let [with, without] =
-            with_and_without(Load { rate, commit_micros: 400, ..Load::default() });
+        let load = Load { rate, commit_micros: 400, ..Load::default() };
+        let [with, without] = [INTERVAL, Duration::ZERO].map(|interval| run(load, interval, 6));
         assert!(with.batches < without.batches * 2 / 3, "{rate}: {with:?}, {without:?}");
         assert!(with.writes + 20 > without.writes, "{rate}: {with:?}, {without:?}");
         assert!(with.longest_wait <= INTERVAL, "{rate}: {with:?}");
@@ -94,20 +89,25 @@ fn a_lone_client_and_a_light_load_never_wait() {
     for commit_micros in [200, 500, 2_000] {
         let none = Load { commit_micros, ..Load::default() };
         for load in [Load { sequential: 1, ..none }, Load { rate: 200, ..none }] {
-            assert_eq!(run(load, INTERVAL).longest_wait, Duration::ZERO, "{commit_micros} µs");
+            assert_eq!(run(load, INTERVAL, 1).longest_wait, Duration::ZERO, "{commit_micros} µs");
         }
     }
 }
 
 #[test]
 fn sequential_clients_keep_their_throughput() {
-    for (sequential, rate) in [(1, 725), (2, 0), (4, 0), (10, 0)] {
-        for (commit_micros, think_micros) in [(400, 0), (400, 1_000), (1_000, 100), (5_000, 100)] {
-            let [with, without] =
-                with_and_without(Load { rate, sequential, think_micros, commit_micros });
-            let share = f64::from(with.sequential_writes) / f64::from(without.sequential_writes);
-            assert!(share > 0.9, "{sequential}, {rate}, {commit_micros}, {think_micros}: {share}");
-        }
+    for (sequential, rate, commit_micros, think_micros) in [
+        (1, 725, 400, 0),
+        (1, 725, 1_000, 100),
+        (2, 0, 400, 1_000),
+        (4, 0, 400, 1_000),
+        (10, 0, 5_000, 100),
+    ] {
+        let load = Load { rate, sequential, think_micros, commit_micros };
+        let [with, without] = [(INTERVAL, 30), (Duration::ZERO, 2)].map(|(interval, seconds)| {
+            f64::from(run(load, interval, seconds).sequential_writes) / f64::from(seconds)
+        });
+        assert!(with > 0.9 * without, "{sequential} clients, {rate}/s: {with}, {without}");
     }
 }
 

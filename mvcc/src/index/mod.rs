@@ -15,8 +15,8 @@
 //! instead. That would cost two pointers, a reference count and an allocation per key, and each
 //! write would copy a logarithmic number of nodes scattered across memory.
 //!
-//! Measured with keys of 16 to 40 bytes, the overhead per key is 39 bytes if the keys were written
-//! in order or the store has been reopened, and 43 bytes if they were written in random order. That
+//! Measured with keys of 16 to 40 bytes, the overhead per key is 40 bytes if the keys were written
+//! in order or the store has been reopened, and 44 bytes if they were written in random order. That
 //! is a 32-byte entry, a 4-byte end offset (none if all keys in a leaf have the same length), and a
 //! share of the nodes, which random writes leave about 67% full. Each older
 //! version of a key takes 12 bytes, or at most 22 bytes if the key has more than 12 versions.

@@ -121,7 +121,7 @@ async fn put_traced(size: usize, expressions: &[&str]) -> String {
 
 /// Reads the trace once it has the line about the server's exit, which strace writes a moment
 /// later.
-fn read_when_complete(trace: &Path) -> String {
+pub fn read_when_complete(trace: &Path) -> String {
     let start = std::time::Instant::now();
     loop {
         let text = std::fs::read_to_string(trace).expect("strace has written its trace");

@@ -38,5 +38,6 @@ mod self_managed;
 mod small_quota;
 mod srv;
 mod support;
+mod system_calls;
 mod tls;
 mod watch_progress;
