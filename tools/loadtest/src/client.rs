@@ -11,7 +11,7 @@ use http::{HeaderValue, Method, Request, Uri, header};
 use prost::Message;
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -62,19 +62,26 @@ impl From<h2::Error> for CallError {
 /// For addresses that begin with `https://`.
 static TRUSTED: OnceLock<TlsConnector> = OnceLock::new();
 
-/// From now on, trusts only servers with this certificate.
+/// From now on, trusts only servers with this certificate or authority, and presents `identity`.
 ///
 /// # Errors
 /// If the certificate is invalid.
 ///
 /// # Panics
 /// If called a second time.
-pub fn trust(certificate: CertificateDer<'static>) -> Result<(), rustls::Error> {
+pub fn trust(
+    certificate: CertificateDer<'static>,
+    identity: Option<(CertificateDer<'static>, PrivateKeyDer<'static>)>,
+) -> Result<(), rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add(certificate)?;
     let builder = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
     let builder = builder.with_safe_default_protocol_versions()?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+    let builder = builder.with_root_certificates(roots);
+    let mut config = match identity {
+        Some((certificate, key)) => builder.with_client_auth_cert(vec![certificate], key)?,
+        None => builder.with_no_client_auth(),
+    };
     config.alpn_protocols = vec![b"h2".to_vec()];
     // No session resumption: each connection should pay for a full handshake.
     config.resumption = Resumption::disabled();

@@ -188,6 +188,6 @@ mod tests {
         let (frequent, step) = (times(500.0), Duration::from_millis(2));
         assert_eq!(frequent, [0, 1, 2].map(|n| frequent[0] + step * n));
         assert_eq!(times(0.01).len(), 1);
-        assert_eq!(times(0.0), []);
+        assert!(times(0.0).is_empty());
     }
 }

@@ -15,14 +15,15 @@ use clap::Parser;
 use revd_loadtest::client::Connection;
 use revd_loadtest::generator::Outcome;
 use revd_loadtest::interrupt::block_on;
-use revd_loadtest::servers::cluster::{Cluster, status};
+use revd_loadtest::servers::cluster::{Cluster, Setup, status};
 use revd_loadtest::servers::degraded::{Busy, SlowDisks};
+use revd_loadtest::servers::usage::Sample;
 use revd_loadtest::workloads::keys;
 use revd_loadtest::workloads::keys::{Load, Operation, PacedPuts};
 use revd_measure::comparison::Figure;
 use rustix::process::Signal;
 
-use super::figures::{milliseconds, of_warm_load, percentiles};
+use super::figures::{milliseconds, of_load, percentiles, warm_up};
 use super::sides::Sides;
 
 /// Compares revd and etcd clusters on puts, gets, memory, failover, and the catch-up of a new
@@ -34,6 +35,9 @@ pub(crate) struct Arguments {
     /// The number of members in each cluster.
     #[arg(long, default_value_t = 3, value_parser = super::positive::<usize>())]
     members: usize,
+    /// Use mutual TLS for clients and peers.
+    #[arg(long)]
+    tls: bool,
     /// How many clusters of each kind are measured for puts and gets.
     #[arg(long, default_value_t = 5)]
     rounds: u32,
@@ -89,7 +93,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let Arguments { sides, members, rounds, failovers, keys, .. } = arguments;
-    let start = |program: &Path| Cluster::start(program, &sides.dir, *members);
+    let setup = Setup { has_tls: arguments.tls, flags: &[] };
+    let start = |program: &Path| Cluster::start_with(program, &sides.dir, *members, setup);
     sides.compare(*rounds, |program| measure_rows(&start(program)?, arguments))?;
     for (name, signal) in [("leader killed", Signal::KILL), ("leader frozen", Signal::STOP)] {
         // A smaller cluster has no quorum without its leader.
@@ -123,7 +128,17 @@ fn measure_rows(cluster: &Cluster, arguments: &Arguments) -> Result<Vec<Figure>,
     for &(name, operation, connections, clients, writers) in arguments.rows() {
         let load = Load::new(connections, clients, Duration::from_secs(arguments.seconds));
         let run = |load| with_writers(&cluster.addresses(), operation, load, writers);
-        figures.extend(of_warm_load(name, &processes, load, run)?);
+        warm_up(load, run)?;
+        let samples = processes.iter().map(|process| Sample::of(&[*process]));
+        let (before, mut calls) = (samples.clone().collect::<Result<Vec<_>, _>>()?, 0);
+        figures.extend(of_load(name, &processes, || run(load).inspect(|it| calls = it.calls()))?);
+        let after = samples.collect::<Result<Vec<_>, _>>()?;
+        let used = after.iter().zip(&before).map(|(after, before)| after.since(before));
+        // Only one thread of a member's event loop runs Raft and applies entries at a time.
+        if let Some(serial) = used.filter_map(|it| Some(it.threads.get("revd-core")?.cpu)).max() {
+            let each = serial.as_secs_f64() * 1e6 / calls as f64;
+            figures.push(Figure::median("CPU of the busiest event loop, µs/call", each).of(name));
+        }
     }
     let bytes = cluster.anonymous_memory()?.into_iter().max().unwrap_or_default();
     figures.push(Figure::median("RssAnon of the largest member, MB", bytes as f64 / 1e6));

@@ -45,15 +45,23 @@ pub(crate) fn of_load(
     Ok(figures)
 }
 
-/// As [`of_load`], after a warm-up that excludes the first election and other one-time work.
+/// As [`of_load`], after [`warm_up`].
 pub(crate) fn of_warm_load(
     label: &str,
     processes: &[u32],
     load: Load,
     run: impl Fn(Load) -> Result<Outcome, String>,
 ) -> Result<Vec<Figure>, String> {
-    run(Load { total: 2_000, duration: Duration::from_secs(5), ..load })?;
+    warm_up(load, &run)?;
     of_load(label, processes, || run(load))
+}
+
+/// Excludes the first election and other one-time work from the next measurement.
+pub(crate) fn warm_up(
+    load: Load,
+    run: impl Fn(Load) -> Result<Outcome, String>,
+) -> Result<(), String> {
+    run(Load { total: 2_000, duration: Duration::from_secs(5), ..load }).map(drop)
 }
 
 pub(crate) fn percentiles<const N: usize>(

@@ -9,6 +9,7 @@ mod fairness;
 mod leases;
 mod migration;
 mod recovery;
+mod report;
 mod restart;
 mod scale;
 mod secure;
@@ -39,6 +40,7 @@ pub(crate) enum Command {
     Migration(migration::Arguments),
     Recovery(recovery::Arguments),
     Ctl(ctl::Arguments),
+    Report(report::Arguments),
 }
 
 /// Parses a number for which 0 makes no sense.
@@ -63,6 +65,7 @@ impl Command {
             Self::Migration(arguments) => migration::run(arguments),
             Self::Recovery(arguments) => recovery::run(arguments),
             Self::Ctl(arguments) => ctl::run(arguments),
+            Self::Report(arguments) => report::run(arguments),
         }
     }
 }

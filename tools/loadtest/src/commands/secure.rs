@@ -76,7 +76,7 @@ fn certify(dir: &Path) -> Result<(PathBuf, PathBuf), Box<dyn std::error::Error>>
     let (certificate, key) = (dir.join("server.crt"), dir.join("server.key"));
     std::fs::write(&certificate, made.cert.pem())?;
     std::fs::write(&key, made.signing_key.serialize_pem())?;
-    trust(made.cert.der().clone())?;
+    trust(made.cert.der().clone(), None)?;
     Ok((certificate, key))
 }
 

@@ -8,12 +8,13 @@ use prost::Message;
 use revd_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, PutRequest, StatusRequest, StatusResponse,
 };
-use revd_launcher::{Member, Process};
+use revd_launcher::{Member, Process, initial_cluster};
 use rustix::process::Signal;
 
 use crate::client::Connection;
 use crate::interrupt::{self, block_on};
-use crate::servers::process::{self, configure, wait_until_listening};
+use crate::servers::process::{self, wait_until_listening};
+use crate::servers::tls;
 
 /// The timeout for all members to agree on a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,11 +25,21 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between write attempts during a failover.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
+/// How the members of a cluster are configured.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Setup<'a> {
+    /// Whether clients and peers use mutual TLS.
+    pub has_tls: bool,
+    /// Further flags for the initial members.
+    pub flags: &'a [String],
+}
+
 /// A running cluster. Dropping it kills its members.
 pub struct Cluster {
     servers: revd_launcher::Cluster,
     addresses: Vec<String>,
     dir: tempfile::TempDir,
+    has_tls: bool,
 }
 
 impl Cluster {
@@ -37,10 +48,10 @@ impl Cluster {
     /// # Errors
     /// If a member does not start, or the members elect no leader.
     pub fn start(binary: &Path, base: &Path, size: usize) -> Result<Self, String> {
-        Self::start_with(binary, base, size, &[])
+        Self::start_with(binary, base, size, Setup::default())
     }
 
-    /// As [`Cluster::start`], with further flags for the initial members.
+    /// As [`Cluster::start`], with other settings.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -48,19 +59,20 @@ impl Cluster {
         binary: &Path,
         base: &Path,
         size: usize,
-        flags: &[String],
+        Setup { has_tls, flags }: Setup<'_>,
     ) -> Result<Self, String> {
         let dir = process::data_base(base)?;
         let mut servers = revd_launcher::Cluster::new(binary, &process::log_base(), size)?;
+        let mut addresses = Vec::new();
         for member in &mut servers.members {
-            configure(member, &dir);
+            addresses.push(configure(member, &dir, has_tls)?);
             member.flags.extend_from_slice(flags);
         }
+        servers.update_initial_cluster();
         servers.start_rest()?;
         // A member that rejects a flag exits, which is noticed here without a timeout.
         servers.members.iter_mut().try_for_each(wait_until_listening)?;
-        let addresses = servers.members.iter().map(Member::client_address).collect();
-        let cluster = Self { servers, addresses, dir };
+        let cluster = Self { servers, addresses, dir, has_tls };
         cluster.leader()?;
         Ok(cluster)
     }
@@ -147,16 +159,30 @@ impl Cluster {
     /// If the cluster rejects the member, or the member does not start.
     pub async fn join(&mut self) -> Result<&str, String> {
         let (n, mut member) = (self.addresses.len(), self.servers.next_member()?);
-        configure(&mut member, &self.dir);
+        let address = configure(&mut member, &self.dir, self.has_tls)?;
+        member.initial_cluster = initial_cluster(self.servers.members.iter().chain([&member]));
         let request = MemberAddRequest { peer_urls: vec![member.peer_url()], is_learner: false };
         let path = "/etcdserverpb.Cluster/MemberAdd";
         let response: MemberAddResponse = call(&self.addresses[0], path, &request).await?;
         assert!(response.member.is_some(), "the new member is named");
-        self.addresses.push(member.client_address());
+        self.addresses.push(address);
         self.servers.members.push(member);
         self.servers.start(n, &[])?;
         Ok(&self.addresses[n])
     }
+}
+
+/// Returns the member's address for [`Connection::open`].
+fn configure(
+    member: &mut Member,
+    dir: &tempfile::TempDir,
+    has_tls: bool,
+) -> Result<String, String> {
+    process::configure(member, dir);
+    if !has_tls {
+        return Ok(member.client_address());
+    }
+    tls::configure(member).map(|()| member.client_url())
 }
 
 /// The status of a member.

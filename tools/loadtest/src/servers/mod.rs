@@ -5,4 +5,5 @@ pub mod cluster;
 pub mod degraded;
 pub mod metrics;
 pub mod process;
+mod tls;
 pub mod usage;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum, value_parser};
 use revd_loadtest::interrupt::sleep;
-use revd_loadtest::servers::cluster::Cluster;
+use revd_loadtest::servers::cluster::{Cluster, Setup};
 use revd_loadtest::servers::metrics::failover_thresholds;
 use revd_loadtest::workloads::light_load::{Calls, LightLoad};
 
@@ -113,8 +113,13 @@ impl<'a> Report<'a> {
 pub(crate) fn compare(arguments: &Arguments, options: &Options) -> Result<(), String> {
     let start = |flag: &str| {
         let flags = [arguments.flags(0), &[flag.to_owned()]].concat();
-        Cluster::start_with(&arguments.sides.revd, &arguments.sides.dir, 3, &flags)
-            .map_err(|e| format!("cannot start a cluster with {flag}: {e}"))
+        Cluster::start_with(
+            &arguments.sides.revd,
+            &arguments.sides.dir,
+            3,
+            Setup { flags: &flags, has_tls: false },
+        )
+        .map_err(|e| format!("cannot start a cluster with {flag}: {e}"))
     };
     let clusters = [start(FLAGS[0])?, start(FLAGS[1])?];
     let mut report = Report::new(&clusters)?;

@@ -12,7 +12,7 @@ mod loads;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, value_parser};
-use revd_loadtest::servers::cluster::Cluster;
+use revd_loadtest::servers::cluster::{Cluster, Setup};
 
 use crate::commands::figures::milliseconds;
 use crate::commands::sides::Sides;
@@ -32,6 +32,9 @@ pub(crate) struct Arguments {
     /// The number of members (kube, puts, idle, floor).
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u8).range(1..))]
     members: u8,
+    /// Use mutual TLS for clients and peers (kube, puts, idle, failover).
+    #[arg(long)]
+    tls: bool,
     /// Also print wakeups, CPU time and disk writes for each thread name (kube, puts, idle).
     #[arg(long)]
     threads: bool,
@@ -72,7 +75,7 @@ impl Arguments {
             self.sides.programs()?[side],
             &self.sides.dir,
             members,
-            self.flags(side),
+            Setup { has_tls: self.tls, flags: self.flags(side) },
         )
     }
 
