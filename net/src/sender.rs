@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use crate::socket::Socket;
 
 /// A connection on which the remote side sends no data. A thread that has a short message writes it
-/// with [`Sender::try_write`], which is cheaper than waking a task, and leaves any remainder to one.
-/// The two must not write concurrently. See
+/// with [`Sender::try_write`], which is cheaper than waking a task, and leaves any remainder to
+/// one. The two must not write concurrently. See
 /// [`Connection::into_sender`](crate::connection::Connection::into_sender).
 #[derive(Debug)]
 pub struct Sender {

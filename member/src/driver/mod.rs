@@ -153,7 +153,6 @@ impl Driver {
         let is_forced =
             config.force_new_cluster && force_new_cluster(&config, &disk, dir, &settings)?;
         let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
-        let admission = Admission::new(&*disk, dir);
         let root = disk.absolute(dir).map_err(OpenError::from)?;
         let opened = recover::open(Arc::clone(&disk), dir, settings)?;
         let (identity, report, machine) = (opened.report.identity, opened.report, opened.machine);
@@ -177,6 +176,7 @@ impl Driver {
             reads: Reads::default(),
             single_member: SingleMemberReads::default(),
             jobs: jobs::Jobs::new(&shared)?,
+            admission: Admission::new(&*disk, dir),
             commit_writer: CommitWriter::start(CommitFile::new(disk, &root, identity), &shared)?,
             peers: Lendable::new(peers(identity, met, generation, &shared)),
             stand_in: Arc::default(),
@@ -192,7 +192,6 @@ impl Driver {
             detector: Detector::new(failover::options(&config), Now(0)),
             next_write: Arc::default(),
             checkpoints: CheckpointSchedule::new(now),
-            admission,
             maintenance: Maintenance::new(auto, now),
             sweeps: compaction::Sweeps::default(),
             unsealed,

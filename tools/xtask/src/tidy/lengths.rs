@@ -45,7 +45,8 @@ impl Functions<'_> {
     fn inspect(&mut self, signature: &Signature, body: &Block) {
         let first = signature.fn_token.span.start().line;
         let lines = body.brace_token.span.close().end().line + 1 - first;
-        if lines > FUNCTION_LINES_MAX && !self.source.is_test(first) && !is_dispatch(body) {
+        let is_exempt = self.source.is_test(first) || is_dispatch(body) || is_table(body);
+        if lines > FUNCTION_LINES_MAX && !is_exempt {
             let advice = format!(
                 "function {} has {lines} lines: split it (at most {FUNCTION_LINES_MAX}; more only \
                  if its body is one match whose arms have at most {ARM_LINES_MAX} lines, with \
@@ -85,6 +86,12 @@ fn is_dispatch(body: &Block) -> bool {
         other => other,
     };
     matches!(expression, Expr::Match(dispatch) if dispatch.arms.iter().all(is_short))
+}
+
+/// Whether a body is a struct with one line per field, which cannot be split.
+fn is_table(body: &Block) -> bool {
+    let [Stmt::Expr(Expr::Struct(table), _)] = &body.stmts[..] else { return false };
+    table.fields.iter().all(|field| field.span().start().line == field.span().end().line)
 }
 
 fn is_short(arm: &Arm) -> bool {
@@ -148,6 +155,13 @@ mod tests {
         let work = "        B => {\n            for a in b { c(a); }\n        }\n";
         assert_eq!(found(&format!("fn f() {{\n    match x {{\n{arms}{work}    }}\n}}\n")), 1);
         assert_eq!(found(&format!("fn f() {{\n    a();\n    match x {{\n{arms}    }}\n}}\n")), 1);
+    }
+
+    #[test]
+    fn a_struct_with_a_line_per_field_may_be_longer() {
+        let fields = "a: 1,\n".repeat(90);
+        assert_eq!(found(&format!("fn f() {{ A {{\n{fields}}} }}")), 0);
+        assert_eq!(found(&format!("fn f() {{ A {{\n{fields}b: c(\n1) }} }}")), 1);
     }
 
     #[test]
