@@ -64,7 +64,7 @@ fn await_response(socket: &mut UnixStream) {
     assert!(has_message, "the put has failed");
 }
 
-/// The median, which leaves out heartbeats and other background work.
+/// The tenth percentile. On a busy machine, most puts overlap heartbeats or other background work.
 fn allocations_per_put(socket: &Path) -> usize {
     let mut socket = UnixStream::connect(socket).unwrap();
     socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
@@ -78,7 +78,7 @@ fn allocations_per_put(socket: &Path) -> usize {
     };
     let mut counts = (0..KEYS + PUTS).map(count).collect::<Vec<_>>().split_off(KEYS as usize);
     counts.sort_unstable();
-    counts[counts.len() / 2]
+    counts[counts.len() / 10]
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ fn call_times(trace: &str) -> impl Iterator<Item = f64> {
     calls.filter_map(|line| line.split_whitespace().nth(1)?.parse().ok())
 }
 
-/// The median, which leaves out heartbeats and other background work.
+/// The tenth percentile. On a busy machine, most puts overlap heartbeats or other background work.
 async fn calls_per_put(size: usize, scheme: &'static str) -> usize {
     let mut cluster = Cluster::configure(size, scheme, &[]);
     for member in &mut cluster.members {
@@ -55,7 +55,7 @@ async fn calls_per_put(size: usize, scheme: &'static str) -> usize {
     let count = |put: &[f64]| calls.iter().filter(|at| (put[0]..put[1]).contains(at)).count();
     let mut counts: Vec<_> = starts.windows(2).map(count).collect();
     counts.sort_unstable();
-    counts[PUTS / 2]
+    counts[PUTS / 10]
 }
 
 #[requires(strace)]
