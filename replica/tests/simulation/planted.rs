@@ -82,7 +82,7 @@ const KNOWN_SEEDS: [(Bug, u64); 11] = [
     (Replica(LeadWhileStalled), 32),
     (Replica(LeadWithoutAppends), 129),
     (Replica(RenewBehindCheckpoint), 28),
-    (Replica(AcknowledgeRevokeEarly), 74),
+    (Replica(AcknowledgeRevokeEarly), 374),
 ];
 
 fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {
