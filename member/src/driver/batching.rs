@@ -37,6 +37,10 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// The time until the next try, which doubles each time that the rate falls.
 const BACKOFFS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(64);
 
+/// The interval is at most this many times as long as a proposal would overlap with earlier ones
+/// on average. A fixed interval would multiply the latency of a fast or mostly idle cluster.
+const INTERVAL_PER_OVERLAP: f64 = 8.0;
+
 /// A batch of this size does not wait.
 const BATCH_PROPOSALS_MAX: usize = 64;
 const BATCH_BYTES_MAX: usize = 64 << 10;
@@ -86,7 +90,8 @@ impl Batching {
             }
         }
         if count > 0 || !self.waiting.is_empty() {
-            self.next_at = now + self.interval.min(WINDOW);
+            let limit = self.policy.trial.as_ref().map_or(Duration::ZERO, |it| it.interval_max);
+            self.next_at = now + self.interval.min(limit);
             requests.splice(0..0, self.waiting.drain(..));
         }
         false
@@ -131,40 +136,56 @@ struct Policy {
     trial: Option<Trial>,
     next_trial_at: Instant,
     backoff: Duration,
+    recorded_at: Instant,
 }
 
 struct Window {
     start: Instant,
     proposals: usize,
     overlaps: usize,
+    /// For how long an entry was uncommitted.
+    busy: Duration,
+}
+
+impl Window {
+    fn new(start: Instant) -> Self {
+        Self { start, proposals: 0, overlaps: 0, busy: Duration::ZERO }
+    }
 }
 
 /// A period of batching.
 struct Trial {
     /// The rate before it.
     rate: f64,
+    interval_max: Duration,
     end: Instant,
 }
 
 impl Policy {
     fn new(now: Instant) -> Self {
-        let window = Window { start: now, proposals: 0, overlaps: 0 };
-        Self { window, trial: None, next_trial_at: now, backoff: *BACKOFFS.start() }
+        let (window, backoff) = (Window::new(now), *BACKOFFS.start());
+        Self { window, trial: None, next_trial_at: now, backoff, recorded_at: now }
     }
 
-    /// Counts proposals that have arrived together. `is_busy` means that an entry is uncommitted.
+    /// Counts proposals that have arrived together. `is_busy` means that an entry has been
+    /// uncommitted since the previous call.
     fn record(&mut self, proposals: usize, is_busy: bool, now: Instant) {
+        if is_busy {
+            self.window.busy += now - self.recorded_at;
+        }
+        self.recorded_at = now;
         if now >= self.window.start + WINDOW {
             self.decide(now);
-            self.window = Window { start: now, proposals: 0, overlaps: 0 };
+            self.window = Window::new(now);
         }
         self.window.proposals += proposals;
         self.window.overlaps += proposals.saturating_sub(usize::from(!is_busy));
     }
 
     fn decide(&mut self, now: Instant) {
-        let Window { start, proposals, overlaps } = self.window;
+        let Window { start, proposals, overlaps, busy } = self.window;
         let rate = proposals as f64 / (now - start).as_secs_f64();
+        let share = overlaps as f64 / proposals as f64;
         match &self.trial {
             Some(trial) if rate < RATE_SHARE_MIN * trial.rate => {
                 (self.trial, self.next_trial_at) = (None, now + self.backoff);
@@ -175,9 +196,12 @@ impl Policy {
             }
             None if now >= self.next_trial_at
                 && RATES.contains(&rate)
-                && OVERLAPS.contains(&(overlaps as f64 / proposals as f64)) =>
+                && OVERLAPS.contains(&share) =>
             {
-                self.trial = Some(Trial { rate, end: now + PERIOD });
+                // Each proposal that has found the leader idle has begun a busy period.
+                let commit_time = busy / (proposals - overlaps) as u32;
+                let interval_max = WINDOW.min(commit_time.mul_f64(share * INTERVAL_PER_OVERLAP));
+                self.trial = Some(Trial { rate, interval_max, end: now + PERIOD });
             }
             _ => {}
         }

@@ -41,6 +41,7 @@ fn run(load: Load, interval: Duration, seconds: u32) -> Outcome {
     for _ in 0..seconds * 20_000 {
         now += STEP;
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        let replication = if writing.is_empty() { Replication::Idle } else { Replication::Busy };
         for client in writing.extract_if(.., |_| now >= written_at) {
             outcome.writes += 1;
             if let Some(at) = next_at.get_mut(client) {
@@ -53,8 +54,9 @@ fn run(load: Load, interval: Duration, seconds: u32) -> Outcome {
         let clients = (0..load.sequential).filter(is_due).chain(independent);
         let mut requests: Vec<_> = clients.map(|client| request(client, 100)).collect();
         first_arrival = first_arrival.or((!requests.is_empty()).then_some(now));
-        let replication = if writing.is_empty() { Replication::Idle } else { Replication::Busy };
-        if !requests.is_empty() || batching.deadline().is_some_and(|at| at <= now) {
+        let has_committed = replication == Replication::Busy && writing.is_empty();
+        if has_committed || !requests.is_empty() || batching.deadline().is_some_and(|at| at <= now)
+        {
             batching.filter(&mut requests, replication, now);
         }
         for request in requests {
@@ -74,13 +76,21 @@ fn run(load: Load, interval: Duration, seconds: u32) -> Outcome {
 
 #[test]
 fn independent_writes_share_batches_and_wait_for_one_interval_at_most() {
-    for rate in [725, 2_000] {
-        let load = Load { rate, commit_micros: 400, ..Load::default() };
+    for (rate, commit_micros) in [(725, 800), (2_000, 400)] {
+        let load = Load { rate, commit_micros, ..Load::default() };
         let [with, without] = [INTERVAL, Duration::ZERO].map(|interval| run(load, interval, 6));
         assert!(with.batches < without.batches * 2 / 3, "{rate}: {with:?}, {without:?}");
         assert!(with.writes + 20 > without.writes, "{rate}: {with:?}, {without:?}");
         assert!(with.longest_wait <= INTERVAL, "{rate}: {with:?}");
         assert_eq!(without.longest_wait, Duration::ZERO);
+    }
+}
+
+#[test]
+fn in_a_mostly_idle_cluster_a_write_waits_for_two_commit_times_at_most() {
+    for (rate, commit_micros) in [(725, 150), (500, 300)] {
+        let wait = run(Load { rate, commit_micros, ..Load::default() }, INTERVAL, 6).longest_wait;
+        assert!(wait <= 2 * Duration::from_micros(commit_micros), "{rate}: {wait:?}");
     }
 }
 
@@ -122,7 +132,8 @@ fn a_full_batch_a_stop_and_lost_leadership_end_the_wait() {
     for (mut requests, replication) in endings {
         let now = Instant::now();
         let mut batching = Batching::new(INTERVAL, now);
-        batching.policy.trial = Some(Trial { rate: 1_000.0, end: now + PERIOD });
+        batching.policy.trial =
+            Some(Trial { rate: 1_000.0, interval_max: WINDOW, end: now + PERIOD });
         assert!(!batching.filter(&mut vec![request(1, 1)], Replication::Idle, now));
         assert!(batching.filter(&mut vec![request(7, 1)], Replication::Idle, now));
         assert_eq!(batching.deadline(), Some(now + INTERVAL));
