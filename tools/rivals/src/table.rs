@@ -24,12 +24,8 @@ pub(crate) struct Row {
 /// The project's own engines. Each row has at most one of them.
 const OURS: &[&str] = &[REVD_WAL, REVD_BTREE, REVD_DB, REVD_RAFT];
 
-/// Not an engine, but the better one of the rivals in each run.
-pub(crate) const BETTER_RIVAL: &str = "better rival";
-
 /// The engines in the order of the columns. The project's own engines share a column.
 const COLUMNS: &[&[&str]] = &[
-    &[BETTER_RIVAL],
     &[FLOOR],
     OURS,
     &[RAFT_RS],
@@ -52,19 +48,6 @@ impl Row {
     /// Adds the next run of an engine.
     pub(crate) fn add(&mut self, engine: &str, figure: Option<f64>) {
         self.figures.entry(engine.to_owned()).or_default().push(figure);
-    }
-
-    /// Adds the highest figure of the rivals in each run, as [`BETTER_RIVAL`].
-    pub(crate) fn add_better_rival(&mut self) {
-        let is_rival = |name: &str| name != FLOOR && !OURS.contains(&name);
-        let mut rivals = self.figures.iter().filter(|(name, _)| is_rival(name)).map(|it| it.1);
-        let Some(mut better) = rivals.next().cloned() else { return };
-        for rival in rivals {
-            for (better, other) in better.iter_mut().zip(rival) {
-                *better = [*better, *other].into_iter().flatten().reduce(f64::max);
-            }
-        }
-        self.figures.insert(BETTER_RIVAL.to_owned(), better);
     }
 
     /// An engine's ratios to the base in the same run, or its plain figures.
@@ -93,9 +76,8 @@ impl Row {
         };
         let figures: Vec<f64> = self.figures[*engine].iter().copied().flatten().collect();
         let Some(figure) = median(&figures) else { return "failed".to_owned() };
-        let Some(score) = self.score(engine).filter(|_| self.base != Some(*engine)) else {
-            return format!("{}{}", short(figure), range(&figures));
-        };
+        let plain = format!("{}{}", short(figure), range(&figures));
+        let Some(score) = self.score(engine) else { return plain };
         let is_ours = OURS.contains(engine);
         let mark = match self.ours().filter(|_| !is_ours && *engine != FLOOR) {
             None => "",
@@ -105,6 +87,9 @@ impl Row {
                 Standing::Behind => "",
             },
         };
+        if self.base == Some(*engine) {
+            return plain + mark;
+        }
         let is_ratio = self.base.is_some_and(|base| self.figures.contains_key(base));
         let unit = if is_ratio { "x" } else { "" };
         format!("{}{unit}{}{mark}", short(score), range(&self.scores(engine)))
@@ -182,6 +167,12 @@ mod tests {
         assert_eq!(row().score(REVD_WAL), Some(1.15));
         assert_eq!(row().cell(&["okaywal"]), "1.30x (1.25–1.40) >");
         assert_eq!(row().cell(&[FLOOR]), "10.0 (10.0–20.0)");
+    }
+
+    #[test]
+    fn a_better_rival_is_marked_even_if_it_is_the_base() {
+        let row = Row { base: Some("okaywal"), ..row() };
+        assert_eq!(row.cell(&["okaywal"]), "14.0 (12.5–26.0) >");
     }
 
     #[test]

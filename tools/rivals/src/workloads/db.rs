@@ -9,13 +9,13 @@ use crate::content::{Dice, Pool};
 use crate::engines::{MAPS, Map, Snapshot};
 use crate::session::{Session, discard};
 use crate::statistics::Better;
-use crate::table::{BETTER_RIVAL, Row};
+use crate::table::Row;
 use crate::task::{Step, Task};
 
 /// Each case with its step, its threads and the base.
 const CASES: &[(&str, Step, usize, &str)] = &[
-    ("db, 1 thread, puts/s", Step::DbPuts, 1, BETTER_RIVAL),
-    ("db, 16 threads, puts/s", Step::DbPuts, 16, BETTER_RIVAL),
+    ("db, 1 thread, puts/s", Step::DbPuts, 1, "fjall"),
+    ("db, 16 threads, puts/s", Step::DbPuts, 16, "fjall"),
     ("db, latest state, gets/s", Step::DbGetsFresh, 1, "redb"),
     ("db, one snapshot, gets/s", Step::DbGets, 1, "redb"),
 ];
@@ -38,9 +38,6 @@ pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
             let task = Task { threads, run: run as u64, ..task(step, engine) };
             row.add(engine, session.run(&task).and_then(|figures| figures.get("rate").copied()));
         });
-        if base == BETTER_RIVAL {
-            row.add_better_rival();
-        }
         rows.push(row);
     }
     engines.iter().for_each(|engine| discard(&task(Step::DbFill, engine).dir));

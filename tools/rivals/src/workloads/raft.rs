@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use crate::Result;
 use crate::allocations::counted;
 use crate::engines::FLOOR;
-use crate::raft::{CLUSTERS, ClusterEngine, Payloads};
+use crate::raft::{CLUSTERS, ClusterEngine, Payloads, RAFT_RS};
 use crate::session::Session;
 use crate::statistics::{Better, median};
-use crate::table::{BETTER_RIVAL, Row};
+use crate::table::Row;
 use crate::task::{Step, Task};
 
 /// The numbers of proposals in flight.
@@ -67,14 +67,13 @@ fn engines(session: &Session) -> Vec<&'static ClusterEngine> {
 
 fn measure_rate(session: &Session, what: String, outstanding: usize) -> Row {
     let mut row = Row::new(what, Better::Higher);
-    row.base = Some(BETTER_RIVAL);
+    row.base = Some(RAFT_RS);
     session.in_turns(&engines(session), |run, engine| {
         let mut task = Task::new(Step::Raft, engine.name, &session.dir("raft"));
         (task.batch, task.millis, task.run) = (outstanding, session.millis(), run as u64);
         let figures = session.run_apart(&task);
         row.add(engine.name, figures.and_then(|figures| figures.get("rate").copied()));
     });
-    row.add_better_rival();
     row
 }
 
