@@ -86,7 +86,7 @@ pub struct MemberConfig {
     /// Leadership goes to a healthy voter with the highest priority.
     pub leader_priority: i32,
     /// Under a moderate load from many clients, the leader appends proposals at most once per this
-    /// interval, or per a shorter one if commits are fast. Zero disables that.
+    /// interval, which is capped at 250 ms. Zero disables that.
     pub write_batch_interval: Duration,
     /// What the settings say about the other members. With `None`, only the member list counts.
     pub deployment: Option<Deployment>,

@@ -24,9 +24,13 @@ const WINDOW: Duration = Duration::from_millis(250);
 /// The moderate load, in proposals per second.
 const RATES: RangeInclusive<f64> = 400.0..=4_000.0;
 
-/// The share of proposals that arrive while another one is uncommitted. With fewer, there may be
-/// only one client. With more, the leader is rarely idle and has batches already.
-const OVERLAPS: RangeInclusive<f64> = 0.03..=0.8;
+/// The share of proposals that arrive while another one is uncommitted. With fewer, the leader is
+/// mostly idle, or there is only one client. With more, it has batches already.
+const OVERLAPS: RangeInclusive<f64> = 0.2..=0.8;
+
+/// A cluster that commits faster does not batch, because waiting would multiply its latency. A
+/// shorter interval is no remedy: it slows sequential clients too little for a trial to notice.
+const COMMIT_TIME_MIN: Duration = Duration::from_micros(400);
 
 /// Batching stops if the rate falls below this share of the rate without it.
 const RATE_SHARE_MIN: f64 = 0.75;
@@ -36,10 +40,6 @@ const PERIOD: Duration = Duration::from_secs(5);
 
 /// The time until the next try, which doubles each time that the rate falls.
 const BACKOFFS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(64);
-
-/// The interval is at most this many times as long as a proposal would overlap with earlier ones
-/// on average. A fixed interval would multiply the latency of a fast or mostly idle cluster.
-const INTERVAL_PER_OVERLAP: f64 = 8.0;
 
 /// A batch of this size does not wait.
 const BATCH_PROPOSALS_MAX: usize = 64;
@@ -90,8 +90,7 @@ impl Batching {
             }
         }
         if count > 0 || !self.waiting.is_empty() {
-            let limit = self.policy.trial.as_ref().map_or(Duration::ZERO, |it| it.interval_max);
-            self.next_at = now + self.interval.min(limit);
+            self.next_at = now + self.interval.min(WINDOW);
             requests.splice(0..0, self.waiting.drain(..));
         }
         false
@@ -157,7 +156,6 @@ impl Window {
 struct Trial {
     /// The rate before it.
     rate: f64,
-    interval_max: Duration,
     end: Instant,
 }
 
@@ -185,7 +183,6 @@ impl Policy {
     fn decide(&mut self, now: Instant) {
         let Window { start, proposals, overlaps, busy } = self.window;
         let rate = proposals as f64 / (now - start).as_secs_f64();
-        let share = overlaps as f64 / proposals as f64;
         match &self.trial {
             Some(trial) if rate < RATE_SHARE_MIN * trial.rate => {
                 (self.trial, self.next_trial_at) = (None, now + self.backoff);
@@ -196,12 +193,11 @@ impl Policy {
             }
             None if now >= self.next_trial_at
                 && RATES.contains(&rate)
-                && OVERLAPS.contains(&share) =>
-            {
+                && OVERLAPS.contains(&(overlaps as f64 / proposals as f64))
                 // Each proposal that has found the leader idle has begun a busy period.
-                let commit_time = busy / (proposals - overlaps) as u32;
-                let interval_max = WINDOW.min(commit_time.mul_f64(share * INTERVAL_PER_OVERLAP));
-                self.trial = Some(Trial { rate, interval_max, end: now + PERIOD });
+                && busy >= COMMIT_TIME_MIN * (proposals - overlaps) as u32 =>
+            {
+                self.trial = Some(Trial { rate, end: now + PERIOD });
             }
             _ => {}
         }

@@ -76,8 +76,8 @@ fn run(load: Load, interval: Duration, seconds: u32) -> Outcome {
 
 #[test]
 fn independent_writes_share_batches_and_wait_for_one_interval_at_most() {
-    for (rate, commit_micros) in [(725, 800), (2_000, 400)] {
-        let load = Load { rate, commit_micros, ..Load::default() };
+    for rate in [725, 2_000] {
+        let load = Load { rate, commit_micros: 400, ..Load::default() };
         let [with, without] = [INTERVAL, Duration::ZERO].map(|interval| run(load, interval, 6));
         assert!(with.batches < without.batches * 2 / 3, "{rate}: {with:?}, {without:?}");
         assert!(with.writes + 20 > without.writes, "{rate}: {with:?}, {without:?}");
@@ -87,10 +87,18 @@ fn independent_writes_share_batches_and_wait_for_one_interval_at_most() {
 }
 
 #[test]
-fn in_a_mostly_idle_cluster_a_write_waits_for_two_commit_times_at_most() {
-    for (rate, commit_micros) in [(725, 150), (500, 300)] {
-        let wait = run(Load { rate, commit_micros, ..Load::default() }, INTERVAL, 6).longest_wait;
-        assert!(wait <= 2 * Duration::from_micros(commit_micros), "{rate}: {wait:?}");
+fn a_fast_or_mostly_idle_cluster_does_not_batch() {
+    for (rate, commit_micros) in [(2_000, 200), (500, 150)] {
+        let load = Load { rate, commit_micros, ..Load::default() };
+        assert_eq!(run(load, INTERVAL, 6).longest_wait, Duration::ZERO, "{rate}");
+    }
+    for (overlapping, is_batching) in [(1, false), (3, true)] {
+        let start = Instant::now();
+        let mut policy = Policy::new(start);
+        policy.window =
+            Window { start, proposals: 120, overlaps: 12 * overlapping, busy: WINDOW / 2 };
+        policy.decide(start + WINDOW);
+        assert_eq!(policy.trial.is_some(), is_batching, "{overlapping} of 10 overlap");
     }
 }
 
@@ -132,8 +140,7 @@ fn a_full_batch_a_stop_and_lost_leadership_end_the_wait() {
     for (mut requests, replication) in endings {
         let now = Instant::now();
         let mut batching = Batching::new(INTERVAL, now);
-        batching.policy.trial =
-            Some(Trial { rate: 1_000.0, interval_max: WINDOW, end: now + PERIOD });
+        batching.policy.trial = Some(Trial { rate: 1_000.0, end: now + PERIOD });
         assert!(!batching.filter(&mut vec![request(1, 1)], Replication::Idle, now));
         assert!(batching.filter(&mut vec![request(7, 1)], Replication::Idle, now));
         assert_eq!(batching.deadline(), Some(now + INTERVAL));

@@ -107,9 +107,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "write-batch-interval",
         Field::Duration(|c| &mut c.write_batch_interval),
         "4ms",
-        "How long the leader may delay a write to batch it with others. It does so only under a \
-         moderate load from many clients, and for less time if commits are fast. That saves CPU \
-         time and disk writes; 0 gives the lowest latency.",
+        "How long the leader may delay a write to batch it with others, at most 250ms. It does so \
+         only under a moderate load from many clients, which saves CPU time and disk writes. 0 \
+         gives the lowest latency.",
     ),
     option(
         MEMBER,
