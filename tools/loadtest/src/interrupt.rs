@@ -1,5 +1,5 @@
-//! Turns SIGINT and SIGTERM into errors, so that destructors end child processes and remove
-//! cgroups and data directories.
+//! Turns SIGINT, SIGTERM and SIGHUP into errors, so that destructors end child processes and
+//! remove cgroups and data directories.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -8,6 +8,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
+
+use crate::servers::usage::field;
 
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 static WAITERS: Notify = Notify::const_new();
@@ -19,7 +21,8 @@ const INTERRUPTED: &str = "interrupted by a signal";
 /// # Errors
 /// If a signal handler cannot be installed.
 pub fn handle_signals() -> Result<(), String> {
-    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+    let hangup = (!ignores_hangup()).then(SignalKind::hangup);
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()].into_iter().chain(hangup) {
         let runtime = runtime()?;
         let signals = runtime.block_on(async { signal(kind) });
         let mut signals = signals.map_err(|e| format!("cannot handle signals: {e}"))?;
@@ -30,6 +33,13 @@ pub fn handle_signals() -> Result<(), String> {
         });
     }
     Ok(())
+}
+
+/// True under `nohup`, whose effect a handler would undo.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = field::<String>(&status, "SigIgn:").unwrap_or_default();
+    u64::from_str_radix(&mask, 16).is_ok_and(|signals| signals & 1 == 1)
 }
 
 /// Lets a polling loop notice a signal.

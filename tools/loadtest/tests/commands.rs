@@ -40,7 +40,14 @@ fn loads_on_a_cluster_report_their_figures() {
     compares("clusters --rounds 1 --seconds 1 --rows 10×100 --failovers 1 --keys 0", "frozen");
     compares("everyday --rounds 1 --seconds 1 kube --nodes 50", "writes: p50");
     compares("everyday --rounds 1 --seconds 1 puts --rate 50 --settle 100ms", "puts: p50");
-    compares("everyday failover --times 1 --calm 1s", "from SIGSTOP");
+    compares("everyday --tls failover --times 1 --calm 1s", "from SIGSTOP");
+}
+
+#[requires(cgroups)]
+#[test]
+fn loads_within_limits_report_their_figures() {
+    compares("large --keys 200 --starts 1 --seconds 1", "gets: calls/s");
+    compares("degraded --rounds 1 --seconds 1 --only throttled-cpu", "throttled-cpu: p50");
 }
 
 #[requires(newest_etcd, time)]

@@ -18,8 +18,8 @@ use revd_loadtest::interrupt::block_on;
 use revd_loadtest::servers::cluster::{Cluster, Setup, status};
 use revd_loadtest::servers::degraded::{Busy, SlowDisks};
 use revd_loadtest::servers::usage::Sample;
-use revd_loadtest::workloads::keys;
 use revd_loadtest::workloads::keys::{Load, Operation, PacedPuts};
+use revd_loadtest::workloads::{fill, keys};
 use revd_measure::comparison::Figure;
 use rustix::process::Signal;
 
@@ -38,6 +38,9 @@ pub(crate) struct Arguments {
     /// Use mutual TLS for clients and peers.
     #[arg(long)]
     tls: bool,
+    /// Write all 100,000 keys first. Otherwise a faster server has more keys for its gets to find.
+    #[arg(long)]
+    preload: bool,
     /// How many clusters of each kind are measured for puts and gets.
     #[arg(long, default_value_t = 5)]
     rounds: u32,
@@ -122,6 +125,13 @@ impl Arguments {
 
 fn measure_rows(cluster: &Cluster, arguments: &Arguments) -> Result<Vec<Figure>, String> {
     let (processes, mut figures) = (cluster.processes(), Vec::new());
+    if arguments.preload {
+        let Load { key_space, value_bytes, .. } = Load::new(1, 1, Duration::MAX);
+        block_on(async {
+            let connections = Connection::open_each(&cluster.addresses()).await?;
+            fill::records(&connections, key_space, key_space, value_bytes).await
+        })?;
+    }
     let _busy = Busy::start(arguments.busy)?;
     let limited = if arguments.writes > 0 { &processes[..] } else { &[] };
     let _slow = SlowDisks::new(&arguments.sides.dir, arguments.writes, limited)?;

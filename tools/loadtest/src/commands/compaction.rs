@@ -11,10 +11,10 @@ use revd_loadtest::servers::metrics;
 use revd_loadtest::servers::process::Server;
 use revd_loadtest::workloads::fill;
 use revd_loadtest::workloads::keys::PacedPuts;
-use revd_measure::comparison::{Comparison, Figure};
+use revd_measure::comparison::Figure;
 
 use super::figures::percentiles;
-use super::sides::{BUILD, find, volume};
+use super::sides::Sides;
 
 /// Loads records, compacts 90% of them under an open-loop load of puts, and prints how the put
 /// latency changes.
@@ -23,6 +23,12 @@ pub(crate) struct Arguments {
     /// The servers to measure, one after the other.
     #[arg(long, visible_alias = "revd", default_value = "target/dist/revd")]
     server: Vec<PathBuf>,
+    /// A server to compare each with.
+    #[arg(long, default_value = "none")]
+    etcd: PathBuf,
+    /// Number of runs of each server.
+    #[arg(long, default_value_t = 1, value_parser = super::positive::<u32>())]
+    rounds: u32,
     /// The directory for the servers' data; must be on a real disk.
     #[arg(long, default_value = "target")]
     dir: PathBuf,
@@ -30,7 +36,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 5_000_000, value_parser = super::positive::<u64>())]
     records: u64,
     /// How many different keys the records have.
-    #[arg(long, default_value_t = 500_000, value_parser = super::positive::<u64>())]
+    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(100..))]
     keys: u64,
     /// Puts per second.
     #[arg(long, default_value_t = 2_000, value_parser = super::positive::<u32>())]
@@ -49,13 +55,19 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 const PERCENTS: [f64; 5] = [50.0, 90.0, 99.0, 99.9, 100.0];
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
-    volume(&arguments.dir)?;
-    for program in &arguments.server {
-        let server = Server::start(find(program, BUILD)?, &arguments.dir)?;
-        let mut table = Comparison::default();
-        table.add(0, &block_on(measure(&server.address, arguments))?);
-        println!("{}\n\n{table}", program.display());
-        let page = metrics::page(&server.address)?;
+    let Arguments { etcd, dir, rounds, .. } = arguments;
+    for revd in &arguments.server {
+        let sides = Sides { revd: revd.clone(), etcd: etcd.clone(), dir: dir.clone() };
+        println!("{}\n", revd.display());
+        let mut page = String::new();
+        sides.compare(*rounds, |program| {
+            let server = Server::start(program, dir)?;
+            let figures = block_on(measure(&server.address, arguments))?;
+            if program == revd {
+                page = metrics::page(&server.address)?;
+            }
+            Ok(figures)
+        })?;
         for line in page.lines().filter(|line| line.contains("compaction_pause")) {
             println!("{line}");
         }

@@ -40,6 +40,9 @@ const WATCHED: &[u8] = b"news";
 pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
+    /// Number of runs of each server.
+    #[arg(long, default_value_t = 1, value_parser = super::positive::<u32>())]
+    rounds: u32,
     /// The number of clients. The process and each server need a file descriptor for each.
     #[arg(long, default_value_t = 9_900, value_parser = super::positive::<usize>())]
     clients: usize,
@@ -65,7 +68,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
             |error| format!("cannot allow {needed} open files: {error}; use fewer --clients"),
         )?;
     }
-    arguments.sides.compare(1, |program| block_on(measure(program, arguments)))
+    arguments.sides.compare(arguments.rounds, |program| block_on(measure(program, arguments)))
 }
 
 async fn measure(binary: &Path, arguments: &Arguments) -> Result<Vec<Figure>, String> {

@@ -37,6 +37,9 @@ const RATE: u32 = 200;
 pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
+    /// Number of runs of each server.
+    #[arg(long, default_value_t = 1, value_parser = super::positive::<u32>())]
+    rounds: u32,
     /// How many leases exist after the grants.
     #[arg(long, default_value_t = 100_000)]
     leases: i64,
@@ -59,9 +62,10 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let Arguments { sides, leases, ending, .. } = arguments;
+    let rounds = |count: i64| if count > 0 { arguments.rounds } else { 0 };
     let start = |program: &Path| Server::start(program, &sides.dir);
-    sides.compare((*leases > 0).into(), |program| measure(&start(program)?, arguments))?;
-    sides.compare((*ending > 0).into(), |program| expire_together(&start(program)?, arguments))
+    sides.compare(rounds(*leases), |program| measure(&start(program)?, arguments))?;
+    sides.compare(rounds(*ending), |program| expire_together(&start(program)?, arguments))
 }
 
 fn measure(server: &Server, arguments: &Arguments) -> Result<Vec<Figure>, String> {

@@ -4,8 +4,11 @@ mod clusters;
 mod compaction;
 mod crowd;
 mod ctl;
+mod degraded;
 mod everyday;
 mod fairness;
+#[cfg(target_os = "linux")]
+mod large;
 mod leases;
 mod migration;
 mod recovery;
@@ -37,6 +40,9 @@ pub(crate) enum Command {
     Watches(watches::Arguments),
     Leases(leases::Arguments),
     Compaction(compaction::Arguments),
+    #[cfg(target_os = "linux")]
+    Large(large::Arguments),
+    Degraded(degraded::Arguments),
     Migration(migration::Arguments),
     Recovery(recovery::Arguments),
     Ctl(ctl::Arguments),
@@ -62,6 +68,9 @@ impl Command {
             Self::Watches(arguments) => watches::run(arguments),
             Self::Leases(arguments) => leases::run(arguments),
             Self::Compaction(arguments) => compaction::run(arguments),
+            #[cfg(target_os = "linux")]
+            Self::Large(arguments) => large::run(arguments),
+            Self::Degraded(arguments) => degraded::run(arguments),
             Self::Migration(arguments) => migration::run(arguments),
             Self::Recovery(arguments) => recovery::run(arguments),
             Self::Ctl(arguments) => ctl::run(arguments),

@@ -26,6 +26,9 @@ const FRAMES: u64 = 50;
 pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
+    /// Number of runs of each server.
+    #[arg(long, default_value_t = 1, value_parser = super::positive::<u32>())]
+    rounds: u32,
     /// The number of keys. They have 8 bytes, with values of 256 bytes.
     #[arg(long, default_value_t = 1_000_000, value_parser = super::positive::<u64>())]
     keys: u64,
@@ -35,7 +38,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
-    arguments.sides.compare(1, |program| block_on(measure(program, arguments)))
+    arguments.sides.compare(arguments.rounds, |program| block_on(measure(program, arguments)))
 }
 
 async fn measure(program: &Path, arguments: &Arguments) -> Result<Vec<Figure>, String> {

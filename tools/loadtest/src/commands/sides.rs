@@ -57,11 +57,15 @@ pub(crate) const BUILD: &str =
 
 /// Checks that a program exists, so that a run does not fail halfway.
 pub(crate) fn find<'a>(program: &'a Path, remedy: &str) -> Result<&'a Path, String> {
+    let found = locate(program).map(|_| program);
+    found.ok_or_else(|| format!("cannot find {}; {remedy}", program.display()))
+}
+
+/// The file of a program, which may be on the `PATH`.
+pub(crate) fn locate(program: &Path) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
-    match program.is_file() || env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
-        true => Ok(program),
-        false => Err(format!("cannot find {}; {remedy}", program.display())),
-    }
+    let on_path = env::split_paths(&path).map(|dir| dir.join(program));
+    [program.to_owned()].into_iter().chain(on_path).find(|file| file.is_file())
 }
 
 /// The volume of `--dir`, which must not be in memory.

@@ -3,6 +3,8 @@
 mod cgroup;
 pub mod cluster;
 pub mod degraded;
+#[cfg(target_os = "linux")]
+pub mod memory;
 pub mod metrics;
 pub mod process;
 mod tls;

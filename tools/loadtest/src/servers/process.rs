@@ -2,6 +2,7 @@
 //! has its own data directory.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use revd_launcher::{Member, Process, command};
@@ -17,7 +18,7 @@ pub(super) fn log_base() -> PathBuf {
 
 /// A new directory for the data of members.
 pub(super) fn data_base(base: &Path) -> Result<TempDir, String> {
-    tempfile::tempdir_in(base)
+    TempDir::with_prefix_in("loadtest-", base)
         .map_err(|e| format!("cannot create a directory in {}: {e}", base.display()))
 }
 
@@ -75,7 +76,15 @@ impl Server {
     /// # Errors
     /// If the server cannot be started, exits, or does not listen in time.
     pub fn launch(&mut self) -> Result<(), String> {
-        self.member.start(command(&self.program), &[])?;
+        self.launch_with(command(&self.program))
+    }
+
+    /// As [`Server::launch`], with a command that executes the server.
+    ///
+    /// # Errors
+    /// As [`Server::launch`].
+    pub fn launch_with(&mut self, command: Command) -> Result<(), String> {
+        self.member.start(command, &[])?;
         wait_until_listening(&mut self.member)
     }
 

@@ -164,9 +164,21 @@ pub(crate) fn field<T: FromStr>(text: &str, name: &str) -> Option<T> {
 /// # Errors
 /// If the process has exited, or the kernel has no I/O accounting.
 pub fn written_bytes(process: u32) -> Result<u64, String> {
+    io_counter(process, "write_bytes:")
+}
+
+/// The bytes that a process has read from disks, including readahead.
+///
+/// # Errors
+/// As [`written_bytes`].
+pub fn read_bytes(process: u32) -> Result<u64, String> {
+    io_counter(process, "read_bytes:")
+}
+
+fn io_counter(process: u32, name: &str) -> Result<u64, String> {
     let path = format!("/proc/{process}/io");
     let io = fs::read_to_string(&path).map_err(|e| format!("cannot read {path}: {e}"))?;
-    field(&io, "write_bytes:").ok_or_else(|| format!("{path} has no write_bytes"))
+    field(&io, name).ok_or_else(|| format!("{path} has no {name}"))
 }
 
 /// `major:minor` of the device that holds `dir`.

@@ -13,7 +13,7 @@ use crate::generator::{Outcome, closed_loop, open_loop};
 use crate::interrupt::block_on;
 
 /// The timeout for a put of an open loop, and for the first put after a start.
-const PUT_TIMEOUT: Duration = Duration::from_secs(60);
+const PUT_TIMEOUT: Duration = Duration::from_secs(180);
 
 const RETRY_INTERVAL: Duration = Duration::from_micros(200);
 
@@ -155,7 +155,7 @@ impl PacedPuts {
 /// Retries a put until it is acknowledged. A server that has just started to listen may reject it.
 ///
 /// # Errors
-/// If no put succeeds within a minute.
+/// If no put succeeds within three minutes.
 pub async fn first_put(address: &str) -> Result<(), String> {
     let put = PutRequest { key: "first".into(), ..PutRequest::default() };
     let attempt = async || {

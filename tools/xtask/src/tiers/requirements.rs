@@ -98,6 +98,11 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         &[Built("revd-0.1.1/revd"), Built("revd-0.1.2/revd")],
         "run cargo xtask last-release",
     ),
+    optional(
+        "cgroups",
+        &[Shell("cd /sys/fs/cgroup && test -w blkio -a -w cpu -a -w memory")],
+        "run as root, on a host with cgroup v1",
+    ),
     tool("bash", &[Program("bash")], "apt-get install bash"),
     tool("time", &[Program("time")], "apt-get install time"),
     tool("curl", &[Program("curl")], "apt-get install curl"),

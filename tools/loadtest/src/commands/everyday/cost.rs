@@ -107,12 +107,13 @@ impl Cost {
 }
 
 impl Run {
-    fn write_figures(&self) -> [Figure; 5] {
+    fn write_figures(&self) -> [Figure; 6] {
         let (total, writes) = (self.cost.members.total(), self.writes as f64);
         let replicated = self.payload_bytes as f64 * self.cost.memory_bytes.len() as f64;
         [
             ("writes/s", self.cost.per_second(self.writes)),
             ("payload (keys and values), MB/s", self.cost.per_second(self.payload_bytes) / 1e6),
+            ("disk writes, KB/write", self.cost.device_bytes / 1e3 / writes),
             ("disk bytes per payload byte and member", self.cost.device_bytes / replicated),
             ("CPU of all members, µs/write", milliseconds(total.cpu) * 1e3 / writes),
             ("wakeups of all members per write", total.wakeups as f64 / writes),

@@ -56,7 +56,10 @@ fn measure(
     interrupt::sleep(options.calm)?;
     // All clusters stay until the end, because removing their files would delay the others' syncs.
     for (cluster, (term, load)) in clusters.iter_mut().zip(&loads) {
-        let thresholds = metrics::failover_thresholds(&cluster.addresses())?;
+        let thresholds = match arguments.tls {
+            true => "not read with --tls".to_owned(),
+            false => metrics::failover_thresholds(&cluster.addresses())?,
+        };
         let (elections, calls) = (cluster.term()? - term, load.take());
         let took = milliseconds(cluster.lose_leader(Signal::STOP)?);
         eprintln!("  {took:.0} ms; failover thresholds in ms: {thresholds}");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 use revd_loadtest::client::Connection;
 use revd_loadtest::servers::cluster::Cluster;
+use revd_loadtest::workloads::fill;
 use revd_loadtest::workloads::keys::PacedPuts;
 use revd_loadtest::workloads::kube::{ControlPlane, Workload};
 use revd_measure::comparison::Figure;
@@ -68,6 +69,9 @@ pub(crate) struct Puts {
     /// The bytes of a value. There are 100,000 keys of 8 bytes.
     #[arg(long, default_value_t = 512)]
     value_bytes: usize,
+    /// Megabytes that are written first, so that the WAL has begun to reuse its files.
+    #[arg(long, default_value_t = 0)]
+    preload_mb: u32,
     /// How long the load runs before the measurement.
     #[arg(long, default_value = "3s", value_parser = duration)]
     settle: Duration,
@@ -80,6 +84,7 @@ impl Puts {
         cluster: &Cluster,
     ) -> Result<Run, String> {
         let connections = Connection::open_each(&cluster.addresses()).await?;
+        fill::records(&connections, u64::from(self.preload_mb) * 250, 1_000, 4_000).await?;
         let load = PacedPuts { rate: self.rate, value_bytes: self.value_bytes, key_space: 100_000 };
         load.run(&connections, self.settle).await?;
         let puts = load.run(&connections, arguments.duration());

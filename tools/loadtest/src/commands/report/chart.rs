@@ -1,6 +1,6 @@
 //! A bar chart of a table. Each figure has its own scale, and each bar shows its range.
 
-use super::table::{Row, number};
+use super::servers::{Row, number};
 
 const SERVERS: [(&str, &str); 2] = [("revd", "#0b62c4"), ("etcd", "#e08a1e")];
 
@@ -19,7 +19,11 @@ pub(super) fn svg(title: &str, rows: &[Row]) -> String {
         format!("<title>{title}</title>"),
         // The background keeps the text readable on a dark page.
         format!(r#"<rect {size} fill="white"/>"#),
-        text((WIDTH / 2.0, 22.0), "middle", title),
+        text(
+            (WIDTH / 2.0, 22.0),
+            "middle",
+            &format!("{title} (medians, and the range of the rounds)"),
+        ),
     ];
     for ((name, colour), x) in SERVERS.into_iter().zip([PLOT_LEFT, PLOT_LEFT + 80.0]) {
         lines.push(rectangle((x, 35.0), (BAR_HEIGHT, BAR_HEIGHT), colour));
@@ -34,7 +38,7 @@ pub(super) fn svg(title: &str, rows: &[Row]) -> String {
 fn bars(row: &Row, top: f64) -> Vec<String> {
     let better = if row.is_higher_better() { "longer is better" } else { "shorter is better" };
     let mut lines = vec![
-        text((PLOT_LEFT - 8.0, top + 12.0), "end", row.label),
+        text((PLOT_LEFT - 8.0, top + 12.0), "end", &row.label),
         text(
             (PLOT_LEFT - 8.0, top + 26.0),
             "end",

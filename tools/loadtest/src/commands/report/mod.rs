@@ -1,120 +1,129 @@
 //! Runs the commands of `tables.txt`, and writes their figures into the documentation.
 
 mod chart;
+mod crates;
+mod markdown;
+mod runner;
+mod servers;
 mod table;
 
 use std::fs;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use clap::Parser;
+use revd_loadtest::interrupt;
 
-use self::table::{Row, Table};
-use super::sides::{Sides, volume};
+use self::runner::Runner;
+use self::table::Table;
 
 const PAGES: [&str; 2] = ["docs/reference/benchmarks.md", "README.md"];
-const END: &str = "<!-- end -->";
 
-/// Measures the tables and charts of docs/reference/benchmarks.md and of the README, and replaces
-/// them. Run it in the repository's root. It resumes an interrupted run of the same binaries.
+/// Builds revd, etcd and the crates' rivals, measures them for about an hour, and replaces the
+/// tables and charts of docs/reference/benchmarks.md and the README. Run it in the repository's
+/// root.
 #[derive(Parser)]
 pub(crate) struct Arguments {
-    #[command(flatten)]
-    sides: Sides,
+    /// The server to measure, instead of a new build with the profile `release`.
+    #[arg(long)]
+    revd: Option<PathBuf>,
+    /// The server to compare with, instead of a new build of etcd's newest release.
+    #[arg(long)]
+    etcd: Option<PathBuf>,
+    /// The directory for the data, on a real disk. Each command's output is kept in DIR/report.
+    #[arg(long, default_value = "target")]
+    dir: PathBuf,
+    /// Reuse the output that earlier runs with the same binaries have left.
+    #[arg(long)]
+    resume: bool,
+    /// Only print these tables, and change no document.
+    #[arg(long, value_delimiter = ',')]
+    #[arg(value_parser = Vec::from_iter(Table::all().iter().map(|table| table.name)))]
+    only: Vec<String>,
 }
 
-pub(crate) fn run(Arguments { sides }: &Arguments) -> Result<(), String> {
-    if sides.programs()?.len() < 2 {
-        return Err("the report compares two servers; name etcd with --etcd PATH".to_owned());
-    }
+pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     if !Path::new(PAGES[0]).exists() {
         return Err(format!("cannot find {}; run this in the repository's root", PAGES[0]));
     }
-    let mut blocks = vec![("machine", machine(sides)?)];
-    let mut all_rows = Vec::new();
-    for table in Table::all() {
-        let rows = table.rows(|line| output(sides, line))?;
-        if let Some(title) = table.chart {
-            let path = PathBuf::from(format!("docs/images/{}.svg", table.name));
-            write(&path, &chart::svg(title, &rows))?;
+    let (only, mut tables) = (&arguments.only, Table::all());
+    tables.retain(|table| only.is_empty() || only.iter().any(|name| name == table.name));
+    let mut runner = Runner::build(arguments, &tables)?;
+    let mut report = Report { blocks: vec![("machine", runner.machine()?)], ..Report::default() };
+    let mut errors = Vec::new();
+    for table in &tables {
+        // One table that needs root must not cost the hour of the others.
+        let text = report.measure(table, &mut runner).unwrap_or_else(|error| {
+            errors.push(format!("{}: {error}", table.name));
+            report.charts.extend(table.has_chart.then(|| (table.name, chart::svg(MISSING, &[]))));
+            format!("{MISSING}\n")
+        });
+        interrupt::check().map_err(|error| format!("{error}; continue with --resume"))?;
+        println!("{}\n\n{text}", table.title);
+        report.blocks.push((table.name, text));
+    }
+    if only.is_empty() {
+        report.publish()?;
+    }
+    match errors.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "these tables were not measured. Remove the cause, which is printed above, and \
+             continue with --resume:\n{}",
+            errors.join("\n")
+        )),
+    }
+}
+
+/// Replaces the figures of an earlier run, so that no page mixes two builds.
+const MISSING: &str = "Not measured in this run.";
+
+#[derive(Default)]
+struct Report {
+    blocks: Vec<(&'static str, String)>,
+    charts: Vec<(&'static str, String)>,
+    server_losses: Vec<servers::Row>,
+    crate_losses: Vec<Vec<String>>,
+}
+
+impl Report {
+    /// Returns the table in Markdown.
+    fn measure(&mut self, table: &Table, runner: &mut Runner) -> Result<String, String> {
+        let outputs = table.commands.iter().map(|command| runner.output(command.line));
+        let outputs = outputs.collect::<Result<Vec<_>, _>>()?;
+        if table.is_of_crates() {
+            let output = outputs.join("\n");
+            let text = crates::table(&output)?;
+            self.crate_losses.extend(crates::losses(&output));
+            return Ok(text);
         }
-        blocks.push((table.name, table.markdown(&rows)));
-        all_rows.extend(rows);
-    }
-    blocks.push(("losses", losses(&all_rows)));
-    for page in PAGES {
-        let mut text = read(Path::new(page))?;
-        for (name, content) in &blocks {
-            replace(&mut text, name, content).map_err(|why| format!("{page}: {why}"))?;
+        let mut rows = Vec::new();
+        for (command, output) in table.commands.iter().zip(&outputs) {
+            rows.extend(servers::selected(command, output)?);
+            for loss in servers::losses(table.title, command, output) {
+                if !self.server_losses.iter().any(|known| known.source == loss.source) {
+                    self.server_losses.push(loss);
+                }
+            }
         }
-        write(Path::new(page), &text)?;
+        self.charts.extend(table.has_chart.then(|| (table.name, chart::svg(table.title, &rows))));
+        Ok(servers::table(&rows))
     }
-    Ok(())
-}
 
-/// The output of a subcommand. It is stored under the identity of the binaries, so that no page
-/// mixes two builds.
-fn output(sides: &Sides, line: &str) -> Result<String, String> {
-    let mut hasher = DefaultHasher::new();
-    for program in [&sides.revd, &sides.etcd] {
-        (program, program.metadata().and_then(|it| it.modified()).ok(), line).hash(&mut hasher);
-    }
-    let stored = sides.dir.join(format!("report-{:016x}.md", hasher.finish()));
-    if !stored.exists() {
-        eprintln!("loadtest {line}");
-        let own = std::env::current_exe().map_err(|e| format!("cannot find loadtest: {e}"))?;
-        let mut command = Command::new(own);
-        command.args(table::words(line)).arg("--revd").arg(&sides.revd);
-        command.arg("--etcd").arg(&sides.etcd).arg("--dir").arg(&sides.dir);
-        write(&stored, &stdout(command.stderr(Stdio::inherit()))?)?;
-    }
-    read(&stored)
-}
-
-fn machine(sides: &Sides) -> Result<String, String> {
-    let version = |program| -> Result<String, String> {
-        let text = stdout(Command::new(program).arg("--version"))?;
-        Ok(text.lines().next().and_then(|line| line.rsplit(' ').next()).unwrap_or("?").to_owned())
-    };
-    let cpus = read(Path::new("/proc/cpuinfo"))?;
-    let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let profile = sides.revd.parent().and_then(Path::file_name).unwrap_or_default();
-    Ok(format!(
-        "| CPUs | disk | revd | etcd |\n|---|---|---|---|\n| {} × {} | {} | profile `{}` | {} |\n",
-        std::thread::available_parallelism().map_or(1, usize::from),
-        model.map_or("unknown", |(_, name)| name),
-        volume(&sides.dir)?,
-        profile.display(),
-        version(&sides.etcd)?,
-    ))
-}
-
-fn losses(rows: &[Row]) -> String {
-    let mut lost: Vec<&Row> = Vec::new();
-    for row in rows.iter().filter(|row| row.is_loss()) {
-        if !lost.iter().any(|known| known.source == row.source) {
-            lost.push(row);
+    fn publish(mut self) -> Result<(), String> {
+        let header = ["", "revd", "better engines"];
+        self.blocks.push(("losses", servers::table(&self.server_losses)));
+        self.blocks.push(("crate-losses", markdown::table(&header, self.crate_losses)));
+        for (name, svg) in &self.charts {
+            write(Path::new(&format!("docs/images/{name}.svg")), svg)?;
         }
-    }
-    if lost.is_empty() { "None in this run.\n".to_owned() } else { table::markdown(lost) }
-}
-
-/// Replaces what is between `<!-- generated: NAME -->` and [`END`], if the page has that block.
-fn replace(page: &mut String, name: &str, content: &str) -> Result<(), String> {
-    let marker = format!("<!-- generated: {name} -->\n");
-    let Some(start) = page.find(&marker).map(|at| at + marker.len()) else { return Ok(()) };
-    let length = page[start..].find(END).filter(|end| !page[start..start + end].contains("<!--"));
-    let length = length.ok_or_else(|| format!("the block {name} lacks its line {END}"))?;
-    page.replace_range(start..start + length, &format!("\n{content}\n"));
-    Ok(())
-}
-
-fn stdout(command: &mut Command) -> Result<String, String> {
-    let output = command.output().map_err(|e| format!("cannot run {command:?}: {e}"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!("{command:?} has failed with {}", output.status)),
+        for page in PAGES {
+            let mut text = read(Path::new(page))?;
+            for (name, content) in &self.blocks {
+                markdown::replace(&mut text, name, content).map_err(|e| format!("{page}: {e}"))?;
+            }
+            write(Path::new(page), &text)?;
+        }
+        Ok(())
     }
 }
 
