@@ -32,6 +32,10 @@ const OVERLAPS: RangeInclusive<f64> = 0.2..=0.8;
 /// shorter interval is no remedy: it slows sequential clients too little for a trial to notice.
 const COMMIT_TIME_MIN: Duration = Duration::from_micros(400);
 
+/// A window that meets these conditions adds one to a score, up to this, and another subtracts
+/// one. Batching needs the full score, because one stall of the host also makes proposals overlap.
+const SCORE_MAX: u8 = 3;
+
 /// Batching stops if the rate falls below this share of the rate without it.
 const RATE_SHARE_MIN: f64 = 0.75;
 
@@ -132,6 +136,7 @@ fn size(requests: &[Request]) -> (usize, usize) {
 /// Decides from the arrivals of proposals whether to batch them.
 struct Policy {
     window: Window,
+    score: u8,
     trial: Option<Trial>,
     next_trial_at: Instant,
     backoff: Duration,
@@ -162,7 +167,7 @@ struct Trial {
 impl Policy {
     fn new(now: Instant) -> Self {
         let (window, backoff) = (Window::new(now), *BACKOFFS.start());
-        Self { window, trial: None, next_trial_at: now, backoff, recorded_at: now }
+        Self { window, score: 0, trial: None, next_trial_at: now, backoff, recorded_at: now }
     }
 
     /// Counts proposals that have arrived together. `is_busy` means that an entry has been
@@ -191,15 +196,18 @@ impl Policy {
             Some(trial) if now >= trial.end => {
                 (self.trial, self.backoff) = (None, *BACKOFFS.start())
             }
-            None if now >= self.next_trial_at
-                && RATES.contains(&rate)
+            Some(_) => {}
+            None if RATES.contains(&rate)
                 && OVERLAPS.contains(&(overlaps as f64 / proposals as f64))
                 // Each proposal that has found the leader idle has begun a busy period.
                 && busy >= COMMIT_TIME_MIN * (proposals - overlaps) as u32 =>
             {
-                self.trial = Some(Trial { rate, end: now + PERIOD });
+                self.score = SCORE_MAX.min(self.score + 1);
+                if self.score == SCORE_MAX && now >= self.next_trial_at {
+                    self.trial = Some(Trial { rate, end: now + PERIOD });
+                }
             }
-            _ => {}
+            None => self.score = self.score.saturating_sub(1),
         }
     }
 }

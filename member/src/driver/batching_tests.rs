@@ -92,14 +92,30 @@ fn a_fast_or_mostly_idle_cluster_does_not_batch() {
         let load = Load { rate, commit_micros, ..Load::default() };
         assert_eq!(run(load, INTERVAL, 6).longest_wait, Duration::ZERO, "{rate}");
     }
-    for (overlapping, is_batching) in [(1, false), (3, true)] {
-        let start = Instant::now();
-        let mut policy = Policy::new(start);
-        policy.window =
-            Window { start, proposals: 120, overlaps: 12 * overlapping, busy: WINDOW / 2 };
-        policy.decide(start + WINDOW);
-        assert_eq!(policy.trial.is_some(), is_batching, "{overlapping} of 10 overlap");
-    }
+    assert!(!decisions(&[1; 10]).contains(&true));
+}
+
+/// Whether the leader batches after each window, in which so many of ten proposals overlap.
+fn decisions(windows: &[usize]) -> Vec<bool> {
+    let mut start = Instant::now();
+    let mut policy = Policy::new(start);
+    Vec::from_iter(windows.iter().map(|tenths| {
+        policy.window = Window { start, proposals: 120, overlaps: 12 * tenths, busy: WINDOW / 2 };
+        start += WINDOW;
+        policy.decide(start);
+        policy.trial.is_some()
+    }))
+}
+
+#[test]
+fn occasional_stalls_do_not_start_batching() {
+    assert!(!decisions(&[1, 3, 1, 3, 3, 1, 1, 3, 1, 3]).contains(&true));
+}
+
+#[test]
+fn a_lasting_load_is_batched_except_for_one_window_in_each_period() {
+    let decisions = decisions(&[3; 50]);
+    assert_eq!(Vec::from_iter((0..50).filter(|&window| !decisions[window])), [0, 1, 22, 43]);
 }
 
 #[test]
