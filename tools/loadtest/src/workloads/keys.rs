@@ -1,5 +1,6 @@
 //! Puts, transactions and gets of keys with 8 bytes.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -185,8 +186,8 @@ impl Load {
         let n = match self.order {
             Order::RoundRobin => n,
             Order::OneOf(step) => n * step,
-            Order::Scattered(order) => {
-                (n + (order << 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20
+            Order::Scattered(seed) => {
+                BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, n))
             }
         };
         (n % self.key_space).to_be_bytes().to_vec().into()
