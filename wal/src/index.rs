@@ -81,6 +81,19 @@ pub(crate) struct WriteCounters {
     pub(crate) entries: u64,
     pub(crate) writes: u64,
     pub(crate) bytes: u64,
+    /// A moving average, in which the newest batch has a weight of 1/16.
+    pub(crate) mean_batch_bytes: u64,
+}
+
+impl WriteCounters {
+    /// Counts a batch that took `writes` writes.
+    pub(crate) fn record(&mut self, header: &BatchHeader, writes: u64) {
+        self.batches += 1;
+        self.entries += u64::from(header.count);
+        self.bytes += header.padded();
+        self.writes += writes;
+        self.mean_batch_bytes = (15 * self.mean_batch_bytes + header.padded()) / 16;
+    }
 }
 
 impl Index {

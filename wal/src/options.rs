@@ -32,8 +32,8 @@ pub struct Options {
     /// reports a full disk while the log still has space. Default: 0.
     pub spares_min: usize,
     /// The number of bytes past the end of the log that [`Wal::maintain`](crate::Wal::maintain)
-    /// fills with zeros, continuing into the next segment. Default: 8 MiB, roughly 100 ms of
-    /// appending at full speed.
+    /// fills with zeros, continuing into the next segment, unless the recent batches average more
+    /// than 128 KiB. Default: 8 MiB, roughly 100 ms of appending at full speed.
     pub fill_ahead_bytes: u64,
 }
 

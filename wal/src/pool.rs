@@ -19,6 +19,10 @@ use crate::segment::{Segment, segment_name, spare_name};
 /// zero-filled range waits for at most one such step.
 const ZERO_FILL_STEP_BYTES: u64 = 1 << 20;
 
+/// Zeros save each batch one update of the file's metadata, but double the bytes that are written.
+/// For longer batches than this, they cost more than they save.
+const ZERO_FILL_BATCH_BYTES_MAX: u64 = 128 << 10;
+
 /// Starting a segment takes a few syncs, which this many batches make negligible.
 const BATCHES_PER_SEGMENT: u64 = 256;
 
@@ -313,14 +317,19 @@ impl Pool {
     /// segment when the current one is nearly full. Returns false if nothing was due.
     ///
     /// The zeros only make appends faster. Correctness does not depend on them.
-    pub(crate) fn maintenance_step(&mut self, active: &Segment) -> Result<bool, DiskError> {
+    pub(crate) fn maintenance_step(
+        &mut self,
+        active: &Segment,
+        mean_batch_bytes: u64,
+    ) -> Result<bool, DiskError> {
         // Spares come first, so that a full disk is detected even if zero-filling never catches up.
         let is_new_log = active.is_origin() && active.end() < self.options.origin_bytes() / 8;
         if !is_new_log && self.spares.len() < self.options.spares_min.min(self.options.spares_max) {
             return self.add_spare().map(|()| true);
         }
         let fill_end = active.end().saturating_add(self.options.fill_ahead_bytes);
-        if active.filled() < fill_end.min(active.capacity()) {
+        let wants_zeros = mean_batch_bytes <= ZERO_FILL_BATCH_BYTES_MAX;
+        if wants_zeros && active.filled() < fill_end.min(active.capacity()) {
             let from = active.filled();
             let filled = self.zero_fill(&active.newest_file(), from, active.capacity())?;
             assert!(
@@ -340,7 +349,7 @@ impl Pool {
         let Some(spare) = self.spares.front() else {
             return self.add_spare().map(|()| true);
         };
-        if spare_fill_bytes <= spare.filled {
+        if !wants_zeros || spare_fill_bytes <= spare.filled {
             return Ok(false);
         }
         let (file, from, capacity) = (Arc::clone(&spare.file), spare.filled, spare.capacity);

@@ -389,7 +389,8 @@ impl Wal {
         if self.reclaim_one(&mut pool)? {
             return Ok(true);
         }
-        let filled = pool.maintenance_step(&active);
+        let mean_batch_bytes = self.index.lock().appended.mean_batch_bytes;
+        let filled = pool.maintenance_step(&active, mean_batch_bytes);
         self.index.lock().appended.zeroed_bytes = pool.zeroed_bytes;
         match filled {
             // The file that the log appends to is poisoned. The caller must not see "disk full",
@@ -588,10 +589,7 @@ impl Wal {
 
     fn publish(&self, writer: &Writer, header: &BatchHeader, offset: u64, writes: u64) {
         let mut index = self.index.lock();
-        index.appended.batches += 1;
-        index.appended.entries += u64::from(header.count);
-        index.appended.bytes += header.padded();
-        index.appended.writes += writes;
+        index.appended.record(header, writes);
         if header.kind == BatchKind::Truncation {
             writer.segment.record_truncation();
         }

@@ -71,6 +71,24 @@ fn a_new_or_reset_log_takes_only_its_first_segment() {
 }
 
 #[test]
+fn zero_filling_pauses_while_batches_are_long() {
+    let mut options = Options::default();
+    (options.segment_bytes, options.fill_ahead_bytes) = (4 << 20, 1 << 20);
+    let wal = open(&Sim::new(1), options);
+    let zeros_for_batches_of = |bytes: usize| {
+        let before = wal.bytes_written().zeros;
+        for _ in 0..32 {
+            wal.push(&[vec![1; bytes]]).unwrap();
+            while wal.maintain().unwrap() {}
+        }
+        wal.bytes_written().zeros - before
+    };
+    assert!(zeros_for_batches_of(256 << 10) > 0, "the first batches do not make an average");
+    assert_eq!(zeros_for_batches_of(256 << 10), 0);
+    assert!(zeros_for_batches_of(100) > 0);
+}
+
+#[test]
 fn a_steady_log_is_not_zero_filled_even_after_a_restart() {
     let disk = Sim::new(1);
     let wal = open(&disk, options());
