@@ -14,6 +14,9 @@ use tokio::task::JoinSet;
 /// a server that lags.
 const IN_FLIGHT_MAX: usize = 2_000;
 
+/// A closed loop fails if no call completes in this time. A timer for each call would slow it.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// The results of a load.
 #[derive(Debug)]
 pub struct Outcome {
@@ -39,7 +42,7 @@ impl Outcome {
 /// started or `duration` has passed. A client is a function that receives the number of the call.
 ///
 /// # Errors
-/// The error of the first failed call.
+/// The error of the first failed call, or if the server stops responding.
 pub async fn closed_loop(
     total: u64,
     duration: Duration,
@@ -59,7 +62,18 @@ pub async fn closed_loop(
             }
         });
     }
-    tasks.finish().await
+    let (latencies, mut completed) = (tasks.latencies.clone(), 0);
+    let mut finished = pin!(tasks.finish());
+    loop {
+        if let Ok(outcome) = tokio::time::timeout(PROGRESS_TIMEOUT, &mut finished).await {
+            return outcome;
+        }
+        let count = latencies.borrow().count();
+        if count == completed {
+            return Err(format!("the server has not responded for {PROGRESS_TIMEOUT:?}"));
+        }
+        completed = count;
+    }
 }
 
 /// Starts `rate` calls per second until `duration` has passed or `stop` completes, and then waits
@@ -152,6 +166,22 @@ mod tests {
         });
         assert_eq!(block_on(closed_loop(5, Duration::MAX, clients)).unwrap().calls(), 5);
         assert_eq!(calls.take(), [0, 1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn a_closed_loop_outlasts_a_slow_server_but_not_a_frozen_one() {
+        let run = |latency| {
+            let client = async move |_| {
+                tokio::time::sleep(latency).await;
+                Ok(())
+            };
+            block_on(async {
+                tokio::time::pause();
+                closed_loop(10, Duration::MAX, [client]).await
+            })
+        };
+        assert_eq!(run(PROGRESS_TIMEOUT / 2).unwrap().calls(), 10);
+        assert!(run(PROGRESS_TIMEOUT * 9).unwrap_err().contains("has not responded"));
     }
 
     #[test]
