@@ -87,7 +87,8 @@ pub async fn run_with_memory_bound(
     drop(server.connect().await);
     let before = peak(server);
     run_concurrently(server, greedy).await;
-    let grown = peak(server) - before;
+    // Linux does not record the peak before it reclaims pages, so the figure can fall.
+    let grown = peak(server).saturating_sub(before);
     assert!(grown < BUDGET + SLACK, "the server has grown by {} MiB", grown / MIB);
 }
 

@@ -43,7 +43,11 @@ async fn many_leases_a_large_deletion_and_the_largest_request_are_replicated() {
     eventually(async || etcdctl(etcd.release, &etcd.url(), "del nothing").await).await;
     etcd.put("large", &"v".repeat(10_485_000)).await;
     let output = cut_over(&cluster, "").await;
-    assert!(output.contains(&format!("completed at revision {}.", keys / TXN_OPS + 4)), "{output}");
+    // etcd may also have applied a put that timed out and was retried.
+    let get = pb::RangeRequest { key: "large".into(), keys_only: true, ..Default::default() };
+    let large = KvClient::new(channel).range(get).await.unwrap().into_inner().kvs.decode().unwrap();
+    let revision = keys / TXN_OPS + 3 + large[0].version as u64;
+    assert!(output.contains(&format!("completed at revision {revision}.")), "{output}");
     println!("{output}");
 
     let metrics = page(&etcd.url(), "/metrics").await.unwrap();
