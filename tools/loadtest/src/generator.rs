@@ -62,18 +62,7 @@ pub async fn closed_loop(
             }
         });
     }
-    let (latencies, mut completed) = (tasks.latencies.clone(), 0);
-    let mut finished = pin!(tasks.finish());
-    loop {
-        if let Ok(outcome) = tokio::time::timeout(PROGRESS_TIMEOUT, &mut finished).await {
-            return outcome;
-        }
-        let count = latencies.borrow().count();
-        if count == completed {
-            return Err(format!("the server has not responded for {PROGRESS_TIMEOUT:?}"));
-        }
-        completed = count;
-    }
+    tasks.finish_unless_stalled(PROGRESS_TIMEOUT).await
 }
 
 /// Starts `rate` calls per second until `duration` has passed or `stop` completes, and then waits
@@ -120,6 +109,21 @@ impl Tasks {
             result.map_err(|error| error.to_string())??;
         }
         Ok(())
+    }
+
+    async fn finish_unless_stalled(self, timeout: Duration) -> Result<Outcome, String> {
+        let (latencies, mut completed) = (self.latencies.clone(), 0);
+        let mut finished = pin!(self.finish());
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(timeout, &mut finished).await {
+                return outcome;
+            }
+            let count = latencies.borrow().count();
+            if count == completed {
+                return Err(format!("the server has not responded for {timeout:?}"));
+            }
+            completed = count;
+        }
     }
 
     async fn finish(mut self) -> Result<Outcome, String> {
@@ -169,19 +173,21 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_loop_outlasts_a_slow_server_but_not_a_frozen_one() {
-        let run = |latency| {
-            let client = async move |_| {
-                tokio::time::sleep(latency).await;
-                Ok(())
-            };
-            block_on(async {
-                tokio::time::pause();
-                closed_loop(10, Duration::MAX, [client]).await
-            })
-        };
-        assert_eq!(run(PROGRESS_TIMEOUT / 2).unwrap().calls(), 10);
-        assert!(run(PROGRESS_TIMEOUT * 9).unwrap_err().contains("has not responded"));
+    fn a_load_times_out_only_when_its_calls_stop_completing() {
+        let (mut tasks, timeout) = (Tasks::new(), Duration::from_millis(2));
+        let (start, latencies) = (tasks.start, tasks.latencies.clone());
+        let result = block_on(async {
+            tasks.set.spawn_local(async move {
+                while start.elapsed() < 20 * timeout {
+                    latencies.borrow_mut().add(timeout);
+                    tokio::task::yield_now().await;
+                }
+                pending().await
+            });
+            tasks.finish_unless_stalled(timeout).await
+        });
+        assert!(result.unwrap_err().contains("has not responded"));
+        assert!(start.elapsed() >= 20 * timeout);
     }
 
     #[test]
