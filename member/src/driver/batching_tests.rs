@@ -95,7 +95,7 @@ fn a_fast_or_mostly_idle_cluster_does_not_batch() {
     assert!(!decisions(&[1; 10]).contains(&true));
 }
 
-/// Whether the leader batches after each window, in which so many of ten proposals overlap.
+/// Whether the leader batches after each window. `windows` has their overlaps, in tenths.
 fn decisions(windows: &[usize]) -> Vec<bool> {
     let mut start = Instant::now();
     let mut policy = Policy::new(start);
