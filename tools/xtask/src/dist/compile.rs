@@ -7,7 +7,12 @@ use std::process::Command;
 use super::{Architecture, Result, output};
 
 /// Builds `revd` and `revctl`, and returns their directory. Cargo displays its own progress.
-pub(super) fn run(root: &Path, target: &Path, architecture: Architecture) -> Result<PathBuf> {
+pub(super) fn run(
+    root: &Path,
+    target: &Path,
+    architecture: Architecture,
+    more_flags: &[&str],
+) -> Result<PathBuf> {
     let triple = architecture.triple();
     let prefixes = path_prefixes(root, target)?;
     let flags = |option: &str| -> Vec<String> {
@@ -18,6 +23,7 @@ pub(super) fn run(root: &Path, target: &Path, architecture: Architecture) -> Res
     // By default the crate finds the system call with `dlsym`. That fails in a static program,
     // which would then need `/dev/urandom`.
     rust_flags.push(r#"--cfg=getrandom_backend="linux_getrandom""#.to_owned());
+    rust_flags.extend(more_flags.iter().map(ToString::to_string));
     let c_flags = flags("-ffile-prefix-map").into_iter().map(|flag| format!("'{flag}'"));
     let mut cargo = Command::new("cargo");
     cargo

@@ -4,6 +4,7 @@
 mod compile;
 mod components;
 mod options;
+mod pgo;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -63,6 +64,7 @@ fn check_prerequisites(root: &Path, options: &Options) -> Result<()> {
     if fs::read_dir(out).into_iter().flatten().flatten().any(|entry| entry.file_name() != WORK) {
         return Err(format!("{} is not empty: empty it, or change --out", out.display()).into());
     }
+    options.pgo.iter().try_for_each(|profdata| pgo::check(root, profdata))?;
     let mut needs: Vec<(String, String)> = Vec::new();
     for (file, package) in options.formats.iter().map(|format| format.needs) {
         needs.push((file.into(), package.into()));
@@ -102,18 +104,20 @@ fn source_date(root: &Path) -> Result<String> {
 
 impl Build<'_> {
     fn all(&self) -> Result<()> {
-        let Options { architectures, formats, binaries, .. } = &self.options;
+        let Options { architectures, formats, binaries, pgo, .. } = &self.options;
         let host = Architecture::host()?;
         let foreign = architectures.iter().filter(|architecture| **architecture != host).count();
         let mut progress = Progress::new(1 + foreign + architectures.len() * (1 + formats.len()));
         // Every architecture needs these binaries, because they write the man pages.
-        let native = progress.step(&format!("{}: binaries", host.name), || match binaries {
-            Some(directory) => Ok(fs::canonicalize(directory).map_err(about(directory))?),
-            None => compile::run(self.root, &self.target, host),
-        })?;
+        let native =
+            progress.step(&format!("{}: binaries", host.name), || match (binaries, pgo) {
+                (Some(directory), _) => Ok(fs::canonicalize(directory).map_err(about(directory))?),
+                (None, Some(profdata)) => pgo::build(self.root, &self.target, profdata),
+                (None, None) => compile::run(self.root, &self.target, host, &[]),
+            })?;
         for &architecture in architectures {
             let title = |what: &str| format!("{}: {what}", architecture.name);
-            let compile = || compile::run(self.root, &self.target, architecture);
+            let compile = || compile::run(self.root, &self.target, architecture, &[]);
             let binaries = match architecture == host {
                 true => native.clone(),
                 false => progress.step(&title("binaries"), compile)?,

@@ -9,6 +9,8 @@ options of dist:
   --out <dir>       where to put the files; it must be empty or not exist
   --arch <list>     amd64, arm64, or host; by default amd64,arm64
   --only <list>     of the formats tarball, debian, rpm, image and chart; by default all
+  --pgo <program>   optimize this machine's binaries with a profile of load tests; <program> is
+                    llvm-profdata. Compiles twice, and is not reproducible
   --binaries <dir>  package this machine's revd and revctl from <dir> instead of building them,
                     with little compression; for tests";
 
@@ -64,11 +66,13 @@ pub(super) struct Options {
     pub(super) architectures: Vec<Architecture>,
     pub(super) formats: Vec<Format>,
     pub(super) binaries: Option<PathBuf>,
+    /// `llvm-profdata`.
+    pub(super) pgo: Option<PathBuf>,
 }
 
 impl Options {
     pub(super) fn parse(arguments: &[&str]) -> Result<Self, String> {
-        let (mut out, mut architectures, mut formats, mut binaries) = (None, None, None, None);
+        let [mut out, mut architectures, mut formats, mut binaries, mut pgo] = [None; 5];
         let mut words = arguments.iter().copied();
         while let Some(word) = words.next() {
             let (option, value) = word.split_once('=').map_or((word, None), |(o, v)| (o, Some(v)));
@@ -77,6 +81,7 @@ impl Options {
                 "--arch" => &mut architectures,
                 "--only" => &mut formats,
                 "--binaries" => &mut binaries,
+                "--pgo" => &mut pgo,
                 _ => return Err(format!("dist has no option {option}\n\n{USAGE}")),
             };
             let value = value.or_else(|| words.next()).filter(|value| !value.is_empty());
@@ -92,11 +97,15 @@ impl Options {
                 host.name
             ));
         }
+        if pgo.is_some() && (binaries.is_some() || !architectures.contains(&host)) {
+            return Err(format!("--pgo needs a build for {}, without --binaries", host.name));
+        }
         Ok(Self {
             out: out.ok_or_else(|| format!("dist needs --out\n\n{USAGE}"))?.into(),
             architectures,
             formats: select(&FORMATS, |format| format.name, "--only", formats)?,
             binaries: binaries.map(PathBuf::from),
+            pgo: pgo.map(PathBuf::from),
         })
     }
 }
@@ -142,6 +151,7 @@ mod tests {
             ("--out d --arch x86_64", "--arch x86_64: expected one of amd64, arm64"),
             ("--out d --only deb", "--only deb: expected one of tarball, debian"),
             ("--out d --binaries b --arch amd64,arm64", "only for this machine"),
+            ("--out d --binaries b --pgo p", "without --binaries"),
         ] {
             let error = parse(line).unwrap_err();
             assert!(error.contains(expected), "{line}: {error}");
