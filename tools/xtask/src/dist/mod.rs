@@ -112,7 +112,7 @@ impl Build<'_> {
         let native =
             progress.step(&format!("{}: binaries", host.name), || match (binaries, pgo) {
                 (Some(directory), _) => Ok(fs::canonicalize(directory).map_err(about(directory))?),
-                (None, Some(profdata)) => pgo::build(self.root, &self.target, profdata),
+                (None, Some(profdata)) => pgo::build(self, profdata),
                 (None, None) => compile::run(self.root, &self.target, host, &[]),
             })?;
         for &architecture in architectures {

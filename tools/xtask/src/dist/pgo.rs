@@ -1,11 +1,10 @@
 //! Profile-guided optimization: builds a server that counts its branches, runs load tests on it,
 //! and builds it again with the counts.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Architecture, Result, about, compile, output};
+use super::{Architecture, Build, Result, compile, output};
 
 /// The loads that the optimizer sees. It optimizes code that they never run for size.
 const LOADS: [&str; 5] = [
@@ -39,12 +38,10 @@ pub(super) fn check(root: &Path, profdata: &Path) -> Result<()> {
 }
 
 /// Builds `revd` and `revctl` for this machine, and returns their directory.
-pub(super) fn build(root: &Path, target: &Path, profdata: &Path) -> Result<PathBuf> {
-    let (host, work) = (Architecture::host()?, target.join("pgo"));
+pub(super) fn build(build: &Build<'_>, profdata: &Path) -> Result<PathBuf> {
+    let Build { root, target, work, .. } = build;
+    let host = Architecture::host()?;
     let (counts, profile) = (work.join("counts"), work.join("revd.profdata"));
-    if counts.exists() {
-        fs::remove_dir_all(&counts).map_err(about(&counts))?;
-    }
     let instrument = ["-Cprofile-generate", MAPPED_COUNTERS, NO_VALUE_PROFILES];
     let server = compile::run(root, target, host, &instrument)?.join("revd");
     for load in LOADS {
