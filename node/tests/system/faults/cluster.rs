@@ -84,6 +84,12 @@ impl Cluster {
             Ok::<_, tonic::Status>(added.expect("the new member").id)
         })
         .await;
+        // etcd exits if it joins before the cluster has decided on its version.
+        eventually(async || {
+            let version = v2::send(&self.member(0).client_url(), "GET /version").rest();
+            if version.contains("not_decided") { Err(version) } else { Ok(()) }
+        })
+        .await;
         self.processes.members.push(learner);
         self.programs.push(self.programs[0].clone());
         id
