@@ -13,17 +13,15 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use revd_loadtest::client::Connection;
-use revd_loadtest::generator::Outcome;
 use revd_loadtest::interrupt::block_on;
 use revd_loadtest::servers::cluster::{Cluster, Setup, status};
 use revd_loadtest::servers::degraded::{Busy, SlowDisks};
-use revd_loadtest::servers::usage::Sample;
 use revd_loadtest::workloads::keys::{Load, Operation, PacedPuts};
 use revd_loadtest::workloads::{fill, keys};
 use revd_measure::comparison::Figure;
 use rustix::process::Signal;
 
-use super::figures::{milliseconds, of_load, percentiles, warm_up};
+use super::figures::{WARM_UP, milliseconds, of_steady_load, percentiles};
 use super::sides::Sides;
 
 /// Compares revd and etcd clusters on puts, gets, memory, failover, and the catch-up of a new
@@ -38,6 +36,9 @@ pub(crate) struct Arguments {
     /// Use mutual TLS for clients and peers.
     #[arg(long)]
     tls: bool,
+    /// Serve HTTP on a port of its own, which makes etcd's gRPC over TLS faster.
+    #[arg(long)]
+    separate_http: bool,
     /// Write all 100,000 keys first. Otherwise a faster server has more keys for its gets to find.
     #[arg(long)]
     preload: bool,
@@ -96,7 +97,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let Arguments { sides, members, rounds, failovers, keys, .. } = arguments;
-    let setup = Setup { has_tls: arguments.tls, flags: &[] };
+    let http =
+        arguments.separate_http.then(|| "--listen-client-http-urls=http://127.0.0.1:0".to_owned());
+    let setup = Setup { has_tls: arguments.tls, flags: http.as_slice() };
     let start = |program: &Path| Cluster::start_with(program, &sides.dir, *members, setup);
     sides.compare(*rounds, |program| measure_rows(&start(program)?, arguments))?;
     for (name, signal) in [("leader killed", Signal::KILL), ("leader frozen", Signal::STOP)] {
@@ -137,36 +140,26 @@ fn measure_rows(cluster: &Cluster, arguments: &Arguments) -> Result<Vec<Figure>,
     let _slow = SlowDisks::new(&arguments.sides.dir, arguments.writes, limited)?;
     for &(name, operation, connections, clients, writers) in arguments.rows() {
         let load = Load::new(connections, clients, Duration::from_secs(arguments.seconds));
-        let run = |load| with_writers(&cluster.addresses(), operation, load, writers);
-        warm_up(load, run)?;
-        let samples = processes.iter().map(|process| Sample::of(&[*process]));
-        let (before, mut calls) = (samples.clone().collect::<Result<Vec<_>, _>>()?, 0);
-        figures.extend(of_load(name, &processes, || run(load).inspect(|it| calls = it.calls()))?);
-        let after = samples.collect::<Result<Vec<_>, _>>()?;
-        let used = after.iter().zip(&before).map(|(after, before)| after.since(before));
-        // Only one thread of a member's event loop runs Raft and applies entries at a time.
-        if let Some(serial) = used.filter_map(|it| Some(it.threads.get("revd-core")?.cpu)).max() {
-            let each = serial.as_secs_f64() * 1e6 / calls as f64;
-            figures.push(Figure::median("CPU of the busiest event loop, µs/call", each).of(name));
-        }
+        let (addresses, puts) =
+            (cluster.addresses(), Load::new(writers, writers, WARM_UP + load.duration));
+        let measure = || of_steady_load(name, &processes, &addresses, operation, load);
+        figures.extend(beside_puts(&addresses, puts, measure)?);
     }
     let bytes = cluster.anonymous_memory()?.into_iter().max().unwrap_or_default();
     figures.push(Figure::median("RssAnon of the largest member, MB", bytes as f64 / 1e6));
     Ok(figures)
 }
 
-/// Runs a load while this number of other clients put.
-fn with_writers(
+/// Measures while the clients of another thread put.
+fn beside_puts(
     addresses: &[&str],
-    operation: Operation,
-    load: Load,
-    writers: usize,
-) -> Result<Outcome, String> {
-    let puts = Load { connections: writers, clients: writers, ..load };
+    puts: Load,
+    measure: impl FnOnce() -> Result<Vec<Figure>, String>,
+) -> Result<Vec<Figure>, String> {
     std::thread::scope(|scope| {
         let puts = scope.spawn(|| keys::run(addresses, Operation::Put, puts));
-        let outcome = keys::run(addresses, operation, load);
-        puts.join().map_err(|_| "the thread of the background puts panicked")?.and(outcome)
+        let figures = measure();
+        puts.join().map_err(|_| "the thread of the background puts panicked")?.and(figures)
     })
 }
 

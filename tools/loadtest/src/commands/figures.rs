@@ -3,10 +3,16 @@
 use std::time::Duration;
 
 use revd_loadtest::generator::Outcome;
+use revd_loadtest::interrupt::block_on;
 use revd_loadtest::servers::process::cpu_time;
-use revd_loadtest::workloads::keys::Load;
+use revd_loadtest::servers::usage::Sample;
+use revd_loadtest::workloads::keys::{self, Load, Operation};
 use revd_measure::comparison::Figure;
 use revd_measure::statistics::Latencies;
+
+/// For up to this long, revd's fair admission keeps its window small for the clients of the
+/// previous load.
+pub(crate) const WARM_UP: Duration = Duration::from_secs(2);
 
 /// The CPU time that some servers and this process have used so far.
 pub(crate) struct CpuTimes<'a> {
@@ -38,30 +44,46 @@ pub(crate) fn of_load(
     load: impl FnOnce() -> Result<Outcome, String>,
 ) -> Result<Vec<Figure>, String> {
     let before = CpuTimes::now(processes)?;
-    let outcome = load()?;
+    of_outcome(label, &before, &load()?)
+}
+
+fn of_outcome(
+    label: &str,
+    before: &CpuTimes<'_>,
+    outcome: &Outcome,
+) -> Result<Vec<Figure>, String> {
     let mut figures = vec![Figure::median("calls/s", outcome.rate()).of(label)];
     figures.extend(percentiles(label, &outcome.latencies, [50.0, 99.0]));
     figures.extend(before.per(outcome.calls(), "call")?.map(|figure| figure.of(label)));
     Ok(figures)
 }
 
-/// As [`of_load`], after [`warm_up`].
-pub(crate) fn of_warm_load(
+/// As [`of_load`], after the same load has run for [`WARM_UP`] on the same connections, so that
+/// the CPU time includes no TLS handshakes.
+pub(crate) fn of_steady_load(
     label: &str,
     processes: &[u32],
+    addresses: &[&str],
+    operation: Operation,
     load: Load,
-    run: impl Fn(Load) -> Result<Outcome, String>,
 ) -> Result<Vec<Figure>, String> {
-    warm_up(load, &run)?;
-    of_load(label, processes, || run(load))
-}
-
-/// Excludes the first election and other one-time work from the next measurement.
-pub(crate) fn warm_up(
-    load: Load,
-    run: impl Fn(Load) -> Result<Outcome, String>,
-) -> Result<(), String> {
-    run(Load { total: 2_000, duration: Duration::from_secs(5), ..load }).map(drop)
+    block_on(async {
+        let connections = keys::connect(addresses, load).await?;
+        keys::run_on(&connections, operation, Load { duration: WARM_UP, ..load }).await?;
+        let samples = processes.iter().map(|process| Sample::of(&[*process]));
+        let before = samples.clone().collect::<Result<Vec<_>, _>>()?;
+        let times = CpuTimes::now(processes)?;
+        let outcome = keys::run_on(&connections, operation, load).await?;
+        let mut figures = of_outcome(label, &times, &outcome)?;
+        let after = samples.collect::<Result<Vec<_>, _>>()?;
+        let used = after.iter().zip(&before).map(|(after, before)| after.since(before));
+        // Only one thread of a member's event loop runs Raft and applies entries at a time.
+        if let Some(serial) = used.filter_map(|it| Some(it.threads.get("revd-core")?.cpu)).max() {
+            let each = serial.as_secs_f64() * 1e6 / outcome.calls() as f64;
+            figures.push(Figure::median("CPU of the busiest event loop, µs/call", each).of(label));
+        }
+        Ok(figures)
+    })
 }
 
 pub(crate) fn percentiles<const N: usize>(

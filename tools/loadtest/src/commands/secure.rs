@@ -10,11 +10,10 @@ use revd_loadtest::client::{Connection, trust};
 use revd_loadtest::generator::{Outcome, closed_loop};
 use revd_loadtest::interrupt::block_on;
 use revd_loadtest::servers::process::Server;
-use revd_loadtest::workloads::keys;
 use revd_loadtest::workloads::keys::{Load, Operation};
 use revd_measure::comparison::Figure;
 
-use super::figures::{of_load, of_warm_load};
+use super::figures::{of_load, of_steady_load};
 use super::sides::Sides;
 
 /// How many clients connect or log in at the same time.
@@ -91,8 +90,7 @@ fn puts_and_gets(
         for (name, operation) in [("put", Operation::Put), ("get", Operation::Get)] {
             let load = Load { key_space: 10_000, ..Load::new(connections, clients, duration) };
             let label = format!("{transport} {name} {connections}×{clients}");
-            let run = |load| keys::run(&[address], operation, load);
-            figures.extend(of_warm_load(&label, &[server.id()], load, run)?);
+            figures.extend(of_steady_load(&label, &[server.id()], &[address], operation, load)?);
         }
     }
     Ok(figures)

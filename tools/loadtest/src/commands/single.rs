@@ -11,7 +11,7 @@ use revd_loadtest::workloads::keys::{Load, Operation, first_put};
 use revd_loadtest::workloads::{json, keys};
 use revd_measure::comparison::Figure;
 
-use super::figures::{milliseconds, of_warm_load};
+use super::figures::{milliseconds, of_load};
 use super::sides::Sides;
 
 /// Compares revd with etcd on puts and on the time from start to the first put. Prints the medians
@@ -60,7 +60,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         let load = Load::new(connections, clients, Duration::from_secs(arguments.seconds));
         sides.compare(arguments.rounds, |program| {
             let server = Server::start(program, &sides.dir)?;
-            of_warm_load(&label, &[server.id()], load, |load| puts(&server.address, load))
+            // Excludes the first election and other one-time work.
+            puts(&server.address, Load { total: 2_000, duration: Duration::from_secs(5), ..load })?;
+            of_load(&label, &[server.id()], || puts(&server.address, load))
         })?;
     }
     sides.compare(arguments.starts, |program| {

@@ -68,21 +68,37 @@ pub struct Load {
 /// # Errors
 /// If a connection or a call fails.
 pub fn run(addresses: &[&str], operation: Operation, load: Load) -> Result<Outcome, String> {
-    let addresses = Vec::from_iter(addresses.iter().cycle().take(load.connections));
+    block_on(async { run_on(&connect(addresses, load).await?, operation, load).await })
+}
+
+/// Opens the connections of a load, distributed over these addresses.
+///
+/// # Errors
+/// If a connection fails.
+pub async fn connect(addresses: &[&str], load: Load) -> Result<Vec<Connection>, String> {
+    Connection::open_each(&Vec::from_iter(addresses.iter().cycle().take(load.connections))).await
+}
+
+/// Runs a load on open connections.
+///
+/// # Errors
+/// If a call fails.
+pub async fn run_on(
+    connections: &[Connection],
+    operation: Operation,
+    load: Load,
+) -> Result<Outcome, String> {
     let path = match operation {
         Operation::Put => "/etcdserverpb.KV/Put",
         Operation::Txn => "/etcdserverpb.KV/Txn",
         Operation::Get | Operation::SerializableGet | Operation::Page => "/etcdserverpb.KV/Range",
     };
     let value = incompressible(load.value_bytes);
-    block_on(async {
-        let connections = Connection::open_each(&addresses).await?;
-        let clients = connections.iter().cycle().take(load.clients).map(|connection| {
-            let (mut method, value) = (connection.method(path), value.clone());
-            async move |n| call(&mut method, operation, load.key(n), &value).await
-        });
-        closed_loop(load.total, load.duration, clients).await
-    })
+    let clients = connections.iter().cycle().take(load.clients).map(|connection| {
+        let (mut method, value) = (connection.method(path), value.clone());
+        async move |n| call(&mut method, operation, load.key(n), &value).await
+    });
+    closed_loop(load.total, load.duration, clients).await
 }
 
 async fn call(
