@@ -3,6 +3,7 @@
 //! These are the tests that `cargo test` runs with fixed seeds. A failure is printed with its seed,
 //! and the other simulations continue. Add a short regression test when you fix such a bug.
 
+use std::collections::BTreeSet;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -122,9 +123,12 @@ pub(crate) fn run(root: &Path, length: Duration) -> Outcome {
 
 /// Builds the tests as `cargo test` does, and returns the test binary of each simulation.
 fn build(root: &Path) -> Result<Vec<PathBuf>, Box<dyn std::error::Error>> {
+    let targets = BTreeSet::from(SIMULATIONS.map(|Simulation { target, .. }| {
+        if target.starts_with("revd_") { "--lib".to_owned() } else { format!("--test={target}") }
+    }));
     let mut cargo = Command::new("cargo")
         .args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"])
-        .args(["--lib", "--test=scenarios", "--test=simulation"])
+        .args(targets)
         .current_dir(root)
         .stdout(Stdio::piped())
         .spawn()?;

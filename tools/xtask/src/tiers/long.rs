@@ -106,8 +106,9 @@ const PARTS: [Part; 23] = [
     Part {
         name: "portable",
         what: "the standard tests, with the code for macOS in place of that for Linux",
-        command: "cargo test --workspace --target-dir target/portable \
-                  --config build.rustflags=[\"--cfg=revd_portable\"]",
+        // With `REVD_LONG`, the tests would look for etcd in this part's build directory.
+        command: "env -u REVD_LONG cargo test --workspace --no-fail-fast \
+                  --target-dir target/portable --config build.rustflags=[\"--cfg=revd_portable\"]",
     },
     Part {
         name: "apple",
