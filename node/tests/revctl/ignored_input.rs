@@ -75,7 +75,10 @@ fn a_load_leaves_room_in_the_quota() {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: a limit on memory")]
 #[test]
 fn a_mass_deletion_is_read_in_bounded_memory() {
-    let cluster = start_with(Kind::Revd, &["--max-txn-ops=10000", "--unsafe-no-fsync"]);
+    // The server's request timeout grows with the election timeout. On a busy machine, the
+    // unoptimized deletion exceeds the default.
+    let flags = ["--max-txn-ops=10000", "--unsafe-no-fsync", "--election-timeout=50000"];
+    let cluster = start_with(Kind::Revd, &flags);
     with_client(&cluster, async |client| {
         for batch in 0..40 {
             let puts = (0..10_000).map(|n| revd_client::request::put(format!("k/{batch}/{n}"), ""));
