@@ -332,8 +332,9 @@ fn stall_and_resume(seed: u64) {
     let segment = if seed.is_multiple_of(2) { 4 << 20 } else { 1 << 20 };
     let mut member = Member::open(&disk, segment);
     // A new member allocates its second segment only after some writes, when the tree may already
-    // have taken the space.
-    while member.consensus.log().wal().maintain().unwrap() {}
+    // have taken the space. The smallest disks are full before all spare segments exist.
+    let wal = member.consensus.log().wal();
+    while wal.maintain().inspect_err(|e| assert!(e.is_full(), "{e}")).unwrap_or(false) {}
     let mut stalls = 0;
     for _ in 0..100_000 {
         put_or_wait(&mut member, &mut rng);
