@@ -7,10 +7,16 @@ use std::process::Command;
 use super::{Architecture, Result, output};
 
 /// Builds `revd` and `revctl`, and returns their directory. Cargo displays its own progress.
-pub(super) fn run(
+pub(super) fn run(root: &Path, target: &Path, architecture: Architecture) -> Result<PathBuf> {
+    run_with(root, target, architecture, "--bins", &[])
+}
+
+/// Builds the binaries that `selection`, an option of Cargo, names, with more flags for rustc.
+pub(super) fn run_with(
     root: &Path,
     target: &Path,
     architecture: Architecture,
+    selection: &str,
     more_flags: &[&str],
 ) -> Result<PathBuf> {
     let triple = architecture.triple();
@@ -28,6 +34,7 @@ pub(super) fn run(
     let mut cargo = Command::new("cargo");
     cargo
         .args(["build", "--locked", "--profile=dist", "--package=revd", "--target", &triple])
+        .arg(selection)
         .current_dir(root)
         .env("CARGO_ENCODED_RUSTFLAGS", rust_flags.join("\x1f"))
         .env("CARGO_INCREMENTAL", "0")

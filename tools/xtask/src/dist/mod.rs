@@ -113,11 +113,11 @@ impl Build<'_> {
             progress.step(&format!("{}: binaries", host.name), || match (binaries, pgo) {
                 (Some(directory), _) => Ok(fs::canonicalize(directory).map_err(about(directory))?),
                 (None, Some(profdata)) => pgo::build(self, profdata),
-                (None, None) => compile::run(self.root, &self.target, host, &[]),
+                (None, None) => compile::run(self.root, &self.target, host),
             })?;
         for &architecture in architectures {
             let title = |what: &str| format!("{}: {what}", architecture.name);
-            let compile = || compile::run(self.root, &self.target, architecture, &[]);
+            let compile = || compile::run(self.root, &self.target, architecture);
             let binaries = match architecture == host {
                 true => native.clone(),
                 false => progress.step(&title("binaries"), compile)?,

@@ -43,7 +43,7 @@ pub(super) fn build(build: &Build<'_>, profdata: &Path) -> Result<PathBuf> {
     let host = Architecture::host()?;
     let (counts, profile) = (work.join("counts"), work.join("revd.profdata"));
     let instrument = ["-Cprofile-generate", MAPPED_COUNTERS, NO_VALUE_PROFILES];
-    let server = compile::run(root, target, host, &instrument)?.join("revd");
+    let server = compile::run_with(root, target, host, "--bin=revd", &instrument)?.join("revd");
     for load in LOADS {
         eprintln!("        loadtest {load}");
         let mut cargo = Command::new("cargo");
@@ -53,5 +53,5 @@ pub(super) fn build(build: &Build<'_>, profdata: &Path) -> Result<PathBuf> {
     }
     output(Command::new(profdata).args(["merge", "-o"]).args([&profile, &counts]))?;
     let optimize = format!("-Cprofile-use={}", profile.display());
-    compile::run(root, target, host, &[&optimize, NO_VALUE_PROFILES])
+    compile::run_with(root, target, host, "--bins", &[&optimize, NO_VALUE_PROFILES])
 }
