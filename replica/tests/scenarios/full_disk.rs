@@ -392,6 +392,12 @@ fn entries_that_bypass_admission_stall_and_are_not_rejected() {
     each_seed(stall_and_resume);
 }
 
+/// The seed selects a disk that is full before the WAL has all its spare segments.
+#[test]
+fn entries_stall_and_resume_without_space_for_spare_segments() {
+    stall_and_resume(1_798_813_232_472_413_566);
+}
+
 /// Skipping an entry because the tree is full must be detected. The cluster simulation rarely has a
 /// full disk at that point, so this bug is tested here.
 #[test]
