@@ -123,13 +123,13 @@ const PARTS: [Part; 23] = [
     Part {
         name: "dist",
         what: "the release build, twice; its packages in a clean Debian system; arm64; needs root",
-        command: "cargo test --workspace --test dist -- --ignored --test-threads=1 --skip chart::",
+        command: "cargo test --workspace --test dist -- --ignored --test-threads=1 the_release_",
     },
     Part {
         name: "chart",
         what: "the Helm chart's pods in network namespaces; Helm with a kube-apiserver; needs root",
-        command: "cargo test --workspace --test dist -- --ignored --test-threads=1 --nocapture \
-                  chart::",
+        // With `--test dist`, Cargo would not build the binaries that these tests package.
+        command: "cargo test --workspace --tests -- --ignored --test-threads=1 --nocapture chart::",
     },
     Part {
         name: "readme",
