@@ -13,7 +13,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revd_disk::{Access, Disk, Lock, Open, Real};
+use revd_disk::{Access, Disk, Kind, Lock, Open, Operation, Real};
 
 use crate::allocator::Allocator;
 use crate::checkpoint::OpenLeafSnapshot;
@@ -68,7 +68,7 @@ impl Tree {
     /// # Errors
     ///
     /// [`OpenError::Disk`] if a file exists at `path`, if another thread or process is creating it
-    /// ([`revd_disk::Error::is_locked`]), or if the disk fails.
+    /// ([`revd_disk::Error::is_locked`]), or if the disk fails or is full.
     /// [`OpenError::Options`].
     pub fn create(disk: Arc<dyn Disk>, path: &Path, options: Options) -> Result<Tree, OpenError> {
         Tree::create_with(disk, path, options, |_| Ok(Vec::new()))
@@ -189,12 +189,24 @@ fn new_tree(
     // A placeholder for checkpoint 0, which is never written.
     let root = Root { slot: Slot::vacant(0), commit };
     let mut tree = assemble(Arc::new(pages), lock, options, root, Vec::new(), None)?;
-    let metadata = fill(&mut tree)?;
-    check_size("checkpoint metadata", &metadata, METADATA_BYTES_MAX)?;
+    match fill(&mut tree).and_then(|metadata| write_first_checkpoint(&mut tree, &metadata)) {
+        Ok(()) => Ok(tree),
+        Err(Error::Full { .. }) if tree.stats().is_at_size_limit => {
+            Err(OpenError::Options("map_bytes is too small for the initial contents and reserve"))
+        }
+        Err(Error::Full { .. }) => {
+            Err(revd_disk::Error::new(Operation::Allocate, path, Kind::Full).into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn write_first_checkpoint(tree: &mut Tree, metadata: &[u8]) -> Result<(), Error> {
+    check_size("checkpoint metadata", metadata, METADATA_BYTES_MAX)?;
     tree.publish();
-    let written = tree.freeze(&metadata)?.write()?;
+    let written = tree.freeze(metadata)?.write()?;
     tree.finish_checkpoint(written);
-    Ok(tree)
+    Ok(())
 }
 
 /// The valid slots that are not vacant, newest first.

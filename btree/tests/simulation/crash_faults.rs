@@ -76,8 +76,7 @@ impl Tally {
     fn create(&mut self, disk: &Sim) -> Option<Tree> {
         match Tree::create(Arc::new(disk.clone()), Path::new(PATH), options()) {
             Ok(tree) => Some(tree),
-            // The second is a full disk.
-            Err(OpenError::Disk(_) | OpenError::Options(_)) => {
+            Err(OpenError::Disk(_)) => {
                 self.not_created += 1;
                 // The next attempt either finds a complete file or creates it.
                 disk.heal();

@@ -85,6 +85,23 @@ fn free_space(run: &mut Run) {
     }
 }
 
+#[test]
+fn a_failed_creation_tells_a_full_disk_from_a_small_mapping() {
+    let create = |capacity: u64, map_bytes: u64| {
+        let (disk, mut options) = (disk(1), with_reserve(RESERVE));
+        disk.set_capacity(capacity);
+        options.map_bytes = map_bytes;
+        let fill = |tree: &mut Tree| {
+            tree.append(Key::new(1, 0, 0), b"", &vec![7; 8 << 20]).map(|()| Vec::new())
+        };
+        Tree::create_with(Arc::new(disk), Path::new(PATH), options, fill).err().unwrap().to_string()
+    };
+    let why = create(4 << 20, 64 << 20);
+    assert!(why.contains(PATH) && why.ends_with("out of disk space"), "{why}");
+    let why = create(64 << 20, 4 << 20);
+    assert!(why.contains("map_bytes is too small for the initial contents"), "{why}");
+}
+
 /// Fills a disk of `capacity` bytes completely, and then frees space. Without a reserve, even the
 /// checkpoint may find no space. It is then repeated with more space, as if an operator had helped.
 fn fill_and_recover(capacity: u64, reserve: u64, seed: u64) {
@@ -94,7 +111,6 @@ fn fill_and_recover(capacity: u64, reserve: u64, seed: u64) {
     let tree = match tree {
         Ok(tree) => tree,
         Err(OpenError::Disk(error)) if error.is_full() => return,
-        Err(OpenError::Options(_)) => return,
         Err(error) => panic!("{error}"),
     };
     let mut run = Run::new(tree, seed);
