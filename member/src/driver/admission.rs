@@ -297,6 +297,10 @@ impl Core {
             self.process_ready(now)?;
         }
         let is_ample = is_raised && self.has_ample_space(self.config.quota())?;
+        // A member that has restarted no longer knows that it raised the alarm for its disk.
+        if is_raised && !is_ample && !self.consensus.is_lone() && !self.has_ample_space(None)? {
+            self.admission.alarm.clear_soon(true);
+        }
         let config = &self.config;
         let action = match self.admission.alarm.look(at, is_raised, is_ample) {
             Verdict::Nothing => return Ok(()),

@@ -9,6 +9,7 @@ use revd_requires::requires;
 use tonic::Code;
 use tonic::transport::Channel;
 
+use crate::support::cluster::{Cluster, eventually};
 use crate::support::disk::SmallDisk;
 use crate::support::{Server, scratch};
 
@@ -135,4 +136,39 @@ async fn a_small_disk_can_be_filled_and_emptied_repeatedly() {
         let revision = deleted.header.unwrap().revision;
         kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
     }
+}
+
+/// The wait for an alarm of the quota is as long as the timeout of `eventually`.
+#[requires(ext4, loop_devices)]
+#[tokio::test]
+async fn a_member_that_restarts_on_its_full_disk_clears_the_alarm_without_the_wait() {
+    let dir = scratch();
+    let disk = SmallDisk::new(dir.path(), 200);
+    let data_dir = format!("--data-dir={}", disk.data().display());
+    // Without a third member, the cluster needs the one whose disk is full.
+    let mut cluster = Cluster::configure(2, "http", &[]);
+    cluster.start_member(0);
+    cluster.start_member_with(1, &[&data_dir]);
+    cluster.leader().await;
+    let (channel, mut kv) = (cluster.connect(0).await, cluster.kv(1).await);
+    disk.fill();
+    for n in 0.. {
+        let result = put(&mut kv, format!("k{n}"), 1_000_000).await;
+        if !alarms(&channel).await.is_empty() {
+            break;
+        }
+        assert!(n < 200, "no alarm: {result:?}");
+    }
+    cluster.kill(1);
+    cluster.start_member_with(1, &[&data_dir]);
+    cluster.leader().await;
+    let mut kv = cluster.kv(1).await;
+    eventually(async || kv.delete_range(everything()).await).await;
+    assert_eq!(alarms(&channel).await.len(), 1);
+    disk.empty();
+    eventually(async || match alarms(&channel).await.as_slice() {
+        [] => Ok(()),
+        active => Err(format!("{active:?}")),
+    })
+    .await;
 }
