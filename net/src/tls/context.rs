@@ -19,7 +19,7 @@ use super::reload::Reloadable;
 use super::settings::{Settings, TlsRole};
 use super::sni;
 use super::verifier::{Revocation, Rules, SharedVerifier, Trust, Verifier};
-use super::x509::TrustStore;
+use super::x509::{TrustStore, Usage};
 
 /// The minimum time between two checks of the files.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -115,6 +115,7 @@ impl TlsContext {
         if let Some(error) = errors.into_iter().next() {
             return Err(error);
         }
+        files.warn_of_missing_usages(role, &settings);
         let rules = files.rules(&settings);
         let state = Mutex::new(State { files, refreshed_at: Instant::now(), rules });
         Ok(Self(Arc::new(Inner { role, settings, offer, state })))
@@ -291,6 +292,7 @@ impl TlsContext {
             tracing::warn!(error = %error, "cannot reload a TLS file; the old one stays in use");
         }
         if has_changed {
+            state.files.warn_of_missing_usages(*role, settings);
             state.rules = state.files.rules(settings);
             tracing::info!(endpoint = role.endpoint(), "reloaded TLS files");
         }
@@ -320,6 +322,28 @@ impl Files {
 
     fn client_identity(&self) -> Option<&Arc<Identity>> {
         self.client.as_ref().or(self.own.as_ref())?.value()
+    }
+
+    /// Two members communicate if either can connect to the other, so a missing usage has no
+    /// visible effect until a second member lacks it, too.
+    fn warn_of_missing_usages(&self, role: TlsRole, settings: &Settings) {
+        if role != TlsRole::Members {
+            return;
+        }
+        let own = self.own.as_ref();
+        let client = self.client.as_ref().or(own).filter(|_| settings.asks_for_certificate());
+        for (file, usage) in [(own, Usage::Server), (client, Usage::Client)] {
+            if let Some(file) = file
+                && let Some(Err(error)) = file.value().map(|it| it.leaf.check_usage(usage))
+            {
+                tracing::warn!(
+                    file = file.path(),
+                    %error,
+                    "peers will reject this member's certificate, and two such members cannot \
+                     reach each other; reissue it with serverAuth and clientAuth"
+                );
+            }
+        }
     }
 
     /// Reloads changed files. Returns whether any was reloaded, and the errors of invalid files.

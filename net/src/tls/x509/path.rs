@@ -197,6 +197,22 @@ fn check_single(certificate: &Certificate, now: i64) -> Result<(), PathError> {
 }
 
 impl Certificate {
+    /// Checks the extended key usages.
+    pub(crate) fn check_usage(&self, usage: Usage) -> Result<(), PathError> {
+        let (name, oid) = match usage {
+            Usage::Server => ("serverAuth", [0x2b, 6, 1, 5, 5, 7, 3, 1]),
+            Usage::Client => ("clientAuth", [0x2b, 6, 1, 5, 5, 7, 3, 2]),
+        };
+        let allowed = &self.extensions.extended_key_usages;
+        if allowed.is_empty() || allowed.iter().any(|one| *one == oid || one == ANY_USAGE) {
+            return Ok(());
+        }
+        Err(PathError::Invalid(format!(
+            "certificate specifies an incompatible key usage (certificate {} lacks {name})",
+            self.label()
+        )))
+    }
+
     /// Checks the validity period at the Unix time `now`.
     pub(crate) fn check_validity(&self, now: i64) -> Result<(), PathError> {
         let (relation, bound) = match self.valid {
@@ -213,18 +229,8 @@ impl Certificate {
 
 /// The checks of a complete chain, from leaf to root.
 fn check_chain(chain: &[&Certificate], usage: Usage) -> Result<(), PathError> {
-    let (name, oid) = match usage {
-        Usage::Server => ("serverAuth", [0x2b, 6, 1, 5, 5, 7, 3, 1]),
-        Usage::Client => ("clientAuth", [0x2b, 6, 1, 5, 5, 7, 3, 2]),
-    };
     for (depth, certificate) in chain.iter().enumerate() {
-        let allowed = &certificate.extensions.extended_key_usages;
-        if !allowed.is_empty() && !allowed.iter().any(|one| *one == oid || one == ANY_USAGE) {
-            return Err(PathError::Invalid(format!(
-                "certificate specifies an incompatible key usage (certificate {} lacks {name})",
-                certificate.label()
-            )));
-        }
+        certificate.check_usage(usage)?;
         let Some(constraints) = &certificate.extensions.name_constraints else { continue };
         chain[..depth].iter().try_for_each(|below| constraints.check(below)).map_err(|why| {
             PathError::Invalid(format!(

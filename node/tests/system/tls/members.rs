@@ -228,6 +228,8 @@ async fn a_member_whose_certificate_is_rejected_logs_why() {
     let flags = [&own[..], &flags[2..4], &secure(&cluster, 1)].concat();
     start_member(&mut cluster, 1, &flags);
     cluster.server(0).logs("lacks clientAuth").await;
+    let line = cluster.server(1).logs("peers will reject this member's certificate").await;
+    assert!(line.contains(&pair.cert) && line.contains("lacks clientAuth"), "{line}");
     let line = cluster.server(1).logs("remote error: tls: bad certificate").await;
     assert!(line.contains("\"warn\""), "{line}");
 }
