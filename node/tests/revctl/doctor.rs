@@ -342,6 +342,19 @@ fn growing_history_is_named_and_then_the_quota_and_the_alarms() {
     }
 }
 
+#[test]
+fn hashes_are_compared_after_a_compaction_and_a_restart() {
+    let mut cluster = Plan::new(Kind::Revd, 2).start();
+    cluster.succeed(&["put", "key", "old"]);
+    cluster.succeed(&["put", "key", "new"]);
+    cluster.succeed(&["compact", "3", "--physical"]);
+    // After a kill, the member would repeat the compaction, and cache its hash again.
+    cluster.wait_for_member(1);
+    cluster.members[1].take().unwrap().stop(Signal::TERM).unwrap();
+    restart(&mut cluster, 1);
+    assert_eq!(examine(&cluster)["checks"]["hashes"], "passed");
+}
+
 /// Only with etcd, because revd detects a changed file by its checksums, and repairs it.
 #[requires(newest_etcd)]
 #[test]

@@ -68,11 +68,23 @@ pub(super) async fn observe(
     let has_peers = members.len() > 1;
     let responding = members.iter_mut().filter(|member| member.responds());
     join_all(responding.map(|member| collector.inspect(member, has_peers, goal.revision))).await;
+    collector.replace_cached_hashes(&mut members).await;
     finish_step();
     let (catch_up_timeout, now) = (collector.request_timeout, Timestamp::now().as_second());
     let mut cluster = Cluster::new(member_list, members, goal, catch_up_timeout, now);
     cluster.invocation = invocation(&cluster, globals);
     Ok(cluster)
+}
+
+/// The hash at the member's current revision, which is never cached.
+async fn current_hash(
+    client: &Client<Connection>,
+) -> Result<pb::HashKvResponse, revd_client::Error> {
+    let hash = client.hash_kv(0).await?;
+    Ok(match (hash.hash_revision, hash.header) {
+        (0, Some(header)) => pb::HashKvResponse { hash_revision: header.revision, ..hash },
+        _ => hash,
+    })
 }
 
 fn invocation(cluster: &Cluster, globals: &Globals) -> Invocation {
@@ -396,17 +408,30 @@ impl Collector {
         let hash = match client.hash_kv(revision).await {
             Ok(hash) => Ok(pb::HashKvResponse { hash_revision: revision, ..hash }),
             // etcd 3.4 and 3.5 hash the compacted revision only under the name "current".
-            Err(error) if error.is(StatusKind::Compacted) => {
-                client.hash_kv(0).await.map(|hash| match (hash.hash_revision, hash.header) {
-                    (0, Some(header)) => {
-                        pb::HashKvResponse { hash_revision: header.revision, ..hash }
-                    }
-                    _ => hash,
-                })
-            }
+            Err(error) if error.is(StatusKind::Compacted) => current_hash(&client).await,
             Err(error) => Err(error),
         };
         hash.map_err(|error| self.explain(url, &error))
+    }
+
+    /// For the revision of a compaction, a member returns the hash from before that compaction,
+    /// unless it has since restarted or received a snapshot. Then the others must hash again.
+    async fn replace_cached_hashes(&self, members: &mut [Member]) {
+        let hashes = members.iter().filter_map(|member| member.hash.as_ref().ok());
+        let compacted = hashes.map(|hash| hash.compact_revision).max();
+        let replace = async |member: &mut Member| {
+            if let Ok(cached) = member.hash
+                && Some(cached.hash_revision) == compacted
+                && Some(cached.compact_revision) < compacted
+                && let Ok(client) = self.client(&member.url).await
+                && let Ok(current) = current_hash(&client).await
+                && current.hash_revision == cached.hash_revision
+                && current.header.map(|header| header.member_id) == member.id()
+            {
+                member.hash = Ok(current);
+            }
+        };
+        join_all(members.iter_mut().map(replace)).await;
     }
 
     /// Whether the member serves a read to a caller without a token and without a certificate.
