@@ -86,7 +86,7 @@ pub struct MemberConfig {
     /// Leadership goes to a healthy voter with the highest priority.
     pub leader_priority: i32,
     /// Under a moderate load from many clients, the leader appends proposals at most once per this
-    /// interval, which is capped at 250 ms. Zero disables that.
+    /// interval, which is capped at [`Self::WRITE_BATCH_INTERVAL_MAX`]. Zero disables that.
     pub write_batch_interval: Duration,
     /// What the settings say about the other members. With `None`, only the member list counts.
     pub deployment: Option<Deployment>,
@@ -131,6 +131,9 @@ impl Default for MemberConfig {
 }
 
 impl MemberConfig {
+    /// The longest time for which the leader delays a proposal to batch it.
+    pub const WRITE_BATCH_INTERVAL_MAX: Duration = Duration::from_millis(250);
+
     /// Returns the effective storage quota in bytes, or `None` if it is disabled.
     #[must_use]
     pub fn quota(&self) -> Option<u64> {

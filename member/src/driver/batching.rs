@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use revd_raft::Rpc;
 
+use crate::config::MemberConfig;
 use crate::handle::Request;
 use crate::peer::PeerEvent;
 
@@ -66,12 +67,14 @@ pub(super) struct Batching {
     waiting: Vec<Request>,
     /// The earliest time for the next batch.
     next_at: Instant,
+    delayed: u64,
 }
 
 impl Batching {
     /// An `interval` of zero disables batching.
     pub(super) fn new(interval: Duration, now: Instant) -> Self {
-        Self { interval, policy: Policy::new(now), waiting: Vec::new(), next_at: now }
+        let interval = interval.min(MemberConfig::WRITE_BATCH_INTERVAL_MAX);
+        Self { interval, policy: Policy::new(now), waiting: Vec::new(), next_at: now, delayed: 0 }
     }
 
     /// Takes the proposals that are to wait out of `requests`, or puts the waiting ones first.
@@ -90,14 +93,20 @@ impl Batching {
             self.waiting.extend(requests.extract_if(.., |request| proposals(request).0 > 0));
             let (waiting, bytes) = size(&self.waiting);
             if waiting < BATCH_PROPOSALS_MAX && bytes < BATCH_BYTES_MAX {
+                self.delayed += count as u64;
                 return count > 0 && requests.is_empty();
             }
         }
         if count > 0 || !self.waiting.is_empty() {
-            self.next_at = now + self.interval.min(WINDOW);
+            self.next_at = now + self.interval;
             requests.splice(0..0, self.waiting.drain(..));
         }
         false
+    }
+
+    /// The number of proposals that have had to wait.
+    pub(super) fn delayed(&self) -> u64 {
+        self.delayed
     }
 
     pub(super) fn is_active(&self) -> bool {

@@ -163,6 +163,7 @@ fn a_full_batch_a_stop_and_lost_leadership_end_the_wait() {
         let count = requests.len();
         assert!(!batching.filter(&mut requests, replication, now));
         assert_eq!((requests.len(), batching.deadline()), (count + 1, None));
+        assert_eq!(batching.delayed(), 1);
         assert!(matches!(&requests[0], Request::Peer(PeerEvent::Message(it)) if it.term.0 == 7));
     }
 }

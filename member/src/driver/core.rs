@@ -146,6 +146,7 @@ impl Core {
         if self.batching.filter(batch, self.replication(), now) {
             return Ok(None);
         }
+        self.shared.delayed_proposals.set(self.batching.delayed());
         self.begin_iteration(now);
         self.tick(now);
         let mut stop = false;

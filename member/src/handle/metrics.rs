@@ -109,6 +109,11 @@ impl Handle {
             value: self.counters().wal_sync.value(1e9),
         });
         all.push(Metric {
+            name: "revd_proposals_delayed_total",
+            help: "Proposals that this member delayed as the leader, to batch them with others.",
+            value: Value::Counter(self.shared.delayed_proposals.get()),
+        });
+        all.push(Metric {
             name: "revd_failover_suspicions_total",
             help: "Times that this member suspected a silent leader before the election timeout.",
             value: Value::Counter(self.shared.leader_suspicions.get()),

@@ -1,5 +1,8 @@
 //! Validation of the URL, TLS and timing settings in a [`Config`], and of the features it needs.
 
+use std::time::Duration;
+
+use revd_member::MemberConfig;
 use revd_net::tls::{ProtocolError, SettingsError, TlsRole};
 
 use super::{Config, Discovery, Url, Urls, is_local};
@@ -37,6 +40,13 @@ pub enum Invalid {
     /// The election timeout is longer than 50 s.
     #[error("--election-timeout[{0}ms] is too long, and should be set less than 50000ms")]
     ElectionTooLong(u32),
+    /// The interval between batches of writes is longer than 250 ms.
+    #[error(
+        "--write-batch-interval {0:?} is too long: a write may wait for the whole interval; set at \
+         most {max:?}",
+        max = MemberConfig::WRITE_BATCH_INTERVAL_MAX
+    )]
+    BatchIntervalTooLong(Duration),
     /// A listen URL has a host name instead of an IP address.
     #[error("expected IP in URL for binding ({0})")]
     ListenName(Url),
@@ -207,7 +217,7 @@ impl Config {
         Ok(())
     }
 
-    /// Checks the heartbeat interval and the election timeout.
+    /// Checks the heartbeat interval, the election timeout and the write batch interval.
     ///
     /// # Errors
     /// [`Invalid`].
@@ -224,6 +234,9 @@ impl Config {
         if election > ELECTION_TIMEOUT_MS_MAX {
             return Err(Invalid::ElectionTooLong(election));
         }
+        if self.write_batch_interval > MemberConfig::WRITE_BATCH_INTERVAL_MAX {
+            return Err(Invalid::BatchIntervalTooLong(self.write_batch_interval));
+        }
         Ok(())
     }
 }
@@ -237,6 +250,14 @@ mod tests {
         assert_eq!(config.validate(), Ok(()));
         change(&mut config);
         config.validate().expect_err("it is invalid").to_string()
+    }
+
+    #[test]
+    fn the_write_batch_interval_has_a_limit() {
+        let write_batch_interval = Duration::from_millis(250);
+        assert_eq!(Config { write_batch_interval, ..Config::default() }.validate(), Ok(()));
+        let why = validation_error(|it| it.write_batch_interval = Duration::from_millis(251));
+        assert!(why.starts_with("--write-batch-interval 251ms") && why.ends_with("250ms"), "{why}");
     }
 
     #[test]

@@ -349,7 +349,7 @@ fn every_etcd_flag_and_variable_is_accepted() {
         }
         let text = match name {
             "election-timeout" => "1s",
-            "heartbeat-interval" => "100ms",
+            "heartbeat-interval" | "write-batch-interval" => "100ms",
             "listen-console-urls" => "http://127.0.0.1:1",
             "cipher-suites" => "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
             "tls-min-version" | "tls-max-version" => "TLS1.3",
