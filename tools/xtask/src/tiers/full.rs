@@ -9,7 +9,7 @@ use super::{failures, requirements};
 use crate::Outcome;
 use crate::tidy::workspace::Workspace;
 
-/// Leaves out the tests that the standard tier runs in the same way.
+/// Leaves out the tests that the standard tier runs, even those that would now also use etcd.
 const WITHOUT_STANDARD: &str = "--without-standard";
 
 /// Each run of `cargo test`: its targets, and the arguments that select among their tests.
@@ -18,8 +18,7 @@ fn selections(arguments: &[&str]) -> &'static [(&'static [&'static str], &'stati
     if arguments.iter().any(|word| matches!(word.split('=').next(), Some("--test" | "--lib"))) {
         &[(&[], &["--include-ignored"])]
     } else if arguments.contains(&WITHOUT_STANDARD) {
-        // In this tier, the tests of `revctl` also run against etcd.
-        &[(&["--test=simulation", "--test=revctl"], &[]), (ALL, &["--ignored"])]
+        &[(&["--test=simulation"], &[]), (ALL, &["--ignored"])]
     } else {
         &[(ALL, &["--include-ignored"])]
     }

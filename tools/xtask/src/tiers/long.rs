@@ -16,11 +16,17 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 23] = [
+const PARTS: [Part; 24] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
         command: "cargo xtask full --lib --test simulation --test scenarios --test files",
+    },
+    Part {
+        name: "slow",
+        what: "planted bugs in the cluster simulations, and the server's peak memory",
+        command: "cargo test --workspace --no-fail-fast --test simulation --test memory \
+                  -- --ignored",
     },
     Part {
         name: "system",
@@ -53,7 +59,7 @@ const PARTS: [Part; 23] = [
     },
     Part {
         name: "console",
-        what: "the browser tests of the web console, with a million keys",
+        what: "the browser tests of the web console, with a million keys, and again with users",
         command: "cargo test --workspace --test browser -- --include-ignored",
     },
     Part {
