@@ -208,7 +208,8 @@ pub fn call_failed(why: CallError) -> Status {
             | replica::Rejected::NotFollowing
             | replica::Rejected::Overtaken,
         ) => EtcdError::Unhealthy.into(),
-        CallError::NoLeaderInTime => EtcdError::DeadlineExceeded.into(),
+        // Not `DeadlineExceeded`, after which etcd's Go client repeats even a write.
+        CallError::NoLeaderInTime => EtcdError::Timeout.into(),
         CallError::Dropped => EtcdError::ProposalDropped.into(),
         CallError::NotCaughtUp => EtcdError::LearnerNotReady.into(),
         CallError::NotLeader => EtcdError::NotLeader.into(),

@@ -3,6 +3,7 @@
 
 mod degraded;
 mod failover;
+mod outcomes;
 mod passwords;
 mod storage;
 mod tokens;
