@@ -42,16 +42,17 @@ async fn validate(member: &Handle, version: &str) -> Result<[u32; 3], Status> {
     let requested = parse(version).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
     member.barrier().await.map_err(errors::call_failed)?;
     let cluster = member.cluster_version().ok_or(EtcdError::ClusterVersionUnavailable)?;
-    let is_oldest = Some(requested) == parse(DOWNGRADE_RELEASE);
-    let target = parse(if is_oldest { DOWNGRADE_RELEASE } else { PREVIOUS_RELEASE })
-        .expect("the constant is a version");
+    let [oldest, previous] = [DOWNGRADE_RELEASE, PREVIOUS_RELEASE]
+        .map(|release| parse(release).expect("the constant is a version"));
+    let target = if (oldest..previous).contains(&requested) { requested } else { previous };
     if requested != target && !is_previous_minor(requested, parse(&cluster)) {
         let text = EtcdError::InvalidDowngradeTarget.text();
         // Clients that name a version of etcd recognize the error by its exact text.
         let text = match requested[0] == target[0] {
-            true => {
-                format!("{text}: revd can go back to {DOWNGRADE_RELEASE} or to {PREVIOUS_RELEASE}")
-            }
+            true => format!(
+                "{text}: revd can go back to a release from {DOWNGRADE_RELEASE} to \
+                 {PREVIOUS_RELEASE}"
+            ),
             false => text.to_owned(),
         };
         return Err(Status::new(Code::InvalidArgument, text));
