@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use revd_replica::maintenance::corruption_check::{HashAt, Judgement, judge};
-use revd_replica::{Alarm, AlarmAction, AlarmType, Fatal, RaftCommand};
+use revd_replica::{Alarm, AlarmAction, AlarmType, Caller, Fatal, RaftCommand};
 
 use crate::handle::Handle;
 use crate::names;
@@ -112,7 +112,7 @@ async fn raise_corrupt_alarm(handle: &Handle, index: u64, hashes: &[(u64, u64)])
     );
     let Alarm { member, alarm } = alarm;
     let raise = RaftCommand::Alarm { action: AlarmAction::Activate, member, alarm };
-    if let Err(error) = handle.execute(raise).await {
+    if let Err(error) = handle.write(&Caller::Internal, raise).await {
         tracing::warn!(
             error = ?error,
             "failed to raise the CORRUPT alarm; retrying after the next consistency check"

@@ -1,5 +1,6 @@
 //! The errors of calls to a member, and their etcd messages.
 
+use revd_raft::{ChangeError, RaftError};
 use revd_replica::Rejected;
 use revd_replica::auth::Refused;
 
@@ -14,7 +15,7 @@ pub enum CallError {
     TooManyRequests,
     /// The request timed out. The command may still be applied.
     Timeout,
-    /// The request timed out while there was no leader.
+    /// The request timed out before a leader could be given the command.
     NoLeaderInTime,
     /// The proposal was dropped because a leadership transfer is in progress.
     Dropped,
@@ -43,6 +44,73 @@ pub enum CallError {
     NotPrimary,
     /// The member is stopping.
     Stopped,
+}
+
+/// Why a write failed. Exhaustive, because a write either may take effect or cannot.
+///
+/// There is deliberately no conversion from [`CallError`]: code that ends a write must state what
+/// it knows about the command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WriteError {
+    /// The command was not applied and never will be, so it is safe to retry.
+    NotApplied(CallError),
+    /// The command may have been applied, or may be applied later.
+    OutcomeUnknown(Interruption),
+}
+
+/// Why a call has ended before the outcome of its write was known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Interruption {
+    /// The request timeout has passed.
+    Timeout,
+    /// The response was lost, or could not be read.
+    ResponseLost,
+    /// The member is stopping.
+    Stopped,
+}
+
+impl WriteError {
+    /// Classifies the error of a change that was forwarded to the leader.
+    pub(crate) fn of_forwarded(error: CallError) -> Self {
+        Self::OutcomeUnknown(match error {
+            // Releases up to 0.1.3 send `NoLeaderInTime` also for a change that is in their log.
+            CallError::Timeout | CallError::NoLeaderInTime => Interruption::Timeout,
+            CallError::Unanswered => Interruption::ResponseLost,
+            CallError::Stopped => Interruption::Stopped,
+            rejected => return Self::NotApplied(rejected),
+        })
+    }
+}
+
+impl From<WriteError> for CallError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::NotApplied(cause) => cause,
+            WriteError::OutcomeUnknown(Interruption::Timeout) => Self::Timeout,
+            WriteError::OutcomeUnknown(Interruption::ResponseLost) => Self::Unanswered,
+            WriteError::OutcomeUnknown(Interruption::Stopped) => Self::Stopped,
+        }
+    }
+}
+
+pub(crate) fn to_call_error(error: &RaftError) -> CallError {
+    match error {
+        RaftError::Transferring { .. } => CallError::Dropped,
+        RaftError::NotCaughtUp { .. } => CallError::NotCaughtUp,
+        RaftError::NoQuorumLeft { .. } => CallError::Unhealthy,
+        // The state machine would reject these changes with the same errors.
+        RaftError::Change(ChangeError::NoMember { .. }) => {
+            CallError::Rejected(Rejected::MemberNotFound)
+        }
+        RaftError::Change(ChangeError::NoVoter) => CallError::Rejected(Rejected::LastVoter),
+        RaftError::Change(ChangeError::Repeated { .. }) => {
+            CallError::Rejected(Rejected::MemberExists)
+        }
+        RaftError::Full { .. } | RaftError::TooManyReads { .. } => CallError::TooManyRequests,
+        RaftError::NotLeader { .. } | RaftError::NoLeader => CallError::NoLeader,
+        _ => CallError::LeaderChanged,
+    }
 }
 
 /// The errors that peers exchange: the wire code, the error, and etcd's message. Codes are never
@@ -92,4 +160,19 @@ pub(crate) const WIRE_ERRORS: [(u16, CallError, &str); 22] = [
 pub(crate) fn error_text(error: &CallError) -> String {
     let known = WIRE_ERRORS.iter().find(|(_, entry, _)| entry == error);
     known.map_or_else(|| format!("{error:?}"), |(_, _, text)| (*text).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_at_the_leader_stays_unknown_at_the_forwarding_member() {
+        for why in [Interruption::Timeout, Interruption::ResponseLost, Interruption::Stopped] {
+            let error = WriteError::OutcomeUnknown(why);
+            assert_eq!(WriteError::of_forwarded(error.clone().into()), error);
+        }
+        let of_release_0_1_3 = WriteError::of_forwarded(CallError::NoLeaderInTime);
+        assert_eq!(of_release_0_1_3, WriteError::OutcomeUnknown(Interruption::Timeout));
+    }
 }

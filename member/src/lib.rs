@@ -8,11 +8,11 @@
 //! | to | use |
 //! |---|---|
 //! | start and stop a member | [`Driver::start`], [`MemberConfig`], [`Bootstrap`], [`Ended`] |
-//! | write | [`Handle::execute`] |
+//! | write | [`Handle::write`], [`WriteError`] |
 //! | read and watch | [`Handle::ensure_linearizable`], [`Handle::view`], [`Handle::hub`] |
 //! | renew leases | [`Handle::keep_alive`], [`Handle::time_to_live`] |
 //! | serve peers | [`Port::handle_request`], called from your HTTP/1.1 listener |
-//! | change the cluster | [`Handle::publish`], [`membership::change`], [`Handle::transfer`] |
+//! | change the cluster | [`Handle::publish`], [`membership::apply`], [`Handle::transfer`] |
 //! | maintain the data | [`auto_compaction`], [`backup`], [`consistency`] |
 //! | monitor | [`Handle::status`], [`Handle::fault`], [`Handle::metrics`], [`trace`] |
 //!
@@ -68,7 +68,7 @@ mod progress;
 pub use config::{DEFAULT_QUOTA, MemberConfig};
 #[doc(inline)]
 pub use driver::{Bootstrap, Driver, DriverError, Ended};
-pub use error::CallError;
+pub use error::{CallError, Interruption, WriteError};
 pub use handle::{Handle, Leader, Sizes, Status};
 #[doc(inline)]
 pub use port::Port;

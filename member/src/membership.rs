@@ -12,8 +12,12 @@ use revd_net::url::Url;
 use revd_replica::auth::Refused;
 use revd_replica::{Caller, Member, Membership, RaftCommand, Rejected};
 
-use crate::error::CallError;
+use crate::error::WriteError::{NotApplied, OutcomeUnknown};
+use crate::error::{CallError, Interruption, WriteError};
 use crate::handle::{Handle, Leader};
+
+#[doc(hidden)]
+pub use crate::compat::changes::*;
 
 /// How long a promotion waits for a started learner to catch up. A learner that reports ready has
 /// all entries, but its last acknowledgement may still be in flight, or a new leader may not have
@@ -91,30 +95,30 @@ fn check_removal(handle: &Handle, id: u64) -> Result<(), CallError> {
 /// list.
 ///
 /// # Errors
-/// The errors of [`change_here`], or no leader was found in time. While there is no leader, this
+/// The errors of [`apply_here`], or no leader was found in time. While there is no leader, this
 /// member runs the quorum checks itself, so that an unsafe change fails immediately.
-pub async fn change(
+pub async fn apply(
     handle: &Handle,
     change: &Membership,
     caller: &Caller,
-) -> Result<Vec<Member>, CallError> {
+) -> Result<Vec<Member>, WriteError> {
     if handle.leader().is_none() {
-        check(handle, change)?;
+        check(handle, change).map_err(NotApplied)?;
     }
     let mut search = handle.search();
     loop {
         let leader = search.next(handle).await.map_err(|_| match change {
-            Membership::Promote(_) => CallError::NoLeader,
-            _ => CallError::NoLeaderInTime,
+            Membership::Promote(_) => NotApplied(CallError::NoLeader),
+            _ => NotApplied(CallError::NoLeaderInTime),
         })?;
         let outcome = match leader {
             Leader::Here => {
-                let outcome = change_here(handle, change, caller).await;
+                let outcome = apply_here(handle, change, caller).await;
                 outcome.map(|()| handle.members().to_vec())
             }
             Leader::At(urls) => forward_to_leader(handle, &urls, change, caller).await,
         };
-        if !matches!(outcome, Err(CallError::NotLeader | CallError::NotPrimary)) {
+        if !matches!(outcome, Err(NotApplied(CallError::NotLeader | CallError::NotPrimary))) {
             return outcome;
         }
     }
@@ -126,11 +130,11 @@ async fn forward_to_leader(
     urls: &[String],
     change: &Membership,
     caller: &Caller,
-) -> Result<Vec<Member>, CallError> {
+) -> Result<Vec<Member>, WriteError> {
     let request = handle.peer_client().change(urls, change, caller);
     let members = match tokio::time::timeout(handle.request_timeout(), request).await {
-        Ok(response) => response?,
-        Err(_) => return Err(CallError::Timeout),
+        Ok(response) => response.map_err(WriteError::of_forwarded)?,
+        Err(_) => return Err(OutcomeUnknown(Interruption::Timeout)),
     };
     let own = handle.status().member_id;
     if !matches!(change, Membership::Remove(id) if *id == own) {
@@ -155,21 +159,21 @@ fn check(handle: &Handle, change: &Membership) -> Result<(), CallError> {
 /// # Errors
 /// The errors of the checks, in the same order as in etcd. [`CallError::NotLeader`] if this member
 /// is not the leader, in which case nothing has changed.
-pub async fn change_here(
+pub async fn apply_here(
     handle: &Handle,
     change: &Membership,
     caller: &Caller,
-) -> Result<(), CallError> {
-    check(handle, change)?;
+) -> Result<(), WriteError> {
+    check(handle, change).map_err(NotApplied)?;
     match change {
         Membership::Add(added) if is_member(handle, added.id) => {
-            return Err(CallError::Rejected(Rejected::MemberExists));
+            return Err(NotApplied(CallError::Rejected(Rejected::MemberExists)));
         }
         Membership::Remove(id) if !is_member(handle, *id) => {
             // The member may have been added just before this one became the leader.
-            handle.barrier().await?;
+            handle.barrier().await.map_err(NotApplied)?;
             if !is_member(handle, *id) {
-                return Err(CallError::Rejected(Rejected::MemberNotFound));
+                return Err(NotApplied(CallError::Rejected(Rejected::MemberNotFound)));
             }
         }
         Membership::Promote(id) => {
@@ -179,16 +183,16 @@ pub async fn change_here(
         }
         _ => {}
     }
-    handle.execute_as(caller, RaftCommand::Membership(change.clone())).await.map(drop)
+    handle.write(caller, RaftCommand::Membership(change.clone())).await.map(drop)
 }
 
 /// As in etcd, only the leader counts promotions, regardless of which member the client called.
-fn count_promotion(handle: &Handle, outcome: &Result<(), CallError>) {
+fn count_promotion(handle: &Handle, outcome: &Result<(), WriteError>) {
     match outcome {
         Ok(()) => handle.counters().promotions.add(1),
-        Err(CallError::NotLeader) => {}
+        Err(NotApplied(CallError::NotLeader)) => {}
         Err(_) if !matches!(handle.leader(), Some(Leader::Here)) => {}
-        Err(error) => handle.promotion_failures().count(error),
+        Err(error) => handle.promotion_failures().count(&error.clone().into()),
     }
 }
 
@@ -200,17 +204,17 @@ pub fn count_denied_promotion(handle: &Handle, reason: Refused) {
 }
 
 /// Promotes a learner, waiting up to [`CATCH_UP_TIMEOUT`] for it to catch up.
-async fn promote(handle: &Handle, id: u64, caller: &Caller) -> Result<(), CallError> {
+async fn promote(handle: &Handle, id: u64, caller: &Caller) -> Result<(), WriteError> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
         let outcome = match check_promotion(handle, id).await {
             Ok(()) => {
                 let change = RaftCommand::Membership(Membership::Promote(id));
-                handle.execute_as(caller, change).await.map(drop)
+                handle.write(caller, change).await.map(drop)
             }
-            rejected => rejected,
+            Err(error) => Err(NotApplied(error)),
         };
-        if outcome != Err(CallError::NotCaughtUp) || Instant::now() >= deadline {
+        if outcome != Err(NotApplied(CallError::NotCaughtUp)) || Instant::now() >= deadline {
             return outcome;
         }
         // The entry that publishes the learner's name may not be applied here yet.

@@ -3,6 +3,7 @@
 
 #![allow(deprecated)]
 
+pub(crate) mod changes;
 mod options;
 pub(crate) mod peer;
 pub(crate) mod peer_rpc;
@@ -12,10 +13,12 @@ pub use self::driver::{Birth, start};
 pub use self::options::Options;
 pub(crate) use self::options::OptionsCache;
 
+use std::time::Instant;
+
 use http::Request;
 use hyper::body::Incoming;
 use revd_mvcc::DeferredReads;
-use revd_replica::{Applied, Caller, Command, PublishedPermissions};
+use revd_replica::{Applied, Caller, Command, PublishedPermissions, RaftCommand};
 
 use crate::error::CallError;
 use crate::handle::Handle;
@@ -90,12 +93,38 @@ impl Port {
 
 #[doc(hidden)]
 impl Handle {
-    #[deprecated(note = "use `execute`")]
+    #[deprecated(note = "use `write`")]
+    pub async fn execute(&self, command: RaftCommand) -> Result<Applied, CallError> {
+        self.execute_as(&Caller::Internal, command).await
+    }
+
+    #[deprecated(note = "use `write`")]
+    pub fn execute_as<'a>(
+        &'a self,
+        caller: &Caller,
+        command: RaftCommand,
+    ) -> impl Future<Output = Result<Applied, CallError>> + Send + use<'a> {
+        let written = self.write(caller, command);
+        async move { Ok(written.await?) }
+    }
+
+    #[deprecated(note = "use `write_deferred`")]
+    pub fn submit<'a>(
+        &'a self,
+        caller: &Caller,
+        command: RaftCommand,
+    ) -> impl Future<Output = Result<(Applied, Option<DeferredReads>), CallError>> + Send + use<'a>
+    {
+        let written = self.write_deferred(caller, command, Instant::now());
+        async move { Ok(written.await?) }
+    }
+
+    #[deprecated(note = "use `write`")]
     pub async fn propose(&self, command: Command) -> Result<Applied, CallError> {
         self.execute(command.into()).await
     }
 
-    #[deprecated(note = "use `execute_as`")]
+    #[deprecated(note = "use `write`")]
     pub fn propose_for<'a>(
         &'a self,
         caller: &Caller,
@@ -104,7 +133,7 @@ impl Handle {
         self.execute_as(caller, command.into())
     }
 
-    #[deprecated(note = "use `submit`")]
+    #[deprecated(note = "use `write_deferred`")]
     pub fn propose_deferred<'a>(
         &'a self,
         caller: &Caller,

@@ -17,9 +17,9 @@ use revd_replica::{
     reads::ASK_AGAIN,
 };
 
-use super::core::{Core, respond, to_call_error};
+use super::core::{Core, respond};
 use super::logging;
-use crate::error::CallError;
+use crate::error::{CallError, to_call_error};
 use crate::handle::{PendingCall, Proposal, Responder, WAITING_BOUND};
 use crate::peer::PeerEvent;
 
@@ -118,8 +118,7 @@ impl Core {
     }
 
     /// Proposes a command if there is space for it. While there is no leader, or during a
-    /// leadership transfer, the command is queued until it can be proposed or its call is
-    /// cancelled.
+    /// leadership transfer, the command is queued until it can be proposed or its call expires.
     ///
     /// # Errors
     /// [`Fatal`] if the member must stop.
@@ -128,23 +127,21 @@ impl Core {
             self.queue_proposal(proposal);
             return Ok(());
         }
-        let Proposal { entry, decoded, responder, memory } = proposal;
-        if let RaftCommand::Membership(change) = &decoded.command
+        if let RaftCommand::Membership(change) = &proposal.decoded.command
             && let Err(error) = self.check_change(change)
         {
-            respond(responder, Err(error));
+            proposal.reject(error);
             return Ok(());
         }
-        let demand = decoded.command.demand();
+        let demand = proposal.decoded.command.demand();
         if !self.admit(demand)? {
             match self.shortage_scope() {
-                Scope::Member => {
-                    self.queue_proposal(Proposal { entry, decoded, responder, memory })
-                }
-                Scope::Cluster => respond(responder, Err(CallError::Rejected(Rejected::NoSpace))),
+                Scope::Member => self.queue_proposal(proposal),
+                Scope::Cluster => proposal.reject(CallError::Rejected(Rejected::NoSpace)),
             }
             return Ok(());
         }
+        let Proposal { entry, decoded, responder, memory } = proposal;
         let is_change = matches!(decoded.command, RaftCommand::Membership(_));
         let retry = is_change.then(|| (entry.clone(), decoded.clone()));
         let is_in_log = self.consensus.status().role == Role::Leader;
@@ -161,7 +158,7 @@ impl Core {
             }
             (Err((error, call)), _) => {
                 self.release_demand(demand);
-                respond(call.responder, Err(to_call_error(&error)));
+                call.refuse(&error);
             }
         }
         Ok(())
@@ -192,18 +189,20 @@ impl Core {
 
     fn queue_proposal(&mut self, proposal: Proposal) {
         if self.pending.queued.len() < WAITING_BOUND {
-            self.pending.queued.push_back(proposal);
+            self.pending.queued.push(proposal);
         } else {
-            respond(proposal.responder, Err(CallError::TooManyRequests));
+            proposal.reject(CallError::TooManyRequests);
         }
     }
 
-    /// Retries the queued proposals in order, if there is a leader to accept them.
+    /// Rejects the queued proposals that have expired, and retries the others in order.
     ///
     /// # Errors
     /// [`Fatal`] if the member must stop.
-    pub(super) fn propose_queued(&mut self) -> Result<(), Fatal> {
-        self.pending.queued.retain(|proposal| !proposal.responder.is_closed());
+    pub(super) fn propose_queued(&mut self, now: Instant) -> Result<(), Fatal> {
+        for proposal in self.pending.queued.extract_if(.., |it| it.responder.is_expired(now)) {
+            proposal.reject(CallError::NoLeaderInTime);
+        }
         if !self.pending.queued.is_empty() && self.consensus.is_led() {
             for proposal in std::mem::take(&mut self.pending.queued) {
                 self.propose(proposal)?;
@@ -345,7 +344,7 @@ impl Core {
     /// Sends the response to a membership change that is now sealed.
     pub(super) fn respond_deferred(&mut self, DeferredResponse { call, result }: DeferredResponse) {
         self.release_demand(call.demand);
-        respond(call.responder, result.map(|applied| (applied, None)).map_err(CallError::Rejected));
+        call.complete(result, None);
     }
 
     /// Returns when this member must stop, if it was removed. A leader keeps running until its

@@ -7,13 +7,12 @@
 //! removal of compacted records, WAL preallocation) runs in [`super::jobs`], so that it does not
 //! block writes.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::{Duration, Instant};
 
 use revd_mvcc::DeferredReads;
-use revd_raft::{ChangeError, NodeId, RaftError, RaftInput, ReadId, Role, RoleChange, Term};
+use revd_raft::{NodeId, RaftInput, ReadId, Role, RoleChange, Term};
 use revd_replica::consensus::deferral::Deferral;
 use revd_replica::consensus::failover::Detector;
 use revd_replica::v2::Expiry;
@@ -38,7 +37,7 @@ use super::stand_in::{Lendable, StandIn};
 use super::ticks::{TICK, Ticks};
 use super::traces::ProposalTraces;
 use crate::clock::Clock;
-use crate::error::CallError;
+use crate::error::{CallError, to_call_error};
 use crate::handle::{PendingCall, Proposal, Request, Responder, Shared, Status};
 use crate::outage::Outage;
 use crate::peer::Peers;
@@ -130,7 +129,7 @@ pub(super) struct PendingRequests {
     pub(super) next_cleanup: Option<Instant>,
     /// Proposals that are waiting for a leader to accept them, or for an earlier membership change
     /// to complete. Limited to the capacity of the inbox.
-    pub(super) queued: VecDeque<Proposal>,
+    pub(super) queued: Vec<Proposal>,
     /// Calls that are waiting for a leadership transfer, each with its target.
     pub(super) transfers: Vec<(NodeId, Responder<()>)>,
 }
@@ -242,7 +241,7 @@ impl Core {
 
     /// Returns for how many ticks the event loop may sleep.
     fn ticks_until_due(&self) -> u32 {
-        if self.role.leader.is_none() {
+        if self.role.leader.is_none() || !self.pending.queued.is_empty() {
             return 1;
         }
         // A pause of the process counts as this many ticks at most. The next heartbeat normally
@@ -361,7 +360,7 @@ impl Core {
 
     /// Processes Raft's output until there is none left.
     pub(super) fn process_ready(&mut self, now: Instant) -> Result<(), Fatal> {
-        self.propose_queued()?;
+        self.propose_queued(now)?;
         self.request_read_index(now);
         let mut role_changed = false;
         loop {
@@ -519,12 +518,9 @@ impl Core {
         now: Instant,
     ) {
         match self.pending.proposals.applied(id) {
-            Some(PendingCall { responder, demand, .. }) => {
-                self.release_demand(demand);
-                respond(
-                    responder,
-                    result.map(|applied| (applied, reads)).map_err(CallError::Rejected),
-                );
+            Some(call) => {
+                self.release_demand(call.demand);
+                call.complete(result, reads);
             }
             None => self.on_internal_proposal_applied(id, &result, now),
         }
@@ -685,23 +681,4 @@ impl Core {
 pub(super) fn respond<T>(responder: Responder<T>, result: Result<T, CallError>) {
     // Fails if the call was cancelled.
     let _ = responder.send(result);
-}
-
-pub(super) fn to_call_error(error: &RaftError) -> CallError {
-    match error {
-        RaftError::Transferring { .. } => CallError::Dropped,
-        RaftError::NotCaughtUp { .. } => CallError::NotCaughtUp,
-        RaftError::NoQuorumLeft { .. } => CallError::Unhealthy,
-        // The state machine would reject these changes with the same errors.
-        RaftError::Change(ChangeError::NoMember { .. }) => {
-            CallError::Rejected(Rejected::MemberNotFound)
-        }
-        RaftError::Change(ChangeError::NoVoter) => CallError::Rejected(Rejected::LastVoter),
-        RaftError::Change(ChangeError::Repeated { .. }) => {
-            CallError::Rejected(Rejected::MemberExists)
-        }
-        RaftError::Full { .. } | RaftError::TooManyReads { .. } => CallError::TooManyRequests,
-        RaftError::NotLeader { .. } | RaftError::NoLeader => CallError::NoLeader,
-        _ => CallError::LeaderChanged,
-    }
 }

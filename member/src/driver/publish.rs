@@ -1,6 +1,6 @@
 //! Announces a member's name and client URLs to its cluster through Raft, at startup.
 
-use revd_replica::{Identity, RaftCommand};
+use revd_replica::{Caller, Identity, RaftCommand};
 
 use super::logging;
 use crate::error::CallError;
@@ -23,10 +23,10 @@ impl Handle {
             name: name.clone(),
             client_urls: client_urls.clone(),
         };
-        self.execute(attributes).await?;
+        self.write(&Caller::Internal, attributes).await?;
         logging::published(identity, &name, &client_urls, self.request_timeout());
         if self.cluster_version().is_none() {
-            self.execute(RaftCommand::ClusterVersion(version.to_owned())).await?;
+            self.write(&Caller::Internal, RaftCommand::ClusterVersion(version.to_owned())).await?;
             logging::cluster_version(identity, version);
         }
         Ok(())

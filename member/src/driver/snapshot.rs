@@ -11,10 +11,8 @@ use revd_raft::{
 };
 use revd_replica::{Fatal, Incoming, Installation, Installed, Received};
 
-use super::core::{Core, respond};
+use super::core::Core;
 use super::logging;
-use crate::error::CallError;
-use crate::handle::PendingCall;
 
 /// The first and the longest wait after a failed transfer.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
@@ -151,11 +149,7 @@ impl Core {
         self.consensus.installed(position)?;
         self.shared.meters.installations.set(0);
         self.shared.leases.lock().replace(leases);
-        // The snapshot may contain the effects of these proposals, but not their results.
-        for PendingCall { responder, demand, .. } in self.pending.proposals.take_all() {
-            self.release_demand(demand);
-            respond(responder, Err(CallError::Timeout));
-        }
+        self.pending.proposals.snapshot_installed().for_each(|call| call.is_in_log = false);
         self.reconfigured_by_snapshot();
         // Dropping a large index here would block the core thread for longer than the leader waits
         // for a response.

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use revd_replica::Now;
 
-use super::request::{Response, ResponseReceiver};
 use super::timeout::timeout;
 use super::{Handle, Leader, Request, Responder};
 use crate::error::CallError;
@@ -115,12 +114,10 @@ impl Handle {
         self.call(&request).await
     }
 
-    /// Also waits until no deposed leader renews leases; see [`revd_replica::RevocationDelay`].
-    pub(super) async fn wait_for_revocation(
-        &self,
-        response: ResponseReceiver<Response>,
-    ) -> Result<Response, CallError> {
-        let result = self.wait_for_response(response).await;
+    /// Awaits a revocation, and then the time after which no deposed leader renews leases; see
+    /// [`revd_replica::RevocationDelay`].
+    pub(super) async fn delay_revocation<T>(&self, revocation: impl Future<Output = T>) -> T {
+        let result = revocation.await;
         let until = self.shared.clock.instant(Now(self.shared.revocations_from.get()));
         if until > Instant::now() {
             tokio::time::sleep_until(until.into()).await;

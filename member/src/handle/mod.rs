@@ -37,15 +37,11 @@ pub use storage::Sizes;
 
 use crate::config::MemberConfig;
 use crate::error::CallError;
-use request::ResponseReceiver;
 use timeout::timeout;
 
 /// Backpressure limit: the maximum number of requests queued for the core thread. Further requests
 /// fail with [`CallError::TooManyRequests`].
 pub const WAITING_BOUND: usize = 65_536;
-
-/// After this time, a waiting call also fails if the member becomes unavailable.
-const SLOW_CALL_AFTER: Duration = Duration::from_millis(250);
 
 /// A handle to a running member. Cheap to clone.
 ///
@@ -84,39 +80,10 @@ impl Handle {
     }
 
     async fn call<T>(&self, request: impl FnOnce(Responder<T>) -> Request) -> Result<T, CallError> {
-        self.wait_for_response(self.start_call(request)?).await
-    }
-
-    fn start_call<T>(
-        &self,
-        request: impl FnOnce(Responder<T>) -> Request,
-    ) -> Result<ResponseReceiver<T>, CallError> {
         let (responder, response) = oneshot::channel();
         self.send(request(responder))?;
-        Ok(response)
-    }
-
-    async fn wait_for_response<T>(
-        &self,
-        mut response: ResponseReceiver<T>,
-    ) -> Result<T, CallError> {
-        match timeout(SLOW_CALL_AFTER, &mut response).await {
-            Some(result) => result.unwrap_or(Err(CallError::Stopped)),
-            // Boxed, to keep the future of every call small.
-            None => Box::pin(self.wait_while_available(response)).await,
-        }
-    }
-
-    /// Times out early if the member becomes unavailable. Only slow calls check that, because
-    /// subscribing takes a lock.
-    async fn wait_while_available<T>(&self, response: ResponseReceiver<T>) -> Result<T, CallError> {
-        tokio::select! {
-            biased;
-            result = timeout(self.request_timeout() - SLOW_CALL_AFTER, response) => {
-                result.ok_or(CallError::Timeout)?.unwrap_or(Err(CallError::Stopped))
-            }
-            () = self.wait_for_availability(false) => Err(CallError::Timeout),
-        }
+        let response = timeout(self.request_timeout(), response).await;
+        response.ok_or(CallError::Timeout)?.unwrap_or(Err(CallError::Stopped))
     }
 
     fn send(&self, request: Request) -> Result<(), CallError> {

@@ -1,82 +1,95 @@
 //! Writes: proposes commands to Raft and waits until they are applied.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use revd_mvcc::DeferredReads;
 use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, RequestId, entry};
+use tokio::sync::oneshot;
 
-use super::request::{Response, ResponseReceiver};
+use super::request::{WriteResponder, WriteResult};
+use super::timeout::timeout;
 use super::{Handle, Proposal, Request};
-use crate::error::CallError;
+use crate::error::{CallError, Interruption, WriteError};
 use crate::memory::MemoryGuard;
 use crate::metric::{Held, RequestType};
 use crate::trace::RequestTrace;
 
-impl Handle {
-    /// Proposes a command and waits until this member has applied it. Permissions are not checked.
-    ///
-    /// # Errors
-    /// [`CallError`]. After a timeout or a shutdown, the command may still be applied.
-    pub async fn execute(&self, command: RaftCommand) -> Result<Applied, CallError> {
-        self.execute_as(&Caller::Internal, command).await
-    }
+/// How long a call waits beyond its deadline. Only the core thread knows whether it has proposed
+/// the command, and it rejects one that it has not at the deadline.
+const REJECTION_GRACE: Duration = Duration::from_millis(100);
 
-    /// Like [`Handle::execute`], but on behalf of `caller`, whose permissions are checked at apply
-    /// time. The command is submitted before the future is first polled, and the future does not
-    /// retain it.
+impl Handle {
+    /// Proposes a command on behalf of `caller`, whose permissions are checked at apply time, and
+    /// waits until this member has applied it. The command is submitted before the future is first
+    /// polled, and the future does not retain it.
     ///
     /// The future loads all ranges and previous key-value pairs of the response into memory. For
-    /// client requests, use [`Handle::submit`].
+    /// client requests, use [`Handle::write_deferred`].
     ///
     /// # Errors
-    /// The same as [`Handle::execute`].
-    pub fn execute_as<'a>(
+    /// [`WriteError`], which says whether the command may still be applied.
+    pub fn write<'a>(
         &'a self,
         caller: &Caller,
         command: RaftCommand,
-    ) -> impl Future<Output = Result<Applied, CallError>> + Send + use<'a> {
-        let proposed = self.submit(caller, command);
+    ) -> impl Future<Output = Result<Applied, WriteError>> + Send + use<'a> {
+        let proposed = self.write_deferred(caller, command, Instant::now());
         async move {
             let (mut applied, reads) = proposed.await?;
             if let Some(reads) = reads
                 && let Err(corruption) = applied.answer.complete(&reads)
             {
                 self.damaged(corruption);
-                return Err(CallError::Unanswered);
+                return Err(WriteError::OutcomeUnknown(Interruption::ResponseLost));
             }
             Ok(applied)
         }
     }
 
-    /// Like [`Handle::execute_as`], but leaves ranges and previous key-value pairs out of the
-    /// response. If the command requests any, it also returns the deferred reads that produce them.
+    /// Like [`Handle::write`], but leaves ranges and previous key-value pairs out of the response.
+    /// If the command requests any, it also returns the deferred reads that produce them. The
+    /// request timeout counts from `arrival`.
     ///
     /// # Errors
-    /// The same as [`Handle::execute`].
-    pub fn submit<'a>(
+    /// The same as [`Handle::write`].
+    pub fn write_deferred<'a>(
         &'a self,
         caller: &Caller,
         command: RaftCommand,
-    ) -> impl Future<Output = Result<(Applied, Option<DeferredReads>), CallError>> + Send + use<'a>
+        arrival: Instant,
+    ) -> impl Future<Output = Result<(Applied, Option<DeferredReads>), WriteError>> + Send + use<'a>
     {
-        let (start, operation) = (Instant::now(), RequestType::Command(command.kind()));
+        let operation = RequestType::Command(command.kind());
         let is_revocation = matches!(command, RaftCommand::LeaseRevoke { .. });
-        let sent = self.enqueue(caller, command);
+        let sent = self.enqueue(caller, command, arrival + self.request_timeout());
         async move {
             let result = match sent {
-                Ok((response, pending)) => {
-                    let result = match is_revocation {
-                        true => Box::pin(self.wait_for_revocation(response)).await,
-                        false => self.wait_for_response(response).await,
-                    };
-                    drop(pending);
-                    self.record_outcome(result)
+                Ok((response, _pending)) if is_revocation => {
+                    Box::pin(self.delay_revocation(self.wait_for_outcome(response, arrival))).await
                 }
-                Err(error) => Err(error),
+                Ok((response, _pending)) => self.wait_for_outcome(response, arrival).await,
+                Err(error) => Err(WriteError::NotApplied(error)),
             };
-            self.shared.durations.record_request(operation, result.is_ok(), start.elapsed());
+            self.shared.durations.record_request(operation, result.is_ok(), arrival.elapsed());
             result
         }
+    }
+
+    async fn wait_for_outcome(
+        &self,
+        response: oneshot::Receiver<WriteResult>,
+        arrival: Instant,
+    ) -> WriteResult {
+        let time = (self.request_timeout() + REJECTION_GRACE).saturating_sub(arrival.elapsed());
+        let result = match timeout(time, response).await {
+            Some(Ok(result)) => result,
+            Some(Err(_)) => Err(WriteError::OutcomeUnknown(Interruption::Stopped)),
+            None => Err(WriteError::OutcomeUnknown(Interruption::Timeout)),
+        };
+        if !matches!(result, Ok(_) | Err(WriteError::NotApplied(CallError::Rejected(_)))) {
+            self.shared.meters.proposals_failed.add(1);
+        }
+        result
     }
 
     /// Encodes a command and queues it for the core thread. It counts as pending until the returned
@@ -85,7 +98,8 @@ impl Handle {
         &self,
         caller: &Caller,
         command: RaftCommand,
-    ) -> Result<(ResponseReceiver<Response>, Held<'_>), CallError> {
+        deadline: Instant,
+    ) -> Result<(oneshot::Receiver<WriteResult>, Held<'_>), CallError> {
         self.check_available()?;
         let author = Author::from(caller);
         let request = self.next_request_id();
@@ -105,23 +119,11 @@ impl Handle {
             // If the inbox is full, the proposal is rejected as well.
             let _ = self.send(Request::Trace { request, trace });
         }
-        let memory = MemoryGuard::current();
-        let sent = self.start_call(|responder| {
-            Request::Propose(Proposal { entry, decoded, responder, memory })
-        });
-        sent.map(|response| (response, pending)).or_else(|error| self.record_outcome(Err(error)))
-    }
-
-    /// Counts a failed proposal, and turns a timeout into [`CallError::NoLeaderInTime`] if there is
-    /// no leader.
-    fn record_outcome<T>(&self, result: Result<T, CallError>) -> Result<T, CallError> {
-        if !matches!(result, Ok(_) | Err(CallError::Rejected(_))) {
-            self.shared.meters.proposals_failed.add(1);
-        }
-        match result {
-            Err(CallError::Timeout) if self.status().leader == 0 => Err(CallError::NoLeaderInTime),
-            result => result,
-        }
+        let (responder, response) = WriteResponder::new(deadline);
+        let proposal = Proposal { entry, decoded, responder, memory: MemoryGuard::current() };
+        let sent = self.send(Request::Propose(proposal));
+        sent.inspect_err(|_| self.shared.meters.proposals_failed.add(1))?;
+        Ok((response, pending))
     }
 }
 

@@ -1,16 +1,18 @@
 //! The requests that a `Handle` sends to the core thread, which runs the member's event loop.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use revd_mvcc::DeferredReads;
-use revd_raft::NodeId;
+use revd_raft::{NodeId, RaftError};
 use revd_replica::job::PersistJob;
 use revd_replica::maintenance::corruption_check::HashAt;
-use revd_replica::{Applied, DecodedEntry, Demand, Fatal, JobDone, LogDone, Now, RequestId};
+use revd_replica::{
+    Applied, DecodedEntry, Demand, Fatal, JobDone, LogDone, Now, Rejected, RequestId,
+};
 use tokio::sync::oneshot;
 
-use crate::error::CallError;
+use crate::error::{CallError, WriteError, to_call_error};
 use crate::memory::MemoryGuard;
 use crate::peer::PeerEvent;
 use crate::trace::RequestTrace;
@@ -67,14 +69,23 @@ pub(crate) enum Request {
 pub(crate) struct Proposal {
     pub(crate) entry: Bytes,
     pub(crate) decoded: DecodedEntry,
-    pub(crate) responder: Responder<Response>,
+    pub(crate) responder: WriteResponder,
     /// The client's memory reservation for the command.
     pub(crate) memory: Option<MemoryGuard>,
 }
 
-/// A call whose command was passed to Raft.
+impl Proposal {
+    /// Ends the call. That its command is not applied is certain, because Raft has no copy of a
+    /// [`Proposal`] that could still be committed.
+    pub(crate) fn reject(self, why: CallError) {
+        self.responder.send(Err(WriteError::NotApplied(why)));
+    }
+}
+
+/// A call whose command was passed to Raft. Only Raft or the state machine can end it. Otherwise
+/// it times out with an unknown outcome.
 pub(crate) struct PendingCall {
-    pub(crate) responder: Responder<Response>,
+    pub(crate) responder: WriteResponder,
     pub(crate) demand: Demand,
     pub(crate) memory: Option<MemoryGuard>,
     /// Whether this member, as the leader, has appended the command to its own log.
@@ -82,6 +93,17 @@ pub(crate) struct PendingCall {
 }
 
 impl PendingCall {
+    /// Ends the call with the result of applying its entry.
+    pub(crate) fn complete(self, result: Result<Applied, Rejected>, reads: Option<DeferredReads>) {
+        let result = result.map_err(|why| WriteError::NotApplied(CallError::Rejected(why)));
+        self.responder.send(result.map(|applied| (applied, reads)));
+    }
+
+    /// Ends the call, because Raft has not accepted its command.
+    pub(crate) fn refuse(self, why: &RaftError) {
+        self.responder.send(Err(WriteError::NotApplied(to_call_error(why))));
+    }
+
     /// Returns whether the call can be dropped. A command in the log stays in memory after its call
     /// is cancelled, so its memory reservation must be held until the entry is applied or lost.
     pub(crate) fn is_obsolete(&self) -> bool {
@@ -98,9 +120,34 @@ pub(crate) struct PersistResult {
 }
 
 /// The result of a command, and the deferred reads that fill in its key-value pairs.
-pub(crate) type Response = (Applied, Option<DeferredReads>);
+pub(super) type WriteResult = Result<(Applied, Option<DeferredReads>), WriteError>;
+
+/// The channel for the result of a write. Only [`Proposal`] and [`PendingCall`] send on it.
+pub(crate) struct WriteResponder {
+    sender: oneshot::Sender<WriteResult>,
+    deadline: Instant,
+}
+
+impl WriteResponder {
+    pub(super) fn new(deadline: Instant) -> (Self, oneshot::Receiver<WriteResult>) {
+        let (sender, receiver) = oneshot::channel();
+        (Self { sender, deadline }, receiver)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Returns whether the call was cancelled, or has reached the request timeout.
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
+        self.is_closed() || now >= self.deadline
+    }
+
+    fn send(self, result: WriteResult) {
+        // Fails if the call was cancelled.
+        let _ = self.sender.send(result);
+    }
+}
 
 /// The channel on which the core thread responds to one call.
 pub(crate) type Responder<T> = oneshot::Sender<Result<T, CallError>>;
-
-pub(crate) type ResponseReceiver<T> = oneshot::Receiver<Result<T, CallError>>;

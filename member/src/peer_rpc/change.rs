@@ -160,7 +160,7 @@ async fn apply_forwarded(
     };
     verify(handle, request, method, is_protected).await?;
     let (caller, subject) = (&request.caller, format!("{id:x}"));
-    let proposal = membership::change_here(handle, change, caller);
+    let proposal = async { Ok(membership::apply_here(handle, change, caller).await?) };
     audit::recorded(caller, method, &subject, proposal, error_text).await
 }
 

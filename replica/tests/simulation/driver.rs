@@ -390,12 +390,7 @@ impl Driver {
         self.consensus.installed(position)?;
         self.leases.replace(leases);
         self.out.is_replaced = true;
-        // These proposals may be in the snapshot. They are not applied here, so their result is
-        // unknown.
-        for (call, demand) in self.waiting.proposals.take_all() {
-            self.admission.release(demand);
-            self.respond(call, Response::Failed);
-        }
+        self.waiting.proposals.snapshot_installed().for_each(drop);
         self.checkpoint_at.get_or_insert(Now(now.0 + self.pace.checkpoint));
         Ok(())
     }

@@ -58,7 +58,7 @@ async fn an_exposed_console_never_serves_anonymously() {
     let user = AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
     auth.user_add(user).await.unwrap();
     auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }).await.unwrap();
-    let change = |change| member.execute_as(&Caller::Internal, RaftCommand::Auth(change));
+    let change = |change| member.write(&Caller::Internal, RaftCommand::Auth(change));
     change(Change::Enable { secret: Secret::default() }).await.unwrap();
     assert_eq!(check_exposure(&config, services).await, Ok(()));
     expect(&port, 401, "log in").await;

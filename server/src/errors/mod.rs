@@ -8,7 +8,7 @@
 //! ([`not_built`], a failed storage read) have separate functions, so that they are not mistaken
 //! for etcd's.
 
-use revd_member::{CallError, Handle};
+use revd_member::{CallError, Handle, Interruption, WriteError};
 use revd_mvcc as mvcc;
 use revd_replica as replica;
 use revd_replica::auth::Refused;
@@ -187,7 +187,25 @@ pub const fn refused(why: Refused) -> EtcdError {
     }
 }
 
-/// The status for a failed proposal, read barrier or other call to the member.
+/// The status for a failed write.
+pub(crate) fn write_failed(why: WriteError) -> Status {
+    match why {
+        WriteError::NotApplied(cause) => call_failed(cause),
+        WriteError::OutcomeUnknown(why) => interrupted(why),
+    }
+}
+
+/// The status for a write that may take effect. No client library repeats a write after one of
+/// these by default, whereas etcd's Go client does after `DEADLINE_EXCEEDED` and `CANCELLED`.
+pub(crate) fn interrupted(why: Interruption) -> Status {
+    match why {
+        Interruption::Stopped => EtcdError::Stopped.into(),
+        Interruption::ResponseLost => EtcdError::TimeoutConnectionLost.into(),
+        _ => EtcdError::Timeout.into(),
+    }
+}
+
+/// The status for a call to the member that has changed nothing.
 pub fn call_failed(why: CallError) -> Status {
     match why {
         CallError::Rejected(replica::Rejected::KeySpace(why)) => rejected(why),
@@ -208,8 +226,7 @@ pub fn call_failed(why: CallError) -> Status {
             | replica::Rejected::NotFollowing
             | replica::Rejected::Overtaken,
         ) => EtcdError::Unhealthy.into(),
-        // Not `DeadlineExceeded`, after which etcd's Go client repeats even a write.
-        CallError::NoLeaderInTime => EtcdError::Timeout.into(),
+        CallError::NoLeaderInTime => EtcdError::DeadlineExceeded.into(),
         CallError::Dropped => EtcdError::ProposalDropped.into(),
         CallError::NotCaughtUp => EtcdError::LearnerNotReady.into(),
         CallError::NotLeader => EtcdError::NotLeader.into(),

@@ -51,7 +51,7 @@ use parking_lot::Mutex;
 use revd_member::Handle;
 use revd_member::driver::CallError;
 use revd_net::tls::TlsContext;
-use revd_replica::{Follow, MigrationPhase, MigrationState, RaftCommand};
+use revd_replica::{Caller, Follow, MigrationPhase, MigrationState, RaftCommand};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
@@ -205,7 +205,12 @@ impl Migration {
     }
 
     async fn execute(&self, command: RaftCommand) -> Result<(), Error> {
-        self.0.member.execute(command).await.map(drop).map_err(Error::Member)
+        self.0
+            .member
+            .write(&Caller::Internal, command)
+            .await
+            .map(drop)
+            .map_err(|error| Error::Member(error.into()))
     }
 
     /// Changes the replicated state, if the migration has one.

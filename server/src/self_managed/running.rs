@@ -223,10 +223,11 @@ impl Running {
             self.member.barrier().await?;
             if let Membership::Promote(id) = change {
                 self.member.check_promotion(id).await?;
-                return membership::change_here(&self.member, &change, &Caller::Internal).await;
+                return Ok(membership::apply_here(&self.member, &change, &Caller::Internal).await?);
             }
             // Raft checks that a quorum remains. etcd's further checks guess at the same.
-            self.member.execute(RaftCommand::Membership(change)).await.map(drop)
+            self.member.write(&Caller::Internal, RaftCommand::Membership(change)).await?;
+            Ok(())
         };
         let name = view.members.iter().find(|member| member.id == id).map(|member| &member.name);
         let name = name.cloned().unwrap_or_else(|| format!("{id:x}"));

@@ -74,8 +74,8 @@ impl AuthService {
                 Status::new(Code::FailedPrecondition, text)
             })?;
         }
-        let applied = self.context.member.execute_as(caller, RaftCommand::Auth(change)).await;
-        let applied = applied.map_err(errors::call_failed)?;
+        let applied = self.context.member.write(caller, RaftCommand::Auth(change)).await;
+        let applied = applied.map_err(errors::write_failed)?;
         Ok(self.context.header.at(applied.revision, applied.term))
     }
 

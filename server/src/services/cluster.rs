@@ -58,8 +58,8 @@ impl ClusterService {
         caller: &Caller,
     ) -> Result<Vec<pb::Member>, Status> {
         let proposal = async {
-            let members = membership::change(&self.context.member, &change, caller).await;
-            members.map_err(errors::call_failed)
+            let members = membership::apply(&self.context.member, &change, caller).await;
+            members.map_err(errors::write_failed)
         };
         let id = match &change {
             Membership::Add(member) => member.id,
@@ -125,8 +125,8 @@ impl ClusterService {
         }
         // This is not a Raft configuration change, so any member can propose it.
         let update = RaftCommand::MemberUpdate { member: id, peer_urls };
-        let proposal = self.context.member.execute_as(&caller, update);
-        let proposal = async { proposal.await.map_err(errors::call_failed) };
+        let proposal = self.context.member.write(&caller, update);
+        let proposal = async { proposal.await.map_err(errors::write_failed) };
         audit::recorded(&caller, "MemberUpdate", &format!("{id:x}"), proposal).await?;
         let header = self.context.header.without_revision(&self.context.member);
         Ok(pb::MemberUpdateResponse { header, members: self.members() })

@@ -32,8 +32,8 @@ pub(super) async fn run(
         // Also without a downgrade here: a member that ran the previous release may still have one.
         DowngradeAction::Cancel => DowngradeChange::Cancel,
     };
-    let proposal = member.execute_as(&Caller::Internal, RaftCommand::Downgrade(change));
-    let proposal = async { proposal.await.map(drop).map_err(errors::call_failed) };
+    let proposal = member.write(&Caller::Internal, RaftCommand::Downgrade(change));
+    let proposal = async { proposal.await.map(drop).map_err(errors::write_failed) };
     audit::recorded(caller, "Downgrade", action.as_str_name(), proposal).await
 }
 

@@ -6,6 +6,7 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_member::memory::MemoryGuard;
 use revd_member::metric::RequestType;
+use revd_member::{CallError, Interruption};
 use revd_mvcc::{
     Op, OpResponse, Range, RangeResponse, ReadError, RemainingRecords, SortOrder, SortTarget, View,
 };
@@ -340,7 +341,7 @@ impl KvService {
             (stats, account, proposed)
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
+            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
             stats.succeeded(0);
             let CommandResponse::Put(done) = applied.answer else {
                 return Err(errors::misanswered());
@@ -374,7 +375,7 @@ impl KvService {
             (stats, account, proposed)
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
+            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
             let CommandResponse::Deleted(done) = applied.answer else {
                 return Err(errors::misanswered());
             };
@@ -419,7 +420,7 @@ impl KvService {
             return read.await;
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
+            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
             let CommandResponse::Txn(done) = applied.answer else {
                 return Err(errors::misanswered());
             };
@@ -439,13 +440,16 @@ impl KvService {
         let caller = self.context.admit(&call)?;
         let pb::CompactionRequest { revision, physical } = call.message;
         let compact = RaftCommand::Compact { revision, physical };
-        let result = self.context.member.execute_as(&caller, compact).await;
+        let result = self.context.member.write(&caller, compact).await;
         // As in etcd, even a rejected compaction waits for the earlier ones.
-        if physical {
-            let waited = self.context.member.physically_compacted().await;
-            waited.map_err(errors::call_failed)?;
-        }
-        let applied = result.map_err(errors::call_failed)?;
+        let waited =
+            if physical { self.context.member.physically_compacted().await } else { Ok(()) };
+        let applied = result.map_err(errors::write_failed)?;
+        // The compaction is applied, so this must not look like a rejection.
+        waited.map_err(|why| match why {
+            CallError::Stopped => errors::interrupted(Interruption::Stopped),
+            _ => errors::interrupted(Interruption::Timeout),
+        })?;
         // The call may have waited for a long time, so the header reports the current revision.
         let revision = self.context.member.view().revision().0.max(applied.revision);
         let header = self.context.header.at(revision, applied.term);

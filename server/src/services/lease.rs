@@ -124,7 +124,7 @@ impl LeaseService {
         command: RaftCommand,
     ) -> Result<Applied, Status> {
         let write = Write { account, caller, command, bytes: 0 };
-        Ok(self.context.writes.submit(write, None).await.map_err(errors::call_failed)?.0)
+        Ok(self.context.writes.submit(write, None).await.map_err(errors::write_failed)?.0)
     }
 
     pub(crate) async fn lease_grant(

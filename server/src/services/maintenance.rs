@@ -75,8 +75,8 @@ impl MaintenanceService {
         if action != AlarmAction::Get {
             self.context.check_admin(&caller, ALARM)?;
         }
-        let proposal = self.context.member.execute_as(&caller, command);
-        let proposal = async { proposal.await.map_err(errors::call_failed) };
+        let proposal = self.context.member.write(&caller, command);
+        let proposal = async { proposal.await.map_err(errors::write_failed) };
         let applied = if action == AlarmAction::Get {
             proposal.await?
         } else {

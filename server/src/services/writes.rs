@@ -10,7 +10,7 @@ use std::time::Instant;
 use futures_util::FutureExt;
 use futures_util::future::Either::{Left, Right};
 use revd_member::memory::MemoryGuard;
-use revd_member::{CallError, Handle};
+use revd_member::{CallError, Handle, WriteError};
 use revd_mvcc::{DeferredReads, Op, Txn};
 use revd_replica::{Applied, Caller, RaftCommand};
 
@@ -30,7 +30,7 @@ const CAPACITY: Capacity = Capacity {
     queued_max: revd_member::driver::WAITING_BOUND,
 };
 
-type Outcome = Result<(Applied, Option<DeferredReads>), CallError>;
+type Outcome = Result<(Applied, Option<DeferredReads>), WriteError>;
 
 /// A write, and what its admission depends on.
 pub(crate) struct Write<'a> {
@@ -53,7 +53,7 @@ impl WriteQueue {
         Self { member, semaphore: FairSemaphore::new(CAPACITY), traffic }
     }
 
-    /// As [`Handle::submit`]. The request timeout includes the time in the queue.
+    /// As [`Handle::write_deferred`]. The request timeout includes the time in the queue.
     ///
     /// The member holds `memory` and the write's permit until it has applied or dropped the write,
     /// so a client cannot exceed its share by cancelling calls.
@@ -67,7 +67,7 @@ impl WriteQueue {
         let cost = bytes as u64 + operations * OPERATION_COST_BYTES;
         let waiter = match self.semaphore.acquire(account.client(), cost) {
             Admission::Admitted(permit) => {
-                return Left(self.propose(permit, caller, command, memory));
+                return Left(self.propose(permit, caller, command, memory, Instant::now()));
             }
             Admission::Queued(waiter) => Some(waiter),
             Admission::Rejected => None,
@@ -81,10 +81,11 @@ impl WriteQueue {
         caller: &Caller,
         command: RaftCommand,
         memory: Option<MemoryGuard>,
+        arrival: Instant,
     ) -> impl Future<Output = Outcome> + Send + use<'a> {
         let held = Arc::new((permit, memory.or_else(MemoryGuard::current)));
         let guard = MemoryGuard::new(Arc::clone(&held));
-        let proposed = guard.sync_scope(|| self.member.submit(caller, command));
+        let proposed = guard.sync_scope(|| self.member.write_deferred(caller, command, arrival));
         // Unlike an `async` block, this does not store `proposed` twice.
         proposed.inspect(move |outcome| {
             if outcome.is_ok() {
@@ -103,24 +104,21 @@ impl WriteQueue {
         let metrics = &self.traffic.write_queue;
         let failed = |error| {
             self.member.counters().proposals_failed.add(1);
-            Err(error)
+            Err(WriteError::NotApplied(error))
         };
         let Some(waiter) = waiter else {
             metrics.rejected.add(1);
             return failed(CallError::TooManyRequests);
         };
-        let proposed = async {
-            let (start, queued) = (Instant::now(), metrics.queued.hold());
-            let permit = waiter.await;
-            drop(queued);
-            metrics.waits.record(start.elapsed());
-            self.propose(permit, &caller, command, memory).await
+        let (arrival, queued) = (Instant::now(), metrics.queued.hold());
+        let permit = match tokio::time::timeout(self.member.request_timeout(), waiter).await {
+            Ok(permit) => permit,
+            Err(_) if self.member.status().leader == 0 => return failed(CallError::NoLeaderInTime),
+            Err(_) => return failed(CallError::TooManyRequests),
         };
-        match tokio::time::timeout(self.member.request_timeout(), proposed).await {
-            Ok(outcome) => outcome,
-            Err(_) if self.member.status().leader == 0 => failed(CallError::NoLeaderInTime),
-            Err(_) => failed(CallError::Timeout),
-        }
+        drop(queued);
+        metrics.waits.record(arrival.elapsed());
+        self.propose(permit, &caller, command, memory, arrival).await
     }
 }
 

@@ -191,7 +191,8 @@ pub(super) async fn propose(
     let mut account = account.clone();
     account.queue_as(caller);
     let write = writes::Write { account: &account, caller, command, bytes };
-    let (applied, _) = context.writes.submit(write, None).await.map_err(call_failed)?;
+    let written = context.writes.submit(write, None).await;
+    let (applied, _) = written.map_err(|error| call_failed(error.into()))?;
     match applied.answer {
         Applied::V2(done) => Ok(done),
         _ => Err(failed(INTERNAL, errors::misanswered().message().as_bytes(), 0)),

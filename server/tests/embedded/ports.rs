@@ -229,19 +229,19 @@ async fn a_cancelled_proposal_keeps_its_reservation_while_it_is_in_the_log() {
     let (leader, reservation) = (servers[0].member(), Arc::new(()));
     let command = || RaftCommand::Put(Put::new("k", "v"));
     let guard = MemoryGuard::new(Arc::clone(&reservation));
-    guard.sync_scope(|| drop(leader.execute_as(&Caller::Internal, command())));
+    guard.sync_scope(|| drop(leader.write(&Caller::Internal, command())));
     leader.lease_ids().await.expect("the core has taken the proposal by now");
     // On a very busy machine the leader may already have stepped down, and then drops the proposal
     // at once.
     let is_in_log = leads(&servers[0]);
-    leader.execute(command()).await.expect_err("there is no quorum");
+    leader.write(&Caller::Internal, command()).await.expect_err("there is no quorum");
     assert!(!is_in_log || Arc::strong_count(&reservation) == 2, "it was released too early");
 
     servers.push(start(follower).await);
     let end = Instant::now() + TIMEOUT;
     while Arc::strong_count(&reservation) > 1 {
         assert!(Instant::now() < end, "it is never released");
-        let _ = leader.execute(command()).await;
+        let _ = leader.write(&Caller::Internal, command()).await;
     }
     for server in servers {
         server.stop().await;

@@ -138,8 +138,8 @@ impl SimpleTokens {
     }
 
     async fn propose(&self, command: RaftCommand) -> Result<(), Status> {
-        let applied = self.member.execute_as(&Caller::Internal, command).await;
-        applied.map(drop).map_err(errors::call_failed)
+        let applied = self.member.write(&Caller::Internal, command).await;
+        applied.map(drop).map_err(errors::write_failed)
     }
 
     /// Checks that all members support keys. The error is `None` after a timeout.
