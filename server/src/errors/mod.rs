@@ -292,6 +292,12 @@ pub fn exhausted(why: Exhausted) -> Status {
     Status::new(Code::ResourceExhausted, format!("revd: {why}"))
 }
 
+/// The status for a response that exceeds the client memory budget. Unlike with [`exhausted`], the
+/// request has been executed.
+pub(crate) fn response_exhausted(why: Exhausted) -> Status {
+    Status::new(Code::ResourceExhausted, format!("revd: {}", why.of_response()))
+}
+
 /// The status for a method that revd does not implement.
 pub fn not_built(what: &str) -> Status {
     Status::new(Code::Unimplemented, format!("{what} is not supported by this version of revd"))

@@ -224,7 +224,7 @@ fn body_error_status(error: BodyError) -> Status {
 fn write_error_status(error: WriteError) -> Status {
     match error {
         WriteError::Malformed => Status::internal(error.to_string()),
-        WriteError::Exhausted(exhausted) => errors::exhausted(exhausted),
+        WriteError::Exhausted(exhausted) => errors::response_exhausted(exhausted),
     }
 }
 
@@ -250,7 +250,7 @@ async fn call_with_one_request(
             Step::Begun => {}
             Step::Message(piece) => {
                 let mut reservation = Reservation::new(&account);
-                reservation.resize(piece.len()).map_err(errors::exhausted)?;
+                reservation.resize(piece.len()).map_err(errors::response_exhausted)?;
                 json.add(&piece[std::mem::take(&mut prefix_bytes)..])
                     .map_err(write_error_status)?;
             }

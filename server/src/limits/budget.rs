@@ -51,6 +51,16 @@ fn reads_max() -> [usize; 3] {
 )]
 pub struct Exhausted;
 
+impl Exhausted {
+    /// The message if the memory was needed for a response, and not for a request.
+    pub(crate) fn of_response(self) -> String {
+        format!(
+            "{self}. The request was executed, but its response cannot be sent; do not repeat a \
+             write"
+        )
+    }
+}
+
 /// The memory budget that all clients share. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Budget(Arc<Pool>);

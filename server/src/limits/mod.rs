@@ -20,7 +20,7 @@
 //! | HTTP/2 request headers, decoded | [`METADATA_BYTES`], or 1/8 of the connection's available memory | status 431; GOAWAY at twice [`METADATA_BYTES`] |
 //! | form body of a v2 API request | 10 MiB | v2 error code 210 (invalid form) |
 //! | HTTP/1.1 request headers | [`HTTP1_BUFFER`] | status 431 |
-//! | time to send a large range response | [`LARGE_RESPONSE_TIMEOUT`] | DEADLINE_EXCEEDED |
+//! | time to send a large response | [`LARGE_RESPONSE_TIMEOUT`] | INTERNAL |
 //! | time to send a backup | [`LARGE_RESPONSE_TIMEOUT`], plus 1 s per [`BACKUP_RATE`] bytes | DEADLINE_EXCEEDED |
 //! | request bytes not yet consumed | [`STREAM_WINDOW`], [`CONNECTION_WINDOW`] | flow control |
 //! | size of one socket read | [`READ_BYTES_MAX`] | the task yields to other connections |

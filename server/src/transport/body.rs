@@ -295,6 +295,11 @@ pub(super) fn exhausted(why: Exhausted) -> Response<ResponseBody> {
     reply::failure(StatusCode::TOO_MANY_REQUESTS, &why.to_string()).map(ResponseBody::from)
 }
 
+/// What replaces a response for which the connection has no memory.
+pub(super) fn response_exhausted(why: Exhausted) -> Response<ResponseBody> {
+    reply::failure(StatusCode::TOO_MANY_REQUESTS, &why.of_response()).map(ResponseBody::from)
+}
+
 /// Frees the spare capacity of a buffer before it is queued for sending, because only its length is
 /// charged.
 pub(super) fn trimmed(bytes: Bytes) -> Bytes {

@@ -12,7 +12,7 @@ use revd_net::connection::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_stream::StreamExt;
 
-use super::body::{BodyAborted, ResponseBody, exhausted, trimmed};
+use super::body::{BodyAborted, ResponseBody, response_exhausted, trimmed};
 use crate::limits::{self, Account, Exhausted, Reservation, UNCHARGED_BYTES};
 
 /// The memory for each byte of a long request: the read buffer, which grows by doubling, and the
@@ -106,7 +106,7 @@ pub(crate) async fn charged(
                 let Ok(whole) = whole.collect().await;
                 match tied(whole.to_bytes(), &account) {
                     Ok(bytes) => Full::new(bytes).into(),
-                    Err(why) => return exhausted(why),
+                    Err(why) => return response_exhausted(why),
                 }
             }
             ResponseBody::Stream(pieces) => ResponseBody::stream(pieces.map(move |piece| {

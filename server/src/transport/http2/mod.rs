@@ -357,18 +357,27 @@ impl<H: Handler> Http2Connection<H> {
         Ok(())
     }
 
-    /// Ends a call whose deadline has passed.
+    /// Ends a call at the client's deadline, or after [`limits::LARGE_RESPONSE_TIMEOUT`].
     fn expire(&mut self, call: u32) {
-        if self.http.is_waiting(call) {
-            // A status would be queued after data that the client is not reading, so reset the
-            // stream.
-            self.http.reset(call, Code::CANCEL);
-            return self.remove_call(call);
-        }
-        if let Some(Call { routed: Routed::Call(exchange), .. }) = self.calls.get_mut(&call) {
-            exchange.expire();
-            self.ready.push(call);
-        }
+        // A call that has ended is no longer listed, but its response may still be unread.
+        let exchange = match self.calls.get_mut(&call) {
+            Some(Call { routed: Routed::Call(exchange), .. }) => Some(exchange),
+            _ => None,
+        };
+        let code = match exchange {
+            // Before its own deadline, etcd's Go client would repeat a write after `CANCEL` or
+            // `DEADLINE_EXCEEDED`.
+            Some(it) if it.deadline().is_none_or(|at| Instant::now() < at) => Code::INTERNAL_ERROR,
+            // A status would be queued after data that the client is not reading.
+            _ if self.http.is_waiting(call) => Code::CANCEL,
+            Some(exchange) => {
+                exchange.expire();
+                return self.ready.push(call);
+            }
+            None => return,
+        };
+        self.http.reset(call, code);
+        self.remove_call(call);
     }
 
     /// Handles all events from the buffered input.
@@ -606,7 +615,7 @@ impl<H: Handler> Http2Connection<H> {
             call.buffered_bytes = exchange.kept();
             let need = self.call_bytes + self.http.retained() + message.len();
             if let Err(exhausted) = self.reservation.cover_call(need, call.has_priority) {
-                exchange.fail(errors::exhausted(exhausted).into());
+                exchange.fail(errors::response_exhausted(exhausted).into());
                 continue;
             }
             if !std::mem::replace(&mut call.has_sent_headers, true) {

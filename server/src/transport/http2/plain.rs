@@ -9,7 +9,7 @@ use revd_http2::{Code, Connection as Http, Field};
 
 use super::{Head, MESSAGES_PER_POLL_MAX, SEND_BUFFER_BYTES_MAX};
 use crate::limits::{Exhausted, UNCHARGED_BYTES};
-use crate::transport::body::{BodyBuffer, ResponseBody, exhausted, trimmed};
+use crate::transport::body::{BodyBuffer, ResponseBody, exhausted, response_exhausted, trimmed};
 
 /// The handler's future response.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<ResponseBody>> + Send>>;
@@ -105,7 +105,8 @@ impl PlainStream {
                         return Wait::Wakeup;
                     };
                     let length = response.body().size_hint().lower() as usize;
-                    let response = cover(http, length).map_or_else(exhausted, |()| response);
+                    let response =
+                        cover(http, length).map_or_else(response_exhausted, |()| response);
                     let (head, body) = response.into_parts();
                     let ends = self.is_without_body || body.is_end_stream();
                     begin(http, call, &head, &body, ends);
