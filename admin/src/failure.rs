@@ -100,12 +100,9 @@ impl From<revd_client::Error> for Failure {
         let revd_client::Error::Call { attempt, status } = &error else {
             return Self::error(error);
         };
-        // A rejected membership change has the code of an uncertain outcome.
-        let is_uncertain = error.is_uncertain() && !error.is(StatusKind::Unhealthy)
-            || error.is(StatusKind::ResponseTooLarge);
         let cause = describe(status);
         let message = match attempt.split(' ').next().unwrap_or_default() {
-            verb if !is_uncertain || READ_VERBS.contains(&verb) => cause,
+            verb if !error.is_uncertain() || READ_VERBS.contains(&verb) => cause,
             "" => format!("{cause}; if the request was a write, it may have been applied"),
             _ => format!("{cause}; the request to {attempt} may have been applied"),
         };

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tonic::{Code, Status};
 
-use crate::failure::{EndpointFailure, FailureKind, is_unexecuted};
+use crate::failure::{Attempts, EndpointFailure, FailureKind};
 use crate::status_kind::StatusKind;
 
 /// An error from a call, watch, session, lock or election.
@@ -102,7 +102,15 @@ impl Error {
     /// the server rejected the request.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
-        self.status().is_some_and(|status| is_transient_status(status) && !is_unexecuted(status))
+        use StatusKind::{RaftStopped, ResponseNotSent, ResponseTooLarge, Stopped, Timeout};
+        let Some(status) = self.status() else { return false };
+        match (Attempts::of(status), StatusKind::of(status)) {
+            (Some(attempts), _) => attempts.maybe_executed && is_transient_status(status),
+            (_, Some(ResponseNotSent | ResponseTooLarge)) => true,
+            (_, Some(Timeout | Stopped | RaftStopped) | None) => is_transient_status(status),
+            // Many rejections have the code `Unknown` or `Unavailable`.
+            (_, Some(_)) => false,
+        }
     }
 
     /// Whether the call failed for lack of a working server, so that it may succeed later. A write
@@ -124,6 +132,9 @@ pub(crate) fn is_transient_status(status: &Status) -> bool {
     matches!(
         status.code(),
         Aborted | Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown
+    ) && !matches!(
+        StatusKind::of(status),
+        Some(StatusKind::PasswordTooLong | StatusKind::NoPasswordUser)
     )
 }
 

@@ -124,7 +124,7 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    fn of(status: &Status) -> Option<&Self> {
+    pub(crate) fn of(status: &Status) -> Option<&Self> {
         status.source()?.downcast_ref()
     }
 

@@ -13,6 +13,9 @@ pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 /// The error of a learner for most methods. It has not executed the request.
 pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
+/// The start of this client's error if no endpoint has taken a request. revd's proxy passes it on.
+pub(crate) const NO_SERVER: &str = "no server can be reached";
+
 /// A rejected membership change, which has the code `Unknown`.
 const TOO_FEW_STARTED: &str =
     "etcdserver: re-configuration failed due to not enough started members";
@@ -86,6 +89,14 @@ pub enum StatusKind {
     ResponseTooLarge,
     /// The request exceeds the client's limit, and was not sent.
     AboveClientLimit,
+    /// The password exceeds bcrypt's limit of 72 bytes.
+    PasswordTooLong,
+    /// The request was not proposed, because leadership is changing.
+    LeaderChanging,
+    /// The member is starting, or a proxy reaches no server. The request was not executed.
+    NotServing,
+    /// The server has executed the request, but cannot send the response.
+    ResponseNotSent,
 }
 
 impl StatusKind {
@@ -120,7 +131,11 @@ impl StatusKind {
             "raft: stopped" => Self::RaftStopped,
             "etcdserver: unhealthy cluster" => Self::Unhealthy,
             TOO_FEW_STARTED => Self::TooFewStarted,
+            "bcrypt: password length exceeds 72 bytes" => Self::PasswordTooLong,
+            "raft proposal dropped" | "etcdserver: leader changed" => Self::LeaderChanging,
+            "the member is starting" => Self::NotServing,
             // Servers and gRPC libraries add details to these.
+            _ if has("but its response cannot be sent") => Self::ResponseNotSent,
             _ if has("learner member which is in sync with leader") => Self::LearnerNotReady,
             _ if text.starts_with("etcdserver: authentication failed") => Self::AuthFailed,
             _ if has("password was given for no password user") => Self::NoPasswordUser,
@@ -136,6 +151,8 @@ impl StatusKind {
             _ if has("etcdserver: request is too large") => Self::RequestTooLarge,
             _ if has("larger than max") => Self::MessageTooLarge,
             _ if has("decoded message length too large") => Self::ResponseTooLarge,
+            _ if text.starts_with(NO_SERVER) => Self::NotServing,
+            _ if has("--root-password-file, but authentication is off") => Self::NotServing,
             _ => return None,
         })
     }

@@ -131,8 +131,7 @@ impl From<tokio::task::JoinError> for Error {
 impl Error {
     pub(crate) fn of_write(error: revd_client::Error) -> Self {
         // A server can report a lack of space after it has applied the request.
-        let is_uncertain = (error.is_uncertain() && !error.is(StatusKind::Unhealthy))
-            || error.is(StatusKind::NoSpace);
+        let is_uncertain = error.is_uncertain() || error.is(StatusKind::NoSpace);
         match Self::from(error) {
             Self { message, .. } if is_uncertain => Kind::Uncertain.error(format!(
                 "{message}; the change may have been applied, so reload before you retry"

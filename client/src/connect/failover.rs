@@ -16,6 +16,7 @@ use super::request::Replayable;
 use super::response::{Reply, is_endpoint_failure};
 use super::transport::Transport;
 use crate::failure::{Attempts, EndpointFailure, FailureKind, is_token_error, is_unexecuted};
+use crate::status_kind::NO_SERVER;
 
 /// Sends a request, and waits until its response starts or its `grpc-timeout` expires.
 pub(super) async fn send(
@@ -81,7 +82,7 @@ impl Call<'_> {
         let are_learners = self.attempts.failures.iter().all(|it| it.kind == FailureKind::Learner);
         match self.rejection.take() {
             Some((response, is_learner)) if are_learners || !is_learner => Ok(response),
-            _ => Err(self.unavailable("no server can be reached")),
+            _ => Err(self.unavailable(NO_SERVER)),
         }
     }
 

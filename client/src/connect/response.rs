@@ -14,6 +14,7 @@ use tokio::sync::futures::OwnedNotified;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use super::diagnosis::causes;
 use super::endpoints::{Endpoint, Endpoints};
 use crate::status_kind::StatusKind;
 
@@ -77,7 +78,11 @@ struct MonitoredBody {
 impl MonitoredBody {
     fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.rest).poll_frame(cx) {
-            let status = |error| Status::from_error(Box::new(error));
+            // tonic would derive the code from the reset, such as `Cancelled`. The proxy passes the
+            // status on, and etcd's Go client would then repeat a write that was applied.
+            let status = |error: hyper::Error| {
+                Status::unavailable(format!("the response was interrupted: {}", causes(&error)))
+            };
             return Poll::Ready(frame.map(|frame| frame.map_err(status)));
         }
         let Some(abort) = &mut self.abort else { return Poll::Pending };
