@@ -93,6 +93,10 @@ pub use watch::{Changes, Notification, Watch};
 /// takes no identity from the client certificate of such a request.
 pub const FORWARDED: &str = "revd-forwarded";
 
+/// With this metadata set to `true` beside `hasleader`, a degraded revd member responds as if it
+/// had no leader, instead of letting the call wait. A connection with several endpoints sets it.
+pub const HAS_FAILOVER: &str = "revd-has-failover";
+
 /// With this metadata set to `true`, a follower forwards `MoveLeader` instead of rejecting it.
 pub const TO_LEADER: &str = "revd-to-leader";
 

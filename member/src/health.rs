@@ -12,6 +12,7 @@ use revd_replica::health::{Cause, Fault, Monitor};
 use tokio::sync::watch;
 
 use crate::clock::Clock;
+use crate::config::MemberConfig;
 use crate::outage::Outage;
 
 /// The time between two warnings about the same fault.
@@ -25,10 +26,11 @@ struct Inner {
     member: u64,
     clock: Clock,
     election_timeout: Duration,
+    request_timeout: Duration,
     state: Mutex<State>,
     fault: watch::Sender<Option<Fault>>,
-    /// A copy from `fault`, because every call reads it.
-    is_unavailable: AtomicBool,
+    /// See [`crate::Handle::rejects_calls`]. Every call reads it.
+    rejects_calls: AtomicBool,
 }
 
 struct State {
@@ -37,14 +39,15 @@ struct State {
 }
 
 impl Health {
-    pub(crate) fn new(monitor: Monitor, member: u64, clock: Clock, timeout: Duration) -> Self {
+    pub(crate) fn new(monitor: Monitor, member: u64, clock: Clock, config: &MemberConfig) -> Self {
         Self(Arc::new(Inner {
             member,
             clock,
-            election_timeout: timeout,
+            election_timeout: Duration::from_millis(config.election_timeout.into()),
+            request_timeout: config.request_timeout(),
             state: Mutex::new(State { monitor, fault: None }),
             fault: watch::Sender::new(None),
-            is_unavailable: AtomicBool::new(false),
+            rejects_calls: AtomicBool::new(false),
         }))
     }
 
@@ -66,10 +69,12 @@ impl Health {
             return result;
         }
         if before != after {
-            self.0.is_unavailable.store(after.is_some_and(|it| it.is_unavailable), Relaxed);
             self.0.fault.send_replace(after);
         }
         let mut outage = state.fault.take().map_or(Outage::new(now), |(_, outage)| outage);
+        let is_full = after.is_some_and(|it| it.is_unavailable && it.cause == Cause::DiskFull);
+        let is_lasting = outage.elapsed(now) >= self.0.request_timeout;
+        self.0.rejects_calls.store(is_full && is_lasting, Relaxed);
         let is_due = outage.should_warn(now, Duration::ZERO, WARNING_INTERVAL);
         let duration = (is_due || before != after).then(|| outage.duration(now));
         state.fault = after.map(|fault| (fault, outage));
@@ -79,8 +84,8 @@ impl Health {
         result
     }
 
-    pub(crate) fn is_unavailable(&self) -> bool {
-        self.0.is_unavailable.load(Relaxed)
+    pub(crate) fn rejects_calls(&self) -> bool {
+        self.0.rejects_calls.load(Relaxed)
     }
 
     pub(crate) fn faults(&self) -> watch::Receiver<Option<Fault>> {
@@ -95,7 +100,7 @@ impl Health {
         tracing::warn!(
             "local-member-id" = member,
             cause = fault.cause.name(),
-            "rejects-calls" = fault.is_unavailable,
+            unavailable = fault.is_unavailable,
             duration,
             "this member is degraded, unlike the other members: {}",
             explain(fault.cause)

@@ -15,6 +15,7 @@ use super::login::Login;
 use super::request::Replayable;
 use super::response::{Reply, is_endpoint_failure};
 use super::transport::Transport;
+use crate::HAS_FAILOVER;
 use crate::failure::{Attempts, EndpointFailure, FailureKind, is_token_error, is_unexecuted};
 use crate::status_kind::NO_SERVER;
 
@@ -137,14 +138,25 @@ impl Call<'_> {
         has_next: bool,
     ) -> Result<Reply, Diagnosis> {
         let request = &self.request;
-        let send = transport.send(request.attempt(token), request.expects_prompt_response());
-        let mut send = pin!(send);
+        let mut attempt = request.attempt(token);
+        if has_others && request.needs_leader() {
+            attempt.headers_mut().insert(HAS_FAILOVER, HeaderValue::from_static("true"));
+        }
+        let mut send = pin!(transport.send(attempt, request.expects_prompt_response()));
+        let unhealthy = async {
+            loop {
+                let found = transport.until_unhealthy().await;
+                self.endpoints.fail_over_from(endpoint);
+                if request.needs_leader() || found.0 != FailureKind::NoLeader {
+                    return found;
+                }
+            }
+        };
         let diagnosis = tokio::select! {
             biased;
             reply = &mut send => return reply,
-            found = transport.until_unhealthy(request.needs_leader()), if has_others => found,
+            found = unhealthy, if has_others => found,
         };
-        self.endpoints.fail_over_from(endpoint);
         if has_next && request.is_idempotent() && request.is_replayable() {
             return Err(diagnosis);
         }

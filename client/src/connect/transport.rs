@@ -23,6 +23,7 @@ use tonic::body::Body;
 use super::diagnosis::{self, Diagnosis, causes};
 use super::dial::{Address, Connector, Io};
 use super::response::Reply;
+use crate::HAS_FAILOVER;
 use crate::call::HAS_LEADER;
 use crate::failure::FailureKind;
 use crate::planted::{Bug, planted};
@@ -103,14 +104,13 @@ impl Transport {
         Reply::read(response, awaits_first_frame).await.map_err(lost)
     }
 
-    /// Probes the server periodically. Resolves when it does not respond, or when it has no leader
-    /// and `needs_leader` is set.
-    pub(super) async fn until_unhealthy(&self, needs_leader: bool) -> Diagnosis {
+    /// Probes the server periodically. Resolves when it does not respond, has no leader or is
+    /// degraded.
+    pub(super) async fn until_unhealthy(&self) -> Diagnosis {
         loop {
             sleep(self.probe_interval).await;
-            match self.health().await {
-                Err(found) if needs_leader || found.0 != FailureKind::NoLeader => return found,
-                _ => {}
+            if let Err(found) = self.health().await {
+                return found;
             }
         }
     }
@@ -143,6 +143,7 @@ impl Transport {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
         headers.insert(HAS_LEADER, HeaderValue::from_static("true"));
+        headers.insert(HAS_FAILOVER, HeaderValue::from_static("true"));
         match timeout(self.probe_interval, self.send(request, true)).await {
             Ok(Ok(reply)) if reply.error().is_some_and(|error| error.message() == NO_LEADER) => {
                 Err((FailureKind::NoLeader, NO_LEADER.to_owned()))

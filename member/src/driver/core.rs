@@ -373,7 +373,6 @@ impl Core {
             // requires another iteration.
             let is_written_inline = output.persist.is_some() && self.consensus.is_lone();
             let idle = !is_written_inline && output.committed.is_empty() && output.reads.is_empty();
-            let is_new_term = output.role.is_some_and(|role| role.term > self.role.term);
             if let Some(role) = output.role {
                 self.detector.role_changed(role, self.clock.at(now));
                 self.on_role_change(role);
@@ -386,7 +385,7 @@ impl Core {
                 self.reads.known(read);
             }
             for id in output.reads_failed {
-                self.read_failed(id, is_new_term);
+                self.read_failed(id);
             }
             for job in output.jobs {
                 if let Job::Release(release) = &job {
@@ -535,21 +534,14 @@ impl Core {
         }
     }
 
-    /// Fails the reads of a read index request, unless an election has interrupted it. Those wait
-    /// for the new leader, so that a needless election fails no call.
-    fn read_failed(&mut self, id: ReadId, is_new_term: bool) {
+    /// Lets the reads of a failed read index request wait for the next one.
+    fn read_failed(&mut self, id: ReadId) {
         self.shared.leases.lock().read_failed(id);
         let responders = self.reads.failed(id);
         if !responders.is_empty() {
             self.shared.meters.failed_read_indexes.add(1);
         }
-        for responder in responders {
-            if is_new_term {
-                self.reads.push(responder);
-            } else {
-                respond(responder, Err(CallError::LeaderChanged));
-            }
-        }
+        responders.into_iter().for_each(|responder| self.reads.push(responder));
     }
 
     /// Proposes a command on the member's own behalf, with no call waiting for it. If it is

@@ -18,7 +18,7 @@ pub(super) fn start(config: &MemberConfig, consensus: &Consensus, clock: Clock) 
     options.resigns = config.transfer_leadership_if_slow;
     options.quota = config.quota();
     let (monitor, member) = (Monitor::new(options, consensus, Now(0)), consensus.status().id.0);
-    Health::new(monitor, member, clock, Duration::from_nanos(options.election_timeout))
+    Health::new(monitor, member, clock, config)
 }
 
 impl Core {

@@ -18,11 +18,19 @@ impl Handle {
         self.shared.health.with(|monitor, now| monitor.stall(now))
     }
 
-    /// Returns whether the member rejects writes, linearizable reads and renewals with
-    /// [`CallError::NoLeader`], because it cannot serve them and other members can.
+    /// Returns whether clients that can use other members should do so. Calls to this member are
+    /// still accepted, but may wait until the request timeout.
     #[must_use]
     pub fn is_unavailable(&self) -> bool {
-        self.shared.health.is_unavailable()
+        self.fault().is_some_and(|fault| fault.is_unavailable)
+    }
+
+    /// Returns whether the member rejects writes and linearizable reads with
+    /// [`CallError::NoLeader`], because its disk alone has been full for a request timeout. etcd
+    /// exits on a full disk, so its clients do not wait for such a member either.
+    #[must_use]
+    pub fn rejects_calls(&self) -> bool {
+        self.shared.health.rejects_calls()
     }
 
     /// Resolves once the member is available, or once it is not; see [`Handle::is_unavailable`].
@@ -34,9 +42,11 @@ impl Handle {
     }
 
     pub(crate) fn check_available(&self) -> Result<(), CallError> {
-        let seen =
-            if self.is_unavailable() { Err(CallError::NoLeader) } else { self.check_leader_seen() };
+        if self.rejects_calls() { Err(self.no_leader()) } else { self.check_leader_seen() }
+    }
+
+    pub(super) fn no_leader(&self) -> CallError {
         // A caller would wait for ever for the leader of a member that has stopped.
-        seen.map_err(|error| self.failure().map_or(error, |_| CallError::Stopped))
+        self.failure().map_or(CallError::NoLeader, |_| CallError::Stopped)
     }
 }

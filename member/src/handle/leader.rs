@@ -38,7 +38,7 @@ impl Handle {
         if self.has_had_leader() || self.shared.opened_at.elapsed() < self.request_timeout() {
             return Ok(());
         }
-        Err(CallError::NoLeader)
+        Err(self.no_leader())
     }
 
     /// Returns the leader, if one is known.
@@ -77,7 +77,7 @@ impl Search {
     /// is known.
     pub async fn next(&mut self, handle: &Handle) -> Result<Leader, CallError> {
         loop {
-            handle.check_available()?;
+            handle.check_leader_seen()?;
             if self.is_retry {
                 if Instant::now() >= self.deadline {
                     let has_leader = handle.leader().is_some();

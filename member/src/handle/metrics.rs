@@ -44,7 +44,7 @@ const GAUGES: &[Gauge<Handle>] = &[
     }),
     (
         "revd_member_unavailable",
-        "Whether this member rejects calls, because it cannot serve them and other members can.",
+        "Whether this member is degraded so far that clients should use the other members.",
         |member| member.is_unavailable().into(),
     ),
     ("etcd_debugging_mvcc_keys_total", "Live keys.", |member| member.sizes().keys),

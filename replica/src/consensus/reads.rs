@@ -120,7 +120,7 @@ impl<C> Reads<C> {
     }
 
     /// Reports that a read index request has failed. Returns the calls that no later request
-    /// serves; the driver must fail them.
+    /// serves; the driver must fail them or add them again.
     pub fn failed(&mut self, id: ReadId) -> Vec<C> {
         if id.0 == self.last { self.take_requested(id) } else { Vec::new() }
     }

@@ -7,7 +7,7 @@
 //!
 //! - gives up leadership, and lets the others campaign first (`leadership`);
 //! - raises no alarm for its own disk (`space`);
-//! - rejects calls, if it cannot serve them.
+//! - reports itself unavailable, if its calls are delayed.
 //!
 //! The [`Monitor`] works from timestamps, so that another thread gets current results while the
 //! event loop is blocked. A wrong report or decision costs time or an election, never data.
@@ -114,8 +114,8 @@ pub struct Monitor {
     is_degraded: Sustained,
     is_unavailable: Sustained,
     fault: Option<Fault>,
-    /// Whether a quorum may be running out of reach. That turns clients away, but delays no
-    /// campaign, because all members may be isolated.
+    /// Whether a quorum may be running out of reach. That makes the member unavailable, but delays
+    /// no campaign, because all members may be isolated.
     is_isolated: bool,
 }
 

@@ -57,7 +57,7 @@ impl Cause {
 pub struct Fault {
     /// What the member waits for.
     pub cause: Cause,
-    /// Whether the member rejects calls, so that its clients use other members.
+    /// Whether clients that can use other members should do so.
     pub is_unavailable: bool,
 }
 

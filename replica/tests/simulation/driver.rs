@@ -449,7 +449,7 @@ impl Driver {
     fn read_failed(&mut self, id: ReadId) {
         self.leases.read_failed(id);
         let calls = self.reads.failed(id);
-        calls.into_iter().for_each(|call| self.respond(call, Response::Failed));
+        calls.into_iter().for_each(|call| self.reads.push(call));
     }
 
     fn changed_role(&mut self, role: RoleChange) {

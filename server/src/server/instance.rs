@@ -453,7 +453,7 @@ fn too_few_descriptors() -> StartError {
 /// stops.
 async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError> {
     loop {
-        // An unavailable member rejects the entry at once.
+        // A member whose disk is full would reject the entry at once.
         let available = async {
             wait_for_leader(handle).await;
             tokio::time::timeout(handle.request_timeout(), handle.wait_for_availability(true)).await

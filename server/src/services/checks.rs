@@ -7,6 +7,9 @@
 //! A stream that was opened with `hasleader` also fails if the member stays without a leader. One
 //! task checks for a leader once per election timeout, and fails all such streams after three
 //! consecutive checks without one.
+//!
+//! A degraded member has a leader, and so keeps its calls waiting. [`Requirement`] lists the
+//! exceptions.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,6 +18,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::HeaderMap;
+use revd_client::HAS_FAILOVER;
 use revd_member::Handle;
 use revd_mvcc::ReadError;
 use revd_replica::auth::{Needs, Pass, Refused};
@@ -106,9 +110,9 @@ impl ServiceContext {
         if self.member.status().is_learner {
             return Err(EtcdError::NotSupportedForLearner.into());
         }
-        let needs_leader = self.check(call, true)?;
+        let requirement = self.check(call, true)?;
         self.check_level(call)?;
-        Ok(if needs_leader { self.leader_monitor.leader_loss() } else { LeaderLoss::never() })
+        Ok(requirement.map_or(LeaderLoss::never(), |it| self.leader_monitor.leader_loss(it)))
     }
 
     /// Identifies the caller from its credentials.
@@ -253,8 +257,8 @@ impl ServiceContext {
         })
     }
 
-    /// Validates a call's metadata and counts the call. Returns whether it requires a leader.
-    fn check<T>(&self, call: &Call<T>, is_stream: bool) -> Result<bool, Status> {
+    /// Validates a call's metadata and counts the call. Returns `None` if it needs no leader.
+    fn check<T>(&self, call: &Call<T>, is_stream: bool) -> Result<Option<Requirement>, Status> {
         if lacks_required_auth(&self.config, &self.member) {
             return Err(Status::new(Code::Unavailable, AUTH_REQUIRED));
         }
@@ -262,10 +266,11 @@ impl ServiceContext {
         if !matches!(call.identity_source.as_deref(), Some(IdentitySource::Service(_))) {
             self.traffic.requests.count(version, is_stream);
         }
-        if needs_leader && (self.member.status().leader == 0 || self.member.is_unavailable()) {
+        let (member, requirement) = (&self.member, needs_leader.then(|| Requirement::of(call)));
+        if requirement.is_some_and(|it| member.status().leader == 0 || !it.is_met_by(member)) {
             return Err(EtcdError::NoLeader.into());
         }
-        Ok(needs_leader)
+        Ok(requirement)
     }
 
     /// Rejects a command that would exceed the storage quota or the free disk space.
@@ -282,7 +287,7 @@ impl ServiceContext {
 pub(crate) const AUTH_REQUIRED: &str = "this member has --root-password-file, but authentication \
     is off; it enables authentication when it starts, and its log says what it waits for";
 
-/// Why the member rejects calls that other members can serve, if it does.
+/// Why clients should use other members, if they should.
 pub(super) fn unavailability(member: &Handle) -> Option<String> {
     let cause = member.fault().filter(|fault| fault.is_unavailable)?.cause.name();
     Some(format!("the member is degraded ({cause}); use the other members"))
@@ -303,10 +308,42 @@ fn parse_metadata(metadata: &HeaderMap) -> Result<(Option<&str>, bool), Status> 
     Ok((version, needs_leader))
 }
 
-/// Notifies all `hasleader` streams when the member stays without a leader, or is unavailable.
+/// What a call with `hasleader` requires of the member, in addition to a leader.
+#[derive(Clone, Copy, Debug)]
+enum Requirement {
+    /// Nothing: the member only forwards renewals to the leader.
+    Forwarding,
+    /// That it does not [reject calls](Handle::rejects_calls).
+    Accepting,
+    /// That it is [available](Handle::is_unavailable), because the client can use other members.
+    Available,
+}
+
+impl Requirement {
+    const ALL: [Self; 3] = [Self::Forwarding, Self::Accepting, Self::Available];
+
+    fn of<T>(call: &Call<T>) -> Self {
+        match call.method.name {
+            _ if call.metadata.get(HAS_FAILOVER).is_some_and(|it| it == "true") => Self::Available,
+            "LeaseKeepAlive" => Self::Forwarding,
+            _ => Self::Accepting,
+        }
+    }
+
+    fn is_met_by(self, member: &Handle) -> bool {
+        match self {
+            Self::Forwarding => true,
+            Self::Accepting => !member.rejects_calls(),
+            Self::Available => !member.is_unavailable(),
+        }
+    }
+}
+
+/// Notifies `hasleader` streams when the member stays without a leader, or no longer meets their
+/// requirement.
 #[derive(Debug, Default)]
 struct LeaderMonitor {
-    lost: Arc<Notify>,
+    lost: [Arc<Notify>; Requirement::ALL.len()],
 }
 
 impl LeaderMonitor {
@@ -318,8 +355,8 @@ impl LeaderMonitor {
         leader_monitor
     }
 
-    fn leader_loss(&self) -> LeaderLoss {
-        LeaderLoss(Some(Box::pin(Arc::clone(&self.lost).notified_owned())))
+    fn leader_loss(&self, requirement: Requirement) -> LeaderLoss {
+        LeaderLoss(Some(Box::pin(Arc::clone(&self.lost[requirement as usize]).notified_owned())))
     }
 }
 
@@ -336,14 +373,16 @@ async fn monitor_leader(handle: Handle, leader_monitor: Weak<LeaderMonitor>, per
             () = handle.wait_for_availability(false), if !handle.is_unavailable() => {}
         }
         let Some(leader_monitor) = leader_monitor.upgrade() else { return };
-        if without_leader >= LEADERLESS_CHECKS_MAX || handle.is_unavailable() {
-            leader_monitor.lost.notify_waiters();
+        for requirement in Requirement::ALL {
+            if without_leader >= LEADERLESS_CHECKS_MAX || !requirement.is_met_by(&handle) {
+                leader_monitor.lost[requirement as usize].notify_waiters();
+            }
         }
     }
 }
 
-/// A future that resolves when the member has had no leader for three consecutive checks, or is
-/// unavailable. It never resolves for a stream that was opened without `hasleader`.
+/// A future that resolves when the member has had no leader for three consecutive checks, or sends
+/// the client to other members. It never resolves for a stream without `hasleader`.
 #[derive(Debug)]
 pub struct LeaderLoss(Option<Pin<Box<OwnedNotified>>>);
 

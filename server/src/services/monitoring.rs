@@ -1,6 +1,7 @@
 //! Supplies the health, metrics and version endpoints with the state of a running member.
 
 use bytes::Bytes;
+use revd_member::CallError;
 use revd_member::metric::{Family, Metric, Value};
 use revd_mvcc::Range;
 use revd_replica::Alarm;
@@ -120,9 +121,14 @@ impl Member for ServerContext {
             if !self.member.has_had_leader() {
                 return Err(errors::EtcdError::NoLeader.text().to_owned());
             }
+            // Unlike a client's read, a probe does not wait for a degraded member to recover.
+            let barrier = tokio::select! {
+                biased;
+                () = self.member.wait_for_availability(false) => Err(CallError::Timeout),
+                barrier = self.member.barrier() => barrier,
+            };
             checks::unavailability(&self.member).map_or(Ok(()), Err)?;
-            let text = |error| errors::call_failed(error).message().to_owned();
-            self.member.barrier().await.map_err(text)?;
+            barrier.map_err(|error| errors::call_failed(error).message().to_owned())?;
             if checks::lacks_required_auth(&self.config, &self.member) {
                 return Err(checks::AUTH_REQUIRED.to_owned());
             }

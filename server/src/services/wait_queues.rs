@@ -78,6 +78,8 @@ impl WaitQueues {
         let (services, account) = (self.services.clone(), account.clone());
         let client =
             Client::new(InternalChannel { services, principal, account }).with_one_server();
+        // The member's own timeout must come first, whatever the election timeout.
+        let client = client.with_call_timeout(2 * self.context.member.request_timeout());
         client.has_seen(self.context.member.view().revision().0);
         client
     }

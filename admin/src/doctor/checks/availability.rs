@@ -207,7 +207,9 @@ fn degraded(cluster: &Cluster, member: &Member, verdict: &mut Verdict) -> Option
     let metrics = member.metrics.as_ref().ok()?;
     let cause = |name| metrics.samples(name).find(|it| it.value > 0.0)?.label("cause");
     let (cause, state) = match cause("revd_member_degraded") {
-        Some(cause) if is_unavailable(member) => (cause, "it rejects calls, and does not lead"),
+        Some(cause) if is_unavailable(member) => {
+            (cause, "its calls wait or fail, and it does not lead")
+        }
         Some(cause) => (cause, "it does not lead"),
         None => (cause("revd_member_stalled")?, "the other members cannot take over"),
     };

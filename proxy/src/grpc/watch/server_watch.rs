@@ -52,9 +52,10 @@ pub(super) async fn run(broadcasts: WeakBroadcasts, serial: u64, watch: ServerWa
             status.code(),
             Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled
         );
-        // A client that requires a leader must learn that there is none. An unreachable server does
-        // not imply that: another may be available, or it may restart.
-        let lacks_leader = watch.topic.identity.needs_leader()
+        // A client that requires a leader must learn that there is none. That takes a failed attempt
+        // to open the watch, which tries every server. An unreachable server may restart.
+        let lacks_leader = !was_open
+            && watch.topic.identity.needs_leader()
             && StatusKind::of(&status) == Some(StatusKind::NoLeader);
         if is_final || lacks_leader {
             return broadcasts
@@ -72,8 +73,8 @@ pub(super) async fn run(broadcasts: WeakBroadcasts, serial: u64, watch: ServerWa
     }
 }
 
-/// Opens a server watch and reads it until it ends. The error holds whether the call was
-/// established, and the status that ended it.
+/// Opens a server watch and reads it until it ends. The error holds whether the server has sent a
+/// response, and the status that ended it.
 async fn read(
     broadcasts: &WeakBroadcasts,
     serial: u64,
@@ -96,7 +97,7 @@ async fn read(
     let mut client = WatchClient::new(watch.servers.clone()).max_decoding_message_size(usize::MAX);
     let opened = client.watch(requests).await;
     let mut responses = opened.map_err(|status| (false, status))?.into_inner();
-    let mut is_catching_up = false;
+    let (mut is_open, mut is_catching_up) = (false, false);
     loop {
         let next = match timeout(CATCH_UP_POLL_INTERVAL, responses.message()).await {
             Ok(next) => next,
@@ -108,7 +109,8 @@ async fn read(
         };
         let ended = || Status::unavailable("the server closed the watch stream");
         let response =
-            next.and_then(|next| next.ok_or_else(ended)).map_err(|status| (true, status))?;
+            next.and_then(|next| next.ok_or_else(ended)).map_err(|status| (is_open, status))?;
+        is_open = true;
         let Some(broadcasts) = broadcasts.get() else { return Ok(()) };
         match broadcasts.handle_response(serial, response) {
             NextStep::Continue => is_catching_up = false,
