@@ -21,9 +21,6 @@ use crate::names;
 /// or did not respond. Other checks are followed by the configured interval.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How long to wait for a peer's hashes.
-const RPC_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The member ID that etcd uses for an alarm that concerns no particular member.
 const NO_MEMBER_ID: u64 = 0;
 
@@ -75,8 +72,9 @@ async fn compare_once(handle: &Handle) -> Judgement {
     for member in members.iter().filter(|member| member.id != me) {
         let (calls, urls, id) =
             (handle.peer_client().clone(), handle.routes().to(member.id), member.id);
+        let limit = handle.request_timeout();
         requests.spawn(async move {
-            let response = tokio::time::timeout(RPC_TIMEOUT, calls.hashes(&urls)).await;
+            let response = tokio::time::timeout(limit, calls.hashes(&urls)).await;
             Some((id, response.ok()?.ok()?))
         });
     }

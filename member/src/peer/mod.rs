@@ -50,6 +50,7 @@ mod snapshot_receiver;
 mod snapshot_sender;
 mod survey;
 mod throttle;
+mod timeouts;
 mod traffic;
 
 use std::collections::BTreeMap;
@@ -77,7 +78,7 @@ pub use snapshot_receiver::SnapshotReceiver;
 pub use traffic::{LinkCounts, Traffic};
 
 use client::PeerClient;
-use outgoing::{Delivery, Stream, Target};
+use outgoing::{Stream, Target};
 use pulse::Pulses;
 use snapshot_sender::SnapshotTask;
 use throttle::CommitLatency;
@@ -280,12 +281,11 @@ impl Peers {
     }
 
     fn dial(&self, id: u64) -> Peer {
-        let election_timeout = self.services.as_ref().map(|it| it.health.election_timeout());
-        let delivery = Delivery::new(election_timeout);
+        let timed_out = Arc::default();
         let start = |kind, capacity| {
             let listener = Arc::clone(&self.listener);
             let (target, stats) = (self.target(id, kind), self.traffic.of(id));
-            Stream::start(&self.runtime, target, capacity, listener, stats, delivery.clone())
+            Stream::start(&self.runtime, target, capacity, listener, stats, Arc::clone(&timed_out))
         };
         let (append, rest) = (start(StreamKind::Append, 1_024), start(StreamKind::Rest, 4_096));
         let mut tasks = JoinSet::new();

@@ -27,14 +27,9 @@ use tokio::sync::{Notify, mpsc};
 use super::deployment::rejection_in;
 use super::handshake::{Handshake, StreamKind, write_dialled};
 use super::routes::Routes;
+use super::timeouts::{Timeouts, WRITE_TIMEOUT};
 use super::traffic::PeerStats;
 use super::{EventHandler, Origin, PeerEvent, frame, incoming, logging};
-
-/// The timeout for connecting, and for the handshake. [`WRITE_TIMEOUT`] closes a connection that
-/// accepts no bytes for that long. The values are etcd's dial timeout and its
-/// default `--raft-write-timeout`.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay before a peer with another data directory is dialled again.
 const OTHER_INCARNATION_DELAY: Duration = Duration::from_secs(2);
@@ -55,25 +50,6 @@ const BUFFER_RETAINED_BYTES: usize = 1 << 20;
 pub(super) struct Target {
     pub(super) handshake: Handshake,
     pub(super) routes: Routes,
-}
-
-/// Detects that the two streams to a peer are dead, although nothing has closed them.
-#[derive(Clone)]
-pub(super) struct Delivery {
-    /// A connection is closed when its bytes are not acknowledged for this long.
-    limit: Duration,
-    /// Tells the `append` stream that this has happened to the other one. It may be idle, and would
-    /// find out only with the next entry.
-    timed_out: Arc<Notify>,
-}
-
-impl Delivery {
-    /// A new connection recovers sooner than TCP's backoff, but needs time on a busy host.
-    pub(super) fn new(election_timeout: Option<Duration>) -> Self {
-        let limit =
-            election_timeout.map_or(WRITE_TIMEOUT, |it| it.clamp(DIAL_TIMEOUT, WRITE_TIMEOUT));
-        Self { limit, timed_out: Arc::default() }
-    }
 }
 
 /// The sending half of a stream. Dropping it closes the stream.
@@ -109,8 +85,8 @@ pub(super) enum DialError {
     NoAddress,
     #[error(transparent)]
     Connect(#[from] std::io::Error),
-    #[error("no response within {DIAL_TIMEOUT:?}")]
-    Timeout,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
     #[error("{0}{cause}", cause = cause_text(.0))]
     Http(#[from] hyper::Error),
     /// This is etcd's text. Startup scripts that find it in the log output recreate the member.
@@ -140,7 +116,7 @@ impl DialError {
                 io_cause(error).is_none_or(|io| io.kind() != ErrorKind::InvalidData)
             }
             Self::Identity(why) => *why == Rejection::NoProof,
-            other => matches!(other, Self::NoAddress | Self::Timeout),
+            other => matches!(other, Self::NoAddress | Self::Timeout(_)),
         }
     }
 }
@@ -163,12 +139,12 @@ impl Stream {
         capacity: usize,
         listener: EventHandler,
         stats: Arc<PeerStats>,
-        delivery: Delivery,
+        timed_out: Arc<Notify>,
     ) -> Self {
         let (queue, items) = mpsc::channel(capacity);
         let (queued, socket) = (AtomicUsize::new(0), Mutex::new(None));
         let shared = Arc::new(Shared { queued, socket, stats });
-        let receiver = Queue { items, shared: Arc::clone(&shared), delivery };
+        let receiver = Queue { items, shared: Arc::clone(&shared), timed_out };
         runtime.spawn(run(target, receiver, listener));
         Self { queue, shared, bytes: Vec::new(), direct: None }
     }
@@ -226,7 +202,9 @@ impl Stream {
 struct Queue {
     items: mpsc::Receiver<Item>,
     shared: Arc<Shared>,
-    delivery: Delivery,
+    /// Shared by both streams to a peer. It tells the `append` stream that the other one is dead,
+    /// because it may be idle, and would find out only with the next entry.
+    timed_out: Arc<Notify>,
 }
 
 /// Keeps the stream connected until its sending half is dropped.
@@ -253,7 +231,7 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
                         target.routes.on_outgoing_stream(to, route);
                     }
                     backoff.reset();
-                    let outcome = queue.drain_into(socket, kind).await;
+                    let outcome = queue.drain_into(socket, kind, target.routes.timeouts).await;
                     if kind == StreamKind::Rest {
                         target.routes.on_outgoing_closed(to);
                     }
@@ -292,14 +270,14 @@ pub(super) async fn connect(target: &Target) -> Result<(String, Upgraded), DialE
     // Report the first error: it concerns the registered URL, so it is the most useful.
     let mut first = None;
     loop {
-        let outcome = match tokio::time::timeout(DIAL_TIMEOUT, attempts.next()).await {
-            Err(_) => return Err(first.unwrap_or(DialError::Timeout)),
-            Ok(None) => return Err(first.unwrap_or(DialError::NoAddress)),
-            Ok(Some((_, Err(error)))) => Err(error.into()),
-            Ok(Some((route, Ok(connection)))) => {
+        let outcome = match attempts.next().await {
+            None => return Err(first.unwrap_or(DialError::NoAddress)),
+            Some((_, Err(error))) => Err(error.into()),
+            Some((route, Ok(connection))) => {
                 let handshake = send_handshake(connection, &route, handshake, routes);
-                let response = tokio::time::timeout(DIAL_TIMEOUT, handshake).await;
-                response.unwrap_or(Err(DialError::Timeout)).map(|upgraded| (route, upgraded))
+                let limit = routes.timeouts.handshake;
+                let response = tokio::time::timeout(limit, handshake).await;
+                response.unwrap_or(Err(DialError::Timeout(limit))).map(|it| (route, it))
             }
         };
         match outcome {
@@ -360,11 +338,17 @@ impl Queue {
         &mut self,
         connection: Connection,
         kind: StreamKind,
+        timeouts: Timeouts,
     ) -> std::io::Result<()> {
-        let (Delivery { limit, timed_out }, is_rest) =
-            (self.delivery.clone(), kind == StreamKind::Rest);
-        // The limit also applies to a full window, which only a large append causes.
-        connection.set_delivery_limit(if is_rest { limit } else { WRITE_TIMEOUT })?;
+        let (timed_out, is_rest) = (Arc::clone(&self.timed_out), kind == StreamKind::Rest);
+        // The kernel keeps retransmitting until this limit, even after the connection is replaced.
+        // Nothing else repeats a forwarded proposal, so it gets as long as its call waits. The
+        // limit also applies to a full window, which only large entries cause.
+        connection.set_delivery_limit(if is_rest {
+            timeouts.delivery
+        } else {
+            timeouts.request
+        })?;
         let socket = Arc::new(connection.into_sender());
         *self.shared.socket.lock() = Some(Arc::clone(&socket));
         let outcome = tokio::select! {
@@ -489,8 +473,8 @@ mod tests {
         let routes = Routes::default();
         routes.set_peer_urls(2, vec![format!("http://{}", listener.local_addr().unwrap())]);
         let target = Target { handshake, routes };
-        let (events, stats, delivery) = (Arc::new(|_| true), Arc::default(), Delivery::new(None));
-        (Stream::start(&Runtime::current(), target, 1_024, events, stats, delivery), listener)
+        let (events, stats, timed_out) = (Arc::new(|_| true), Arc::default(), Arc::default());
+        (Stream::start(&Runtime::current(), target, 1_024, events, stats, timed_out), listener)
     }
 
     /// Waits until the stream has a socket.

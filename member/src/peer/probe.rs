@@ -12,9 +12,6 @@ use super::traffic::PeerStats;
 /// The delay between two probes, which is close to etcd's.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A slower response would exceed the range of the histogram anyway.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Probes the peer `id` until the task is cancelled.
 pub(super) async fn run(
     id: u64,
@@ -26,7 +23,8 @@ pub(super) async fn run(
     let mut outage = None;
     loop {
         let response =
-            tokio::time::timeout(PROBE_TIMEOUT, rpc_client.round_trip(&routes.to(id))).await;
+            tokio::time::timeout(routes.timeouts.request, rpc_client.round_trip(&routes.to(id)))
+                .await;
         // The streams report a peer that is down, but a frozen process keeps them open.
         if response.is_err() && connected.of(id).is_some() {
             logging::unresponsive(id, &mut outage);

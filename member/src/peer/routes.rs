@@ -26,7 +26,9 @@ use revd_net::tls::Dialler;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::timeouts::Timeouts;
 use super::{Deployment, Origin};
+use crate::config::MemberConfig;
 
 /// How long an attempt runs before the next one starts in parallel, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -55,6 +57,7 @@ pub(crate) struct Routes {
     origin: Arc<Mutex<Option<Origin>>>,
     pub(crate) deployment: Deployment,
     dialler: Dialler,
+    pub(super) timeouts: Timeouts,
 }
 
 #[derive(Default)]
@@ -86,9 +89,10 @@ impl PeerRoutes {
 }
 
 impl Routes {
-    /// Creates an empty table that dials peers with `dialler`.
-    pub(crate) fn new(dialler: Dialler, deployment: Deployment) -> Self {
-        Self { dialler, deployment, ..Self::default() }
+    /// Creates an empty table.
+    pub(crate) fn new(config: &MemberConfig, deployment: Deployment) -> Self {
+        let (dialler, timeouts) = (config.dialler.clone(), Timeouts::of(config));
+        Self { dialler, deployment, timeouts, ..Self::default() }
     }
 
     /// Sets a peer's registered URLs.
@@ -246,7 +250,7 @@ impl Routes {
 
     async fn open(&self, route: &str) -> io::Result<Connection> {
         match route.strip_prefix(REVERSE_SCHEME) {
-            None => self.dialler.dial(route).await,
+            None => self.dialler.clone().with_connect_timeout(self.timeouts.dial).dial(route).await,
             Some(peer) => self.take_reverse(peer).ok_or_else(|| {
                 io::Error::new(ErrorKind::NotConnected, "the peer has opened no reverse connection")
             }),

@@ -13,8 +13,6 @@
 //! A member whose release lacks this RPC responds with 404. That member could be the one that
 //! forwarded the change, so the leader trusts the headers until that member is upgraded.
 
-use std::time::Duration;
-
 use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -25,9 +23,6 @@ use crate::peer::client::change::{ForwardedChange, InFlightChanges, TRANSFER, wr
 
 /// Prepended to the path of the change.
 pub(super) const PREFIX: &str = "/revd/confirm";
-
-/// How long the leader waits for a member's response.
-const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Responds to the leader's request for confirmation.
 pub(super) fn respond(in_flight: &InFlightChanges, change: &ForwardedChange) -> Reply {
@@ -58,8 +53,10 @@ pub(super) async fn request(handle: &Handle, change: &ForwardedChange) -> Confir
         // An unrelated HTTP server may be listening at the URL of a member that has never started.
         let (id, has_started, body) = (member.id, !member.name.is_empty(), change.body.clone());
         let is_trusted = has_started && trusts_older;
+        // The rest of the time is left to the change itself.
+        let limit = handle.request_timeout() / 2;
         requests.spawn(async move {
-            let response = tokio::time::timeout(TIMEOUT, calls.post(&urls, &path, &headers, body));
+            let response = tokio::time::timeout(limit, calls.post(&urls, &path, &headers, body));
             match response.await {
                 Ok(Ok(response)) if response.status() == StatusCode::OK => read(response.body()),
                 Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND && is_trusted => {

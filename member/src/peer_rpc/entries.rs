@@ -13,8 +13,6 @@
 //!
 //! While a downgrade is enabled, a member responds as release 0.1.1 does.
 
-use std::time::Duration;
-
 use http::{Method, Request};
 use revd_replica::entry::Tag;
 use serde_json::{Value, json};
@@ -30,9 +28,6 @@ const ENTRIES: &str = "/revd/entries";
 
 /// The newest entry kind of the releases that predate this RPC.
 const NEWEST_KIND_DEFAULT: u64 = Tag::ForceNewCluster as u64;
-
-/// How long to wait for each peer's response.
-const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why an entry kind cannot be used yet.
 #[derive(Debug, thiserror::Error)]
@@ -102,8 +97,9 @@ async fn check_all(
     for member in handle.members().iter().filter(|member| member.id != me) {
         let (calls, urls, id) =
             (handle.peer_client().clone(), handle.routes().to(member.id), member.id);
+        let limit = handle.request_timeout();
         requests.spawn(async move {
-            let response = tokio::time::timeout(RPC_TIMEOUT, calls.post_json(&urls, ENTRIES)).await;
+            let response = tokio::time::timeout(limit, calls.post_json(&urls, ENTRIES)).await;
             match response.map(|response| response.map(Option::unwrap_or_default)) {
                 Ok(Ok(support)) if is_supported(&support) => Ok(()),
                 Ok(Ok(_)) => Err(Unready::Earlier(id)),

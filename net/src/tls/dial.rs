@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use tokio::time::timeout;
@@ -18,19 +19,25 @@ use crate::url::Url;
 /// Opens outgoing connections, with TLS for `https` and `unixs` URLs. [`Dialler::default`] has no
 /// TLS settings, and rejects such URLs. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Dialler(Option<TlsContext>, Option<IpAddr>);
+pub struct Dialler {
+    context: Option<TlsContext>,
+    source: Option<IpAddr>,
+    connect_timeout: Option<Duration>,
+}
 
 impl std::fmt::Debug for Dialler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if self.0.is_some() { "with TLS" } else { "without TLS" })
+        f.write_str(if self.context.is_some() { "with TLS" } else { "without TLS" })
     }
 }
 
-/// Diallers are equal if they share one context and have the same source address.
+/// Diallers are equal if they share one context and have the same settings.
 impl PartialEq for Dialler {
     fn eq(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            _ if self.1 != other.1 => false,
+        match (&self.context, &other.context) {
+            _ if (self.source, self.connect_timeout) != (other.source, other.connect_timeout) => {
+                false
+            }
             (Some(one), Some(other)) => one.is(other),
             (one, other) => one.is_none() && other.is_none(),
         }
@@ -41,19 +48,25 @@ impl Eq for Dialler {}
 
 impl Dialler {
     pub(super) const fn new(context: TlsContext) -> Self {
-        Self(Some(context), None)
+        Self { context: Some(context), source: None, connect_timeout: None }
     }
 
     /// Sets the local IP address of TCP connections. With `None`, the kernel chooses it.
     #[must_use]
     pub fn with_source_address(self, source: Option<IpAddr>) -> Self {
-        Self(self.0, source)
+        Self { source, ..self }
+    }
+
+    /// Limits the time to resolve a name and connect. A TLS handshake has its own limit.
+    #[must_use]
+    pub fn with_connect_timeout(self, limit: Duration) -> Self {
+        Self { connect_timeout: Some(limit), ..self }
     }
 
     /// Whether a certificate or a CA file is configured, which suggests that peers use TLS, too.
     #[must_use]
     pub fn has_options(&self) -> bool {
-        self.0.as_ref().is_some_and(TlsContext::has_options)
+        self.context.as_ref().is_some_and(TlsContext::has_options)
     }
 
     /// Connects to the host and port of a URL, or to its Unix socket, and performs any TLS
@@ -74,9 +87,9 @@ impl Dialler {
     pub async fn dial_offering(&self, url: &str, protocols: &[&str]) -> io::Result<Connection> {
         let url = Url::parse(url).map_err(io::Error::other)?;
         if !url.is_secure() {
-            return Ok(Socket::dial(&url, self.1).await?.into());
+            return Ok(self.connect(&url).await?.into());
         }
-        let Some(context) = &self.0 else {
+        let Some(context) = &self.context else {
             return Err(io::Error::other(format!("{url} requires TLS, which is not configured")));
         };
         let host = match (context.server_name(), url.socket()) {
@@ -85,7 +98,7 @@ impl Dialler {
             ("", None) => url.host(),
             (name, _) => name,
         };
-        let socket = Socket::dial(&url, self.1).await?;
+        let socket = self.connect(&url).await?;
         let (mut config, verifier) = context.client_config(host)?;
         if !protocols.is_empty() {
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
@@ -105,5 +118,12 @@ impl Dialler {
             with_text(&error, format!("TLS handshake with {url} failed: {why}"))
         })?;
         Ok(Connection::secure(stream.into(), None))
+    }
+
+    async fn connect(&self, url: &Url) -> io::Result<Socket> {
+        let limit = self.connect_timeout.unwrap_or(Duration::MAX);
+        timeout(limit, Socket::dial(url, self.source)).await.unwrap_or_else(|_| {
+            Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}")))
+        })
     }
 }
