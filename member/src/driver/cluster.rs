@@ -117,13 +117,21 @@ impl Core {
         self.shared.health.with(|monitor, _| monitor.successor(&self.consensus, is_connected))
     }
 
-    /// Proposes a command if there is space for it. While there is no leader, or during a
+    /// Returns whether a leader would get a proposal now. One that is lost on its way can be
+    /// retried only in a later term.
+    fn can_propose(&self) -> bool {
+        let raft = self.consensus.status();
+        self.consensus.is_led()
+            && raft.leader.is_some_and(|id| id == raft.id || self.peers.can_forward_to(id))
+    }
+
+    /// Proposes a command if there is space for it. While no leader is reachable, or during a
     /// leadership transfer, the command is queued until it can be proposed or its call expires.
     ///
     /// # Errors
     /// [`Fatal`] if the member must stop.
     pub(super) fn propose(&mut self, proposal: Proposal) -> Result<(), Fatal> {
-        if !self.consensus.is_led() {
+        if !self.can_propose() {
             self.queue_proposal(proposal);
             return Ok(());
         }
@@ -203,7 +211,7 @@ impl Core {
         for proposal in self.pending.queued.extract_if(.., |it| it.responder.is_expired(now)) {
             proposal.reject(CallError::NoLeaderInTime);
         }
-        if !self.pending.queued.is_empty() && self.consensus.is_led() {
+        if !self.pending.queued.is_empty() && self.can_propose() {
             for proposal in std::mem::take(&mut self.pending.queued) {
                 self.propose(proposal)?;
             }

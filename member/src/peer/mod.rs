@@ -6,7 +6,7 @@
 //!
 //! | stream | carries | queue capacity in messages |
 //! |---|---|---|
-//! | `append` | log entries, in order | 1,024 |
+//! | `append` | log entries, and the proposals and reads that a follower forwards, in order | 4,096 |
 //! | `rest` | all other messages | 4,096 |
 //!
 //! A stream starts as an HTTP/1.1 upgrade on the peer port (`handshake`). It then carries
@@ -287,7 +287,7 @@ impl Peers {
             let (target, stats) = (self.target(id, kind), self.traffic.of(id));
             Stream::start(&self.runtime, target, capacity, listener, stats, Arc::clone(&timed_out))
         };
-        let (append, rest) = (start(StreamKind::Append, 1_024), start(StreamKind::Rest, 4_096));
+        let (append, rest) = (start(StreamKind::Append, 4_096), start(StreamKind::Rest, 4_096));
         let mut tasks = JoinSet::new();
         if let Some(services) = &self.services {
             let (reverse_target, stats) =
@@ -349,6 +349,11 @@ impl Peers {
             pulse.map(|pulse| Pulses::start(&self.runtime, pulse, from, streams.collect()));
     }
 
+    /// Returns whether the stream that carries proposals to a peer is connected.
+    pub(crate) fn can_forward_to(&self, id: NodeId) -> bool {
+        self.to.get(&id.0).is_some_and(|peer| peer.append.is_connected())
+    }
+
     /// Sends Raft messages without blocking.
     pub(crate) fn send_all(&mut self, messages: Vec<RaftMessage>) {
         if messages.is_empty() || self.routes.deployment.is_duplicate() {
@@ -362,7 +367,10 @@ impl Peers {
                 pulses.on_heartbeat();
             }
             let is_queued = match message.body {
-                Rpc::Append { .. } => peer.append.send(message),
+                // Reads follow proposals, so that the read check notices if those are blocked.
+                Rpc::Append { .. } | Rpc::Propose { .. } | Rpc::ReadIndex { .. } => {
+                    peer.append.send(message)
+                }
                 _ => peer.rest.lock().send(message),
             };
             if !is_queued {

@@ -173,6 +173,10 @@ impl Stream {
         (rest.is_empty() && socket.is_flushed()) || self.enqueue(Item::Remainder(socket, rest))
     }
 
+    pub(super) fn is_connected(&self) -> bool {
+        self.shared.socket.lock().is_some()
+    }
+
     fn enqueue(&self, item: Item) -> bool {
         self.shared.queued.fetch_add(1, Release);
         let is_queued = self.queue.try_send(item).is_ok();
