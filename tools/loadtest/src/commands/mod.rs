@@ -16,6 +16,7 @@ mod report;
 mod restart;
 mod scale;
 mod secure;
+mod sequential;
 mod single;
 mod watches;
 
@@ -34,6 +35,7 @@ pub(crate) enum Command {
     Everyday(everyday::Arguments),
     Crowd(crowd::Arguments),
     Fairness(fairness::Arguments),
+    Sequential(sequential::Arguments),
     Secure(secure::Arguments),
     Restart(restart::Arguments),
     Scale(scale::Arguments),
@@ -62,6 +64,7 @@ impl Command {
             Self::Everyday(arguments) => everyday::run(arguments),
             Self::Crowd(arguments) => crowd::run(arguments),
             Self::Fairness(arguments) => fairness::run(arguments),
+            Self::Sequential(arguments) => sequential::run(arguments),
             Self::Secure(arguments) => secure::run(arguments),
             Self::Restart(arguments) => restart::run(arguments),
             Self::Scale(arguments) => scale::run(arguments),
