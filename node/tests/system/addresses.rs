@@ -3,6 +3,7 @@
 
 pub mod dns;
 mod http_proxy;
+mod slow_connections;
 
 use std::time::{Duration, Instant};
 

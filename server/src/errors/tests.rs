@@ -150,3 +150,31 @@ fn call_errors_map_to_etcd_errors() {
         assert_status(&call_failed(why), error);
     }
 }
+
+fn is_uncertain(status: &Status) -> bool {
+    let status = tonic::Status::new((status.code() as i32).into(), status.message());
+    revd_client::Error::Call { attempt: String::new(), status }.is_uncertain()
+}
+
+#[test]
+fn no_client_takes_an_unknown_outcome_for_a_rejection() {
+    for why in [Interruption::Timeout, Interruption::ResponseLost, Interruption::Stopped] {
+        let status = write_failed(WriteError::OutcomeUnknown(why));
+        assert_eq!(status.code(), Code::Unavailable, "{why:?}");
+        assert!(is_uncertain(&status), "{why:?}");
+    }
+    assert!(is_uncertain(&response_exhausted(Exhausted)));
+}
+
+#[test]
+fn the_client_recognizes_rejections_whose_code_is_ambiguous() {
+    use CallError::{
+        Dropped, LeaderChanged, NoLeader, NotEnoughStarted, TooManyRequests, Unhealthy,
+    };
+    let writes = [Dropped, LeaderChanged, NoLeader, NotEnoughStarted, TooManyRequests, Unhealthy]
+        .map(|cause| write_failed(WriteError::NotApplied(cause)));
+    let passwords = [EtcdError::PasswordTooLong, EtcdError::NoPasswordUser].map(Status::from);
+    for status in writes.into_iter().chain(passwords).chain([exhausted(Exhausted)]) {
+        assert!(!is_uncertain(&status), "{}", status.message());
+    }
+}

@@ -5,24 +5,46 @@ use revd_api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::watch_client::WatchClient;
+use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{
     Compare, LeaseGrantRequest, LeaseKeepAliveRequest, MoveLeaderRequest, PutRequest, RequestOp,
-    TxnRequest, WatchRequest, request_op,
+    TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse, request_op,
 };
 use revd_api::health::health_check_response::ServingStatus;
 use revd_api::health::{HealthCheckRequest, health_client::HealthClient};
+use revd_client::{Client, Connection, Options};
 use revd_requires::requires;
 use rustix::process::Signal;
-use tonic::{Code, Request};
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tonic::{Request, Streaming};
 
 use super::failover::Frozen;
-use crate::support::cluster::{Cluster, eventually, get, put, put_with_retry};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, eventually, get, put_with_retry};
 use crate::support::disk::SmallDisk;
+use crate::support::proxies::Proxy;
 use crate::support::{self, v2};
 
 /// The long transaction compares each of `KEYS` keys `OPERATIONS` times.
 const KEYS: usize = 50_000;
 const OPERATIONS: usize = 2_000;
+
+fn requiring_leader<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    request
+}
+
+/// Watches the key "during" with `hasleader`. Unlike a client library, it does not resume.
+async fn watch(url: String) -> Streaming<WatchResponse> {
+    let create = WatchCreateRequest { key: "during".into(), ..Default::default() };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let requests = requiring_leader(tokio_stream::once(create).chain(tokio_stream::pending()));
+    let mut client = WatchClient::new(Connection::open(Options::new([url])).await.unwrap());
+    let mut responses = client.watch(requests).await.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
+    responses
+}
 
 /// Waits until member `n` leads, as member `asked` sees it.
 async fn await_leader(cluster: &mut Cluster, n: usize, asked: usize) {
@@ -49,7 +71,7 @@ async fn leadership_goes_to_the_running_member_with_the_highest_priority() {
 }
 
 #[tokio::test]
-async fn a_member_that_hears_from_no_other_sends_its_clients_elsewhere() {
+async fn a_member_that_hears_from_no_other_reports_that_it_does_not_serve() {
     let mut cluster = Cluster::start(3);
     let mut kv = cluster.kv(0).await;
     put_with_retry(&mut kv, "before", "x").await;
@@ -60,7 +82,8 @@ async fn a_member_that_hears_from_no_other_sends_its_clients_elsewhere() {
 
     (1..3).for_each(|n| cluster.server(n).signal(Signal::STOP));
     assert_eq!(next_status().await, ServingStatus::NotServing as i32);
-    assert_eq!(put(&mut kv, "k", "v").await.unwrap_err().message(), "etcdserver: no leader");
+    let error = kv.put(requiring_leader(PutRequest::default())).await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: no leader");
 
     (1..3).for_each(|n| cluster.server(n).signal(Signal::CONT));
     assert_eq!(next_status().await, ServingStatus::Serving as i32);
@@ -70,7 +93,7 @@ async fn a_member_that_hears_from_no_other_sends_its_clients_elsewhere() {
 /// Its log is on that disk too.
 #[requires(ext4, loop_devices)]
 #[tokio::test]
-async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_the_disk_is_back() {
+async fn a_leader_whose_disk_hangs_sends_away_only_the_clients_that_have_other_endpoints() {
     let dir = support::scratch();
     let disk = SmallDisk::new(dir.path(), 100);
     let mut cluster = Cluster::configure(3, "http", &[]);
@@ -81,9 +104,12 @@ async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_the_disk_is
     await_leader(&mut cluster, 0, 1).await;
     let target_id = cluster.id(0).await;
     let (mut sick, mut healthy) = (cluster.kv(0).await, cluster.kv(1).await);
-    let mut watch = Request::new(tokio_stream::pending::<WatchRequest>());
-    watch.metadata_mut().insert("hasleader", "true".parse().unwrap());
-    let mut watch = WatchClient::new(cluster.connect(0).await).watch(watch).await.unwrap();
+    let urls = cluster.client_urls();
+    let proxy = Proxy::start("grpc-proxy", dir.path(), &["--endpoints", &urls.join(",")]);
+    let mut proxied_watch = watch(format!("http://{}", proxy.address)).await;
+    let mut direct_watch = watch(urls[0].clone()).await;
+    let mut leases = LeaseClient::new(cluster.connect(0).await);
+    leases.lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
     let mut health = HealthClient::new(cluster.connect(0).await);
     let mut health = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
     let mut next_status = async || health.message().await.unwrap().unwrap().status;
@@ -92,15 +118,18 @@ async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_the_disk_is
     let frozen = Frozen::new(disk.path());
     put_with_retry(&mut healthy, "hanging", "x").await;
     assert_eq!(next_status().await, ServingStatus::NotServing as i32);
-    for error in [watch.get_mut().message().await.err(), put(&mut sick, "k", "v").await.err()] {
-        let error = error.expect("the call fails");
-        assert_eq!((error.code(), error.message()), (Code::Unavailable, "etcdserver: no leader"));
-    }
+    let renewal = || requiring_leader(tokio_stream::once(LeaseKeepAliveRequest { id: 7 }));
+    // There is no leader for a moment, while leadership moves.
+    let mut renewed = eventually(async || leases.lease_keep_alive(renewal()).await).await;
+    assert_eq!(renewed.get_mut().message().await.unwrap().unwrap().ttl, 600);
     let page = |path: &str| v2::send(&cluster.client_urls()[0], &format!("GET {path}")).rest();
     assert!(page("/readyz").contains("the member is degraded (wal_write)"));
     assert!(page("/livez").contains("ok"));
     assert!(page("/metrics").contains("revd_member_degraded{cause=\"wal_write\"} 1"));
-    put_with_retry(&mut healthy, "during", "x").await;
+    let with_failover = Client::new(Connection::open(Options::new(urls)).await.unwrap());
+    with_failover.put("during", "x").await.unwrap();
+    let proxied = timeout(WAIT_TIMEOUT, proxied_watch.message()).await.unwrap();
+    assert!(!proxied.unwrap().unwrap().canceled);
     eventually(async || {
         let leader = cluster.status(1).await.leader;
         let n = if leader == cluster.id(1).await { 1 } else { 2 };
@@ -113,6 +142,7 @@ async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_the_disk_is
     .await;
 
     drop(frozen);
+    assert!(!direct_watch.message().await.unwrap().unwrap().canceled);
     cluster.server(0).logs("its WAL writes are slow or hang").await;
     cluster.server(0).logs("makes less progress than the others").await;
     assert_eq!(next_status().await, ServingStatus::Serving as i32);

@@ -180,6 +180,7 @@ async fn a_write_whose_response_is_too_large_says_that_it_was_applied() {
     assert_eq!(status.code(), Code::ResourceExhausted);
     let expected = "the request was applied at revision 34 (its conditions held)";
     assert!(status.message().contains(expected), "{status}");
+    assert!(revd_client::Error::Call { attempt: String::new(), status }.is_uncertain());
     let written = served.kv.range(pb::RangeRequest { key: "x".into(), ..Default::default() });
     assert_eq!(written.await.unwrap().into_inner().count, 1);
 }
