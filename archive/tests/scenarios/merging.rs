@@ -129,7 +129,8 @@ fn readers_continue_when_files_expire_or_are_merged_after_their_listing() {
     assert_eq!(position.moment().revision, 99);
 }
 
-#[requires(last_release)]
+#[requires(all_releases)]
+#[ignore = "long tier: cargo xtask long object-stores"]
 #[test]
 fn release_0_1_2_restores_the_newest_states_and_misreads_no_other() {
     let dir = tempfile::tempdir().unwrap();

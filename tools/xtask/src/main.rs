@@ -33,7 +33,7 @@ usage: cargo xtask <command>
   dist --out <dir>  build the tarballs, packages and container images of a release
   api [<commit>]    compare the public API of all crates with every release, or with <commit>
   api --record      save the public API of every release in tools/xtask/api
-  last-release      build the recent releases, for the mixed-version cluster tests
+  last-release      build earlier releases for the mixed-version tests; --all for the long tier
   soak --hours <n>  run all simulations with new seeds on all cores (or --minutes <n>)
   fuzz [<target>]   run one fuzz target, or all, for 10 minutes each (or --minutes <n>)
   rules             list which tests cover which rules of etcd's behaviour, and the gaps
@@ -63,7 +63,8 @@ fn main() -> ExitCode {
         ["api"] => api::check_releases(root()),
         ["api", "--record"] => api::record_releases(root()),
         ["api", commit] => api::check_commit(root(), commit),
-        ["last-release"] => release::build_for_tests(root()),
+        ["last-release"] => release::build_for_tests(root(), false),
+        ["last-release", "--all"] => release::build_for_tests(root(), true),
         ["rules"] => rules::run(root()),
         ["soak", unit @ ("--hours" | "--minutes"), count] => {
             duration(unit, count).and_then(|length| soak::run(root(), length))

@@ -23,9 +23,12 @@ pub(crate) const LAST: &str = RELEASES[RELEASES.len() - 1].1;
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Builds the releases to which a cluster can be rolled back, for the mixed-version tests.
-pub(crate) fn build_for_tests(root: &Path) -> Outcome {
-    RELEASES[1..].iter().try_for_each(|(version, commit)| build(root, version, commit))?;
+/// Builds the oldest and the newest release to which a cluster can be rolled back, or `all` of
+/// them, for the mixed-version tests.
+pub(crate) fn build_for_tests(root: &Path, all: bool) -> Outcome {
+    let [_, oldest, .., last] = RELEASES;
+    let releases = if all { &RELEASES[1..] } else { &[oldest, last] };
+    releases.iter().try_for_each(|(version, commit)| build(root, version, commit))?;
     Ok(true)
 }
 

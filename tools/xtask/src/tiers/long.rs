@@ -80,8 +80,8 @@ const PARTS: [Part; 24] = [
     },
     Part {
         name: "object-stores",
-        what: "the archive in MinIO and SeaweedFS, with versioning and Object Lock",
-        command: "cargo test --workspace --test scenarios -- --ignored servers::",
+        what: "the archive in MinIO and SeaweedFS, with Object Lock; restores by release 0.1.2",
+        command: "cargo test --workspace --test scenarios -- --ignored servers:: release_0_1_2",
     },
     Part {
         name: "large-data",
