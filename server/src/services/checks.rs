@@ -367,10 +367,11 @@ async fn monitor_leader(handle: Handle, leader_monitor: Weak<LeaderMonitor>, per
     let mut without_leader = 0;
     loop {
         tokio::select! {
-            _ = ticks.tick() => {
-                without_leader = if handle.status().leader == 0 { without_leader + 1 } else { 0 };
-            }
+            _ = ticks.tick() => without_leader += 1,
             () = handle.wait_for_availability(false), if !handle.is_unavailable() => {}
+        }
+        if handle.status().leader != 0 {
+            without_leader = 0;
         }
         let Some(leader_monitor) = leader_monitor.upgrade() else { return };
         for requirement in Requirement::ALL {
