@@ -88,6 +88,10 @@ impl Health {
         self.0.rejects_calls.load(Relaxed)
     }
 
+    pub(crate) fn fault(&self) -> Option<Fault> {
+        *self.0.fault.borrow()
+    }
+
     pub(crate) fn faults(&self) -> watch::Receiver<Option<Fault>> {
         self.0.fault.subscribe()
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use revd_raft::{NodeId, RaftError, RaftInput, Role};
 
-use revd_replica::health::Scope;
+use revd_replica::health::{Cause, Scope};
 use revd_replica::{
     Applied, ApplyResult, Demand, Fatal, Membership, RaftCommand, Reconfigured, Rejected,
     reads::ASK_AGAIN,
@@ -121,8 +121,10 @@ impl Core {
     /// retried only in a later term.
     fn can_propose(&self) -> bool {
         let raft = self.consensus.status();
-        self.consensus.is_led()
-            && raft.leader.is_some_and(|id| id == raft.id || self.peers.can_forward_to(id))
+        // A connection that delivers no reads is probably about to be aborted.
+        let is_cut_off = || self.shared.health.fault().is_some_and(|it| it.cause == Cause::Network);
+        let is_reachable = |id| id == raft.id || self.peers.can_forward_to(id) && !is_cut_off();
+        self.consensus.is_led() && raft.leader.is_some_and(is_reachable)
     }
 
     /// Proposes a command if there is space for it. While no leader is reachable, or during a

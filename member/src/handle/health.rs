@@ -9,7 +9,7 @@ impl Handle {
     /// Returns the lack of progress that this member has, and a majority of the voters has not.
     #[must_use]
     pub fn fault(&self) -> Option<Fault> {
-        *self.shared.health.faults().borrow()
+        self.shared.health.fault()
     }
 
     /// Returns the member's own work that has stalled, even if all members have the same problem.
