@@ -114,6 +114,26 @@ async fn a_read_is_retried_and_a_write_is_not() {
     assert_eq!(*calls.lock(), ["Range https://b", "Range http://a", "Range https://b"]);
 }
 
+/// The proxy passes the code on, and other codes make clients repeat a write or discard it.
+#[tokio::test]
+async fn a_response_that_is_interrupted_is_unavailable() {
+    let script = scripted::connector(|_, _| Reply::Stream(vec![Vec::new()], None));
+    let relays = Arc::new(Mutex::new(tokio::task::JoinSet::new()));
+    let started = Arc::clone(&relays);
+    let dial = move |url: String| {
+        let (server, (near, mut far)) = (script(url), tokio::io::duplex(1 << 16));
+        let relay =
+            async move { tokio::io::copy_bidirectional(&mut far, &mut server.await?).await };
+        started.lock().spawn(relay);
+        std::future::ready(Ok(near))
+    };
+    let connection = Connection::open_with(Options::new(["http://a"]), dial).await.unwrap();
+    let mut parts = KvClient::new(connection).range_stream(get()).await.unwrap().into_inner();
+    parts.message().await.unwrap();
+    relays.lock().abort_all();
+    assert_eq!(parts.message().await.unwrap_err().code(), tonic::Code::Unavailable);
+}
+
 #[tokio::test]
 async fn a_user_whose_token_is_rejected_logs_in_again() {
     let dir = tempfile::tempdir_in("/tmp").unwrap();
