@@ -13,7 +13,7 @@ use revd_api::etcdserverpb::{
 };
 use revd_api::mvccpb::Event as Changed;
 use tonic::transport::Channel;
-use tonic::{Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use super::history::{Act, Event, Outcome};
 
@@ -32,27 +32,33 @@ pub async fn write(
     put: PutRequest,
     expected: Option<i64>,
     timeout: Duration,
-) -> Outcome {
-    let call = async {
-        let Some(expected) = expected else {
-            return Some(Outcome::At(kv.put(put).await.ok()?.into_inner().header?.revision));
-        };
-        let done = kv.txn(swap(put, expected)).await.ok()?.into_inner();
-        let revision = done.header?.revision;
-        Some(if done.succeeded { Outcome::At(revision) } else { Outcome::Rejected(revision) })
+) -> Result<Outcome, Status> {
+    let Some(expected) = expected else {
+        let done = within(timeout, kv.put(put)).await?;
+        return Ok(Outcome::At(done.header.expect("a header").revision));
     };
-    tokio::time::timeout(timeout, call).await.ok().flatten().unwrap_or(Outcome::Unknown)
+    let done = within(timeout, kv.txn(swap(put, expected))).await?;
+    let revision = done.header.expect("a header").revision;
+    Ok(if done.succeeded { Outcome::At(revision) } else { Outcome::Rejected(revision) })
 }
 
-/// A linearizable read. `None` after an error or the timeout.
-pub async fn read(kv: &mut KvClient<Channel>, key: u64, timeout: Duration) -> Option<Act> {
+/// A linearizable read.
+pub async fn read(kv: &mut KvClient<Channel>, key: u64, timeout: Duration) -> Result<Act, Status> {
     let range = RangeRequest { key: format!("{PREFIX}{key}").into(), ..RangeRequest::default() };
-    let done = tokio::time::timeout(timeout, kv.range(range)).await.ok()?.ok()?.into_inner();
+    let done = within(timeout, kv.range(range)).await?;
     let found = done.kvs.into_iter().next().map(|kv| {
         let kv = kv.expect("a record");
         (number(&kv.value), kv.mod_revision)
     });
-    Some(Act::Read { key, revision: done.header?.revision, found })
+    Ok(Act::Read { key, revision: done.header.expect("a header").revision, found })
+}
+
+async fn within<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    let response = tokio::time::timeout(timeout, call).await;
+    Ok(response.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner())
 }
 
 /// A linearizable read of all keys.
@@ -64,6 +70,7 @@ pub fn all_keys() -> RangeRequest {
 pub async fn watch(
     channel: Channel,
     start_revision: i64,
+    requires_leader: bool,
 ) -> Result<Streaming<WatchResponse>, Status> {
     let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
     let create = WatchCreateRequest {
@@ -78,7 +85,11 @@ pub async fn watch(
         tokio_stream::iter([create]),
         tokio_stream::pending::<WatchRequest>(),
     );
-    Ok(client.watch(requests).await?.into_inner())
+    let mut request = tonic::Request::new(requests);
+    if requires_leader {
+        request.metadata_mut().insert("hasleader", "true".parse().expect("text"));
+    }
+    Ok(client.watch(request).await?.into_inner())
 }
 
 /// The writes in a response of [`watch`].

@@ -182,6 +182,7 @@ impl Client {
         let value = self.shared.next_value.fetch_add(1, Relaxed);
         let put = calls::put(key, value, 0);
         let outcome = calls::write(&mut self.members[self.at], put, expected, self.timeout).await;
+        let outcome = outcome.unwrap_or(Outcome::Unknown);
         if let Outcome::At(revision) = outcome {
             self.known.insert(key, revision);
             self.shared.acknowledged.fetch_add(1, Relaxed);
@@ -190,7 +191,7 @@ impl Client {
     }
 
     async fn read(&mut self, key: u64) -> Option<Act> {
-        let act = calls::read(&mut self.members[self.at], key, self.timeout).await?;
+        let act = calls::read(&mut self.members[self.at], key, self.timeout).await.ok()?;
         if let Act::Read { found, .. } = act {
             self.known.insert(key, found.map_or(0, |(_, changed)| changed));
         }
@@ -213,7 +214,7 @@ async fn last_revision(cluster: &Cluster) -> i64 {
 
 /// Every write up to a revision, as a watch from the beginning delivers them.
 async fn all_events(channel: Channel, revision: i64) -> Vec<Event> {
-    let mut responses = calls::watch(channel, 1).await.expect("a watch");
+    let mut responses = calls::watch(channel, 1, false).await.expect("a watch");
     let mut events: Vec<Event> = Vec::new();
     while events.last().is_none_or(|event| event.revision < revision) {
         let response = tokio::time::timeout(WAIT_TIMEOUT, responses.message()).await;

@@ -23,9 +23,18 @@ pub enum Fault {
     CannotReceive,
     PartialPartition,
     ConnectionsDropped,
+    Paused,
+    CompletePartition,
 }
 
-/// Each fault, with its part of a case's name and its label in the chart.
+impl Fault {
+    /// Whether the fault allows its member to exit.
+    pub fn may_exit(self) -> bool {
+        matches!(self, Self::DiskReadOnly | Self::DiskFailing)
+    }
+}
+
+/// Each lasting fault, with its part of a case's name and its label in the chart.
 pub const FAULTS: [(Fault, &str, &str); 12] = [
     (Fault::DiskSlow, "disk-slow", "slow disk"),
     (Fault::DiskHung, "disk-hung", "hung disk"),
@@ -40,6 +49,18 @@ pub const FAULTS: [(Fault, &str, &str); 12] = [
     (Fault::PartialPartition, "partial-partition", "partial partition"),
     (Fault::ConnectionsDropped, "connections-dropped", "connections dropped silently"),
 ];
+
+/// Each transient fault, in the form of [`FAULTS`].
+pub fn transient_faults() -> impl Iterator<Item = (Fault, &'static str, &'static str)> {
+    // If these two last, they are an ordinary failover, which other tests cover.
+    FAULTS.into_iter().filter(|(fault, ..)| !fault.may_exit()).chain([
+        (Fault::CompletePartition, "complete-partition", "complete partition"),
+        (Fault::Paused, "paused", "paused process"),
+    ])
+}
+
+/// Longer than one election timeout; than three; and than the request timeout and a lease's TTL.
+const TRANSIENT_SECONDS: [u64; 3] = [2, 4, 14];
 
 /// The role of the faulty member at the start of the fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +81,10 @@ pub enum Event {
     Membership,
     Snapshot,
     Compaction,
+    /// Nothing: the fault ends after a fixed time. The faulty member has a client too.
+    Transient {
+        seconds: u64,
+    },
 }
 
 const EVENTS: [(Event, &str); 5] = [
@@ -80,7 +105,7 @@ pub struct Case {
 }
 
 impl Case {
-    pub fn all() -> Vec<Self> {
+    pub fn lasting() -> Vec<Self> {
         let mut cases = Vec::new();
         for (fault, fault_name, _) in FAULTS {
             for (role, role_name) in ROLES {
@@ -91,6 +116,24 @@ impl Case {
             }
         }
         cases
+    }
+
+    pub fn transient() -> Vec<Self> {
+        let mut cases = Vec::new();
+        for (fault, fault_name, _) in transient_faults() {
+            // A learner serves no writes or linearizable reads.
+            for (role, role_name) in ROLES.into_iter().filter(|it| it.0 != Role::Learner) {
+                for seconds in TRANSIENT_SECONDS {
+                    let name = format!("{fault_name}.{role_name}.transient-{seconds}s");
+                    cases.push(Self { name, fault, role, event: Event::Transient { seconds } });
+                }
+            }
+        }
+        cases
+    }
+
+    fn all() -> Vec<Self> {
+        [Self::lasting(), Self::transient()].concat()
     }
 
     pub fn named(name: &str) -> Self {
@@ -134,9 +177,8 @@ impl Case {
         VOTERS + usize::from(self.role == Role::Learner)
     }
 
-    /// Whether the fault allows its member to exit.
-    pub fn may_exit(&self) -> bool {
-        matches!(self.fault, Fault::DiskReadOnly | Fault::DiskFailing)
+    pub fn is_transient(&self) -> bool {
+        matches!(self.event, Event::Transient { .. })
     }
 }
 

@@ -30,7 +30,7 @@ pub async fn prepare(scenario: &mut Scenario<'_>) -> Option<u64> {
         _ => None,
     };
     match case.event {
-        Event::Alone => {}
+        Event::Alone | Event::Transient { .. } => {}
         Event::Restart => {
             cluster.let_lead(LEADER).await;
             cluster.stop(RESTARTED);
@@ -87,7 +87,7 @@ pub async fn start_again(scenario: &mut Scenario<'_>) -> Result<(), String> {
 pub async fn complete(scenario: &mut Scenario<'_>, newcomer_id: Option<u64>) -> Result<(), String> {
     match scenario.case.event {
         // A restart is complete when the restarted member's clients make progress.
-        Event::Alone | Event::Restart => Ok(()),
+        Event::Alone | Event::Restart | Event::Transient { .. } => Ok(()),
         Event::Membership => change_members(scenario, newcomer_id.expect("it was added")).await,
         Event::Snapshot => transfer_snapshot(scenario).await,
         Event::Compaction => compact(scenario).await,

@@ -80,7 +80,8 @@ impl<'a> Injection<'a> {
             Fault::DiskFailing => trace(pid, WRITES, "error=EIO", directory),
             Fault::DiskHung => Mechanism::Freezer(Freezer::start(disk.expect("a disk").path())),
             Fault::DiskFull => Mechanism::Filler(disk.inspect(|it| it.fill()).expect("a disk")),
-            Fault::CpuThrottled => Mechanism::Throttle(Throttle::start(pid)),
+            Fault::CpuThrottled => Mechanism::Throttle(Throttle::start(pid, THROTTLED_PAUSE)),
+            Fault::Paused => Mechanism::Throttle(Throttle::start(pid, Duration::MAX)),
             _ => drop_packets(&packet_matches(case, cluster)),
         };
         Self { case, pid, since, mechanism }
@@ -117,6 +118,10 @@ impl<'a> Injection<'a> {
         let (target, contact) = (self.case.target(), self.case.contact());
         let log = cluster.member(target).read_log().to_lowercase();
         let has_reported = log.contains("the disk is full") || log.contains("no space left");
+        // revd warns before its space is used up, and its clients are affected from then on.
+        if self.case.is_transient() && (has_reported || log.contains("its disk is full")) {
+            return Ok(());
+        }
         let applied = async |n| cluster.status(n).await.map_or(0, |it| it.raft_applied_index);
         // The clients cause this many entries in about 0.5 s.
         if has_reported && applied(contact).await > applied(target).await + 10 {
@@ -192,12 +197,12 @@ struct Throttle {
 }
 
 impl Throttle {
-    fn start(pid: u32) -> Self {
+    fn start(pid: u32, pause: Duration) -> Self {
         let pid = Pid::from_raw(pid.cast_signed()).expect("a process id");
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
             while kill_process(pid, Signal::STOP).is_ok() {
-                let waited = stopped.recv_timeout(THROTTLED_PAUSE);
+                let waited = stopped.recv_timeout(pause);
                 let _ = kill_process(pid, Signal::CONT);
                 if waited != Err(RecvTimeoutError::Timeout) {
                     return;
@@ -227,6 +232,7 @@ fn packet_matches(case: &Case, cluster: &Cluster) -> Vec<String> {
         Fault::LargePacketsDropped => both("meta length > 1400"),
         Fault::CannotSend => vec![outgoing],
         Fault::CannotReceive => vec![incoming],
+        Fault::CompletePartition => vec![outgoing, incoming],
         Fault::PartialPartition => {
             vec![format!("{outgoing} ip daddr {peer}"), format!("{incoming} ip saddr {peer}")]
         }

@@ -1,7 +1,9 @@
 //! The fault matrix: one member has a lasting fault, and the clients of the healthy majority must
-//! be able to continue. `docs/internals/testing.md` describes the cases and the variables.
+//! be able to continue. Or it has a transient fault, and a client of its own.
+//! `docs/internals/testing.md` describes the cases and the variables.
 
 mod case;
+mod disruption;
 mod events;
 mod injection;
 mod interruption;
@@ -18,7 +20,9 @@ use case::Case;
 use runner::Suite;
 
 /// The cases of the full tier. They cover every role, every event and every way to inject a fault.
-const SAMPLE: [&str; 6] = [
+const SAMPLE: [&str; 8] = [
+    "disk-hung.follower.transient-14s",
+    "disk-hung.leader.transient-4s",
     "disk-hung.leader.restart",
     "disk-full.follower.compaction",
     "disk-failing.leader.alone",

@@ -1,8 +1,8 @@
-//! The clients of the healthy members. Each uses one member, and writes, reads, renews a lease,
-//! watches, or polls for alarms.
+//! The clients. Each uses one member, and writes, reads, renews a lease, watches, or polls for
+//! alarms.
 //!
 //! Writes and reads start at a fixed rate, whether or not earlier ones have completed, so that they
-//! show when an interruption ends.
+//! show when an interruption ends, and so that the numbers of failed calls are comparable.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,8 +16,10 @@ use revd_api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, StatusReq
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
 
+use super::disruption::{Disruption, Kind};
 use super::interruption::{self, Call};
 use super::{ensure, retry};
 use crate::faults::calls;
@@ -25,6 +27,12 @@ use crate::faults::history::{self, Act, Event, Op, Outcome};
 use crate::support::cluster::WAIT_TIMEOUT;
 
 pub const LEASE_TTL: Duration = Duration::from_secs(5);
+
+const FAULTY_LEASE_TTL: Duration = Duration::from_secs(10);
+/// Above the server's request timeout of 7 s, so that the server decides whether a call fails.
+const FAULTY_CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// etcd's Go client waits this long before it reopens a stream of renewals.
+const FAULTY_RENEWAL_BACKOFF: Duration = Duration::from_millis(500);
 
 const KEYS: u64 = 4;
 /// The pause between two writes, or two reads, through one member.
@@ -41,6 +49,8 @@ const PROGRESS_CALLS: usize = 5;
 
 /// The running clients. Dropping this stops them.
 pub struct Probes {
+    /// The faulty member.
+    target: usize,
     record: Arc<Mutex<Record>>,
     /// The writers and readers, whose last calls belong to the history.
     callers: JoinSet<()>,
@@ -61,10 +71,12 @@ struct Record {
     /// By member, with the time of arrival.
     watched: BTreeMap<usize, Vec<(Event, Instant)>>,
     failures: BTreeSet<String>,
+    /// Those of the faulty member's client.
+    disruptions: Vec<Disruption>,
 }
 
 impl Probes {
-    pub fn new() -> Self {
+    pub fn new(target: usize) -> Self {
         let record = Record {
             start: Instant::now(),
             is_stopping: false,
@@ -74,9 +86,10 @@ impl Probes {
             calls: BTreeMap::new(),
             watched: BTreeMap::new(),
             failures: BTreeSet::new(),
+            disruptions: Vec::new(),
         };
         let record = Arc::new(Mutex::new(record));
-        Self { record, callers: JoinSet::new(), others: JoinSet::new() }
+        Self { target, record, callers: JoinSet::new(), others: JoinSet::new() }
     }
 
     /// Starts the clients of a member.
@@ -84,7 +97,8 @@ impl Probes {
         let mut record = self.record.lock();
         record.calls.extend(["write", "read", "renewal"].map(|kind| ((member, kind), Vec::new())));
         record.watched.insert(member, Vec::new());
-        let client = Client { member, channel, record: Arc::clone(&self.record) };
+        let is_faulty = member == self.target;
+        let client = Client { member, is_faulty, channel, record: Arc::clone(&self.record) };
         self.callers.spawn(client.clone().write_and_read());
         self.others.spawn(client.clone().keep_lease());
         self.others.spawn(client.clone().watch());
@@ -103,9 +117,10 @@ impl Probes {
         .await
     }
 
-    /// The longest interruption since `from`, and the client that had it.
+    /// The longest interruption at a healthy member since `from`, and the client that had it.
     pub fn longest_interruption(&self, from: Instant) -> (Duration, String) {
-        let (clients, now) = (self.record.lock().calls_by_client(), Instant::now());
+        let (mut clients, now) = (self.record.lock().calls_by_client(), Instant::now());
+        clients.retain(|name, _| !name.ends_with(&format!("m{}", self.target)));
         let measure = |(name, calls): (_, Vec<_>)| (interruption::longest(&calls, from, now), name);
         clients.into_iter().map(measure).max().expect("there are clients")
     }
@@ -119,6 +134,10 @@ impl Probes {
     /// The alarms, expired leases and cancelled watches so far.
     pub fn failures(&self) -> Vec<String> {
         self.record.lock().failures.iter().cloned().collect()
+    }
+
+    pub fn disruptions(&self, from: Instant) -> Vec<Disruption> {
+        self.record.lock().disruptions.iter().filter(|it| it.time >= from).cloned().collect()
     }
 
     /// Stops the writes and reads. All watchers must have received the same events, and those must
@@ -180,6 +199,8 @@ impl Record {
 #[derive(Clone)]
 struct Client {
     member: usize,
+    /// Whether its member is the faulty one.
+    is_faulty: bool,
     channel: Channel,
     record: Arc<Mutex<Record>>,
 }
@@ -200,13 +221,28 @@ impl Client {
         self.record.lock().failures.insert(format!("on m{}, {what}", self.member));
     }
 
+    fn record_disruption(&self, kind: Kind, error: String) {
+        if self.is_faulty {
+            self.record.lock().disruptions.push(Disruption { kind, error, time: Instant::now() });
+        }
+    }
+
+    fn record_error(&self, kind: Kind, status: &Status) {
+        self.record_disruption(kind, format!("{:?}: {}", status.code(), status.message()));
+    }
+
+    fn call_timeout(&self) -> Duration {
+        if self.is_faulty { FAULTY_CALL_TIMEOUT } else { CALL_TIMEOUT }
+    }
+
     async fn write_and_read(self) {
         let (mut in_flight, mut round) = (JoinSet::new(), 0);
+        let mut ticks = tokio::time::interval(CALL_INTERVAL / 2);
         while !self.record.lock().is_stopping {
+            ticks.tick().await;
             in_flight.spawn(self.clone().write());
-            sleep(CALL_INTERVAL / 2).await;
+            ticks.tick().await;
             in_flight.spawn(self.clone().read(round % KEYS));
-            sleep(CALL_INTERVAL / 2).await;
             round += 1;
         }
         in_flight.join_all().await;
@@ -225,10 +261,12 @@ impl Client {
         let put =
             calls::put(key, value, if value.is_multiple_of(5) { LARGE_VALUE_BYTES } else { 0 });
         let mut kv = KvClient::new(self.channel.clone());
-        let outcome = calls::write(&mut kv, put, expected, CALL_TIMEOUT).await;
-        if outcome != Outcome::Unknown {
-            succeed();
+        let result = calls::write(&mut kv, put, expected, self.call_timeout()).await;
+        match &result {
+            Ok(_) => succeed(),
+            Err(status) => self.record_error(Kind::FailedWrite, status),
         }
+        let outcome = result.unwrap_or(Outcome::Unknown);
         let mut record = self.record.lock();
         if let Outcome::At(revision) = outcome {
             record.revisions.insert(key, revision);
@@ -239,23 +277,32 @@ impl Client {
     async fn read(self, key: u64) {
         let (begun, succeed) = (Instant::now(), self.begin("read"));
         let mut kv = KvClient::new(self.channel.clone());
-        if let Some(act) = calls::read(&mut kv, key, CALL_TIMEOUT).await {
-            succeed();
-            self.record.lock().add_op(begun, act);
+        match calls::read(&mut kv, key, self.call_timeout()).await {
+            Ok(act) => {
+                succeed();
+                self.record.lock().add_op(begun, act);
+            }
+            Err(status) => self.record_error(Kind::FailedRead, &status),
         }
     }
 
     async fn keep_lease(self) {
         let mut client = LeaseClient::new(self.channel.clone());
-        let grant = LeaseGrantRequest { ttl: LEASE_TTL.as_secs().cast_signed(), id: 0 };
+        let ttl = if self.is_faulty { FAULTY_LEASE_TTL } else { LEASE_TTL };
+        let backoff = if self.is_faulty { FAULTY_RENEWAL_BACKOFF } else { RENEWAL_INTERVAL };
+        let grant = LeaseGrantRequest { ttl: ttl.as_secs().cast_signed(), id: 0 };
         loop {
-            let granted = tokio::time::timeout(LEASE_TTL / 5, client.lease_grant(grant)).await;
+            let granted = tokio::time::timeout(ttl / 5, client.lease_grant(grant)).await;
             if let Ok(Ok(granted)) = granted {
-                let id = granted.into_inner().id;
-                while self.renew_until_expired(id).await.is_none() {
-                    sleep(RENEWAL_INTERVAL).await;
+                let (id, mut renewed) = (granted.into_inner().id, Instant::now());
+                while self.renew_until_expired(id, &mut renewed).await.is_none() {
+                    sleep(backoff).await;
                 }
-                self.fail("the renewed lease has expired");
+                if self.is_faulty {
+                    self.record_disruption(Kind::LostLease, "it has expired".into());
+                } else {
+                    self.fail("the renewed lease has expired");
+                }
             }
             sleep(RENEWAL_INTERVAL).await;
         }
@@ -263,7 +310,7 @@ impl Client {
 
     /// Like etcd's clients, this uses one stream and waits for each response without a timeout.
     /// Returns `None` if the stream fails.
-    async fn renew_until_expired(&self, id: i64) -> Option<()> {
+    async fn renew_until_expired(&self, id: i64, renewed: &mut Instant) -> Option<()> {
         let (requests, receiver) = tokio::sync::mpsc::channel(1);
         let mut client = LeaseClient::new(self.channel.clone());
         let mut succeed = self.begin("renewal");
@@ -271,6 +318,10 @@ impl Client {
         let responses = client.lease_keep_alive(ReceiverStream::new(receiver)).await;
         let mut responses = responses.ok()?.into_inner();
         while responses.message().await.ok()??.ttl > 0 {
+            // etcd's Go client then reports the lease as lost, even if an election has extended it.
+            if std::mem::replace(renewed, Instant::now()).elapsed() > FAULTY_LEASE_TTL {
+                self.record_disruption(Kind::LostLease, "no response within its TTL".into());
+            }
             succeed();
             sleep(RENEWAL_INTERVAL).await;
             succeed = self.begin("renewal");
@@ -283,14 +334,22 @@ impl Client {
     async fn watch(self) {
         loop {
             let next = self.record.lock().last_watched(self.member) + 1;
-            if let Ok(mut responses) = calls::watch(self.channel.clone(), next).await {
-                while let Ok(Some(response)) = responses.message().await {
+            if let Ok(mut responses) =
+                calls::watch(self.channel.clone(), next, self.is_faulty).await
+            {
+                let status = loop {
+                    let response = match responses.message().await {
+                        Ok(Some(response)) => response,
+                        Ok(None) => break Status::ok("the stream has ended"),
+                        Err(status) => break status,
+                    };
                     if response.canceled {
                         return self.fail(&format!("the watch was cancelled: {response:?}"));
                     }
                     let events = calls::events(response).map(|event| (event, Instant::now()));
                     self.record.lock().watched.entry(self.member).or_default().extend(events);
-                }
+                };
+                self.record_error(Kind::CancelledWatch, &status);
             }
             sleep(CALL_INTERVAL).await;
         }

@@ -1,19 +1,21 @@
-//! Turns the stored results of revd and etcd into a table and a chart.
+//! Turns the stored results of revd and etcd into tables and a chart.
 
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use super::case::{Case, FAULTS, Fault, ROLES};
+use super::case::{Case, FAULTS, Fault, ROLES, transient_faults};
 use super::interruption::CAP;
 use super::runner::{CaseResult, Suite, results_directory};
 
 const PAGE: &str = "docs/operations/degraded-members.md";
 const CHART: &str = "docs/images/fault-matrix.svg";
 
-/// The table's first line, by which it is found in the page.
+/// Each table's first line, by which it is found in the page.
 const HEADER: &str =
     "| fault | revd: leader | follower | learner | etcd: leader | follower | learner |\n";
+const TRANSIENT_HEADER: &str =
+    "| fault | server | leader: 2 s | 4 s | 14 s | follower: 2 s | 4 s | 14 s |\n";
 
 /// The compared servers, with their names and colours.
 const SERVERS: [(Suite, &str, &str); 2] =
@@ -27,25 +29,39 @@ const SECOND_WIDTH: usize = 50;
 const ROW_HEIGHT: usize = 36;
 const BAR_HEIGHT: usize = 13;
 
-/// Prints the table, and writes the chart next to the results. With `UPDATE_DOCS`, also replaces
-/// both in the documentation.
+/// Prints each table that has a selected case, and writes the chart next to the results. With
+/// `UPDATE_DOCS`, also replaces them in the documentation.
 pub fn write() {
-    let (table, chart) = (table(), chart());
-    let file = results_directory().join("chart.svg");
-    fs::write(&file, &chart).unwrap();
-    println!("{table}\nThe chart is in {}.", file.display());
-    for (suite, name, _) in SERVERS {
-        let results = Vec::from_iter(Case::all().iter().map(|case| load(suite, case)));
-        let failed = results.iter().filter(|it| !it.failures.is_empty()).count();
-        println!("{name} failed a check in {failed} of {} cases.", results.len());
+    let selected = Case::selected();
+    if !selected.iter().all(Case::is_transient) {
+        write_table(HEADER, &table(), &Case::lasting());
+        let (file, chart) = (results_directory().join("chart.svg"), chart());
+        fs::write(&file, &chart).unwrap();
+        println!("The chart is in {}.", file.display());
+        update_docs(CHART, |_| chart);
     }
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let page = fs::read_to_string(root.join(PAGE)).unwrap();
-        let (before, rest) = page.split_once(HEADER).expect("the page has the table");
+    if selected.iter().any(Case::is_transient) {
+        write_table(TRANSIENT_HEADER, &transient_table(), &Case::transient());
+    }
+}
+
+fn write_table(header: &str, table: &str, cases: &[Case]) {
+    println!("{table}");
+    for (suite, name, _) in SERVERS {
+        let failed = cases.iter().filter(|case| !load(suite, case).failures.is_empty()).count();
+        println!("{name} failed a check in {failed} of {} cases.", cases.len());
+    }
+    update_docs(PAGE, |page| {
+        let (before, rest) = page.split_once(header).expect("the page has the table");
         let (_, after) = rest.split_once("\n\n").expect("an empty line ends the table");
-        fs::write(root.join(PAGE), format!("{before}{table}\n{after}")).unwrap();
-        fs::write(root.join(CHART), chart).unwrap();
+        format!("{before}{table}\n{after}")
+    });
+}
+
+fn update_docs(file: &str, update: impl FnOnce(&str) -> String) {
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
+        fs::write(&file, update(&fs::read_to_string(&file).unwrap())).unwrap();
     }
 }
 
@@ -58,7 +74,7 @@ fn load(suite: Suite, case: &Case) -> CaseResult {
 /// A fault's longest interruption for each role, over all events.
 fn longest(suite: Suite, fault: Fault) -> [Duration; 3] {
     ROLES.map(|(role, _)| {
-        let cases = Case::all().into_iter().filter(|it| it.fault == fault && it.role == role);
+        let cases = Case::lasting().into_iter().filter(|it| it.fault == fault && it.role == role);
         cases.map(|case| load(suite, &case).interruption).max().expect("there are events")
     })
 }
@@ -76,6 +92,23 @@ fn table() -> String {
     for (fault, _, label) in FAULTS {
         let cells = SERVERS.map(|(suite, ..)| longest(suite, fault).map(seconds).join(" | "));
         table += &format!("| {label} | {} |\n", cells.join(" | "));
+    }
+    table
+}
+
+fn transient_table() -> String {
+    let mut table = format!("{TRANSIENT_HEADER}|---|---|---:|---:|---:|---:|---:|---:|\n");
+    for (fault, _, label) in transient_faults() {
+        for ((suite, name, _), label) in SERVERS.into_iter().zip([label, ""]) {
+            table += &format!("| {label} | {name} |");
+            for case in Case::transient().iter().filter(|it| it.fault == fault) {
+                let [writes, reads, watches, leases] = load(suite, case).disruptions;
+                let watch = if watches > 0 { " W" } else { "" };
+                let lease = if leases > 0 { " L" } else { "" };
+                table += &format!(" {writes}/{reads}{watch}{lease} |");
+            }
+            table += "\n";
+        }
     }
     table
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::case::Case;
+use super::disruption::Counts;
 use super::scenario;
 use crate::faults::variable;
 use crate::support::etcds::Release;
@@ -51,12 +52,16 @@ pub fn results_directory() -> PathBuf {
 
 /// The result of a case that ran to its end.
 pub struct CaseResult {
-    /// The longest interruption of any client.
+    /// The longest interruption of any client of a healthy member.
     pub interruption: Duration,
     /// The client that had it.
     pub client: String,
     /// The checks that failed.
     pub failures: Vec<String>,
+    /// Those of the faulty member's client.
+    pub disruptions: Counts,
+    /// Describes the disruptions that fail no check.
+    pub tolerated: Vec<String>,
 }
 
 impl CaseResult {
@@ -67,6 +72,8 @@ impl CaseResult {
             interruption: Duration::from_millis(stored["interruption_ms"].as_u64()?),
             client: stored["client"].as_str()?.to_owned(),
             failures: serde_json::from_value(stored["failures"].clone()).ok()?,
+            disruptions: serde_json::from_value(stored["disruptions"].clone()).ok()?,
+            tolerated: serde_json::from_value(stored["tolerated"].clone()).ok()?,
         })
     }
 
@@ -75,6 +82,8 @@ impl CaseResult {
             "interruption_ms": self.interruption.as_millis() as u64,
             "client": self.client,
             "failures": self.failures,
+            "disruptions": self.disruptions,
+            "tolerated": self.tolerated,
         });
         fs::write(suite.directory(case).join("result.json"), format!("{stored}\n")).unwrap();
     }
@@ -138,8 +147,9 @@ fn run_in_child(suite: Suite, case: &Case, test: &str) -> bool {
         _ => (false, "FAILED"),
     };
     let failures: String = result.failures.iter().map(|it| format!("\n    {it}")).collect();
+    let tolerated: String = result.tolerated.iter().map(|it| format!("\n    ({it})")).collect();
     println!(
-        "{case:<44} {status} in {:.0?}; interrupted for {:.2} s ({}){failures}",
+        "{case:<44} {status} in {:.0?}; interrupted for {:.2} s ({}){failures}{tolerated}",
         start.elapsed(),
         result.interruption.as_secs_f64(),
         result.client,

@@ -1,15 +1,15 @@
 //! The course of one case: set-up, the fault with its event, and recovery.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{HashKvRequest, PutRequest, RangeRequest};
 
-use super::case::{Case, Event, LEADER, RESTARTED, Role, VOTERS};
+use super::case::{Case, Event, Fault, LEADER, RESTARTED, Role, VOTERS};
 use super::injection::{self, Injection};
 use super::probes::{LEASE_TTL, Probes};
 use super::runner::{CaseResult, Suite};
-use super::{ensure, events, interruption, retry};
+use super::{disruption, ensure, events, interruption, retry};
 use crate::faults::cluster::Cluster;
 use crate::faults::network::Network;
 use crate::faults::{calls, variable};
@@ -17,7 +17,7 @@ use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::disk::SmallDisk;
 use crate::support::scratch;
 
-/// A fault lasts at least this long, so that a lease expires unless its renewals arrive.
+/// The minimum for a lasting fault, so that a lease expires unless its renewals arrive.
 const FAULT_DURATION_MIN: Duration = LEASE_TTL.saturating_add(Duration::from_secs(1));
 
 /// A cluster with its clients.
@@ -35,7 +35,7 @@ pub async fn run(suite: Suite, case: &Case) -> CaseResult {
     let disk = injection::disk_for(case.fault, directory.path());
     let cluster = start_cluster(suite, case, disk.as_ref()).await;
     let timeout = if suite == Suite::Etcd { interruption::CAP } else { WAIT_TIMEOUT };
-    let mut scenario = Scenario { case, cluster, probes: Probes::new(), timeout };
+    let mut scenario = Scenario { case, cluster, probes: Probes::new(case.target()), timeout };
     let newcomer_id = events::prepare(&mut scenario).await;
     scenario.start_clients().await;
 
@@ -51,21 +51,39 @@ pub async fn run(suite: Suite, case: &Case) -> CaseResult {
         panic!("{why}; other failures: {failures:?}, {:?}", scenario.probes.failures());
     }
     failures.extend(events::complete(&mut scenario, newcomer_id).await.err());
-    tokio::time::sleep_until((injection.since() + FAULT_DURATION_MIN).into()).await;
-    failures.extend(scenario.probes.wait_for_progress(timeout).await.err());
-    let (interruption, client) = scenario.probes.longest_interruption(injection.since());
+    let since = injection.since();
+    if let Event::Transient { seconds } = case.event {
+        // A full disk is harmless until the member notices it.
+        let start = if case.fault == Fault::DiskFull { Instant::now() } else { since };
+        tokio::time::sleep_until((start + Duration::from_secs(seconds)).into()).await;
+    } else {
+        tokio::time::sleep_until((since + FAULT_DURATION_MIN).into()).await;
+        failures.extend(scenario.probes.wait_for_progress(timeout).await.err());
+    }
+    let (interruption, client) = scenario.probes.longest_interruption(since);
     injection.end();
 
-    if suite != Suite::Etcd {
+    // The faulty member's client learns of some disruptions only during the recovery.
+    if suite != Suite::Etcd || case.is_transient() {
         failures.extend(scenario.restart_exited_members());
         failures.extend(scenario.check_recovery().await.err());
         failures.extend(scenario.check_history().await.err());
     }
     failures.extend(scenario.probes.failures());
-    if !failures.is_empty() || interruption >= interruption::PROMISED_MAX {
+    let (disruptions, mut tolerated) = (scenario.probes.disruptions(since), Vec::new());
+    for (kind, line) in disruption::describe(&disruptions, since) {
+        if kind.is_forbidden(case) { failures.push(line) } else { tolerated.push(line) }
+    }
+    if !failures.is_empty() || !tolerated.is_empty() || interruption >= interruption::PROMISED_MAX {
         scenario.save_logs(suite);
     }
-    CaseResult { interruption, client, failures }
+    CaseResult {
+        interruption,
+        client,
+        failures,
+        disruptions: disruption::count(&disruptions),
+        tolerated,
+    }
 }
 
 /// Starts the voters, and the learner if it is to have the fault.
@@ -107,6 +125,9 @@ impl Scenario<'_> {
                 self.probes.start(n, self.cluster.channel(n));
             }
         }
+        if self.case.is_transient() {
+            self.probes.start(self.case.target(), self.cluster.channel(self.case.target()));
+        }
         self.probes.wait_for_progress(WAIT_TIMEOUT).await.unwrap();
         self.cluster.let_lead(LEADER).await;
     }
@@ -117,7 +138,7 @@ impl Scenario<'_> {
         let mut failures = Vec::new();
         for n in 0..self.case.newcomer() {
             if !self.cluster.is_running(n) {
-                if n != self.case.target() || !self.case.may_exit() {
+                if n != self.case.target() || !self.case.fault.may_exit() {
                     failures.push(format!("m{n} has exited"));
                 }
                 self.cluster.start_member(n);
