@@ -38,6 +38,13 @@ struct State {
     fault: Option<(Fault, Outage)>,
 }
 
+impl State {
+    fn has_been_full_for(&self, time: Duration, now: Instant) -> bool {
+        let full = self.fault.as_ref().filter(|(fault, _)| fault.cause == Cause::DiskFull);
+        full.is_some_and(|(_, outage)| outage.elapsed(now) >= time)
+    }
+}
+
 impl Health {
     pub(crate) fn new(monitor: Monitor, member: u64, clock: Clock, config: &MemberConfig) -> Self {
         Self(Arc::new(Inner {
@@ -72,16 +79,22 @@ impl Health {
             self.0.fault.send_replace(after);
         }
         let mut outage = state.fault.take().map_or(Outage::new(now), |(_, outage)| outage);
-        let is_full = after.is_some_and(|it| it.is_unavailable && it.cause == Cause::DiskFull);
-        let is_lasting = outage.elapsed(now) >= self.0.request_timeout;
-        self.0.rejects_calls.store(is_full && is_lasting, Relaxed);
         let is_due = outage.should_warn(now, Duration::ZERO, WARNING_INTERVAL);
         let duration = (is_due || before != after).then(|| outage.duration(now));
         state.fault = after.map(|fault| (fault, outage));
+        let is_stuck = state.has_been_full_for(self.0.request_timeout, now)
+            && state.monitor.report(self.0.clock.at(now)).is_cut_off;
+        self.0.rejects_calls.store(is_stuck, Relaxed);
         // The log may be on the same disk.
         drop(state);
         duration.inspect(|duration| self.log(after, duration));
         result
+    }
+
+    /// Returns whether this member's disk alone has been full for a request timeout. etcd exits on
+    /// a full disk, so its clients do not wait for such a member either.
+    pub(crate) fn stays_full(&self) -> bool {
+        self.0.state.lock().has_been_full_for(self.0.request_timeout, Instant::now())
     }
 
     pub(crate) fn rejects_calls(&self) -> bool {

@@ -146,6 +146,9 @@ impl Core {
         let demand = proposal.decoded.command.demand();
         if !self.admit(demand)? {
             match self.shortage_scope() {
+                Scope::Member if self.shared.health.stays_full() => {
+                    proposal.reject(CallError::NoLeader)
+                }
                 Scope::Member => self.queue_proposal(proposal),
                 Scope::Cluster => proposal.reject(CallError::Rejected(Rejected::NoSpace)),
             }

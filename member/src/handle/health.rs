@@ -26,8 +26,8 @@ impl Handle {
     }
 
     /// Returns whether the member rejects writes and linearizable reads with
-    /// [`CallError::NoLeader`], because its disk alone has been full for a request timeout. etcd
-    /// exits on a full disk, so its clients do not wait for such a member either.
+    /// [`CallError::NoLeader`], because its disk alone has been full for a request timeout, and it
+    /// can no longer apply entries.
     #[must_use]
     pub fn rejects_calls(&self) -> bool {
         self.shared.health.rejects_calls()
