@@ -151,6 +151,37 @@ async fn a_leader_whose_disk_hangs_sends_away_only_the_clients_that_have_other_e
     await_leader(&mut cluster, 0, 1).await;
 }
 
+/// etcd would have exited, so its clients would not keep waiting for that member either.
+#[requires(ext4, loop_devices)]
+#[tokio::test]
+async fn a_member_whose_disk_stays_full_rejects_calls_but_forwards_renewals() {
+    let dir = support::scratch();
+    let disk = SmallDisk::new(dir.path(), 100);
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    cluster.members[0].data_dir = disk.data();
+    cluster.start_rest().unwrap();
+    let (mut sick, mut healthy) = (cluster.kv(0).await, cluster.kv(1).await);
+    put_with_retry(&mut sick, "before", "x").await;
+    let mut leases = LeaseClient::new(cluster.connect(0).await);
+    leases.lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    let mut watch = watch(cluster.members[0].client_url()).await;
+
+    disk.fill();
+    // Uses up the space that the member has preallocated.
+    let value = "x".repeat(1 << 20);
+    for _ in 0..100 {
+        put_with_retry(&mut healthy, "large", &value).await;
+    }
+    let ended = timeout(WAIT_TIMEOUT, watch.message()).await.unwrap();
+    let put = sick.put(PutRequest { key: "rejected".into(), ..Default::default() }).await;
+    for error in [ended.unwrap_err(), put.unwrap_err()] {
+        assert_eq!(error.message(), "etcdserver: no leader");
+    }
+    let renewal = requiring_leader(tokio_stream::once(LeaseKeepAliveRequest { id: 7 }));
+    let mut renewed = leases.lease_keep_alive(renewal).await.unwrap();
+    assert_eq!(renewed.get_mut().message().await.unwrap().unwrap().ttl, 600);
+}
+
 /// Every member applies the transaction on its core thread, for several election timeouts.
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
