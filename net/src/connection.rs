@@ -156,6 +156,14 @@ impl Connection {
         self.socket().set_delivery_limit(limit)
     }
 
+    /// Sends a TCP keepalive probe after each `interval` of silence, rounded up to whole seconds.
+    ///
+    /// # Errors
+    /// The kernel rejects the socket options.
+    pub fn set_keepalive(&self, interval: Duration) -> io::Result<()> {
+        self.socket().set_keepalive(interval)
+    }
+
     /// Waits until the socket is readable, and returns whether the remote side has closed it. There
     /// may still be bytes to read.
     pub async fn is_closed(&self) -> bool {

@@ -57,10 +57,17 @@ impl Socket {
             Accepted::Unix(stream) => return Ok(Self::Unix(UnixStream::from_std(stream)?)),
         };
         stream.set_nodelay(true)?;
-        sockopt::set_socket_keepalive(&stream, true)?;
-        sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
-        sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
-        Ok(Self::Tcp(stream))
+        let socket = Self::Tcp(stream);
+        socket.set_keepalive(KEEPALIVE_INTERVAL)?;
+        Ok(socket)
+    }
+
+    /// Does nothing for a Unix socket.
+    pub(crate) fn set_keepalive(&self, interval: Duration) -> io::Result<()> {
+        let Self::Tcp(stream) = self else { return Ok(()) };
+        sockopt::set_socket_keepalive(stream, true)?;
+        sockopt::set_tcp_keepidle(stream, interval)?;
+        Ok(sockopt::set_tcp_keepintvl(stream, interval)?)
     }
 
     /// Sets `TCP_USER_TIMEOUT` on Linux. Does nothing for a Unix socket.

@@ -256,7 +256,11 @@ async fn read(
     if let Some(Polling { poller, deliver, on_partial }) = arrivals.polling.clone() {
         match upgraded.downcast::<TokioIo<Connection>>() {
             Ok(parts) => {
-                let connection = parts.io.into_inner().detach(&parts.read_buf)?;
+                let connection = parts.io.into_inner();
+                // A peer cannot report that it has aborted this connection during a partition. It
+                // would count as connected, and so as a duplicate after its next restart.
+                connection.set_keepalive(arrivals.routes.timeouts.delivery)?;
+                let connection = connection.detach(&parts.read_buf)?;
                 let on_frame = move |message, bytes| !admit(&message, bytes) || deliver(message);
                 return polled::read(&poller, on_partial, connection, on_frame).await;
             }

@@ -26,7 +26,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::deployment::rejection_in;
 use super::handshake::{Handshake, StreamKind, write_dialled};
-use super::routes::Routes;
+use super::routes::{ATTEMPT_DELAY, Routes};
 use super::timeouts::{Timeouts, WRITE_TIMEOUT};
 use super::traffic::PeerStats;
 use super::{EventHandler, Origin, PeerEvent, frame, incoming, logging};
@@ -217,7 +217,15 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
     let mut backoff = target.routes.backoff(to);
     let mut outage = None;
     while !queue.items.is_closed() {
-        let connected = connect(&target).await;
+        let connected = tokio::select! {
+            connected = connect(&target) => connected,
+            // After a partition, TCP's backoff can delay the first attempt for seconds more.
+            connected = async {
+                tokio::time::sleep(ATTEMPT_DELAY).await;
+                backoff.peer_activity().await;
+                connect(&target).await
+            } => connected,
+        };
         let rejection = match connected {
             Err(DialError::Identity(why)) => Some(why),
             _ => None,
@@ -300,6 +308,10 @@ async fn send_handshake(
     handshake: &Handshake,
     routes: &Routes,
 ) -> Result<Upgraded, DialError> {
+    if handshake.kind == StreamKind::Reverse {
+        // This member only reads from it, and so needs probes as for an incoming stream.
+        connection.set_keepalive(routes.timeouts.delivery)?;
+    }
     let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
     tokio::spawn(connection.with_upgrades());
     let mut request = Request::new(Empty::<Bytes>::new());

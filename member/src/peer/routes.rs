@@ -31,7 +31,7 @@ use super::{Deployment, Origin};
 use crate::config::MemberConfig;
 
 /// How long an attempt runs before the next one starts in parallel, as RFC 8305 recommends.
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+pub(super) const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The initial reconnect delay, which doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
