@@ -69,6 +69,10 @@ impl Handle {
 }
 
 impl Search {
+    pub(super) fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
     /// Returns the presumed leader. Call this again if that member was unreachable or was not the
     /// leader. Every call except the first sleeps for 50 ms before it checks.
     ///

@@ -2,12 +2,12 @@
 //! these calls to it.
 
 use std::sync::atomic::Ordering::Acquire;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use revd_replica::Now;
 
 use super::timeout::timeout;
-use super::{Handle, Leader, Request, Responder};
+use super::{Handle, Leader, Request, Responder, Search};
 use crate::error::CallError;
 use crate::peer::client::PeerRpcError;
 
@@ -18,13 +18,13 @@ impl Handle {
     /// # Errors
     /// [`CallError`] if no leader could be reached in time.
     pub async fn keep_alive(&self, id: i64) -> Result<Option<i64>, CallError> {
-        let (mut search, mut limit) = (self.search(), self.first_attempt_limit());
+        let mut search = self.search();
         loop {
             let response = match search.next(self).await? {
                 Leader::Here => self.renew_here(id).await,
                 Leader::At(urls) => {
-                    let response = self.shared.rpc_client.renew(&urls, id);
-                    self.await_leader(&urls, &mut limit, response).await
+                    let request = || self.shared.rpc_client.renew(&urls, id);
+                    self.await_leader(&urls, &search, request).await
                 }
             };
             if !matches!(response, Err(CallError::NotPrimary)) {
@@ -39,13 +39,13 @@ impl Handle {
     /// # Errors
     /// [`CallError`] if no leader could be reached in time.
     pub async fn time_to_live(&self, id: i64) -> Result<Option<(i64, i64)>, CallError> {
-        let (mut search, mut limit) = (self.search(), self.first_attempt_limit());
+        let mut search = self.search();
         loop {
             let response = match search.next(self).await? {
                 Leader::Here => self.remaining_here(id).await,
                 Leader::At(urls) => {
-                    let response = self.shared.rpc_client.remaining(&urls, id);
-                    self.await_leader(&urls, &mut limit, response).await
+                    let request = || self.shared.rpc_client.remaining(&urls, id);
+                    self.await_leader(&urls, &search, request).await
                 }
             };
             if !matches!(response, Err(CallError::NotPrimary)) {
@@ -125,23 +125,33 @@ impl Handle {
         result
     }
 
-    /// A third of the shortest TTL, so that a lease outlasts an attempt on a dead connection.
-    fn first_attempt_limit(&self) -> Duration {
-        self.shared.health.election_timeout() / 2
-    }
-
     /// Awaits the response of the leader at `urls`, unless it is replaced first: a frozen leader
-    /// keeps its connections open. After `limit`, which then doubles, the caller tries again.
-    async fn await_leader<T>(
+    /// keeps its connections open. A late request is repeated on new connections, in case its own
+    /// is dead. It also continues, in case the network is only slow.
+    async fn await_leader<T, F: Future<Output = Result<T, PeerRpcError>>>(
         &self,
         urls: &[String],
-        limit: &mut Duration,
-        response: impl Future<Output = Result<T, PeerRpcError>>,
+        search: &Search,
+        request: impl Fn() -> F,
     ) -> Result<T, CallError> {
-        let time = std::mem::replace(limit, (*limit * 2).min(self.request_timeout() / 2));
+        let retries = async {
+            // A third of the shortest TTL, so that a lease outlasts a dead connection.
+            let mut limit = self.shared.health.election_timeout() / 2;
+            timeout(limit, std::future::pending::<()>()).await;
+            self.shared.rpc_client.close_idle(urls);
+            loop {
+                limit *= 2;
+                if let Some(response) = timeout(limit, Box::pin(request())).await {
+                    return response;
+                }
+            }
+        };
         tokio::select! {
             biased;
-            response = timeout(time, response) => Ok(response.ok_or(CallError::NotPrimary)??),
+            first = timeout(search.remaining(), request()) => {
+                Ok(first.ok_or(CallError::NotPrimary)??)
+            }
+            retried = retries => Ok(retried?),
             () = self.leader_left(urls) => Err(CallError::NotPrimary),
         }
     }

@@ -158,7 +158,8 @@ impl PeerClient {
             };
             let (mut request, start) = (build_request(&url)?, Instant::now());
             self.routes.deployment.write_request(request.headers_mut());
-            let mut pending = Pending { client: self, url: &url, start: Some(start) };
+            let mut pending =
+                Pending { client: self, url: &url, start: was_pooled.then_some(start) };
             let outcome = exchange(&mut connection, request).await;
             pending.start.take_if(|_| outcome.is_ok());
             drop(pending);
@@ -188,6 +189,11 @@ impl PeerClient {
         })
     }
 
+    /// Makes the next request to `urls` use a new connection.
+    pub(crate) fn close_idle(&self, urls: &[String]) {
+        self.idle.lock().retain(|url, _| !urls.contains(url));
+    }
+
     fn return_to_pool(&self, url: String, connection: PooledConnection) {
         let mut idle = self.idle.lock();
         let connections = idle.entry(url).or_default();
@@ -197,8 +203,8 @@ impl PeerClient {
     }
 }
 
-/// A request without a response. If it fails or is cancelled after [`HUNG_AFTER`], the idle
-/// connections on its route are closed.
+/// A request without a response. If it has a pooled connection, and fails or is cancelled after
+/// [`HUNG_AFTER`], the idle connections on its route are closed.
 struct Pending<'a> {
     client: &'a PeerClient,
     url: &'a str,

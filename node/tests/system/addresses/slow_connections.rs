@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use revd_api::etcdserverpb::LeaseTimeToLiveRequest;
+use revd_api::etcdserverpb::lease_client::LeaseClient;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 
 use crate::support::cluster::{Cluster, put_with_retry};
 
@@ -34,11 +37,21 @@ async fn forms_a_cluster(scheme: &'static str, flag: &str, delay: Duration) {
     for n in 0..2 {
         put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
     }
+    // So many requests at once need new connections to the leader.
+    let follower = 1 - cluster.leader().await;
+    let (leases, mut queries) = (LeaseClient::new(cluster.connect(follower).await), JoinSet::new());
+    for mut leases in vec![leases; 8] {
+        let request = LeaseTimeToLiveRequest { id: 7, keys: false };
+        queries.spawn(async move { leases.lease_time_to_live(request).await });
+    }
+    for response in queries.join_all().await {
+        assert_eq!(response.unwrap().into_inner().ttl, -1);
+    }
 }
 
 #[tokio::test]
 async fn a_tls_handshake_may_take_longer_than_the_dial_timeout() {
-    forms_a_cluster("https", "--peer-auto-tls", Duration::from_millis(2_500)).await;
+    forms_a_cluster("https", "--peer-auto-tls", Duration::from_millis(4_000)).await;
 }
 
 #[tokio::test]
