@@ -632,6 +632,8 @@ impl Core {
             ..cluster.status
         };
         cluster.has_own_data = self.machine.has_own_data();
+        cluster.leaderless_since =
+            raft.leader.is_none().then(|| cluster.leaderless_since.unwrap_or_else(Instant::now));
         cluster.last = raft.last;
         cluster.is_log_unused = raft.last.term.0 <= 1 && !raft.recovering;
         drop(cluster);

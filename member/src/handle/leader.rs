@@ -32,6 +32,11 @@ impl Handle {
         self.shared.has_had_leader.load(Relaxed)
     }
 
+    /// Returns for how long no leader has been known, or `None` if there is one.
+    pub fn time_without_leader(&self) -> Option<Duration> {
+        self.shared.cluster.read().leaderless_since.map(|since| since.elapsed())
+    }
+
     /// Fails fast if no leader has been seen since startup and a request timeout has already
     /// passed. The other members are most likely down, so waiting would not help.
     pub(super) fn check_leader_seen(&self) -> Result<(), CallError> {

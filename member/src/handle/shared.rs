@@ -91,6 +91,7 @@ pub(crate) struct ClusterState {
     /// Whether a live migration has been cut over.
     pub(crate) has_followed: bool,
     pub(crate) has_own_data: bool,
+    pub(crate) leaderless_since: Option<Instant>,
     /// See [`Handle::is_log_unused`](super::Handle::is_log_unused).
     pub(crate) is_log_unused: bool,
     /// The last entry in the Raft log.
@@ -131,7 +132,10 @@ impl Shared {
             delayed_proposals: Counter::default(),
             statistics: Statistics::default(),
             durations: Durations::default(),
-            cluster: RwLock::default(),
+            cluster: RwLock::new(ClusterState {
+                leaderless_since: Some(Instant::now()),
+                ..ClusterState::default()
+            }),
             connected_peers: ConnectedPeers::default(),
             peer_traffic: Traffic::default(),
             promotion_failures: PromotionFailures::default(),

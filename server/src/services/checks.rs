@@ -3,32 +3,19 @@
 //! Admission follows etcd's order: a learner rejects most calls, the `client-api-version` metadata
 //! must be valid UTF-8, and `hasleader: true` requires a known leader. Finally, the caller must
 //! have the access level that the method requires, such as being a user or an administrator.
-//!
-//! A stream that was opened with `hasleader` also fails if the member stays without a leader. One
-//! task checks for a leader once per election timeout, and fails all such streams after three
-//! consecutive checks without one.
-//!
-//! A degraded member has a leader, and so keeps its calls waiting. [`Requirement`] lists the
-//! exceptions.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderMap;
-use revd_client::HAS_FAILOVER;
 use revd_member::Handle;
 use revd_mvcc::ReadError;
 use revd_replica::auth::{Needs, Pass, Refused};
 use revd_replica::{Auth, Caller, RaftCommand};
-use tokio::sync::Notify;
-use tokio::sync::futures::OwnedNotified;
-use tokio::time::MissedTickBehavior;
 
 use super::ServerContext;
 use super::header::Header;
+use super::leader_required::{self, LeaderMonitor, Requirement};
 use super::writes::WriteQueue;
 use crate::auth::IdentitySource;
 use crate::auth::{AccessLevel, Authenticator, CallerIdentity, MethodInfo, NotYetApplied};
@@ -39,11 +26,9 @@ use crate::grpc::Traffic;
 use crate::grpc::call::Call;
 use crate::status::{Code, Status};
 
+pub use super::leader_required::LeaderLoss;
 #[doc(hidden)]
 pub use crate::compat::checks::*;
-
-/// The number of consecutive checks without a leader after which `hasleader` streams fail.
-const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 /// The maximum number of attempts at a read while users or roles change concurrently.
 const READ_ATTEMPTS_MAX: u32 = 5;
@@ -267,7 +252,9 @@ impl ServiceContext {
             self.traffic.requests.count(version, is_stream);
         }
         let (member, requirement) = (&self.member, needs_leader.then(|| Requirement::of(call)));
-        if requirement.is_some_and(|it| member.status().leader == 0 || !it.is_met_by(member)) {
+        if requirement
+            .is_some_and(|it| leader_required::is_leaderless(member) || !it.is_met_by(member))
+        {
             return Err(EtcdError::NoLeader.into());
         }
         Ok(requirement)
@@ -304,104 +291,7 @@ fn parse_metadata(metadata: &HeaderMap) -> Result<(Option<&str>, bool), Status> 
     let version = metadata.get("client-api-version");
     let version = version.map(|version| std::str::from_utf8(version.as_bytes())).transpose();
     let version = version.map_err(|_| EtcdError::InvalidClientApiVersion)?;
-    let needs_leader = metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
-    Ok((version, needs_leader))
-}
-
-/// What a call with `hasleader` requires of the member, in addition to a leader.
-#[derive(Clone, Copy, Debug)]
-enum Requirement {
-    /// Nothing: the member only forwards renewals to the leader.
-    Forwarding,
-    /// That it does not [reject calls](Handle::rejects_calls).
-    Accepting,
-    /// That it is [available](Handle::is_unavailable), because the client can use other members.
-    Available,
-}
-
-impl Requirement {
-    const ALL: [Self; 3] = [Self::Forwarding, Self::Accepting, Self::Available];
-
-    fn of<T>(call: &Call<T>) -> Self {
-        match call.method.name {
-            _ if call.metadata.get(HAS_FAILOVER).is_some_and(|it| it == "true") => Self::Available,
-            "LeaseKeepAlive" => Self::Forwarding,
-            _ => Self::Accepting,
-        }
-    }
-
-    fn is_met_by(self, member: &Handle) -> bool {
-        match self {
-            Self::Forwarding => true,
-            Self::Accepting => !member.rejects_calls(),
-            Self::Available => !member.is_unavailable(),
-        }
-    }
-}
-
-/// Notifies `hasleader` streams when the member stays without a leader, or no longer meets their
-/// requirement.
-#[derive(Debug, Default)]
-struct LeaderMonitor {
-    lost: [Arc<Notify>; Requirement::ALL.len()],
-}
-
-impl LeaderMonitor {
-    fn start(handle: &Handle) -> Arc<Self> {
-        let leader_monitor = Arc::new(Self::default());
-        let period =
-            Duration::from_millis(u64::from(handle.member_config().election_timeout).max(1));
-        tokio::spawn(monitor_leader(handle.clone(), Arc::downgrade(&leader_monitor), period));
-        leader_monitor
-    }
-
-    fn leader_loss(&self, requirement: Requirement) -> LeaderLoss {
-        LeaderLoss(Some(Box::pin(Arc::clone(&self.lost[requirement as usize]).notified_owned())))
-    }
-}
-
-/// Checks for a leader once per `period`, until the services are dropped.
-async fn monitor_leader(handle: Handle, leader_monitor: Weak<LeaderMonitor>, period: Duration) {
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut without_leader = 0;
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => without_leader += 1,
-            () = handle.wait_for_availability(false), if !handle.is_unavailable() => {}
-        }
-        if handle.status().leader != 0 {
-            without_leader = 0;
-        }
-        let Some(leader_monitor) = leader_monitor.upgrade() else { return };
-        for requirement in Requirement::ALL {
-            if without_leader >= LEADERLESS_CHECKS_MAX || !requirement.is_met_by(&handle) {
-                leader_monitor.lost[requirement as usize].notify_waiters();
-            }
-        }
-    }
-}
-
-/// A future that resolves when the member has had no leader for three consecutive checks, or sends
-/// the client to other members. It never resolves for a stream without `hasleader`.
-#[derive(Debug)]
-pub struct LeaderLoss(Option<Pin<Box<OwnedNotified>>>);
-
-impl LeaderLoss {
-    const fn never() -> Self {
-        Self(None)
-    }
-}
-
-impl Future for LeaderLoss {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        match &mut self.0 {
-            Some(lost) => lost.as_mut().poll(cx),
-            None => Poll::Pending,
-        }
-    }
+    Ok((version, leader_required::is_set(metadata)))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::HeaderMap;
 use revd_client::FORWARDED;
 
-use super::{ServerContext, ServiceSet, forward, receive_bytes_max};
+use super::{ServerContext, ServiceSet, forward, leader_required, receive_bytes_max};
 use crate::auth::{CallerIdentity, IdentitySource, NotYetApplied};
 use crate::grpc::call::Call;
 use crate::grpc::exchange::{CallInput, PendingCall, Work};
@@ -89,6 +89,14 @@ impl ServiceSet {
             && call.metadata.contains_key(FORWARDED)
         {
             call.identity_source = None;
+        }
+        if leader_required::is_set(&call.metadata)
+            && leader_required::is_electing(&self.context.member)
+        {
+            return Work::later(pending.method.shape, async move {
+                leader_required::await_election(&self.context.member).await;
+                self.dispatch(pending, input)
+            });
         }
         match self.migration.source().cloned() {
             Some(source) => forward::start(self, &source, pending, input),

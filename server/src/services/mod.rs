@@ -22,6 +22,7 @@ pub mod header;
 mod health;
 mod kv;
 mod large_response;
+mod leader_required;
 mod lease;
 mod lock;
 mod maintenance;

@@ -7,8 +7,8 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{
-    Compare, LeaseGrantRequest, LeaseKeepAliveRequest, MoveLeaderRequest, PutRequest, RequestOp,
-    TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse, request_op,
+    Compare, LeaseGrantRequest, LeaseKeepAliveRequest, MoveLeaderRequest, PutRequest, RangeRequest,
+    RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse, request_op,
 };
 use revd_api::health::health_check_response::ServingStatus;
 use revd_api::health::{HealthCheckRequest, health_client::HealthClient};
@@ -68,6 +68,32 @@ async fn leadership_goes_to_the_running_member_with_the_highest_priority() {
     cluster.start_member_with(1, &[priorities[1]]);
     await_leader(&mut cluster, 1, 0).await;
     cluster.server(2).logs("a member with a higher --leader-priority").await;
+}
+
+#[tokio::test]
+async fn calls_that_require_a_leader_outlast_a_prompt_election() {
+    // Calls wait for half of this, which a busy machine may need.
+    let mut cluster = Cluster::start_with(3, &["--election-timeout=4000"]);
+    let mut kv = cluster.kv(0).await;
+    put_with_retry(&mut kv, "before", "x").await;
+    let transfers = async {
+        for _ in 0..20 {
+            let leader = cluster.leader().await;
+            let target_id = cluster.id((leader + 1) % 3).await;
+            let mut maintenance = MaintenanceClient::new(cluster.connect(leader).await);
+            maintenance.move_leader(MoveLeaderRequest { target_id }).await.unwrap();
+        }
+    };
+    let reads = async {
+        let range = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+        loop {
+            kv.range(requiring_leader(range.clone())).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = transfers => {}
+        () = reads => {}
+    }
 }
 
 #[tokio::test]
