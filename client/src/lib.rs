@@ -97,6 +97,12 @@ pub const FORWARDED: &str = "revd-forwarded";
 /// had no leader, instead of letting the call wait. A connection with several endpoints sets it.
 pub const HAS_FAILOVER: &str = "revd-has-failover";
 
+/// A request extension with which a call waits for up to 7 s while no endpoint is reachable,
+/// instead of failing at once.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct WaitForEndpoint;
+
 /// With this metadata set to `true`, a follower forwards `MoveLeader` instead of rejecting it.
 pub const TO_LEADER: &str = "revd-to-leader";
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -15,9 +15,13 @@ use super::login::Login;
 use super::request::Replayable;
 use super::response::{Reply, is_endpoint_failure};
 use super::transport::Transport;
-use crate::HAS_FAILOVER;
 use crate::failure::{Attempts, EndpointFailure, FailureKind, is_token_error, is_unexecuted};
+use crate::retry::Backoff;
 use crate::status_kind::NO_SERVER;
+use crate::{HAS_FAILOVER, WaitForEndpoint};
+
+/// For [`WaitForEndpoint`]: as long as a call waits for a leader in a server.
+const ENDPOINT_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// Sends a request, and waits until its response starts or its `grpc-timeout` expires.
 pub(super) async fn send(
@@ -25,6 +29,7 @@ pub(super) async fn send(
     login: Option<&Login>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
+    let waits = request.extensions().get::<WaitForEndpoint>().is_some();
     let request = Replayable::new(request);
     let limit = request.timeout().unwrap_or(Duration::MAX);
     let mut call = Call {
@@ -36,7 +41,9 @@ pub(super) async fn send(
         attempts: Attempts::default(),
         rejection: None,
     };
-    match timeout(limit, call.run()).await {
+    // The wait ends before the deadline, so that the caller learns the cause.
+    let wait = if waits { ENDPOINT_WAIT_MAX.min(limit - limit / 10) } else { Duration::ZERO };
+    match timeout(limit, call.run_when_reachable(Instant::now() + wait)).await {
         Ok(result) => result,
         Err(_) => Err(call.expire(limit)),
     }
@@ -64,6 +71,21 @@ enum Outcome {
 }
 
 impl Call<'_> {
+    async fn run_when_reachable(&mut self, until: Instant) -> Result<Response<Body>, Status> {
+        let mut backoff = Backoff::after_failure();
+        loop {
+            let result = self.run().await;
+            let may_retry = result.is_err()
+                && !self.attempts.maybe_executed
+                && self.attempts.failures.iter().any(|it| it.kind == FailureKind::Unreachable)
+                && self.request.is_replayable()
+                && Instant::now() < until;
+            if !may_retry || timeout_at(until, backoff.next()).await.is_err() {
+                return result;
+            }
+        }
+    }
+
     async fn run(&mut self) -> Result<Response<Body>, Status> {
         let order = self.endpoints.order();
         let mut retries_first = false;

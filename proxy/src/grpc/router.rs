@@ -141,6 +141,8 @@ fn is_method_path(path: &str) -> bool {
 impl Handlers {
     async fn handle(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         mark_forwarded(request.headers_mut());
+        // A client would wait for a member that restarts, but retries no write that has failed.
+        request.extensions_mut().insert(revd_client::WaitForEndpoint::default());
         match request.uri().path() {
             "/etcdserverpb.Watch/Watch" => Ok(watch::serve(&self.broadcasts, request)),
             "/etcdserverpb.Lease/LeaseKeepAlive" => Ok(self.renewals.serve(request)),

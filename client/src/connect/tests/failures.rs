@@ -251,3 +251,24 @@ async fn a_deadline_is_not_blamed_on_an_endpoint_that_had_no_time() {
     let error = client.get("key").await.unwrap_err();
     assert_eq!(client.channel().endpoints()[0], "http://b", "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_can_wait_for_an_endpoint_for_a_limited_time() {
+    let (start, server) = (Instant::now(), scripted::connector(|_, _| Reply::message(&[])));
+    let dial = move |url: String| match start.elapsed().as_secs() < 10 {
+        true => std::future::ready(Err(io::ErrorKind::ConnectionRefused.into())),
+        false => server(url),
+    };
+    let mut kv =
+        KvClient::new(Connection::open_with(Options::new(["http://a"]), dial).await.unwrap());
+    let waiting = || {
+        let mut request = tonic::Request::new(put());
+        request.extensions_mut().insert(crate::WaitForEndpoint);
+        request
+    };
+    kv.put(put()).await.unwrap_err();
+    assert_eq!(start.elapsed(), Duration::ZERO);
+    assert_eq!(Kind::of(&kv.put(waiting()).await.unwrap_err()), Some(Kind::Unreachable));
+    assert_eq!(start.elapsed().as_secs(), 7);
+    kv.put(waiting()).await.unwrap();
+}
