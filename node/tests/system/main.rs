@@ -34,6 +34,7 @@ mod manual;
 mod membership;
 mod migration;
 mod monitoring;
+mod robustness;
 mod self_managed;
 mod small_quota;
 mod srv;

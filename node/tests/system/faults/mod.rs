@@ -7,7 +7,7 @@
 
 mod calls;
 mod clients;
-mod cluster;
+pub mod cluster;
 mod history;
 mod locks;
 mod matrix;
@@ -28,11 +28,11 @@ use crate::support::etcds::{last_release, release_0_1_1};
 /// The number of writes that must succeed during a fault, and after it, to show progress.
 const PROGRESS_WRITES: u64 = 150;
 
-fn variable(name: &str) -> Option<u64> {
+pub fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-fn seed() -> u64 {
+pub fn seed() -> u64 {
     let any = || std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_micros() as u64;
     let seed = variable("SEED").unwrap_or_else(any);
     println!("SEED={seed}");

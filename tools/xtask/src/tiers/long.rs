@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 24] = [
+const PARTS: [Part; 25] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -51,6 +51,12 @@ const PARTS: [Part; 24] = [
         what: "a table and a chart from the stored results of the previous two parts",
         command: "cargo test --workspace --test system -- --ignored --nocapture \
                   matrix::the_stored_results_make_a_table_and_a_chart",
+    },
+    Part {
+        name: "robustness",
+        what: "200 rounds of etcd's robustness checker, each with a random fault",
+        command: "cargo test --workspace --test system -- --ignored --nocapture \
+                  robustness::a_history_of_etcds_traffic_is_valid_after_random_faults",
     },
     Part {
         name: "revctl",

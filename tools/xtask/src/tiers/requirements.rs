@@ -79,7 +79,12 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     ),
     tool(
         "newest_etcd",
-        &[Built("newest-etcd/etcd"), Built("newest-etcd/etcdctl"), Built("newest-etcd/etcdutl")],
+        &[
+            Built("newest-etcd/etcd"),
+            Built("newest-etcd/etcdctl"),
+            Built("newest-etcd/etcdutl"),
+            Built("newest-etcd/robustness"),
+        ],
         "run node/tests/etcds/build-newest, which needs Go 1.26",
     ),
     tool(

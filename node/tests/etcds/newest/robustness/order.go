@@ -1,0 +1,183 @@
+package main
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"go.etcd.io/etcd/tests/v3/robustness/model"
+	"go.etcd.io/etcd/tests/v3/robustness/report"
+)
+
+// The revision of a new cluster's first write.
+const firstRevision = 2
+
+// writeOrder has the events of each revision, at that index. It replaces the WAL, from which
+// etcd's own tests read the order of writes.
+type writeOrder [][]model.Event
+
+// watchedOrder merges the watches of all keys. Where they disagree, the watch validation fails.
+func watchedOrder(reports []report.ClientReport) (writeOrder, error) {
+	merged := map[int64][]model.Event{}
+	for _, client := range reports {
+		for _, watch := range client.Watch {
+			if watch.Request.Key == "" {
+				maps.Copy(merged, eventsByRevision(watch))
+			}
+		}
+	}
+	order := make(writeOrder, firstRevision+len(merged))
+	for revision := firstRevision; revision < len(order); revision++ {
+		if order[revision] = merged[int64(revision)]; order[revision] == nil {
+			return nil, fmt.Errorf("no watch of all keys received revision %d", revision)
+		}
+	}
+	return order, nil
+}
+
+func eventsByRevision(watch model.WatchOperation) map[int64][]model.Event {
+	events := map[int64][]model.Event{}
+	for _, response := range watch.Responses {
+		for _, event := range response.Events {
+			events[event.Revision] = append(events[event.Revision], event.Event)
+		}
+	}
+	return events
+}
+
+func calls(reports []report.ClientReport) iter.Seq2[model.EtcdRequest, model.MaybeEtcdResponse] {
+	return func(yield func(model.EtcdRequest, model.MaybeEtcdResponse) bool) {
+		for _, client := range reports {
+			for _, call := range client.KeyValue {
+				if !yield(call.Input.(model.EtcdRequest), call.Output.(model.MaybeEtcdResponse)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func eventOf(operation model.EtcdOperation) model.Event {
+	if operation.Type == model.DeleteOperation {
+		return model.Event{Type: operation.Type, Key: operation.Delete.Key}
+	}
+	return model.Event{Type: operation.Type, Key: operation.Put.Key, Value: operation.Put.Value}
+}
+
+func isPut(event model.Event) bool { return event.Type == model.PutOperation }
+
+// possibleEvents returns what a transaction has written or, after an error, may have written.
+func possibleEvents(txn *model.TxnRequest, response model.MaybeEtcdResponse) []model.Event {
+	operations, isUnknown := txn.OperationsOnSuccess, response.Error != ""
+	if isUnknown {
+		operations = txn.AllOperations()
+	} else if response.Txn.Failure {
+		operations = txn.OperationsOnFailure
+	}
+	var events []model.Event
+	for n, operation := range operations {
+		event := eventOf(operation)
+		isDelete := event.Type == model.DeleteOperation
+		if isPut(event) || isDelete && (isUnknown || response.Txn.Results[n].Deleted > 0) {
+			events = append(events, event)
+		}
+	}
+	return events
+}
+
+// checkWrites compares the order with the calls, so that watches are not only validated against
+// themselves. It also names a repeated put, for which the model would only report "illegal".
+func (order writeOrder) checkWrites(reports []report.ClientReport) error {
+	allowed := map[model.Event]int{}
+	for request, response := range calls(reports) {
+		if request.Type != model.Txn {
+			continue
+		}
+		events, revision := possibleEvents(request.Txn, response), int(response.Revision)
+		for _, event := range events {
+			allowed[event]++
+		}
+		hasWritten := response.Error == "" && len(events) > 0
+		if hasWritten && (revision >= len(order) || !slices.Equal(events, order[revision])) {
+			return fmt.Errorf("revision %d is not the acknowledged write %v", revision, events)
+		}
+	}
+	applied := map[model.Event][]int{}
+	for revision, events := range order {
+		for _, event := range events {
+			applied[event] = append(applied[event], revision)
+			if isPut(event) && len(applied[event]) > allowed[event] {
+				return fmt.Errorf("put %s=%s took effect at revisions %v; the responses allow %d",
+					event.Key, event.Value.Value, applied[event], allowed[event])
+			}
+		}
+	}
+	return nil
+}
+
+// requests returns a log that reproduces the events.
+//
+// etcd's validation attributes a delete in the log to the call that deletes this key. But a
+// revision without a put may also come from a revoked lease. Such a revision is therefore logged as
+// the revocation of a lease of its own, which is attributed to no call.
+func (order writeOrder) requests() []model.EtcdRequest {
+	var reversed []model.EtcdRequest
+	// The lease for the preceding put of each key.
+	leases := map[string]int64{}
+	for index, events := range slices.Backward(order[firstRevision:]) {
+		if !slices.ContainsFunc(events, isPut) {
+			revoke := &model.LeaseRevokeRequest{LeaseID: int64(firstRevision + index)}
+			for _, event := range events {
+				leases[event.Key] = revoke.LeaseID
+			}
+			request := model.EtcdRequest{Type: model.LeaseRevoke, LeaseRevoke: revoke}
+			reversed = append(reversed, request)
+			continue
+		}
+		txn := &model.TxnRequest{}
+		reversed = append(reversed, model.EtcdRequest{Type: model.Txn, Txn: txn})
+		for _, event := range events {
+			lease := leases[event.Key]
+			delete(leases, event.Key)
+			txn.OperationsOnSuccess = append(txn.OperationsOnSuccess, operationOf(event, lease))
+			if lease != 0 {
+				grant := &model.LeaseGrantRequest{LeaseID: lease}
+				request := model.EtcdRequest{Type: model.LeaseGrant, LeaseGrant: grant}
+				reversed = append(reversed, request)
+			}
+		}
+	}
+	slices.Reverse(reversed)
+	return reversed
+}
+
+func operationOf(event model.Event, lease int64) model.EtcdOperation {
+	if !isPut(event) {
+		return model.EtcdOperation{Type: event.Type, Delete: model.DeleteOptions{Key: event.Key}}
+	}
+	put := model.PutOptions{Key: event.Key, Value: event.Value, LeaseID: lease}
+	return model.EtcdOperation{Type: event.Type, Put: put}
+}
+
+// undecided returns the failed compactions and deletes whose outcome the events do not show.
+// etcd's validation discards a failed call that is not in the log. At the end of the log, the call
+// may take effect at any time, including after all others.
+func (order writeOrder) undecided(reports []report.ClientReport) (requests []model.EtcdRequest) {
+	for request, response := range calls(reports) {
+		if response.Error == "" {
+			continue
+		}
+		isUndecided := request.Type == model.Compact
+		if request.Type == model.Txn {
+			events := possibleEvents(request.Txn, response)
+			matches := func(watched []model.Event) bool { return slices.Equal(watched, events) }
+			isUndecided = !slices.ContainsFunc(events, isPut) &&
+				slices.ContainsFunc(order[firstRevision:], matches)
+		}
+		if isUndecided {
+			requests = append(requests, request)
+		}
+	}
+	return requests
+}
