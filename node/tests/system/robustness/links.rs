@@ -3,65 +3,96 @@
 //! Each member advertises a TCP relay as its peer URL. A cut link delivers nothing and closes
 //! nothing. What was sent arrives when the link is healed, as after TCP's retransmissions.
 
-use std::fs;
-use std::io;
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
+use std::{fs, io};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// The indexes of two members, in any order.
-type Link = [usize; 2];
+/// During a cut, a new connection on an intact link waits for the next scan of the sockets. A scan
+/// for each connection would take so long on a busy machine that members time out and dial again.
+const SCAN_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The source and destination ports of a connection.
+type Ports = (u16, u16);
+
+#[derive(Default)]
+struct State {
+    /// Pairs of members, in any order.
+    cut: Vec<[usize; 2]>,
+    owners: BTreeMap<Ports, usize>,
+}
 
 /// The relays of a cluster. They end with the runtime.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct Links {
-    cut: watch::Sender<Vec<Link>>,
+    /// Each member's process id.
+    processes: Vec<u32>,
+    state: watch::Sender<State>,
 }
 
 impl Links {
-    /// Relays connections to member `to`. `processes` has each member's process id.
-    pub async fn relay(&self, to: usize, advertised: u16, target: u16, processes: Vec<u32>) {
+    /// Starts the relay of the next member, which listens on `target`.
+    pub async fn add(&mut self, process: u32, advertised: u16, target: u16) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, advertised)).await.unwrap();
-        let links = self.clone();
+        let (to, state) = (self.processes.len(), self.state.clone());
+        self.processes.push(process);
         tokio::spawn(async move {
             loop {
                 let (stream, source) = listener.accept().await.unwrap();
-                // A connection has no owner if the member has closed it already.
-                if let Some(from) = owner(source.port(), advertised, &processes) {
-                    tokio::spawn(links.clone().serve([from, to], stream, target));
-                }
+                let (ports, state) = ((source.port(), advertised), state.clone());
+                tokio::spawn(Connection { ports, to, state }.serve(stream, target));
             }
         });
     }
 
-    /// Cuts these links in both directions, and heals all others.
-    pub fn set_cut(&self, links: &[Link]) {
-        self.cut.send_replace(links.iter().flat_map(|&[a, b]| [[a, b], [b, a]]).collect());
+    /// Cuts these links in both directions, and heals them after `duration`.
+    pub async fn cut(&self, links: &[[usize; 2]], duration: Duration) {
+        let scan = async || {
+            let processes = self.processes.clone();
+            tokio::task::spawn_blocking(move || owners(&processes)).await.unwrap()
+        };
+        let owners = scan().await;
+        assert!(!owners.is_empty(), "/proc shows no socket of any member");
+        self.state.send_replace(State { cut: links.to_vec(), owners });
+        let rescan = async {
+            loop {
+                tokio::time::sleep(SCAN_INTERVAL).await;
+                let owners = scan().await;
+                self.state.send_modify(|state| state.owners.extend(owners));
+            }
+        };
+        let _: Result<(), _> = tokio::time::timeout(duration, rescan).await;
+        self.state.send_replace(State::default());
     }
+}
 
-    async fn serve(self, link: Link, mut incoming: TcpStream, target: u16) -> io::Result<()> {
-        self.wait_until_healed(link).await;
+struct Connection {
+    ports: Ports,
+    to: usize,
+    state: watch::Sender<State>,
+}
+
+impl Connection {
+    async fn serve(self, mut incoming: TcpStream, target: u16) -> io::Result<()> {
+        self.wait_until_intact().await;
         let mut outgoing = TcpStream::connect((Ipv4Addr::LOCALHOST, target)).await?;
         incoming.set_nodelay(true)?;
         outgoing.set_nodelay(true)?;
         let (incoming, outgoing) = (incoming.split(), outgoing.split());
-        let requests = self.copy(link, incoming.0, outgoing.1);
-        tokio::try_join!(requests, self.copy(link, outgoing.0, incoming.1)).map(drop)
+        let requests = self.copy(incoming.0, outgoing.1);
+        tokio::try_join!(requests, self.copy(outgoing.0, incoming.1)).map(drop)
     }
 
-    async fn copy(
-        &self,
-        link: Link,
-        mut from: ReadHalf<'_>,
-        mut to: WriteHalf<'_>,
-    ) -> io::Result<()> {
+    async fn copy(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
         let mut buffer = vec![0; 16 << 10];
         loop {
             let read = from.read(&mut buffer).await;
-            self.wait_until_healed(link).await;
+            self.wait_until_intact().await;
             match read? {
                 0 => return to.shutdown().await,
                 length => to.write_all(&buffer[..length]).await?,
@@ -69,21 +100,30 @@ impl Links {
         }
     }
 
-    async fn wait_until_healed(&self, link: Link) {
-        self.cut.subscribe().wait_for(|cut| !cut.contains(&link)).await.unwrap();
+    async fn wait_until_intact(&self) {
+        let is_intact = |State { cut, owners }: &State| match owners.get(&self.ports) {
+            Some(&from) => !cut.contains(&[from, self.to]) && !cut.contains(&[self.to, from]),
+            None => cut.is_empty(),
+        };
+        self.state.subscribe().wait_for(is_intact).await.unwrap();
     }
 }
 
-/// The index of the process that has connected from one port to another. The data does not tell,
-/// because it may be encrypted.
-fn owner(from: u16, to: u16, processes: &[u32]) -> Option<usize> {
-    let host = u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets());
-    let addresses = format!("{host:08X}:{from:04X} {host:08X}:{to:04X}");
+/// The member that owns each TCP socket. The data does not tell, because it may be encrypted.
+fn owners(processes: &[u32]) -> BTreeMap<Ports, usize> {
+    let mut files = BTreeMap::new();
+    for (n, id) in processes.iter().enumerate() {
+        let open = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
+        let targets = open.filter_map(|file| fs::read_link(file.path()).ok());
+        files.extend(targets.map(|target| (target.display().to_string(), n)));
+    }
+    let port = |address: &str| u16::from_str_radix(address.split_once(':')?.1, 16).ok();
+    let owner = |line: &str| {
+        let mut fields = line.split_ascii_whitespace();
+        let (source, destination, inode) = (fields.nth(1)?, fields.next()?, fields.nth(6)?);
+        let owner = *files.get(&format!("socket:[{inode}]"))?;
+        Some(((port(source)?, port(destination)?), owner))
+    };
     let table = fs::read_to_string("/proc/net/tcp").expect("cutting links needs Linux");
-    let inode = table.split_once(&addresses)?.1.split_whitespace().nth(6)?;
-    let socket = std::path::PathBuf::from(format!("socket:[{inode}]"));
-    processes.iter().position(|id| {
-        let mut files = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
-        files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == socket))
-    })
+    table.lines().filter_map(owner).collect()
 }

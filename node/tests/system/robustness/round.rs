@@ -151,16 +151,13 @@ impl<'a> Round<'a> {
         if !self.plan.fault.cuts_links() {
             return MEMBERS.into_iter().for_each(|n| self.cluster.start_member(n));
         }
-        let ports = MEMBERS.map(|_| free_port());
-        let processes = MEMBERS.map(|n| {
-            let member = self.cluster.member_mut(n);
-            let url = format!("{}://127.0.0.1:{}", member.peer_scheme, ports[n]);
+        for n in MEMBERS {
+            let (member, port) = (self.cluster.member_mut(n), free_port());
+            let url = format!("{}://127.0.0.1:{port}", member.peer_scheme);
             member.flags.push(format!("--listen-peer-urls={url}"));
             self.cluster.start_member(n);
-            self.cluster.member(n).server.as_ref().unwrap().id()
-        });
-        for n in MEMBERS {
-            self.links.relay(n, self.cluster.member(n).ports.1, ports[n], processes.to_vec()).await;
+            let member = self.cluster.member(n);
+            self.links.add(member.server.as_ref().unwrap().id(), member.ports.1, port).await;
         }
     }
 
@@ -176,14 +173,15 @@ impl<'a> Round<'a> {
         let (fault, leader) = (self.plan.fault, self.leader().await);
         let [follower, other] = [1, 2].map(|offset| (leader + offset) % MEMBERS.len());
         fs::write(self.dir.join("plan"), format!("{}: m{leader} leads\n", self.plan)).unwrap();
-        let (cluster, links) = (&mut self.cluster, &self.links);
+        let cluster = &mut self.cluster;
+        let cut = async |links: &[[usize; 2]]| self.links.cut(links, self.plan.duration).await;
         match fault {
             Fault::PauseFollowers => [follower, other].into_iter().for_each(|n| cluster.freeze(n)),
             Fault::PauseFollower => cluster.freeze(follower),
             Fault::PauseLeader => cluster.freeze(leader),
-            Fault::IsolateLeader => links.set_cut(&[[leader, follower], [leader, other]]),
-            Fault::IsolateFollower => links.set_cut(&[[follower, leader], [follower, other]]),
-            Fault::CutLink => links.set_cut(&[[leader, follower]]),
+            Fault::IsolateLeader => return cut(&[[leader, follower], [leader, other]]).await,
+            Fault::IsolateFollower => return cut(&[[follower, leader], [follower, other]]).await,
+            Fault::CutLink => return cut(&[[leader, follower]]).await,
             Fault::KillLeader => cluster.kill(leader),
             Fault::KillFollower => cluster.kill(follower),
             Fault::KillAll => cluster.kill_all(),
@@ -191,7 +189,6 @@ impl<'a> Round<'a> {
             Fault::StopFollower => cluster.stop(follower),
         }
         sleep(self.plan.duration).await;
-        links.set_cut(&[]);
         for n in MEMBERS {
             match cluster.member(n).server {
                 Some(_) => cluster.thaw(n),

@@ -19,10 +19,11 @@ const (
 	retryDelay           = 50 * time.Millisecond
 )
 
-func dial(ctx context.Context, urls []string, logsIn bool) (*clientv3.Client, error) {
+// dial logs in with this name, if the round has users.
+func dial(ctx context.Context, urls []string, name string) (*clientv3.Client, error) {
 	config := clientv3.Config{Context: ctx, Endpoints: urls, Logger: zap.NewNop()}
-	if logsIn {
-		config.Username, config.Password = user, password
+	if *hasUsers && name != "" {
+		config.Username, config.Password = name, password
 	}
 	if *caFile != "" {
 		files := transport.TLSInfo{TrustedCAFile: *caFile, CertFile: *certFile, KeyFile: *keyFile}
@@ -35,12 +36,14 @@ func dial(ctx context.Context, urls []string, logsIn bool) (*clientv3.Client, er
 }
 
 // connect returns a client whose calls become part of the history.
-func (r *round) connect(ctx context.Context, urls ...string) (*client.RecordingClient, error) {
-	configured, err := dial(ctx, urls, *hasUsers)
+func (r *round) connect(
+	ctx context.Context, name string, urls ...string,
+) (*client.RecordingClient, error) {
+	configured, err := dial(ctx, urls, name)
 	if err != nil {
 		return nil, err
 	}
-	configured.KV = pacedKV{configured.KV, &r.watchedRevision}
+	configured.KV = pacedKV{configured.KV, &r.watchedRevision, &r.compactions}
 	recording, err := r.clients.NewClient(urls)
 	if err != nil {
 		return nil, err
@@ -58,7 +61,7 @@ func (r *round) connect(ctx context.Context, urls ...string) (*client.RecordingC
 // pacedKV delays some calls. It changes no request, response or retry.
 type pacedKV struct {
 	clientv3.KV
-	watchedRevision *atomic.Int64
+	watchedRevision, compactions *atomic.Int64
 }
 
 // Get backs off after an error, because etcd's traffic repeats a failed read in a busy loop.
@@ -79,12 +82,16 @@ func (kv pacedKV) Compact(
 	if err := waitFor(ctx, kv.watchedRevision, revision); err != nil {
 		return nil, err
 	}
-	return kv.KV.Compact(ctx, revision, options...)
+	response, err := kv.KV.Compact(ctx, revision, options...)
+	if err == nil {
+		kv.compactions.Add(1)
+	}
+	return response, err
 }
 
 // enableAuth creates a user other than root, for whom the server must check permissions.
 func enableAuth(ctx context.Context, urls []string) error {
-	c, err := dial(ctx, urls, false)
+	c, err := dial(ctx, urls, "")
 	if err != nil {
 		return err
 	}

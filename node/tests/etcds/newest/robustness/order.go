@@ -160,22 +160,20 @@ func operationOf(event model.Event, lease int64) model.EtcdOperation {
 	return model.EtcdOperation{Type: event.Type, Put: put}
 }
 
-// undecided returns the failed compactions and deletes whose outcome the events do not show.
-// etcd's validation discards a failed call that is not in the log. At the end of the log, the call
-// may take effect at any time, including after all others.
+// undecided returns the failed deletes that may have caused an event. etcd's validation discards
+// a failed call that is not in the log. At the end of the log, the call may take effect at any
+// time, including after all others.
+//
+// A failed compaction can be discarded: it only makes reads fail, and those are not validated.
 func (order writeOrder) undecided(reports []report.ClientReport) (requests []model.EtcdRequest) {
 	for request, response := range calls(reports) {
-		if response.Error == "" {
+		if response.Error == "" || request.Type != model.Txn {
 			continue
 		}
-		isUndecided := request.Type == model.Compact
-		if request.Type == model.Txn {
-			events := possibleEvents(request.Txn, response)
-			matches := func(watched []model.Event) bool { return slices.Equal(watched, events) }
-			isUndecided = !slices.ContainsFunc(events, isPut) &&
-				slices.ContainsFunc(order[firstRevision:], matches)
-		}
-		if isUndecided {
+		events := possibleEvents(request.Txn, response)
+		matches := func(watched []model.Event) bool { return slices.Equal(watched, events) }
+		isDelete := !slices.ContainsFunc(events, isPut)
+		if isDelete && slices.ContainsFunc(order[firstRevision:], matches) {
 			requests = append(requests, request)
 		}
 	}

@@ -54,6 +54,7 @@ type round struct {
 	loops, watches sync.WaitGroup
 	// The highest revision of any watch of all keys, and how many etcd's traffic has written.
 	watchedRevision, trafficRevisions atomic.Int64
+	compactions                       atomic.Int64
 }
 
 func newRound(mix traffic.Traffic) *round {
@@ -73,7 +74,7 @@ func (r *round) run(ctx context.Context, faultsEnded <-chan struct{}) error {
 			return fmt.Errorf("cannot enable authentication: %w", err)
 		}
 	}
-	c, err := r.connect(ctx, r.urls...)
+	c, err := r.connect(ctx, user, r.urls...)
 	if err != nil {
 		return fmt.Errorf("cannot connect: %w", err)
 	}
@@ -108,7 +109,7 @@ func (r *round) reports() []report.ClientReport {
 func (r *round) startClients(ctx context.Context) (err error) {
 	type recorder = *client.RecordingClient
 	start := func(group *sync.WaitGroup, loop func(recorder), urls ...string) {
-		c, dialErr := r.connect(ctx, urls...)
+		c, dialErr := r.connect(ctx, user, urls...)
 		if err = cmp.Or(err, dialErr); err == nil {
 			group.Go(func() { loop(c) })
 		}
@@ -141,11 +142,19 @@ func (r *round) startClients(ctx context.Context) (err error) {
 		startMix(url)
 	}
 	startMix(all...)
+	return cmp.Or(err, r.startCompactions(ctx, all))
+}
+
+func (r *round) startCompactions(ctx context.Context, urls []string) error {
+	// Other users may not compact.
+	c, err := r.connect(ctx, "root", urls...)
+	if err != nil {
+		return err
+	}
 	// The other mixes also compact at future revisions, for which pacedKV might wait forever.
 	periodic := traffic.RunCompactLoopParam{Period: compactionPeriod, Finish: r.finish}
-	compact := func(c recorder) { traffic.Kubernetes.RunCompactLoop(ctx, c, periodic) }
-	start(&r.loops, compact, all...)
-	return err
+	r.loops.Go(func() { traffic.Kubernetes.RunCompactLoop(ctx, c, periodic) })
+	return nil
 }
 
 // putRepeatedly ensures that each member has a write in flight during a stall. The clients of
@@ -164,7 +173,7 @@ func (r *round) startBursts(ctx context.Context) (err error) {
 	}
 	var clients [burstPuts]*client.RecordingClient
 	for n := range clients {
-		if clients[n], err = r.connect(ctx, *burstURL); err != nil {
+		if clients[n], err = r.connect(ctx, user, *burstURL); err != nil {
 			return err
 		}
 	}
@@ -231,6 +240,9 @@ func (r *round) waitForProgress(ctx context.Context) error {
 		if err := waitFor(ctx, &m.puts, progressPuts); err != nil {
 			return fmt.Errorf("puts through %s: %w", cmp.Or(*proxyURL, m.url), err)
 		}
+	}
+	if err := waitFor(ctx, &r.compactions, 1); err != nil {
+		return fmt.Errorf("compactions: %w", err)
 	}
 	if err := waitFor(ctx, &r.trafficRevisions, progressRevisions); err != nil {
 		return fmt.Errorf("no event after revision %d: %w", r.watchedRevision.Load(), err)
