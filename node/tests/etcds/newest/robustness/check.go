@@ -30,8 +30,9 @@ func check(reports []report.ClientReport, mix traffic.Traffic) (err error) {
 		timeout /= 20
 	}
 	config := validate.Config{ExpectRevisionUnique: mix.ExpectUniqueRevision()}
-	log := append(order.requests(), order.undecided(reports)...)
-	result := validate.ValidateAndReturnVisualize(zap.NewExample(), config, reports, log, timeout)
+	resolved, undecided := order.resolveDeletes(reports)
+	log := append(order.requests(), undecided...)
+	result := validate.ValidateAndReturnVisualize(zap.NewExample(), config, resolved, log, timeout)
 	if err := errors.Join(result.Error(), writesErr); err != nil {
 		return err
 	}

@@ -44,7 +44,12 @@ func (r *round) connect(
 		return nil, err
 	}
 	configured.KV = pacedKV{configured.KV, &r.watchedRevision, &r.compactions}
-	recording, err := r.clients.NewClient(urls)
+	return r.record(configured)
+}
+
+// record adds a sequential caller of a client to the history.
+func (r *round) record(configured *clientv3.Client) (*client.RecordingClient, error) {
+	recording, err := r.clients.NewClient(configured.Endpoints())
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
 )
@@ -91,7 +92,8 @@ func possibleEvents(txn *model.TxnRequest, response model.MaybeEtcdResponse) []m
 func (order writeOrder) checkWrites(reports []report.ClientReport) error {
 	allowed := map[model.Event]int{}
 	for request, response := range calls(reports) {
-		if request.Type != model.Txn {
+		// etcd's model takes every error for an unknown outcome, but this one is a rejection.
+		if request.Type != model.Txn || response.Error == rpctypes.ErrNoLeader.Error() {
 			continue
 		}
 		events, revision := possibleEvents(request.Txn, response), int(response.Revision)
@@ -160,22 +162,48 @@ func operationOf(event model.Event, lease int64) model.EtcdOperation {
 	return model.EtcdOperation{Type: event.Type, Put: put}
 }
 
-// undecided returns the failed deletes that may have caused an event. etcd's validation discards
-// a failed call that is not in the log. At the end of the log, the call may take effect at any
-// time, including after all others.
+// resolveDeletes removes the failed deletes that cannot have caused an event, because each would
+// double the linearizability search. It returns the other failed deletes for the end of the log,
+// where they may take effect at any time, including after all other calls.
 //
-// A failed compaction can be discarded: it only makes reads fail, and those are not validated.
-func (order writeOrder) undecided(reports []report.ClientReport) (requests []model.EtcdRequest) {
+// etcd's validation discards failed puts and compactions that are not in the log. That is safe for
+// a compaction too: it only makes reads fail, and failed reads are not validated.
+func (order writeOrder) resolveDeletes(
+	reports []report.ClientReport,
+) (resolved []report.ClientReport, undecided []model.EtcdRequest) {
+	unclaimed := slices.Clone(order)
 	for request, response := range calls(reports) {
-		if response.Error == "" || request.Type != model.Txn {
-			continue
-		}
-		events := possibleEvents(request.Txn, response)
-		matches := func(watched []model.Event) bool { return slices.Equal(watched, events) }
-		isDelete := !slices.ContainsFunc(events, isPut)
-		if isDelete && slices.ContainsFunc(order[firstRevision:], matches) {
-			requests = append(requests, request)
+		isInOrder := response.Error == "" && int(response.Revision) < len(order)
+		if isInOrder && request.Type == model.Txn && possibleEvents(request.Txn, response) != nil {
+			unclaimed[response.Revision] = nil
 		}
 	}
-	return requests
+	for _, client := range reports {
+		all := client.KeyValue
+		client.KeyValue = nil
+		for _, call := range all {
+			request := call.Input.(model.EtcdRequest)
+			response := call.Output.(model.MaybeEtcdResponse)
+			if events := failedDelete(request, response); events != nil {
+				matches := func(watched []model.Event) bool { return slices.Equal(watched, events) }
+				if !slices.ContainsFunc(unclaimed, matches) {
+					continue
+				}
+				undecided = append(undecided, request)
+			}
+			client.KeyValue = append(client.KeyValue, call)
+		}
+		resolved = append(resolved, client)
+	}
+	return resolved, undecided
+}
+
+// failedDelete returns the possible event of a failed call that only deletes one key, or nil.
+func failedDelete(request model.EtcdRequest, response model.MaybeEtcdResponse) []model.Event {
+	if response.Error != "" && request.Type == model.Txn {
+		if events := possibleEvents(request.Txn, response); len(events) == 1 && !isPut(events[0]) {
+			return events
+		}
+	}
+	return nil
 }

@@ -123,8 +123,10 @@ func (r *round) startClients(ctx context.Context) (err error) {
 		Storage:                            traffic.NewKubernetesStorage(),
 		Finish:                             r.finish,
 	}
+	// At this rate of writes, etcd's default offsets are mostly compacted or never reached.
+	offsets := traffic.Watch{RevisionOffsetRange: traffic.Range{Min: -40, Max: 10}}
 	watches := traffic.RunWatchLoopParam{
-		Config: traffic.WatchDefault, QPSLimiter: calls.QPSLimiter, KeyStore: calls.KeyStore,
+		Config: offsets, QPSLimiter: calls.QPSLimiter, KeyStore: calls.KeyStore,
 		Storage: calls.Storage, Finish: r.finish, Logger: zap.NewNop(),
 	}
 	startMix := func(urls ...string) {
@@ -142,7 +144,26 @@ func (r *round) startClients(ctx context.Context) (err error) {
 		startMix(url)
 	}
 	startMix(all...)
-	return cmp.Or(err, r.startCompactions(ctx, all))
+	return cmp.Or(err, r.startBalancedPuts(ctx, all), r.startCompactions(ctx, all))
+}
+
+// startBalancedPuts starts writers that share a client, and so its round-robin balancer. During a
+// stall some of them wait for each member, and a retry goes to a member that may accept it.
+func (r *round) startBalancedPuts(ctx context.Context, urls []string) error {
+	shared, err := dial(ctx, urls, user)
+	if err != nil {
+		return err
+	}
+	// Each tick wakes one writer, so that most are idle when the fault begins.
+	ticks := time.Tick(putInterval / 2)
+	for range 3 * len(urls) {
+		c, err := r.record(shared)
+		if err != nil {
+			return err
+		}
+		r.loops.Go(func() { r.repeat(ctx, ticks, func() { r.put(ctx, c) }) })
+	}
+	return nil
 }
 
 func (r *round) startCompactions(ctx context.Context, urls []string) error {
@@ -160,7 +181,7 @@ func (r *round) startCompactions(ctx context.Context, urls []string) error {
 // putRepeatedly ensures that each member has a write in flight during a stall. The clients of
 // etcd's traffic might all be waiting for a read.
 func (r *round) putRepeatedly(ctx context.Context, c *client.RecordingClient, m *member) {
-	r.repeat(ctx, putInterval, func() {
+	r.repeat(ctx, time.Tick(putInterval), func() {
 		if _, err := r.put(ctx, c); err == nil {
 			m.puts.Add(1)
 		}
@@ -184,12 +205,12 @@ func (r *round) startBursts(ctx context.Context) (err error) {
 		}
 		puts.Wait()
 	}
-	r.loops.Go(func() { r.repeat(ctx, burstInterval, burst) })
+	r.loops.Go(func() { r.repeat(ctx, time.Tick(burstInterval), burst) })
 	return nil
 }
 
-func (r *round) repeat(ctx context.Context, interval time.Duration, action func()) {
-	for ticks := time.Tick(interval); ; {
+func (r *round) repeat(ctx context.Context, ticks <-chan time.Time, action func()) {
+	for {
 		select {
 		case <-ticks:
 			action()
