@@ -31,6 +31,7 @@ func check(reports []report.ClientReport, mix traffic.Traffic) (err error) {
 	}
 	config := validate.Config{ExpectRevisionUnique: mix.ExpectUniqueRevision()}
 	resolved, undecided := order.resolveDeletes(reports)
+	order.narrowIntervals(resolved)
 	log := append(order.requests(), undecided...)
 	result := validate.ValidateAndReturnVisualize(zap.NewExample(), config, resolved, log, timeout)
 	if err := errors.Join(result.Error(), writesErr); err != nil {
