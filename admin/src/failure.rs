@@ -145,6 +145,7 @@ pub fn is_too_large(error: &revd_client::Error) -> bool {
     error.is(StatusKind::RequestTooLarge)
         || error.is(StatusKind::MessageTooLarge)
         || error.is(StatusKind::ResponseTooLarge)
+        || error.is(StatusKind::ResponseNotSent)
 }
 
 #[cfg(test)]

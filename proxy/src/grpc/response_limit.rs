@@ -36,7 +36,13 @@ impl http_body::Body for Limited {
         let this = self.get_mut();
         loop {
             if let (0, Some(prefix)) = (this.message_left, Prefix::parse(&this.unsent)) {
-                this.message_left = prefix.framed_length(this.bytes_max).map_err(too_large)?;
+                this.message_left = prefix.framed_length(this.bytes_max).map_err(|why| {
+                    // gRPC's own text is the same for a request that was rejected.
+                    Status::resource_exhausted(format!(
+                        "the request was executed, but its response cannot be sent: {}",
+                        too_large(why).message()
+                    ))
+                })?;
             }
             let ready = this.message_left.min(this.unsent.len());
             if ready > 0 {

@@ -77,6 +77,7 @@ async fn messages_above_the_limits_are_rejected_in_both_directions() {
     let status =
         kv.range(pb::RangeRequest { key: "k".into(), ..Default::default() }).await.unwrap_err();
     assert!(status.code() == Code::ResourceExhausted && status.message().ends_with("vs. 500)"));
+    assert!(revd_client::Error::Call { attempt: String::new(), status }.is_uncertain());
     assert_eq!(put(&proxied, "k", "v").await, 3);
 }
 

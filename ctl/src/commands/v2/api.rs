@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
+use revd_client::StatusKind;
 use revd_net::fields::redact;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -90,6 +91,10 @@ impl<'a> Api<'a> {
         let may_be_empty = request.is_watch || status == StatusCode::NO_CONTENT;
         match serde_json::from_slice::<Value>(response.body()) {
             Ok(body) if status.is_success() && body.is_object() => Ok(Reply { body, index }),
+            Ok(body) if request.method != Method::GET && is_uncertain(&body) => fail(format!(
+                "{}; the request may have been applied",
+                describe_error(status, &body)
+            )),
             Ok(body) if body["message"].is_string() => fail(describe_error(status, &body)),
             _ if status.is_success() && may_be_empty && response.body().is_empty() => {
                 Ok(Reply { body: Value::Null, index })
@@ -173,6 +178,12 @@ impl<'a> Api<'a> {
         })?;
         Ok(Response::from_parts(head, body.to_bytes()))
     }
+}
+
+/// Whether an error leaves the outcome of a write unknown.
+fn is_uncertain(error: &Value) -> bool {
+    let kind = |field: &str| StatusKind::of_message(text(&error[field]));
+    matches!(kind("cause").or(kind("message")), Some(StatusKind::Timeout | StatusKind::Stopped))
 }
 
 /// Errors about keys have etcdctl's form, because scripts search them for the error code.
