@@ -20,7 +20,7 @@ use prost::Message;
 use revd_api::RawCodec;
 use revd_api::etcdserverpb::alarm_request::AlarmAction;
 use revd_api::etcdserverpb::{AlarmRequest, RangeRequest};
-use revd_client::Connection;
+use revd_client::{Connection, StatusKind};
 use tokio_stream::{Stream, StreamExt};
 use tonic::client::Grpc;
 
@@ -199,9 +199,8 @@ async fn forward_unary(
                 });
             }
             Err(status)
-                if status.message() == SOURCE_BLOCKED_MESSAGE
-                    && blocked_since.get_or_insert_with(Instant::now).elapsed()
-                        < BLOCKED_TIMEOUT =>
+                if blocked_since.get_or_insert_with(Instant::now).elapsed()
+                    < retry_time(&status, &services) =>
             {
                 let _ = tokio::time::timeout(BLOCKED_RETRY_INTERVAL, migration.ended()).await;
             }
@@ -212,6 +211,16 @@ async fn forward_unary(
         Work::One(local) => local.await,
         Work::Failed(failure) => Err(failure.status),
         _ => unreachable!("a call keeps its method type (unary or streaming)"),
+    }
+}
+
+/// For how long a call that the source has not executed is retried. Zero after any other error.
+fn retry_time(status: &tonic::Status, services: &ServiceSet) -> Duration {
+    match StatusKind::of(status) {
+        _ if status.message() == SOURCE_BLOCKED_MESSAGE => BLOCKED_TIMEOUT,
+        // A direct client would wait for a source that restarts.
+        Some(StatusKind::NotServing) => services.context.member.request_timeout(),
+        _ => Duration::ZERO,
     }
 }
 
