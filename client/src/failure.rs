@@ -67,6 +67,7 @@ impl FailureKind {
             (_, Some(StatusKind::AuthFailed)) => Self::WrongPassword,
             (Code::PermissionDenied, _) => Self::PermissionDenied,
             _ if status.message() == UNTRANSLATED_DENIED => Self::PermissionDenied,
+            (_, Some(StatusKind::NotServing)) => return None,
             (Code::DeadlineExceeded, _) => Self::Timeout,
             _ => return None,
         })

@@ -93,7 +93,8 @@ pub enum StatusKind {
     PasswordTooLong,
     /// The request was not proposed, because leadership is changing.
     LeaderChanging,
-    /// The member is starting, or a proxy reaches no server. The request was not executed.
+    /// The member is starting or could not propose the request, or a proxy reaches no server. The
+    /// request was not executed.
     NotServing,
     /// The server has executed the request, but cannot send the response.
     ResponseNotSent,
@@ -151,6 +152,7 @@ impl StatusKind {
             _ if has("etcdserver: request is too large") => Self::RequestTooLarge,
             _ if has("larger than max") => Self::MessageTooLarge,
             _ if has("decoded message length too large") => Self::ResponseTooLarge,
+            _ if text.starts_with("revd: the write was not applied") => Self::NotServing,
             _ if text.starts_with(NO_SERVER) => Self::NotServing,
             _ if has("--root-password-file, but authentication is off") => Self::NotServing,
             _ => return None,

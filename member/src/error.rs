@@ -13,9 +13,9 @@ pub enum CallError {
     TooLarge,
     /// Too many requests are already queued.
     TooManyRequests,
-    /// The request timed out. The command may still be applied.
+    /// The request timed out. Outside [`WriteError::NotApplied`], the command may still be applied.
     Timeout,
-    /// The request timed out before a leader could be given the command.
+    /// The request timed out while there was no leader to give the command to.
     NoLeaderInTime,
     /// The proposal was dropped because a leadership transfer is in progress.
     Dropped,

@@ -214,7 +214,8 @@ impl Core {
     /// [`Fatal`] if the member must stop.
     pub(super) fn propose_queued(&mut self, now: Instant) -> Result<(), Fatal> {
         for proposal in self.pending.queued.extract_if(.., |it| it.responder.is_expired(now)) {
-            proposal.reject(CallError::NoLeaderInTime);
+            proposal
+                .reject(self.role.leader.map_or(CallError::NoLeaderInTime, |_| CallError::Timeout));
         }
         if !self.pending.queued.is_empty() && self.can_propose() {
             for proposal in std::mem::take(&mut self.pending.queued) {

@@ -113,7 +113,7 @@ impl Shared {
         let poller = Arc::new(Poller::new()?);
         let placement = || Placement::new(false, Vec::new(), config.peer_urls.clone());
         let deployment = config.deployment.clone().unwrap_or_else(|| Deployment::new(placement()));
-        let routes = Routes::new(&config, deployment);
+        let routes = Routes::new(config, deployment);
         let monitor = health.clone();
         let on_chunk = Arc::new(move || monitor.with(|it, now| it.receiving_snapshot(now)));
         Ok(Self {

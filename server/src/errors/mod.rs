@@ -190,6 +190,12 @@ pub const fn refused(why: Refused) -> EtcdError {
 /// The status for a failed write.
 pub(crate) fn write_failed(why: WriteError) -> Status {
     match why {
+        // etcd's text for a timeout stands for an unknown outcome.
+        WriteError::NotApplied(CallError::Timeout) => Status::new(
+            Code::DeadlineExceeded,
+            "revd: the write was not applied, because this member could not propose it in time; \
+             check its disk space and its link to the leader",
+        ),
         WriteError::NotApplied(cause) => call_failed(cause),
         WriteError::OutcomeUnknown(why) => interrupted(why),
     }

@@ -169,10 +169,11 @@ fn no_client_takes_an_unknown_outcome_for_a_rejection() {
 #[test]
 fn the_client_recognizes_rejections_whose_code_is_ambiguous() {
     use CallError::{
-        Dropped, LeaderChanged, NoLeader, NotEnoughStarted, TooManyRequests, Unhealthy,
+        Dropped, LeaderChanged, NoLeader, NotEnoughStarted, Timeout, TooManyRequests, Unhealthy,
     };
-    let writes = [Dropped, LeaderChanged, NoLeader, NotEnoughStarted, TooManyRequests, Unhealthy]
-        .map(|cause| write_failed(WriteError::NotApplied(cause)));
+    let writes =
+        [Dropped, LeaderChanged, NoLeader, NotEnoughStarted, Timeout, TooManyRequests, Unhealthy]
+            .map(|cause| write_failed(WriteError::NotApplied(cause)));
     let passwords = [EtcdError::PasswordTooLong, EtcdError::NoPasswordUser].map(Status::from);
     for status in writes.into_iter().chain(passwords).chain([exhausted(Exhausted)]) {
         assert!(!is_uncertain(&status), "{}", status.message());

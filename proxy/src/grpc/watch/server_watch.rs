@@ -52,8 +52,8 @@ pub(super) async fn run(broadcasts: WeakBroadcasts, serial: u64, watch: ServerWa
             status.code(),
             Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled
         );
-        // A client that requires a leader must learn that there is none. That takes a failed attempt
-        // to open the watch, which tries every server. An unreachable server may restart.
+        // A client that requires a leader must learn that there is none. That takes a failed
+        // attempt to open the watch, which tries every server. An unreachable server may restart.
         let lacks_leader = !was_open
             && watch.topic.identity.needs_leader()
             && StatusKind::of(&status) == Some(StatusKind::NoLeader);
