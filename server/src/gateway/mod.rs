@@ -236,6 +236,9 @@ async fn call_with_one_request(
     input: GatewayRequest,
 ) -> Result<Response<ResponseBody>, Status> {
     let GatewayRequest { mut body, account, held } = input;
+    // As with gRPC, shutdown does not wait for a lock or an observer.
+    let held =
+        held.filter(|_| call_head.method(services.traffic()).is_none_or(|it| it.ends_by_itself()));
     let json =
         body.read_to_end(json_bytes_max(services), &account).await.map_err(body_error_status)?;
     let request = framed(method.request, &json, &account)?;
