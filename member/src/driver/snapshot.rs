@@ -13,6 +13,7 @@ use revd_replica::{Fatal, Incoming, Installation, Installed, Received};
 
 use super::core::Core;
 use super::logging;
+use crate::error::Interruption;
 
 /// The first and the longest wait after a failed transfer.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
@@ -149,7 +150,11 @@ impl Core {
         self.consensus.installed(position)?;
         self.shared.meters.installations.set(0);
         self.shared.leases.lock().replace(leases);
-        self.pending.proposals.snapshot_installed().for_each(|call| call.is_in_log = false);
+        // The snapshot may contain the effects of these proposals, but not their results.
+        for call in self.pending.proposals.take_all() {
+            self.release_demand(call.demand);
+            call.interrupt(Interruption::Timeout);
+        }
         self.reconfigured_by_snapshot();
         // Dropping a large index here would block the core thread for longer than the leader waits
         // for a response.

@@ -12,7 +12,7 @@ use revd_replica::{
 };
 use tokio::sync::oneshot;
 
-use crate::error::{CallError, WriteError, to_call_error};
+use crate::error::{CallError, Interruption, WriteError, to_call_error};
 use crate::memory::MemoryGuard;
 use crate::peer::PeerEvent;
 use crate::trace::RequestTrace;
@@ -82,8 +82,8 @@ impl Proposal {
     }
 }
 
-/// A call whose command was passed to Raft. Only Raft or the state machine can end it. Otherwise
-/// it times out with an unknown outcome.
+/// A call whose command was passed to Raft. Only Raft or the state machine can reject it.
+/// Otherwise it can fail only with an unknown outcome.
 pub(crate) struct PendingCall {
     pub(crate) responder: WriteResponder,
     pub(crate) demand: Demand,
@@ -97,6 +97,11 @@ impl PendingCall {
     pub(crate) fn complete(self, result: Result<Applied, Rejected>, reads: Option<DeferredReads>) {
         let result = result.map_err(|why| WriteError::NotApplied(CallError::Rejected(why)));
         self.responder.send(result.map(|applied| (applied, reads)));
+    }
+
+    /// Ends the call without a result.
+    pub(crate) fn interrupt(self, why: Interruption) {
+        self.responder.send(Err(WriteError::OutcomeUnknown(why)));
     }
 
     /// Ends the call, because Raft has not accepted its command.

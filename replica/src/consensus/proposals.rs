@@ -107,14 +107,6 @@ impl<C> Proposals<C> {
         gone.map(|(_, proposed)| proposed.call)
     }
 
-    /// Reports that a snapshot was installed, and returns the calls. They keep waiting, because
-    /// their entries may follow the snapshot. But none counts as lost any more, because the
-    /// snapshot may as well contain its effect.
-    pub fn snapshot_installed(&mut self) -> impl Iterator<Item = &mut C> {
-        self.0.values_mut().for_each(|proposed| proposed.term = Term(u64::MAX));
-        self.0.values_mut().map(|proposed| &mut proposed.call)
-    }
-
     /// Removes all calls, for when their results can no longer be determined.
     pub fn take_all(&mut self) -> impl Iterator<Item = C> + use<C> {
         std::mem::take(&mut self.0).into_values().map(|proposed| proposed.call)

@@ -390,7 +390,12 @@ impl Driver {
         self.consensus.installed(position)?;
         self.leases.replace(leases);
         self.out.is_replaced = true;
-        self.waiting.proposals.snapshot_installed().for_each(drop);
+        // These proposals may be in the snapshot. They are not applied here, so their result is
+        // unknown.
+        for (call, demand) in self.waiting.proposals.take_all() {
+            self.admission.release(demand);
+            self.respond(call, Response::Failed);
+        }
         self.checkpoint_at.get_or_insert(Now(now.0 + self.pace.checkpoint));
         Ok(())
     }
@@ -449,7 +454,7 @@ impl Driver {
     fn read_failed(&mut self, id: ReadId) {
         self.leases.read_failed(id);
         let calls = self.reads.failed(id);
-        calls.into_iter().for_each(|call| self.reads.push(call));
+        calls.into_iter().for_each(|call| self.respond(call, Response::Failed));
     }
 
     fn changed_role(&mut self, role: RoleChange) {
