@@ -176,9 +176,12 @@ async fn a_queued_write_times_out_and_is_not_applied() {
     let request = pb::PutRequest { key: "k".into(), value, ..Default::default() };
     let call =
         async |_| KvClient::with_origin(channel.clone(), origin()).put(request.clone()).await;
-    for result in futures_util::future::join_all((0..12).map(call)).await {
-        assert_eq!(result.unwrap_err().message(), "etcdserver: request timed out");
-    }
+    let results = futures_util::future::join_all((0..12).map(call)).await;
+    let errors = Vec::from_iter(results.into_iter().map(Result::unwrap_err));
+    let count = |text| errors.iter().filter(|error| error.message() == text).count();
+    // Only the writes that have left the queue may still be applied.
+    assert_eq!(count("etcdserver: request timed out"), 10);
+    assert_eq!(count("etcdserver: too many requests"), 2);
     fixture.wait_for(0, 0).await;
     drop(blocked);
     assert!(put(&channel, None, 1).await.unwrap() <= 1 + 10 + 1);
