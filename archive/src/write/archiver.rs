@@ -210,9 +210,10 @@ impl Archiver {
         self.is_writer |= is_joined;
         self.verify_head()?;
         self.mark_location()?;
-        // A member that is cut off must not claim that its state is the current one.
-        if (is_joined && self.has_changes()) || (!is_forced && cluster.catch_up()) {
-            self.write(cluster)?;
+        // Changes do not wait for a quorum, which may never return.
+        let is_pending = is_joined && self.journal.progress().pending_since.is_some();
+        if is_pending || (!is_forced && cluster.catch_up()) {
+            self.write(cluster, !is_pending)?;
         }
         if let (Link::Joined(head), true) = (&self.link, self.base_check_at <= now) {
             self.base_check_at = now + BASE_CHECK_INTERVALS * self.options.idle_interval;
@@ -324,8 +325,8 @@ impl Archiver {
     }
 
     /// Continues the chain if the journal can. Otherwise starts one, with a segment that has no
-    /// parent and no records.
-    fn write(&mut self, cluster: &dyn Cluster) -> Result<(), Error> {
+    /// parent and no records. `is_current` means that the member has just caught up.
+    fn write(&mut self, cluster: &dyn Cluster, is_current: bool) -> Result<(), Error> {
         let previous = self.head().map(|head| head.segment);
         let parent = previous.filter(|_| matches!(self.link, Link::Joined(_)));
         let is_base_due = self.schedule.is_base_due(cluster.now().monotonic);
@@ -339,7 +340,9 @@ impl Archiver {
         }
         // Read after the cut, so that no change in it is later.
         let now = cluster.now();
-        let time = cut.next_time.unwrap_or(now.unix_ms);
+        // A member that may be cut off cannot tell for how long its last change stayed the newest.
+        let known_until = cut.end_time().filter(|_| !is_current).unwrap_or(u64::MAX);
+        let time = cut.next_time.unwrap_or(now.unix_ms.min(known_until));
         let skew = time..time + CLOCK_SKEW_MS_MAX;
         let stem = Stem {
             kind: Kind::Changes,

@@ -192,6 +192,11 @@ impl Member {
         self.replica.maintain();
     }
 
+    /// Lets time pass in which the archiver does not run, as if the store were unreachable.
+    pub(crate) fn skip(&mut self, seconds: u64) {
+        self.clock.0 += seconds * 1_000;
+    }
+
     pub(crate) fn put(&mut self, key: &'static str, value: &str, lease: i64) {
         let (key, value) = (key.into(), value.to_owned().into());
         self.apply(RaftCommand::Put(revd_mvcc::Put { key, value, lease, ..Default::default() }));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use revd_archive::{Archive, Event, Keys, Options, Target};
+use revd_archive::{Archive, Error, Event, Keys, Options, Target, Time};
 use revd_replica::RaftCommand;
 
 use crate::member::{Member, START_MS, state, timeline};
@@ -88,4 +88,20 @@ fn after_a_rotation_the_newest_state_needs_only_the_new_key() {
         assert_eq!(timeline(&member.archive).spans()[0].bases, bases, "{order:?}");
     }
     assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=[2]");
+}
+
+/// A member that was cut off meanwhile lacks the later changes, and no other may get to write them.
+#[test]
+fn changes_that_are_written_late_cover_no_later_time_until_the_member_has_caught_up() {
+    let at = |second: u64| Target::Time(Time::from_unix_ms(START_MS + second * 1_000));
+    let mut member = with_retention(3_600);
+    member.pass(1);
+    member.put("a", "1", 0);
+    member.skip(600);
+    member.pass(1);
+    assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=1");
+    let unconfirmed = state(&member.archive, at(300));
+    assert!(matches!(unconfirmed, Err(Error::Unavailable { .. })), "{unconfirmed:?}");
+    member.pass(70);
+    assert_eq!(state(&member.archive, at(300)).unwrap(), "a=1");
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use revd_mvcc::{ExportError, Fatal, RetainedHistory};
 
-use super::{BaseHold, Grant, Journal, Note, Point, Record};
+use super::{BaseHold, Grant, Journal, MARK_INTERVAL_MS, Note, Point, Record};
 use crate::auth::Auth;
 
 /// Limits the time for which a cut holds the journal's lock.
@@ -78,6 +78,12 @@ impl Journal {
 }
 
 impl Cut {
+    /// The time by which the last change had been applied, in Unix milliseconds.
+    pub fn end_time(&self) -> Option<u64> {
+        let mark = self.notes.iter().rev().find_map(Note::time).or(self.first_time)?;
+        Some(mark.saturating_add(MARK_INTERVAL_MS))
+    }
+
     /// Passes the records to `visit` in the order in which they were applied.
     ///
     /// # Errors
