@@ -3,10 +3,15 @@
 
 use revd_raft::NodeId;
 
+use super::timing::Backoff;
 use crate::lease::lessor::Now;
 
 /// For how many election timeouts a member remembers that it was cut off.
 const MEMORY_TIMEOUTS: u64 = 600;
+
+/// For how many election timeouts its links first count as bad. Both leaders may have been at
+/// fault instead, so it must get a third one eventually.
+const BACKOFF_TIMEOUTS: u64 = 60;
 
 #[derive(Debug)]
 pub(super) struct Links {
@@ -15,12 +20,12 @@ pub(super) struct Links {
     leader: Option<(NodeId, Now)>,
     /// The leader under which this member was last cut off, and when.
     failed: Option<(NodeId, Now)>,
-    are_bad_until: Now,
+    are_bad: Backoff,
 }
 
 impl Links {
     pub(super) fn new(timeout: u64) -> Self {
-        Self { timeout, leader: None, failed: None, are_bad_until: Now(0) }
+        Self { timeout, leader: None, failed: None, are_bad: Backoff::default() }
     }
 
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>, now: Now) {
@@ -40,13 +45,33 @@ impl Links {
         let Some((leader, _)) = self.leader.filter(is_established) else { return };
         let memory = MEMORY_TIMEOUTS * self.timeout;
         let before = self.failed.replace((leader, now));
-        if self.are_bad(now) || before.is_some_and(|(id, at)| id != leader && now < at.plus(memory))
-        {
-            self.are_bad_until = now.plus(memory);
+        let is_second = before.is_some_and(|(id, at)| id != leader && now < at.plus(memory));
+        if is_second && !self.are_bad(now) {
+            self.are_bad.start(BACKOFF_TIMEOUTS * self.timeout, now);
         }
     }
 
     pub(super) fn are_bad(&self, now: Now) -> bool {
-        now < self.are_bad_until
+        self.are_bad.is_active(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_stays_cut_off_gets_another_leader_at_growing_intervals() {
+        let (mut links, mut transfers) = (Links::new(2), Vec::new());
+        links.leader_changed(Some(NodeId(1)), Now(0));
+        for timeouts in 1..2_000 {
+            let now = Now(2 * timeouts);
+            links.cut_off(now);
+            if !links.are_bad(now) {
+                transfers.push(timeouts);
+                links.leader_changed(Some(NodeId(1 + transfers.len() as u64 % 2)), now);
+            }
+        }
+        assert_eq!(transfers, [1, 62, 303, 1_264]);
     }
 }

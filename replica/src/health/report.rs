@@ -77,7 +77,7 @@ pub struct Report {
     pub is_served: bool,
     /// A linearizable read is overdue there.
     pub is_cut_off: bool,
-    /// It has been cut off from two leaders, so a third one would not help.
+    /// It has recently been cut off from two leaders, so a third one is unlikely to help.
     pub has_bad_links: bool,
     /// It is installing a snapshot or recovering lost data, and so cannot help a quorum yet.
     pub is_catching_up: bool,
