@@ -124,7 +124,7 @@ impl Default for MemberConfig {
             recover_lost_entries: false,
             journal: false,
             leader_priority: 0,
-            write_batch_interval: Duration::from_millis(4),
+            write_batch_interval: Duration::ZERO,
             deployment: None,
         }
     }

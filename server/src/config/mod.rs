@@ -268,7 +268,7 @@ impl Default for Config {
             heartbeat_interval: 100,
             election_timeout: 1000,
             fast_failover: None,
-            write_batch_interval: Duration::from_millis(4),
+            write_batch_interval: Duration::ZERO,
             quota_backend_bytes: 0,
             warning_apply: Duration::from_millis(100),
             warning_request: Duration::from_millis(300),

@@ -106,10 +106,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         MEMBER,
         "write-batch-interval",
         Field::Duration(|c| &mut c.write_batch_interval),
-        "4ms",
+        "0s",
         "How long the leader may delay a write to batch it with others, at most 250ms. It does so \
-         only under a moderate load from many clients, which saves CPU time and disk writes. 0 \
-         gives the lowest latency.",
+         only under a moderate load from many clients, which saves CPU time and disk writes, but \
+         limits a client that waits for each response to one write per interval.",
     ),
     option(
         MEMBER,
