@@ -36,12 +36,13 @@ struct Inner {
 struct State {
     monitor: Monitor,
     fault: Option<(Fault, Outage)>,
+    /// Since when a full disk is the cause of the fault.
+    full_since: Option<Instant>,
 }
 
 impl State {
     fn has_been_full_for(&self, time: Duration, now: Instant) -> bool {
-        let full = self.fault.as_ref().filter(|(fault, _)| fault.cause == Cause::DiskFull);
-        full.is_some_and(|(_, outage)| outage.elapsed(now) >= time)
+        self.full_since.is_some_and(|since| now - since >= time)
     }
 }
 
@@ -52,7 +53,7 @@ impl Health {
             clock,
             election_timeout: Duration::from_millis(config.election_timeout.into()),
             request_timeout: config.request_timeout(),
-            state: Mutex::new(State { monitor, fault: None }),
+            state: Mutex::new(State { monitor, fault: None, full_since: None }),
             fault: watch::Sender::new(None),
             rejects_calls: AtomicBool::new(false),
         }))
@@ -82,6 +83,8 @@ impl Health {
         let is_due = outage.should_warn(now, Duration::ZERO, WARNING_INTERVAL);
         let duration = (is_due || before != after).then(|| outage.duration(now));
         state.fault = after.map(|fault| (fault, outage));
+        let is_full = after.is_some_and(|fault| fault.cause == Cause::DiskFull);
+        state.full_since = is_full.then(|| state.full_since.unwrap_or(now));
         let is_stuck = state.has_been_full_for(self.0.request_timeout, now)
             && state.monitor.report(self.0.clock.at(now)).is_cut_off;
         self.0.rejects_calls.store(is_stuck, Relaxed);

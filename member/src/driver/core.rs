@@ -623,7 +623,6 @@ impl Core {
         let is_learner = self.machine.configuration().is_learner(raft.id);
         let mut cluster = self.shared.cluster.write();
         cluster.status = Status {
-            leader: raft.leader.map_or(0, |id| id.0),
             term: applied.term.0,
             raft_term: raft.term.0,
             commit: raft.commit.0,
@@ -632,8 +631,7 @@ impl Core {
             ..cluster.status
         };
         cluster.has_own_data = self.machine.has_own_data();
-        cluster.leaderless_since =
-            raft.leader.is_none().then(|| cluster.leaderless_since.unwrap_or_else(Instant::now));
+        cluster.set_leader(raft.leader);
         cluster.last = raft.last;
         cluster.is_log_unused = raft.last.term.0 <= 1 && !raft.recovering;
         drop(cluster);

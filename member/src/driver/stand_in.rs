@@ -97,7 +97,7 @@ impl StandIn {
         let transfer = shared.health.update(|monitor, now| monitor.while_blocked(consensus, now));
         loan.peers.send_all(consensus.take_messages());
         // Otherwise a blocked member would report itself as the leader beside its successor.
-        shared.cluster.write().status.leader = consensus.status().leader.map_or(0, |id| id.0);
+        shared.cluster.write().set_leader(consensus.status().leader);
         transfer.inspect(|transfer| log_transfer(shared, consensus, transfer));
     }
 }

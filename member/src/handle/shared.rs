@@ -101,6 +101,14 @@ pub(crate) struct ClusterState {
     pub(crate) failure: Option<Arc<str>>,
 }
 
+impl ClusterState {
+    pub(crate) fn set_leader(&mut self, leader: Option<revd_raft::NodeId>) {
+        self.status.leader = leader.map_or(0, |id| id.0);
+        self.leaderless_since =
+            leader.is_none().then(|| self.leaderless_since.unwrap_or_else(Instant::now));
+    }
+}
+
 impl Shared {
     pub(crate) fn new(
         config: &MemberConfig,

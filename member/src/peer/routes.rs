@@ -91,7 +91,8 @@ impl PeerRoutes {
 impl Routes {
     /// Creates an empty table.
     pub(crate) fn new(config: &MemberConfig, deployment: Deployment) -> Self {
-        let (dialler, timeouts) = (config.dialler.clone(), Timeouts::of(config));
+        let timeouts = Timeouts::of(config);
+        let dialler = config.dialler.clone().with_connect_timeout(timeouts.dial);
         Self { dialler, deployment, timeouts, ..Self::default() }
     }
 
@@ -250,7 +251,7 @@ impl Routes {
 
     async fn open(&self, route: &str) -> io::Result<Connection> {
         match route.strip_prefix(REVERSE_SCHEME) {
-            None => self.dialler.clone().with_connect_timeout(self.timeouts.dial).dial(route).await,
+            None => self.dialler.dial(route).await,
             Some(peer) => self.take_reverse(peer).ok_or_else(|| {
                 io::Error::new(ErrorKind::NotConnected, "the peer has opened no reverse connection")
             }),

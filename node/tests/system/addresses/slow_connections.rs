@@ -37,7 +37,7 @@ async fn forms_a_cluster(scheme: &'static str, flag: &str, delay: Duration) {
     for n in 0..2 {
         put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
     }
-    // So many requests at once need new connections to the leader.
+    // Concurrent requests need new connections to the leader.
     let follower = 1 - cluster.leader().await;
     let (leases, mut queries) = (LeaseClient::new(cluster.connect(follower).await), JoinSet::new());
     for mut leases in vec![leases; 8] {
