@@ -103,6 +103,8 @@ impl From<revd_client::Error> for Failure {
         let cause = describe(status);
         let message = match attempt.split(' ').next().unwrap_or_default() {
             verb if !error.is_uncertain() || READ_VERBS.contains(&verb) => cause,
+            // The server's text says that the request was executed.
+            _ if error.is(StatusKind::ResponseNotSent) => cause,
             "" => format!("{cause}; if the request was a write, it may have been applied"),
             _ => format!("{cause}; the request to {attempt} may have been applied"),
         };
