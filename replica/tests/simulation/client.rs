@@ -394,7 +394,6 @@ impl World {
         let driver = self.members[idx].driver_mut();
         match what {
             What::Read { linearizable: false, .. } => driver.respond(id, Response::MayRead),
-            _ if driver.is_unavailable() && !is_forwarded => driver.respond(id, Response::Failed),
             What::Write { request, command } => {
                 driver.propose(Proposal { call: id, request, caller, command })?;
             }

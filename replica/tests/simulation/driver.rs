@@ -13,7 +13,7 @@ use revd_raft::{
 };
 use revd_replica::consensus::deferral::{self, Deferral};
 use revd_replica::consensus::failover::{self, Detector};
-use revd_replica::health::{self, Monitor, Scope, Transfer};
+use revd_replica::health::{self, Cause, Monitor, Scope, Transfer};
 use revd_replica::job::PersistJob;
 use revd_replica::v2::{Expiry, Moment};
 use revd_replica::{
@@ -203,13 +203,18 @@ impl Driver {
         }
     }
 
+    fn can_propose(&self) -> bool {
+        let is_cut_off = self.monitor.fault().is_some_and(|it| it.cause == Cause::Network);
+        self.consensus.is_led() && (self.leads() || !is_cut_off)
+    }
+
     /// Proposes a command if there is space for it. Without a leader, or during a leadership
     /// transfer, the command waits.
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop.
     pub(crate) fn propose(&mut self, proposal: Proposal) -> Result<(), Fatal> {
-        if !self.consensus.is_led() {
+        if !self.can_propose() {
             self.waiting.early.push_back(proposal);
             return Ok(());
         }
@@ -315,14 +320,14 @@ impl Driver {
         if actions.has_output { self.drive(now) } else { Ok(()) }
     }
 
-    /// Whether the member rejects writes, linearizable reads and renewals.
+    /// Whether the member reports itself unready.
     pub(crate) fn is_unavailable(&self) -> bool {
         self.monitor.fault().is_some_and(|fault| fault.is_unavailable)
     }
 
     /// Handles the output of consensus until there is none left.
     pub(crate) fn drive(&mut self, now: Now) -> Result<(), Fatal> {
-        if self.consensus.is_led() {
+        if self.can_propose() {
             for proposal in std::mem::take(&mut self.waiting.early) {
                 self.propose(proposal)?;
             }
@@ -454,7 +459,7 @@ impl Driver {
     fn read_failed(&mut self, id: ReadId) {
         self.leases.read_failed(id);
         let calls = self.reads.failed(id);
-        calls.into_iter().for_each(|call| self.respond(call, Response::Failed));
+        calls.into_iter().for_each(|call| self.reads.push(call));
     }
 
     fn changed_role(&mut self, role: RoleChange) {

@@ -82,7 +82,7 @@ fn no_fault_of_one_member_interrupts_the_others_for_long() {
 }
 
 #[test]
-fn a_member_that_cannot_serve_rejects_calls_until_its_fault_ends() {
+fn a_member_that_cannot_serve_is_unavailable_until_its_fault_ends() {
     for (seed, offset) in seeds().flat_map(|seed| [(seed, 0), (seed, 1)]) {
         for fault in [Lasting::HungDisk, Lasting::FullDisk, Lasting::SmallMtu] {
             let mut world = world(seed, &[0; 3]);

@@ -120,8 +120,9 @@ impl World {
                 (Connection::Appends, entries.iter().map(|entry| entry.data.len()).sum())
             }
             Rpc::Propose { proposals } => {
-                (Connection::OtherMessages, proposals.iter().map(|it| it.data().len()).sum())
+                (Connection::Appends, proposals.iter().map(|it| it.data().len()).sum())
             }
+            Rpc::ReadIndex { .. } => (Connection::Appends, 0),
             _ => (Connection::OtherMessages, 0),
         };
         if !self.faults_on(way).contains(&Some(Lasting::SmallMtu)) {
@@ -130,8 +131,7 @@ impl World {
         let blocked_until = self.streams.entry((way, connection)).or_default();
         if bytes > PACKET_BYTES && *blocked_until <= self.time {
             // The server closes the connection after this time, and opens a new one.
-            let timeouts = if connection == Connection::Appends { 5 } else { 1 };
-            *blocked_until = self.time + timeouts * self.plan.pace.lessor.election_timeout;
+            *blocked_until = self.time + 7 * self.plan.pace.lessor.election_timeout;
             let event = Event::Unreachable(self.members[way.0].life, message.to);
             self.queue.push(*blocked_until, event);
         }

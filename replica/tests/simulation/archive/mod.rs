@@ -25,7 +25,7 @@ use crate::plan::{MEMBERS_MAX, Plan};
 use crate::world::World;
 
 /// The number of runs in the long tier.
-const RUNS: u64 = 360;
+const RUNS: u64 = 440;
 
 const POLL_INTERVAL: Time = 500 * MS;
 
