@@ -2,10 +2,9 @@
 
 use revd_api::authpb::{Permission, permission};
 use revd_api::etcdserverpb as pb;
-use revd_api::etcdserverpb::auth_client::AuthClient;
 use tonic::Status;
 
-use crate::call::{Mode, rpc};
+use crate::call::Mode;
 use crate::channel::Channel;
 use crate::error::Error;
 use crate::keys::Keys;
@@ -19,7 +18,7 @@ impl<C: Channel> Client<C> {
     pub async fn auth_enable(&self) -> Result<pb::AuthEnableResponse, Error> {
         let attempt = "enable authentication".to_owned();
         let request = pb::AuthEnableRequest {};
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::auth_enable)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/AuthEnable").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -30,7 +29,7 @@ impl<C: Channel> Client<C> {
     pub async fn auth_disable(&self) -> Result<pb::AuthDisableResponse, Error> {
         let attempt = "disable authentication".to_owned();
         let request = pb::AuthDisableRequest {};
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::auth_disable)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/AuthDisable").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -41,7 +40,7 @@ impl<C: Channel> Client<C> {
     pub async fn auth_status(&self) -> Result<pb::AuthStatusResponse, Error> {
         let attempt = "read the authentication status".to_owned();
         let request = pb::AuthStatusRequest {};
-        let response = self.call(Mode::Read, request, rpc!(AuthClient::auth_status)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Auth/AuthStatus").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -64,7 +63,7 @@ impl<C: Channel> Client<C> {
         password: String,
     ) -> Result<pb::AuthenticateResponse, Status> {
         let request = pb::AuthenticateRequest { name, password };
-        self.call(Mode::Read, request, rpc!(AuthClient::authenticate)).await
+        self.call(Mode::Read, request, "/etcdserverpb.Auth/Authenticate").await
     }
 
     /// Like [`Self::request_token`], also at a member that has no leader.
@@ -77,9 +76,9 @@ impl<C: Channel> Client<C> {
         let send = |channel, mut request: tonic::Request<_>| async move {
             let value = tonic::metadata::MetadataValue::from_static("true");
             request.metadata_mut().insert(crate::LOCAL_LOGIN, value);
-            AuthClient::new(channel).authenticate(request).await
+            pb::auth_client::AuthClient::new(channel).authenticate(request).await
         };
-        self.call(Mode::LocalRead, pb::AuthenticateRequest { name, password }, send).await
+        self.retry(Mode::LocalRead, pb::AuthenticateRequest { name, password }, send).await
     }
 
     /// Adds a user with a password.
@@ -104,7 +103,7 @@ impl<C: Channel> Client<C> {
         request: pb::AuthUserAddRequest,
     ) -> Result<pb::AuthUserAddResponse, Error> {
         let attempt = format!("add user {:?}", request.name);
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::user_add)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/UserAdd").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -115,7 +114,7 @@ impl<C: Channel> Client<C> {
     pub async fn user_get(&self, name: &str) -> Result<pb::AuthUserGetResponse, Error> {
         let attempt = format!("read user {name:?}");
         let request = pb::AuthUserGetRequest { name: name.into() };
-        let response = self.call(Mode::Read, request, rpc!(AuthClient::user_get)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Auth/UserGet").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -126,7 +125,7 @@ impl<C: Channel> Client<C> {
     pub async fn user_list(&self) -> Result<pb::AuthUserListResponse, Error> {
         let attempt = "list the users".to_owned();
         let request = pb::AuthUserListRequest {};
-        let response = self.call(Mode::Read, request, rpc!(AuthClient::user_list)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Auth/UserList").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -137,7 +136,7 @@ impl<C: Channel> Client<C> {
     pub async fn user_delete(&self, name: &str) -> Result<pb::AuthUserDeleteResponse, Error> {
         let attempt = format!("delete user {name:?}");
         let request = pb::AuthUserDeleteRequest { name: name.into() };
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::user_delete)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/UserDelete").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -165,7 +164,7 @@ impl<C: Channel> Client<C> {
     ) -> Result<pb::AuthUserChangePasswordResponse, Error> {
         let attempt = format!("change the password of user {:?}", request.name);
         let response =
-            self.call(Mode::Write, request, rpc!(AuthClient::user_change_password)).await;
+            self.call(Mode::Write, request, "/etcdserverpb.Auth/UserChangePassword").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -180,7 +179,7 @@ impl<C: Channel> Client<C> {
     ) -> Result<pb::AuthUserGrantRoleResponse, Error> {
         let attempt = format!("grant role {role:?} to user {user:?}");
         let request = pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::user_grant_role)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/UserGrantRole").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -195,7 +194,7 @@ impl<C: Channel> Client<C> {
     ) -> Result<pb::AuthUserRevokeRoleResponse, Error> {
         let attempt = format!("revoke role {role:?} from user {user:?}");
         let request = pb::AuthUserRevokeRoleRequest { name: user.into(), role: role.into() };
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::user_revoke_role)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/UserRevokeRole").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -206,7 +205,7 @@ impl<C: Channel> Client<C> {
     pub async fn role_add(&self, role: &str) -> Result<pb::AuthRoleAddResponse, Error> {
         let attempt = format!("add role {role:?}");
         let request = pb::AuthRoleAddRequest { name: role.into() };
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::role_add)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/RoleAdd").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -217,7 +216,7 @@ impl<C: Channel> Client<C> {
     pub async fn role_get(&self, role: &str) -> Result<pb::AuthRoleGetResponse, Error> {
         let attempt = format!("read role {role:?}");
         let request = pb::AuthRoleGetRequest { role: role.into() };
-        let response = self.call(Mode::Read, request, rpc!(AuthClient::role_get)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Auth/RoleGet").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -228,7 +227,7 @@ impl<C: Channel> Client<C> {
     pub async fn role_list(&self) -> Result<pb::AuthRoleListResponse, Error> {
         let attempt = "list the roles".to_owned();
         let request = pb::AuthRoleListRequest {};
-        let response = self.call(Mode::Read, request, rpc!(AuthClient::role_list)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Auth/RoleList").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -239,7 +238,7 @@ impl<C: Channel> Client<C> {
     pub async fn role_delete(&self, role: &str) -> Result<pb::AuthRoleDeleteResponse, Error> {
         let attempt = format!("delete role {role:?}");
         let request = pb::AuthRoleDeleteRequest { role: role.into() };
-        let response = self.call(Mode::Write, request, rpc!(AuthClient::role_delete)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Auth/RoleDelete").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -258,7 +257,7 @@ impl<C: Channel> Client<C> {
         let attempt = format!("grant a permission to role {role:?}");
         let request = pb::AuthRoleGrantPermissionRequest { name: role.into(), perm };
         let response =
-            self.call(Mode::Write, request, rpc!(AuthClient::role_grant_permission)).await;
+            self.call(Mode::Write, request, "/etcdserverpb.Auth/RoleGrantPermission").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -275,7 +274,7 @@ impl<C: Channel> Client<C> {
         let attempt = format!("revoke a permission from role {role:?}");
         let request = pb::AuthRoleRevokePermissionRequest { role: role.into(), key, range_end };
         let response =
-            self.call(Mode::Write, request, rpc!(AuthClient::role_revoke_permission)).await;
+            self.call(Mode::Write, request, "/etcdserverpb.Auth/RoleRevokePermission").await;
         response.map_err(Error::of_call(attempt))
     }
 }

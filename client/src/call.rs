@@ -5,11 +5,16 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+use prost::Message;
+use revd_api::RawCodec;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{GrpcMethod, Request, Response, Status, Streaming};
 
 use crate::channel::Channel;
 use crate::error::Error;
@@ -61,7 +66,7 @@ impl Mode {
     }
 }
 
-/// A method of a generated client, as the last argument of [`Client::call`].
+/// A streaming method of a generated client, as the last argument of [`Client::open_stream`].
 macro_rules! rpc {
     ($client:ident :: $method:ident) => {
         |channel, request| async move {
@@ -124,9 +129,47 @@ impl<C: Channel> Client<C> {
         request
     }
 
-    /// Makes a unary call within the call timeout. While no member has a leader, the call is
-    /// retried with backoff: such members reject it without executing it.
-    pub(crate) async fn call<M: Clone + prost::Message, R, F>(
+    /// Calls the unary method at `path`, as [`Client::retry`] does. With a generated client, each
+    /// crate would compile tonic and the retries again for each method that it uses.
+    pub(crate) async fn call<R: Message + Default>(
+        &self,
+        mode: Mode,
+        message: impl Message,
+        path: &'static str,
+    ) -> Result<R, Status> {
+        let encoded = { message }.encode_to_vec();
+        let response = self.call_encoded(mode, encoded.into(), path).await?;
+        R::decode(response).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    async fn call_encoded(
+        &self,
+        mode: Mode,
+        message: Bytes,
+        path: &'static str,
+    ) -> Result<Bytes, Status> {
+        if let Some(limit) = self.request_bytes_max.filter(|limit| message.len() > *limit) {
+            let size = message.len();
+            let text = format!("the request has {size} bytes, above the client's limit of {limit}");
+            let mut status = Status::resource_exhausted(text);
+            status.set_source(Arc::new(AboveClientLimit));
+            return Err(status);
+        }
+        let (service, method) = path[1..].split_once('/').expect("a path is /SERVICE/METHOD");
+        let send = |channel: C, mut request: Request<Bytes>| async move {
+            let mut grpc =
+                Grpc::new(channel).max_decoding_message_size(ResponseLimit::of(&request));
+            let ready = grpc.ready().await.map_err(|error| error.into().to_string());
+            ready.map_err(|why| Status::unknown(format!("Service was not ready: {why}")))?;
+            request.extensions_mut().insert(GrpcMethod::new(service, method));
+            grpc.unary(request, PathAndQuery::from_static(path), RawCodec).await
+        };
+        self.retry(mode, message, send).await
+    }
+
+    /// Makes a call within the call timeout. While no member has a leader, the call is retried with
+    /// backoff: such members reject it without executing it.
+    pub(crate) async fn retry<M: Clone, R, F>(
         &self,
         mode: Mode,
         message: M,
@@ -135,13 +178,6 @@ impl<C: Channel> Client<C> {
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        if let Some(limit) = self.request_bytes_max.filter(|limit| message.encoded_len() > *limit) {
-            let size = message.encoded_len();
-            let text = format!("the request has {size} bytes, above the client's limit of {limit}");
-            let mut status = Status::resource_exhausted(text);
-            status.set_source(std::sync::Arc::new(AboveClientLimit));
-            return Err(status);
-        }
         let limit = self.call_timeout();
         let deadline = Instant::now() + limit;
         if mode == Mode::Write && timeout_at(deadline, self.starting.started()).await.is_err() {

@@ -1,9 +1,8 @@
 //! The Cluster service: membership.
 
 use revd_api::etcdserverpb as pb;
-use revd_api::etcdserverpb::cluster_client::ClusterClient;
 
-use crate::call::{Mode, rpc};
+use crate::call::Mode;
 use crate::channel::Channel;
 use crate::error::Error;
 use crate::kv::Client;
@@ -17,7 +16,7 @@ impl<C: Channel> Client<C> {
         let attempt = "list the members".to_owned();
         let request = pb::MemberListRequest { linearizable };
         let response =
-            self.call(Mode::read(linearizable), request, rpc!(ClusterClient::member_list)).await;
+            self.call(Mode::read(linearizable), request, "/etcdserverpb.Cluster/MemberList").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -33,7 +32,7 @@ impl<C: Channel> Client<C> {
         let peer_urls = peer_urls.into_iter().map(Into::into).collect();
         let attempt = "add a member".to_owned();
         let request = pb::MemberAddRequest { peer_urls, is_learner };
-        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_add)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Cluster/MemberAdd").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -44,7 +43,7 @@ impl<C: Channel> Client<C> {
     pub async fn member_remove(&self, id: u64) -> Result<pb::MemberRemoveResponse, Error> {
         let attempt = format!("remove member {id:x}");
         let request = pb::MemberRemoveRequest { id };
-        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_remove)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Cluster/MemberRemove").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -60,7 +59,7 @@ impl<C: Channel> Client<C> {
         let peer_urls = peer_urls.into_iter().map(Into::into).collect();
         let attempt = format!("update member {id:x}");
         let request = pb::MemberUpdateRequest { id, peer_urls };
-        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_update)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Cluster/MemberUpdate").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -71,7 +70,7 @@ impl<C: Channel> Client<C> {
     pub async fn member_promote(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
         let attempt = format!("promote member {id:x}");
         let request = pb::MemberPromoteRequest { id };
-        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_promote)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Cluster/MemberPromote").await;
         response.map_err(Error::of_call(attempt))
     }
 }

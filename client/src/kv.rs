@@ -150,9 +150,10 @@ impl<C: Channel> Client<C> {
     /// [`Error::Call`].
     pub async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
         let keys = Keys::from_wire(request.key.clone(), request.range_end.clone());
-        let response = self.call(Mode::read(!request.serializable), request, rpc!(KvClient::range));
+        let response =
+            self.call(Mode::read(!request.serializable), request, "/etcdserverpb.KV/Range");
         let failed = |status| Error::of_call(format!("read {keys}"))(status);
-        let response = response.await.map_err(failed)?;
+        let response: pb::RangeResponse = response.await.map_err(failed)?;
         self.header(response.header);
         Ok(response)
     }
@@ -203,9 +204,9 @@ impl<C: Channel> Client<C> {
     /// As [`Client::put`].
     pub async fn put_with(&self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
         let key = request.key.clone();
-        let response = self.call(Mode::Write, request, rpc!(KvClient::put)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.KV/Put").await;
         let failed = |status| Error::of_call(format!("put {}", quote_key(&key)))(status);
-        let response = response.map_err(failed)?;
+        let response: pb::PutResponse = response.map_err(failed)?;
         self.header(response.header);
         Ok(response)
     }
@@ -227,9 +228,9 @@ impl<C: Channel> Client<C> {
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Error> {
         let keys = Keys::from_wire(request.key.clone(), request.range_end.clone());
-        let response = self.call(Mode::Write, request, rpc!(KvClient::delete_range)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.KV/DeleteRange").await;
         let failed = |status| Error::of_call(format!("delete {keys}"))(status);
-        let response = response.map_err(failed)?;
+        let response: pb::DeleteRangeResponse = response.map_err(failed)?;
         self.header(response.header);
         Ok(response)
     }
@@ -240,8 +241,9 @@ impl<C: Channel> Client<C> {
     /// # Errors
     /// As [`Client::put`].
     pub async fn txn(&self, txn: Txn) -> Result<pb::TxnResponse, Error> {
-        let response = self.call(txn.mode(), txn.0, rpc!(KvClient::txn)).await;
-        let response = response.map_err(Error::of_call("execute a transaction".to_owned()))?;
+        let response = self.call(txn.mode(), txn.0, "/etcdserverpb.KV/Txn").await;
+        let response: pb::TxnResponse =
+            response.map_err(Error::of_call("execute a transaction".to_owned()))?;
         self.header(response.header);
         Ok(response)
     }
@@ -256,7 +258,7 @@ impl<C: Channel> Client<C> {
         physical: bool,
     ) -> Result<pb::CompactionResponse, Error> {
         let request = pb::CompactionRequest { revision, physical };
-        let response = self.call(Mode::Write, request, rpc!(KvClient::compact)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.KV/Compact").await;
         response.map_err(Error::of_call(format!("compact at revision {revision}")))
     }
 }

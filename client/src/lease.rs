@@ -4,7 +4,7 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use tonic::{Request, Response, Status};
 
-use crate::call::{Mode, rpc};
+use crate::call::Mode;
 use crate::channel::Channel;
 use crate::error::Error;
 use crate::kv::Client;
@@ -17,8 +17,8 @@ impl<C: Channel> Client<C> {
     pub async fn lease_grant(&self, ttl: i64, id: i64) -> Result<pb::LeaseGrantResponse, Error> {
         let attempt = "grant a lease".to_owned();
         let request = pb::LeaseGrantRequest { ttl, id };
-        let response = self.call(Mode::Write, request, rpc!(LeaseClient::lease_grant)).await;
-        let response = response.map_err(Error::of_call(attempt))?;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Lease/LeaseGrant").await;
+        let response: pb::LeaseGrantResponse = response.map_err(Error::of_call(attempt))?;
         self.header(response.header);
         Ok(response)
     }
@@ -30,8 +30,8 @@ impl<C: Channel> Client<C> {
     pub async fn lease_revoke(&self, id: i64) -> Result<pb::LeaseRevokeResponse, Error> {
         let attempt = format!("revoke lease {id:x}");
         let request = pb::LeaseRevokeRequest { id };
-        let response = self.call(Mode::Write, request, rpc!(LeaseClient::lease_revoke)).await;
-        let response = response.map_err(Error::of_call(attempt))?;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Lease/LeaseRevoke").await;
+        let response: pb::LeaseRevokeResponse = response.map_err(Error::of_call(attempt))?;
         self.header(response.header);
         Ok(response)
     }
@@ -47,7 +47,7 @@ impl<C: Channel> Client<C> {
             let ended = || Status::unavailable("the stream closed without a response");
             responses.into_inner().message().await?.map(Response::new).ok_or_else(ended)
         };
-        let response = self.call(Mode::Read, pb::LeaseKeepAliveRequest { id }, renew).await;
+        let response = self.retry(Mode::Read, pb::LeaseKeepAliveRequest { id }, renew).await;
         response.map_err(Error::of_call(format!("renew lease {id:x}")))
     }
 
@@ -63,7 +63,7 @@ impl<C: Channel> Client<C> {
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
         let attempt = format!("read lease {id:x}");
         let request = pb::LeaseTimeToLiveRequest { id, keys };
-        let response = self.call(Mode::Read, request, rpc!(LeaseClient::lease_time_to_live)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Lease/LeaseTimeToLive").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -74,7 +74,7 @@ impl<C: Channel> Client<C> {
     pub async fn lease_list(&self) -> Result<pb::LeaseLeasesResponse, Error> {
         let attempt = "list the leases".to_owned();
         let request = pb::LeaseLeasesRequest {};
-        let response = self.call(Mode::Read, request, rpc!(LeaseClient::lease_leases)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Lease/LeaseLeases").await;
         response.map_err(Error::of_call(attempt))
     }
 }

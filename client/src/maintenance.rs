@@ -20,7 +20,8 @@ impl<C: Channel> Client<C> {
     pub async fn status(&self) -> Result<pb::StatusResponse, Error> {
         let attempt = "read the status".to_owned();
         let request = pb::StatusRequest {};
-        let response = self.call(Mode::LocalRead, request, rpc!(MaintenanceClient::status)).await;
+        let response =
+            self.call(Mode::LocalRead, request, "/etcdserverpb.Maintenance/Status").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -33,7 +34,7 @@ impl<C: Channel> Client<C> {
         let attempt = "defragment".to_owned();
         let request = pb::DefragmentRequest {};
         let response =
-            self.call(Mode::LocalWrite, request, rpc!(MaintenanceClient::defragment)).await;
+            self.call(Mode::LocalWrite, request, "/etcdserverpb.Maintenance/Defragment").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -44,7 +45,7 @@ impl<C: Channel> Client<C> {
     pub async fn hash(&self) -> Result<pb::HashResponse, Error> {
         let attempt = "hash the database".to_owned();
         let request = pb::HashRequest {};
-        let response = self.call(Mode::LocalRead, request, rpc!(MaintenanceClient::hash)).await;
+        let response = self.call(Mode::LocalRead, request, "/etcdserverpb.Maintenance/Hash").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -55,7 +56,8 @@ impl<C: Channel> Client<C> {
     pub async fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, Error> {
         let attempt = "hash the keys".to_owned();
         let request = pb::HashKvRequest { revision };
-        let response = self.call(Mode::LocalRead, request, rpc!(MaintenanceClient::hash_kv)).await;
+        let response =
+            self.call(Mode::LocalRead, request, "/etcdserverpb.Maintenance/HashKV").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -66,7 +68,7 @@ impl<C: Channel> Client<C> {
     pub async fn alarm_list(&self) -> Result<pb::AlarmResponse, Error> {
         let attempt = "list the alarms".to_owned();
         let request = pb::AlarmRequest::default();
-        let response = self.call(Mode::Read, request, rpc!(MaintenanceClient::alarm)).await;
+        let response = self.call(Mode::Read, request, "/etcdserverpb.Maintenance/Alarm").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -82,7 +84,7 @@ impl<C: Channel> Client<C> {
     ) -> Result<pb::AlarmResponse, Error> {
         let attempt = format!("change an alarm of member {member_id:x}");
         let request = pb::AlarmRequest { action: action.into(), member_id, alarm: alarm.into() };
-        let response = self.call(Mode::Write, request, rpc!(MaintenanceClient::alarm)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Maintenance/Alarm").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -93,7 +95,8 @@ impl<C: Channel> Client<C> {
     pub async fn move_leader(&self, target_id: u64) -> Result<pb::MoveLeaderResponse, Error> {
         let attempt = format!("transfer leadership to member {target_id:x}");
         let request = pb::MoveLeaderRequest { target_id };
-        let response = self.call(Mode::Write, request, rpc!(MaintenanceClient::move_leader)).await;
+        let response =
+            self.call(Mode::Write, request, "/etcdserverpb.Maintenance/MoveLeader").await;
         response.map_err(Error::of_call(attempt))
     }
 
@@ -108,7 +111,7 @@ impl<C: Channel> Client<C> {
     ) -> Result<pb::DowngradeResponse, Error> {
         let attempt = "change the downgrade state".to_owned();
         let request = pb::DowngradeRequest { action: action.into(), version: version.into() };
-        let response = self.call(Mode::Write, request, rpc!(MaintenanceClient::downgrade)).await;
+        let response = self.call(Mode::Write, request, "/etcdserverpb.Maintenance/Downgrade").await;
         response.map_err(Error::of_call(attempt))
     }
 

@@ -98,7 +98,15 @@ impl Builder {
         self.open_over(Connector::custom(dial)).await
     }
 
-    async fn open_over(self, connector: Connector) -> Result<Connection, ConnectError> {
+    /// Boxed, so that the crates which await it do not each compile it.
+    fn open_over(
+        self,
+        connector: Connector,
+    ) -> tonic::codegen::BoxFuture<Connection, ConnectError> {
+        Box::pin(self.start(connector))
+    }
+
+    async fn start(self, connector: Connector) -> Result<Connection, ConnectError> {
         let Self { options, keepalive, sync_interval, token, is_login_local } = self;
         let settings = Settings {
             connector,
