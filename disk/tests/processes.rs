@@ -10,7 +10,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use revd_disk::{Access, BLOCK, Buffer, Disk, Mapping, Open, Real, report_bus_errors};
+use revd_disk::{Access, Buffer, Disk, Mapping, Open, Real, report_bus_errors};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
 /// The second process finds the path of the file in this variable. The first process has no such
@@ -124,13 +124,16 @@ fn end_of_second(test: &str) -> (Output, PathBuf) {
     (second(test, &path).wait_with_output().unwrap(), path)
 }
 
-/// Maps four blocks of a file, and truncates the file to one block.
+/// A multiple of every page size. Only a whole page beyond the end of a file is a bus error.
+const PAGE: usize = 64 << 10;
+
+/// Maps four pages of a file, and truncates the file to one page.
 fn cut_below_its_mapping(path: &Path) -> Mapping {
     let file = Real::new().open(path, Open::new_file(Access::Buffered)).unwrap();
-    file.write_at(&Buffer::zeroed(4 * BLOCK), 0).unwrap();
-    let mapping = file.map(4 * BLOCK as u64).unwrap();
+    file.write_at(&Buffer::zeroed(4 * PAGE), 0).unwrap();
+    let mapping = file.map(4 * PAGE as u64).unwrap();
     let other = Real::new().open(path, Open::existing(Access::Buffered)).unwrap();
-    other.truncate(BLOCK as u64).unwrap();
+    other.truncate(PAGE as u64).unwrap();
     mapping
 }
 
@@ -148,12 +151,12 @@ fn a_page_that_cannot_be_read_is_named_before_the_process_dies() {
         report_bus_errors();
         let mapping = cut_below_its_mapping(&path);
         read(&mapping, 17);
-        return read(&mapping, 2 * BLOCK as u64 + 17);
+        return read(&mapping, 2 * PAGE as u64 + 17);
     }
     let (output, path) =
         end_of_second("a_page_that_cannot_be_read_is_named_before_the_process_dies");
     assert_eq!(output.status.signal(), Some(libc::SIGBUS), "{output:?}");
-    let line = format!("cannot read {} at offset 8209 through its mapping", path.display());
+    let line = format!("cannot read {} at offset 131089 through its mapping", path.display());
     let line = line.replace('\n', "?");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(said.lines().filter(|other| other.starts_with(&line)).count(), 1, "{said}");
@@ -167,9 +170,9 @@ fn a_bus_error_outside_mappings_names_no_file() {
         report_bus_errors();
         drop(cut_below_its_mapping(&path));
         let file = std::fs::File::open(&path).unwrap();
-        let map = memmap2::MmapOptions::new().len(4 * BLOCK).map_raw_read_only(&file).unwrap();
+        let map = memmap2::MmapOptions::new().len(4 * PAGE).map_raw_read_only(&file).unwrap();
         // SAFETY: none, as above.
-        let byte = unsafe { map.as_ptr().add(2 * BLOCK).read_volatile() };
+        let byte = unsafe { map.as_ptr().add(2 * PAGE).read_volatile() };
         println!("read {byte}");
         return;
     }

@@ -89,12 +89,20 @@ mod tests {
         (socket, address)
     }
 
+    /// An address that refuses connections while the sockets exist. It is the local one of a
+    /// connection, because macOS does not respond for a socket that is only bound.
+    async fn refusing() -> ((TcpListener, TcpStream), SocketAddr) {
+        let (listener, (socket, address)) = (bound().0.listen(1).unwrap(), bound());
+        let stream = socket.connect(listener.local_addr().unwrap()).await.unwrap();
+        ((listener, stream), address)
+    }
+
     #[tokio::test]
     async fn dead_addresses_do_not_hide_a_live_one() {
         // Linux drops further SYNs once the accept queue is full.
         let (socket, silent) = bound();
         let _full = (socket.listen(0).unwrap(), TcpStream::connect(silent).await.unwrap());
-        let (_socket, refusing) = bound();
+        let (_sockets, refusing) = refusing().await;
         let (socket, live) = bound();
         let _listener = socket.listen(1).unwrap();
         let connected = race(vec![silent, refusing, silent, live], None);
@@ -104,7 +112,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_error_names_every_address() {
-        let ((_one, first), (_other, second)) = (bound(), bound());
+        let ((_one, first), (_other, second)) = (refusing().await, refusing().await);
         let error = race(vec![first, second], None).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
         let text = error.to_string();
@@ -119,6 +127,7 @@ mod tests {
         assert_eq!(order(&all, 5), [c, v6, a, b]);
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: the address 127.0.0.2")]
     #[tokio::test]
     async fn a_connection_comes_from_the_source_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

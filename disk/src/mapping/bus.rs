@@ -62,7 +62,7 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_
     match found {
         Some(found) => {
             report(&found);
-            die(signal, is_fault);
+            die(signal);
         }
         None => pass_on(signal, info, context, is_fault),
     }
@@ -71,12 +71,12 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_
 /// Passes the signal to the previous action.
 fn pass_on(signal: c_int, info: *mut siginfo_t, context: *mut c_void, is_fault: bool) {
     let Some(earlier) = PREVIOUS_ACTION.get() else {
-        return die(signal, is_fault);
+        return die(signal);
     };
     match earlier.sa_sigaction {
-        libc::SIG_DFL => die(signal, is_fault),
+        libc::SIG_DFL => die(signal),
         // A fault cannot be ignored: the thread would repeat it forever.
-        libc::SIG_IGN if is_fault => die(signal, is_fault),
+        libc::SIG_IGN if is_fault => die(signal),
         libc::SIG_IGN => {}
         handler if earlier.sa_flags & libc::SA_SIGINFO != 0 => {
             // SAFETY: a handler installed with SA_SIGINFO has this signature, and gets the
@@ -97,18 +97,15 @@ fn pass_on(signal: c_int, info: *mut siginfo_t, context: *mut c_void, is_fault: 
     }
 }
 
-/// Restores the default action, which kills the process. A fault repeats as soon as the handler
-/// returns, and so kills the process at the faulty access. A signal that a process sent is raised
-/// again.
-fn die(signal: c_int, is_fault: bool) {
+/// Restores the default action, which kills the process as soon as the handler returns. A fault
+/// would repeat by itself, but macOS gives a signal from a process the same code as a fault.
+fn die(signal: c_int) {
     // SAFETY: all zeros are the default action, which lives for the call. A signal handler may make
     // both calls.
     unsafe {
         let default: libc::sigaction = mem::zeroed();
         libc::sigaction(signal, &raw const default, ptr::null_mut());
-        if !is_fault {
-            libc::raise(signal);
-        }
+        libc::raise(signal);
     }
 }
 

@@ -78,7 +78,10 @@ fn real_place(disk: Real, knows_direct: bool) -> Place {
 }
 
 fn real() -> Place {
-    real_place(Real::new(), IS_LINUX)
+    // ext4, XFS, Btrfs and F2FS. A container has overlayfs, where direct writes may not be durable.
+    let direct = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+    let kind = rustix::fs::statfs(env!("CARGO_TARGET_TMPDIR")).unwrap().f_type as u64;
+    real_place(Real::new(), IS_LINUX && direct.contains(&(kind & 0xffff_ffff)))
 }
 
 fn real_without_direct() -> Place {

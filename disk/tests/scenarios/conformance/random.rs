@@ -9,9 +9,10 @@ use revd_disk::{Access, BLOCK, Buffer, Create, Disk, Error, File, Kind, Lock, Op
 use super::Place;
 
 #[test]
-#[cfg_attr(any(not(target_os = "linux"), revd_portable), ignore = "needs Linux: direct I/O")]
 fn random_operations_have_equal_results() {
-    run(|| (super::real(), super::simulated()), 1);
+    let simulated =
+        if super::real().knows_direct { super::simulated } else { super::simulated_without_direct };
+    run(|| (super::real(), simulated()), 1);
 }
 
 #[test]
