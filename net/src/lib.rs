@@ -7,6 +7,7 @@
 //! - [`tls`]: TLS settings, handshakes, certificate verification and certificate reload;
 //! - [`secret`]: password files;
 //! - [`system`]: what differs between operating systems;
+//! - [`task`]: type erasure for tasks;
 //! - [`url`]: the URLs of listeners and servers;
 //! - `srv`: DNS SRV lookups, with the feature `srv`;
 //! - [`fields`]: log field values in etcd's formats.
@@ -28,6 +29,7 @@ mod socket;
 pub mod srv;
 mod static_libc;
 pub mod system;
+pub mod task;
 pub mod tls;
 pub mod url;
 

@@ -9,14 +9,16 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
+use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::Query;
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::proto::rr::{IntoName, Name, RData, RecordType};
 use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{Hosts, TokioResolver};
 
 use crate::fields::causes;
+use crate::task::BoxFuture;
 
 /// A failed DNS lookup, with a short reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -100,7 +102,8 @@ impl Resolver {
     /// # Errors
     /// There are no such records, or no name server responds.
     pub async fn targets(&self, name: &str) -> Result<Vec<(String, u16)>, LookupError> {
-        let response = self.0.lookup(name, RecordType::SRV).await?;
+        let response =
+            self.lookup(name.into_name().map_err(NetError::from)?, RecordType::SRV).await?;
         let target = |data: &RData| match data {
             RData::SRV(record) => {
                 let host = record.target.to_ascii().to_lowercase();
@@ -111,6 +114,10 @@ impl Resolver {
         let targets = response.answers().iter().filter_map(|record| target(&record.data));
         Ok(targets.collect::<BTreeSet<_>>().into_iter().collect())
     }
+
+    fn lookup(&self, name: Name, kind: RecordType) -> BoxFuture<'_, Result<Lookup, NetError>> {
+        Box::pin(self.0.lookup(name, kind))
+    }
 }
 
 /// All names of an address: those in the hosts file, or else its PTR records. Empty if the lookup
@@ -120,7 +127,7 @@ pub(crate) async fn reverse_names(address: IpAddr, name_server: Option<SocketAdd
     // The hosts file also counts on a machine without name servers.
     let mut response = Hosts::from_system().ok().and_then(|hosts| hosts.lookup_static_host(&query));
     if response.is_none()
-        && let Ok(Resolver(resolver)) = Resolver::new(name_server)
+        && let Ok(resolver) = Resolver::new(name_server)
     {
         response = resolver.lookup(query.name, query.query_type).await.ok();
     }

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
+use revd_net::task::boxed;
 use revd_net::tls::{Dialler, Protocol, Settings, TlsContext, TlsError, TlsRole};
 use revd_net::url::Url;
 use tokio::net::TcpStream;
@@ -104,14 +105,14 @@ impl Gateway {
             retry_delay: config.retry_delay,
             verifier,
         });
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(boxed(async move {
             // Connect once at startup, so that unreachable servers are logged before the first
             // client arrives.
             let probe = async { drop(forwarder.connect().await) };
             let forward = |client| Arc::clone(&forwarder).forward(client);
             let serve = listener::serve(listener, listener::connections_max(2), forward);
             tokio::join!(probe, serve);
-        });
+        }));
         Ok(Self { address, task: task.abort_handle() })
     }
 

@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use revd_net::dns::{self, Retry};
+use revd_net::task::boxed;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -136,10 +137,10 @@ where
             }
         };
         let connection = serve(stream);
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             connection.await;
             drop(permit);
-        });
+        }));
     }
 }
 

@@ -10,6 +10,7 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
+use revd_net::task::boxed;
 use revd_raft::{NodeId, RaftMessage};
 use revd_replica::identity::Peer;
 use tokio::sync::watch;
@@ -194,19 +195,19 @@ pub fn accept(
     let upgrade = hyper::upgrade::on(&mut request);
     match handshake.kind {
         StreamKind::Append | StreamKind::Rest => {
-            tokio::spawn(receive(arrivals.clone(), handshake, upgrade, stopping));
+            tokio::spawn(boxed(receive(arrivals.clone(), handshake, upgrade, stopping)));
         }
         StreamKind::Snapshot => {
             let (stats, snapshot_receiver) =
                 (arrivals.traffic.of(handshake.from), arrivals.snapshot_receiver.clone());
             let (guard, listener) = stats.track_incoming_snapshot(Arc::clone(&arrivals.listener));
-            tokio::spawn(async move {
+            tokio::spawn(boxed(async move {
                 snapshot_receiver.receive(handshake, listener, upgrade, stopping).await;
                 drop(guard);
-            });
+            }));
         }
         StreamKind::Reverse => {
-            drop(tokio::spawn(accept_reverse(arrivals.clone(), handshake.from, upgrade)))
+            drop(tokio::spawn(boxed(accept_reverse(arrivals.clone(), handshake.from, upgrade))))
         }
     }
     write_upgrade(response.headers_mut());

@@ -58,6 +58,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use revd_net::task::boxed;
 use revd_raft::{NodeId, RaftMessage, Rpc, SnapshotOutcome};
 use revd_replica::{Identity, Member, Members, Outgoing, Received};
 use tokio::runtime::Handle as Runtime;
@@ -293,14 +294,17 @@ impl Peers {
             let (reverse_target, stats) =
                 (self.target(id, StreamKind::Reverse), self.traffic.of(id));
             tasks.spawn_on(
-                reverse::offer(reverse_target, Arc::clone(&services.handler)),
+                boxed(reverse::offer(reverse_target, Arc::clone(&services.handler))),
                 &self.runtime,
             );
             let (client, connected) = (services.client.clone(), services.connected.clone());
             let probe = probe::run(id, self.routes.clone(), client, connected, stats);
-            tasks.spawn_on(probe, &self.runtime);
+            tasks.spawn_on(boxed(probe), &self.runtime);
             let (client, health) = (services.client.clone(), services.health.clone());
-            tasks.spawn_on(survey::run(id, self.routes.clone(), client, health), &self.runtime);
+            tasks.spawn_on(
+                boxed(survey::run(id, self.routes.clone(), client, health)),
+                &self.runtime,
+            );
         }
         let rest = Arc::new(Mutex::new(rest));
         Peer { is_removed: false, append, rest, snapshot: None, _tasks: tasks }

@@ -19,6 +19,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_net::connection::{Connection, Sender};
+use revd_net::task::boxed;
 use revd_raft::{NodeId, RaftMessage, Rpc};
 use revd_replica::identity::Rejection;
 use tokio::runtime::Handle as Runtime;
@@ -145,7 +146,7 @@ impl Stream {
         let (queued, socket) = (AtomicUsize::new(0), Mutex::new(None));
         let shared = Arc::new(Shared { queued, socket, stats });
         let receiver = Queue { items, shared: Arc::clone(&shared), timed_out };
-        runtime.spawn(run(target, receiver, listener));
+        runtime.spawn(boxed(run(target, receiver, listener)));
         Self { queue, shared, bytes: Vec::new(), direct: None }
     }
 

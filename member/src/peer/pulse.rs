@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use revd_net::task::boxed;
 use revd_raft::{NodeId, RaftMessage, Term};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
@@ -53,7 +54,7 @@ impl Pulses {
             }
         };
         let (heartbeat, mut task) = (Arc::new(Mutex::new(Instant::now())), JoinSet::new());
-        task.spawn_on(run(pulse, Arc::clone(&heartbeat), send), runtime);
+        task.spawn_on(boxed(run(pulse, Arc::clone(&heartbeat), send)), runtime);
         Self { pulse, heartbeat, _task: task }
     }
 

@@ -22,6 +22,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
+use revd_net::task::boxed;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -58,12 +59,12 @@ pub(super) async fn offer(target: Target, handler: RequestHandler) {
         };
         backoff.reset();
         let (first_request, used) = oneshot::channel();
-        let unused = connections.spawn(serve(
+        let unused = connections.spawn(boxed(serve(
             connection,
             Arc::clone(&handler),
             first_request,
             shutdown.clone(),
-        ));
+        )));
         tokio::select! {
             biased;
             used = used => if used.is_err() {

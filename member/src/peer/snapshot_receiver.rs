@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use revd_mvcc::{
     ChunkError, ImportError, SNAPSHOT_HEADER_BYTES, SnapshotPosition, snapshot_chunk_len,
 };
+use revd_net::task::boxed;
 use revd_raft::{NodeId, Term};
 use revd_replica::{Incoming, ReceiveError, Received, TreeFile};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -223,14 +224,14 @@ impl SnapshotReceiver {
             partial.sequence
         };
         let snapshot_receiver = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             tokio::time::sleep(PARTIAL_RETENTION).await;
             if snapshot_receiver.discard_partial(sequence) {
                 let file = snapshot_receiver.file;
                 // If this fails, the next transfer or the next start removes the file.
                 let _ = background::run_to_completion(move || Incoming::clear(&file)).await;
             }
-        });
+        }));
     }
 
     /// Discards the partial snapshot with this sequence number. Returns whether it was still

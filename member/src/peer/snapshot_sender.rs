@@ -27,6 +27,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_mvcc::{ExportError, SnapshotPosition};
 use revd_net::backoff::Backoff;
+use revd_net::task::boxed;
 use revd_raft::{NodeId, SnapshotOutcome};
 use revd_replica::{Outgoing, snapshot::Start};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -115,7 +116,7 @@ pub(super) fn start(
 ) -> SnapshotTask {
     let guard = OutcomeGuard { listener, to: outgoing.to(), outcome: SnapshotOutcome::Failed };
     let transfer = Transfer::new(outgoing, Throttle::new(commit_latency));
-    SnapshotTask(runtime.spawn(send(target, transfer, guard)).abort_handle())
+    SnapshotTask(runtime.spawn(boxed(send(target, transfer, guard))).abort_handle())
 }
 
 async fn send(target: Target, mut transfer: Transfer, mut guard: OutcomeGuard) {

@@ -18,6 +18,7 @@ use super::rejection::{Attempt, is_disconnect};
 use super::{HANDSHAKE, address, sni, timed_out};
 use crate::connection::{Accepted, Connection};
 use crate::socket::Socket;
+use crate::task::BoxFuture;
 
 /// The limits for discarding a client's input after sending it a fatal alert.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,8 +84,7 @@ impl Acceptor {
             }
         };
         let Some(port) = &self.0 else { return Some(socket.into()) };
-        // Boxed, because the task of a connection would otherwise keep this size for its lifetime.
-        Box::pin(port.accept(socket)).await
+        port.boxed_accept(socket).await
     }
 }
 
@@ -98,6 +98,11 @@ impl From<io::Error> for Failure {
 }
 
 impl TlsPort {
+    /// The task of a connection would otherwise keep this future's size for its lifetime.
+    fn boxed_accept(&self, socket: Socket) -> BoxFuture<'_, Option<Connection>> {
+        Box::pin(self.accept(socket))
+    }
+
     async fn accept(&self, socket: Socket) -> Option<Connection> {
         let mut attempt = Attempt { from: socket.peer_address().ok(), ..Attempt::default() };
         let result = timeout(HANDSHAKE, self.establish(socket, &mut attempt)).await;

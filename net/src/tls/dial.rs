@@ -14,6 +14,7 @@ use super::rejection::{explain, is_disconnect, with_text};
 use super::{HANDSHAKE, timed_out};
 use crate::connection::Connection;
 use crate::socket::Socket;
+use crate::task::BoxFuture;
 use crate::url::Url;
 
 /// Opens outgoing connections, with TLS for `https` and `unixs` URLs. [`Dialler::default`] has no
@@ -85,6 +86,18 @@ impl Dialler {
     /// # Errors
     /// As [`Dialler::dial`].
     pub async fn dial_offering(&self, url: &str, protocols: &[&str]) -> io::Result<Connection> {
+        self.boxed_dial(url, protocols).await
+    }
+
+    fn boxed_dial<'a>(
+        &'a self,
+        url: &'a str,
+        protocols: &'a [&str],
+    ) -> BoxFuture<'a, io::Result<Connection>> {
+        Box::pin(self.establish(url, protocols))
+    }
+
+    async fn establish(&self, url: &str, protocols: &[&str]) -> io::Result<Connection> {
         let url = Url::parse(url).map_err(io::Error::other)?;
         if !url.is_secure() {
             return Ok(self.connect(&url).await?.into());

@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use revd_client::ConnectError;
+use revd_net::task::boxed;
 use revd_net::tls::{Acceptor, Settings, TlsContext, TlsError, TlsRole, self_signed};
 use revd_net::url::{Url, UrlError, Urls};
 use tokio::net::TcpStream;
@@ -169,31 +170,31 @@ impl Proxy {
         let mut tasks = JoinSet::new();
         if let Some(interval) = config.auto_sync_interval {
             let own = listener.addresses.clone();
-            tasks.spawn(AutoSync::new(servers.clone(), connector, own).run(interval));
+            tasks.spawn(boxed(AutoSync::new(servers.clone(), connector, own).run(interval)));
         }
         if let Some(keepalive) = config.server_keepalive {
-            tasks.spawn(servers.keep_alive(keepalive));
+            tasks.spawn(boxed(servers.keep_alive(keepalive)));
         }
         let acceptor = tls.as_ref().map_or_else(Acceptor::default, |tls| tls.acceptor(false));
-        tasks.spawn(serve(
+        tasks.spawn(boxed(serve(
             listener,
             acceptor,
             Router::All(Arc::clone(&handlers)),
             connection_options.clone(),
-        ));
+        )));
         let mut metrics_addresses = Vec::new();
         for (url, (listener, address)) in metrics_listeners {
             metrics_addresses.push(address);
             let tls = tls.as_ref().filter(|_| url.is_secure());
             let acceptor = tls.map_or_else(Acceptor::default, |tls| tls.acceptor(false));
-            tasks.spawn(serve(
+            tasks.spawn(boxed(serve(
                 listener,
                 acceptor,
                 Router::Monitoring(Arc::clone(&handlers)),
                 connection_options.clone(),
-            ));
+            )));
         }
-        tasks.spawn(Arc::clone(&handlers.members).register(handlers.renewals.clone()));
+        tasks.spawn(boxed(Arc::clone(&handlers.members).register(handlers.renewals.clone())));
         tracing::info!(address = %address, "started gRPC proxy");
         Ok(Self { address, metrics_addresses, _tasks: tasks })
     }

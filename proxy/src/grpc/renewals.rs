@@ -21,6 +21,7 @@ use prost::Message as _;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use revd_http2::grpc::frame;
+use revd_net::task::boxed;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tonic::body::Body;
@@ -110,7 +111,7 @@ impl Renewals {
         let (sender, queue) = mpsc::channel(STREAM_RENEWALS_MAX);
         streams.insert(identity.clone(), sender.clone());
         let (servers, metrics) = (self.0.servers.clone(), Arc::clone(&self.0.metrics));
-        tokio::spawn(run(servers, metrics, identity.clone(), queue));
+        tokio::spawn(boxed(run(servers, metrics, identity.clone(), queue)));
         sender
     }
 }

@@ -10,6 +10,7 @@ use revd_member::Bootstrap;
 use revd_member::peer::Origin;
 use revd_member::peer_rpc::members::{self, MemberList, PeerServer};
 use revd_net::dns::{ResolveError, Retry};
+use revd_net::task::spawn_blocking;
 use revd_net::tls::Dialler;
 use revd_replica::{Identity, Member};
 
@@ -196,7 +197,7 @@ async fn try_join(
     let mut own = None;
     for (name, urls) in listed.iter() {
         let (all, wanted, name) = (members.clone(), urls.clone(), name.to_owned());
-        let found = tokio::task::spawn_blocking(move || position(&all, &wanted)).await;
+        let found = spawn_blocking(move || position(&all, &wanted)).await;
         let member = match found.expect("the comparison of URLs does not panic") {
             Ok(Some(position)) => &members[position],
             Ok(None) => return Err(JoinError::Unmatched { name, urls: urls.to_string() }),

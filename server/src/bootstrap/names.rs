@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use revd_net::dns::Retry;
+use revd_net::task::spawn_blocking;
 
 use crate::config::{ClusterError, Config, InitialCluster, Url};
 
@@ -12,7 +13,7 @@ use crate::config::{ClusterError, Config, InitialCluster, Url};
 pub(crate) async fn with_listed_urls(mut config: Config) -> Result<Config, ClusterError> {
     let mut retry = Retry::new(config.dns_wait);
     loop {
-        let attempt = tokio::task::spawn_blocking(move || {
+        let attempt = spawn_blocking(move || {
             let delay = attempt(&mut config, &mut retry);
             (config, retry, delay)
         });

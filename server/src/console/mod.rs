@@ -18,6 +18,7 @@ use hyper::body::Incoming;
 use revd_console::{Console, SAMPLE_INTERVAL};
 use revd_net::closing::SharedStream;
 use revd_net::connection::Connection;
+use revd_net::task::boxed;
 use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 
@@ -72,7 +73,7 @@ pub(crate) fn start(
         };
         let serve = move |stream, account, stopping| port.clone().serve(stream, account, stopping);
         let place = Place::Workers(Arc::clone(&thread));
-        tokio::spawn(accept_all(listener, bounds.clone(), stopper.share(), place, serve));
+        tokio::spawn(boxed(accept_all(listener, bounds.clone(), stopper.share(), place, serve)));
     }
     Ok(Some(thread))
 }

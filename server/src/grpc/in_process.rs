@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use hyper::body::{Body, Frame};
+use revd_net::task::boxed;
 use revd_replica::Caller;
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
@@ -224,7 +225,7 @@ impl Future for Served {
         let steps = match first {
             Step::Begun if call.exchange.has_request_stream() => {
                 let (sender, steps) = mpsc::channel(BUFFERED_STEPS_MAX);
-                tokio::spawn(call.run(sender));
+                tokio::spawn(boxed(call.run(sender)));
                 StepSource::Stream(steps)
             }
             Step::Failed(failure) => {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use revd_etcd::follow::account_difference;
 use revd_mvcc::{LEASE_TTL_MAX, LeaseId, View};
+use revd_net::task::spawn_blocking;
 use revd_replica::MigrationPhase;
 
 use super::session::{Session, UsersVersion};
@@ -92,7 +93,7 @@ impl Session<'_> {
         self.compact(hash.compact_revision).await?;
         let (started, view) = (Instant::now(), self.migration.0.member.view().clone());
         let bumped = self.migration.0.member.migration().map_or(0, |state| state.bumped_revision);
-        let difference = tokio::task::spawn_blocking(move || difference(&view, hash, bumped));
+        let difference = spawn_blocking(move || difference(&view, hash, bumped));
         let difference = difference.await??;
         self.history.comparison = Throttle::after(took + started.elapsed());
         difference.map_or(Ok(hash.header.revision), |why| Err(Error::Mismatch(why)))

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use prost::Message;
 use revd_api::etcdserverpb::WatchResponse;
 use revd_etcd::follow::{Next, Replicator, account_steps};
+use revd_net::task::spawn_blocking;
 use revd_replica::MigrationPhase;
 use revd_replica::auth::Accounts;
 use tokio::sync::mpsc;
@@ -103,7 +104,7 @@ impl<'a> Session<'a> {
             );
             return Err(migration.diverge(term, why).await);
         }
-        let replicator = tokio::task::spawn_blocking(move || Replicator::new(&view)).await?;
+        let replicator = spawn_blocking(move || Replicator::new(&view)).await?;
         let phase = migration.phase().unwrap_or_default();
         let needs_copy = history.needs_copy
             || matches!(phase, MigrationPhase::Copying | MigrationPhase::Recopying)
@@ -205,7 +206,7 @@ impl<'a> Session<'a> {
     async fn on_thread(&mut self, work: Work) -> Result<(), Error> {
         let mut replicator =
             self.replicator.take().expect("a session is never used after it was cancelled");
-        let done = tokio::task::spawn_blocking(move || (work(&mut replicator), replicator));
+        let done = spawn_blocking(move || (work(&mut replicator), replicator));
         let (result, replicator) = done.await?;
         self.replicator = Some(replicator);
         Ok(result?)
@@ -345,7 +346,7 @@ impl<'a> Session<'a> {
         let (started, dir) = (Instant::now(), self.migration.0.dir.clone());
         let snapshot = self.during(|source| Box::pin(async move { source.snapshot(&dir).await }));
         let snapshot = snapshot.await??;
-        let accounts = tokio::task::spawn_blocking(move || snapshot.accounts()).await??;
+        let accounts = spawn_blocking(move || snapshot.accounts()).await??;
         let steps = account_steps(&self.migration.0.member.permissions().auth(), &accounts);
         for step in steps {
             self.migration.propose(step).await?;

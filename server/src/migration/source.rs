@@ -15,6 +15,7 @@ use revd_api::etcdserverpb::{self as pb, AlarmType, RangeRequest, ResponseHeader
 use revd_client::{Connection, Options, StatusKind};
 use revd_disk::{Access, Disk, Open, Real};
 use revd_etcd::follow::Snapshot;
+use revd_net::task::spawn_blocking;
 use revd_net::tls::TlsContext;
 use tokio::sync::{Mutex, OnceCell};
 use tonic::{Code, Status};
@@ -304,11 +305,11 @@ impl Source {
         let (mut parts, mut offset) = (parts.await?.into_inner(), 0);
         while let Some(part) = within(SCAN_TIMEOUT, "Snapshot", parts.message()).await? {
             let (file, len) = (Arc::clone(&file), part.blob.len() as u64);
-            tokio::task::spawn_blocking(move || file.write_at(&part.blob, offset)).await??;
+            spawn_blocking(move || file.write_at(&part.blob, offset)).await??;
             offset += len;
         }
         let path = path.clone();
-        Ok(tokio::task::spawn_blocking(move || Snapshot::open(&disk, &path)).await??)
+        Ok(spawn_blocking(move || Snapshot::open(&disk, &path)).await??)
     }
 }
 

@@ -10,6 +10,7 @@ use prost::Message;
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use revd_net::task::boxed;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
@@ -55,7 +56,7 @@ impl Watch {
             .max_decoding_message_size(RESPONSE_BYTES_MAX);
         let responses = within(TIMEOUT, "Watch", client.watch(request)).await?.into_inner();
         let ((sender, buffer), mut reader) = (mpsc::unbounded_channel(), JoinSet::new());
-        reader.spawn(read_ahead(responses, sender));
+        reader.spawn(boxed(read_ahead(responses, sender)));
         Ok(Self { buffer, _reader: reader, _requests })
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use aws_lc_rs::hmac::{HMAC_SHA256, Key};
+use revd_net::task::spawn_blocking;
 use revd_replica::self_managed::Process;
 use zeroize::Zeroizing;
 
@@ -94,7 +95,7 @@ impl Participant {
     /// Runs `read` on a blocking thread, because the files may be on a network file system.
     async fn read<T: Send + 'static>(&self, read: fn(&SelfManaged) -> T) -> T {
         let this = self.clone();
-        let task = tokio::task::spawn_blocking(move || read(&this.0.settings));
+        let task = spawn_blocking(move || read(&this.0.settings));
         match task.await {
             Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::sync::mpsc;
 
+use revd_net::task::spawn_blocking;
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 
@@ -20,7 +21,7 @@ pub(super) async fn run_to_completion<T: Send + 'static>(
     let (sender, mut result) = oneshot::channel();
     // A task that never runs is dropped in this order, too.
     let task = (work, sender, running);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         let (work, sender, _running) = { task };
         // If the caller was cancelled, this drops the result.
         drop(sender.send(work()));

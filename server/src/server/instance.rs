@@ -32,6 +32,7 @@ use revd_disk::Disk;
 use revd_member::consistency;
 use revd_member::driver::{Bootstrap, CallError, Driver, DriverError, Ended, Handle};
 use revd_member::peer::{Deployment, Origin};
+use revd_net::task::boxed;
 use revd_net::tls::Dialler;
 use revd_replica::raft_log::vote::VoteFile;
 use revd_replica::recovery::from_peers;
@@ -128,9 +129,9 @@ impl ServerInstance {
         tracing::info!("ready to serve client requests");
         ports.admit_clients();
         ports.report_clients();
-        background.spawn(consistency::compare(member.clone()));
-        background.spawn(security.warn_of_expiry());
-        background.spawn(exposure::warn_of_open_peer_port(&config, &member));
+        background.spawn(boxed(consistency::compare(member.clone())));
+        background.spawn(boxed(security.warn_of_expiry()));
+        background.spawn(boxed(exposure::warn_of_open_peer_port(&config, &member)));
         let archive = archive
             .map(|it| ArchiveTask::start(it, Arc::clone(&config), member.clone(), &ports.archive));
         let audit = crate::auth::audit::FlushOnDrop;
@@ -240,13 +241,13 @@ impl Startup<'_> {
         let Self { config, directory, ports, participant, root_password, .. } = *self;
         let OpenMember { member, mut driver, files, origin, has_data } =
             self.locate_and_open(restart).await?;
-        background.spawn(set_aside::limit(directory.layout().set_aside_data()));
+        background.spawn(boxed(set_aside::limit(directory.layout().set_aside_data())));
         let migration = Migration::new(&member, config, ports.source_tls(), &files);
         let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
         if migration.conflicts_with_own_data() {
             return Err(own_data());
         }
-        background.spawn(migration.clone().run());
+        background.spawn(boxed(migration.clone().run()));
         // Without self-managed membership, the sender is dropped at once.
         let (on_compared, compared) = oneshot::channel();
         let compared = compared.shared();
@@ -278,7 +279,7 @@ impl Startup<'_> {
         }
         // A member that has been part of a quorum keeps running, and only logs what the check
         // finds.
-        background.spawn(async { drop(peer_check.await) });
+        background.spawn(boxed(async { drop(peer_check.await) }));
         // Only now does the member have everything that its cluster has committed.
         if migration.conflicts_with_own_data() {
             return Err(own_data());

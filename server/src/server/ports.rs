@@ -17,6 +17,7 @@ use revd_member::peer_rpc::change::NeedsConfirmation;
 use revd_member::peer_rpc::report;
 use revd_net::connection::Connection;
 use revd_net::fields::list;
+use revd_net::task::boxed;
 use revd_net::tls::TlsContext;
 use tokio::sync::Semaphore;
 
@@ -264,7 +265,7 @@ impl Ports {
                     port.handle_request(request, async move { streams.requested().await }).await
                 }
             };
-            tokio::spawn(serve(listener, Arc::clone(&limit), stopping, handler));
+            tokio::spawn(boxed(serve(listener, Arc::clone(&limit), stopping, handler)));
         }
     }
 
@@ -290,7 +291,7 @@ impl Ports {
             let clients = if stream.is_secure() { &secure } else { &plain };
             clients.clone().serve(stream, account, stopping)
         };
-        tokio::spawn(accept_all(listener, bounds, self.stopper.share(), place, serve));
+        tokio::spawn(boxed(accept_all(listener, bounds, self.stopper.share(), place, serve)));
     }
 
     fn http2_settings(&self) -> Http2Settings {

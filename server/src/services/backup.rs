@@ -13,6 +13,7 @@ use revd_api::etcdserverpb::SnapshotResponse;
 use revd_member::Handle;
 use revd_member::backup::{Backup, BackupError};
 use revd_mvcc::Revision;
+use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -85,7 +86,7 @@ pub(super) async fn start(
     let len = backup.len().unwrap_or(member.sizes().db_size.unsigned_abs());
     let time_limit = LARGE_RESPONSE_TIMEOUT + Duration::from_secs(len / BACKUP_RATE);
     let (responses, stream) = mpsc::channel(QUEUED_MESSAGES_MAX);
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         let throttle = Throttle::new(member);
         let sent =
             tokio::time::timeout(time_limit, send(backup, throttle, &account, &responses)).await;
@@ -99,7 +100,7 @@ pub(super) async fn start(
             // Sending fails if the client has disconnected.
             let _ = responses.send(Err(status)).await;
         }
-    });
+    }));
     Ok(ReceiverStream::new(stream))
 }
 

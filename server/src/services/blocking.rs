@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use revd_mvcc::{ReadError, View};
+use revd_net::task::spawn_blocking;
 
 use crate::limits::{Account, ReadClass};
 use crate::status::Status;
@@ -72,7 +73,7 @@ pub(super) async fn once<T: Send + 'static>(
     let guard = CancelOnDrop(Arc::default());
     let attempt = Attempt { canceled: Arc::clone(&guard.0), class };
     // The thread holds the permit, because a canceled read may still be waiting for the disk.
-    match tokio::task::spawn_blocking(move || (read(&attempt), permit)).await {
+    match spawn_blocking(move || (read(&attempt), permit)).await {
         Ok((result, _permit)) => Ok(result),
         Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
     }

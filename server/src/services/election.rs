@@ -7,6 +7,7 @@
 use prost::Message;
 use revd_api::v3electionpb as pb;
 use revd_client::election::{self, Observation};
+use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -82,7 +83,7 @@ impl ElectionService {
         let observation = self.queues.client(&call, Access::Queue, name)?.observe(name);
         let (responses, stream) = mpsc::channel(1);
         let reservation = Reservation::new(&call.account);
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             tokio::select! {
                 biased;
                 () = responses.closed() => {}
@@ -90,7 +91,7 @@ impl ElectionService {
                 () = leader_loss => drop(responses.send(Err(EtcdError::NoLeader.into())).await),
                 () = send_observations(observation, reservation, &responses) => {}
             }
-        });
+        }));
         Ok(ReceiverStream::new(stream))
     }
 

@@ -5,6 +5,7 @@
 
 use revd_api::health::health_check_response::ServingStatus;
 use revd_api::health::{HealthCheckRequest, HealthCheckResponse};
+use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -52,7 +53,7 @@ impl HealthService {
         let leader_loss = self.context.admit_stream(&call)?;
         let (is_known, member) = (call.message.service.is_empty(), self.context.member.clone());
         let (responses, stream) = mpsc::channel(1);
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let mut leader_loss = std::pin::pin!(leader_loss);
             loop {
                 let is_available = !member.is_unavailable();
@@ -70,7 +71,7 @@ impl HealthService {
                 }
             }
             drop(responses.send(Err(EtcdError::NoLeader.into())).await);
-        });
+        }));
         Ok(ReceiverStream::new(stream))
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use revd_client::HAS_FAILOVER;
 use revd_member::Handle;
+use revd_net::task::boxed;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
@@ -88,7 +89,7 @@ pub(super) struct LeaderMonitor {
 impl LeaderMonitor {
     pub(super) fn start(handle: &Handle) -> Arc<Self> {
         let leader_monitor = Arc::new(Self::default());
-        tokio::spawn(monitor_leader(handle.clone(), Arc::downgrade(&leader_monitor)));
+        tokio::spawn(boxed(monitor_leader(handle.clone(), Arc::downgrade(&leader_monitor))));
         leader_monitor
     }
 

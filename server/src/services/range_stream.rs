@@ -11,6 +11,7 @@
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
 use revd_mvcc::{Range, RangeResponse, SortOrder, SortTarget, View};
+use revd_net::task::boxed;
 use revd_replica::auth::Pass;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -57,13 +58,13 @@ pub(super) fn start(
 ) -> ReceiverStream<Chunk> {
     let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let reader = Reader::new(context.member.clone(), context.header, range, pass, account);
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         tokio::select! {
             biased;
             () = leader_loss => drop(chunks.send(Err(EtcdError::NoLeader.into())).await),
             () = reader.run(&chunks) => {}
         }
-    });
+    }));
     ReceiverStream::new(stream)
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::{Body, Incoming};
 use revd_net::connection::{Accepted, Connection};
+use revd_net::task::boxed;
 use tokio::sync::Semaphore;
 
 use super::detect;
@@ -116,7 +117,7 @@ pub(crate) async fn accept_all<S, F>(
         };
         let (serve, mut stopping) = (serve.clone(), stopping.clone());
         let acceptor = listener.acceptor().clone();
-        place.spawn(async move {
+        place.spawn(boxed(async move {
             let _permit = permit;
             // A tokio socket is bound to the runtime that registers it, so register it here, on the
             // runtime that serves the connection.
@@ -128,7 +129,7 @@ pub(crate) async fn accept_all<S, F>(
             if let Some(stream) = stream {
                 serve(stream, account, stopping).await;
             }
-        });
+        }));
     }
 }
 

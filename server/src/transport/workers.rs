@@ -10,6 +10,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use revd_net::task::boxed;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -54,10 +55,10 @@ impl Workers {
         let worker = worker.expect("there is at least one worker");
         let load = Arc::clone(&worker.load);
         load.fetch_add(1, Relaxed);
-        worker.runtime.spawn(async move {
+        worker.runtime.spawn(boxed(async move {
             connection.await;
             load.fetch_sub(1, Relaxed);
-        });
+        }));
     }
 }
 

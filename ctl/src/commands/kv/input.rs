@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use revd_files::Reader;
+use revd_net::task::spawn_blocking;
 
 use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::note;
@@ -48,7 +49,7 @@ pub(super) async fn read_line() -> Outcome<Option<Vec<u8>>> {
             Err(error) => Err(invalid(format!("cannot read standard input: {error}"))),
         }
     };
-    tokio::task::spawn_blocking(read).await.map_err(Failure::error)?
+    spawn_blocking(read).await.map_err(Failure::error)?
 }
 
 /// Whether anything but white space follows in a file or a pipe. Whoever writes to a pipe may keep
@@ -58,7 +59,7 @@ pub(super) async fn has_more_text() -> bool {
         let is_text = |byte: io::Result<u8>| !byte.is_ok_and(|it| it.is_ascii_whitespace());
         stdin::with_text(|text| Ok(text.take(INPUT_BYTES_MAX as u64).bytes().any(is_text)))
     };
-    let wait = async || tokio::time::timeout(REST_TIMEOUT, tokio::task::spawn_blocking(read)).await;
+    let wait = async || tokio::time::timeout(REST_TIMEOUT, spawn_blocking(read)).await;
     !io::stdin().is_terminal() && matches!(wait().await, Ok(Ok(Ok(true))))
 }
 

@@ -16,6 +16,7 @@ use revd_api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse,
 };
 use revd_api::mvccpb::KeyValue;
+use revd_net::task::spawn_blocking;
 
 use super::range::malformed;
 use crate::failure::{Failure, Outcome};
@@ -30,7 +31,7 @@ impl Output {
         work: impl FnOnce(&mut Self) -> Outcome + Send + 'static,
     ) -> Outcome {
         let mut out = std::mem::replace(self, Self::new(self.format, self.hex));
-        let done = tokio::task::spawn_blocking(move || (work(&mut out), out)).await;
+        let done = spawn_blocking(move || (work(&mut out), out)).await;
         let outcome;
         (outcome, *self) = done.map_err(Failure::error)?;
         outcome

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Real};
 use revd_etcd::Directory;
+use revd_net::task::spawn_blocking;
 use tempfile::{NamedTempFile, TempDir, TempPath};
 
 use crate::context::interruption;
@@ -202,7 +203,7 @@ pub(super) async fn in_background<T: Send + 'static>(
 ) -> Outcome<T> {
     let interrupted = interruption()?;
     tokio::select! {
-        done = tokio::task::spawn_blocking(work) => done.map_err(Failure::error),
+        done = spawn_blocking(work) => done.map_err(Failure::error),
         () = interrupted => Err(Failure::new(code::INTERRUPTED, "interrupted")),
     }
 }

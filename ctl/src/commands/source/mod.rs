@@ -6,6 +6,8 @@ mod snapshot;
 
 pub(super) use self::archive::ArchiveSource;
 pub(super) use self::flags::{ArchiveFlags, SourceFlags, StateFlags, connect, target};
+use revd_net::task::spawn_blocking;
+
 use crate::context::{Context, interruption};
 use crate::failure::{Failure, Outcome, code};
 use crate::output::Output;
@@ -19,9 +21,8 @@ pub(super) async fn read_on_thread<T: Send + 'static>(
     let (interrupted, mut out) =
         (interruption()?, Output::new(context.out.format, context.out.hex));
     (out.objects, out.hides_secrets) = (context.out.objects, context.out.hides_secrets);
-    let thread = tokio::task::spawn_blocking(move || {
-        work(&mut out).and_then(|result| out.flush().map(|()| result))
-    });
+    let thread =
+        spawn_blocking(move || work(&mut out).and_then(|result| out.flush().map(|()| result)));
     tokio::select! {
         done = thread => done.map_err(Failure::error)?,
         () = interrupted => {

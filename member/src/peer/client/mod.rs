@@ -24,6 +24,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
+use revd_net::task::boxed;
 use revd_net::tls::Dialler;
 use serde_json::Value;
 use tokio::runtime::Handle as Runtime;
@@ -291,10 +292,10 @@ async fn connect(mut attempts: DialAttempts) -> Result<(String, PooledConnection
 async fn http_handshake(stream: Connection) -> Result<PooledConnection, PeerRpcError> {
     let handshake = http1::handshake(TokioIo::new(stream)).await;
     let (connection, driver) = handshake.map_err(|error| unreachable(&error))?;
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         // An error closes the connection, which the next request on it detects.
         let _ = driver.await;
-    });
+    }));
     Ok(connection)
 }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use revd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use revd_api::mvccpb::Event;
+use revd_net::task::boxed;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tonic::Status;
@@ -173,7 +174,7 @@ impl Broadcasts {
             partial_revision: Vec::new(),
             progress_waiters: Vec::new(),
             progress_wanted,
-            task: tokio::spawn(run).abort_handle(),
+            task: tokio::spawn(boxed(run)).abort_handle(),
         };
         state.broadcasts.insert(serial, broadcast);
         state.by_topic.entry(topic).or_default().push(serial);

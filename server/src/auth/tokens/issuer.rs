@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use revd_member::Handle;
 use revd_member::peer_rpc::entries::{self, Unready};
+use revd_net::task::boxed;
 use revd_replica::auth::{Change, KeyChange, Secret, TokenKey};
 use revd_replica::{Auth, Caller, RaftCommand};
 use tokio::task::JoinSet;
@@ -59,7 +60,7 @@ impl SimpleTokens {
             key: tokio::sync::Mutex::default(),
             is_support_missing: AtomicBool::new(false),
         });
-        tokio::spawn(maintain(Arc::downgrade(&tokens)));
+        tokio::spawn(boxed(maintain(Arc::downgrade(&tokens))));
         tokens
     }
 
@@ -211,7 +212,7 @@ async fn maintain(tokens: Weak<SimpleTokens>) {
         work.try_join_next();
         if work.is_empty() && (needs_keys || due.is_some()) {
             let tokens = Arc::clone(&tokens);
-            work.spawn(async move {
+            work.spawn(boxed(async move {
                 let is_done = match due {
                     Some(change) => tokens.propose(RaftCommand::TokenKey(change)).await.is_ok(),
                     None => tokens.adopt_keys().await,
@@ -220,7 +221,7 @@ async fn maintain(tokens: Weak<SimpleTokens>) {
                 if !is_done {
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-            });
+            }));
         }
         drop((auth, tokens));
         tokio::time::sleep(OBSERVE_INTERVAL).await;

@@ -16,6 +16,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use revd_net::connection::Connection;
+use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -249,10 +250,10 @@ async fn connect(url: &str) -> Result<SendRequest<Full<Bytes>>, ExportError> {
     let stream = Connection::dial(url).await.map_err(unreachable)?;
     let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (connection, driver) = handshake.map_err(unreachable)?;
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         // An error closes the connection, which the next attempt detects.
         let _ = driver.await;
-    });
+    }));
     Ok(connection)
 }
 

@@ -27,6 +27,7 @@ use std::time::Instant;
 use http::HeaderMap;
 use revd_member::metric::{Metric, Value};
 use revd_member::trace::{RequestTrace, Stage};
+use revd_net::task::boxed;
 use tokio::sync::mpsc;
 
 use crate::config;
@@ -93,7 +94,7 @@ impl Tracer {
         let (queue, finished) = mpsc::channel(QUEUED_CALLS_MAX);
         let counts = Arc::new(ExportCounts::default());
         let exporter = export::Exporter::new(settings, Arc::clone(&counts));
-        tokio::spawn(exporter.run(finished, stopping));
+        tokio::spawn(boxed(exporter.run(finished, stopping)));
         Arc::new(Self { threshold: threshold(settings.sampling_rate), queue, counts })
     }
 

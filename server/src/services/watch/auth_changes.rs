@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
+use revd_net::task::boxed;
 use revd_replica::PublishedPermissions;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
@@ -28,13 +29,13 @@ impl AuthChanges {
         let (changed, mut task) = (Arc::new(Notify::new()), JoinSet::new());
         let (permissions, streams) = (permissions.clone(), Arc::clone(&changed));
         let mut seen = permissions.version();
-        task.spawn(async move {
+        task.spawn(boxed(async move {
             loop {
                 seen = poll_fn(|cx| permissions.poll_change(seen, cx.waker())).await;
                 streams.notify_waiters();
                 tokio::time::sleep(WAKEUP_INTERVAL).await;
             }
-        });
+        }));
         Self { changed, _task: task }
     }
 
