@@ -7,7 +7,7 @@
 //! - `SEED=n` reproduces one run. A failing run is shrunk to the requests and faults that it needs
 //!   in order to fail. Those are printed as `ONLY=…`; set that variable to replay only those.
 //! - `planted` injects known bugs into the Raft implementation, and checks that the oracle detects
-//!   them. Its test needs `-- --ignored`.
+//!   them.
 //!
 //! Start reading at `world`. Its event queue drives members (`member`), each with a disk (`disk`)
 //! and a state machine (`machine`), over a simulated network. `plan` holds the parameters of a run,

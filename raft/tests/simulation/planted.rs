@@ -53,8 +53,7 @@ const PLANTED: [(Bug, u64, &str); 34] = [
 ];
 
 #[test]
-#[ignore = "long tier: cargo xtask long slow"]
-fn the_oracle_finds_each_bug_in_raft() {
+fn planted_bugs_are_found() {
     let mut report = String::new();
     let mut missed = 0;
     for (bug, seeds, why) in PLANTED {

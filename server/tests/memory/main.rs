@@ -62,7 +62,7 @@ fn overhead() -> usize {
 }
 
 #[test]
-#[ignore = "long tier: cargo xtask long slow"]
+#[ignore = "full tier: cargo xtask full"]
 fn peak_memory_stays_within_the_budget_and_a_constant() {
     match Seeds::wanted(1) {
         Seeds::One(seed) => run(seed),

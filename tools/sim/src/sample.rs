@@ -8,6 +8,7 @@ pub fn sample(one_in: u64) -> u64 {
 }
 
 /// Whether `cargo xtask full` or `cargo xtask long` runs the tests, so that they may use etcd.
+/// CI repeats only the tests of `revctl` for that purpose.
 pub fn is_full_tier() -> bool {
     ["REVD_FULL", "REVD_LONG"].iter().any(|name| std::env::var_os(name).is_some())
 }

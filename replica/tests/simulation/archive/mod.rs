@@ -207,7 +207,6 @@ fn restores_match_the_model_under_every_fault() {
 }
 
 #[test]
-#[ignore = "long tier: cargo xtask long slow"]
 fn planted_bugs_of_the_journal_are_found() {
     for bug in
         [JournalRevokeBeforeKeys, JournalSweepsBase, JournalSweepsChange, JournalForgetsNotes]

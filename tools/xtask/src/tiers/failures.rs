@@ -2,25 +2,33 @@
 //! of a long log.
 
 use std::io::{self, BufRead, BufReader, Write};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 
 const TESTS_MAX: usize = 6;
 const LINES_PER_TEST_MAX: usize = 24;
 const LINE_CHARACTERS_MAX: usize = 240;
 
-/// Runs `cargo test`, passes its output through, and then prints the failures again.
-pub(crate) fn run(cargo: &mut Command) -> io::Result<ExitStatus> {
-    let mut child = cargo.stdout(Stdio::piped()).spawn()?;
-    let stdout = child.stdout.take().ok_or_else(|| io::Error::other("no standard output"))?;
-    let mut failures = Failures::default();
-    for line in BufReader::new(stdout).split(b'\n') {
-        let line = String::from_utf8_lossy(&line?).into_owned();
-        writeln!(io::stdout(), "{line}")?;
-        failures.read(&line);
+/// Runs the `foreground` commands in turn, and `background` beside them. Prints their output in
+/// that order, and then the failures again. Returns whether all have passed.
+pub(crate) fn run(
+    foreground: impl Iterator<Item = Command>,
+    background: Option<Command>,
+) -> io::Result<bool> {
+    let background = background.map(|mut cargo| std::thread::spawn(move || cargo.output()));
+    let (mut failures, mut has_passed) = (Failures::default(), true);
+    for mut cargo in foreground {
+        let mut child = cargo.stdout(Stdio::piped()).spawn()?;
+        failures.print(BufReader::new(child.stdout.take().expect("the output is piped")))?;
+        has_passed &= child.wait()?.success();
     }
-    let status = child.wait()?;
+    if let Some(thread) = background {
+        let output = thread.join().expect("waiting for a process does not panic")?;
+        failures.print(&output.stdout[..])?;
+        io::stderr().write_all(&output.stderr)?;
+        has_passed &= output.status.success();
+    }
     eprint!("{}", failures.render());
-    Ok(status)
+    Ok(has_passed)
 }
 
 #[derive(Default)]
@@ -31,6 +39,15 @@ struct Failures {
 }
 
 impl Failures {
+    fn print(&mut self, output: impl BufRead) -> io::Result<()> {
+        for line in output.split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            writeln!(io::stdout(), "{line}")?;
+            self.read(&line);
+        }
+        Ok(())
+    }
+
     fn read(&mut self, line: &str) {
         let name = line.strip_prefix("---- ").and_then(|rest| rest.strip_suffix(" stdout ----"));
         match (line, name, self.tests.last_mut()) {
@@ -72,6 +89,19 @@ mod tests {
         let mut failures = Failures::default();
         log.lines().for_each(|line| failures.read(line));
         failures.render()
+    }
+
+    #[test]
+    fn a_failure_of_any_command_fails_the_run() {
+        let exit = |code: u8| {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &format!("exit {code}")]);
+            shell
+        };
+        for codes @ [first, second, background] in [[0, 0, 0], [1, 0, 0], [0, 1, 0], [0, 0, 1]] {
+            let has_passed = run([first, second].into_iter().map(exit), Some(exit(background)));
+            assert_eq!(has_passed.unwrap(), codes == [0; 3], "{codes:?}");
+        }
     }
 
     #[test]

@@ -9,18 +9,22 @@ use super::{failures, requirements};
 use crate::Outcome;
 use crate::tidy::workspace::Workspace;
 
-/// Leaves out the tests that the standard tier runs, even those that would now also use etcd.
+/// Leaves out the tests that the standard tier runs in the same way.
 const WITHOUT_STANDARD: &str = "--without-standard";
 
-/// Each run of `cargo test`: its targets, and the arguments that select among their tests.
-fn selections(arguments: &[&str]) -> &'static [(&'static [&'static str], &'static [&'static str])] {
+/// A run of `cargo test`: its targets, and the arguments that select among their tests.
+type Selection = (&'static [&'static str], &'static [&'static str]);
+
+/// The runs that follow each other, and one that uses the CPUs while those wait for servers.
+fn selections(arguments: &[&str]) -> (&'static [Selection], Option<Selection>) {
     const ALL: &[&str] = &["--lib", "--bin=xtask", "--test=*"];
     if arguments.iter().any(|word| matches!(word.split('=').next(), Some("--test" | "--lib"))) {
-        &[(&[], &["--include-ignored"])]
+        (&[(&[], &["--include-ignored"])], None)
     } else if arguments.contains(&WITHOUT_STANDARD) {
-        &[(&["--test=simulation"], &[]), (ALL, &["--ignored"])]
+        // In this tier, the tests of `revctl` also run against etcd.
+        (&[(ALL, &["--ignored"]), (&["--test=revctl"], &[])], Some((&["--test=simulation"], &[])))
     } else {
-        &[(ALL, &["--include-ignored"])]
+        (&[(ALL, &["--include-ignored"])], None)
     }
 }
 
@@ -40,25 +44,31 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let is_skipped = |test: &&Test| unavailable.iter().any(|one| test.needs(one));
     let skipped = Vec::from_iter(full.into_iter().filter(is_skipped));
 
-    let cargo_test = || {
-        let mut cargo = Command::new("cargo");
-        cargo.args(["test", "--workspace"]).current_dir(root).env("REVD_FULL", "1");
+    let cargo_test = |niceness: &str| {
+        let mut cargo = Command::new("nice");
+        cargo.args(["-n", niceness, "cargo", "test", "--workspace"]);
+        cargo.current_dir(root).env("REVD_FULL", "1");
         cargo
     };
-    let mut has_passed = true;
-    for (targets, selection) in selections(arguments) {
-        // A test runs an example, which Cargo builds only if no target is selected.
-        if !targets.is_empty() && !cargo_test().arg("--no-run").status()?.success() {
+    let command = |(targets, selection): Selection, niceness| {
+        let mut cargo = cargo_test(niceness);
+        cargo.arg("--no-fail-fast").args(targets);
+        cargo.args(arguments.iter().filter(|word| **word != WITHOUT_STANDARD));
+        cargo.args((!arguments.contains(&"--")).then_some("--")).args(selection);
+        cargo.args(long.iter().chain(&skipped).flat_map(|test| ["--skip", &test.name]));
+        cargo
+    };
+    let (foreground, background) = selections(arguments);
+    // A test runs an example, which Cargo builds only if no target is selected.
+    let builds: &[&[&str]] = if foreground[0].0.is_empty() { &[] } else { &[&[], foreground[0].0] };
+    for targets in builds {
+        if !cargo_test("0").arg("--no-run").args(*targets).status()?.success() {
             return Ok(false);
         }
-        let mut cargo = cargo_test();
-        cargo.arg("--no-fail-fast").args(*targets);
-        cargo.args(arguments.iter().filter(|word| **word != WITHOUT_STANDARD));
-        cargo.args((!arguments.contains(&"--")).then_some("--")).args(*selection);
-        cargo.args(long.iter().chain(&skipped).flat_map(|test| ["--skip", &test.name]));
-        let status = failures::run(&mut cargo);
-        has_passed &= status.map_err(|error| format!("cannot run cargo: {error}"))?.success();
     }
+    let foreground = foreground.iter().map(|selection| command(*selection, "0"));
+    let has_passed = failures::run(foreground, background.map(|it| command(it, "15")))
+        .map_err(|error| format!("cannot run cargo: {error}"))?;
     if !skipped.is_empty() {
         let list = requirements::list(&unavailable);
         eprintln!("full: SKIPPED {} tests, for lack of:{list}", skipped.len());

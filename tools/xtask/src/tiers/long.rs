@@ -16,17 +16,11 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 25] = [
+const PARTS: [Part; 24] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
         command: "cargo xtask full --lib --test simulation --test scenarios --test files",
-    },
-    Part {
-        name: "slow",
-        what: "planted bugs in the cluster simulations, and the server's peak memory",
-        command: "cargo test --workspace --no-fail-fast --test simulation --test memory \
-                  -- --ignored",
     },
     Part {
         name: "system",
@@ -65,7 +59,7 @@ const PARTS: [Part; 25] = [
     },
     Part {
         name: "console",
-        what: "the browser tests of the web console, with a million keys, and again with users",
+        what: "the browser tests of the web console, with a million keys",
         command: "cargo test --workspace --test browser -- --include-ignored",
     },
     Part {
