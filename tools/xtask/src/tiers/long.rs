@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 24] = [
+const PARTS: [Part; 26] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -110,6 +110,16 @@ const PARTS: [Part; 24] = [
                   -- -D warnings",
     },
     Part {
+        name: "container",
+        what: "the standard tests on overlayfs and one CPU, without capabilities and IPv6",
+        command: "bash .ci/constrained overlayfs no-capabilities no-ipv6 one-cpu",
+    },
+    Part {
+        name: "small-memory",
+        what: "a new build and 16 standard tests at once, in 4 GiB of memory; needs root",
+        command: "bash .ci/constrained 4-gib 16-threads",
+    },
+    Part {
         name: "portable",
         what: "the standard tests, with the code for macOS in place of that for Linux",
         // With `REVD_LONG`, the tests would look for etcd in this part's build directory.
@@ -149,7 +159,11 @@ const PARTS: [Part; 24] = [
     },
 ];
 
-/// Runs the named parts, or all of them. A failure does not stop the remaining parts.
+/// These parts make release builds or measure etcd. They run only when they are named, as in the
+/// release checklist.
+const FOR_RELEASES: [&str; 4] = ["faults-etcd", "faults-chart", "dist", "readme"];
+
+/// Runs the named parts, or all but [`FOR_RELEASES`]. A failure does not stop the others.
 pub(crate) fn run(root: &Path, names: &[&str]) -> Outcome {
     let mut results = Vec::new();
     let (parts, workspace) = (select(names)?, Workspace::load(root)?);
@@ -185,7 +199,7 @@ pub(crate) fn run(root: &Path, names: &[&str]) -> Outcome {
 
 fn select(names: &[&str]) -> Result<Vec<&'static Part>, String> {
     if names.is_empty() {
-        return Ok(PARTS.iter().collect());
+        return Ok(PARTS.iter().filter(|part| !FOR_RELEASES.contains(&part.name)).collect());
     }
     let find = |name: &&str| {
         let part = PARTS.iter().find(|part| part.name == *name);
@@ -200,7 +214,8 @@ pub(super) fn has_part(name: &str) -> bool {
 
 /// The parts, one per line.
 pub(crate) fn list() -> String {
-    PARTS.map(|part| format!("  {:<17} {}", part.name, part.what)).join("\n")
+    let parts = PARTS.map(|part| format!("  {:<17} {}", part.name, part.what)).join("\n");
+    format!("{parts}\n\nThese run only when they are named: {}", FOR_RELEASES.join(", "))
 }
 
 #[cfg(test)]
@@ -214,10 +229,17 @@ mod tests {
     }
 
     #[test]
+    fn the_release_checklist_has_the_parts_that_the_tier_omits() {
+        assert_eq!(select(&[]).unwrap().len() + FOR_RELEASES.len(), PARTS.len());
+        let page = std::fs::read_to_string(crate::root().join("docs/internals/releasing.md"));
+        assert!(page.unwrap().contains(&format!("xtask long faults {}", FOR_RELEASES.join(" "))));
+    }
+
+    #[test]
     fn the_manual_describes_every_part() {
         let manual =
             std::fs::read_to_string(crate::root().join("docs/internals/testing.md")).unwrap();
-        for part in select(&[]).unwrap() {
+        for part in PARTS {
             assert!(manual.contains(&format!("| `{}` |", part.name)), "{}", part.name);
         }
     }
