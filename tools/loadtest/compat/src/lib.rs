@@ -12,7 +12,7 @@ const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../Cargo.tom
 /// Replaces this process with a subcommand of `loadtest`.
 pub fn loadtest(subcommand: &str) {
     eprintln!("note: this command is now `cargo loadtest {subcommand}`");
-    cargo("run", &["--release", "--bin=loadtest", "--", subcommand]);
+    cargo("run", &["--release", "--package=revd-loadtest", "--", subcommand]);
 }
 
 /// Replaces this process with `cargo bench`, unless `cargo test` has started it.
