@@ -73,14 +73,14 @@ const PLANTED: [(Bug, u64, &str); 44] = [
 /// the search only takes longer, and prints the new seed.
 const KNOWN_SEEDS: [(Bug, u64); 11] = [
     (Consensus(ReadWithoutRound), 36),
-    (Replica(AlarmForOwnDisk), 16),
+    (Replica(AlarmForOwnDisk), 27),
     (Replica(CheckpointOnlyWhenDurable), 158),
-    (Replica(DoubtAgain), 29),
+    (Replica(DoubtAgain), 3),
     (Replica(ForgetAlarms), 169),
-    (Replica(IgnoreStranded), 48),
+    (Replica(IgnoreStranded), 66),
     (Replica(InstallWithoutUsers), 10),
-    (Replica(LeadWhileStalled), 32),
-    (Replica(LeadWithoutAppends), 129),
+    (Replica(LeadWhileStalled), 16),
+    (Replica(LeadWithoutAppends), 73),
     (Replica(RenewBehindCheckpoint), 28),
     (Replica(AcknowledgeRevokeEarly), 374),
 ];
