@@ -8,7 +8,8 @@
 //! - `SEED=n` repeats the run of one seed. A failing run is minimized to the calls and faults that
 //!   are needed to reproduce the failure. The test prints an `ONLY=…` setting, which repeats the
 //!   run with only those calls and faults.
-//! - The `planted` module adds deliberate bugs to members, which the oracle must find.
+//! - The `planted` module adds deliberate bugs to members, which the oracle must find. Its test
+//!   needs `-- --ignored`.
 //!
 //! Start reading at `world`, whose event queue drives everything else:
 //!

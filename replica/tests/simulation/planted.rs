@@ -118,7 +118,8 @@ fn search(bug: Bug, seeds: u64, why: &str) -> (String, bool) {
 
 /// `REVD_SIM_BUG=…` looks only for bugs whose name contains this text.
 #[test]
-fn planted_bugs_are_found() {
+#[ignore = "long tier: cargo xtask long slow"]
+fn the_oracle_finds_each_bug_in_a_member() {
     let wanted = std::env::var("REVD_SIM_BUG").unwrap_or_default();
     let is_wanted = |(bug, ..): &&(Bug, u64, &str)| format!("{bug:?}").contains(&wanted);
     let planted: Vec<_> = PLANTED.iter().filter(is_wanted).copied().collect();
