@@ -1,10 +1,11 @@
 //! Experiments with default timeouts, in which only one fault or a priority disturbs a cluster.
 
 use revd_raft::RaftInput;
-use revd_sim::{Chance, Time};
+use revd_replica::{Bug, RaftCommand, with_bug};
+use revd_sim::{Chance, Checked, Time};
 
 use crate::driver::Driver;
-use crate::event::{MS, SECOND};
+use crate::event::{Event, MS, SECOND};
 use crate::lasting::Lasting;
 use crate::member::id;
 use crate::plan::Plan;
@@ -218,4 +219,36 @@ fn a_member_whose_every_write_is_late_stays_unavailable() {
             assert!(is_unavailable(&world, sick), "seed {seed}");
         }
     }
+}
+
+/// Replaces a leader without its knowledge, and revokes a lease at its successor at once. The
+/// clients then try to renew the lease at both.
+fn revoke_beside_a_deposed_leader(seed: u64) -> Checked {
+    const LEASE: i64 = 1 << 40;
+    let mut world = world(seed, &[0; 3]);
+    let deposed = world.leader().unwrap();
+    world.operator_call_at(deposed, RaftCommand::LeaseGrant { id: LEASE, ttl: 60 });
+    world.pass(100 * MS)?;
+    world.begin_lasting(deposed, Lasting::Isolated);
+    for follower in [1, 2].map(|offset| world.members[(deposed + offset) % 3].life) {
+        world.queue.push(world.time + 2 * MS, Event::LeaderLost(follower, id(deposed)));
+    }
+    while world.leader().is_none_or(|leader| leader == deposed) {
+        world.next()?;
+    }
+    world.operator_call_at(world.leader().unwrap(), RaftCommand::LeaseRevoke { id: LEASE });
+    world.pass(SECOND)
+}
+
+/// Random runs reach this sequence too rarely to find its planted bug.
+#[test]
+fn a_deposed_leader_does_not_renew_a_lease_that_its_successor_has_revoked() {
+    let mut found = 0;
+    for seed in 0..4 {
+        let run = || revoke_beside_a_deposed_leader(seed);
+        run().unwrap();
+        let planted = with_bug(Bug::AcknowledgeRevokeEarly, run);
+        found += u32::from(planted.is_err_and(|it| it.0.contains("after its revocation")));
+    }
+    assert!(found > 0, "no run finds the planted bug");
 }

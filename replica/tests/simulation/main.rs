@@ -8,8 +8,7 @@
 //! - `SEED=n` repeats the run of one seed. A failing run is minimized to the calls and faults that
 //!   are needed to reproduce the failure. The test prints an `ONLY=…` setting, which repeats the
 //!   run with only those calls and faults.
-//! - The `planted` module adds deliberate bugs to members, which the oracle must find. Its test
-//!   needs `-- --ignored`.
+//! - The `planted` module adds deliberate bugs to members, which the oracle must find.
 //!
 //! Start reading at `world`, whose event queue drives everything else:
 //!

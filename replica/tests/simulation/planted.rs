@@ -22,7 +22,7 @@ pub(crate) enum Bug {
 
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
-const PLANTED: [(Bug, u64, &str); 44] = [
+const PLANTED: [(Bug, u64, &str); 43] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 600, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
@@ -57,7 +57,6 @@ const PLANTED: [(Bug, u64, &str); 44] = [
     (Replica(LeadWithoutAppends), 600, "a healthy majority that does not serve"),
     (Replica(IgnoreStranded), 100, "a healthy member that does not serve"),
     (Replica(AlarmForOwnDisk), 100, "a healthy majority that rejects puts"),
-    (Replica(AcknowledgeRevokeEarly), 600, "a renewal after a revocation"),
     (Replica(RenewWhileRevoking), 100, "a renewal after a revocation"),
     (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
     (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
@@ -71,7 +70,7 @@ const PLANTED: [(Bug, u64, &str); 44] = [
 
 /// Seeds that find the rare bugs, to be tried first. If a change of the simulation outdates one,
 /// the search only takes longer, and prints the new seed.
-const KNOWN_SEEDS: [(Bug, u64); 11] = [
+const KNOWN_SEEDS: [(Bug, u64); 10] = [
     (Consensus(ReadWithoutRound), 36),
     (Replica(AlarmForOwnDisk), 27),
     (Replica(CheckpointOnlyWhenDurable), 158),
@@ -82,7 +81,6 @@ const KNOWN_SEEDS: [(Bug, u64); 11] = [
     (Replica(LeadWhileStalled), 16),
     (Replica(LeadWithoutAppends), 73),
     (Replica(RenewBehindCheckpoint), 28),
-    (Replica(AcknowledgeRevokeEarly), 374),
 ];
 
 fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {
@@ -118,8 +116,7 @@ fn search(bug: Bug, seeds: u64, why: &str) -> (String, bool) {
 
 /// `REVD_SIM_BUG=…` looks only for bugs whose name contains this text.
 #[test]
-#[ignore = "long tier: cargo xtask long slow"]
-fn the_oracle_finds_each_bug_in_a_member() {
+fn planted_bugs_are_found() {
     let wanted = std::env::var("REVD_SIM_BUG").unwrap_or_default();
     let is_wanted = |(bug, ..): &&(Bug, u64, &str)| format!("{bug:?}").contains(&wanted);
     let planted: Vec<_> = PLANTED.iter().filter(is_wanted).copied().collect();

@@ -16,16 +16,11 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 27] = [
+const PARTS: [Part; 26] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
         command: "cargo xtask full --lib --test simulation --test scenarios --test files",
-    },
-    Part {
-        name: "slow",
-        what: "planted bugs in the simulation of members",
-        command: "cargo test --workspace --test simulation -- --ignored",
     },
     Part {
         name: "system",
