@@ -78,7 +78,9 @@ impl<C: Channel> Client<C> {
             request.metadata_mut().insert(crate::LOCAL_LOGIN, value);
             pb::auth_client::AuthClient::new(channel).authenticate(request).await
         };
-        self.retry(Mode::LocalRead, pb::AuthenticateRequest { name, password }, send).await
+        let request = pb::AuthenticateRequest { name, password };
+        self.check_size(&request)?;
+        self.retry(Mode::LocalRead, request, send).await
     }
 
     /// Adds a user with a password.

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use revd_api::RawCodec;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::client::Grpc;
@@ -17,6 +16,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{GrpcMethod, Request, Response, Status, Streaming};
 
 use crate::channel::Channel;
+use crate::codec::{AnyCodec, AnyMessage};
 use crate::error::Error;
 use crate::failure::{Attempts, FailureKind, is_unexecuted};
 use crate::kv::Client;
@@ -134,37 +134,42 @@ impl<C: Channel> Client<C> {
     pub(crate) async fn call<R: Message + Default>(
         &self,
         mode: Mode,
-        message: impl Message,
+        message: impl Message + 'static,
         path: &'static str,
     ) -> Result<R, Status> {
-        let encoded = { message }.encode_to_vec();
-        let response = self.call_encoded(mode, encoded.into(), path).await?;
+        let response = self.call_erased(mode, Arc::new(message), path).await?;
         R::decode(response).map_err(|error| Status::internal(error.to_string()))
     }
 
-    async fn call_encoded(
+    async fn call_erased(
         &self,
         mode: Mode,
-        message: Bytes,
+        message: Arc<dyn AnyMessage>,
         path: &'static str,
     ) -> Result<Bytes, Status> {
-        if let Some(limit) = self.request_bytes_max.filter(|limit| message.len() > *limit) {
-            let size = message.len();
-            let text = format!("the request has {size} bytes, above the client's limit of {limit}");
-            let mut status = Status::resource_exhausted(text);
-            status.set_source(Arc::new(AboveClientLimit));
-            return Err(status);
-        }
+        self.check_size(&*message)?;
         let (service, method) = path[1..].split_once('/').expect("a path is /SERVICE/METHOD");
-        let send = |channel: C, mut request: Request<Bytes>| async move {
+        let send = |channel: C, mut request: Request<Arc<dyn AnyMessage>>| async move {
             let mut grpc =
                 Grpc::new(channel).max_decoding_message_size(ResponseLimit::of(&request));
             let ready = grpc.ready().await.map_err(|error| error.into().to_string());
             ready.map_err(|why| Status::unknown(format!("Service was not ready: {why}")))?;
             request.extensions_mut().insert(GrpcMethod::new(service, method));
-            grpc.unary(request, PathAndQuery::from_static(path), RawCodec).await
+            grpc.unary(request, PathAndQuery::from_static(path), AnyCodec).await
         };
         self.retry(mode, message, send).await
+    }
+
+    pub(crate) fn check_size(&self, message: &dyn Message) -> Result<(), Status> {
+        let Some(limit) = self.request_bytes_max else { return Ok(()) };
+        let size = message.encoded_len();
+        if size <= limit {
+            return Ok(());
+        }
+        let text = format!("the request has {size} bytes, above the client's limit of {limit}");
+        let mut status = Status::resource_exhausted(text);
+        status.set_source(Arc::new(AboveClientLimit));
+        Err(status)
     }
 
     /// Makes a call within the call timeout. While no member has a leader, the call is retried with

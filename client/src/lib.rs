@@ -36,6 +36,7 @@ mod auth;
 mod call;
 mod channel;
 mod cluster;
+mod codec;
 pub mod compare;
 #[cfg(feature = "connect")]
 pub mod connect;
