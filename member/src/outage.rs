@@ -37,13 +37,9 @@ impl Outage {
         self.warned_at.is_some()
     }
 
-    pub(crate) fn elapsed(&self, now: Instant) -> Duration {
-        now.duration_since(self.since)
-    }
-
     /// Formats the duration of the failure, in whole seconds, as a log field.
     pub(crate) fn duration(&self, now: Instant) -> String {
-        revd_net::fields::took(Duration::from_secs(self.elapsed(now).as_secs()))
+        revd_net::fields::took(Duration::from_secs((now - self.since).as_secs()))
     }
 }
 

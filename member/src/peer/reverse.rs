@@ -11,7 +11,6 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
-use revd_net::task::boxed;
+use revd_net::task::{BoxFuture, boxed};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -30,10 +29,11 @@ use super::outgoing::{DialError, Target, connect};
 
 /// Serves one peer request. Streams that the request opens are closed when the second argument
 /// resolves.
-pub(crate) type RequestHandler =
-    Arc<dyn Fn(Request<Incoming>, BoxFuture<()>) -> BoxFuture<Response<Full<Bytes>>> + Send + Sync>;
-
-type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type RequestHandler = Arc<
+    dyn Fn(Request<Incoming>, BoxFuture<'static, ()>) -> BoxFuture<'static, Response<Full<Bytes>>>
+        + Send
+        + Sync,
+>;
 
 /// The retry delay after the peer rejected a reverse connection or closed it unused. That happens
 /// if the peer runs an earlier release, does not know this member, or has stopped.

@@ -4,10 +4,10 @@ mod archive;
 mod flags;
 mod snapshot;
 
-pub(super) use self::archive::ArchiveSource;
-pub(super) use self::flags::{ArchiveFlags, SourceFlags, StateFlags, connect, target};
 use revd_net::task::spawn_blocking;
 
+pub(super) use self::archive::ArchiveSource;
+pub(super) use self::flags::{ArchiveFlags, SourceFlags, StateFlags, connect, target};
 use crate::context::{Context, interruption};
 use crate::failure::{Failure, Outcome, code};
 use crate::output::Output;

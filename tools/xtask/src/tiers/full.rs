@@ -15,16 +15,30 @@ const WITHOUT_STANDARD: &str = "--without-standard";
 /// A run of `cargo test`: its targets, and the arguments that select among their tests.
 type Selection = (&'static [&'static str], &'static [&'static str]);
 
-/// The runs that follow each other, and one that uses the CPUs while those wait for servers.
-fn selections(arguments: &[&str]) -> (&'static [Selection], Option<Selection>) {
-    const ALL: &[&str] = &["--lib", "--bin=xtask", "--test=*"];
+const ALL: &[&str] = &["--lib", "--bin=xtask", "--test=*"];
+
+struct Runs {
+    /// The targets of each build that precedes the tests.
+    builds: &'static [&'static [&'static str]],
+    foreground: &'static [Selection],
+    /// Uses the CPUs while the other runs wait for servers.
+    background: Option<Selection>,
+}
+
+fn runs(arguments: &[&str]) -> Runs {
+    // A test runs an example, which Cargo builds only if no target is selected.
+    let builds = &[&[], ALL];
     if arguments.iter().any(|word| matches!(word.split('=').next(), Some("--test" | "--lib"))) {
-        (&[(&[], &["--include-ignored"])], None)
+        Runs { builds: &[], foreground: &[(&[], &["--include-ignored"])], background: None }
     } else if arguments.contains(&WITHOUT_STANDARD) {
-        // In this tier, the tests of `revctl` also run against etcd.
-        (&[(ALL, &["--ignored"]), (&["--test=revctl"], &[])], Some((&["--test=simulation"], &[])))
+        Runs {
+            builds,
+            // In this tier, the tests of `revctl` also run against etcd.
+            foreground: &[(ALL, &["--ignored"]), (&["--test=revctl"], &[])],
+            background: Some((&["--test=simulation"], &[])),
+        }
     } else {
-        (&[(ALL, &["--include-ignored"])], None)
+        Runs { builds, foreground: &[(ALL, &["--include-ignored"])], background: None }
     }
 }
 
@@ -58,9 +72,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
         cargo.args(long.iter().chain(&skipped).flat_map(|test| ["--skip", &test.name]));
         cargo
     };
-    let (foreground, background) = selections(arguments);
-    // A test runs an example, which Cargo builds only if no target is selected.
-    let builds: &[&[&str]] = if foreground[0].0.is_empty() { &[] } else { &[&[], foreground[0].0] };
+    let Runs { builds, foreground, background } = runs(arguments);
     for targets in builds {
         if !cargo_test("0").arg("--no-run").args(*targets).status()?.success() {
             return Ok(false);
