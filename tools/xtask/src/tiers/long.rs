@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{catalog, requirements};
 use crate::Outcome;
@@ -159,28 +159,65 @@ const PARTS: [Part; 26] = [
     },
 ];
 
-/// These parts make release builds or measure etcd. They run only when they are named, as in the
-/// release checklist.
-const FOR_RELEASES: [&str; 4] = ["faults-etcd", "faults-chart", "dist", "readme"];
+/// These parts measure etcd, or make builds of their own: for a release, or for another platform.
+/// They run only when they are named, as in the release checklist.
+const FOR_RELEASES: [&str; 10] = [
+    "faults-etcd",
+    "faults-chart",
+    "dist",
+    "readme",
+    "packages",
+    "from-git",
+    "rivals",
+    "portable",
+    "apple",
+    "armv7",
+];
+
+/// This part only computes, so it runs at a low priority while the others wait for servers.
+const BACKGROUND: &str = "simulations";
+
+impl Part {
+    /// Returns whether the part has passed, and its duration.
+    fn run(&self, root: &Path, in_background: bool) -> Result<(bool, Duration), String> {
+        eprintln!("long: {}: REVD_LONG=1 {}", self.name, self.command);
+        let begun = Instant::now();
+        let mut command = Command::new("nice");
+        command.args(["-n", if in_background { "15" } else { "0" }]).args(self.command.split(' '));
+        command.env("REVD_LONG", "1").current_dir(root);
+        let status = if in_background {
+            // Printed at the end, so that it does not mix with the output of other parts.
+            command.output().map(|output| {
+                eprint!("{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+                output.status
+            })
+        } else {
+            command.status()
+        };
+        let status = status.map_err(|error| format!("cannot run {}: {error}", self.command))?;
+        Ok((status.success(), begun.elapsed()))
+    }
+}
 
 /// Runs the named parts, or all but [`FOR_RELEASES`]. A failure does not stop the others.
 pub(crate) fn run(root: &Path, names: &[&str]) -> Outcome {
-    let mut results = Vec::new();
     let (parts, workspace) = (select(names)?, Workspace::load(root)?);
     let tests = catalog::tests(workspace.sources());
-    for part in parts {
+    let (background, foreground): (Vec<&Part>, Vec<_>) =
+        parts.iter().partition(|part| part.name == BACKGROUND && parts.len() > 1);
+    let run_all = |parts: Vec<&'static Part>, in_background| {
+        Vec::from_iter(parts.into_iter().map(|part| (part, part.run(root, in_background))))
+    };
+    let runs = std::thread::scope(|scope| {
+        let background = scope.spawn(|| run_all(background, true));
+        [run_all(foreground, false), background.join().expect("a part does not panic")]
+    });
+    let mut results = Vec::new();
+    for (part, run) in runs.into_iter().flatten() {
+        let (has_passed, time) = run?;
         let own = Vec::from_iter(tests.iter().filter(|test| test.long_part() == Some(part.name)));
         let missing = requirements::list(&requirements::missing(root, &own)?);
-        eprintln!("long: {}: REVD_LONG=1 {}", part.name, part.command);
-        let begun = Instant::now();
-        let (program, arguments) = part.command.split_once(' ').expect("a command has arguments");
-        let status = Command::new(program)
-            .args(arguments.split(' '))
-            .env("REVD_LONG", "1")
-            .current_dir(root)
-            .status()
-            .map_err(|error| format!("cannot run {}: {error}", part.command))?;
-        results.push((part.name, status.success(), begun.elapsed(), missing));
+        results.push((part.name, has_passed, time, missing));
     }
     eprintln!();
     for (name, has_passed, time, missing) in &results {
