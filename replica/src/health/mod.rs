@@ -278,9 +278,11 @@ impl Monitor {
         let half_timeout = self.options.election_timeout / 2;
         let count =
             |test: fn(&Report) -> bool| self.peers.voters(now).filter(|it| test(it)).count();
+        // Otherwise the leader would blame its links for the time that this member's WAL has taken.
+        let last_write = if self.is_cut_off(now) { self.work.previous_wal_write(now) } else { 0 };
         Report {
             priority: self.options.priority,
-            delay: self.work.reported(now).max(self.own_delay(now).delay),
+            delay: self.work.reported(now).max(self.own_delay(now).delay).max(last_write),
             is_degraded: self.fault.is_some(),
             is_served: self.check.passed().is_some_and(|at| now.since(at) <= half_timeout),
             is_cut_off: self.is_cut_off(now),

@@ -188,6 +188,12 @@ impl Work {
         self.timers.iter_mut().for_each(|timer| timer.is_own |= timer.since.is_some());
     }
 
+    /// The delay of a WAL write that has just ended, while the next one runs.
+    pub(super) fn previous_wal_write(&self, now: Now) -> u64 {
+        let [wal_write, ..] = &self.timers;
+        wal_write.since.map_or(0, |_| wal_write.thousandths(wal_write.recent(1, now)[0]))
+    }
+
     pub(super) fn is_wal_slow(&self, now: Now) -> bool {
         let [wal_write, ..] = &self.timers;
         wal_write.delay(MEMORY_LIMITS, now).delay >= STALLED / 4
