@@ -45,7 +45,7 @@ pub struct Snapshot {
     /// or zstd, or be a pipe; `-` is standard input.
     pub file: PathBuf,
     /// How much to increase the revision. All earlier history is then compacted, so that clients
-    /// which saw revisions after the snapshot notice the restore. At most 2^62.
+    /// which saw revisions after the snapshot notice the restore. At most 2^55.
     pub bump_revision: Option<u64>,
     /// Whether the file may lack its hash, because it was copied out of a data directory.
     pub skip_hash_check: bool,

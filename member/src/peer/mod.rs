@@ -250,6 +250,7 @@ impl Peers {
         let removed = before.into_iter().filter(|(id, _)| members.was_removed(*id));
         self.to.extend(removed.map(|(id, peer)| (id, Peer { is_removed: true, ..peer })));
         self.routes.retain(|id| self.to.contains_key(&id));
+        self.traffic.retain(|id| !members.was_removed(id));
     }
 
     /// Returns whether another process runs as this member, and then closes all streams for good.

@@ -79,6 +79,10 @@ impl Traffic {
         }
     }
 
+    pub(super) fn retain(&self, keep: impl Fn(u64) -> bool) {
+        self.0.lock().retain(|member, _| keep(*member));
+    }
+
     /// Returns a peer's counters.
     #[must_use]
     pub fn counts(&self, member: u64) -> LinkCounts {

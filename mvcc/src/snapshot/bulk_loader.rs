@@ -10,6 +10,7 @@ use super::cell::tables;
 use super::error::ImportError;
 use super::staging::StagingTree;
 use crate::Options;
+use crate::index::RecordPos;
 use crate::key_value::{KeyValueRef, LeaseId};
 use crate::leases::Lease;
 use crate::record::{self, PUT, TOMBSTONE};
@@ -142,6 +143,14 @@ impl BulkLoader {
     ) -> Result<(), ImportError> {
         let [scheduled, finished] =
             [compactions.scheduled, compactions.finished].map(|at| at.unwrap_or(-1));
+        let main = scheduled.max(finished).max(0) as u64;
+        if main >= RecordPos::MAIN_END {
+            return Err(ImportError::Record {
+                main,
+                sub: 0,
+                what: "the compact revision must be below 2^56",
+            });
+        }
         write_meta_rows(&mut self.staging.tree, scheduled.max(finished), finished)?;
         self.staging.save(metadata)?;
         self.staging.close().install()

@@ -1,8 +1,11 @@
 //! The set of watchers on one stream, addressable by watch id and by internal handle.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::key_index::Span;
+
+/// Some clients never cancel a watcher that compaction has ended, so older ids are released.
+const RESERVED_IDS_MAX: usize = 1024;
 
 /// The kinds of changes that a watcher does not want.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +86,8 @@ pub(super) struct WatcherSet {
     ids: BTreeMap<i64, IdState>,
     slots: Vec<Option<(u64, Watcher)>>,
     free: Vec<u32>,
+    /// The ids that were most recently reserved, oldest first.
+    reserved: VecDeque<i64>,
     /// The next id to try when the stream assigns one. It never decreases.
     next_id: i64,
 }
@@ -148,6 +153,14 @@ impl WatcherSet {
     pub(super) fn retire(&mut self, handle: WatcherHandle) -> Option<Watcher> {
         let watcher = self.vacate(handle)?;
         self.ids.insert(watcher.id, IdState::Reserved);
+        if self.reserved.len() == RESERVED_IDS_MAX
+            && let Some(oldest) = self.reserved.pop_front()
+            && oldest != watcher.id
+            && self.ids.get(&oldest) == Some(&IdState::Reserved)
+        {
+            self.ids.remove(&oldest);
+        }
+        self.reserved.push_back(watcher.id);
         Some(watcher)
     }
 

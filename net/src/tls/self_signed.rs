@@ -1,7 +1,7 @@
 //! Self-signed certificates for automatic TLS (`--auto-tls`, `--peer-auto-tls`).
 //!
 //! The files have the same paths as etcd's, so a migrated server keeps the certificates that etcd
-//! generated. Existing files are always reused, even if the certificate has expired or the server
+//! generated. Existing files are reused until the certificate has expired, even if the server
 //! now listens on other hosts.
 //!
 //! etcd marks its certificates as CAs. revd does not, because strict clients reject a CA
@@ -15,6 +15,8 @@ use std::time::{Duration, SystemTime};
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose,
 };
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
 use super::TlsError;
 use super::settings::{Settings, TlsRole};
@@ -43,7 +45,7 @@ pub fn complete(
         return Ok(Settings { auto_tls: false, ..settings });
     }
     let (certificate, key) = (dir.join("cert.pem"), dir.join("key.pem"));
-    if !(certificate.exists() && key.exists()) {
+    if !(certificate.exists() && key.exists()) || has_expired(&certificate) {
         let unusable = |error: &dyn std::error::Error| {
             let generated = [(role.flag("auto-tls"), dir.display().to_string())];
             TlsError::for_files(&generated, crate::fields::causes(error))
@@ -65,6 +67,11 @@ pub fn complete(
         auto_tls: true,
         ..Settings::default()
     })
+}
+
+fn has_expired(path: &Path) -> bool {
+    let expiry = CertificateDer::from_pem_file(path).ok().and_then(|der| super::expiry_of(&der));
+    expiry.is_some_and(|at| at <= jiff::Timestamp::now().as_second())
 }
 
 /// Generates a certificate and its key, in PEM format.
@@ -109,6 +116,8 @@ mod tests {
             let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
             complete(wanted.clone(), TlsRole::Clients, &cert_dir, hosts, 1).unwrap()
         };
+        // An expired certificate is replaced.
+        complete(wanted.clone(), TlsRole::Clients, &cert_dir, Vec::new(), 0).unwrap();
         let generated = generate(&["127.0.0.1", "a.example"]);
         assert!(generated.has_certificate() && !generated.asks_for_certificate());
         let mode =

@@ -297,7 +297,7 @@ fn a_failed_restore_removes_only_what_it_created() {
         fail(&cluster, &format!("snapshot restore bad.db {flags}"), 1, "bad.db");
     }
     assert!(!cluster.dir().join("new").exists() && cluster.dir().join("old").exists());
-    let line = "snapshot restore bad.db --bump-revision 4611686018427387905 --mark-compacted";
+    let line = "snapshot restore bad.db --bump-revision 36028797018963969 --mark-compacted";
     fail(&cluster, line, 1, "Error: --bump-revision is so large");
 }
 

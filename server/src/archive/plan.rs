@@ -226,7 +226,7 @@ fn bumped(others: &[Timeline], moment: Moment, bump: u64) -> Result<i64, Error> 
     let highest = others.iter().map(Timeline::highest_revision).max().unwrap_or(0);
     let start = moment.revision.saturating_add_unsigned(bump);
     if bump > REVISION_BUMP_MAX {
-        Err(Error::Invalid("--bump-revision must be at most 2^62".to_owned()))
+        Err(Error::Invalid("--bump-revision must be at most 2^55".to_owned()))
     } else if start <= highest {
         Err(Error::Invalid(format!(
             "with --bump-revision {bump} the cluster would start at revision {start}, but clients \

@@ -167,7 +167,7 @@ impl SelfManaged {
             return Err("--follow needs an empty cluster; remove --cluster-restore-from".to_owned());
         }
         if self.restore_bump_revision > crate::limits::REVISION_BUMP_MAX {
-            return Err("--cluster-restore-bump-revision must be at most 2^62".to_owned());
+            return Err("--cluster-restore-bump-revision must be at most 2^55".to_owned());
         }
         Ok(())
     }

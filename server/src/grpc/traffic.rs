@@ -65,7 +65,7 @@ pub struct Method {
     sent: AtomicU64,
     sent_bytes: AtomicU64,
     handling: [AtomicU64; HANDLING_BOUNDS.len() + 1],
-    handling_nanoseconds: AtomicU64,
+    handling_microseconds: AtomicU64,
 }
 
 /// A snapshot of one method's counters.
@@ -106,7 +106,7 @@ impl Method {
             sent: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
             handling: Default::default(),
-            handling_nanoseconds: AtomicU64::new(0),
+            handling_microseconds: AtomicU64::new(0),
         }
     }
 
@@ -133,7 +133,7 @@ impl Method {
         let Some(took) = took else { return };
         let bucket = HANDLING_BOUNDS.iter().position(|bound| took.as_secs_f64() <= *bound);
         self.handling[bucket.unwrap_or(HANDLING_BOUNDS.len())].fetch_add(1, Relaxed);
-        self.handling_nanoseconds.fetch_add(took.as_nanos() as u64, Relaxed);
+        self.handling_microseconds.fetch_add(took.as_micros() as u64, Relaxed);
     }
 
     pub(crate) fn receive(&self, messages: u64, bytes: u64) {
@@ -157,7 +157,7 @@ impl Method {
             sent: load(&self.sent),
             sent_bytes: load(&self.sent_bytes),
             handling: std::array::from_fn(|bucket| load(&self.handling[bucket])),
-            handling_seconds: load(&self.handling_nanoseconds) as f64 / 1e9,
+            handling_seconds: load(&self.handling_microseconds) as f64 / 1e6,
         }
     }
 }

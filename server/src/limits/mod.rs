@@ -64,8 +64,8 @@ pub(crate) use watch_queue::WatchQueueBudget;
 #[doc(hidden)]
 pub use crate::compat::limits::*;
 
-/// The largest revision bump of a restore. It leaves room for later writes below 2^63.
-pub(crate) const REVISION_BUMP_MAX: u64 = 1 << 62;
+/// The largest revision bump of a restore. It leaves room for later writes below 2^56.
+pub(crate) const REVISION_BUMP_MAX: u64 = 1 << 55;
 
 /// The maximum length of a password. bcrypt ignores all further bytes.
 pub(crate) const PASSWORD_BYTES_MAX: usize = 72;

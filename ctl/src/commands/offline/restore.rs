@@ -59,7 +59,7 @@ pub(crate) struct Restore {
     /// Accept a file without a valid hash, such as a copy of etcd's database file
     #[arg(long)]
     skip_hash_check: bool,
-    /// Raise the revision by N, at most 2^62. Requires --mark-compacted
+    /// Raise the revision by N, at most 2^55. Requires --mark-compacted
     #[arg(long, value_name = "N", default_value_t = 0)]
     bump_revision: u64,
     /// Mark all earlier revisions as compacted. Requires --bump-revision

@@ -231,6 +231,22 @@ fn rule_5_14_an_id_ended_by_compaction_is_in_use_until_cancelled() {
 }
 
 #[test]
+fn only_the_newest_ids_ended_by_compaction_stay_in_use() {
+    let world = World::new();
+    world.put("a", "1");
+    world.put("a", "2");
+    world.compact(3);
+    let stream = world.stream();
+    let watch = |watch_id| Watch { watch_id, ..key("a") };
+    for id in 1..=1_025 {
+        created(&stream, from(2, watch(id)));
+        assert_eq!(next(&stream).compact_revision, 3);
+    }
+    assert_rejected(&stream, watch(2), DUPLICATE);
+    assert_eq!(created(&stream, watch(1)), 1);
+}
+
+#[test]
 fn rule_5_15_filters_leave_out_puts_or_deletions() {
     let world = World::new();
     world.put("a", "1");

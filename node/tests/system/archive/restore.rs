@@ -176,7 +176,7 @@ async fn a_mistaken_restore_says_what_to_do_and_creates_nothing() {
         ("--at 3", "the nearest restorable point is revision 2 "),
         ("--at 1 --timeline other", "has no timeline"),
         ("--at 1 --bump-revision 1 --mark-compacted", "use more than 1"),
-        ("--at 1 --bump-revision 18446744073709551615", "at most 2^62"),
+        ("--at 1 --bump-revision 18446744073709551615", "at most 2^55"),
         ("--at 1 --skip-hash-check", "only to snapshots"),
         ("--at 1 --archive-key-file missing", "cannot use the archive key file"),
         ("--at 1 --to-snapshot missing/a.db", "cannot write missing/a.db"),
