@@ -10,16 +10,17 @@
 //! it is applied later (it may use part of the reserve, because other writes may have taken space
 //! in between).
 
-use crate::checkpoint::PendingCheckpoint;
-use crate::format::{BLOCK_BYTES, FIRST_FREE_BLOCK, INLINE_ROW_BYTES, ROW_BYTES_MAX};
+use std::time::Duration;
+
+use crate::format::{BLOCK_BYTES, FIRST_FREE_BLOCK, VALUE_BYTES_MAX, blocks_of};
 use crate::link::Link;
-use crate::tree::{OVERHEAD_BLOCKS, check_size, extent_blocks};
+use crate::tree::OVERHEAD_BLOCKS;
 use crate::{Error, Key, Table, Tree};
 
 /// The maximum number of bytes that a record takes in its leaf besides head and value.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// By how many blocks the estimate for a single append may exceed its part of the total.
-const MARGIN_BLOCKS: u64 = 4;
+const MARGIN_BLOCKS: u64 = 8;
 
 /// The size of planned changes, from which [`Tree::admit`] estimates the disk space they need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,11 +48,11 @@ impl SpaceEstimate {
         self.long = self.long.saturating_sub(other.long);
     }
 
-    /// A conservative estimate in blocks. Like `Tree::dirty_blocks` it adds 1/16 for headers, and
-    /// it allows for rounding each large value up to whole blocks.
+    /// A conservative estimate in blocks. It adds 1/7 for the padding of leaves and for inner
+    /// nodes, and allows for rounding each large value up to whole blocks.
     fn blocks(&self) -> u64 {
         let bytes = self.bytes + self.records * RECORD_OVERHEAD_BYTES;
-        (bytes + bytes / 16) / BLOCK_BYTES as u64 + 2 * self.long + MARGIN_BLOCKS
+        (bytes + bytes / 7) / BLOCK_BYTES as u64 + self.long + MARGIN_BLOCKS
     }
 }
 
@@ -92,25 +93,62 @@ impl Tree {
         reserve: Reserve,
     ) -> Result<(), Error> {
         self.check_usable()?;
-        let dirty = self.dirty_blocks() + estimate.blocks();
-        let kept = match reserve {
-            Reserve::Whole => self.allocator.reserve(),
-            Reserve::Half => self.allocator.reduced_reserve(),
-            Reserve::None => 0,
-        };
-        self.allocator.admit_keeping(dirty, kept)?;
-        let longest = longest.div_ceil(BLOCK_BYTES as u64).min(estimate.blocks());
-        if estimate.long > 0 { self.allocator.ensure_extents_fit(dirty, longest) } else { Ok(()) }
+        let longest = longest.min(estimate.bytes).clamp(1, VALUE_BYTES_MAX as u64);
+        let in_pieces = if estimate.long > 0 { self.open_blocks() + estimate.blocks() } else { 0 };
+        let pieces = (in_pieces, blocks_of(longest as usize));
+        let blocks = self.unclaimed_blocks() + estimate.blocks();
+        match self.allocator.admit(blocks, pieces, reserve) {
+            // Readers may have finished since the last checkpoint.
+            Err(Error::Full { .. }) if self.allocator.release(self.sequence) => {
+                self.allocator.admit(blocks, pieces, reserve)
+            }
+            admitted => admitted,
+        }
+    }
+
+    /// Admits one record or row of `bytes` bytes, which include an extent of `extent_blocks`.
+    pub(crate) fn admit_one(
+        &mut self,
+        bytes: usize,
+        extent_blocks: u32,
+        from_reserve: bool,
+    ) -> Result<(), Error> {
+        // Two more blocks cover rounding and the record's overhead.
+        let blocks = self.unclaimed_blocks() + (bytes / BLOCK_BYTES) as u64 + 2;
+        let pieces = (extent_blocks.into(), extent_blocks);
+        match from_reserve {
+            true => self.allocator.admit_from_reserve(blocks, pieces),
+            false => self.allocator.admit(blocks, pieces, Reserve::Whole),
+        }
+    }
+
+    /// The blocks of the nodes whose size is known only when the next checkpoint begins.
+    fn unclaimed_blocks(&self) -> u64 {
+        OVERHEAD_BLOCKS + self.changes.dirty_blocks + self.open_blocks()
+    }
+
+    fn open_blocks(&self) -> u64 {
+        self.open.as_ref().map_or(0, |open| blocks_of(open.size.bytes).into())
+    }
+
+    /// Lets a busy tree keep freed disk space, instead of returning it to the file system and soon
+    /// requesting it again. It keeps as much as it has written in the last 5 to 10 minutes, up to
+    /// `bytes_max`, and nothing after 5 s in which it has filled no leaf.
+    ///
+    /// Call this before each [`Tree::checkpoint`], and call both again at the returned time. `now`
+    /// may come from any monotonic clock. By default, a tree keeps no spare space.
+    pub fn keep_spare(&mut self, now: Duration, bytes_max: u64) -> Option<Duration> {
+        self.allocator.spare.update(now, bytes_max / BLOCK_BYTES as u64)
     }
 
     /// Enlarges the reserve by the space for a later change that must succeed on a full disk, up to
     /// [`Options::reserve_bytes`](crate::Options::reserve_bytes). Replaces the previous estimate.
     pub fn reserve_for(&mut self, estimate: SpaceEstimate) {
-        self.allocator.reserve_wanted = estimate.blocks() - MARGIN_BLOCKS;
+        self.allocator.reserve.wanted = estimate.blocks() - MARGIN_BLOCKS;
     }
 
     /// Makes the next change request the usual amount of space from the file system, even if the
-    /// disk was full before. Without this call, the change first probes with a small amount.
+    /// disk was full before. Without this call, a change that may use the reserve requests little.
     pub fn recheck_space(&mut self) {
         self.allocator.recheck_space();
     }
@@ -127,14 +165,7 @@ impl Tree {
         key: Key,
         value: &[u8],
     ) -> Result<(), Error> {
-        self.check_usable()?;
-        check_size("a table row", value, ROW_BYTES_MAX)?;
-        let dirty = self.dirty_blocks() + value.len() as u64 / BLOCK_BYTES as u64 + 4;
-        self.allocator.admit_from_reserve(dirty)?;
-        if value.len() > INLINE_ROW_BYTES {
-            self.allocator.ensure_extents_fit(dirty, extent_blocks(value))?;
-        }
-        self.put_admitted_row(table, key, value)
+        self.set_row(table, key, value, true)
     }
 
     /// An estimate of the bytes that records and rows take, including those of the next checkpoint,
@@ -142,15 +173,10 @@ impl Tree {
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
         let tables = self.tables.iter().filter(|root| !matches!(root, Link::Empty)).count() as u64;
+        let map = self.allocator.map();
         let overhead =
-            u64::from(FIRST_FREE_BLOCK + self.commit.blocks) + self.allocator.map_pages() + tables;
-        // Until a checkpoint is durable, the file holds both the blocks that it writes and those
-        // that it replaces.
-        let replaced = self.in_progress.as_ref().map_or(0, PendingCheckpoint::released_blocks);
-        let written = self
-            .allocator
-            .data_blocks()
-            .saturating_sub(overhead + replaced + self.dirty.swept_blocks);
+            u64::from(FIRST_FREE_BLOCK + self.commit.blocks) + map.pages().len() as u64 + tables;
+        let written = map.used().saturating_sub(overhead + self.dirty.swept_blocks);
         let dirty = if self.changed { self.dirty_blocks() - OVERHEAD_BLOCKS } else { 0 };
         (written + dirty) * BLOCK_BYTES as u64
     }

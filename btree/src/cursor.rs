@@ -37,6 +37,12 @@ impl<'a> Record<'a> {
         self.value.len()
     }
 
+    /// Whether the value is in the record's leaf, so that [`Record::value`] needs no further read.
+    #[must_use]
+    pub fn is_inline(&self) -> bool {
+        matches!(self.value, Value::Inline(_))
+    }
+
     /// The value.
     ///
     /// # Errors

@@ -21,9 +21,9 @@ pub(crate) const SLOT_BLOCKS: [u32; 2] = [1, 2];
 /// The first block that can be assigned.
 pub(crate) const FIRST_FREE_BLOCK: u32 = 3;
 
-/// The maximum length of a history leaf, unless a single record is longer. With 16 KiB, each leaf
-/// wastes half a record on average: 0.9 % with records of 300 B, 3.1 % with 1 KiB (4 KiB would
-/// waste 12 %). The open leaf, which each checkpoint writes again, is still cheap to write.
+/// The length of a history leaf with small records. With 16 KiB, each leaf wastes half a record on
+/// average: 0.9 % with records of 300 B, 3.1 % with 1 KiB (4 KiB would waste 12 %). The open leaf,
+/// which each checkpoint writes again, is still cheap to write.
 pub(crate) const LEAF_BYTES: usize = 16 * 1024;
 /// The maximum length of a table's leaf. Nodes of tables are copied when they change, so they are
 /// small.
@@ -32,8 +32,8 @@ pub(crate) const ROWS_BYTES: usize = BLOCK_BYTES;
 pub(crate) const HISTORY_INNER_BYTES: usize = 16 * 1024;
 /// The maximum length of an inner node of a table.
 pub(crate) const TABLE_INNER_BYTES: usize = BLOCK_BYTES;
-/// Longer values of the history are stored in an extent.
-pub(crate) const INLINE_VALUE_BYTES: usize = LEAF_BYTES / 4;
+/// After a longer value, the offset of the next cell would soon exceed its 16 bits.
+const INLINE_VALUE_BYTES_MAX: usize = 63 * 1024;
 /// Longer values of tables are stored in an extent.
 pub(crate) const INLINE_ROW_BYTES: usize = ROWS_BYTES / 4;
 
@@ -92,6 +92,40 @@ impl Run {
     pub(crate) fn end(self) -> u32 {
         self.block + self.blocks
     }
+
+    /// The first `blocks` blocks, or all if there are fewer.
+    pub(crate) fn first(self, blocks: u64) -> Run {
+        Run { blocks: blocks.min(self.blocks.into()) as u32, ..self }
+    }
+
+    /// The last `blocks` blocks, or all if there are fewer.
+    pub(crate) fn last(self, blocks: u64) -> Run {
+        let blocks = self.first(blocks).blocks;
+        Run { block: self.end() - blocks, blocks }
+    }
+
+    /// Removes the first `blocks` blocks, if there are that many.
+    pub(crate) fn split_off_first(&mut self, blocks: u32) -> Option<Run> {
+        let rest = self.last(self.blocks.checked_sub(blocks)?.into());
+        Some(std::mem::replace(self, rest).first(blocks.into()))
+    }
+}
+
+pub(crate) fn total_blocks<'a>(runs: impl IntoIterator<Item = &'a Run>) -> u64 {
+    runs.into_iter().map(|run| u64::from(run.blocks)).sum()
+}
+
+/// The unused end of the last block of `bytes` bytes.
+pub(crate) fn padding(bytes: usize) -> usize {
+    bytes.next_multiple_of(BLOCK_BYTES) - bytes
+}
+
+/// Whether a value of the history is stored in an extent. Sweeps, and scans of keys, skip extents.
+/// But an extent takes whole blocks, so a value stays in its leaf where that saves space.
+pub(crate) fn is_in_extent(len: usize) -> bool {
+    // Two values save a block only if each leaves half of one unused.
+    let padding_max = if len > LEAF_BYTES { BLOCK_BYTES / 2 } else { len / 128 };
+    len > INLINE_VALUE_BYTES_MAX || (len > BLOCK_BYTES && padding(len) <= padding_max)
 }
 
 /// The blocks of a child and their checksum. The child is accepted only if the checksum matches.

@@ -18,7 +18,7 @@ use std::hint::{black_box, select_unpredictable};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::format::{Encode, Pointer, u16_at, u32_at, u64_at};
+use crate::format::{Encode, Pointer, blocks_of, u16_at, u32_at, u64_at};
 use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Pages, ReadScope};
 use crate::{Error, Key};
@@ -325,7 +325,7 @@ pub(crate) fn make_inner_mut<'t>(
             let block = link.run().map_or(0, |run| run.block);
             return Err(pages.corrupt(block, "separator keys are out of order", 0, 0));
         }
-        changes.dirty_blocks += 1;
+        changes.dirty_blocks += u64::from(blocks_of(memory.encoded_len()));
         changes.retire(link);
         *link = Link::Inner(Arc::new(memory));
     }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use crate::append_only_vec::AppendOnlyVec;
 use crate::format::{
-    BLOCK_BYTES, Decoder, Encode, LEAF_BYTES, Pointer, blocks_of, u16_at, u32_at, u64_at,
+    BLOCK_BYTES, Decoder, Encode, LEAF_BYTES, Pointer, blocks_of, padding, u16_at, u32_at, u64_at,
     varint_len,
 };
 use crate::link::DiskLocation;
@@ -368,10 +368,19 @@ impl LeafSize {
         LeafSize { first, bytes: HEADER_BYTES, count: 0 }
     }
 
-    /// Whether a record of `encoded_len` bytes fits into the leaf.
+    /// Whether the leaf takes a record of `encoded_len` bytes. It grows beyond [`LEAF_BYTES`] while
+    /// its padding exceeds 1/8 of its length, or if two records then need one block less.
     pub(crate) fn has_space(&self, key: Key, encoded_len: usize) -> bool {
-        let fits = self.bytes + encoded_len <= LEAF_BYTES && self.count < usize::from(u16::MAX);
-        self.count == 0 || (fits && key.main - self.first.main <= u64::from(u32::MAX))
+        let saves_space = || {
+            let saves_block =
+                padding(self.bytes) + padding(HEADER_BYTES + encoded_len) + HEADER_BYTES
+                    >= BLOCK_BYTES;
+            padding(self.bytes) > self.bytes / 8 || (self.count == 1 && saves_block)
+        };
+        let is_encodable = self.bytes + SLOT_BYTES <= usize::from(u16::MAX)
+            && key.main - self.first.main <= u64::from(u32::MAX);
+        self.count == 0
+            || (is_encodable && (self.bytes + encoded_len <= LEAF_BYTES || saves_space()))
     }
 
     pub(crate) fn add(&mut self, encoded_len: usize) {

@@ -65,16 +65,14 @@ mod sweep;
 mod tree;
 mod verify;
 // The file: its format, recovery, reads and block allocation.
-mod allocator;
 mod cache;
 mod file_map;
-mod first_fit;
 mod format;
 mod open;
 mod pages;
 mod planted;
 mod prefetch;
-mod runs;
+mod space;
 // The nodes: their encoding, lookups and copy-on-write updates.
 mod append_only_vec;
 mod history;

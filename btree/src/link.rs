@@ -127,7 +127,7 @@ impl DiskLocation {
 pub(crate) struct Changes {
     /// Blocks of the last durable or the pending checkpoint that the tree no longer uses.
     pub(crate) retired: Vec<Run>,
-    /// An estimate of the blocks that the next checkpoint needs for nodes in memory.
+    /// An estimate of the blocks that the next checkpoint needs for inner nodes and table leaves.
     pub(crate) dirty_blocks: u64,
 }
 

@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use revd_disk::{Access, Disk, Kind, Lock, Open, Operation, Real};
 
-use crate::allocator::Allocator;
 use crate::checkpoint::OpenLeafSnapshot;
 use crate::format::{
     BLOCK_BYTES, Commit, FIRST_FREE_BLOCK, HEADER_BLOCK, Header, METADATA_BYTES_MAX, Pointer, Run,
@@ -25,6 +24,7 @@ use crate::leaf::{LeafPart, LeafSize, LeafView, reopen};
 use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Epoch, Pages};
 use crate::reader::{PublishedState, State};
+use crate::space::{AllocationMap, Allocator, MapPage};
 use crate::tree::{DirtyTotals, OpenLeaf, check_size};
 use crate::view::{RecentLeaf, RecentLeaves, TableRoots};
 use crate::{Corruption, Error, OpenError, OpenReport, Options, Table, Tree};
@@ -112,7 +112,7 @@ impl Tree {
     ///
     /// Only one tree at a time can have a file open for writing, on one machine. The file stays
     /// open until the tree and its checkpoints are dropped, or until their process ends. While
-    /// readers of an earlier tree exist, no blocks are reused.
+    /// readers of an earlier tree exist, the blocks that the file has now are not reused.
     ///
     /// # Errors
     ///
@@ -188,7 +188,7 @@ fn new_tree(
     let commit = Commit { store_id: options.owner, ..Commit::default() };
     // A placeholder for checkpoint 0, which is never written.
     let root = Root { slot: Slot::vacant(0), commit };
-    let mut tree = assemble(Arc::new(pages), lock, options, root, Vec::new(), None)?;
+    let mut tree = assemble(Arc::new(pages), lock, options, root, AllocationMap::default(), None)?;
     match fill(&mut tree).and_then(|metadata| write_first_checkpoint(&mut tree, &metadata)) {
         Ok(()) => Ok(tree),
         Err(Error::Full { .. }) if tree.stats().is_at_size_limit => {
@@ -216,16 +216,13 @@ pub(crate) struct Slots {
     corruption: Option<Corruption>,
 }
 
-/// A checkpoint's allocation map: the bits and the location of each page.
-type AllocationMap = Vec<(Vec<u64>, Arc<DiskLocation>)>;
-
 /// The newest intact checkpoint, and what the writer needs to continue from it.
 pub(crate) struct Recovered {
     pub(crate) root: Root,
     map: AllocationMap,
     /// The allocation map of the previous checkpoint, if that is intact. Its blocks must not be
     /// reused yet.
-    fallback: Option<Vec<Vec<u64>>>,
+    fallback: Option<AllocationMap>,
     /// Why the other slot, which may have held a newer checkpoint, was rejected.
     pub(crate) corruption: Option<Corruption>,
 }
@@ -284,7 +281,7 @@ pub(crate) fn recover(pages: &Pages, slots: Slots, store_id: [u8; 16]) -> Result
         };
         return Err(Error::Corrupt(corruption.unwrap_or_else(none)));
     };
-    let fallback = roots.next().map(|(_, map)| map.into_iter().map(|(words, _)| words).collect());
+    let fallback = roots.next().map(|(_, map)| map);
     Ok(Recovered { root, map, fallback, corruption })
 }
 
@@ -317,16 +314,11 @@ fn assemble(
     options: &Options,
     root: Root,
     map: AllocationMap,
-    fallback: Option<Vec<Vec<u64>>>,
+    fallback: Option<AllocationMap>,
 ) -> Result<Tree, Error> {
     let Root { slot, commit } = root;
-    let limit = (options.map_bytes / BLOCK_BYTES as u64) as u32;
-    let reserve = options.reserve_bytes.div_ceil(BLOCK_BYTES as u64);
-    let mut allocator = Allocator::new(pages.clone(), limit, reserve, map);
-    if let Some(words) = fallback {
-        allocator.keep_for_fallback(slot.sequence, &words);
-    }
-    allocator.keep_for_other_processes(slot.sequence);
+    let allocator =
+        Allocator::new(pages.clone(), options, slot.sequence, map, fallback.unwrap_or_default());
     let (state, size) = load_state(pages.clone(), &commit)?;
     let open = state.open.as_ref().zip(size);
     let open = open.map(|((leaf, _), size)| OpenLeaf { leaf: leaf.clone(), size });
@@ -464,7 +456,7 @@ fn read_root(
         let pointer = Pointer { block, blocks: 1, crc };
         let bytes = pages.load(pointer)?;
         let words = bytes.chunks_exact(8).filter_map(|word| u64_at(word, 0)).collect();
-        map.push((words, Arc::new(DiskLocation::of(pointer))));
+        map.push(MapPage { words, location: Arc::new(DiskLocation::of(pointer)) });
     }
     check_map_end(pages, &map)?;
     if verify_manifest {
@@ -472,12 +464,12 @@ fn read_root(
             pages.check(*pointer)?;
         }
     }
-    Ok((Root { slot, commit }, map))
+    Ok((Root { slot, commit }, AllocationMap::new(map)))
 }
 
 /// Checks that no used block is past the end of the file.
-fn check_map_end(pages: &Pages, map: &AllocationMap) -> Result<(), Error> {
-    let words = map.iter().flat_map(|(words, _)| words);
+fn check_map_end(pages: &Pages, map: &[MapPage]) -> Result<(), Error> {
+    let words = map.iter().flat_map(|page| &*page.words);
     let last = (0u64..).zip(words).filter(|(_, word)| **word != 0).last();
     let end = last.map_or(0, |(index, word)| index * 64 + 64 - u64::from(word.leading_zeros()));
     if end > u64::from(pages.blocks()) {

@@ -17,8 +17,7 @@ pub struct Options {
     /// The size limit of the *reserve*: disk space that appends and puts may not use, so that
     /// checkpoints, deletes and sweeps still work on a full disk. Up to this limit, the reserve is
     /// 1/32 of the bytes in use, at least 4 MiB, and what
-    /// [`Tree::reserve_for`](crate::Tree::reserve_for) adds. It grows to twice the largest recent
-    /// checkpoint if that is more and the disk has the space. Default: 64 MiB.
+    /// [`Tree::reserve_for`](crate::Tree::reserve_for) adds. Default: 64 MiB.
     pub reserve_bytes: u64,
     /// Keeps the previous checkpoint reachable, so that opening falls back to it if the newest one
     /// is corrupt, and sets [`OpenReport::fell_back`]. That discards durable changes, so enable it

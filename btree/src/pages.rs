@@ -11,42 +11,35 @@
 //! [`Pages::slice`] binds each slice to the borrow of an epoch. The following facts ensure that the
 //! blocks are unchanged until that borrow ends:
 //!
-//! 1. Only [`Checkpoint::write`](crate::Checkpoint::write) writes blocks or punches holes. It does
-//!    so only in free blocks that the `Allocator` has assigned to it. The file is
-//!    never truncated.
-//! 2. Every pointer that is read under an epoch was reachable from the writer's root nodes while
-//!    that epoch was current. A reader's snapshot (`State`) and a job that removes records
-//!    (`Sweep`) each hold the epoch that was current when they were created. The writer's own reads
-//!    borrow the writer, whose root nodes are current by definition.
-//! 3. When a checkpoint completes (`Tree::finish_checkpoint`), the blocks that it no longer uses
-//!    form a *batch*. The batch holds the current epoch, and a new epoch starts. No snapshot that
-//!    is made visible to readers later refers to these blocks. So every reader that can reach a
-//!    block of the batch holds the batch's epoch or an older one.
-//! 4. `Allocator` frees the blocks of a batch only after all older batches, and only when
-//!    `Arc::get_mut` shows that the batch's epoch has no other holder. `Arc::get_mut` also
-//!    guarantees that the last reader's drop happens before the blocks are reused. A reader cannot
-//!    acquire an old epoch again: the writer no longer hands it out, and no holder is left to clone
-//!    it from.
+//! 1. Only blocks that the `Allocator` had as free are written or punched. The file is never
+//!    truncated.
+//! 2. An epoch starts when a checkpoint completes (`Tree::finish_checkpoint`). Every pointer that
+//!    is read under it leads to blocks of that checkpoint, because newer nodes are read from
+//!    memory. A reader's snapshot (`State`) and a job that removes records (`Sweep`) each hold the
+//!    epoch that was current when they were created. The writer's own reads borrow the writer.
+//! 3. When the next checkpoint completes, the `Allocator` keeps the old one's epoch and allocation
+//!    map. It frees no block that any map which it keeps marks as used.
+//! 4. It drops a map only when `Arc::get_mut` shows that its epoch has no other holder.
+//!    `Arc::get_mut` also guarantees that the last reader's drop happens before the blocks are
+//!    reused. A reader cannot acquire an old epoch again: the writer no longer hands it out, and no
+//!    holder is left to clone it from.
 //!
 //! 5. A reader in another process ([`ReadOnly`](crate::ReadOnly)) cannot hold an epoch of this
 //!    process. Instead it *marks* a checkpoint, by taking an advisory file lock at the offset that
 //!    equals the checkpoint's number. The file has two root slots, which point to the two latest
 //!    checkpoints. The reader reads both slots, marks the older checkpoint n, and reads the slots
 //!    again. It continues only if the newest checkpoint is then n or n + 1, and otherwise retries.
-//!    `Allocator` does not free a batch while a checkpoint older than the batch's own is marked.
+//!    While n is marked, the `Allocator` keeps the maps of n and n + 1.
 //!
-//!    Blocks that checkpoint n uses and a later checkpoint does not are in the batch of checkpoint
-//!    n + 1 or later. That batch is freed only after n + 2 is durable (so after the root slot of
-//!    n + 2 was written), and not while n is marked. If the reader set its mark before the writer
-//!    checked for marks, the writer saw the mark. If the reader set its mark later, the slot of
-//!    n + 2 had already been written, so the reader's second read found n + 2 and the reader
-//!    retried. If the reader uses checkpoint n + 1, it marks n + 1 before it releases n.
+//!    In any case it keeps them until n + 2 is durable (so until after the root slot of n + 2 was
+//!    written). If the reader set its mark before the writer checked for marks, the writer saw the
+//!    mark. If the reader set its mark later, its second read found n + 2, and it retried. If the
+//!    reader uses checkpoint n + 1, it marks n + 1 before it releases n.
 //!
-//!    A writer that opens the file at checkpoint n has no batches yet. Blocks that only checkpoint
-//!    n - 1 uses form the batch of checkpoint n, which is freed after n + 1 is durable. If a
-//!    checkpoint older than n is marked, no free block is reused until that mark is gone. If a
-//!    reader marks a checkpoint older than n - 1 after the writer has checked for marks, the
-//!    reader's second read finds checkpoint n, and the reader retries.
+//!    A writer that opens the file at checkpoint n knows only the maps of n and n - 1. If a
+//!    checkpoint older than n is marked, it reuses no block that the file then had until that mark
+//!    is gone. If a reader marks a checkpoint older than n - 1 after the writer has checked for
+//!    marks, the reader's second read finds checkpoint n, and the reader retries.
 //!
 //! 6. The file is locked against other writers while a `Tree` or one of its `Checkpoint`s exists.
 //!    Readers in the same process may outlive both. The file then keeps a mark on their behalf, as
@@ -299,8 +292,14 @@ impl Pages {
         self.can_punch_holes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_can_punch_holes(&self, can_punch_holes: bool) {
-        self.can_punch_holes.store(can_punch_holes, Ordering::Relaxed);
+    /// Returns the disk space of free blocks to the file system. A failure loses no data, and some
+    /// file systems cannot do this.
+    pub(crate) fn punch(&self, run: Run) -> bool {
+        // Otherwise the hole would look like an eviction.
+        self.invalidate(run);
+        let is_punched = self.file.punch_hole(run.offset(), run.bytes()).is_ok();
+        self.can_punch_holes.store(is_punched, Ordering::Relaxed);
+        is_punched
     }
 
     #[inline]

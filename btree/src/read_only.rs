@@ -22,9 +22,8 @@ const ATTEMPTS: u32 = 100;
 /// ([`revd_disk::File::mark`]), tells the writer not to reuse the checkpoint's blocks. It is
 /// released when the last pin on that checkpoint is dropped, or when the process exits.
 ///
-/// **A long-lived reader makes the file grow**: while it holds the lock, the writer reuses none of
-/// the blocks that become free, so the file grows by everything that is written. Refresh regularly,
-/// or drop the reader.
+/// A long-lived reader keeps the blocks of its checkpoint and of the next one. If the writer is
+/// restarted meanwhile, it keeps all blocks that the file then has.
 ///
 /// Where the file system has no such locks, the reader takes the writer's lock instead. The file
 /// can then be open only once.

@@ -25,6 +25,8 @@ pub struct Stats {
     pub pinned_bytes: u64,
     /// The reserve: free bytes that only deletes, sweeps and checkpoints may use.
     pub reserve_bytes: u64,
+    /// The part of `free_bytes` that only [`Tree::keep_spare`] keeps.
+    pub spare_bytes: u64,
     /// Estimated size of the next checkpoint in bytes.
     pub dirty_bytes: u64,
     /// Records appended, and rows put or deleted, since the last checkpoint began.
@@ -48,7 +50,7 @@ pub struct Stats {
     pub rows: u64,
     /// True while a checkpoint is in progress.
     pub checkpointing: bool,
-    /// True if the file cannot grow however much space the disk has: it has reached
+    /// True if the file needs to grow, but cannot however much space the disk has: it has reached
     /// [`Options::map_bytes`](crate::Options::map_bytes), or the process lacks address space.
     pub is_at_size_limit: bool,
 }
@@ -56,26 +58,11 @@ pub struct Stats {
 impl Stats {
     pub(crate) fn of(tree: &Tree) -> Stats {
         let bytes = |blocks: u64| blocks * BLOCK_BYTES as u64;
-        let allocator = &tree.allocator;
-        let blocks = u64::from(tree.pages.blocks());
-        let punched_blocks =
-            tree.in_progress.as_ref().map_or(0, |in_progress| in_progress.punched_blocks());
-        let idle = allocator.preallocated_blocks()
-            + allocator.hole_blocks()
-            + allocator.retired_blocks()
-            + punched_blocks;
+        let pending = tree.in_progress.as_ref().map(|in_progress| &in_progress.released);
         Stats {
             sequence: tree.sequence,
-            file_bytes: bytes(blocks),
-            used_bytes: bytes(blocks.saturating_sub(idle)),
-            free_bytes: bytes(allocator.preallocated_blocks()),
-            hole_bytes: bytes(allocator.hole_blocks() + punched_blocks),
-            retired_bytes: bytes(allocator.retired_blocks()),
-            pinned_bytes: bytes(allocator.pinned_blocks(tree.sequence)),
-            reserve_bytes: bytes(allocator.reserve()),
             dirty_bytes: tree.dirty_bytes(),
             dirty_records: tree.dirty.records,
-            used_pages: blocks.saturating_sub(idle),
             // If the root cannot be read, the depth does not matter.
             depth: level_of(&tree.base, &tree.pages, tree.epoch.scope()).map_or(0, u64::from),
             leaves: tree.leaves.count,
@@ -85,7 +72,7 @@ impl Stats {
             records: tree.records,
             rows: tree.rows,
             checkpointing: tree.in_progress.is_some(),
-            is_at_size_limit: allocator.is_at_size_limit(),
+            ..tree.allocator.stats(tree.sequence, pending)
         }
     }
 }

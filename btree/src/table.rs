@@ -25,9 +25,6 @@ impl TableEdit<'_> {
     /// Sets a row. Returns true if the row is new.
     pub(crate) fn put(&mut self, root: &mut Link, key: Key, bytes: &[u8]) -> Result<bool, Error> {
         let value = RowValue::new(bytes);
-        if let RowValue::Memory(extent) = &value {
-            self.changes.dirty_blocks += u64::from(extent.blocks());
-        }
         if let Link::Empty = root {
             self.changes.dirty_blocks += 1;
             *root = Link::Rows(Arc::new(MemRows {

@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use revd_disk::Lock;
 
-use crate::allocator::Allocator;
 use crate::checkpoint::{OpenLeafSnapshot, PendingCheckpoint};
 use crate::cursor::{Record, Rows};
 use crate::format::{
-    BLOCK_BYTES, HEAD_BYTES_MAX, INLINE_ROW_BYTES, INLINE_VALUE_BYTES, LeafTotals, ROW_BYTES_MAX,
-    Run, VALUE_BYTES_MAX, blocks_of,
+    BLOCK_BYTES, HEAD_BYTES_MAX, INLINE_ROW_BYTES, LeafTotals, ROW_BYTES_MAX, Run, VALUE_BYTES_MAX,
+    blocks_of, is_in_extent,
 };
 use crate::leaf::{Extent, LeafPart, LeafParts, LeafSize, MemLeaf, RawRecord, Value};
 use crate::link::{Changes, Link};
 use crate::pages::{Epoch, Pages};
 use crate::reader::{PublishedState, Reader, State};
+use crate::space::Allocator;
 use crate::stats::Stats;
 use crate::table::TableEdit;
 use crate::view::{RecentLeaf, RecentLeaves, TableRoots, View};
@@ -114,6 +114,8 @@ pub(crate) struct OpenLeaf {
 pub(crate) struct DirtyTotals {
     /// Bytes of cells and of extents.
     pub(crate) bytes: u64,
+    /// Blocks of the leaves from sweeps, and of the extents of rows.
+    pub(crate) blocks: u64,
     pub(crate) records: u64,
     /// Blocks on disk that sweeps have removed from the tree.
     pub(crate) swept_blocks: u64,
@@ -145,8 +147,8 @@ impl Tree {
     }
 
     /// Appends a record to the history. `head` is a short description that is stored next to the
-    /// key. A value of more than 4 KiB goes into blocks of its own, which are read only when the
-    /// value is requested.
+    /// key. A value above 63 KiB goes into blocks of its own, which are read only when the value
+    /// is requested. So does one above 4 KiB that fills them well.
     ///
     /// # Errors
     ///
@@ -188,21 +190,14 @@ impl Tree {
         }
         check_size("the `head` field of a record", head, HEAD_BYTES_MAX)?;
         check_size("a value", value, VALUE_BYTES_MAX)?;
-        let bytes = (head.len() + value.len()) as u64;
-        // Two more blocks cover rounding and the record's overhead.
-        let dirty = self.dirty_blocks() + bytes / BLOCK_BYTES as u64 + 2;
-        let is_large = value.len() > INLINE_VALUE_BYTES;
-        if from_reserve {
-            self.allocator.admit_from_reserve(dirty)?;
-        } else {
-            self.allocator.admit(dirty)?;
-        }
-        if !is_large {
+        let has_extent = is_in_extent(value.len());
+        let extent_blocks = if has_extent { blocks_of(value.len()) } else { 0 };
+        self.admit_one(head.len() + value.len(), extent_blocks, from_reserve)?;
+        if !has_extent {
             self.push(&RawRecord { key, head, value: Value::Inline(value) });
         } else {
-            self.allocator.ensure_extents_fit(dirty, extent_blocks(value))?;
             let extent = Extent::new(value);
-            self.allocator.record_extent(u64::from(extent.blocks()));
+            self.allocator.claim(extent_blocks);
             self.dirty.bytes += u64::from(extent.blocks()) * BLOCK_BYTES as u64;
             self.push(&RawRecord { key, head, value: Value::Memory(&extent) });
         }
@@ -217,26 +212,25 @@ impl Tree {
     /// [`Error::Corrupt`] or [`Error::Disk`] if the pages that lead to the row cannot be read. In
     /// all cases the row is unchanged.
     pub fn put_row(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
-        self.check_usable()?;
-        check_size("a table row", value, ROW_BYTES_MAX)?;
-        let dirty = self.dirty_blocks() + value.len() as u64 / BLOCK_BYTES as u64 + 4;
-        self.allocator.admit(dirty)?;
-        if value.len() > INLINE_ROW_BYTES {
-            self.allocator.ensure_extents_fit(dirty, extent_blocks(value))?;
-        }
-        self.put_admitted_row(table, key, value)
+        self.set_row(table, key, value, false)
     }
 
-    /// Sets a row. The caller has checked that there is space.
-    pub(crate) fn put_admitted_row(
+    pub(crate) fn set_row(
         &mut self,
         table: Table,
         key: Key,
         value: &[u8],
+        from_reserve: bool,
     ) -> Result<(), Error> {
+        self.check_usable()?;
+        check_size("a table row", value, ROW_BYTES_MAX)?;
+        let extent_blocks = if value.len() > INLINE_ROW_BYTES { blocks_of(value.len()) } else { 0 };
+        // The row's leaf is copied, and may be split.
+        self.admit_one(value.len() + 2 * BLOCK_BYTES, extent_blocks, from_reserve)?;
         let added = self.edit_table(table, |edit, root| edit.put(root, key, value))?;
-        if value.len() > INLINE_ROW_BYTES {
-            self.allocator.record_extent(extent_blocks(value));
+        if extent_blocks > 0 {
+            self.allocator.claim(extent_blocks);
+            self.dirty.blocks += u64::from(extent_blocks);
         }
         self.rows += u64::from(added);
         self.dirty.records += 1;
@@ -343,11 +337,11 @@ impl Tree {
         self.changed = true;
     }
 
-    /// A conservative estimate of the blocks that the next checkpoint needs.
+    /// An estimate of the blocks that the next checkpoint needs.
     pub(crate) fn dirty_blocks(&self) -> u64 {
         // The extra 1/16 allows for page headers.
         let bytes = self.dirty.bytes + self.dirty.bytes / 16;
-        OVERHEAD_BLOCKS + self.changes.dirty_blocks + bytes / BLOCK_BYTES as u64
+        OVERHEAD_BLOCKS + self.changes.dirty_blocks + self.dirty.blocks + bytes / BLOCK_BYTES as u64
     }
 
     pub(crate) fn view(&self) -> View<'_> {
@@ -379,8 +373,9 @@ impl Tree {
     /// Closes the open leaf, the pending records included.
     pub(crate) fn close_leaf(&mut self) {
         self.move_pending_to_leaf();
-        if let Some(OpenLeaf { leaf, .. }) = self.open.take() {
-            self.leaves.add(leaf.encoded_len(leaf.parts.len()));
+        if let Some(OpenLeaf { leaf, size }) = self.open.take() {
+            self.leaves.add(size.bytes);
+            self.allocator.claim(blocks_of(size.bytes));
             self.recent.push(RecentLeaf { first: leaf.first, link: Link::Leaf(leaf) });
         }
     }
@@ -446,11 +441,6 @@ impl fmt::Debug for Tree {
             .field("rows", &self.rows)
             .finish_non_exhaustive()
     }
-}
-
-/// The number of blocks in the extent of a large value.
-pub(crate) fn extent_blocks(value: &[u8]) -> u64 {
-    u64::from(blocks_of(value.len()))
 }
 
 pub(crate) fn check_size(what: &'static str, bytes: &[u8], limit: usize) -> Result<(), Error> {

@@ -77,7 +77,9 @@ pub use mapping::{Mapping, address_space_limit, report_bus_errors};
 pub use real::Real;
 pub use replace::{replace_file, replace_file_with};
 pub use sim::{Chances, Effect, Fault, Sim, Survivors};
-pub use system::{free_bytes, request_default_time_slices, request_short_time_slices};
+pub use system::{
+    free_bytes, release_free_memory, request_default_time_slices, request_short_time_slices,
+};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "keeps the former name importable")]

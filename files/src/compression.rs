@@ -75,7 +75,7 @@ pub(crate) enum Encoder {
 }
 
 impl Encoder {
-    /// A fast level, because a slow download of a snapshot delays the member's compactions.
+    /// A fast level, because a slow download of a snapshot keeps old data on the member's disk.
     pub(crate) fn gzip() -> Self {
         Self::Gzip(GzEncoder::new(Vec::new(), flate2::Compression::new(3)))
     }

@@ -327,3 +327,8 @@ impl ReplicatedBatch<'_> {
         self.space_estimate()
     }
 }
+
+impl crate::Export {
+    /// Does nothing, because an export keeps only the blocks of its own state.
+    pub fn drop_tables(&self) {}
+}

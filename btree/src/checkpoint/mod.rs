@@ -21,14 +21,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use revd_disk::Lock;
 
-use crate::allocator::MapImage;
 use crate::format::{Commit, Encode, METADATA_BYTES_MAX, Run, blocks_of};
 use crate::history::HistoryEdit;
 use crate::inner::MemInner;
 use crate::leaf::{Extent, MemLeaf};
-use crate::link::{DiskLocation, Link};
+use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Epoch, Pages};
 use crate::rows::MemRows;
+use crate::space::{MapPage, Placement, Released};
 use crate::tree::{DirtyTotals, check_size};
 use crate::view::{RecentLeaf, RecentLeaves};
 use crate::{Error, Key, Tree};
@@ -56,14 +56,7 @@ pub(crate) struct PendingCheckpoint {
     metadata: Vec<u8>,
     commit: Run,
     open_snapshot: Option<OpenLeafSnapshot>,
-    /// Blocks that the previous checkpoint uses and this one does not.
-    retired: Vec<Run>,
-    /// Free blocks that this checkpoint returns to the file system.
-    punched: Vec<Run>,
-    /// The estimated size of this checkpoint, from which the allocator sizes its reserve.
-    blocks: u64,
-    /// The number of blocks in `retired` and `punched`.
-    released_blocks: u64,
+    pub(crate) released: Released,
     dropped: Arc<Mutex<Option<DroppedCheckpoint>>>,
 }
 
@@ -73,27 +66,6 @@ pub(crate) struct PendingCheckpoint {
 enum DroppedCheckpoint {
     Unwritten(Box<WritePlan>),
     Written,
-}
-
-impl PendingCheckpoint {
-    /// The number of blocks that stop counting as used once this checkpoint is durable.
-    pub(crate) fn released_blocks(&self) -> u64 {
-        self.released_blocks
-    }
-
-    pub(crate) fn punched_blocks(&self) -> u64 {
-        self.punched.iter().map(|run| u64::from(run.blocks)).sum()
-    }
-}
-
-/// The frozen state, with all blocks assigned.
-struct FrozenState {
-    items: Vec<DirtyItem>,
-    map: Vec<MapImage>,
-    commit_run: Run,
-    open_snapshot: Option<OpenLeafSnapshot>,
-    retired: Vec<Run>,
-    blocks: u64,
 }
 
 /// A node or extent that a checkpoint writes.
@@ -124,6 +96,18 @@ impl DirtyItem {
             DirtyItem::Open(snapshot) => blocks_of(snapshot.leaf.encoded_len(snapshot.parts)),
             DirtyItem::Rows(rows) => blocks_of(rows.encoded_len()),
             DirtyItem::Inner(inner) => blocks_of(inner.encoded_len()),
+        }
+    }
+
+    /// Items are written in this order, because each holds the checksums of those below it. Within
+    /// a rank they are written in the order of the file, so that adjacent ones share a system call.
+    fn rank(&self) -> u16 {
+        match self {
+            DirtyItem::Extent(_) => 0,
+            DirtyItem::Leaf(leaf) => leaf.extents(leaf.parts.len()).next().is_some().into(),
+            DirtyItem::Rows(_) => 1,
+            DirtyItem::Inner(inner) => 1 + u16::from(inner.level),
+            DirtyItem::Open(_) => u16::MAX,
         }
     }
 
@@ -162,7 +146,7 @@ struct WritePlan {
     /// Keeps the file locked until everything is written, even if the tree is dropped.
     _lock: Arc<Lock>,
     items: Vec<DirtyItem>,
-    map: Vec<MapImage>,
+    map: Vec<MapPage>,
     /// The commit record. It lacks its pointers until `items` are written and have checksums.
     commit: Commit,
     commit_run: Run,
@@ -171,9 +155,7 @@ struct WritePlan {
     recent: Vec<(Key, Link)>,
     tables: Vec<(u8, Link)>,
     map_locations: Vec<Arc<DiskLocation>>,
-    /// Free blocks to zero-fill. That must come first, because `items` may have been assigned some
-    /// of them.
-    to_zero_fill: Vec<Run>,
+    to_zero_fill: Option<Run>,
     punched: Vec<Run>,
     /// See [`Checkpoint::keep_cached`].
     keeps_cached: bool,
@@ -250,11 +232,16 @@ impl Tree {
         self.publish();
         // Readers, in this process or another, may have finished since the last checkpoint.
         self.allocator.release(self.sequence);
-        if !self.changed && metadata == self.metadata && !self.allocator.has_surplus(self.sequence)
-        {
+        if !self.changed && metadata == self.metadata && !self.allocator.has_surplus() {
             return Ok(None);
         }
         self.freeze(metadata).map(Some)
+    }
+
+    /// Whether a checkpoint would return space to the file system, or free it on a full disk.
+    pub fn has_surplus(&mut self) -> bool {
+        self.allocator.release(self.sequence);
+        self.allocator.has_surplus()
     }
 
     /// Whether the application still holds the last [`Checkpoint`] or its [`CheckpointResult`]. No
@@ -295,11 +282,9 @@ impl Tree {
         self.metadata = in_progress.metadata;
         self.commit = in_progress.commit;
         self.open_snapshot = in_progress.open_snapshot;
-        self.allocator.record_checkpoint(in_progress.blocks);
         self.unload_written_nodes();
         let epoch = std::mem::replace(&mut self.epoch, Epoch::new());
-        self.allocator.retire(self.sequence, epoch, in_progress.retired);
-        self.allocator.punched(in_progress.punched);
+        self.allocator.finish(self.sequence, epoch, in_progress.released);
         // Publish again, because the state that readers have would keep the old epoch and the old
         // nodes in memory.
         if !self.unpublished {
@@ -335,38 +320,21 @@ impl Tree {
         }
         self.check_retired()?;
         let open_snapshot = self.snapshot_open_leaf();
-        let items = self.dirty_items(open_snapshot.as_ref());
-        let is_long_lived = |item: &&DirtyItem| !matches!(item, DirtyItem::Open(_));
-        let sizes: Vec<u32> = items.iter().filter(is_long_lived).map(DirtyItem::blocks).collect();
-        let open = open_snapshot.as_ref().filter(|snapshot| !snapshot.location.is_assigned());
-        let open = open.map_or(0, |snapshot| DirtyItem::Open(snapshot.clone()).blocks());
+        let mut items = self.dirty_items(open_snapshot.as_ref());
+        let mut sizes: Vec<u32> = items.iter().map(DirtyItem::blocks).collect();
         let tables = self.tables.iter().filter(|root| !matches!(root, Link::Empty)).count();
-        let total = sizes.iter().map(|&size| u64::from(size)).sum::<u64>() + u64::from(open);
         // Allocating these blocks may extend the file, and so add pages to the allocation map.
-        let map_pages = self.allocator.map_pages_after(total);
+        let map_pages = self.allocator.map_pages_after(sizes.iter().copied().map(u64::from).sum());
         let recent = self.recent.len();
         let commit = Commit::encoded_len(recent, tables, map_pages, items.len(), metadata.len());
-        let commit = blocks_of(commit);
-        let total = total + u64::from(commit) + map_pages as u64;
-        self.allocator.preallocate(total)?;
-        let map = self.allocator.map_pages_estimate();
-        let (transient, blocks) = self.allocator.allocate(open + map + commit, &sizes)?;
+        sizes.push(blocks_of(commit));
+        let transient = 1 + usize::from(matches!(items.last(), Some(DirtyItem::Open(_))));
+        let placed =
+            self.allocator.place(&sizes, transient, self.replaced(open_snapshot.as_ref()))?;
         // From here on nothing can fail, except by a bug.
-        for ((item, block), blocks) in items.iter().filter(is_long_lived).zip(blocks).zip(sizes) {
-            item.location().assign(Run { block, blocks });
-        }
-        if open > 0
-            && let Some(snapshot) = &open_snapshot
-        {
-            snapshot.location.assign(Run { block: transient.block, blocks: open });
-        }
-        let map_run = Run { block: transient.block + open, blocks: map };
-        let commit_run = Run { block: map_run.end(), blocks: commit };
-        let mut retired = self.retire_replaced(open_snapshot.as_ref());
-        let (map, old_map) = self.allocator.assign_map_pages(map_run)?;
-        retired.extend(old_map);
-        let frozen = FrozenState { items, map, commit_run, open_snapshot, retired, blocks: total };
-        Ok(self.begin(metadata, frozen))
+        items.iter().zip(&placed.runs).for_each(|(item, run)| item.location().assign(*run));
+        items.sort_by_cached_key(|item| (item.rank(), item.location().run().map(|run| run.block)));
+        Ok(self.begin(metadata, items, open_snapshot, placed))
     }
 
     /// Moves the recent leaves from the commit record's list into the inner nodes.
@@ -427,7 +395,7 @@ impl Tree {
         let mut runs = self.changes.retired.clone();
         runs.extend((self.commit.blocks > 0).then_some(self.commit));
         runs.extend(self.open_snapshot.as_ref().and_then(|snapshot| snapshot.location.run()));
-        runs.extend(self.allocator.map_locations().iter().filter_map(|location| location.run()));
+        runs.extend(self.allocator.map().pages().iter().filter_map(|page| page.location.run()));
         let checked = self.allocator.check_used(runs);
         if checked.is_err() {
             self.pages.poison();
@@ -435,25 +403,28 @@ impl Tree {
         checked
     }
 
-    /// Marks the blocks that the new checkpoint does not use as unused in the map.
-    fn retire_replaced(&mut self, open_snapshot: Option<&OpenLeafSnapshot>) -> Vec<Run> {
-        let mut retired = std::mem::take(&mut self.changes.retired);
+    /// The blocks that the last checkpoint uses and the new one does not, without map pages.
+    fn replaced(&self, open_snapshot: Option<&OpenLeafSnapshot>) -> Vec<Run> {
+        let mut retired = self.changes.retired.clone();
         retired.push(self.commit);
         if let Some(old) = &self.open_snapshot {
             let is_kept =
                 open_snapshot.is_some_and(|new| Arc::ptr_eq(&new.location, &old.location));
             retired.extend(old.location.run().filter(|_| !is_kept));
         }
-        for run in &retired {
-            self.allocator.set_used(*run, false);
-        }
         retired
     }
 
     /// Builds the job, and records it as the pending checkpoint.
-    fn begin(&mut self, metadata: &[u8], frozen: FrozenState) -> Checkpoint {
+    fn begin(
+        &mut self,
+        metadata: &[u8],
+        items: Vec<DirtyItem>,
+        open_snapshot: Option<OpenLeafSnapshot>,
+        placed: Placement,
+    ) -> Checkpoint {
         let sequence = self.sequence + 1;
-        let punched = self.allocator.take_surplus();
+        let commit_run = *placed.runs.last().expect("the commit record is placed last");
         let commit = Commit {
             sequence,
             store_id: self.store_id,
@@ -469,39 +440,40 @@ impl Tree {
         let plan = WritePlan {
             pages: self.pages.clone(),
             _lock: self.lock.clone(),
-            commit_run: frozen.commit_run,
+            commit_run,
             commit,
             base: self.base.clone(),
-            open: frozen.open_snapshot.as_ref().map(|snapshot| snapshot.location.clone()),
+            open: open_snapshot.as_ref().map(|snapshot| snapshot.location.clone()),
             recent: recent.map(|recent| (recent.first, recent.link.clone())).collect(),
             tables: tables
                 .filter(|(_, root)| !matches!(root, Link::Empty))
                 .map(|(table, root)| (table, root.clone()))
                 .collect(),
-            map_locations: self.allocator.map_locations(),
-            to_zero_fill: self.allocator.take_zero_fill_runs(),
-            punched: punched.clone(),
+            map_locations: self
+                .allocator
+                .map()
+                .pages()
+                .iter()
+                .map(|page| page.location.clone())
+                .collect(),
+            to_zero_fill: placed.to_zero_fill,
+            punched: placed.released.punched.clone(),
             keeps_cached: false,
             allows_fallback: self.allows_fallback,
-            items: frozen.items,
-            map: frozen.map,
+            items,
+            map: placed.map,
         };
         let dropped = Arc::default();
-        let released_blocks =
-            frozen.retired.iter().chain(&punched).map(|run| u64::from(run.blocks)).sum();
         self.in_progress = Some(PendingCheckpoint {
-            released_blocks,
             sequence,
             metadata: metadata.to_vec(),
-            commit: frozen.commit_run,
-            open_snapshot: frozen.open_snapshot,
-            retired: frozen.retired,
-            punched,
-            blocks: frozen.blocks,
+            commit: commit_run,
+            open_snapshot,
+            released: placed.released,
             dropped: Arc::clone(&dropped),
         });
         self.changed = false;
-        self.changes.dirty_blocks = 0;
+        self.changes = Changes::default();
         self.dirty = DirtyTotals::default();
         Checkpoint { plan: Some(Box::new(plan)), dropped }
     }

@@ -103,8 +103,8 @@ impl WritePlan {
             needed => needed.next_power_of_two(),
         });
         let mut output = BlockWriter::new(&pages, &mut buffer);
-        for run in &self.to_zero_fill {
-            output.zero_fill(*run)?;
+        if let Some(run) = self.to_zero_fill {
+            output.zero_fill(run)?;
         }
         for item in &self.items {
             let run =
@@ -141,11 +141,9 @@ impl WritePlan {
             let _ = vacate_other_slot(&pages, sequence);
         }
         for run in &self.punched {
-            // Otherwise the hole would look like an eviction.
-            pages.invalidate(*run);
-            // A failure here loses no data, and some file systems cannot punch holes.
-            let punched = pages.file.punch_hole(run.offset(), run.bytes());
-            pages.set_can_punch_holes(punched.is_ok());
+            if !pages.punch(*run) {
+                break;
+            }
         }
         Ok((sequence, bytes))
     }

@@ -13,7 +13,7 @@ mod plan;
 
 use std::sync::Arc;
 
-use crate::format::{LEAF_BYTES, LeafTotals, Run, blocks_of};
+use crate::format::{LEAF_BYTES, LeafTotals, Run, blocks_of, total_blocks};
 use crate::history::{HistoryEdit, preload_inner_nodes};
 use crate::inner::{Child, Replacement};
 use crate::leaf::{Extent, LeafPart, LeafSize, LeafView, MemLeaf, RawRecord, Value};
@@ -109,11 +109,13 @@ impl Tree {
             return Ok(());
         }
         let is_new = |link: &&(Key, Link)| !kept.iter().any(|kept| kept.is_same(&link.1));
-        let blocks = swept.new.iter().filter(is_new).map(|(_, link)| match link {
-            Link::Leaf(leaf) => u64::from(blocks_of(leaf.encoded_len(leaf.parts.len()))),
-            _ => 0,
-        });
-        edit.changes.dirty_blocks += blocks.sum::<u64>();
+        for (_, link) in swept.new.iter().filter(is_new) {
+            if let Link::Leaf(leaf) = link {
+                let blocks = blocks_of(leaf.encoded_len(leaf.parts.len()));
+                self.allocator.claim(blocks);
+                self.dirty.blocks += u64::from(blocks);
+            }
+        }
         // Readers and checkpoints may still use the old blocks, so they are only queued to be
         // freed.
         let retired = edit.changes.retired.len();
@@ -122,8 +124,7 @@ impl Tree {
             RemovedExtent::Memory(extent) => extent.location.run(),
             RemovedExtent::Disk(run) => Some(*run),
         }));
-        self.dirty.swept_blocks +=
-            edit.changes.retired[retired..].iter().map(|run| u64::from(run.blocks)).sum::<u64>();
+        self.dirty.swept_blocks += total_blocks(&edit.changes.retired[retired..]);
         let done = edit.replace(&mut self.base, low, high, swept.new);
         if done.is_err() {
             // A part of the range may now be in the tree twice, or missing.
@@ -157,8 +158,8 @@ impl Sweep {
     }
 
     /// Reads the leaves, and copies the records for which `keep` returns true into new leaves.
-    /// `keep` gets each record's key and `head`, as passed to [`Tree::append`]. Large values are
-    /// not read: their extents stay in place or are freed. Also reads the inner nodes that the
+    /// `keep` gets each record's key and `head`, as passed to [`Tree::append`]. Extents are not
+    /// read: they stay in place or are freed. Also reads the inner nodes that the
     /// writer will need next, so that the writer does not wait for the disk.
     ///
     /// # Errors
@@ -307,8 +308,10 @@ impl LeafPacker {
             return Ok(());
         }
         let Some(last) = kept.last() else { return Ok(()) };
-        let bytes = kept.iter().map(RawRecord::encoded_len).sum();
-        let fits = self.filling.as_ref().is_some_and(|(size, _)| size.has_space(last.key, bytes));
+        let bytes: usize = kept.iter().map(RawRecord::encoded_len).sum();
+        let fits = self.filling.as_ref().is_some_and(|(size, _)| {
+            size.bytes + bytes <= LEAF_BYTES && size.has_space(last.key, bytes)
+        });
         // Start a new leaf, to avoid rewriting an unchanged leaf (this one or the previous one) for
         // only a partial merge.
         if !fits && (keeps_all || self.unchanged.is_some()) {

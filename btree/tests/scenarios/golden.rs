@@ -1,7 +1,7 @@
-//! Golden-file test of the format. A file that an earlier build wrote must be read correctly, and
-//! the same operations must produce the same bytes again. Any difference is a format change and
-//! needs a new version (see FORMAT.md). Then `UPDATE_GOLDEN=1 cargo test -p revd-btree --test
-//! scenarios golden` writes a new file.
+//! Golden-file tests of the format. The files that earlier builds wrote must be read correctly, and
+//! the same operations must produce the newest file again. A difference that earlier releases
+//! cannot read needs a new version (see FORMAT.md). `UPDATE_GOLDEN=1 cargo test -p revd-btree
+//! --test scenarios golden` writes the newest file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,8 +11,10 @@ use revd_disk::Real;
 
 const BLOCK: usize = 4096;
 
-fn golden() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1.tree")
+const NEWEST: &str = "v1-0.1.4.tree";
+
+fn golden(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
 }
 
 fn options() -> Options {
@@ -21,8 +23,11 @@ fn options() -> Options {
     options
 }
 
-fn value(main: u64) -> Vec<u8> {
-    let len = if main == 40 { 5000 } else { 100 };
+/// The `main` and the length of a value in its leaf, and of one in an extent.
+const LARGE_VALUES: &[(u64, u64)] = &[(40, 5000), (43, 8190)];
+
+fn value(main: u64, large: &[(u64, u64)]) -> Vec<u8> {
+    let len = large.iter().find(|(at, _)| *at == main).map_or(100, |(_, len)| *len);
     (0..len).map(|i| (main + i) as u8).collect()
 }
 
@@ -31,7 +36,8 @@ fn value(main: u64) -> Vec<u8> {
 fn make(path: &Path) {
     let mut tree = Tree::create(Arc::new(Real::new()), path, options()).unwrap();
     for main in 1..=260u64 {
-        tree.append(Key::new(main * main, main % 3, 1), b"head", &value(main)).unwrap();
+        tree.append(Key::new(main * main, main % 3, 1), b"head", &value(main, LARGE_VALUES))
+            .unwrap();
         if main == 120 {
             tree.checkpoint(b"")
                 .unwrap()
@@ -69,19 +75,24 @@ fn the_format_has_not_changed() {
     make(&path);
     let made = trimmed(std::fs::read(&path).unwrap());
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::create_dir_all(golden().parent().unwrap()).unwrap();
-        std::fs::write(golden(), &made).unwrap();
+        std::fs::create_dir_all(golden(NEWEST).parent().unwrap()).unwrap();
+        std::fs::write(golden(NEWEST), &made).unwrap();
     }
-    let kept = std::fs::read(golden()).unwrap();
+    let kept = std::fs::read(golden(NEWEST)).unwrap();
     let different = made.iter().zip(&kept).position(|(a, b)| a != b);
     assert_eq!((made.len(), different), (kept.len(), None), "the format has changed");
 }
 
 #[test]
-fn the_golden_file_has_the_expected_contents() {
+fn the_golden_files_have_the_expected_contents() {
+    check_contents("v1.tree", &[(40, 5000)]);
+    check_contents(NEWEST, LARGE_VALUES);
+}
+
+fn check_contents(name: &str, large: &[(u64, u64)]) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tree");
-    std::fs::copy(golden(), &path).unwrap();
+    std::fs::copy(golden(name), &path).unwrap();
     let (tree, opened) = Tree::open(Arc::new(Real::new()), &path, options()).unwrap();
     assert!(!opened.fell_back);
     assert_eq!(opened.sequence, 3);
@@ -95,7 +106,7 @@ fn the_golden_file_has_the_expected_contents() {
         let record = record.unwrap();
         main = (main + 1..).find(|&main| main * main == record.key.main).unwrap();
         assert_eq!((record.key.sub, record.head), (main % 3, &b"head"[..]));
-        assert!(record.value().unwrap() == value(main));
+        assert!(record.value().unwrap() == value(main, large));
     }
     assert_eq!(main, 260);
     assert!(verified.records < 260);

@@ -8,4 +8,5 @@ mod golden;
 mod locking;
 mod pins;
 mod readahead;
+mod space;
 mod surplus;

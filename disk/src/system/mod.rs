@@ -46,3 +46,14 @@ pub(crate) fn coarse_milliseconds() -> u64 {
     let now = rustix::time::clock_gettime(platform::COARSE_CLOCK);
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }
+
+/// Returns the free pages of the process's heap to the system, which glibc does by itself only at
+/// the end of the heap. Other threads may have to wait for it. Does nothing on other platforms.
+#[allow(unsafe_code, reason = "the function has no safe wrapper")]
+pub fn release_free_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+    // SAFETY: it has no preconditions, is thread-safe, and changes no memory that is in use.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}

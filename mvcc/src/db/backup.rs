@@ -33,8 +33,6 @@ pub(super) fn write(shared: &Shared, to: &Path) -> Result<i64> {
         // The files may fill the disk. The first error explains the failure.
         let _ = empty(&**disk, to);
     }
-    // The export has held back compaction.
-    shared.maintenance.wake();
     copied.map(|()| revision)
 }
 

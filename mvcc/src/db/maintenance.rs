@@ -1,7 +1,8 @@
 //! Checkpoints, compaction by the retention policy, and the preparation of the WAL's files.
 //!
 //! The work happens in bounded rounds, and writes wait only for its short steps in memory. An idle
-//! store has no timer, unless revisions are waiting to outlive their retention period.
+//! store has no timer, unless revisions are waiting to outlive their retention period, or space is
+//! waiting to be returned.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,6 +24,10 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// A checkpoint is due after this many bytes of changes, or of WAL. They bound a recovery.
 const CHECKPOINT_DIRTY_BYTES: u64 = 4 << 20;
 const CHECKPOINT_WAL_BYTES: u64 = 16 << 20;
+
+/// How often an idle store looks whether snapshots still keep at least this many bytes.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
+const PINNED_BYTES_MIN: u64 = 1 << 20;
 
 const SWEEPS_PER_ROUND: usize = 32;
 
@@ -75,22 +80,42 @@ impl Maintenance {
 
 /// The maintenance thread.
 pub(super) fn run(shared: &Shared) {
-    let maintenance = &shared.maintenance;
+    let (maintenance, start) = (&shared.maintenance, Instant::now());
     while !*maintenance.is_closed.lock() && shared.failure.get().is_none() {
         maintenance.is_due.store(false, SeqCst);
         let mut schedule = maintenance.schedule.lock();
         // Writes report a failure, and the next one causes a retry on a full disk.
-        let has_more = schedule.round(shared).unwrap_or(false);
-        let deadline = if has_more { Some(Instant::now()) } else { schedule.next_expiry };
+        let idle_at =
+            shared.between_writes(|writer| Ok(writer.store.keep_spare(start.elapsed(), u64::MAX)));
+        let idle_at = idle_at.ok().flatten().map(|at| start + at);
+        let deadline = match schedule.round(shared).unwrap_or(false) {
+            true => Some(Instant::now()),
+            false => idle_at
+                .or_else(|| on_idle(shared).ok()?)
+                .into_iter()
+                .chain(schedule.next_expiry)
+                .min(),
+        };
         drop(schedule);
         maintenance.wait(deadline);
     }
+}
+
+/// Returns freed memory to the system. Returns when to look for dropped snapshots.
+fn on_idle(shared: &Shared) -> Result<Option<Instant>> {
+    let (has_freed, stats) = shared
+        .between_writes(|writer| Ok((writer.store.take_freed_memory(), writer.store.stats())))?;
+    if has_freed {
+        revd_disk::release_free_memory();
+    }
+    Ok((stats.tree.retired_bytes >= PINNED_BYTES_MIN).then(|| Instant::now() + SNAPSHOT_INTERVAL))
 }
 
 /// Runs rounds on this thread until nothing is left, or until writes have added new work.
 pub(super) fn catch_up(shared: &Shared) -> Result<()> {
     shared.check_unlocked()?;
     let (mut schedule, revision) = (shared.maintenance.schedule.lock(), shared.view.revision().0);
+    shared.between_writes(|writer| Ok(writer.store.keep_spare(Duration::ZERO, 0)))?;
     while schedule.round(shared)? && shared.view.compacted() <= revision {}
     Ok(())
 }
@@ -109,6 +134,9 @@ impl Schedule {
             prepare_wal();
         }
         // While sweeps continue, the bytes that they have rewritten make checkpoints due.
+        if sweeps == 0 && shared.between_writes(|writer| Ok(writer.store.has_surplus()))? {
+            self.checkpoints_due = self.checkpoints_due.max(1);
+        }
         let is_wanted = sweeps < SWEEPS_PER_ROUND && self.checkpoints_due > 0;
         let logged_bytes = wal.bytes_written().batches;
         let is_due = is_wanted || logged_bytes - self.logged_bytes >= CHECKPOINT_WAL_BYTES;
@@ -135,7 +163,7 @@ impl Schedule {
         };
         if writer.store.is_compacting() {
             // On a full disk, it continues only after a checkpoint.
-            let may_wait = writer.store.exports() == 0 && writer.store.dirty_bytes() > 0;
+            let may_wait = writer.store.dirty_bytes() > 0;
             self.checkpoints_due = self.checkpoints_due.max(may_wait.into());
             return Ok(false);
         }

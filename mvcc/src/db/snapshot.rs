@@ -16,7 +16,7 @@ use crate::{Change, Interval, KeyValue, KeyValueRef, View};
 /// The keys at one revision. Later writes and compactions do not change it, and it stays readable
 /// after the [`Db`](super::Db) is closed. Cheap to take and to clone.
 ///
-/// Drop it soon: while it exists, the store reuses no disk space.
+/// It keeps the disk space and the memory of its own state, and nothing that is written later.
 #[derive(Clone)]
 pub struct Snapshot {
     state: Arc<view::Snapshot>,

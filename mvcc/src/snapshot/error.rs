@@ -9,9 +9,8 @@ use crate::error::{Fatal, OpenError};
 #[non_exhaustive]
 pub enum ExportError {
     /// The store has cancelled its exports
-    /// ([`Store::release_exports`](crate::Store::release_exports)), so compaction may have removed
-    /// records that the stream still needs.
-    #[error("snapshot export was cancelled so that compaction can continue")]
+    /// ([`Store::release_exports`](crate::Store::release_exports)).
+    #[error("snapshot export was cancelled to free disk space, or because the store was replaced")]
     Released,
     /// The store has reached its limit of concurrent exports.
     #[error("too many concurrent snapshot exports: the limit is {0}")]

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use revd_btree::{Key, Pin, Record, Table};
+use revd_btree::{Key, Record, Table};
 
 use super::cell::{Cell, HISTORY, tables};
 use super::chunk::{BUDGET_MAX, Kind, METADATA_BYTES_MAX, Opening, StreamPos, new_buffer, seal};
 use super::error::ExportError;
 use super::extend_hash;
-use super::floors::{EXPORTS_MAX, ExportFloors, ExportGuard};
+use super::pins::{ExportGuard, ExportPins};
 use super::position::SnapshotPosition;
 use crate::error::Fatal;
 use crate::index::{Entries, Map};
@@ -17,7 +17,7 @@ use crate::record;
 use crate::store::FIRST_APPLICATION_TABLE;
 use crate::view::View;
 
-/// The maximum number of records visited under one pin, so that the pin is released within
+/// The maximum number of records visited at once, so that a cancellation takes effect within
 /// milliseconds however many compacted records are skipped.
 const RECORDS_PER_PIN_MAX: usize = 64 * 1024;
 
@@ -35,14 +35,12 @@ enum Next {
 
 /// A snapshot export in progress, created by [`Store::export`](crate::Store::export).
 ///
-/// It may be used on any thread while the store continues. While it exists, sweeps that would
-/// remove the snapshot's records are postponed. It also keeps the old versions of changed index
-/// nodes in memory.
+/// It may be used on any thread while the store continues. It keeps the blocks and the index nodes
+/// of its own state, and delays no compaction.
 #[derive(Debug)]
-#[must_use = "compacted records are not removed while this export exists"]
+#[must_use = "the blocks of the exported state are not reused while this export exists"]
 pub struct Export {
-    view: View,
-    hold: ExportGuard,
+    pub(super) hold: ExportGuard,
     opening: Opening,
     /// The index of the exported state, which determines the records at or below the floor that
     /// belong to the snapshot.
@@ -87,8 +85,8 @@ impl ChunkBuilder {
 impl Export {
     /// Exports the state of `view`, which must be the writer's newest state.
     pub(crate) fn begin(
-        view: View,
-        floors: &Arc<ExportFloors>,
+        view: &View,
+        pins: &Arc<ExportPins>,
         metadata: &[u8],
     ) -> Result<Self, ExportError> {
         if metadata.len() > METADATA_BYTES_MAX {
@@ -97,14 +95,13 @@ impl Export {
                 limit: METADATA_BYTES_MAX,
             });
         }
-        let snapshot = view.snapshot();
+        let (snapshot, pin) = view.pinned();
         let (revision, compacted) = (snapshot.revision, snapshot.compacted);
-        let hold =
-            floors.hold(compacted, view.pin_owned()).ok_or(ExportError::TooMany(EXPORTS_MAX))?;
+        let hold = pins.hold(pin)?;
         let opening = Opening { revision, compacted, metadata: metadata.to_vec() };
         let (keys, id) = (snapshot.keys.clone(), opening.id());
         let (edit, next) = (None, Next::Opening);
-        Ok(Self { view, hold, opening, keys, edit, id, next, cells: 0, hash: id })
+        Ok(Self { hold, opening, keys, edit, id, next, cells: 0, hash: id })
     }
 
     /// Applies `edit` to the application's rows in the stream. An exporter that resumes the stream
@@ -135,7 +132,6 @@ impl Export {
             let (expected, found) = (self.id, position.id);
             return Err(ExportError::OtherSnapshot { expected, found });
         }
-        self.hold.drop_tables();
         self.next = position.after.next().map_or(Next::Closing, Next::Record);
         (self.cells, self.hash) = (position.cells, position.hash);
         Ok(())
@@ -170,9 +166,6 @@ impl Export {
                 }
             }
         };
-        if !matches!(next, Next::Row(..)) {
-            self.hold.drop_tables();
-        }
         self.next = next;
         (self.cells, self.hash) = (chunk.cells, chunk.hash);
         Ok(Some(seal(chunk.buffer, kind, before)))
@@ -201,7 +194,7 @@ impl Export {
         first: u8,
         from: Key,
     ) -> Result<Option<Next>, ExportError> {
-        let pin = self.tables()?;
+        let pin = self.hold.pin()?;
         for table in tables().filter(|table| table.0 >= first) {
             let from = if table.0 == first { from } else { Key::MIN };
             for row in pin.rows(table, from) {
@@ -249,11 +242,7 @@ impl Export {
         reads_values: bool,
         take: &mut dyn FnMut(&Record<'_>) -> Result<bool, Fatal>,
     ) -> Result<(Option<Key>, bool), ExportError> {
-        let pin = self.view.pin();
-        // Check this after taking the pin, which protects everything that is swept later.
-        if !self.hold.is_valid() {
-            return Err(ExportError::Released);
-        }
+        let pin = self.hold.pin()?;
         let cursor = pin.history(from);
         let cursor = if reads_values { cursor.with_values(Key::MAX) } else { cursor };
         for (visited, stored) in cursor.enumerate() {
@@ -269,17 +258,6 @@ impl Export {
             }
         }
         Ok((None, false))
-    }
-
-    /// The exported state of the tables.
-    pub(super) fn tables(&self) -> Result<Arc<Pin<'static>>, ExportError> {
-        self.hold.tables().ok_or(ExportError::Released)
-    }
-
-    /// Releases the pinned state of the tables. Call this once their rows are no longer needed;
-    /// until then, replaced pages cannot be freed.
-    pub fn drop_tables(&self) {
-        self.hold.drop_tables();
     }
 
     /// Whether the snapshot includes a record. It has every record above the floor, and the newest

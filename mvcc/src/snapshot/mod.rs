@@ -9,18 +9,16 @@
 //! got with writing checkpoints and removing compacted records. An import only appends to its
 //! B+tree. FORMAT.md specifies the encoding.
 //!
-//! An export holds no long-lived read of the B+tree, which would keep disk pages from being reused.
-//! It reads each chunk separately. So that the snapshot's records still exist when their chunk is
-//! read, the store postpones removing them until the export ends, even if they are compacted
-//! meanwhile ([`Store::export`](crate::Store::export)).
+//! An export pins its state of the B+tree, so compaction continues meanwhile
+//! ([`Store::export`](crate::Store::export)).
 
 mod bulk_loader;
 mod cell;
 mod chunk;
 mod error;
 mod export;
-mod floors;
 mod import;
+mod pins;
 mod position;
 mod staging;
 #[cfg(test)]
@@ -31,8 +29,8 @@ pub use bulk_loader::{BulkLoader, CompactionProgress};
 pub use chunk::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len, snapshot_revision};
 pub use error::{ChunkError, ExportError, ImportError};
 pub use export::{EditRow, Export};
-pub(crate) use floors::ExportFloors;
 pub use import::{Import, ImportedSnapshot};
+pub(crate) use pins::ExportPins;
 pub use position::SnapshotPosition;
 pub use walk::Version;
 

@@ -77,15 +77,14 @@ impl Export {
     /// returns false. Returns the id at which it stopped.
     ///
     /// # Errors
-    /// [`ExportError::Released`], also after [`Export::drop_tables`]; [`ExportError::Fatal`] if
-    /// storage fails.
+    /// [`ExportError::Released`]; [`ExportError::Fatal`] if storage fails.
     pub fn leases(
         &self,
         from: LeaseId,
         take: &mut dyn FnMut(LeaseId, Lease) -> bool,
     ) -> Result<Option<LeaseId>, ExportError> {
         let from = Key { main: from.0 as u64, sub: 0, kind: 0 };
-        for row in self.tables()?.rows(LEASES, from) {
+        for row in self.hold.pin()?.rows(LEASES, from) {
             let (Key { main, sub, .. }, value) = row.map_err(Fatal::from)?;
             let reason = "it is not a valid lease";
             let lease = Lease::decode(value).ok_or(Fatal::BadRecord { main, sub, reason })?;
@@ -109,7 +108,7 @@ impl Export {
             table != LEASES && tables().any(|owned| owned == table),
             "the table must be one of the application's tables (8 to 15)"
         );
-        let pin = self.tables()?;
+        let pin = self.hold.pin()?;
         let rows = pin.rows(table, Key::MIN).map(|row| row.map(|(key, value)| (key, value.into())));
         Ok(rows.collect::<Result<_, _>>().map_err(Fatal::from)?)
     }

@@ -31,7 +31,10 @@ use crate::planted::{Bug, planted};
 use crate::view::{COMPACTION_HASHES_MAX, HashState, push_compaction_hash};
 
 /// The most that the smallest sweep, of one leaf, writes: three leaves, and the nodes above them.
-const SWEEP_BYTES_MIN: u64 = 128 << 10;
+const SWEEP_BYTES_MIN: u64 = 192 << 10;
+
+/// These records have taken a few MB in the index.
+const FREED_RECORDS_MIN: u64 = 50_000;
 
 /// The progress of compaction.
 #[derive(Debug)]
@@ -50,6 +53,8 @@ pub(super) struct Compaction {
     waiting: VecDeque<Floor>,
     /// Alive while a job or its result exists. If the job is dropped, another can be planned.
     in_flight: Weak<()>,
+    /// The records that were removed since [`Store::take_freed_memory`] last returned true.
+    removed: u64,
 }
 
 impl Compaction {
@@ -76,6 +81,7 @@ impl Compaction {
             pass: (scheduled > finished || has_garbage).then_some((floor, Phase::Scan(None))),
             waiting: VecDeque::new(),
             in_flight: Weak::new(),
+            removed: 0,
         }
     }
 
@@ -144,6 +150,16 @@ impl Store {
         self.compaction.waiting.len() + usize::from(self.compaction.pass.is_some())
     }
 
+    /// Returns true once after compaction has freed enough memory for a call of
+    /// [`revd_disk::release_free_memory`].
+    pub fn take_freed_memory(&mut self) -> bool {
+        let is_due = self.compaction.removed >= FREED_RECORDS_MIN && !self.is_compacting();
+        if is_due {
+            self.compaction.removed = 0;
+        }
+        is_due
+    }
+
     fn has_garbage(&self) -> bool {
         self.compaction.garbage.has_any_before(self.first_retained())
     }
@@ -154,9 +170,8 @@ impl Store {
         self.compaction.finished
     }
 
-    /// Returns the next compaction job, if any. There is none while another job is in flight,
-    /// before the floor is published, or while an export with a lower floor exists. On a full disk,
-    /// there may be none until the next checkpoint.
+    /// Returns the next compaction job, if any. There is none while another job is in flight, or
+    /// before the floor is published. On a full disk, there may be none until the next checkpoint.
     ///
     /// Pass the job's result to [`Store::apply_sweep`]. Later checkpoints free the space. If the
     /// job or its result is dropped, nothing changes, and the next call returns the same job.
@@ -180,7 +195,7 @@ impl Store {
 
     fn plan_pass(&mut self) -> Option<Step> {
         if self.compaction.pass.is_none() {
-            self.compaction.start_pass(self.compaction.published.min(self.floors.lowest()));
+            self.compaction.start_pass(self.compaction.published);
         }
         let (floor, phase) = self.compaction.pass.as_ref()?;
         Some(match phase {
@@ -223,6 +238,7 @@ impl Store {
     /// After a [`Fatal`] the store must no longer be used.
     pub fn apply_sweep(&mut self, done: SweepJobResult) -> Result<(), Fatal> {
         let is_own = self.compaction.in_flight.ptr_eq(&Arc::downgrade(&done.in_flight));
+        self.compaction.removed += done.removed();
         drop(done.in_flight);
         self.poison_on_error(|store| {
             if !is_own {

@@ -9,8 +9,8 @@ impl Store {
     /// application's metadata, such as its log position, of at most 60 KiB. The call is cheap,
     /// because chunks are read later, on the thread that requests them.
     ///
-    /// While the export exists, compaction raises the floor as usual, but removes nothing above the
-    /// export's floor. At most 16 exports can exist at once.
+    /// Compaction continues meanwhile, but the blocks of the exported state are not reused.
+    /// At most 16 exports can exist at once.
     ///
     /// Revision, floor and metadata identify a snapshot. Use different metadata for different
     /// states, and the same on replicas with the same state.
@@ -23,18 +23,18 @@ impl Store {
             return Err(Fatal::Poisoned.into());
         }
         self.publish();
-        Export::begin(self.view.clone(), &self.floors, metadata)
+        Export::begin(&self.view, &self.exports, metadata)
     }
 
-    /// The number of exports that hold back compaction.
+    /// The number of running exports.
     #[must_use]
     pub fn exports(&self) -> usize {
-        self.floors.count()
+        self.exports.count()
     }
 
-    /// Cancels all exports, so that compaction can continue. Their next chunk fails with
+    /// Cancels all exports, so that their blocks can be reused. Their next chunk fails with
     /// [`ExportError::Released`].
     pub fn release_exports(&self) {
-        self.floors.release();
+        self.exports.release();
     }
 }

@@ -66,7 +66,7 @@ impl Store {
                 Err(fatal) => return Err(fatal),
             };
         }
-        // Without a job, compaction waits for a checkpoint or for an export to end.
+        // Without a job, compaction waits for a checkpoint.
         let sweep_at = if has_job { now } else { self.next_checkpoint_at };
         Ok(if self.is_compacting() { Some(sweep_at) } else { next_call })
     }

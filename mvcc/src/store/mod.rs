@@ -54,7 +54,7 @@ use crate::index::{Entries, Map, RecentChanges};
 use crate::key_value::Revision;
 use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
-use crate::snapshot::ExportFloors;
+use crate::snapshot::ExportPins;
 use crate::view::{KvHash, PinSlot, Prefetch, PrefetchResult, ReadContext, Snapshot, View};
 use crate::watch::Hub;
 use compact::Compaction;
@@ -78,8 +78,7 @@ pub struct Store {
     compaction: Compaction,
     /// The hashes of the newest finished compactions, in ascending order.
     hashes: Arc<[KvHash]>,
-    /// The floors of the exports, which hold back sweeps.
-    floors: Arc<ExportFloors>,
+    exports: Arc<ExportPins>,
     /// Sweeps keep all records above this revision.
     retained_after: i64,
     /// Replaced to cancel the readers of retained records.

@@ -11,7 +11,7 @@ use revd_btree::{Key, SpaceEstimate, Tree};
 use revd_disk::{Disk, Real};
 
 use super::compact::Compaction;
-use super::space::{INLINE_VALUE_BYTES_MAX, tombstone_space};
+use super::space::tombstone_space;
 use super::tables::{
     FINISHED_COMPACTION_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_COMPACTION_ROW,
 };
@@ -150,7 +150,7 @@ impl Store {
             is_changed: false,
             compaction,
             hashes: snapshot.hashes,
-            floors: Arc::default(),
+            exports: Arc::default(),
             retained_after: i64::MAX,
             retained_readers: Arc::default(),
             hub: Hub::new(view.clone()),
@@ -236,7 +236,7 @@ fn read_keys(
             KeyLocation::InValue(_) => record::key_and_value(&stored, key_location)?.0,
         };
         let lease = if lease == 0 { 0 } else { leases.number(LeaseId(lease)) };
-        if stored.value_len() > INLINE_VALUE_BYTES_MAX {
+        if !stored.is_inline() {
             spans.push_unread(pos, stored.head.len() + stored.value_len());
         } else {
             spans.push(pos, record::key_value(&stored)?);

@@ -27,7 +27,7 @@ impl Store {
         assert!(from <= to, "cannot replace a store at revision {from} with an older one at {to}");
         // This must come before the view changes, so that an export that reads afterwards finds
         // itself released.
-        self.floors.release();
+        self.exports.release();
         self.cancel_retained();
         let mut old = std::mem::replace(self, other);
         std::mem::swap(&mut self.view, &mut old.view);

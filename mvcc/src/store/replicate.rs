@@ -108,8 +108,10 @@ impl Store {
         if estimate == SpaceEstimate::default() {
             return Ok(());
         }
+        let lengths = batch.changes.iter().map(|it| (it.kv.key.len() + it.kv.value.len()) as u64);
+        let longest = lengths.max().unwrap_or(0);
         if reserve != Reserve::None {
-            self.admit(estimate, reserve)?;
+            self.admit_with_longest(estimate, longest, reserve)?;
         }
         // Each lease row may be on a different page, but there are no more pages than the table
         // has. The same holds for the inner pages above them.
@@ -121,7 +123,7 @@ impl Store {
         // One more page, because the changes may start a new block before the compaction row is
         // written.
         let bytes = estimate.bytes + (lease_pages + 1) * PAGE_BYTES;
-        self.admit(SpaceEstimate { bytes, ..estimate }, Reserve::None)
+        self.admit_with_longest(SpaceEstimate { bytes, ..estimate }, longest, Reserve::None)
     }
 
     fn apply_admitted_batch(

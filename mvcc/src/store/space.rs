@@ -18,6 +18,8 @@
 //! A deletion writes a tombstone for each key. So the reserve also has the space for the tombstones
 //! of all keys, up to its size limit, and no put may use that part.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use revd_btree::{Reserve, SpaceEstimate};
 
@@ -33,8 +35,8 @@ use crate::view::Branch;
 const HEAD_OVERHEAD_BYTES: usize = 40;
 /// The maximum size of a tombstone in its leaf, excluding the key.
 const TOMBSTONE_OVERHEAD_BYTES: usize = 24;
-/// The tree stores larger values in separate blocks.
-pub(super) const INLINE_VALUE_BYTES_MAX: usize = 4096;
+/// The tree may store larger values in separate blocks.
+const INLINE_VALUE_BYTES_MAX: usize = 4096;
 
 /// The size of a table page. Changing a row copies its page once per checkpoint.
 pub(super) const PAGE_BYTES: u64 = revd_disk::BLOCK as u64;
@@ -43,6 +45,7 @@ pub(super) const PAGE_BYTES: u64 = revd_disk::BLOCK as u64;
 #[derive(Default)]
 struct BranchWrites {
     puts: SpaceEstimate,
+    longest_put: u64,
     tombstones: SpaceEstimate,
     /// The deleted ranges. They may overlap, so their tombstones are counted afterwards.
     deletions: Vec<Interval>,
@@ -97,7 +100,10 @@ impl Store {
     /// # Errors
     /// [`Fatal`] if the file system fails for another reason. The store must no longer be used.
     pub fn has_space(&mut self, estimate: SpaceEstimate) -> Result<bool, Fatal> {
-        match self.poison_on_error(|store| store.admit(estimate, Reserve::Whole)) {
+        // The estimate may be a sum of many writes. Each checks its own longest value later.
+        let mean = estimate.bytes / estimate.long.max(1);
+        match self.poison_on_error(|store| store.admit_with_longest(estimate, mean, Reserve::Whole))
+        {
             Ok(()) => Ok(true),
             Err(Fatal::Full { .. }) => Ok(false),
             Err(fatal) => Err(fatal),
@@ -108,6 +114,16 @@ impl Store {
     /// found full.
     pub fn recheck_space(&mut self) {
         self.tree.recheck_space();
+    }
+
+    /// As [`revd_btree::Tree::keep_spare`].
+    pub fn keep_spare(&mut self, now: Duration, bytes_max: u64) -> Option<Duration> {
+        self.tree.keep_spare(now, bytes_max)
+    }
+
+    /// As [`revd_btree::Tree::has_surplus`].
+    pub fn has_surplus(&mut self) -> bool {
+        self.tree.has_surplus()
     }
 
     /// The approximate size of the key space on disk, including the next checkpoint.
@@ -139,6 +155,15 @@ impl Store {
         self.tree.admit(estimate, reserve).map_err(Fatal::before_change)
     }
 
+    pub(super) fn admit_with_longest(
+        &mut self,
+        estimate: SpaceEstimate,
+        longest: u64,
+        reserve: Reserve,
+    ) -> Result<(), Fatal> {
+        self.tree.admit_with_longest(estimate, longest, reserve).map_err(Fatal::before_change)
+    }
+
     /// Adapts the reserve to a key that was created or deleted.
     pub(super) fn reserve_tombstone(&mut self, key: &[u8], exists: bool) {
         match exists {
@@ -158,14 +183,14 @@ impl Store {
     pub(super) fn admit_branch(&mut self, branch: &Branch<'_>) -> Result<(), Fatal> {
         let mut writes = BranchWrites::default();
         self.sum_branch(branch, &mut writes)?;
-        let BranchWrites { mut puts, mut tombstones, deletions } = writes;
-        let longest = self.sum_deletions(deletions, &mut tombstones)?.max(puts.bytes);
+        let BranchWrites { mut puts, longest_put, mut tombstones, deletions } = writes;
+        let longest = self.sum_deletions(deletions, &mut tombstones)?.max(longest_put);
         if puts.bytes + tombstones.bytes == 0 {
             return Ok(());
         }
         let reserve = if puts.records > 0 { Reserve::Half } else { Reserve::None };
         puts.add(tombstones);
-        self.tree.admit_with_longest(puts, longest, reserve).map_err(Fatal::before_change)
+        self.admit_with_longest(puts, longest, reserve)
     }
 
     fn sum_branch(&self, branch: &Branch<'_>, writes: &mut BranchWrites) -> Result<(), Fatal> {
@@ -173,7 +198,9 @@ impl Store {
         for op in branch.ops {
             match op {
                 Op::Put(put) => {
-                    writes.puts.add(self.estimate_put(put)?);
+                    let estimate = self.estimate_put(put)?;
+                    writes.puts.add(estimate);
+                    writes.longest_put = writes.longest_put.max(estimate.bytes);
                     // A later deletion in the same transaction may delete the key again.
                     writes.tombstones.add(tombstone_space(put.key.len()));
                 }
@@ -242,6 +269,6 @@ impl Store {
         keys.iter().for_each(|key| sum.add(tombstone_space(key.len())));
         // A tombstone's value is empty, or its key.
         let Some(longest) = keys.iter().map(|key| key.len() as u64).max() else { return Ok(()) };
-        self.tree.admit_with_longest(sum, longest, Reserve::None).map_err(Fatal::before_change)
+        self.admit_with_longest(sum, longest, Reserve::None)
     }
 }

@@ -17,9 +17,9 @@ fn key(n: usize) -> String {
     format!("key {n:04}")
 }
 
-/// Every tenth value is too large for a leaf.
+/// Every tenth value fills its blocks, and so is stored outside its leaf.
 fn value(n: usize) -> String {
-    format!("value {n:04}").repeat(if n.is_multiple_of(10) { 800 } else { 100 })
+    format!("value {n:04}").repeat(if n.is_multiple_of(10) { 819 } else { 100 })
 }
 
 fn evict(disk: &Sim) {

@@ -117,19 +117,3 @@ fn a_full_store_can_delete_all_its_keys_at_once() {
     assert_eq!(store.delete_range(&DeleteRange::new("k".."l")).unwrap().unwrap().deleted, count);
     checkpoint(&mut store);
 }
-
-#[test]
-fn maintenance_waits_while_an_export_delays_a_compaction() {
-    let disk = Arc::new(Sim::new(4));
-    let mut store = Store::create(disk, Path::new(PATH), Options::default(), b"").unwrap();
-    for _ in 0..2_000 {
-        store.put(&put(0, 100)).unwrap().unwrap();
-    }
-    let _export = store.export(b"").unwrap();
-    store.compact(store.revision().0).unwrap().unwrap();
-    let mut now = Duration::ZERO;
-    for _ in 0..100 {
-        now = store.maintain(now, 1 << 20, b"").unwrap().expect("the compaction is not finished");
-    }
-    assert!(now > Duration::from_secs(1), "100 calls in {now:?}");
-}

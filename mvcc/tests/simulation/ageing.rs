@@ -32,7 +32,7 @@ enum Shape {
     MassDeletion,
 }
 
-/// The smallest and largest value: equal, just too large for a leaf, mixed, and large ones.
+/// The smallest and largest value: equal, just above a block, mixed, and large ones.
 const SIZES: [(usize, usize); 4] = [(1_000, 1_000), (4_100, 4_100), (20, 6_000), (4_100, 60_000)];
 
 struct Run {
@@ -150,7 +150,7 @@ impl Run {
     fn space(&self) -> [u64; 2] {
         let (live, tree) = (self.live_bytes(), self.store.stats().tree);
         let on_disk = self.disk.allocated() - tree.retired_bytes;
-        let disk_max = 4 * live + tree.reserve_bytes + 4_096 * KIB;
+        let disk_max = tree.used_bytes * 9 / 8 + tree.reserve_bytes + 4_096 * KIB;
         [1_000 * tree.used_bytes / (2 * live + 128 * KIB), 1_000 * on_disk / disk_max]
     }
 

@@ -6,6 +6,7 @@
 mod ageing;
 #[cfg(feature = "db")]
 mod db;
+mod growth;
 mod model;
 mod snapshot;
 mod storage;

@@ -38,7 +38,7 @@ const REVISION_KEY_BYTES_MAX: usize = 18;
 /// The longest key that bbolt stores.
 const BBOLT_KEY_BYTES_MAX: usize = 32_768;
 
-/// The state to back up. Compaction is held back while it or its backup exists.
+/// The state to back up. Its blocks are not reused while it or its backup exists.
 #[derive(Debug)]
 #[must_use = "this value blocks compaction until it is dropped"]
 pub struct Source {
@@ -275,7 +275,6 @@ impl Backup {
                     within_budget
                 })?;
                 if resume_at.is_none() {
-                    export.drop_tables();
                     writer.bucket(KEY_BUCKET);
                 }
                 resume_at.map_or(Cursor::Version(Key::MIN), Cursor::Lease)

@@ -74,13 +74,13 @@ const KNOWN_SEEDS: [(Bug, u64); 10] = [
     (Consensus(ReadWithoutRound), 36),
     (Replica(AlarmForOwnDisk), 27),
     (Replica(CheckpointOnlyWhenDurable), 158),
-    (Replica(DoubtAgain), 3),
-    (Replica(ForgetAlarms), 169),
+    (Replica(DoubtAgain), 25),
+    (Replica(ForgetAlarms), 12),
     (Replica(IgnoreStranded), 66),
     (Replica(InstallWithoutUsers), 10),
     (Replica(LeadWhileStalled), 16),
     (Replica(LeadWithoutAppends), 73),
-    (Replica(RenewBehindCheckpoint), 28),
+    (Replica(RenewBehindCheckpoint), 18),
 ];
 
 fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {

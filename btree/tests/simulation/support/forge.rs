@@ -105,7 +105,7 @@ fn make() -> Vec<u8> {
     for round in 0..3u64 {
         for near in 0..4u64 {
             let key = Key::new(round << 33 | near, near, 1);
-            let len = if near == 1 && round != 1 { 5_000 } else { 20 };
+            let len = if near == 1 && round != 1 { 8_190 } else { 20 };
             tree.append(key, b"head", &bytes(near, len)).unwrap();
         }
         for row in 0..8 {

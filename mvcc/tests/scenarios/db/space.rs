@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use revd_disk::Sim;
+use revd_disk::{Disk, Open, Sim};
 use revd_mvcc::Db;
 use revd_mvcc::db::{Error, Options, Retention};
 
@@ -108,4 +108,21 @@ fn a_backup_that_does_not_fit_leaves_no_files() {
     disk.set_capacity(allocated + (6 << 20));
     assert!(matches!(db.backup("/copy"), Err(Error::DiskFull(_))));
     assert!(revd_sim::files::files(&disk, "/copy".as_ref()).is_empty());
+}
+
+#[test]
+fn a_snapshot_keeps_only_its_own_state_whose_space_returns_without_a_write() {
+    let disk = Sim::new(1);
+    let db = open(&disk, Options::default().retention(Retention::Revisions(0)));
+    let write = |byte| (0..40).for_each(|key| _ = db.put([key], vec![byte; 500_000]).unwrap());
+    let tree_bytes = || disk.open("/db/tree".as_ref(), Open::read()).unwrap().allocated().unwrap();
+    write(0);
+    db.maintain().unwrap();
+    let snapshot = db.snapshot();
+    (1..5).for_each(write);
+    db.delete_prefix("").unwrap();
+    eventually("later garbage is returned", || tree_bytes() < 30 << 20);
+    assert_eq!(snapshot.get([7]).unwrap().unwrap(), vec![0; 500_000]);
+    drop(snapshot);
+    eventually("the snapshot's space is returned", || tree_bytes() < 10 << 20);
 }

@@ -382,10 +382,10 @@ fn compactions_that_outpace_their_jobs_make_progress_and_keep_their_hashes() {
 }
 
 #[test]
-fn exports_that_always_overlap_do_not_stop_compaction() {
+fn exports_do_not_delay_compaction() {
     let mut space = KeySpace::new();
     for _ in 0..3 {
-        let export = space.store.export(b"").unwrap();
+        let _export = space.store.export(b"").unwrap();
         for _ in 0..15 {
             space.put("a", "");
             space.compact(space.revision()).unwrap();
@@ -393,7 +393,7 @@ fn exports_that_always_overlap_do_not_stop_compaction() {
         while let Some(job) = space.store.plan_sweep() {
             space.store.apply_sweep(job.run().unwrap()).unwrap();
         }
-        assert_eq!(space.store.finished_compaction(), export.compacted());
+        assert_eq!(space.store.finished_compaction(), space.revision());
     }
 }
 

@@ -121,7 +121,7 @@ fn equal_states_have_equal_streams() {
 }
 
 #[test]
-fn sweeps_wait_for_an_export_and_resume_after_it() {
+fn an_export_still_sends_what_sweeps_have_removed() {
     let mut world = World::new(3);
     (0..200).for_each(|_| world.put());
     world.checkpoint();
@@ -130,15 +130,18 @@ fn sweeps_wait_for_an_export_and_resume_after_it() {
     assert_eq!(world.store.exports(), 1);
     world.store.compact(expected_snapshot.revision - 5).unwrap().unwrap();
     world.store.publish();
-    assert!(world.store.plan_sweep().is_none(), "the export has not sent what would be removed");
-    // An export with the new floor does not hold back the sweep.
-    let other = world.store.export(b"").unwrap();
+    while let Some(job) = world.store.plan_sweep() {
+        world.store.apply_sweep(job.run().unwrap()).unwrap();
+    }
+    assert!(!world.store.is_compacting());
+    for _ in 0..4 {
+        (0..50).for_each(|_| world.put());
+        world.checkpoint();
+    }
     let mut import = begin(&world.disk);
     chunks(&mut export, 1_000).iter().for_each(|chunk| import.push(chunk).unwrap());
     expected_snapshot.check(&install(import.finish(b"").unwrap(), &world.disk));
     drop(export);
-    assert!(world.store.plan_sweep().is_some());
-    drop(other);
     assert_eq!(world.store.exports(), 0);
 }
 

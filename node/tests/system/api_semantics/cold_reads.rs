@@ -11,8 +11,9 @@ use crate::api_semantics::member::Member;
 use crate::api_semantics::requests::{put, put_op, range, range_op, success};
 use crate::api_semantics::watches;
 
+/// It fills its blocks, and so is stored outside its leaf.
 fn value() -> String {
-    "v".repeat(5_000)
+    "v".repeat(8_192)
 }
 
 /// Starts a member whose keys `cold` and `hot` are in a checkpoint, and closes its gate for reads.

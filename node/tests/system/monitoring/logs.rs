@@ -171,10 +171,14 @@ async fn a_full_disk_is_logged_with_its_path() {
         let large = format!("--wal-dir={}", dir.path().join("wal").display());
         let mut server = Server::start_with(command, dir.path(), &[&large, &small]);
         server.logs(READY).await;
-        disk.fill();
         let line = if flag == "--data-dir" {
+            put(&mut KvClient::new(server.connect().await), "k0", &"v".repeat(1 << 20))
+                .await
+                .unwrap();
+            disk.fill();
             fill(&mut server).await
         } else {
+            disk.fill();
             // A write that has been admitted waits for space in the WAL, and gets no response.
             let (mut kv, value) = (KvClient::new(server.connect().await), "v".repeat(1 << 20));
             let writes =

@@ -77,22 +77,19 @@ impl Member {
     /// Limiting the disk's capacity would not work: the file has much more free space from before
     /// the restart.
     pub(super) fn fill_disk(&mut self, blocks: u64) {
-        let full = Fault::new(Operation::Allocate, Effect::Full).on(recover::TREE_FILE).forever();
-        let demand = Demand {
-            cost: 0,
-            growth: SpaceEstimate { bytes: 1 << 30, ..SpaceEstimate::default() },
-        };
-        // Once it has found the disk full, the tree allocates in small steps.
-        let mut allowed = 0;
-        loop {
-            self.disk.inject(full.clone().after(allowed));
-            assert!(!self.machine.has_space(demand, None).unwrap());
-            if self.machine.store().stats().tree.free_bytes >= blocks * BLOCK as u64 {
-                return;
-            }
+        let full = Fault::new(Operation::Allocate, Effect::Full).on(recover::TREE_FILE);
+        let demand =
+            |bytes| Demand { cost: 0, growth: SpaceEstimate { bytes, ..SpaceEstimate::default() } };
+        let mut bytes = 0;
+        while self.machine.store().stats().tree.free_bytes < blocks * BLOCK as u64 {
+            // If it is denied a whole step, the tree allocates only what it needs.
+            self.disk.inject(full.clone().times(1));
+            assert!(self.machine.has_space(demand(bytes), None).unwrap());
             self.disk.heal();
-            allowed = 1;
+            bytes += BLOCK as u64;
         }
+        self.disk.inject(full.forever());
+        assert!(!self.machine.has_space(demand(1 << 30), None).unwrap());
     }
 
     /// Commits entries after the last applied one. Returns the result of the last batch.
@@ -127,7 +124,9 @@ impl Member {
             .apply_entries(committed, &|_| true)
             .and_then(revd_replica::ApplyResult::complete)
             .unwrap();
-        self.allocations = self.disk.operations() - operations;
+        // A write tries a second time before it fails.
+        self.allocations =
+            self.disk.operations() - operations - u64::from(result.stalled_by.is_some());
         self.consensus.applied(self.machine.applied().index, result.reconfigured.clone()).unwrap();
         result
     }

@@ -53,7 +53,7 @@ struct Trial<'a> {
 }
 
 impl<'a> Trial<'a> {
-    /// The trials of a case, starting with no free space. The tree allocates 16 blocks at a time,
+    /// The trials of a case, starting with no free space. The tree allocates whole leaves,
     /// so padding provides the steps in between.
     fn all(case: &'a Case) -> Vec<Self> {
         let mut member = Self { case, free_blocks: FREE_BLOCKS, padding: 0 }.member(true);
