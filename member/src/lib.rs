@@ -69,7 +69,7 @@ pub use config::{DEFAULT_QUOTA, MemberConfig};
 #[doc(inline)]
 pub use driver::{Bootstrap, Driver, DriverError, Ended};
 pub use error::{CallError, Interruption, WriteError};
-pub use handle::{Handle, Leader, Sizes, Status};
+pub use handle::{Handle, Leader, LongRead, Sizes, Status};
 #[doc(inline)]
 pub use port::Port;
 pub use revd_replica::health::{Cause, Fault};

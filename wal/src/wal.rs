@@ -450,6 +450,12 @@ impl Wal {
         BytesWritten { batches: appended.bytes, zeros: appended.zeroed_bytes }
     }
 
+    /// The disk space of the segments. Unlike [`Wal::stats`], it never waits for maintenance.
+    #[must_use]
+    pub fn capacity_bytes(&self) -> u64 {
+        self.index.lock().capacity_bytes()
+    }
+
     /// Counters for monitoring.
     #[must_use]
     pub fn stats(&self) -> Stats {

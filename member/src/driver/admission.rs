@@ -93,7 +93,7 @@ impl Core {
             Some(self.quota_shortage())
         } else if !self.consensus.has_space(sum.cost) {
             Some(Shortage::Disk(self.admission.wal_dir.clone()))
-        } else if !self.machine.has_space(sum, None)? {
+        } else if !self.make_space(sum)? {
             Some(self.tree_shortage())
         } else {
             self.admission.admitted = sum;
@@ -183,6 +183,7 @@ impl Core {
                     self.admission.shortage = Shortage::Disk(self.admission.wal_dir.clone());
                 }
                 self.consensus.shrink_log()?;
+                self.cancel_slow_readers(now);
                 let has_space = self.has_ample_space(None)?;
                 self.process_ready(now)?;
                 has_space
@@ -322,6 +323,7 @@ impl Core {
     fn retry_stalled_writes(&mut self, now: Instant) -> Result<(), Fatal> {
         self.admission.retry_at = None;
         self.drop_cancelled_calls(now);
+        self.cancel_slow_readers(now);
         self.machine.recheck_space();
         self.consensus.prepare();
         if !self.admission.unwritten.is_empty() {

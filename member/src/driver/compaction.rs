@@ -49,11 +49,16 @@ pub(super) struct Sweeps {
 struct Waiter {
     responder: Responder<()>,
     floor: i64,
+    is_defragmentation: bool,
     /// The checkpoints that have started since that compaction finished.
     checkpoints: u32,
 }
 
 impl Sweeps {
+    pub(super) fn is_defragmenting(&self) -> bool {
+        self.waiters.iter().any(|waiter| waiter.is_defragmentation)
+    }
+
     pub(super) fn drop_cancelled_calls(&mut self) {
         self.waiters.retain(|waiter| !waiter.responder.is_closed());
     }
@@ -85,7 +90,7 @@ impl Core {
         }
         let start = Instant::now();
         let sweep = self.machine.sweep()?;
-        // A snapshot blocks the step, or a full disk needs a checkpoint first.
+        // A snapshot is being installed, or a full disk needs a checkpoint first.
         self.sweeps.retry_at = sweep.is_none().then_some(now + PAUSE_MAX);
         match sweep {
             Some(sweep) => {
@@ -93,8 +98,7 @@ impl Core {
                 self.sweeps.since.get_or_insert_with(|| (now, Progress::start()));
                 self.jobs.start(sweep);
             }
-            None if self.machine.store().exports() == 0 => self.checkpoints.no_later_than(now),
-            None => {}
+            None => self.checkpoints.no_later_than(now),
         }
         Ok(())
     }
@@ -138,10 +142,10 @@ impl Core {
         logging::compacted(self.machine.store().finished_compaction(), took, size, in_use);
     }
 
-    pub(super) fn await_compaction(&mut self, responder: Responder<()>) {
+    pub(super) fn await_compaction(&mut self, responder: Responder<()>, is_defragmentation: bool) {
         self.sweeps.drop_cancelled_calls();
         let floor = self.machine.store().compacted();
-        self.sweeps.waiters.push(Waiter { responder, floor, checkpoints: 0 });
+        self.sweeps.waiters.push(Waiter { responder, floor, is_defragmentation, checkpoints: 0 });
     }
 
     /// Returns whether a call waits for nothing but checkpoints.

@@ -323,7 +323,8 @@ impl Core {
             Request::Failed(fatal) => return Err(fatal),
             // The error was already returned to the reader and logged.
             Request::Corrupted(error) => self.maintenance.corruption = Some(error),
-            Request::PhysicallyCompacted(responder) => self.await_compaction(responder),
+            Request::PhysicallyCompacted(responder) => self.await_compaction(responder, false),
+            Request::Defragment(responder) => self.await_compaction(responder, true),
             Request::Persisted(written) => self.persisted(written)?,
             Request::JobDone(done) => self.on_job_done(done?, now)?,
             Request::Prefetched(done) => {
@@ -656,13 +657,12 @@ impl Core {
     }
 
     pub(super) fn publish_sizes(&self) {
-        let stats = self.machine.store().stats();
-        // Exclude the full-disk reserve and the punched holes. They hold no data, so including them
-        // would mislead operators.
-        let free = stats.tree.reserve_bytes + stats.tree.hole_bytes;
+        let tree = self.machine.store().stats().tree;
+        // None of this counts against the quota, with which operators compare the size.
+        let free = tree.reserve_bytes + tree.spare_bytes + tree.pinned_bytes + tree.hole_bytes;
         // The next checkpoint may be minutes away, so include its records.
-        let used = stats.tree.used_bytes.max(self.machine.store().bytes_in_use());
-        let size = stats.tree.file_bytes.saturating_sub(free).max(used);
+        let used = tree.used_bytes.max(self.machine.store().bytes_in_use());
+        let size = tree.file_bytes.saturating_sub(free).max(used);
         self.shared.db_size.store(size as i64, Relaxed);
         self.shared.db_in_use.store(used as i64, Relaxed);
         self.shared.bytes_in_use.store(self.machine.store().bytes_in_use(), Relaxed);

@@ -10,6 +10,7 @@
 //!
 //! At most one job of each kind is in flight, and one fetch per member, which bounds the queues.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -19,6 +20,7 @@ use revd_replica::job::PersistJob;
 use revd_replica::{Job, JobQueue, PrefetchJob};
 
 use super::logging;
+use super::reclaim::Volumes;
 use crate::handle::{PersistResult, Request, Shared};
 
 /// More jobs than can ever be queued. If a bug filled the queue, the sender would block.
@@ -30,14 +32,20 @@ pub(super) struct Jobs {
     fetch: Option<Sender<Job>>,
     prefetch: Option<Sender<PrefetchJob>>,
     threads: Vec<JoinHandle<()>>,
+    pub(super) volumes: Arc<Volumes>,
 }
 
 impl Jobs {
     /// Starts the threads.
-    pub(super) fn new(shared: &Arc<Shared>) -> std::io::Result<Self> {
+    pub(super) fn new(shared: &Arc<Shared>, dir: &Path) -> std::io::Result<Self> {
         let (prefetch, prefetches) = bounded(1);
-        let mut jobs =
-            Self { maintenance: None, fetch: None, prefetch: Some(prefetch), threads: Vec::new() };
+        let mut jobs = Self {
+            maintenance: None,
+            fetch: None,
+            prefetch: Some(prefetch),
+            threads: Vec::new(),
+            volumes: Volumes::new(dir),
+        };
         jobs.maintenance = Some(jobs.spawn_queue("revd-jobs", shared)?);
         jobs.fetch = Some(jobs.spawn_queue("revd-fetch", shared)?);
         let core = Arc::clone(shared);
@@ -55,7 +63,8 @@ impl Jobs {
 
     fn spawn_queue(&mut self, name: &str, shared: &Arc<Shared>) -> std::io::Result<Sender<Job>> {
         let ((sender, receiver), core) = (bounded(QUEUE_CAPACITY), Arc::clone(shared));
-        self.spawn(name, move || run(&receiver, &core)).map(|()| sender)
+        let volumes = Arc::clone(&self.volumes);
+        self.spawn(name, move || run(&receiver, &core, &volumes)).map(|()| sender)
     }
 
     fn spawn(&mut self, name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
@@ -88,13 +97,17 @@ impl Jobs {
 }
 
 /// Runs jobs until the queue is closed.
-fn run(jobs: &Receiver<Job>, core: &Shared) {
+fn run(jobs: &Receiver<Job>, core: &Shared, volumes: &Volumes) {
     for job in jobs {
         let is_checkpoint = matches!(job, Job::Checkpoint(_));
+        let changes_space = is_checkpoint || matches!(job, Job::Release(_) | Job::LogUpkeep(_));
         let start = Instant::now();
         let done = job.run();
         if is_checkpoint {
             core.meters.checkpoint.record(start.elapsed());
+        }
+        if changes_space {
+            volumes.measure();
         }
         if core.inbox.push_urgent(Request::JobDone(done)).is_err() {
             return;

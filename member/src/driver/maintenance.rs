@@ -38,6 +38,8 @@ pub(super) struct Maintenance {
     /// When to update the reported database size.
     sizes_at: Option<Instant>,
     journal_at: Option<Instant>,
+    /// When to call [`Core::limit_spare_space`] if no checkpoint is due earlier.
+    pub(super) spare_at: Option<Instant>,
     auto: Option<AutoCompaction>,
     /// The request ID of the automatic compaction in flight, and when it was proposed.
     pending_compaction: Option<(RequestId, Instant)>,
@@ -50,6 +52,7 @@ impl Maintenance {
             scrub_at: Some(now + SCRUB_INITIAL_DELAY),
             sizes_at: None,
             journal_at: None,
+            spare_at: Some(now),
             auto,
             pending_compaction: None,
         }
@@ -61,8 +64,8 @@ impl Core {
     pub(super) fn maintenance_deadline(&self) -> Option<Instant> {
         let sweep = self.sweep_deadline();
         let auto = self.maintenance.auto.as_ref().map(|auto| self.clock.instant(auto.deadline()));
-        let Maintenance { scrub_at, sizes_at, journal_at, .. } = self.maintenance;
-        [sweep, auto, scrub_at, sizes_at, journal_at].into_iter().flatten().min()
+        let Maintenance { scrub_at, sizes_at, journal_at, spare_at, .. } = self.maintenance;
+        [sweep, auto, scrub_at, sizes_at, journal_at, spare_at].into_iter().flatten().min()
     }
 
     /// Schedules the maintenance that follows from applying entries of this many bytes.
@@ -113,6 +116,10 @@ impl Core {
             || ahead >= u64::from(self.config.checkpoint_entries.max(1))
             || self.is_checkpoint_awaited();
         // A checkpoint that cannot start yet stays due.
+        let is_due = is_due && self.machine.can_begin_checkpoint();
+        if is_due || self.maintenance.spare_at.is_some_and(|at| at <= now) {
+            self.limit_spare_space(now)?;
+        }
         if is_due && self.machine.can_begin_checkpoint() {
             let is_saturated = self.checkpoints.is_saturated(now);
             self.checkpoints = CheckpointSchedule::new(now);

@@ -28,6 +28,7 @@ mod maintenance;
 mod own_urls;
 mod publish;
 mod quorum;
+mod reclaim;
 mod record;
 mod snapshot;
 mod stand_in;
@@ -175,7 +176,7 @@ impl Driver {
             machine,
             reads: Reads::default(),
             single_member: SingleMemberReads::default(),
-            jobs: jobs::Jobs::new(&shared)?,
+            jobs: jobs::Jobs::new(&shared, dir)?,
             admission: Admission::new(&*disk, dir),
             commit_writer: CommitWriter::start(CommitFile::new(disk, &root, identity), &shared)?,
             peers: Lendable::new(peers(identity, met, generation, &shared)),

@@ -49,6 +49,8 @@ pub(crate) enum Request {
     LeaseIds(Responder<Vec<i64>>),
     /// Wait until compacted data has been physically removed.
     PhysicallyCompacted(Responder<()>),
+    /// The same, but also returns the spare space to the file system.
+    Defragment(Responder<()>),
     /// A handle rejected a write for lack of space, without proposing it.
     OutOfSpace { is_over_quota: bool },
     /// A WAL write has finished, successfully or not.

@@ -10,6 +10,7 @@ use revd_replica::identity::Placement;
 use revd_replica::{Alarm, Leases, Machine, Member, PublishedPermissions, RequestId, v2};
 use tokio::runtime::Handle as Runtime;
 
+use super::long_reads::LongReads;
 use super::{Inbox, Request, Responder, Statistics, Status, WAITING_BOUND};
 use crate::clock::Clock;
 use crate::config::MemberConfig;
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) config: MemberConfig,
     pub(crate) view: View,
     pub(crate) hub: Hub,
+    pub(crate) long_reads: LongReads,
     pub(crate) permissions: PublishedPermissions,
     pub(crate) v2: v2::View,
     pub(crate) meters: Meters,
@@ -156,6 +158,7 @@ impl Shared {
             bytes_in_use: AtomicU64::new(0),
             is_single_member: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
+            long_reads: LongReads::default(),
             opened_at: Instant::now(),
             has_had_leader: AtomicBool::new(false),
             has_fast_failover: AtomicBool::new(config.fast_failover),

@@ -74,6 +74,17 @@ impl Handle {
         response.await.unwrap_or(Err(CallError::Stopped))
     }
 
+    /// As [`Handle::physically_compacted`], and also returns the free space that the database file
+    /// keeps for further writes to the file system.
+    ///
+    /// # Errors
+    /// [`CallError`] if the member is overloaded or stopping.
+    pub async fn defragment(&self) -> Result<(), CallError> {
+        let (responder, response) = oneshot::channel();
+        self.send(Request::Defragment(responder))?;
+        response.await.unwrap_or(Err(CallError::Stopped))
+    }
+
     /// Returns the journal, if the member was started with one.
     #[doc(hidden)]
     pub fn journal(&self) -> Option<&revd_replica::journal::Journal> {

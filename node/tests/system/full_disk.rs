@@ -86,9 +86,7 @@ async fn a_full_disk_rejects_only_writes_that_need_space() {
     MaintenanceClient::new(channel.clone()).alarm(disarm).await.unwrap();
     let start = Instant::now();
     let mut again = 0;
-    // There is less space than before: the database keeps a reserve for its largest checkpoint, and
-    // the last one was large.
-    while again < written / 3 {
+    while again < written * 3 / 4 {
         match put(&mut kv, format!("k{again:05}"), 300_000).await {
             Ok(()) => again += 1,
             Err(status) => {
@@ -104,7 +102,7 @@ async fn a_full_disk_rejects_only_writes_that_need_space() {
     server.terminate();
 }
 
-/// Neither the WAL's retained entries nor the reserve for large checkpoints may keep the space.
+/// Neither the WAL's retained entries nor the database's spare blocks may keep the space.
 #[requires(ext4, loop_devices)]
 #[tokio::test]
 async fn a_small_disk_can_be_filled_and_emptied_repeatedly() {

@@ -37,6 +37,7 @@ mod monitoring;
 mod robustness;
 mod self_managed;
 mod small_quota;
+mod space;
 mod srv;
 mod support;
 mod system_calls;

@@ -180,6 +180,9 @@ pub struct Consensus {
     prepare_hit_full_disk: bool,
     /// Whether the next preallocation job first removes unused WAL files.
     trims_spares: bool,
+    /// See [`Consensus::limit_retention`].
+    spare_bytes_max: u64,
+    retained_bytes_max: u64,
     /// The first entry that was retained when the log was last truncated.
     released: Index,
     /// The last entry that no checkpoint needs any more.
@@ -215,6 +218,8 @@ impl Consensus {
             bytes_since_prepare,
             prepare_hit_full_disk: false,
             trims_spares: false,
+            spare_bytes_max: u64::MAX,
+            retained_bytes_max: u64::MAX,
             released,
             checkpointed: Index(0),
             transfers: BTreeMap::new(),
@@ -394,6 +399,21 @@ impl Consensus {
         self.release(kept)
     }
 
+    /// Limits the log that [`Retention::entries`] retains to `spare_bytes`, and all that is
+    /// retained for followers to `bytes`. The newest segment is exempt, because it exists anyway.
+    ///
+    /// # Errors
+    /// As [`Consensus::checkpointed`].
+    pub fn limit_retention(&mut self, spare_bytes: u64, bytes: u64) -> Result<(), Fatal> {
+        (self.spare_bytes_max, self.retained_bytes_max) = (spare_bytes, bytes);
+        self.checkpointed(self.checkpointed)
+    }
+
+    /// Removes the unused WAL files beyond those for a full disk.
+    pub fn trim_spare_files(&mut self) {
+        self.trims_spares = true;
+    }
+
     /// The first entry to retain, for followers or for a checkpoint, and at least `spare` entries.
     fn first_retained(&mut self, spare: u64) -> Index {
         let peers: Vec<PeerStatus> = self.raft.peers().collect();
@@ -410,10 +430,11 @@ impl Consensus {
         let needed = replicating
             .map(|peer| peer.matched)
             .chain(self.transfers.values().map(|transfers| transfers.index));
-        let spare = Index(self.checkpointed.0.saturating_sub(spare));
+        let before_limit = self.log.wal().first_within(self.spare_bytes_max).saturating_sub(1);
+        let spare = Index(self.checkpointed.0.saturating_sub(spare).max(before_limit));
         let wanted = needed.chain([spare]).min().unwrap_or(spare).next();
         let largest = self.transfers.values().map(|transfers| transfers.bytes).max();
-        let bytes = self.retention.bytes.max(largest.unwrap_or(0));
+        let bytes = self.retention.bytes.max(largest.unwrap_or(0)).min(self.retained_bytes_max);
         let bounded = Index(self.log.wal().first_within(bytes));
         wanted.max(bounded).min(self.checkpointed.next())
     }

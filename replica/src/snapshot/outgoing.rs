@@ -52,7 +52,7 @@ impl Outgoing {
     /// The next chunk, of about `budget` bytes; `None` after the last one. Reads the tree.
     ///
     /// # Errors
-    /// [`ExportError::Released`] if the sending machine has itself installed another snapshot.
+    /// [`ExportError::Released`] if the sender needs the disk space, or has installed a snapshot.
     /// [`ExportError::Fatal`] if the tree cannot be read.
     pub fn next_chunk(&mut self, budget: usize) -> Result<Option<Vec<u8>>, ExportError> {
         self.has_started = true;

@@ -17,6 +17,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use revd_btree::Key;
 use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, SpaceEstimate, Store, View};
@@ -109,7 +110,7 @@ enum Installing {
     Running,
 }
 
-/// The maximum number of snapshots sent at once. Each holds back compaction and uses disk and
+/// The maximum number of snapshots sent at once. Each keeps an old state, and uses disk and
 /// network bandwidth. A snapshot that is turned down is requested again.
 const CONCURRENT_SNAPSHOTS_MAX: usize = 2;
 
@@ -362,6 +363,21 @@ impl Machine {
     /// Makes the next change request space from the file system again, even if the disk was full.
     pub fn recheck_space(&mut self) {
         self.store.recheck_space();
+    }
+
+    /// As [`mvcc::Store::keep_spare`].
+    pub fn keep_spare(&mut self, now: Duration, bytes_max: u64) -> Option<Duration> {
+        self.store.keep_spare(now, bytes_max)
+    }
+
+    /// As [`mvcc::Store::has_surplus`].
+    pub fn has_surplus(&mut self) -> bool {
+        self.store.has_surplus()
+    }
+
+    /// As [`mvcc::Store::take_freed_memory`].
+    pub fn take_freed_memory(&mut self) -> bool {
+        self.store.take_freed_memory()
     }
 
     /// Forces the next checkpoint even if nothing was applied since the last one. It replaces the

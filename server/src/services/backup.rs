@@ -12,7 +12,7 @@ use bytes::Bytes;
 use revd_api::etcdserverpb::SnapshotResponse;
 use revd_member::Handle;
 use revd_member::backup::{Backup, BackupError};
-use revd_mvcc::Revision;
+use revd_mvcc::{ExportError, Revision};
 use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -139,6 +139,9 @@ async fn send(
 fn backup_status(why: BackupError) -> Status {
     match why {
         BackupError::Refused(why) => errors::call_failed(why),
+        BackupError::Export(why @ ExportError::Released) => {
+            Status::new(Code::Aborted, format!("{why}; see the member's log, and retry"))
+        }
         why => Status::internal(format!("failed to create a backup: {why}")),
     }
 }

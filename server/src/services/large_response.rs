@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_member::Handle;
+use revd_member::{Handle, LongRead};
 use revd_mvcc::{RangeResponse, ReadError, RemainingRecords};
 use tokio::task::JoinHandle;
 use tokio_stream::Stream;
@@ -17,7 +17,7 @@ use super::responses;
 use crate::errors;
 use crate::grpc::call::{LargeResponse, Records};
 use crate::limits::{Account, Charge};
-use crate::status::Status;
+use crate::status::{Code, Status};
 
 /// The size of the first read. Larger ranges are streamed.
 pub(super) const FIRST_CHUNK_BYTES: usize = 1 << 20;
@@ -97,7 +97,8 @@ pub(super) fn records(
     charge: Option<Charge>,
 ) -> Records {
     let (ready, bytes) = (first.len(), first.len() + rest.bytes());
-    let (first, next) = ((ready > 0).then_some(first), ReadState::Idle(Some((rest, charge))));
+    let rest = (rest.bytes() > 0).then(|| (member.long_read(rest), charge));
+    let (first, next) = ((ready > 0).then_some(first), ReadState::Idle(rest));
     Records { bytes, ready, pieces: Box::pin(ChunkStream { member: member.clone(), first, next }) }
 }
 
@@ -105,14 +106,14 @@ pub(super) fn records(
 struct ChunkStream<S> {
     member: Handle,
     first: Option<Bytes>,
-    next: ReadState<(S, Option<Charge>)>,
+    next: ReadState<(LongRead<S>, Option<Charge>)>,
 }
 
 enum ReadState<R> {
     /// No read is in progress. Holds the rest of the response, if any.
     Idle(Option<R>),
     /// A blocking thread is reading the next chunk.
-    Reading(JoinHandle<(R, Result<Bytes, ReadError>)>),
+    Reading(JoinHandle<(R, Option<Result<Bytes, ReadError>>)>),
 }
 
 impl<S: ChunkSource> Stream for ChunkStream<S> {
@@ -123,11 +124,12 @@ impl<S: ChunkSource> Stream for ChunkStream<S> {
             return Poll::Ready(Some(Ok(first)));
         }
         if let ReadState::Idle(rest) = &mut self.next {
-            let Some(mut rest) = rest.take().filter(|(rest, _)| rest.bytes() > 0) else {
+            let Some(rest) = rest.take().filter(|(rest, _)| rest.with(|it| it.bytes()) != Some(0))
+            else {
                 return Poll::Ready(None);
             };
             self.next = ReadState::Reading(tokio::task::spawn_blocking(move || {
-                let chunk = rest.0.next_chunk();
+                let chunk = rest.0.with(S::next_chunk);
                 (rest, chunk)
             }));
         }
@@ -137,11 +139,15 @@ impl<S: ChunkSource> Stream for ChunkStream<S> {
         let read = ready!(Pin::new(reading).poll(cx));
         self.next = ReadState::Idle(None);
         Poll::Ready(Some(match read {
-            Ok((rest, Ok(chunk))) => {
+            Ok((rest, Some(Ok(chunk)))) => {
                 self.next = ReadState::Idle(Some(rest));
                 Ok(chunk)
             }
-            Ok((_, Err(why))) => Err(errors::read_failed(&self.member, why)),
+            Ok((_, None)) => Err(Status::new(
+                Code::ResourceExhausted,
+                "the response was cancelled to free disk space: the client reads too slowly",
+            )),
+            Ok((_, Some(Err(why)))) => Err(errors::read_failed(&self.member, why)),
             Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
         }))
     }

@@ -130,7 +130,7 @@ impl MaintenanceService {
         self.context.admit(&call)?;
         let (meters, started) = (self.context.member.counters(), Instant::now());
         let in_progress = meters.defragmentations.hold();
-        self.context.member.physically_compacted().await.map_err(errors::call_failed)?;
+        self.context.member.defragment().await.map_err(errors::call_failed)?;
         drop(in_progress);
         meters.defragmentation.record(started.elapsed());
         Ok(pb::DefragmentResponse::default())
