@@ -427,7 +427,10 @@ impl Workload<'_> {
         let cell = Arc::new(Mutex::new(Some(run)));
         if self.kind == Kind::Large || self.rng.one_in(3) {
             let (shared, kind) = (cell.clone(), self.kind);
+            // Each append adds writes to the next checkpoint, so their number needs a limit.
+            let mut appends = 0..if kind == Kind::Large { 6 } else { u32::MAX };
             self.watched.between(Some(Box::new(move || {
+                let Some(_) = appends.next() else { return };
                 let mut run = shared.lock().unwrap();
                 let run = run.as_mut().unwrap();
                 match kind {
