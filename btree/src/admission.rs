@@ -96,14 +96,7 @@ impl Tree {
         let longest = longest.min(estimate.bytes).clamp(1, VALUE_BYTES_MAX as u64);
         let in_pieces = if estimate.long > 0 { self.open_blocks() + estimate.blocks() } else { 0 };
         let pieces = (in_pieces, blocks_of(longest as usize));
-        let blocks = self.unclaimed_blocks() + estimate.blocks();
-        match self.allocator.admit(blocks, pieces, reserve) {
-            // Readers may have finished since the last checkpoint.
-            Err(Error::Full { .. }) if self.allocator.release(self.sequence) => {
-                self.allocator.admit(blocks, pieces, reserve)
-            }
-            admitted => admitted,
-        }
+        self.allocator.admit(self.unclaimed_blocks() + estimate.blocks(), pieces, reserve)
     }
 
     /// Admits one record or row of `bytes` bytes, which include an extent of `extent_blocks`.
@@ -135,8 +128,9 @@ impl Tree {
     /// requesting it again. It keeps as much as it has written in the last 5 to 10 minutes, up to
     /// `bytes_max`, and nothing after 5 s in which it has filled no leaf.
     ///
-    /// Call this before each [`Tree::checkpoint`], and call both again at the returned time. `now`
-    /// may come from any monotonic clock. By default, a tree keeps no spare space.
+    /// Call this before each [`Tree::checkpoint`], and call both again at the returned time.
+    /// `None` means that the tree is idle. `now` may come from any monotonic clock. By default, a
+    /// tree keeps no spare space.
     pub fn keep_spare(&mut self, now: Duration, bytes_max: u64) -> Option<Duration> {
         self.allocator.spare.update(now, bytes_max / BLOCK_BYTES as u64)
     }

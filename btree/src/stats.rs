@@ -72,7 +72,7 @@ impl Stats {
             records: tree.records,
             rows: tree.rows,
             checkpointing: tree.in_progress.is_some(),
-            ..tree.allocator.stats(tree.sequence, pending)
+            ..tree.allocator.stats(pending)
         }
     }
 }

@@ -231,7 +231,7 @@ impl Tree {
         self.finish_dropped_checkpoint()?;
         self.publish();
         // Readers, in this process or another, may have finished since the last checkpoint.
-        self.allocator.release(self.sequence);
+        self.allocator.release();
         if !self.changed && metadata == self.metadata && !self.allocator.has_surplus() {
             return Ok(None);
         }
@@ -240,7 +240,7 @@ impl Tree {
 
     /// Whether a checkpoint would return space to the file system, or free it on a full disk.
     pub fn has_surplus(&mut self) -> bool {
-        self.allocator.release(self.sequence);
+        self.allocator.release();
         self.allocator.has_surplus()
     }
 
@@ -290,7 +290,7 @@ impl Tree {
         if !self.unpublished {
             self.published.replace(self.state());
         }
-        self.allocator.release(self.sequence);
+        self.allocator.release();
     }
 
     /// Makes all changes so far durable, with `metadata`. This is [`Tree::checkpoint`],

@@ -59,6 +59,8 @@ pub(crate) struct Allocator {
     /// The number of map pages that the last checkpoint wrote, as an estimate for the next.
     written_map_pages: u32,
     retired: Retired,
+    /// The number of the newest checkpoint on disk.
+    durable: u64,
     pub(crate) reserve: ReserveSize,
     pub(crate) spare: Spare,
 }
@@ -115,7 +117,17 @@ impl Allocator {
         let reserve =
             ReserveSize { max: options.reserve_bytes.div_ceil(BLOCK_BYTES as u64), wanted: 0 };
         let (claims, spare) = Default::default();
-        Self { pages, free, claims, map, written_map_pages: 1, retired, reserve, spare }
+        Self {
+            pages,
+            free,
+            claims,
+            map,
+            written_map_pages: 1,
+            retired,
+            durable: sequence,
+            reserve,
+            spare,
+        }
     }
 
     pub(crate) fn map(&self) -> &AllocationMap {
@@ -133,6 +145,11 @@ impl Allocator {
 
     fn step(&self) -> u64 {
         policy::step(self.map.used())
+    }
+
+    /// The preallocated blocks with which the next changes need no call to the file system.
+    fn ample(&self) -> u64 {
+        self.reserve(Reserve::Whole) + 2 * self.step()
     }
 
     /// What the next checkpoint needs besides its claims, if its other nodes take `blocks`.
@@ -158,7 +175,15 @@ impl Allocator {
         pieces: (u64, u32),
         reserve: Reserve,
     ) -> Result<(), Error> {
-        self.free.ensure(self.need(blocks, pieces, reserve), self.step())
+        self.ensure(self.need(blocks, pieces, reserve), self.step())
+    }
+
+    fn ensure(&mut self, need: Need, step: u64) -> Result<(), Error> {
+        match self.free.ensure(need, step) {
+            // Readers may have finished since the last checkpoint.
+            Err(Error::Full { .. }) if self.release() => self.free.ensure(need, step),
+            done => done,
+        }
     }
 
     /// As [`Allocator::admit`], but uses the reserve if necessary. It cannot fail for a part of an
@@ -169,7 +194,7 @@ impl Allocator {
         pieces: (u64, u32),
     ) -> Result<(), Error> {
         self.free.refill(self.need(blocks, pieces, Reserve::Whole), self.step())?;
-        self.free.ensure(Need { anywhere: self.unclaimed(blocks), pieces, ..Need::default() }, 0)
+        self.ensure(Need { anywhere: self.unclaimed(blocks), pieces, ..Need::default() }, 0)
     }
 
     /// Forgets that the disk was full, so that the next change requests a whole step.
@@ -180,7 +205,7 @@ impl Allocator {
     /// Sets blocks aside for a leaf or an extent of the next checkpoint. After an error, that
     /// checkpoint tries again, and reports it.
     pub(crate) fn claim(&mut self, blocks: u32) {
-        let ample = self.reserve(Reserve::Whole) + 2 * self.step() + u64::from(blocks);
+        let ample = self.ample() + u64::from(blocks);
         if self.free.denial.is_none() && self.free.preallocated().in_long_runs() < ample {
             let _ = self.free.fill_best_hole(blocks, self.step());
         }
@@ -274,6 +299,7 @@ impl Allocator {
     /// Records that checkpoint `sequence` is durable. `epoch` is that of the one before it.
     pub(crate) fn finish(&mut self, sequence: u64, epoch: Arc<Epoch>, released: Released) {
         let Released { previous_map, retired: runs, punched } = released;
+        self.durable = sequence;
         self.retired.push(OldCheckpoint {
             successor: sequence,
             epoch,
@@ -290,12 +316,11 @@ impl Allocator {
         }
     }
 
-    /// Frees the retired blocks that nobody needs. `durable` is the newest checkpoint on disk.
-    /// Returns whether there were any.
-    pub(crate) fn release(&mut self, durable: u64) -> bool {
+    /// Frees the retired blocks that no reader or recovery needs. Returns whether there were any.
+    pub(crate) fn release(&mut self) -> bool {
         let before = self.free.all().blocks();
         let free = |run, is_preallocated| self.free.insert(run, is_preallocated);
-        self.retired.release(durable, &*self.pages.file, free);
+        self.retired.release(self.durable, &*self.pages.file, free);
         self.free.all().blocks() > before
     }
 
@@ -316,8 +341,8 @@ impl Allocator {
         Ok(())
     }
 
-    /// The statistics about space. `pending` belongs to the checkpoint after `durable`.
-    pub(crate) fn stats(&self, durable: u64, pending: Option<&Released>) -> Stats {
+    /// The statistics about space. `pending` belongs to the checkpoint in progress.
+    pub(crate) fn stats(&self, pending: Option<&Released>) -> Stats {
         let bytes = |blocks: u64| blocks * BLOCK_BYTES as u64;
         let (file, retired) =
             (u64::from(self.pages.blocks()), self.retired.blocks_before(u64::MAX));
@@ -333,11 +358,9 @@ impl Allocator {
             free_bytes: bytes(file.saturating_sub(used + retired + holes)),
             hole_bytes: bytes(holes),
             retired_bytes: bytes(retired),
-            pinned_bytes: bytes(self.retired.blocks_before(durable)),
+            pinned_bytes: bytes(self.retired.blocks_before(self.durable)),
             reserve_bytes: bytes(reserve),
-            spare_bytes: bytes(
-                preallocated.saturating_sub(reserve + 2 * self.step()).min(self.spare.blocks),
-            ),
+            spare_bytes: bytes(preallocated.saturating_sub(self.ample()).min(self.spare.blocks)),
             is_at_size_limit: self.free.denial == Some(Denial::SizeLimit),
             ..Stats::default()
         }

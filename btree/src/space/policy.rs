@@ -62,8 +62,9 @@ impl Spare {
             self.busy_at = now;
         }
         let idle_at = self.busy_at.saturating_add(IDLE_AFTER);
-        self.blocks = if now < idle_at { blocks_max.min(self.windows.iter().sum()) } else { 0 };
-        (self.blocks > 0).then_some(idle_at)
+        let recent = if now < idle_at { self.windows.iter().sum() } else { 0 };
+        self.blocks = blocks_max.min(recent);
+        (recent > 0).then_some(idle_at)
     }
 }
 
@@ -81,5 +82,12 @@ mod tests {
         };
         assert_eq!([kept(1, 700), kept(5, 0), kept(6, 0)], [700, 700, 0]);
         assert_eq!([kept(301, 400), kept(601, 1), kept(1_201, 1)], [1_000, 401, 1]);
+    }
+
+    #[test]
+    fn a_tree_that_may_keep_nothing_is_still_busy() {
+        let mut spare = Spare { claimed: 1, ..Spare::default() };
+        assert_eq!(spare.update(Duration::ZERO, 0), Some(IDLE_AFTER));
+        assert_eq!(spare.update(IDLE_AFTER, 0), None);
     }
 }

@@ -1,7 +1,7 @@
 //! The blocks that only earlier checkpoints use, which a reader or a recovery may still need.
 //!
-//! Each such block belongs to the newest remaining checkpoint that uses it. When nobody needs a
-//! checkpoint any more, its blocks pass to the one before it if that one's allocation map has them,
+//! Each such block belongs to the newest remaining checkpoint that uses it. When a checkpoint is no
+//! longer needed, its blocks pass to the one before it if that one's allocation map has them,
 //! and are otherwise free. So a reader keeps only the blocks of its own checkpoint.
 
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Retired {
         self.checkpoints.push((checkpoint, blocks));
     }
 
-    /// Passes the runs that nobody needs to `free`, with whether they are known to have disk space.
+    /// Passes the unneeded runs to `free`, with whether they are known to have disk space.
     /// A recovery may fall back to the checkpoint before `durable`.
     pub(super) fn release(
         &mut self,

@@ -48,7 +48,7 @@ impl Allocator {
 
     /// The number of free blocks that keep their disk space in any case.
     fn kept(&self) -> u64 {
-        self.reserve(Reserve::Whole) + 2 * self.step() + self.spare.blocks
+        self.ample() + self.spare.blocks
     }
 
     /// Each hole adds an extent to the file, so short runs may keep this many blocks in addition.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use revd_replica::raft_log::store::{FOLDER, wal_options};
 use revd_replica::{Demand, Fatal};
 
 use super::core::Core;
@@ -24,7 +25,6 @@ const CATCH_UP_BYTES_MIN: u64 = 64 << 20;
 const IDLE_WAL_BYTES: u64 = 32 << 20;
 
 /// The next writes need space for a new file of the WAL, and for this many checkpoints.
-const WAL_FILE_BYTES: u64 = 16 << 20;
 const CHECKPOINTS_AHEAD: u64 = 4;
 
 /// Readers that keep less than this are not worth a cancellation or a checkpoint.
@@ -40,7 +40,7 @@ pub(super) struct Volumes([(PathBuf, AtomicU64); 2]);
 
 impl Volumes {
     pub(super) fn new(dir: &Path) -> Arc<Self> {
-        let dirs = [dir.to_owned(), dir.join(revd_replica::raft_log::store::FOLDER)];
+        let dirs = [dir.to_owned(), dir.join(FOLDER)];
         Arc::new(Self(dirs.map(|dir| (dir, AtomicU64::new(u64::MAX)))))
     }
 
@@ -85,7 +85,7 @@ impl Core {
     }
 
     fn bytes_needed_soon(&self) -> u64 {
-        WAL_FILE_BYTES + CHECKPOINTS_AHEAD * self.machine.store().dirty_bytes()
+        wal_options().segment_bytes + CHECKPOINTS_AHEAD * self.machine.store().dirty_bytes()
     }
 
     fn limit_wal(&mut self, free: u64, is_idle: bool, now: Instant) -> Result<(), Fatal> {
@@ -100,10 +100,11 @@ impl Core {
             self.machine.store().bytes_in_use().max(CATCH_UP_BYTES_MIN)
         };
         // Only what is missing is released, because a follower may have no room for a snapshot.
-        let bytes_max = match (WAL_FILE_BYTES + self.bytes_needed_soon()).saturating_sub(free) {
-            0 => u64::MAX,
-            missing => self.consensus.log().wal().capacity_bytes().saturating_sub(missing),
-        };
+        let bytes_max =
+            match (wal_options().segment_bytes + self.bytes_needed_soon()).saturating_sub(free) {
+                0 => u64::MAX,
+                missing => self.consensus.log().wal().capacity_bytes().saturating_sub(missing),
+            };
         self.consensus.limit_retention(catch_up, bytes_max)?;
         if is_idle || free < AMPLE_BYTES {
             self.consensus.trim_spare_files();

@@ -69,9 +69,7 @@ impl Handle {
     /// # Errors
     /// [`CallError`] if the member is overloaded or stopping.
     pub async fn physically_compacted(&self) -> Result<(), CallError> {
-        let (responder, response) = oneshot::channel();
-        self.send(Request::PhysicallyCompacted(responder))?;
-        response.await.unwrap_or(Err(CallError::Stopped))
+        self.call_without_timeout(Request::PhysicallyCompacted).await
     }
 
     /// As [`Handle::physically_compacted`], and also returns the free space that the database file
@@ -80,8 +78,15 @@ impl Handle {
     /// # Errors
     /// [`CallError`] if the member is overloaded or stopping.
     pub async fn defragment(&self) -> Result<(), CallError> {
+        self.call_without_timeout(Request::Defragment).await
+    }
+
+    async fn call_without_timeout(
+        &self,
+        request: fn(super::Responder<()>) -> Request,
+    ) -> Result<(), CallError> {
         let (responder, response) = oneshot::channel();
-        self.send(Request::Defragment(responder))?;
+        self.send(request(responder))?;
         response.await.unwrap_or(Err(CallError::Stopped))
     }
 

@@ -98,11 +98,10 @@ impl Compaction {
         self.spans.close();
     }
 
-    /// Starts the next pass, if there is one to a floor of at most `limit`.
-    fn start_pass(&mut self, limit: i64) {
-        let skipped = (limit > self.finished).then_some(Floor { revision: limit, previous: None });
-        let is_due = self.waiting.front().is_some_and(|floor| floor.revision <= limit);
-        let floor = if is_due { self.waiting.pop_front() } else { skipped };
+    /// Starts the next pass, if its floor is published.
+    fn start_pass(&mut self) {
+        let is_due = self.waiting.front().is_some_and(|floor| floor.revision <= self.published);
+        let floor = if is_due { self.waiting.pop_front() } else { None };
         self.pass = floor.map(|floor| (floor, Phase::Find(IndexCursor::default())));
     }
 }
@@ -195,7 +194,7 @@ impl Store {
 
     fn plan_pass(&mut self) -> Option<Step> {
         if self.compaction.pass.is_none() {
-            self.compaction.start_pass(self.compaction.published);
+            self.compaction.start_pass();
         }
         let (floor, phase) = self.compaction.pass.as_ref()?;
         Some(match phase {

@@ -197,7 +197,9 @@ impl PeerClient {
 
     fn return_to_pool(&self, url: String, connection: PooledConnection) {
         let mut idle = self.idle.lock();
-        idle.retain(|_, connections| connections.iter().any(|it| !it.is_closed()));
+        if !idle.contains_key(&url) {
+            idle.retain(|_, connections| connections.iter().any(|it| !it.is_closed()));
+        }
         let connections = idle.entry(url).or_default();
         if connections.len() < IDLE_CONNECTIONS_MAX {
             connections.push(connection);
