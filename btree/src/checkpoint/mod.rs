@@ -99,15 +99,20 @@ impl DirtyItem {
         }
     }
 
-    /// Items are written in this order, because each holds the checksums of those below it. Within
-    /// a rank they are written in the order of the file, so that adjacent ones share a system call.
-    fn rank(&self) -> u16 {
+    /// The sort key for writing. An item follows those whose checksums it holds, and otherwise the
+    /// order of the file, so that adjacent items share a system call.
+    fn write_order(&self) -> (u16, Option<u32>, bool) {
+        let block = |location: &DiskLocation| location.run().map(|run| run.block);
+        let own = block(self.location());
         match self {
-            DirtyItem::Extent(_) => 0,
-            DirtyItem::Leaf(leaf) => leaf.extents(leaf.parts.len()).next().is_some().into(),
-            DirtyItem::Rows(_) => 1,
-            DirtyItem::Inner(inner) => 1 + u16::from(inner.level),
-            DirtyItem::Open(_) => u16::MAX,
+            DirtyItem::Extent(_) => (0, own, false),
+            DirtyItem::Leaf(leaf) => {
+                let extents = leaf.extents(leaf.parts.len()).map(|it| block(&it.location));
+                (0, extents.fold(own, Ord::max), true)
+            }
+            DirtyItem::Rows(_) => (1, own, true),
+            DirtyItem::Inner(inner) => (1 + u16::from(inner.level), own, true),
+            DirtyItem::Open(_) => (u16::MAX, own, true),
         }
     }
 
@@ -333,7 +338,7 @@ impl Tree {
             self.allocator.place(&sizes, transient, self.replaced(open_snapshot.as_ref()))?;
         // From here on nothing can fail, except by a bug.
         items.iter().zip(&placed.runs).for_each(|(item, run)| item.location().assign(*run));
-        items.sort_by_cached_key(|item| (item.rank(), item.location().run().map(|run| run.block)));
+        items.sort_by_cached_key(DirtyItem::write_order);
         Ok(self.begin(metadata, items, open_snapshot, placed))
     }
 
