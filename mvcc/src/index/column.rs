@@ -81,7 +81,7 @@ pub(crate) struct EntryMut<'a, C> {
 }
 
 impl<C: Column> EntryMut<'_, C> {
-    pub(super) fn as_ref(&self) -> EntryRef<'_, C> {
+    pub(crate) fn as_ref(&self) -> EntryRef<'_, C> {
         EntryRef { column: self.column, at: self.at }
     }
 

@@ -74,9 +74,7 @@ impl Leaves {
     fn trim(&mut self, floor: u64) {
         if self.last_key().is_some() && self.last_entry().trim(floor) == TrimResult::Removed {
             let leaf = self.0.last_mut().expect("the list has a key, so it has a leaf");
-            let at = leaf.keys.len() - 1;
-            leaf.keys.remove(at);
-            leaf.entries.remove(at);
+            leaf.remove(leaf.keys.len() - 1);
         }
     }
 

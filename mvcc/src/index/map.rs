@@ -235,13 +235,42 @@ impl<C: Column> Map<C> {
         if self.get(key).is_none() {
             return false;
         }
-        self.weight = self.weight - remove_in(&mut self.root, key);
+        self.shrink_leaf(key, |leaf| {
+            let at = leaf.keys.below(key);
+            let weight = leaf.entries.weight(at);
+            leaf.remove(at);
+            weight
+        });
+        true
+    }
+
+    /// Passes `key` and the entries after it in its leaf to `keep`, at most `count`, and removes
+    /// those for which that returns false. It must not add weight.
+    pub(crate) fn retain_from(
+        &mut self,
+        key: &[u8],
+        count: usize,
+        mut keep: impl FnMut(EntryMut<'_, C>) -> bool,
+    ) {
+        self.shrink_leaf(key, |leaf| {
+            let before = sum(&leaf.entries, leaf.entries.len());
+            for at in (leaf.keys.below(key)..leaf.entries.len()).take(count).rev() {
+                if !keep(EntryMut { column: &mut leaf.entries, at }) {
+                    leaf.remove(at);
+                }
+            }
+            before - sum(&leaf.entries, leaf.entries.len())
+        });
+    }
+
+    /// `shrink` gets the leaf of `key`, and returns the weight that it has removed.
+    fn shrink_leaf(&mut self, key: &[u8], shrink: impl FnOnce(&mut Leaf<C>) -> Weight) {
+        self.weight = self.weight - shrink_in(&mut self.root, key, shrink);
         while let Node::Inner(inner) = &*self.root
             && inner.children.len() == 1
         {
             self.root = Arc::clone(&inner.children[0].node);
         }
-        true
     }
 
     /// Checks the order, size and weight of every node.
@@ -277,6 +306,11 @@ fn modify_in<C: Column, R>(
 }
 
 impl<C: Column> Leaf<C> {
+    pub(super) fn remove(&mut self, at: usize) {
+        self.keys.remove(at);
+        self.entries.remove(at);
+    }
+
     fn modify<R>(
         &mut self,
         key: &[u8],
@@ -449,19 +483,16 @@ impl<C: Column> Node<C> {
     }
 }
 
-/// Removes an entry that must exist, and returns its weight.
-fn remove_in<C: Column>(node: &mut Arc<Node<C>>, key: &[u8]) -> Weight {
+fn shrink_in<C: Column>(
+    node: &mut Arc<Node<C>>,
+    key: &[u8],
+    shrink: impl FnOnce(&mut Leaf<C>) -> Weight,
+) -> Weight {
     match Arc::make_mut(node) {
-        Node::Leaf(leaf) => {
-            let at = leaf.keys.find(key).expect("the caller checked that the key exists");
-            let weight = leaf.entries.weight(at);
-            leaf.keys.remove(at);
-            leaf.entries.remove(at);
-            weight
-        }
+        Node::Leaf(leaf) => shrink(leaf),
         Node::Inner(inner) => {
             let at = inner.separators.not_above(key);
-            let removed = remove_in(&mut inner.children[at].node, key);
+            let removed = shrink_in(&mut inner.children[at].node, key, shrink);
             inner.children[at].weight = inner.children[at].weight - removed;
             inner.rebalance(at);
             removed

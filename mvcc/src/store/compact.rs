@@ -279,30 +279,30 @@ impl Store {
 
     /// Trims index entries from `from` on, up to the limit for one step. Returns the next key.
     fn trim(&mut self, floor: u64, from: &[u8]) -> Option<Bytes> {
-        let mut left = self.options.sweep_keys.max(1);
-        let mut droppable = Vec::new();
-        let mut next = None;
-        self.keys.visit_historical(from, &mut |key, entry| {
-            if left == 0 {
-                next = Some(Bytes::copy_from_slice(key));
-                return false;
-            }
-            left -= 1;
-            if entry.has_droppable(floor) {
-                droppable.push(Bytes::copy_from_slice(key));
-            }
-            true
-        });
-        for key in &droppable {
-            let trimmed = self.keys.modify(key, |entry| {
-                (None, entry.map_or(TrimResult::Kept, |mut entry| entry.trim(floor)))
+        let (mut left, mut from) = (self.options.sweep_keys.max(1), Bytes::copy_from_slice(from));
+        loop {
+            let mut next = None;
+            self.keys.visit_historical(&from, &mut |key, entry| {
+                if left == 0 || entry.has_droppable(floor) {
+                    next = Some(Bytes::copy_from_slice(key));
+                } else {
+                    left -= 1;
+                }
+                next.is_none()
             });
-            if trimmed == TrimResult::Removed {
-                self.keys.remove(key);
+            from = next?;
+            if left == 0 {
+                return Some(from);
             }
+            self.keys.retain_from(&from, left, |mut entry| {
+                if !entry.as_ref().has_droppable(floor) {
+                    return true;
+                }
+                left -= 1;
+                entry.trim(floor) == TrimResult::Kept
+            });
+            self.is_changed = true;
         }
-        self.is_changed |= !droppable.is_empty();
-        next
     }
 
     fn finish_pass(&mut self, floor: i64, hash: Option<HashState>) -> Result<(), Fatal> {
