@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use revd_archive::{Archive, Error, Event, Keys, Options, Target, Time};
 use revd_replica::RaftCommand;
+use revd_replica::journal::Record;
 
 use crate::member::{Member, START_MS, state, timeline};
 
@@ -60,6 +61,33 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         member.replica.maintain();
         assert!(member.replica.opened.machine.store().bytes_in_use() < 1_000_000);
     }
+}
+
+#[test]
+fn a_slow_base_keeps_its_state_but_no_later_garbage() {
+    let mut member = with_retention(3_600);
+    member.put("a", "1", 0);
+    let base = member.replica.journal.cut_at_end(true).base.unwrap();
+    (0..100).for_each(|_| member.put("a", &"x".repeat(20_000), 0));
+    member.pass(5);
+    member.apply(RaftCommand::Compact { revision: 102, physical: true });
+    member.replica.maintain();
+    let store = member.replica.opened.machine.store();
+    assert!(store.bytes_in_use() < 200_000, "{}", store.bytes_in_use());
+
+    let read = || {
+        let mut values = Vec::new();
+        base.read(|record| {
+            if let Record::Key(put) = record {
+                values.push(revd_mvcc::Change::from(put.as_ref().clone()).kv.value);
+            }
+            Ok::<_, revd_mvcc::ExportError>(())
+        })
+        .map(|()| values)
+    };
+    assert_eq!(read().unwrap(), ["1"]);
+    store.release_exports();
+    assert!(matches!(read(), Err(revd_mvcc::ExportError::Released)));
 }
 
 #[test]

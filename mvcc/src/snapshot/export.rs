@@ -97,7 +97,8 @@ impl Export {
         }
         let (snapshot, pin) = view.pinned();
         let (revision, compacted) = (snapshot.revision, snapshot.compacted);
-        let hold = pins.hold(pin)?;
+        pins.check_limit()?;
+        let hold = pins.hold(pin);
         let opening = Opening { revision, compacted, metadata: metadata.to_vec() };
         let (keys, id) = (snapshot.keys.clone(), opening.id());
         let (edit, next) = (None, Next::Opening);

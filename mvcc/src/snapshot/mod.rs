@@ -30,7 +30,7 @@ pub use chunk::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len, snapshot_revision};
 pub use error::{ChunkError, ExportError, ImportError};
 pub use export::{EditRow, Export};
 pub use import::{Import, ImportedSnapshot};
-pub(crate) use pins::ExportPins;
+pub(crate) use pins::{ExportGuard, ExportPins};
 pub use position::SnapshotPosition;
 pub use walk::Version;
 

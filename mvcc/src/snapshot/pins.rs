@@ -34,27 +34,28 @@ impl ExportPins {
         drop(released);
     }
 
-    pub(super) fn hold(self: &Arc<Self>, pin: Pin<'static>) -> Result<ExportGuard, ExportError> {
+    pub(super) fn check_limit(&self) -> Result<(), ExportError> {
+        if self.count() < EXPORTS_MAX { Ok(()) } else { Err(ExportError::TooMany(EXPORTS_MAX)) }
+    }
+
+    pub(crate) fn hold(self: &Arc<Self>, pin: Pin<'static>) -> ExportGuard {
         let mut registry = self.registry.lock();
-        if registry.held.len() >= EXPORTS_MAX {
-            return Err(ExportError::TooMany(EXPORTS_MAX));
-        }
         let number = registry.next;
         registry.next += 1;
         registry.held.insert(number, pin);
-        Ok(ExportGuard { pins: Arc::clone(self), number })
+        ExportGuard { pins: Arc::clone(self), number }
     }
 }
 
 /// Keeps a pin until it is dropped or released.
 #[derive(Debug)]
-pub(super) struct ExportGuard {
+pub(crate) struct ExportGuard {
     pins: Arc<ExportPins>,
     number: u64,
 }
 
 impl ExportGuard {
-    pub(super) fn pin(&self) -> Result<Pin<'static>, ExportError> {
+    pub(crate) fn pin(&self) -> Result<Pin<'static>, ExportError> {
         self.pins.registry.lock().held.get(&self.number).cloned().ok_or(ExportError::Released)
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps compacted records on disk for a consumer that lags, such as a continuous backup.
 //!
-//! Unlike an export, this does not postpone compaction. The sweep skips the retained records and
-//! finishes, and it runs again when they are no longer retained. Ordinary reads never see them.
+//! This does not postpone compaction. The sweep skips the retained records and finishes, and it
+//! runs again when they are no longer retained. Ordinary reads never see them.
 
 use std::sync::{Arc, Weak};
 
@@ -13,7 +13,7 @@ use crate::events::Change;
 use crate::key_value::LeaseId;
 use crate::leases::Lease;
 use crate::record;
-use crate::snapshot::ExportError;
+use crate::snapshot::{ExportError, ExportGuard, ExportPins};
 use crate::view::{Snapshot, View};
 
 /// Limits how long one read keeps pages from being reused.
@@ -35,7 +35,8 @@ impl Store {
     #[must_use]
     pub fn retained(&self) -> RetainedHistory {
         let valid = Arc::downgrade(&self.retained_readers);
-        RetainedHistory { view: self.view.clone(), snapshot: self.view.snapshot(), valid }
+        let (view, exports) = (self.view.clone(), Arc::clone(&self.exports));
+        RetainedHistory { snapshot: view.snapshot(), view, valid, exports, guard: None }
     }
 
     /// Makes all existing [`RetainedHistory`] readers fail. Call it before you stop retaining
@@ -55,9 +56,18 @@ pub struct RetainedHistory {
     view: View,
     snapshot: Arc<Snapshot>,
     valid: Weak<()>,
+    exports: Arc<ExportPins>,
+    guard: Option<Arc<ExportGuard>>,
 }
 
 impl RetainedHistory {
+    /// Returns a reader for which the records that are on disk now stay readable, even if they are
+    /// not retained. It counts as one of the [`Store::exports`], and is released with them.
+    #[must_use]
+    pub fn pinned(&self) -> Self {
+        Self { guard: Some(Arc::new(self.exports.hold(self.view.pin_owned()))), ..self.clone() }
+    }
+
     /// The leases, ordered by id.
     pub fn leases(&self) -> impl Iterator<Item = (LeaseId, Lease)> {
         self.snapshot.leases.iter()
@@ -68,7 +78,8 @@ impl RetainedHistory {
         self.iterate(after, false)
     }
 
-    /// The newest version of each existing key, in revision order. All revisions must be retained.
+    /// The newest version of each existing key, in revision order. All revisions must be retained,
+    /// unless the reader is [pinned](RetainedHistory::pinned).
     pub fn keys(&self) -> impl Iterator<Item = Result<Change, ExportError>> {
         self.iterate(0, true)
     }
@@ -94,7 +105,7 @@ impl RetainedHistory {
         only_live: bool,
         batch: &mut Vec<Change>,
     ) -> Result<Option<Key>, ExportError> {
-        let pin = self.view.pin();
+        let pin = self.guard.as_ref().map_or_else(|| Ok(self.view.pin_owned()), |it| it.pin())?;
         // Check this after taking the pin, which protects everything that is swept later.
         if self.valid.strong_count() == 0 {
             return Err(ExportError::Released);

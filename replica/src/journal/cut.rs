@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use revd_mvcc::{ExportError, Fatal, RetainedHistory};
 
-use super::{BaseHold, Grant, Journal, MARK_INTERVAL_MS, Note, Point, Record};
+use super::{Grant, Journal, MARK_INTERVAL_MS, Note, Point, Record};
 use crate::auth::Auth;
+use crate::planted::{Bug, planted};
 
 /// Limits the time for which a cut holds the journal's lock.
 const NOTES_PER_CUT: usize = 50_000;
@@ -28,12 +29,11 @@ pub struct Cut {
 }
 
 /// The keys, leases and users at one point. The member retains them while this value exists, unless
-/// it runs out of space. Only the newest base of a journal may be read.
+/// it runs out of space.
 #[derive(Debug)]
 pub struct Base {
     store: RetainedHistory,
     auth: Arc<Auth>,
-    _alive: Arc<()>,
 }
 
 impl Journal {
@@ -49,7 +49,7 @@ impl Journal {
     }
 
     fn cut_at(&self, bytes: Option<u64>, with_base: bool) -> Cut {
-        let mut shared = self.0.lock();
+        let shared = self.0.lock();
         let (start, end, store) = (shared.end, shared.end, shared.store.clone());
         let (next_time, first_time, notes) = (None, None, Vec::new());
         let mut cut = Cut { start, end, next_time, base: None, first_time, notes, store };
@@ -68,10 +68,13 @@ impl Journal {
             }
         }
         if with_base {
-            let (alive, revision, written) = (Arc::new(()), end.revision, shared.written);
-            shared.base = Some(BaseHold { alive: Arc::downgrade(&alive), revision, written });
-            let (store, auth) = (cut.store.clone(), Arc::clone(&shared.auth));
-            cut.base = Some(Base { store, auth, _alive: alive });
+            // No sweep has passed this state, because the writer would first need the lock.
+            let store = if planted(Bug::JournalSweepsBase) {
+                cut.store.clone()
+            } else {
+                cut.store.pinned()
+            };
+            cut.base = Some(Base { store, auth: Arc::clone(&shared.auth) });
         }
         cut
     }

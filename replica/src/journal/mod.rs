@@ -17,7 +17,7 @@ mod recorder;
 mod rows;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use revd_mvcc::RetainedHistory;
@@ -170,16 +170,7 @@ struct Shared {
     location: Option<u64>,
     /// The time of the oldest discarded change, until the archive continues.
     lost_since: Option<u64>,
-    base: Option<BaseHold>,
     is_suspended: bool,
-}
-
-/// A [`Base`] that may still be read.
-#[derive(Debug)]
-struct BaseHold {
-    alive: Weak<()>,
-    revision: i64,
-    written: u64,
 }
 
 impl Shared {

@@ -84,7 +84,6 @@ impl Machine {
             timeline: String::new(),
             location: None,
             lost_since: None,
-            base: None,
             is_suspended: self.members.source().is_some(),
         };
         let saved = rows::load(&self.store, &mut shared)?;
@@ -127,16 +126,7 @@ impl Machine {
             None => UNLIMITED_QUOTA_BYTES_MAX,
         };
         shared.memory_max = MEMORY_BYTES_MAX.min(quota.unwrap_or(u64::MAX) as usize / 16);
-        let (compacted, Shared { written, bytes_max, .. }) = (self.store.compacted(), &*shared);
-        // A base also retains what was written before it.
-        let is_short = is_disk_full || free.is_some_and(|(quota, free)| free < quota / 10);
-        if let Some(base) = shared.base.as_ref().filter(|base| base.alive.strong_count() > 0)
-            && compacted > base.revision
-            && (is_short || written - base.written > *bytes_max)
-        {
-            self.store.cancel_retained();
-            (shared.base, shared.store) = (None, self.store.retained());
-        }
+        let compacted = self.store.compacted();
         let exceeded = if shared.entries.memory() > shared.memory_max {
             Some("memory for changes that are not archived")
         } else if compacted > shared.entries.start.revision && shared.bytes() > shared.bytes_max {
@@ -211,7 +201,7 @@ impl Machine {
         let mut shared = recorder.journal.0.lock();
         shared.lost_since = shared.lost_since.or(shared.first_time());
         shared.entries = Entries { start: end, ..Entries::default() };
-        (shared.end, shared.written, shared.base) = (end, recorder.written, None);
+        (shared.end, shared.written) = (end, recorder.written);
         (shared.store, shared.auth) = (self.store.retained(), Arc::clone(&self.auth));
         shared.is_suspended = self.members.source().is_some();
     }
@@ -219,12 +209,8 @@ impl Machine {
     /// Tells the store which history the journal needs. Must precede each sweep.
     pub(crate) fn retain_journal(&mut self) {
         let Some(recorder) = &self.recorder else { return };
-        let mut shared = recorder.journal.0.lock();
-        shared.base.take_if(|base| base.alive.strong_count() == 0);
-        let is_base_compacted = !planted(Bug::JournalSweepsBase)
-            && shared.base.as_ref().is_some_and(|base| self.store.compacted() > base.revision);
-        let after = shared.entries.start.revision + i64::from(planted(Bug::JournalSweepsChange));
-        self.store.retain_after(if is_base_compacted { 0 } else { after });
+        let start = recorder.journal.0.lock().entries.start;
+        self.store.retain_after(start.revision + i64::from(planted(Bug::JournalSweepsChange)));
     }
 
     /// Writes the journal to the tree. Must precede each checkpoint.

@@ -40,7 +40,7 @@ const BBOLT_KEY_BYTES_MAX: usize = 32_768;
 
 /// The state to back up. Its blocks are not reused while it or its backup exists.
 #[derive(Debug)]
-#[must_use = "this value blocks compaction until it is dropped"]
+#[must_use = "this value keeps disk space until it is dropped"]
 pub struct Source {
     export: Export,
     /// Shared with the state machine, which counts the backups in progress.
@@ -129,7 +129,7 @@ impl Source {
 /// A backup in revd's native format: a Raft snapshot stream without the cluster-specific data. It
 /// needs only one pass, and its length is not known in advance.
 #[derive(Debug)]
-#[must_use = "this value blocks compaction until it is dropped"]
+#[must_use = "this value keeps disk space until it is dropped"]
 pub struct Stream {
     export: Export,
     _counted: Arc<()>,
@@ -222,7 +222,7 @@ enum Cursor {
 
 /// A backup being written. It may be used on any thread while the member keeps running.
 #[derive(Debug)]
-#[must_use = "this value blocks compaction until it is dropped"]
+#[must_use = "this value keeps disk space until it is dropped"]
 pub struct Backup {
     export: Export,
     small: Vec<Bucket>,

@@ -1,14 +1,16 @@
 //! The sending side of a snapshot transfer.
 
+use std::sync::Arc;
+
 use revd_mvcc::{Export, ExportError, SnapshotPosition};
 use revd_raft::{NodeId, Position, SnapshotRequest, Term};
 
 /// A snapshot for one member; see [`Machine::export`](crate::Machine::export).
 ///
-/// While this value exists, compaction removes nothing that is still to be sent. Report the end of
+/// While this value exists, the blocks of its state are not reused. Report the end of
 /// the transfer with [`Consensus::sent`](crate::Consensus::sent).
 #[derive(Debug)]
-#[must_use = "this value blocks compaction until it is dropped"]
+#[must_use = "this value keeps disk space until it is dropped"]
 pub struct Outgoing {
     export: Export,
     to: NodeId,
@@ -16,6 +18,8 @@ pub struct Outgoing {
     position: Position,
     bytes: u64,
     has_started: bool,
+    /// Shared with the state machine, which counts the transfers.
+    _count: Arc<()>,
 }
 
 impl Outgoing {
@@ -24,9 +28,10 @@ impl Outgoing {
         request: &SnapshotRequest,
         position: Position,
         bytes: u64,
+        count: &Arc<()>,
     ) -> Self {
         let SnapshotRequest { to, term, .. } = *request;
-        Self { export, to, term, position, bytes, has_started: false }
+        Self { export, to, term, position, bytes, has_started: false, _count: Arc::clone(count) }
     }
 
     /// The member that receives the snapshot.

@@ -81,6 +81,8 @@ pub struct Machine {
     checkpoints: [Index; 2],
     /// Cloned into each backup in progress, to count them.
     backups: Arc<()>,
+    /// The same for the snapshots that are being sent.
+    transfers: Arc<()>,
     /// Where the next scrub step starts.
     scrub_at: ScrubPosition,
     /// Upgradable while a scrub step is in flight.
@@ -150,6 +152,7 @@ impl Machine {
             file,
             checkpoints: [meta.applied.index, Index(0)],
             backups: Arc::default(),
+            transfers: Arc::default(),
             scrub_at: ScrubPosition::default(),
             scrubbing: Weak::new(),
             installing: None,
@@ -509,14 +512,13 @@ impl Machine {
     /// # Errors
     /// [`Fatal`]: the member must stop.
     pub fn export(&mut self, request: &SnapshotRequest) -> Result<Option<Outgoing>, Fatal> {
-        // A backup may still be counted after an installed snapshot has ended its export.
-        let exports = self.store.exports().saturating_sub(self.backups());
-        if exports >= CONCURRENT_SNAPSHOTS_MAX || self.applied.index < request.after {
+        let transfers = Arc::strong_count(&self.transfers) - 1;
+        if transfers >= CONCURRENT_SNAPSHOTS_MAX || self.applied.index < request.after {
             return Ok(None);
         }
         let Some(export) = self.export_store()? else { return Ok(None) };
         let bytes = self.store.bytes_in_use();
-        Ok(Some(Outgoing::new(export, request, self.applied, bytes)))
+        Ok(Some(Outgoing::new(export, request, self.applied, bytes, &self.transfers)))
     }
 
     /// Starts an export. `None` if the disk has no space for the deferred auth rows.
