@@ -133,7 +133,7 @@ impl Core {
         }
     }
 
-    fn tree_shortage(&self) -> Shortage {
+    pub(super) fn tree_shortage(&self) -> Shortage {
         match self.machine.store().stats().tree.is_at_size_limit {
             true => Shortage::AddressSpace,
             false => Shortage::Disk(self.admission.tree_dir.clone()),

@@ -47,7 +47,13 @@ impl Core {
                  members form a quorum and have space"
             );
         }
-        if actions.has_output { self.process_ready(started) } else { Ok(()) }
+        if actions.checks_space {
+            self.check_own_disk()?;
+        }
+        if actions.shrinks_log {
+            self.consensus.shrink_log()?;
+        }
+        if actions.has_output || actions.shrinks_log { self.process_ready(started) } else { Ok(()) }
     }
 
     /// Keeps the time from `since` to `until` from counting against leases, if it is long.

@@ -121,6 +121,16 @@ impl Core {
         self.process_ready(now)
     }
 
+    /// Reports a shortage that no write to this member has revealed yet.
+    pub(super) fn check_own_disk(&mut self) -> Result<(), Fatal> {
+        let [tree_free, _] = self.jobs.volumes.free_bytes();
+        // The exact check preallocates.
+        if tree_free < AMPLE_BYTES && !self.machine.has_ample_space(None)? {
+            self.record_shortage(Some(self.tree_shortage()));
+        }
+        Ok(())
+    }
+
     /// Whether the database file has space for `demand`, if necessary at the cost of slow readers.
     pub(super) fn make_space(&mut self, demand: Demand) -> Result<bool, Fatal> {
         while !self.machine.has_space(demand, None)? {

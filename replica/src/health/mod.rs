@@ -86,6 +86,12 @@ pub struct Actions {
     pub transfer: Option<Transfer>,
     /// It has proposed to clear the NOSPACE alarm of this member, which the quorum does not need.
     pub cleared_alarm: Option<NodeId>,
+    /// A peer may lack space, and then raises no alarm while this member reports no shortage. Call
+    /// [`Monitor::ran_short`] unless the disk has ample space: equal disks fill up together.
+    pub checks_space: bool,
+    /// A snapshot is arriving, which makes the old entries useless and may need their space. Call
+    /// [`Consensus::shrink_log`].
+    pub shrinks_log: bool,
 }
 
 /// One member's view of its own health and of its peers'.
@@ -177,6 +183,7 @@ impl Monitor {
         let mut actions = Actions { has_output, ..Actions::default() };
         self.update(now);
         self.step_leadership(consensus, &mut actions, now);
+        self.schedule_space_checks(&mut actions, now);
         self.clear_needless_alarm(consensus, machine, &mut actions, now);
         actions
     }

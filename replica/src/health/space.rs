@@ -51,6 +51,7 @@ pub(super) struct Space {
     /// On the leader, another member that has a NOSPACE alarm.
     alarm_owner: Option<NodeId>,
     is_alarm_needless: Sustained,
+    next_check: Now,
 }
 
 impl Report {
@@ -136,6 +137,14 @@ impl Monitor {
         // If this member is needed, the alarm must commit while the WAL still has its reserve.
         if !consensus.has_space(0) && self.peers.can_do_without_me() && !self.space.is_short() {
             self.ran_short(Cause::DiskFull, now);
+        }
+    }
+
+    pub(super) fn schedule_space_checks(&mut self, actions: &mut Actions, now: Now) {
+        if now >= self.space.next_check && !self.space.is_short() {
+            self.space.next_check = now.plus(self.options.election_timeout / 8);
+            actions.checks_space = self.peers.voters(now).any(|it| it.delay >= SHORTAGE_DELAY);
+            actions.shrinks_log = now < self.receiving_snapshot_until;
         }
     }
 
