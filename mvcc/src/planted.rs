@@ -29,6 +29,10 @@ pub enum Bug {
     RevokeBeforeReserve,
     /// A sweep skips its oldest garbage, and so may remove a tombstone before the earlier put.
     TombstoneBeforePut,
+    /// A count includes the keys that were created or deleted after the reader's revision.
+    CountUnpublished,
+    /// A range skips the leaves of the index whose keys were deleted after the reader's revision.
+    SkipLaterDeletions,
 }
 
 #[cfg(any(test, feature = "planted-bugs"))]

@@ -95,8 +95,7 @@ impl Snapshot {
     }
 
     pub(super) fn context(&self) -> ReadContext<'_> {
-        let view::Snapshot { keys, recent, revision, .. } = &*self.state;
-        ReadContext::new(keys, recent, Records::new(self.pin.clone(), &self.logged), *revision)
+        self.state.read_context(Records::new(self.pin.clone(), &self.logged))
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -13,13 +13,26 @@ pub(crate) struct Weight {
     pub(crate) live: u64,
     /// All other records: older versions and tombstones.
     pub(crate) historical: u64,
+    /// No record has a later revision, so `live` holds from this one on.
+    pub(crate) newest: u64,
+}
+
+impl Weight {
+    /// Whether this is a valid weight for entries whose exact weight is `exact`.
+    pub(super) fn describes(self, exact: Self) -> bool {
+        self == Self { newest: self.newest.max(exact.newest), ..exact }
+    }
 }
 
 impl Add for Weight {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
-        Self { live: self.live + other.live, historical: self.historical + other.historical }
+        Self {
+            live: self.live + other.live,
+            historical: self.historical + other.historical,
+            newest: self.newest.max(other.newest),
+        }
     }
 }
 
@@ -27,7 +40,11 @@ impl Sub for Weight {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {
-        Self { live: self.live - other.live, historical: self.historical - other.historical }
+        Self {
+            live: self.live - other.live,
+            historical: self.historical - other.historical,
+            ..self
+        }
     }
 }
 
@@ -46,6 +63,10 @@ pub(crate) trait Column: Clone + Default {
     fn len(&self) -> usize;
     /// The weight of the entry at `at`.
     fn weight(&self, at: usize) -> Weight;
+    /// Whether that entry was live at `revision`.
+    fn was_live(&self, at: usize, _revision: u64) -> bool {
+        self.weight(at).live > 0
+    }
     /// Inserts an entry before the one at `at`.
     fn insert(&mut self, at: usize, entry: Self::Entry);
     /// Replaces an entry.
@@ -98,7 +119,7 @@ pub(crate) trait Plain: Clone {
 
     /// The weight of the entry.
     fn weight(&self) -> Weight {
-        Weight { live: 1, historical: 0 }
+        Weight { live: 1, ..Weight::default() }
     }
 }
 

@@ -221,7 +221,15 @@ impl Column for Entries {
             }
         };
         let is_live = version != [0; 8];
-        Weight { live: u64::from(is_live), historical: older as u64 + u64::from(!is_live) }
+        Weight {
+            live: u64::from(is_live),
+            historical: older as u64 + u64::from(!is_live),
+            newest: self.entries[at].newest().pos().main,
+        }
+    }
+
+    fn was_live(&self, at: usize, revision: u64) -> bool {
+        Entry { column: self, at }.visible_at(revision).is_some()
     }
 
     fn insert(&mut self, at: usize, entry: KeyEntry) {
@@ -525,7 +533,10 @@ mod tests {
         }
         let Records::OutOfLine { history, .. } = &entry.key_entry().0 else { panic!("{entry:?}") };
         assert!(history.runs() < 10, "{} runs", history.runs());
-        assert_eq!(leaf.weight(), Weight { live: 1, historical: mains.len() as u64 - 1 });
+        assert_eq!(
+            leaf.weight(),
+            Weight { live: 1, historical: mains.len() as u64 - 1, newest: 2_998 }
+        );
     }
 
     #[test]

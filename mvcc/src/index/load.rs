@@ -292,7 +292,7 @@ mod tests {
             map.range(b"", None).map(of).collect::<Vec<_>>()
         };
         assert!(entries(&built) == entries(&expected), "a different index with floor {floor}");
-        assert_eq!(built.weight(), expected.weight());
+        assert!(expected.weight().describes(built.weight()));
     }
 
     #[test]

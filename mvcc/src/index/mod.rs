@@ -9,8 +9,8 @@
 //!
 //! The same map type also holds the leases and their keys.
 //!
-//! Readers need an immutable state while the writer continues, so nodes are copy-on-write, and the
-//! writer makes its changes visible by giving readers the current root. A leaf holds many keys in
+//! Readers need an immutable state while the writer continues, so nodes are copy-on-write. The
+//! writer changes them in place unless a reader holds a copy of the root. A leaf holds many keys in
 //! one buffer, and their entries in one array. Typical persistent trees have one node per key
 //! instead. That would cost two pointers, a reference count and an allocation per key, and each
 //! write would copy a logarithmic number of nodes scattered across memory.

@@ -282,7 +282,7 @@ impl Store {
         let (mut left, mut from) = (self.options.sweep_keys.max(1), Bytes::copy_from_slice(from));
         loop {
             let mut next = None;
-            self.keys.visit_historical(&from, &mut |key, entry| {
+            self.keys().visit_historical(&from, &mut |key, entry| {
                 if left == 0 || entry.has_droppable(floor) {
                     next = Some(Bytes::copy_from_slice(key));
                 } else {
@@ -294,12 +294,14 @@ impl Store {
             if left == 0 {
                 return Some(from);
             }
-            self.keys.retain_from(&from, left, |mut entry| {
-                if !entry.as_ref().has_droppable(floor) {
-                    return true;
-                }
-                left -= 1;
-                entry.trim(floor) == TrimResult::Kept
+            self.edit_keys(|keys| {
+                keys.retain_from(&from, left, |mut entry| {
+                    if !entry.as_ref().has_droppable(floor) {
+                        return true;
+                    }
+                    left -= 1;
+                    entry.trim(floor) == TrimResult::Kept
+                })
             });
             self.is_changed = true;
         }

@@ -25,7 +25,7 @@ impl Store {
 
     /// The create revision and the version of a key, if it exists.
     pub(crate) fn generation(&self, key: &[u8]) -> Option<(i64, i64)> {
-        let (create, version) = self.keys.get(key).filter(|entry| entry.is_live())?.generation();
+        let (create, version) = self.keys().get(key).filter(|entry| entry.is_live())?.generation();
         Some((create as i64, version as i64))
     }
 }

@@ -46,6 +46,7 @@ pub use revd_btree::{Checkpoint, CheckpointResult};
 pub use tables::FIRST_APPLICATION_TABLE;
 pub(crate) use tables::{LEASES, write_meta_rows};
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::error::{Fatal, Rejected};
@@ -55,7 +56,9 @@ use crate::key_value::Revision;
 use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
 use crate::snapshot::ExportPins;
-use crate::view::{KvHash, PinSlot, Prefetch, PrefetchResult, ReadContext, Snapshot, View};
+use crate::view::{
+    KvHash, PinSlot, Prefetch, PrefetchResult, ReadContext, SharedKeys, Snapshot, View,
+};
 use crate::watch::Hub;
 use compact::Compaction;
 
@@ -65,7 +68,9 @@ use compact::Compaction;
 #[derive(Debug)]
 pub struct Store {
     tree: revd_btree::Tree,
-    keys: Map<Entries>,
+    keys: SharedKeys,
+    /// Whether `keys` has changed since the last publish.
+    has_edited_keys: bool,
     recent: RecentChanges,
     leases: LeaseTable,
     numbers: LeaseNumbers,
@@ -167,7 +172,7 @@ impl Store {
     /// The current statistics.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let weight = self.keys.weight();
+        let weight = self.keys.lock().weight();
         Stats {
             keys: weight.live,
             spare: weight.historical,
@@ -191,7 +196,8 @@ impl Store {
         // replayed.
         let has_advanced = self.revision > self.view.revision().0;
         let snapshot = Snapshot {
-            keys: self.keys.clone(),
+            keys: (),
+            key_count: self.keys.lock().weight().live,
             recent: self.recent.clone(),
             leases: self.leases.clone(),
             revision: self.revision,
@@ -201,7 +207,7 @@ impl Store {
         self.view.publish(snapshot, || self.tree.publish());
         self.pin_deferred_reads();
         self.compaction.published = self.compaction.scheduled;
-        self.is_changed = false;
+        (self.is_changed, self.has_edited_keys) = (false, false);
         let changes = std::mem::take(&mut self.pending);
         if has_advanced {
             self.hub.publish(&Batch { changes, revision: self.revision });
@@ -245,11 +251,11 @@ impl Store {
     /// # Panics
     /// If the index violates its own invariants. Only a bug in this crate can cause that.
     pub fn verify(&self) -> Result<(), Fatal> {
-        self.keys.assert_invariants();
+        self.keys().assert_invariants();
         self.leases.assert_invariants();
         self.tree.verify()?;
         let context = self.read_context();
-        for (key, entry) in self.keys.range(b"", None) {
+        for (key, entry) in context.keys.range(b"", None) {
             let floor = u64::try_from(self.compaction.scheduled).unwrap_or(0);
             for pos in entry.since(floor).chain(entry.survivor(floor)) {
                 let meta = context.records.load_head(key, pos)?;
@@ -267,7 +273,8 @@ impl Store {
     #[must_use]
     pub fn is_cached(&self, prefetch: &Prefetch) -> bool {
         let records = Records::new(self.view.pin().may_wait(false), &self.pending);
-        let context = ReadContext::new(&self.keys, &self.recent, records, self.revision);
+        let context =
+            ReadContext::new(Cow::Owned(self.keys()), &self.recent, records, self.revision);
         // The write itself reports any other error.
         !prefetch.load(&context).is_err_and(|error| error.is_not_cached())
     }
@@ -281,7 +288,21 @@ impl Store {
     /// The state as the writer sees it, with its unpublished writes.
     pub(crate) fn read_context(&self) -> ReadContext<'_> {
         let records = Records::new(self.view.pin(), &self.pending);
-        ReadContext::new(&self.keys, &self.recent, records, self.revision)
+        ReadContext::new(Cow::Owned(self.keys()), &self.recent, records, self.revision)
+    }
+
+    /// A copy of the key index. Drop it before the next change, which would otherwise copy nodes.
+    fn keys(&self) -> Map<Entries> {
+        self.keys.lock().clone()
+    }
+
+    /// Makes one short change to the key index. A reader may wait for it.
+    fn edit_keys<T>(&mut self, edit: impl FnOnce(&mut Map<Entries>) -> T) -> T {
+        // Only once, so that busy readers cause at most one more copy of each node.
+        if !std::mem::replace(&mut self.has_edited_keys, true) {
+            self.view.release_keys();
+        }
+        edit(&mut self.keys.lock())
     }
 
     /// Runs a write. An error poisons the store, unless it occurred before any change.

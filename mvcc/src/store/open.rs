@@ -22,6 +22,7 @@ use crate::error::{Fatal, OpenError};
 use crate::index::{Entries, IndexBuilder, Map, NewRecord, RecentChanges};
 use crate::key_value::LeaseId;
 use crate::leases::{Lease, LeaseNumbers, LeaseTable};
+use crate::lock::Mutex;
 use crate::record::{self, Head, KeyLocation};
 use crate::view::{Snapshot, View};
 use crate::watch::Hub;
@@ -120,7 +121,9 @@ impl Store {
         let has_garbage = records > keys.weight().live + keys.weight().historical;
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
-        let snapshot = Snapshot { keys, recent, leases, revision, compacted: scheduled, hashes };
+        let key_count = keys.weight().live;
+        let snapshot =
+            Snapshot { keys, key_count, recent, leases, revision, compacted: scheduled, hashes };
         let compaction = Compaction::resume(scheduled, finished, spans, has_garbage);
         let store = Self::assemble(tree, snapshot, numbers, compaction, options);
         Ok((store, OpenReport { fell_back: opened.fell_back, records }))
@@ -133,15 +136,17 @@ impl Store {
         compaction: Compaction,
         options: Options,
     ) -> Self {
-        let view = View::new(snapshot.clone(), tree.reader());
+        let keys = Arc::new(Mutex::new(snapshot.keys.clone()));
+        let view = View::new(snapshot.clone().with_keys(()), Arc::clone(&keys), tree.reader());
         let mut tombstones = SpaceEstimate::default();
-        let live = snapshot.keys.range_live(b"", None).filter(|(_, entry)| entry.is_live());
+        let live = snapshot.keys.range(b"", None).filter(|(_, entry)| entry.is_live());
         live.for_each(|(key, _)| tombstones.add(tombstone_space(key.len())));
         tree.reserve_for(tombstones);
         Self {
             tree,
             tombstones,
-            keys: snapshot.keys,
+            keys,
+            has_edited_keys: false,
             recent: snapshot.recent,
             leases: snapshot.leases,
             numbers,

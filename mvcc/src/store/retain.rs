@@ -122,7 +122,8 @@ impl RetainedHistory {
             bytes += size_of::<Change>() + stored.head.len() + stored.value_len();
             let (pos, key) = (record::pos(stored.key)?, record::user_key(&stored)?);
             let is_put = !pos.is_tombstone();
-            let is_newest = || self.snapshot.keys.get(key).is_some_and(|entry| entry.pos() == pos);
+            let newest = || self.snapshot.keys.get(key)?.at(self.snapshot.revision as u64);
+            let is_newest = || newest().is_some_and(|version| version.pos == pos);
             if !only_live || (is_put && is_newest()) {
                 let kv = record::key_value(&stored)?.to_owned();
                 batch.push(Change { is_put, sub: pos.sub(), kv });

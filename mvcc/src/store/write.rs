@@ -124,7 +124,7 @@ impl Store {
             return Err(Rejected::LeaseNotFound);
         }
         let needs_key = put.ignore_value || put.ignore_lease;
-        if needs_key && !self.keys.get(&put.key).is_some_and(|entry| entry.is_live()) {
+        if needs_key && !self.keys().get(&put.key).is_some_and(|entry| entry.is_live()) {
             return Err(Rejected::KeyNotFound);
         }
         Ok(())
@@ -184,7 +184,7 @@ impl Store {
 
     /// The lease that a key is attached to; 0 if there is none.
     fn lease_of(&self, key: &[u8]) -> LeaseId {
-        let number = self.keys.get(key).map_or(0, |entry| entry.lease());
+        let number = self.keys().get(key).map_or(0, |entry| entry.lease());
         self.numbers.id(number).unwrap_or_default()
     }
 
@@ -206,24 +206,25 @@ impl Store {
         let floor = self.compaction.finished;
         let number = if kv.lease == 0 { 0 } else { self.leases.number(LeaseId(kv.lease)) };
         let given = (kv.version > 0).then_some((kv.create_revision as u64, kv.version as u64));
-        let live = self.keys.weight().live;
-        let ((create, version), before) = self.keys.modify(&kv.key, |entry| {
-            let Some(mut entry) = entry else {
-                let (create, version) = given.unwrap_or((pos.main, 1));
-                let known = KeyEntry::new(pos, create, version, number);
-                return (Some(known), ((create, version), None));
-            };
-            let before = entry.attachment();
-            let generation = match given {
-                Some((create, version)) => {
-                    entry.add(pos, create, version, number, floor);
-                    (create, version)
-                }
-                None => entry.put(pos, number, floor),
-            };
-            (None, (generation, Some(before)))
+        let ((create, version), before) = self.edit_keys(|keys| {
+            keys.modify(&kv.key, |entry| {
+                let Some(mut entry) = entry else {
+                    let (create, version) = given.unwrap_or((pos.main, 1));
+                    let known = KeyEntry::new(pos, create, version, number);
+                    return (Some(known), ((create, version), None));
+                };
+                let before = entry.attachment();
+                let generation = match given {
+                    Some((create, version)) => {
+                        entry.add(pos, create, version, number, floor);
+                        (create, version)
+                    }
+                    None => entry.put(pos, number, floor),
+                };
+                (None, (generation, Some(before)))
+            })
         });
-        if self.keys.weight().live > live {
+        if before.is_none_or(|(_, pos)| pos.is_tombstone()) {
             self.recent.push(pos.main, &kv.key, 1);
             self.reserve_tombstone(&kv.key, true);
         }
@@ -245,18 +246,19 @@ impl Store {
 
     pub(super) fn record_tombstone(&mut self, pos: RecordPos, key: &Bytes) -> Result<(), Fatal> {
         let floor = self.compaction.finished;
-        let live = self.keys.weight().live;
-        let before = self.keys.modify(key, |entry| match entry {
-            Some(mut entry) => {
-                let before = entry.attachment();
-                entry.delete(pos, floor);
-                (None, Some(before))
-            }
-            // Only in a replayed history, where compaction has removed everything before the
-            // tombstone.
-            None => (Some(KeyEntry::new(pos, 0, 0, 0)), None),
+        let before = self.edit_keys(|keys| {
+            keys.modify(key, |entry| match entry {
+                Some(mut entry) => {
+                    let before = entry.attachment();
+                    entry.delete(pos, floor);
+                    (None, Some(before))
+                }
+                // Only in a replayed history, where compaction has removed everything before the
+                // tombstone.
+                None => (Some(KeyEntry::new(pos, 0, 0, 0)), None),
+            })
         });
-        if self.keys.weight().live < live {
+        if before.is_some_and(|(_, pos)| !pos.is_tombstone()) {
             self.recent.push(pos.main, key, -1);
             self.reserve_tombstone(key, false);
         }

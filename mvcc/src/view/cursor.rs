@@ -42,8 +42,7 @@ pub(crate) struct Scope {
 
 impl Scope {
     fn read_context<'a>(&'a self, records: Records<'a>) -> ReadContext<'a> {
-        let Snapshot { keys, recent, revision, .. } = &*self.snapshot;
-        ReadContext { sub_end: self.sub_end, ..ReadContext::new(keys, recent, records, *revision) }
+        ReadContext { sub_end: self.sub_end, ..self.snapshot.read_context(records) }
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use revd_btree::Pin;
 
 use super::cursor::{Cursor, Proceed, ReadCost, Scope};
-use super::{ReadContext, RemainingRecords, Snapshot, View, txn};
+use super::{RemainingRecords, Snapshot, View, txn};
 use crate::encode::RANGE_KVS_FIELD;
 use crate::error::{Fatal, ReadError};
 use crate::index::Version;
@@ -83,8 +83,7 @@ impl Read {
             Source::Index(scope) => Cursor::of_range(scope, records, &self.range, proceed),
             Source::Key(version) => {
                 static NO_INDEX: OnceLock<Snapshot> = OnceLock::new();
-                let Snapshot { keys, recent, .. } = NO_INDEX.get_or_init(Snapshot::default);
-                let context = ReadContext::new(keys, recent, records, 0);
+                let context = NO_INDEX.get_or_init(Snapshot::default).read_context(records);
                 Cursor::of_key(&context, &self.range, *version, proceed)
             }
         }

@@ -55,7 +55,7 @@ impl View {
         let at = u64::try_from(revision).unwrap_or(0);
         let counts_live = |entry: Entry<'_>| entry.visible_at(at).is_some();
         let has_live_keys = if revision == snapshot.revision {
-            snapshot.keys.weight().live > 0
+            snapshot.key_count > 0
         } else {
             snapshot.keys.range(b"", None).any(|(_, entry)| counts_live(entry))
         };

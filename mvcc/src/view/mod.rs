@@ -14,6 +14,7 @@ mod events;
 mod hash;
 mod long;
 mod prefetch;
+mod published;
 mod range;
 mod scan;
 mod txn;
@@ -35,61 +36,32 @@ pub(crate) use hash::{
 };
 pub use long::RemainingRecords;
 pub use prefetch::{Prefetch, PrefetchResult};
+use published::Published;
+pub(crate) use published::{SharedKeys, Snapshot};
 pub(crate) use range::ReadContext;
 pub(crate) use txn::{Branch, branch, check_ranges, revision_of};
 
 use crate::error::{Fatal, ReadError, Rejected};
-use crate::index::{Entries, Map, RecentChanges};
 use crate::key_value::{LeaseId, Revision};
 use crate::leases::{Lease, LeaseTable};
-use crate::lock::RwLock;
 use crate::planted::{Bug, planted};
 use crate::record::Records;
 use crate::request::{Range, Txn};
 use crate::response::{RangeResponse, TxnResponse};
 
-/// An immutable state of the key space.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Snapshot {
-    pub(crate) keys: Map<Entries>,
-    /// Recently created and deleted keys.
-    pub(crate) recent: RecentChanges,
-    pub(crate) leases: LeaseTable,
-    /// The store's revision, at least 1.
-    pub(crate) revision: i64,
-    /// The compaction floor; -1 if the store was never compacted.
-    pub(crate) compacted: i64,
-    /// The hashes of the newest finished compactions, in ascending order.
-    pub(crate) hashes: Arc<[KvHash]>,
-}
-
-/// The published state: an index and the matching state of the tree.
-#[derive(Debug)]
-struct PublishedState {
-    snapshot: Arc<Snapshot>,
-    reader: Reader,
-}
-
-#[derive(Debug)]
-struct Shared {
-    /// Readers hold this lock while they copy two pointers, and the writer while it swaps them.
-    published: RwLock<PublishedState>,
-}
-
 /// A handle to read the published state. Cheap to clone; see the [crate] for an example.
 #[derive(Clone, Debug)]
 pub struct View {
-    shared: Arc<Shared>,
+    shared: Arc<Published>,
     /// Set when the caller has cancelled this handle's reads.
     cancelled: Option<Arc<AtomicBool>>,
     may_wait: bool,
 }
 
 impl View {
-    pub(crate) fn new(snapshot: Snapshot, reader: Reader) -> Self {
-        let published = PublishedState { snapshot: Arc::new(snapshot), reader };
+    pub(crate) fn new(latest: Snapshot<()>, keys: SharedKeys, reader: Reader) -> Self {
         Self {
-            shared: Arc::new(Shared { published: RwLock::new(published) }),
+            shared: Arc::new(Published::new(latest, keys, reader)),
             cancelled: None,
             may_wait: true,
         }
@@ -116,46 +88,40 @@ impl View {
     /// Counts the reads that have missed the page cache since the store was opened or replaced.
     #[must_use]
     pub fn cold_reads(&self) -> ColdReads {
-        self.shared.published.read().reader.cold_reads()
+        self.shared.read(|state| state.reader.cold_reads())
     }
 
     /// Replaces the published state. `publish_tree` runs under the same lock.
-    pub(crate) fn publish(&self, snapshot: Snapshot, publish_tree: impl FnOnce()) {
-        let snapshot = Arc::new(snapshot);
-        let before = {
-            let mut published = self.shared.published.write();
-            publish_tree();
-            std::mem::replace(&mut published.snapshot, snapshot)
-        };
-        // Freeing the old state's nodes takes longer than swapping the pointers, so do it outside
-        // the lock.
-        drop(before);
+    pub(crate) fn publish(&self, latest: Snapshot<()>, publish_tree: impl FnOnce()) {
+        self.shared.publish(latest, publish_tree);
+    }
+
+    /// Drops the copy of the key index that is kept for further readers.
+    pub(crate) fn release_keys(&self) {
+        self.shared.release_keys();
     }
 
     /// Switches this view to the state of another store's view.
     pub(crate) fn switch_to(&self, other: &Self) {
-        let (snapshot, reader) = {
-            let other = other.shared.published.read();
-            (Arc::clone(&other.snapshot), other.reader.clone())
-        };
-        let mut published = self.shared.published.write();
-        let before = std::mem::replace(&mut *published, PublishedState { snapshot, reader });
-        drop(published);
-        drop(before);
+        self.shared.switch_to(&other.shared);
     }
 
     pub(crate) fn snapshot(&self) -> Arc<Snapshot> {
-        Arc::clone(&self.shared.published.read().snapshot)
+        self.shared.pinned().0
     }
 
     pub(crate) fn pinned(&self) -> (Arc<Snapshot>, Pin<'static>) {
-        let published = self.shared.published.read();
-        (Arc::clone(&published.snapshot), published.reader.pin_owned().may_wait(self.may_wait))
+        let (snapshot, pin) = self.shared.pinned();
+        (snapshot, pin.may_wait(self.may_wait))
+    }
+
+    fn leases(&self) -> LeaseTable {
+        self.shared.read(|state| state.latest.leases.clone())
     }
 
     /// A pin that does not depend on this handle.
     pub(crate) fn pin_owned(&self) -> Pin<'static> {
-        self.shared.published.read().reader.pin_owned()
+        self.shared.read(|state| state.reader.pin_owned())
     }
 
     pub(crate) fn pin(&self) -> Pin<'_> {
@@ -165,19 +131,19 @@ impl View {
     /// The store's revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        Revision(self.shared.published.read().snapshot.revision)
+        Revision(self.shared.read(|state| state.latest.revision))
     }
 
     /// The oldest revision that can be read; -1 if the store was never compacted.
     #[must_use]
     pub fn compacted(&self) -> i64 {
-        self.shared.published.read().snapshot.compacted
+        self.shared.read(|state| state.latest.compacted)
     }
 
     /// The number of existing keys.
     #[must_use]
     pub fn key_count(&self) -> i64 {
-        self.shared.published.read().snapshot.keys.weight().live as i64
+        self.shared.read(|state| state.latest.key_count) as i64
     }
 
     /// Reads a range of keys at one revision.
@@ -236,7 +202,7 @@ impl View {
     /// The lease with this id, if it exists.
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
-        self.snapshot().leases.get(id)
+        self.leases().get(id)
     }
 
     /// The keys attached to a lease, in ascending order; empty if the lease does not exist.
@@ -244,7 +210,7 @@ impl View {
     /// # Errors
     /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
-        self.unless_cancelled(Ok(self.snapshot().leases.keys(id)))
+        self.unless_cancelled(Ok(self.leases().keys(id)))
     }
 
     /// As [`Store::visit_lease_keys`](crate::Store::visit_lease_keys), in the published state.
@@ -257,19 +223,18 @@ impl View {
         from: (u64, u64),
         each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), ReadError> {
-        self.snapshot().leases.visit(id, from, each);
+        self.leases().visit(id, from, each);
         self.unless_cancelled(Ok(()))
     }
 
     /// The ids of all leases in ascending order.
     #[must_use]
     pub fn lease_ids(&self) -> Vec<LeaseId> {
-        self.snapshot().leases.iter().map(|(id, _)| id).collect()
+        self.leases().iter().map(|(id, _)| id).collect()
     }
 
     fn read_context<'a>(&'a self, snapshot: &'a Snapshot, pin: Pin<'a>) -> ReadContext<'a> {
-        let Snapshot { keys, recent, revision, .. } = snapshot;
-        let context = ReadContext::new(keys, recent, Records::new(pin, &[]), *revision);
+        let context = snapshot.read_context(Records::new(pin, &[]));
         ReadContext { cancelled: self.cancelled.as_deref(), ..context }
     }
 

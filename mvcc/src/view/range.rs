@@ -9,9 +9,10 @@
 //! At the newest revision and at recent ones, keys can be counted without visiting them. The cost
 //! of a range then depends only on the records that it returns, and on the index entries between
 //! them that it must skip: keys that were deleted, or not yet created, at the requested revision. A
-//! range with a limit and a custom sort order visits all keys, but holds at most twice as many
+//! range with a limit that is not sorted by key visits all keys, but holds at most twice as many
 //! records as the limit.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -34,11 +35,11 @@ const PREFETCH_KEYS_MAX: usize = 256;
 
 /// The state that a read uses: a published one, or the writer's own.
 pub(crate) struct ReadContext<'a> {
-    pub(crate) keys: &'a Map<Entries>,
+    pub(crate) keys: Cow<'a, Map<Entries>>,
     /// Recently created and deleted keys.
     pub(crate) recent: &'a RecentChanges,
     pub(crate) records: Records<'a>,
-    /// The newest revision in `keys`, which also goes into response headers.
+    /// The newest revision that may be read, which also goes into response headers.
     pub(crate) revision: i64,
     /// When this is true, the read may stop at any record, because its result is discarded.
     pub(crate) cancelled: Option<&'a AtomicBool>,
@@ -74,7 +75,7 @@ struct IndexScan<'a> {
 
 impl<'a> ReadContext<'a> {
     pub(crate) fn new(
-        keys: &'a Map<Entries>,
+        keys: Cow<'a, Map<Entries>>,
         recent: &'a RecentChanges,
         records: Records<'a>,
         revision: i64,
@@ -136,8 +137,8 @@ impl<'a> ReadContext<'a> {
         version.map(|version| self.records.load(key, version.pos)).transpose()
     }
 
-    /// Calls `each` with all records of a range that are visible at revision `at`, in key order,
-    /// until it returns false or the read is cancelled.
+    /// Calls `each` with all records of a range that are visible at revision `at`, by ascending
+    /// or, if requested, descending key, until it returns false or the read is cancelled.
     pub(crate) fn visit<'s>(
         &'s self,
         range: &'s Range,
@@ -155,26 +156,22 @@ impl<'a> ReadContext<'a> {
             return Ok(());
         }
         let end = interval.end().map(|_| &range.range_end[..]);
-        let entries = if self.is_newest(at) {
-            self.keys.range_live(&range.key, end)
-        } else {
-            self.keys.range(&range.key, end)
-        };
-        for (key, entry) in entries {
+        let (bounds, mut continues) = ((&range.key[..], end), Ok(true));
+        let complete = at - u64::from(self.sub_end.is_some());
+        self.keys.visit(bounds, is_descending_by_key(range), complete, &mut |key, entry| {
             if self.is_cancelled() || !self.may_proceed(ReadCost::Visit) {
-                break;
+                return false;
             }
             let visible = match self.sub_end {
                 None => entry.visible_at(at),
                 Some(sub_end) => entry.visible_within(at, sub_end),
             };
-            if let Some(version) = visible
-                && !each(key, version)?
-            {
-                break;
+            if let Some(version) = visible {
+                continues = each(key, version);
             }
-        }
-        Ok(())
+            matches!(continues, Ok(true))
+        });
+        continues.map(drop)
     }
 
     /// Calls `each` with the records in `[start, end)` that are visible at revision `at`, in
@@ -189,7 +186,7 @@ impl<'a> ReadContext<'a> {
         each: &mut dyn FnMut(KeyValueRef<'_>) -> bool,
     ) -> Result<bool, Fatal> {
         let (mut continues, at) = (Ok(true), at as u64);
-        self.keys.visit((start, end), is_reverse, self.is_newest(at), &mut |key, entry| {
+        self.keys.visit((start, end), is_reverse, at, &mut |key, entry| {
             if let Some(version) = entry.visible_at(at) {
                 continues = self.records.load(key, version.pos).map(&mut *each);
             }
@@ -206,10 +203,6 @@ impl<'a> ReadContext<'a> {
         self.proceed.is_none_or(|proceed| proceed(cost))
     }
 
-    fn is_newest(&self, at: u64) -> bool {
-        at as i64 >= self.revision && self.sub_end.is_none()
-    }
-
     /// The number of keys in the range, if it can be computed without visiting them: the current
     /// count minus the growth since `at`.
     pub(super) fn count(&self, range: &Range, at: u64) -> Option<i64> {
@@ -221,9 +214,9 @@ impl<'a> ReadContext<'a> {
             return Some(0);
         }
         let end = interval.end().map(|end| &end[..]);
-        let growth =
-            if self.is_newest(at) { 0 } else { self.recent.growth(at, &range.key, end)? };
-        Some(self.keys.count(&range.key, end) as i64 - growth)
+        let newest = at.max(self.revision as u64);
+        let growth = if at == newest { 0 } else { self.recent.growth(at, &range.key, end)? };
+        Some(self.keys.count((&range.key, end), newest) as i64 - growth)
     }
 
     pub(super) fn count_keys(&self, range: &Range, at: u64) -> Result<i64, Fatal> {
@@ -400,10 +393,6 @@ fn drop_beyond_limit(range: &Range, found: &mut Vec<Candidate<'_>>) {
     {
         sort_candidates(range, found);
         found.truncate(kept);
-        // Restore ascending key order, because later records are appended in that order.
-        if is_descending_by_key(range) {
-            found.reverse();
-        }
     }
 }
 
@@ -423,12 +412,13 @@ pub(super) fn is_in_order(range: &Range) -> bool {
     range.sort_target == SortTarget::Key && range.sort_order != SortOrder::Descend
 }
 
-/// The number of records to collect: one more than the limit shows whether there are more. An
-/// explicit sort order needs all records. As in etcd, with order NONE and a target other than the
+/// The number of records to collect: one more than the limit shows whether there are more. A
+/// sort by another field needs all. As in etcd, with order NONE and a target other than the
 /// key, only the collected records are sorted, unless there are filters.
 fn candidates_max(range: &Range) -> usize {
     let unordered = range.sort_order == SortOrder::None && !range.has_filters();
-    if is_in_order(range) || unordered { limit(range).saturating_add(1) } else { usize::MAX }
+    let is_by_key = range.sort_target == SortTarget::Key;
+    if is_by_key || unordered { limit(range).saturating_add(1) } else { usize::MAX }
 }
 
 fn passes_filters(range: &Range, version: Version) -> bool {
@@ -440,11 +430,10 @@ fn passes_filters(range: &Range, version: Version) -> bool {
         && (range.max_create_revision == 0 || created <= range.max_create_revision)
 }
 
-/// Sorts the records stably. They arrive in key order.
+/// Sorts the records stably. They arrive sorted by key.
 fn sort_candidates(range: &Range, found: &mut [Candidate<'_>]) {
     let generation = |found: &Candidate<'_>| found.version.generation.unwrap_or_default();
     match range.sort_target {
-        SortTarget::Key if is_descending_by_key(range) => found.reverse(),
         SortTarget::Version => {
             sort(found, range.sort_order, |a, b| generation(a).1.cmp(&generation(b).1));
         }

@@ -209,9 +209,10 @@ impl KvService {
 }
 
 fn is_short(range: &Range) -> bool {
-    let is_bounded = range.limit > 0 && range.limit <= INLINE_RECORDS_MAX;
-    let is_sorted = range.sort_order != SortOrder::None || !is_in_key_order(range);
-    let visits_all = is_sorted || range.has_filters();
+    // A short range in another order is copied whole, outside of the memory budget.
+    let limit_max = if is_in_key_order(range) { INLINE_RECORDS_MAX } else { 1 };
+    let is_bounded = (1..=limit_max).contains(&range.limit);
+    let visits_all = range.sort_target != SortTarget::Key || range.has_filters();
     range.range_end.is_empty() || range.count_only || (is_bounded && !visits_all)
 }
 

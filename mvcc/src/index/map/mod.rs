@@ -12,6 +12,8 @@
 //! The fan-out of inner nodes is deliberately low. Copying a node increments the reference count of
 //! each child, and in a large map those counts are not in the CPU cache.
 
+mod walk;
+
 use std::sync::Arc;
 
 use super::column::{Column, EntryMut, EntryRef, Weight, insert_tight};
@@ -139,65 +141,6 @@ impl<C: Column> Map<C> {
         }
     }
 
-    /// The number of live entries in `[start, end)`; without `end`, up to the last key.
-    pub(crate) fn count(&self, start: &[u8], end: Option<&[u8]>) -> u64 {
-        let below_end = end.map_or(self.weight.live, |end| self.live_below(end));
-        below_end.saturating_sub(self.live_below(start))
-    }
-
-    fn live_below(&self, key: &[u8]) -> u64 {
-        let mut node = &*self.root;
-        let mut below = 0;
-        loop {
-            match node {
-                Node::Leaf(leaf) => {
-                    return below + sum(&leaf.entries, leaf.keys.below(key)).live;
-                }
-                Node::Inner(inner) => {
-                    let at = inner.separators.not_above(key);
-                    below += total(&inner.children[..at]).live;
-                    node = &inner.children[at].node;
-                }
-            }
-        }
-    }
-
-    /// All entries in `[start, end)` in ascending order; without `end`, up to the last key.
-    pub(crate) fn range<'a>(&'a self, start: &[u8], end: Option<&'a [u8]>) -> Cursor<'a, C> {
-        Cursor::new(&self.root, start, end, false)
-    }
-
-    /// As [`Map::range`], but skips subtrees without live entries. So deleted keys that are not
-    /// compacted yet cost almost nothing.
-    pub(crate) fn range_live<'a>(&'a self, start: &[u8], end: Option<&'a [u8]>) -> Cursor<'a, C> {
-        Cursor::new(&self.root, start, end, true)
-    }
-
-    /// Calls `visit` with the entries from `start` on, until it returns false. Skips subtrees
-    /// without older versions or tombstones.
-    pub(crate) fn visit_historical(
-        &self,
-        start: &[u8],
-        visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
-    ) {
-        if self.weight.historical > 0 {
-            visit_historical_in(&self.root, start, visit);
-        }
-    }
-
-    /// Calls `visit` with the entries in `[start, end)`, ascending or descending, until it returns
-    /// false. Returns whether it never has. May skip subtrees without live entries.
-    #[cfg(feature = "db")]
-    pub(crate) fn visit(
-        &self,
-        bounds: (&[u8], Option<&[u8]>),
-        is_reverse: bool,
-        is_live_only: bool,
-        visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
-    ) -> bool {
-        self.root.visit(bounds, is_reverse, is_live_only, visit)
-    }
-
     /// Calls `change` with the entry of `key`, if any. If there is none, inserts the entry that
     /// `change` returns, if any. Returns the second result of `change`.
     pub(crate) fn modify<R>(
@@ -279,7 +222,7 @@ impl<C: Column> Map<C> {
     /// If a check fails. Only a bug in this crate can cause that.
     pub(crate) fn assert_invariants(&self) {
         let found = assert_invariants_in(&self.root, None, None);
-        assert_eq!(found, self.weight, "the map's cached counts differ from those of its entries");
+        assert!(self.weight.describes(found), "the map's cached counts are not {found:?}");
     }
 }
 
@@ -436,33 +379,6 @@ impl<C: Column> Node<C> {
         }
     }
 
-    /// As [`Map::visit`].
-    #[cfg(feature = "db")]
-    fn visit(
-        &self,
-        bounds @ (start, end): (&[u8], Option<&[u8]>),
-        is_reverse: bool,
-        is_live_only: bool,
-        visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
-    ) -> bool {
-        let mut positions = match self {
-            Self::Leaf(Leaf { keys, .. }) => {
-                keys.below(start)..end.map_or(self.len(), |end| keys.below(end))
-            }
-            Self::Inner(Inner { separators, .. }) => {
-                separators.not_above(start)..end.map_or(self.len(), |end| separators.below(end) + 1)
-            }
-        };
-        let each = |at| match self {
-            Self::Leaf(leaf) => visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at }),
-            Self::Inner(inner) if is_live_only && inner.children[at].weight.live == 0 => true,
-            Self::Inner(inner) => {
-                inner.children[at].node.visit(bounds, is_reverse, is_live_only, visit)
-            }
-        };
-        if is_reverse { positions.rev().all(each) } else { positions.all(each) }
-    }
-
     fn is_small(&self) -> bool {
         match self {
             Self::Leaf(leaf) => leaf.entries.len() < C::LEN_MAX / 4,
@@ -500,26 +416,6 @@ fn shrink_in<C: Column>(
     }
 }
 
-fn visit_historical_in<C: Column>(
-    node: &Node<C>,
-    start: &[u8],
-    visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
-) -> bool {
-    match node {
-        Node::Leaf(leaf) => {
-            let from = leaf.keys.below(start);
-            (from..leaf.entries.len())
-                .all(|at| visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at }))
-        }
-        Node::Inner(inner) => {
-            let from = inner.separators.not_above(start);
-            (from..inner.children.len())
-                .filter(|&at| inner.children[at].weight.historical > 0)
-                .all(|at| visit_historical_in(&inner.children[at].node, start, visit))
-        }
-    }
-}
-
 fn assert_invariants_in<C: Column>(
     node: &Node<C>,
     from: Option<&[u8]>,
@@ -551,8 +447,8 @@ fn assert_invariants_in<C: Column>(
                 let from = if at == 0 { from } else { Some(keys.get(at - 1)) };
                 let to = if at == keys.len() { to } else { Some(keys.get(at)) };
                 let weight = assert_invariants_in(&child.node, from, to);
-                assert_eq!(
-                    weight, inner.children[at].weight,
+                assert!(
+                    child.weight.describes(weight),
                     "the cached counts of child {at} are wrong"
                 );
                 total = total + weight;
@@ -562,81 +458,5 @@ fn assert_invariants_in<C: Column>(
     }
 }
 
-/// An iterator over a [`Map`] in ascending order.
-pub(crate) struct Cursor<'a, C> {
-    /// The ancestors of the leaf, each with the index of its next child.
-    above: Vec<(&'a Inner<C>, usize)>,
-    leaf: Option<(&'a Leaf<C>, usize)>,
-    end: Option<&'a [u8]>,
-    is_live_only: bool,
-}
-
-impl<'a, C: Column> Cursor<'a, C> {
-    fn new(mut node: &'a Node<C>, start: &[u8], end: Option<&'a [u8]>, is_live_only: bool) -> Self {
-        let mut above = Vec::new();
-        loop {
-            match node {
-                Node::Leaf(leaf) => {
-                    let leaf = Some((leaf, leaf.keys.below(start)));
-                    return Self { above, leaf, end, is_live_only };
-                }
-                Node::Inner(inner) => {
-                    let at = inner.separators.not_above(start);
-                    above.push((inner, at + 1));
-                    node = &inner.children[at].node;
-                }
-            }
-        }
-    }
-
-    fn next_leaf(&mut self) -> Option<&'a Leaf<C>> {
-        while let Some((inner, next)) = self.above.last_mut() {
-            // The rest of this node is past the end of the range.
-            if let Some(end) = self.end
-                && next.checked_sub(1).is_some_and(|at| {
-                    at < inner.separators.len() && inner.separators.get(at) >= end
-                })
-            {
-                return None;
-            }
-            let at = *next;
-            let Some(child) = inner.children.get(at) else {
-                self.above.pop();
-                continue;
-            };
-            *next += 1;
-            if self.is_live_only && inner.children[at].weight.live == 0 {
-                continue;
-            }
-            match &*child.node {
-                Node::Leaf(leaf) => return Some(leaf),
-                Node::Inner(inner) => self.above.push((inner, 0)),
-            }
-        }
-        None
-    }
-}
-
-impl<'a, C: Column> Iterator for Cursor<'a, C> {
-    type Item = (&'a [u8], EntryRef<'a, C>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let (leaf, at) = self.leaf?;
-            if at < leaf.entries.len() {
-                let key = leaf.keys.get(at);
-                if self.end.is_some_and(|end| key >= end) {
-                    self.leaf = None;
-                    return None;
-                }
-                self.leaf = Some((leaf, at + 1));
-                return Some((key, EntryRef { column: &leaf.entries, at }));
-            }
-            self.leaf = self.next_leaf().map(|leaf| (leaf, 0));
-        }
-    }
-}
-
 #[cfg(test)]
-#[path = "map_tests.rs"]
 mod tests;

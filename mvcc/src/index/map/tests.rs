@@ -10,7 +10,7 @@ struct Number(u64);
 
 impl Plain for Number {
     fn weight(&self) -> Weight {
-        Weight { live: self.0 % 2, historical: self.0 / 2 % 3 }
+        Weight { live: self.0 % 2, historical: self.0 / 2 % 3, newest: 0 }
     }
 }
 
@@ -57,7 +57,7 @@ fn a_map_behaves_like_a_sorted_list_and_its_clones_never_change() {
             } else {
                 0
             };
-            assert_eq!(map.count(&probe, Some(&end)), expected, "seed {seed} step {step}");
+            assert_eq!(map.count((&probe, Some(&end)), 0), expected, "seed {seed} step {step}");
             if random.next(500) == 0 {
                 clones.push((map.clone(), model.clone()));
             }
@@ -133,9 +133,17 @@ fn a_search_for_live_keys_skips_other_subtrees() {
         map.insert(&number.to_be_bytes(), Number(if number == 4_000 { 1 } else { 2 }));
     }
     let key = 4_000u64.to_be_bytes();
-    let seen: Vec<_> = map.range_live(b"", None).map(|(key, _)| key.to_vec()).collect();
+    let visited = |end: Option<&[u8]>| {
+        let mut seen = Vec::new();
+        map.visit((b"", end), false, 0, &mut |key, _| {
+            seen.push(key.to_vec());
+            true
+        });
+        seen
+    };
+    let seen = visited(None);
     assert!(seen.contains(&key.to_vec()) && seen.len() <= 2 * LEAF_MAX, "{} seen", seen.len());
     let end = 3_000u64.to_be_bytes();
-    assert!(map.range_live(b"", Some(&end)).count() <= LEAF_MAX);
+    assert!(visited(Some(&end)).len() <= LEAF_MAX);
     assert_eq!(map.range(b"", Some(&end)).count(), 3_000);
 }

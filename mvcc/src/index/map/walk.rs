@@ -1,0 +1,168 @@
+//! Reads ranges of a [`Map`]. The weights of its subtrees let most reads skip what they do not need.
+
+use std::ops::Range;
+
+use super::super::column::{Column, EntryRef, Weight};
+use super::{Inner, Leaf, Map, Node};
+use crate::planted::{Bug, planted};
+
+/// The keys from the first bound on, and below the second one if there is one.
+pub(crate) type Bounds<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// Gets entries, until it returns false.
+type Visitor<'v, 'a, C> = &'v mut dyn FnMut(&'a [u8], EntryRef<'a, C>) -> bool;
+
+impl<C: Column> Map<C> {
+    /// The number of entries that were live at `revision`. It takes logarithmic time, plus a visit
+    /// to each leaf that has changed since.
+    pub(crate) fn count(&self, bounds: Bounds<'_>, revision: u64) -> u64 {
+        self.root.count(bounds, if planted(Bug::CountUnpublished) { u64::MAX } else { revision })
+    }
+
+    /// All entries in `[start, end)` in ascending order; without `end`, up to the last key.
+    pub(crate) fn range<'a>(&'a self, start: &[u8], end: Option<&'a [u8]>) -> Cursor<'a, C> {
+        Cursor::new(&self.root, start, end)
+    }
+
+    /// Visits the entries from `start` on. Skips subtrees without older versions or tombstones.
+    pub(crate) fn visit_historical<'a>(&'a self, start: &[u8], visit: Visitor<'_, 'a, C>) {
+        if self.weight.historical > 0 {
+            self.root.visit((start, None), false, &|weight| weight.historical > 0, visit);
+        }
+    }
+
+    /// Visits entries, ascending or descending, and returns whether it has reached the end. Skips
+    /// subtrees whose keys were all deleted by `revision`.
+    pub(crate) fn visit<'a>(
+        &'a self,
+        bounds: Bounds<'_>,
+        is_reverse: bool,
+        revision: u64,
+        visit: Visitor<'_, 'a, C>,
+    ) -> bool {
+        let revision = if planted(Bug::SkipLaterDeletions) { u64::MAX } else { revision };
+        self.root.visit(bounds, is_reverse, &|it| it.live > 0 || it.newest > revision, visit)
+    }
+}
+
+impl<C: Column> Node<C> {
+    /// The indexes of the entries or children within the bounds.
+    fn within(&self, (start, end): Bounds<'_>) -> Range<usize> {
+        let first = match self {
+            _ if start.is_empty() => 0,
+            Self::Leaf(leaf) => leaf.keys.below(start),
+            Self::Inner(inner) => inner.separators.not_above(start),
+        };
+        match (self, end) {
+            (_, None) => first..self.len(),
+            (Self::Leaf(leaf), Some(end)) => first..leaf.keys.below(end),
+            (Self::Inner(inner), Some(end)) => first..inner.separators.below(end) + 1,
+        }
+    }
+
+    fn count(&self, bounds: Bounds<'_>, revision: u64) -> u64 {
+        let all = self.within(bounds);
+        let each = |at| match self {
+            Self::Leaf(leaf) => u64::from(leaf.entries.was_live(at, revision)),
+            Self::Inner(inner) => match (&inner.children[at], of_child(bounds, &all, at)) {
+                (child, ([], None)) if child.weight.newest <= revision => child.weight.live,
+                (child, bounds) => child.node.count(bounds, revision),
+            },
+        };
+        all.clone().map(each).sum()
+    }
+
+    fn visit<'a>(
+        &'a self,
+        bounds: Bounds<'_>,
+        is_reverse: bool,
+        is_wanted: &dyn Fn(Weight) -> bool,
+        visit: Visitor<'_, 'a, C>,
+    ) -> bool {
+        let all = self.within(bounds);
+        let each = |at| match self {
+            Self::Leaf(leaf) => visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at }),
+            Self::Inner(inner) => {
+                let (child, bounds) = (&inner.children[at], of_child(bounds, &all, at));
+                !is_wanted(child.weight) || child.node.visit(bounds, is_reverse, is_wanted, visit)
+            }
+        };
+        if is_reverse { all.clone().rev().all(each) } else { all.clone().all(each) }
+    }
+}
+
+/// Only the first and the last of the children `all` have keys outside of the bounds.
+fn of_child<'a>((start, end): Bounds<'a>, all: &Range<usize>, at: usize) -> Bounds<'a> {
+    (if at == all.start { start } else { &[] }, end.filter(|_| at + 1 == all.end))
+}
+
+/// An iterator over a [`Map`] in ascending order.
+pub(crate) struct Cursor<'a, C> {
+    /// The ancestors of the leaf, each with the index of its next child.
+    above: Vec<(&'a Inner<C>, usize)>,
+    leaf: Option<(&'a Leaf<C>, usize)>,
+    end: Option<&'a [u8]>,
+}
+
+impl<'a, C: Column> Cursor<'a, C> {
+    fn new(mut node: &'a Node<C>, start: &[u8], end: Option<&'a [u8]>) -> Self {
+        let mut above = Vec::new();
+        loop {
+            match node {
+                Node::Leaf(leaf) => {
+                    let leaf = Some((leaf, leaf.keys.below(start)));
+                    return Self { above, leaf, end };
+                }
+                Node::Inner(inner) => {
+                    let at = inner.separators.not_above(start);
+                    above.push((inner, at + 1));
+                    node = &inner.children[at].node;
+                }
+            }
+        }
+    }
+
+    pub(super) fn next_leaf(&mut self) -> Option<&'a Leaf<C>> {
+        while let Some((inner, next)) = self.above.last_mut() {
+            // The rest of this node is past the end of the range.
+            if let Some(end) = self.end
+                && next.checked_sub(1).is_some_and(|at| {
+                    at < inner.separators.len() && inner.separators.get(at) >= end
+                })
+            {
+                return None;
+            }
+            let at = *next;
+            let Some(child) = inner.children.get(at) else {
+                self.above.pop();
+                continue;
+            };
+            *next += 1;
+            match &*child.node {
+                Node::Leaf(leaf) => return Some(leaf),
+                Node::Inner(inner) => self.above.push((inner, 0)),
+            }
+        }
+        None
+    }
+}
+
+impl<'a, C: Column> Iterator for Cursor<'a, C> {
+    type Item = (&'a [u8], EntryRef<'a, C>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let (leaf, at) = self.leaf?;
+            if at < leaf.entries.len() {
+                let key = leaf.keys.get(at);
+                if self.end.is_some_and(|end| key >= end) {
+                    self.leaf = None;
+                    return None;
+                }
+                self.leaf = Some((leaf, at + 1));
+                return Some((key, EntryRef { column: &leaf.entries, at }));
+            }
+            self.leaf = self.next_leaf().map(|leaf| (leaf, 0));
+        }
+    }
+}
