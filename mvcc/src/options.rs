@@ -33,6 +33,9 @@ pub struct Options {
     /// Opens the previous checkpoint if the newest one is corrupt, for an application that can
     /// replay the difference; see [`revd_btree::Options::allows_fallback`]. Default: false.
     pub allows_fallback: bool,
+    /// `Db` needs neither the hashes of compactions nor fast counts at earlier revisions, but an
+    /// estimate of the compacted bytes.
+    pub(crate) is_for_db: bool,
 }
 
 impl Default for Options {
@@ -48,6 +51,7 @@ impl Default for Options {
             open_progress: |_, _| {},
             open_progress_bytes: 512 << 20,
             allows_fallback: false,
+            is_for_db: false,
         }
     }
 }

@@ -42,6 +42,9 @@ pub(super) struct Checksum {
 impl Checksum {
     /// Extends `crc` with these bytes.
     pub(super) fn append_to(self, crc: u32) -> u32 {
+        if crc == 0 {
+            return self.crc;
+        }
         let digits = self.len.to_le_bytes().into_iter().zip(&FACTORS);
         digits.fold(crc, |crc, (digit, factors)| multiply(factors[usize::from(digit)], crc))
             ^ self.crc

@@ -74,10 +74,7 @@ impl SweepJob {
                 let scan = || Phase::Scan(floor.start_hash(keys));
                 StepResult::Find(found, next.map_or_else(scan, Phase::Find))
             }
-            Step::Scan(scan) => {
-                let (snapshot, pin) = self.view.pinned();
-                StepResult::Scan(scan.run(&snapshot.keys, &pin)?)
-            }
+            Step::Scan(scan) => StepResult::Scan(scan.run(&self.view)?),
             Step::Sweep { sweeps, ranges, end } => {
                 StepResult::Sweep { swept: garbage::sweep(sweeps, &ranges)?, end }
             }

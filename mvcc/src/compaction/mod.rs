@@ -14,6 +14,7 @@
 //! None of this state is stored. Opening a store rebuilds the spans together with the index.
 
 mod checksum;
+mod found;
 mod garbage;
 mod job;
 mod scan;
@@ -21,6 +22,7 @@ mod spans;
 
 use bytes::Bytes;
 
+pub(crate) use found::Found;
 pub(crate) use garbage::Garbage;
 pub(crate) use job::{Phase, Step, StepResult};
 pub use job::{SweepJob, SweepJobResult};

@@ -1,17 +1,20 @@
 //! Computes a compaction's hash from the spans, and finds the garbage in the stale ones.
 
+use std::cell::LazyCell;
+use std::iter::from_fn;
 use std::ops::Range;
+use std::sync::Arc;
 
 use revd_btree::{Key, Pin};
 
-use super::Garbage;
 use super::checksum::Checksum;
-use super::spans::{Span, Spans};
+use super::spans::{Span, Spans, unhashed_len};
+use super::{Found, Garbage};
 use crate::error::Fatal;
-use crate::index::{Entries, Map};
+use crate::index::{Entries, Map, RecordPos};
 use crate::options::Options;
 use crate::record::{self, tree_key};
-use crate::view::{HashState, hash_record, hashed_len};
+use crate::view::{HashState, View, hash_record, hashed_len};
 
 /// Opening a store skips its large values, so their checksums are unknown. A pass reads them up to
 /// about this many bytes. If more are left, it records no hash, like a pass that a
@@ -39,6 +42,9 @@ impl Floor {
 pub(crate) struct Scan {
     floor: i64,
     spans: Vec<Span>,
+    /// All compacted records in the spans, if they are known.
+    found: Option<Arc<Found>>,
+    has_checksums: bool,
     hash: Option<HashState>,
     bytes_max: u64,
     records_max: u64,
@@ -49,6 +55,7 @@ pub(crate) struct Scan {
 #[derive(Debug, Default)]
 pub(crate) struct ScanResult {
     floor: i64,
+    has_checksums: bool,
     /// How many spans were scanned, and what is left of them.
     count: usize,
     spans: Vec<Span>,
@@ -64,6 +71,7 @@ pub(crate) struct ScanResult {
 impl Scan {
     pub(crate) fn new(
         spans: &Spans,
+        found: Option<Arc<Found>>,
         floor: i64,
         hash: Option<HashState>,
         limits: &Options,
@@ -72,6 +80,8 @@ impl Scan {
         Self {
             floor,
             spans: spans.unscanned(floor).to_vec(),
+            found,
+            has_checksums: !limits.is_for_db,
             hash,
             bytes_max,
             records_max,
@@ -79,8 +89,22 @@ impl Scan {
         }
     }
 
-    pub(crate) fn run(self, keys: &Map<Entries>, pin: &Pin<'_>) -> Result<ScanResult, Fatal> {
-        let mut done = ScanResult { floor: self.floor, hash: self.hash, ..ScanResult::default() };
+    pub(crate) fn run(self, view: &View) -> Result<ScanResult, Fatal> {
+        let Self { floor, hash, has_checksums, .. } = self;
+        let mut done = ScanResult { floor, hash, has_checksums, ..ScanResult::default() };
+        // A copy of the index slows the writer down.
+        let (pin, snapshot) = (view.pin(), LazyCell::new(|| view.snapshot()));
+        let first = self.spans.first().map(|span| span.first);
+        let mut found = self.found.as_ref().zip(first).map(|(it, first)| it.from(first).peekable());
+        let mut classify = |pos: RecordPos, key: &[u8]| {
+            let entry = || snapshot.keys.get(key);
+            let is_kept = match &mut found {
+                _ if pos.main as i64 > floor => return (true, false),
+                Some(found) => from_fn(|| found.next_if(|it| *it <= pos)).last() != Some(pos),
+                None => entry().and_then(|it| it.survivor(floor as u64)) == Some(pos),
+            };
+            (is_kept, hash.is_some_and(|hash| is_kept || hash.covers(pos, entry)))
+        };
         let may_backfill = self.backfilled_bytes < BACKFILL_BYTES_MAX;
         let has_garbage = |span: &Span| span.is_stale || span.last.main as i64 > self.floor;
         let must_read = |span: &Span| has_garbage(span) || (span.is_unread && may_backfill);
@@ -95,13 +119,17 @@ impl Scan {
                 if !has_garbage(&span) {
                     done.backfilled_bytes += u64::from(span.checksum.len);
                 }
-                done.read(span, keys, pin)?
+                done.read(span, &mut classify, &pin)?
             } else {
                 done.hash.take_if(|_| span.is_unread);
                 done.add_to_hash(span.checksum);
                 done.is_in_garbage = false;
                 Some(span)
             };
+            // What later records have replaced is left for the next pass.
+            let replaced_bytes =
+                if span.last.main as i64 > floor { span.replaced_bytes } else { 0 };
+            let rest = rest.map(|rest| Span { replaced_bytes, ..rest });
             match (done.spans.last_mut(), rest) {
                 (Some(last), Some(rest)) if last.has_space(rest.checksum.len) => last.join(rest),
                 _ => done.spans.extend(rest),
@@ -123,27 +151,34 @@ impl ScanResult {
         spans.replace(self.count, &self.spans, self.floor)
     }
 
-    /// Reads a span, and returns what compaction leaves of it.
+    /// Reads a span, and returns what compaction leaves of it. `classify` says whether a record is
+    /// kept, and whether it is hashed.
     fn read(
         &mut self,
         span: Span,
-        keys: &Map<Entries>,
+        classify: &mut impl FnMut(RecordPos, &[u8]) -> (bool, bool),
         pin: &Pin<'_>,
     ) -> Result<Option<Span>, Fatal> {
-        let (floor, mut rest, mut scratch) = (self.floor as u64, None::<Span>, Vec::new());
-        for stored in pin.history(tree_key(span.first)).with_values(tree_key(span.last)) {
+        let (mut rest, mut scratch) = (None::<Span>, Vec::new());
+        let values_end = if self.has_checksums { tree_key(span.last) } else { Key::MIN };
+        for stored in pin.history(tree_key(span.first)).with_values(values_end) {
             let stored = stored?;
             let pos = record::pos(stored.key)?;
-            self.bytes_read += (stored.head.len() + stored.value_len()) as u64;
+            let len = stored.head.len() + stored.value_len();
+            self.bytes_read += len as u64;
             self.records_read += 1;
 
-            let entry = keys.get(record::user_key(&stored)?);
-            let is_kept = pos.main > floor || entry.and_then(|it| it.survivor(floor)) == Some(pos);
-            let is_hashed = self.hash.is_some_and(|hash| hash.covers(pos, || entry));
+            let (is_kept, is_hashed) = classify(pos, record::user_key(&stored)?);
             if is_kept || is_hashed {
-                let kv = record::key_value(&stored)?;
-                let crc = hash_record(0, pos, kv, &mut scratch);
-                let checksum = Checksum { crc, len: hashed_len(pos, kv) };
+                let checksum = if self.has_checksums {
+                    let kv = record::key_value(&stored)?;
+                    Checksum {
+                        crc: hash_record(0, pos, kv, &mut scratch),
+                        len: hashed_len(pos, kv),
+                    }
+                } else {
+                    Checksum { crc: 0, len: unhashed_len(len) }
+                };
                 if is_hashed {
                     self.add_to_hash(checksum);
                 }

@@ -11,7 +11,7 @@ use crate::key_value::KeyValueRef;
 use crate::view::{hash_record, hashed_len};
 
 /// The size limit of a span with several records. Removing one record reads its whole span, and
-/// each span takes 48 bytes of memory.
+/// each span takes 56 bytes of memory.
 const SPAN_BYTES: u32 = 32 << 10;
 
 /// The maximum number of spans in one step of a scan. The writer copies them twice.
@@ -22,6 +22,10 @@ pub(super) struct Span {
     pub(super) first: RecordPos,
     pub(super) last: RecordPos,
     pub(super) checksum: Checksum,
+    /// The length of the longest record.
+    pub(super) longest: u32,
+    /// At least the bytes that become garbage when compaction passes these records.
+    pub(super) replaced_bytes: u32,
     /// The checksum includes a compacted record.
     pub(super) is_stale: bool,
     /// The checksum lacks a record whose value was not read.
@@ -30,7 +34,15 @@ pub(super) struct Span {
 
 impl Span {
     pub(super) fn of(pos: RecordPos, checksum: Checksum) -> Self {
-        Self { first: pos, last: pos, checksum, is_stale: false, is_unread: false }
+        Self {
+            first: pos,
+            last: pos,
+            checksum,
+            longest: checksum.len,
+            replaced_bytes: 0,
+            is_stale: false,
+            is_unread: false,
+        }
     }
 
     pub(super) fn has_space(&self, len: u32) -> bool {
@@ -39,10 +51,17 @@ impl Span {
 
     pub(super) fn join(&mut self, next: Self) {
         self.checksum.crc = next.checksum.append_to(self.checksum.crc);
+        self.longest = self.longest.max(next.longest);
+        self.replaced_bytes = self.replaced_bytes.saturating_add(next.replaced_bytes);
         self.checksum.len += next.checksum.len;
         self.last = next.last;
         self.is_unread |= next.is_unread;
     }
+}
+
+/// What the tree needs for a record whose head and value have `len` bytes.
+pub(super) fn unhashed_len(len: usize) -> u32 {
+    len as u32 + 12
 }
 
 /// All spans, in ascending order.
@@ -72,9 +91,40 @@ impl Spans {
         self.list[at].is_unread = true;
     }
 
+    /// Adds the newest record, of about `len` bytes, in a store that keeps no checksums.
+    pub(crate) fn push_unhashed(&mut self, pos: RecordPos, len: usize) {
+        self.extend(pos, unhashed_len(len));
+    }
+
+    /// Records that `new` follows `old` in the history of a key.
+    pub(crate) fn count_replaced(&mut self, old: RecordPos, new: RecordPos) {
+        let bytes = self.of_record(old).filter(|_| !old.is_tombstone()).map_or(0, |it| it.longest);
+        if let Some(span) = self.of_record(new) {
+            let own = if new.is_tombstone() { span.longest.min(bytes) } else { 0 };
+            span.replaced_bytes = span.replaced_bytes.saturating_add(bytes + own);
+        }
+    }
+
+    /// At least the bytes that a pass to `floor` would remove, by [`Spans::count_replaced`].
+    #[cfg(feature = "db")]
+    pub(crate) fn garbage_bytes(&self, floor: i64) -> u64 {
+        let passed = self.list.iter().take_while(|span| span.first.main as i64 <= floor);
+        passed.map(|span| u64::from(span.replaced_bytes)).sum()
+    }
+
+    fn of_record(&mut self, pos: RecordPos) -> Option<&mut Span> {
+        let is_scanned = self.list[..self.gap.start].last().is_some_and(|span| pos <= span.last);
+        let part = if is_scanned { 0..self.gap.start } else { self.gap.end..self.list.len() };
+        let at = part.start + self.list[part].partition_point(|span| span.last < pos);
+        self.list.get_mut(at)
+    }
+
     fn extend(&mut self, pos: RecordPos, len: u32) -> usize {
         match self.list.last_mut().filter(|span| self.is_open && span.has_space(len)) {
-            Some(span) => (span.last, span.checksum.len) = (pos, span.checksum.len + len),
+            Some(span) => {
+                (span.last, span.longest) = (pos, span.longest.max(len));
+                span.checksum.len += len;
+            }
             None => self.list.push(Span::of(pos, Checksum { crc: 0, len })),
         }
         self.is_open = true;

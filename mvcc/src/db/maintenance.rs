@@ -51,6 +51,10 @@ struct Schedule {
     checkpoints_due: u32,
     /// When the next revisions outlive their retention period.
     next_expiry: Option<Instant>,
+    /// The compact revision whose garbage was last estimated.
+    examined: i64,
+    /// When the store becomes idle, unless it is already.
+    idle_at: Option<Duration>,
 }
 
 impl Maintenance {
@@ -85,12 +89,9 @@ pub(super) fn run(shared: &Shared) {
         maintenance.is_due.store(false, SeqCst);
         let mut schedule = maintenance.schedule.lock();
         // Writes report a failure, and the next one causes a retry on a full disk.
-        let idle_at =
-            shared.between_writes(|writer| Ok(writer.store.keep_spare(start.elapsed(), u64::MAX)));
-        let idle_at = idle_at.ok().flatten().map(|at| start + at);
-        let deadline = match schedule.round(shared).unwrap_or(false) {
+        let deadline = match schedule.round(shared, start.elapsed(), u64::MAX).unwrap_or(false) {
             true => Some(Instant::now()),
-            false => idle_at
+            false => (schedule.idle_at.map(|at| start + at))
                 .or_else(|| on_idle(shared).ok()?)
                 .into_iter()
                 .chain(schedule.next_expiry)
@@ -115,26 +116,27 @@ fn on_idle(shared: &Shared) -> Result<Option<Instant>> {
 pub(super) fn catch_up(shared: &Shared) -> Result<()> {
     shared.check_unlocked()?;
     let (mut schedule, revision) = (shared.maintenance.schedule.lock(), shared.view.revision().0);
-    shared.between_writes(|writer| Ok(writer.store.keep_spare(Duration::ZERO, 0)))?;
-    while schedule.round(shared)? && shared.view.compacted() <= revision {}
+    while schedule.round(shared, Duration::ZERO, 0)? && shared.view.compacted() <= revision {}
     Ok(())
 }
 
 impl Schedule {
     /// Returns whether it has made progress that another round can continue.
-    fn round(&mut self, shared: &Shared) -> Result<bool> {
-        let (wal, has_compacted) =
-            shared.between_writes(|writer| Ok((Arc::clone(&writer.wal), self.compact(writer)?)))?;
+    /// `now` and `spare_max` are for [`Store::keep_spare`](crate::Store::keep_spare).
+    fn round(&mut self, shared: &Shared, now: Duration, spare_max: u64) -> Result<bool> {
+        let (wal, has_compacted, is_compacting, has_surplus) = shared.between_writes(|writer| {
+            self.idle_at = writer.store.keep_spare(now, spare_max);
+            let (has_compacted, store) = (self.compact(writer)?, &mut writer.store);
+            Ok((Arc::clone(&writer.wal), has_compacted, store.is_compacting(), store.has_surplus()))
+        })?;
         // This only makes appends faster, and they report a failure of their file.
         let prepare_wal = || while wal.maintain().unwrap_or(false) {};
         prepare_wal();
-        let mut sweeps = 0;
-        while sweeps < SWEEPS_PER_ROUND && sweep(shared)? {
-            (sweeps, self.checkpoints_due) = (sweeps + 1, CHECKPOINTS_TO_FREE);
-            prepare_wal();
-        }
+        let sweeps = if is_compacting { sweep(shared, prepare_wal)? } else { 0 };
         // While sweeps continue, the bytes that they have rewritten make checkpoints due.
-        if sweeps == 0 && shared.between_writes(|writer| Ok(writer.store.has_surplus()))? {
+        if sweeps > 0 {
+            self.checkpoints_due = CHECKPOINTS_TO_FREE;
+        } else if has_surplus {
             self.checkpoints_due = self.checkpoints_due.max(1);
         }
         let is_wanted = sweeps < SWEEPS_PER_ROUND && self.checkpoints_due > 0;
@@ -150,7 +152,7 @@ impl Schedule {
         Ok(has_compacted || sweeps > 0 || is_wanted)
     }
 
-    /// Applies the retention policy. Returns whether that has compacted anything.
+    /// Applies the retention policy. Returns whether there are now records to remove.
     fn compact(&mut self, writer: &mut Writer) -> Result<bool> {
         let (oldest, latest) = (writer.store.compacted().max(1), writer.store.revision().0);
         let wanted = match writer.retention {
@@ -161,16 +163,20 @@ impl Schedule {
             Retention::Period(period) => self.expired(period, oldest, latest),
             Retention::Manual => oldest,
         };
+        writer.discard_history(wanted)?;
         if writer.store.is_compacting() {
             // On a full disk, it continues only after a checkpoint.
             let may_wait = writer.store.dirty_bytes() > 0;
             self.checkpoints_due = self.checkpoints_due.max(may_wait.into());
             return Ok(false);
         }
-        if wanted > oldest {
-            return writer.compact(wanted).map(|()| true);
+        let compacted = writer.store.compacted();
+        if std::mem::replace(&mut self.examined, compacted) < compacted
+            && writer.store.has_much_compacted()
+        {
+            return Ok(writer.store.remove_compacted());
         }
-        Ok(!writer.quota.is_ample(writer.store.bytes_in_use()) && writer.halve_history()?)
+        Ok(!writer.quota.is_ample(writer.store.bytes_in_use()) && writer.shrink_history()?)
     }
 
     /// The revision that was the latest one `period` ago, or `oldest`.
@@ -191,15 +197,20 @@ impl Schedule {
     }
 }
 
-/// Runs one step of compaction. Returns false if there is none.
-fn sweep(shared: &Shared) -> Result<bool> {
+/// Runs a round's steps of compaction, and returns their number.
+fn sweep(shared: &Shared, after_each: impl Fn()) -> Result<usize> {
     let slot = shared.between_writes(|writer| Ok(Arc::clone(&writer.sweep)))?;
-    let (job, mut result) = shared
-        .between_writes(|writer| Ok((writer.run(|store| Ok(store.plan_sweep()))?, slot.lock())))?;
-    let Some(job) = job else { return Ok(false) };
-    *result = Some(job.run());
-    drop(result);
-    shared.between_writes(Writer::finish_sweep).map(|_| true)
+    for steps in 0..SWEEPS_PER_ROUND {
+        let (job, mut result) = shared.between_writes(|writer| {
+            writer.finish_sweep()?;
+            Ok((writer.run(|store| Ok(store.plan_sweep()))?, slot.lock()))
+        })?;
+        let Some(job) = job else { return Ok(steps) };
+        *result = Some(job.run());
+        drop(result);
+        after_each();
+    }
+    shared.between_writes(Writer::finish_sweep).map(|_| SWEEPS_PER_ROUND)
 }
 
 /// Writes a checkpoint if `is_due`, or if the store has enough changes. Returns the first WAL entry

@@ -53,6 +53,8 @@ pub(super) fn open(dir: &Path, options: Options) -> Result<Shared> {
         error => Error::of_wal(error),
     });
     replay_into(&mut store, entries?, &mut progress, &path)?;
+    // The WAL does not say which compactions the application has requested.
+    store.remove_compacted();
     Ok(Shared::new(Writer::new(store, wal, path, &options, progress), options))
 }
 

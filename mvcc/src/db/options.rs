@@ -80,7 +80,8 @@ impl Options {
 }
 
 pub(super) fn for_store() -> crate::Options {
-    crate::Options::new(STORE_ID)
+    // Each step of compaction waits for a commit, so small ones would not keep up.
+    crate::Options { is_for_db: true, sweep_keys: 8192, ..crate::Options::new(STORE_ID) }
 }
 
 pub(super) fn for_wal() -> revd_wal::Options {

@@ -25,7 +25,7 @@ impl Writer {
                 // It writes nothing if there is nothing to free.
                 self.save()?;
                 checkpoints += 1;
-            } else if !self.halve_history()? {
+            } else if !self.shrink_history()? {
                 return Err(shortage);
             }
         }
@@ -42,8 +42,12 @@ impl Writer {
             .then(|| Error::DiskFull(format!("the disk of {} is full", self.path().display()))))
     }
 
-    /// Compacts the older half of the history. Returns false if that is not allowed or cannot help.
-    pub(super) fn halve_history(&mut self) -> Result<bool> {
+    /// Starts to remove what is compacted, or else compacts the older half of the history. Returns
+    /// false if that is not allowed or cannot help.
+    pub(super) fn shrink_history(&mut self) -> Result<bool> {
+        if self.store.remove_compacted() {
+            return Ok(true);
+        }
         let (oldest, latest) = (self.store.compacted().max(1), self.store.revision().0);
         let has_history = oldest < latest && self.store.stats().spare > 0;
         if !has_history || self.store.is_compacting() || self.retention == Retention::Manual {

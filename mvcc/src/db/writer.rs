@@ -109,7 +109,14 @@ impl Writer {
         Ok(())
     }
 
+    /// Compacts, and starts to free the space.
     pub(super) fn compact(&mut self, revision: i64) -> Result<()> {
+        self.discard_history(revision)?;
+        self.store.remove_compacted();
+        Ok(())
+    }
+
+    pub(super) fn discard_history(&mut self, revision: i64) -> Result<()> {
         let latest = self.store.revision().0;
         if revision > latest {
             return Err(Error::FutureRevision { revision, latest });

@@ -22,7 +22,8 @@ use revd_btree::{Key, Reserve, SpaceEstimate};
 use super::tables::{FINISHED_COMPACTION_ROW, META, SCHEDULED_COMPACTION_ROW};
 use super::{Outcome, Store};
 use crate::compaction::{
-    Floor, Garbage, IndexCursor, Phase, Scan, Spans, Step, StepResult, SweepJob, SweepJobResult,
+    Floor, Found, Garbage, IndexCursor, Phase, Scan, Spans, Step, StepResult, SweepJob,
+    SweepJobResult,
 };
 use crate::error::{Fatal, Rejected};
 use crate::index::TrimResult;
@@ -47,6 +48,8 @@ pub(super) struct Compaction {
     /// at later floors, because a pass finds them there.
     pub(super) finished: i64,
     pub(super) spans: Spans,
+    /// `None` unless the pass knows all compacted records in the tree.
+    found: Option<Arc<Found>>,
     garbage: Garbage,
     pass: Option<(Floor, Phase)>,
     /// The floors whose pass has not started, oldest first.
@@ -77,6 +80,7 @@ impl Compaction {
             published: scheduled,
             finished,
             spans,
+            found: None,
             garbage: Garbage::default(),
             pass: (scheduled > finished || has_garbage).then_some((floor, Phase::Scan(None))),
             waiting: VecDeque::new(),
@@ -85,7 +89,18 @@ impl Compaction {
         }
     }
 
-    fn raise_floor(&mut self, revision: i64) {
+    /// Queues a pass without a hash to the floor, unless one has started.
+    #[cfg(feature = "db")]
+    pub(super) fn queue_postponed_pass(&mut self) -> bool {
+        let last = self.waiting.back().or(self.pass.as_ref().map(|(floor, _)| floor));
+        let is_postponed = last.map_or(self.finished, |floor| floor.revision) < self.scheduled;
+        if is_postponed {
+            self.waiting = [Floor { revision: self.scheduled, previous: None }].into();
+        }
+        is_postponed
+    }
+
+    fn queue_pass(&mut self, revision: i64) {
         // Skip the oldest waiting pass: the next one also removes its records, and its hash would
         // be evicted anyway.
         if self.waiting.len() == COMPACTION_HASHES_MAX {
@@ -94,15 +109,17 @@ impl Compaction {
         // Revision 0 has no hash, because it means the newest revision in a `HashKV` request.
         let previous = (revision > 0).then_some(self.scheduled);
         self.waiting.push_back(Floor { revision, previous });
-        self.scheduled = revision;
-        self.spans.close();
     }
 
     /// Starts the next pass, if its floor is published.
-    fn start_pass(&mut self) {
+    fn start_pass(&mut self, has_unpublished: bool) {
         let is_due = self.waiting.front().is_some_and(|floor| floor.revision <= self.published);
         let floor = if is_due { self.waiting.pop_front() } else { None };
         self.pass = floor.map(|floor| (floor, Phase::Find(IndexCursor::default())));
+        // The scan reads the published tree. Earlier garbage, which is no longer in the index, is
+        // still there if it is retained or if its sweep is not published.
+        let has_earlier = has_unpublished || self.garbage.has_any_before(Key::MAX);
+        self.found = (is_due && !has_earlier).then(Arc::default);
     }
 }
 
@@ -130,7 +147,12 @@ impl Store {
             let row = revision.to_le_bytes();
             let put = store.tree.put_row_from_reserve(META, SCHEDULED_COMPACTION_ROW, &row);
             put.map_err(Fatal::before_change)?;
-            store.compaction.raise_floor(revision);
+            // `Db` decides when a pass is worth its writes.
+            if !store.options.is_for_db {
+                store.compaction.queue_pass(revision);
+            }
+            store.compaction.scheduled = revision;
+            store.compaction.spans.close();
             store.is_changed = true;
             Ok(Ok(Revision(store.revision)))
         })
@@ -194,13 +216,14 @@ impl Store {
 
     fn plan_pass(&mut self) -> Option<Step> {
         if self.compaction.pass.is_none() {
-            self.compaction.start_pass();
+            self.compaction.start_pass(self.is_changed);
         }
         let (floor, phase) = self.compaction.pass.as_ref()?;
         Some(match phase {
             Phase::Find(from) => Step::Find(*floor, from.clone()),
             Phase::Scan(hash) => {
-                Step::Scan(Scan::new(&self.compaction.spans, floor.revision, *hash, &self.options))
+                let Compaction { spans, found, .. } = &self.compaction;
+                Step::Scan(Scan::new(spans, found.clone(), floor.revision, *hash, &self.options))
             }
             Phase::Trim(..) => Step::Trim,
         })
@@ -244,15 +267,20 @@ impl Store {
                 // The job belongs to a store that this one has replaced.
                 return Ok(());
             }
-            let Compaction { pass, spans, garbage, .. } = &mut store.compaction;
+            let Compaction { pass, spans, found, garbage, .. } = &mut store.compaction;
             match (done.done, pass) {
                 (StepResult::Sweep { swept, end }, _) => {
                     swept.into_iter().try_for_each(|swept| store.tree.apply_sweep(swept))?;
                     garbage.clear_before(end);
                     store.is_changed = true;
                 }
-                (StepResult::Find(found, next), Some((_, phase))) => {
-                    spans.mark_stale(&found);
+                (StepResult::Find(more, next), Some((_, phase))) => {
+                    spans.mark_stale(&more);
+                    // A longer list would save few lookups for its memory.
+                    found.take_if(|found| found.len > store.keys.lock().weight().live);
+                    if let Some(found) = found {
+                        Arc::make_mut(found).push(more);
+                    }
                     *phase = next;
                 }
                 (StepResult::Scan(scanned), Some((_, phase))) => {
@@ -314,6 +342,7 @@ impl Store {
             Err(error) => return Err(error.into()),
         }
         (self.compaction.finished, self.compaction.pass) = (floor, None);
+        self.compaction.found = None;
         if let Some(hash) = hash {
             push_compaction_hash(&mut self.hashes, hash.hashed());
             self.is_changed = true;

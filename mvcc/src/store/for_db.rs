@@ -23,6 +23,20 @@ impl Store {
         Ok(self.apply_batch(batch, Reserve::None)?.map(drop))
     }
 
+    /// Starts to remove the records that [`Store::compact`] has left. Returns false if that has
+    /// started already.
+    pub(crate) fn remove_compacted(&mut self) -> bool {
+        self.compaction.queue_postponed_pass()
+    }
+
+    /// Whether those records may take a third of the space, or half of the index. Removing them
+    /// rewrites all others in their leaves.
+    pub(crate) fn has_much_compacted(&self) -> bool {
+        let (weight, spans) = (self.keys.lock().weight(), &self.compaction.spans);
+        weight.historical >= weight.live
+            || spans.garbage_bytes(self.compacted()) >= self.bytes_in_use() / 3
+    }
+
     /// The create revision and the version of a key, if it exists.
     pub(crate) fn generation(&self, key: &[u8]) -> Option<(i64, i64)> {
         let (create, version) = self.keys().get(key).filter(|entry| entry.is_live())?.generation();

@@ -131,11 +131,14 @@ impl Store {
 
     fn assemble(
         mut tree: Tree,
-        snapshot: Snapshot,
+        mut snapshot: Snapshot,
         numbers: LeaseNumbers,
         compaction: Compaction,
         options: Options,
     ) -> Self {
+        if options.is_for_db {
+            snapshot.recent = RecentChanges::since(i64::MAX);
+        }
         let keys = Arc::new(Mutex::new(snapshot.keys.clone()));
         let view = View::new(snapshot.clone().with_keys(()), Arc::clone(&keys), tree.reader());
         let mut tombstones = SpaceEstimate::default();
@@ -241,7 +244,9 @@ fn read_keys(
             KeyLocation::InValue(_) => record::key_and_value(&stored, key_location)?.0,
         };
         let lease = if lease == 0 { 0 } else { leases.number(LeaseId(lease)) };
-        if !stored.is_inline() {
+        if options.is_for_db {
+            spans.push_unhashed(pos, stored.head.len() + stored.value_len());
+        } else if !stored.is_inline() {
             spans.push_unread(pos, stored.head.len() + stored.value_len());
         } else {
             spans.push(pos, record::key_value(&stored)?);
@@ -256,6 +261,13 @@ fn read_keys(
         }
     }
     let keys = builder.finish(&mut |pos| spans.mark_stale(&[pos]));
+    if options.is_for_db {
+        keys.visit_historical(b"", &mut |_, entry| {
+            let pairs = entry.since(0).zip(entry.since(0).skip(1));
+            pairs.for_each(|(old, new)| spans.count_replaced(old, new));
+            true
+        });
+    }
     Ok((keys, spans, records))
 }
 

@@ -225,15 +225,14 @@ impl Store {
             })
         });
         if before.is_none_or(|(_, pos)| pos.is_tombstone()) {
-            self.recent.push(pos.main, &kv.key, 1);
-            self.reserve_tombstone(&kv.key, true);
+            self.count_key(pos, &kv.key, true);
         }
         self.detach(&kv.key, before);
         if number != 0 {
             self.leases.attach(number, pos, &kv.key);
         }
         (kv.create_revision, kv.version) = (create as i64, version as i64);
-        self.append(pos, kv)
+        self.append(pos, kv, before)
     }
 
     pub(super) fn write_tombstone(
@@ -259,12 +258,19 @@ impl Store {
             })
         });
         if before.is_some_and(|(_, pos)| !pos.is_tombstone()) {
-            self.recent.push(pos.main, key, -1);
-            self.reserve_tombstone(key, false);
+            self.count_key(pos, key, false);
         }
         self.detach(key, before);
         let (key, mod_revision) = (key.clone(), pos.main as i64);
-        self.append(pos, KeyValue { key, mod_revision, ..KeyValue::default() })
+        self.append(pos, KeyValue { key, mod_revision, ..KeyValue::default() }, before)
+    }
+
+    /// Records that a key was created or deleted.
+    fn count_key(&mut self, pos: RecordPos, key: &[u8], exists: bool) {
+        if !self.options.is_for_db {
+            self.recent.push(pos.main, key, if exists { 1 } else { -1 });
+        }
+        self.reserve_tombstone(key, exists);
     }
 
     /// Detaches the key from its lease. `before` is the lease number and position of the key's
@@ -276,12 +282,23 @@ impl Store {
     }
 
     /// Appends a record to the tree and to the pending changes.
-    fn append(&mut self, pos: RecordPos, kv: KeyValue) -> Result<(), Fatal> {
+    fn append(
+        &mut self,
+        pos: RecordPos,
+        kv: KeyValue,
+        before: Option<(u32, RecordPos)>,
+    ) -> Result<(), Fatal> {
         let is_put = !pos.is_tombstone();
         let stored = record::encode(is_put, kv.as_ref(), &mut self.head);
         // The space for the whole request was reserved before its first change.
         self.tree.append_from_reserve(record::tree_key(pos), &self.head, &stored)?;
-        self.compaction.spans.push(pos, kv.as_ref());
+        let spans = &mut self.compaction.spans;
+        if self.options.is_for_db {
+            spans.push_unhashed(pos, self.head.len() + stored.len());
+            before.into_iter().for_each(|(_, old)| spans.count_replaced(old, pos));
+        } else {
+            spans.push(pos, kv.as_ref());
+        }
         self.pending.push(Change { is_put, sub: pos.sub(), kv });
         Ok(())
     }
