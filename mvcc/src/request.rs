@@ -478,6 +478,6 @@ impl Txn {
 
 type CheckPut = fn(&Put) -> Result<(), Invalid>;
 
-fn check_key(key: &Bytes) -> Result<(), Invalid> {
+pub(crate) fn check_key(key: &[u8]) -> Result<(), Invalid> {
     if key.is_empty() { Err(Invalid::EmptyKey) } else { Ok(()) }
 }

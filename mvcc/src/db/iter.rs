@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::error::{Error, Result};
 use super::snapshot::Snapshot;
-use super::transaction::Writes;
+use super::transaction::{Writes, next_version};
 use crate::{Interval, KeyValue, Store};
 
 /// An iterator reads one key first, and then twice as many each time, up to these limits.
@@ -79,8 +79,8 @@ impl<'a> Iter<'a> {
             Some(last) if is_reverse => ((last.clone(), end), Some((start, Some(last.clone())))),
             Some(last) => ((start, Some(after(last))), Some((after(last), end))),
         };
-        if let Source::Transaction(_, _, writes) = &self.source {
-            overlay(chunk, writes, covered, is_reverse);
+        if let Source::Transaction(store, _, writes) = &self.source {
+            overlay(chunk, store, writes, covered, is_reverse);
         }
         Ok(())
     }
@@ -89,13 +89,16 @@ impl<'a> Iter<'a> {
 /// Applies the writes in the range that `chunk` covers.
 fn overlay(
     chunk: &mut VecDeque<KeyValue>,
+    store: &Store,
     writes: &Writes,
     (start, end): (Bytes, Option<Bytes>),
     is_reverse: bool,
 ) {
     let range = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
     let mut merged: BTreeMap<_, _> = chunk.drain(..).map(|kv| (kv.key.clone(), Some(kv))).collect();
-    merged.extend(writes.range(range).map(|(key, kv)| (key.clone(), kv.clone())));
+    for (key, put) in writes.range(range) {
+        merged.insert(key.clone(), put.as_ref().map(|put| next_version(store, key, put)));
+    }
     let merged = merged.into_values().flatten();
     if is_reverse { chunk.extend(merged.rev()) } else { chunk.extend(merged) }
 }

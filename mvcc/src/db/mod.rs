@@ -15,6 +15,7 @@
 // Read `writer` and `shared` first, and then `open` and `maintenance`.
 
 mod backup;
+mod batch;
 mod error;
 mod format;
 mod inbox;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+pub use batch::WriteBatch;
 use bytes::Bytes;
 pub use error::{BoxError, Error, Result};
 pub use iter::Iter;
@@ -51,8 +53,8 @@ use shared::{Shared, Threads};
 
 /// A durable key-value store with revisions, transactions, watches and leases.
 ///
-/// A write is durable and visible when it returns. Concurrent writes share one sync. Reads never
-/// wait for writes. Clones share the store, and dropping the last one closes it.
+/// A write is durable and visible when it returns. Concurrent writes share one sync. Reads wait
+/// for no sync or transaction. Clones share the store, and dropping the last one closes it.
 ///
 /// A new store is at *revision* 1, and each write that changes a key adds one. Keys are sorted
 /// bytewise, must not be empty, and must all fit in memory.
@@ -242,7 +244,7 @@ impl Db {
     /// Delete smaller ranges then.
     pub fn delete_range(&self, keys: impl Into<Interval>) -> Result<u64> {
         let delete = DeleteRange::new(keys);
-        self.shared.write(|writer| writer.delete(&delete))
+        self.shared.write_queued(move |writer| writer.delete(&delete)).map(i64::unsigned_abs)
     }
 
     /// Deletes the keys that start with `prefix`, atomically. Returns their number.
@@ -251,6 +253,28 @@ impl Db {
     /// As [`Db::delete_range`].
     pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
         self.delete_range(Interval::prefix(copy(prefix)))
+    }
+
+    /// Applies a batch atomically, at one revision, and returns the store's revision. Watchers get
+    /// its events in the order of the keys.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let dir = tempfile::tempdir()?;
+    /// # let db = revd_mvcc::Db::open(&dir)?;
+    /// let mut batch = revd_mvcc::db::WriteBatch::new();
+    /// batch.delete("open/17");
+    /// batch.put("closed/17", "paid");
+    /// assert_eq!(db.write(batch)?, 2);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Db::put`]. Nothing is written then.
+    pub fn write(&self, batch: WriteBatch) -> Result<i64> {
+        let writes = batch.into_writes()?;
+        self.shared.write_queued(move |writer| writer.write_batch(writes))
     }
 
     /// Runs `body` once, on the latest state. If it succeeds, all its writes take effect
@@ -292,13 +316,19 @@ impl Db {
     /// Like [`Db::put`].
     pub fn put_async(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Pending<i64> {
         let put = Put::new(copy(key), copy(value));
-        self.shared.inbox.submit(put.key.len() + put.value.len(), move |writer| writer.put(&put))
+        self.shared.inbox.submit(put.key.len() + put.value.len(), move |writer| writer.put(put))
     }
 
     /// Like [`Db::delete`].
     pub fn delete_async(&self, key: impl AsRef<[u8]>) -> Pending<bool> {
         let delete = DeleteRange::new(copy(key));
         self.shared.inbox.submit(delete.key.len(), move |writer| Ok(writer.delete(&delete)? > 0))
+    }
+
+    /// Like [`Db::write`].
+    pub fn write_async(&self, batch: WriteBatch) -> Pending<i64> {
+        let (bytes, writes) = (batch.bytes(), batch.into_writes());
+        self.shared.inbox.submit(bytes, move |writer| writer.write_batch(writes?))
     }
 
     /// Like [`Db::transact`], but `body` runs on the store's thread. A panic in it is
@@ -337,7 +367,7 @@ impl Db {
         lease: LeaseId,
     ) -> Result<i64> {
         let put = Put { lease: lease.0, ..Put::new(copy(key), copy(value)) };
-        self.shared.write(|writer| writer.put(&put))
+        self.shared.write_queued(move |writer| writer.put(put))
     }
 
     /// Restarts a lease at its full TTL. This writes nothing, and does not block.

@@ -3,6 +3,9 @@
 //! Each writer locks the [`Writer`], and applies its write on its own thread. If another thread is
 //! waiting for the lock, it leaves the commit to that one. So the last of the threads that have
 //! arrived during one sync commits for all, and a lone thread never waits for another.
+//!
+//! Passing the lock on takes a context switch per thread. So writes that any thread can apply are
+//! queued, and only the first of their threads takes the lock.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -29,6 +32,7 @@ fn this_thread() -> usize {
 
 pub(super) struct Shared {
     writer: Mutex<(Writer, Followers)>,
+    queue: Mutex<Queue>,
     /// The threads that wait for `writer`. Each will commit, or leave that to a later one.
     waiting: AtomicUsize,
     /// The thread that has locked `writer`, or 0.
@@ -46,9 +50,19 @@ pub(super) struct Shared {
 /// The result of the next commit, if any thread waits for it. Each of these holds a reference.
 type Followers = Option<Arc<OnceLock<Result<()>>>>;
 
+/// The writes of blocked threads, one each, and their results in the same order.
+#[derive(Default)]
+struct Queue {
+    writes: Vec<QueuedWrite>,
+    results: Arc<OnceLock<Result<Vec<Result<i64>>>>>,
+}
+
+type QueuedWrite = Box<dyn FnOnce(&mut Writer) -> Result<i64> + Send>;
+
 impl Shared {
     pub(super) fn new(writer: Writer, options: Options) -> Self {
         Self {
+            queue: Mutex::default(),
             waiting: AtomicUsize::new(0),
             holder: AtomicUsize::new(0),
             view: writer.store.view(),
@@ -80,6 +94,26 @@ impl Shared {
             self.maintenance.wake();
         }
         result
+    }
+
+    /// As [`Shared::write`], but another thread may apply the write.
+    pub(super) fn write_queued(
+        &self,
+        apply: impl FnOnce(&mut Writer) -> Result<i64> + Send + 'static,
+    ) -> Result<i64> {
+        self.check_unlocked()?;
+        let (apply, mut queue) = (Box::new(apply), self.queue.lock());
+        let (position, results) = (queue.writes.len(), Arc::clone(&queue.results));
+        queue.writes.push(apply);
+        drop(queue);
+        if position == 0 {
+            let all = self.write(|writer| {
+                let Queue { writes, .. } = std::mem::take(&mut *self.queue.lock());
+                Ok(writes.into_iter().map(|apply| apply(writer)).collect())
+            });
+            results.get_or_init(|| all);
+        }
+        results.wait().as_ref().map_err(Error::clone)?[position].clone()
     }
 
     /// Runs `work` while all writes are committed.

@@ -11,11 +11,18 @@ use bytes::Bytes;
 use super::copy;
 use super::error::{BoxError, Error, Result};
 use super::iter::{Iter, Source};
-use super::writer::Writer;
-use crate::{DeleteRange, Interval, KeyValue, LeaseId, Op, Put, Store};
+use super::writer::{Writer, check, check_put};
+use crate::{Interval, KeyValue, LeaseId, Put, Store};
 
-/// The last write of each key; `None` for a deletion.
-pub(super) type Writes = BTreeMap<Bytes, Option<KeyValue>>;
+/// The last write of each key; `None` for the deletion of a stored key.
+pub(super) type Writes = BTreeMap<Bytes, Option<(Bytes, LeaseId)>>;
+
+/// The version that a put of the running transaction will create.
+pub(super) fn next_version(store: &Store, key: &Bytes, put: &(Bytes, LeaseId)) -> KeyValue {
+    let (mod_revision, (value, LeaseId(lease))) = (store.revision().0 + 1, put.clone());
+    let (create_revision, version) = store.generation(key).unwrap_or((mod_revision, 0));
+    KeyValue { key: key.clone(), create_revision, mod_revision, version: version + 1, value, lease }
+}
 
 /// The argument of [`Db::transact`](super::Db::transact). Its reads see its own writes. Watchers
 /// get one event for each key that it has changed, in the order of the keys.
@@ -39,12 +46,8 @@ pub(super) fn run<T>(
         Ok(output) => output.map_err(Error::of_body)?,
         Err(panic) => return Ok(Err(panic)),
     };
-    let op = |(key, write): (Bytes, Option<KeyValue>)| match write {
-        Some(kv) => Op::from(Put { lease: kv.lease, ..Put::new(key, kv.value) }),
-        None => Op::from(DeleteRange::new(key)),
-    };
-    let ops = Arc::unwrap_or_clone(txn.writes).into_iter().map(op).collect();
-    writer.apply_all(ops).map(|()| Ok(output))
+    let writes = Arc::unwrap_or_clone(txn.writes).into_iter().collect();
+    writer.write_all(writes).map(|_| Ok(output))
 }
 
 impl<'a> Transaction<'a> {
@@ -67,8 +70,8 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// If the file cannot be read.
     pub fn get_key_value(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
-        if let Some(written) = self.writes.get(key.as_ref()) {
-            return Ok(written.clone());
+        if let Some((key, put)) = self.writes.get_key_value(key.as_ref()) {
+            return Ok(put.as_ref().map(|put| next_version(self.store, key, put)));
         }
         let context = self.store.read_context();
         let found = context.get(key.as_ref(), self.revision() as u64);
@@ -105,13 +108,8 @@ impl<'a> Transaction<'a> {
         lease: LeaseId,
     ) -> Result<()> {
         let put = Put { lease: lease.0, ..Put::new(copy(key), copy(value)) };
-        put.check().map_err(|invalid| Error::Invalid(invalid.to_string()))?;
-        self.store.check_put(&put).map_err(|_| Error::LeaseNotFound(lease))?;
-        let (Put { key, value, lease, .. }, mod_revision) = (put, self.revision());
-        let (create_revision, version) = self.store.generation(&key).unwrap_or((mod_revision, 0));
-        let kv =
-            KeyValue { key, create_revision, mod_revision, version: version + 1, value, lease };
-        Arc::make_mut(&mut self.writes).insert(kv.key.clone(), Some(kv));
+        check_put(self.store, &put)?;
+        Arc::make_mut(&mut self.writes).insert(put.key, Some((put.value, lease)));
         Ok(())
     }
 
@@ -120,10 +118,10 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// [`Error::Invalid`] for an empty key.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let delete = DeleteRange::new(copy(key));
-        delete.check().map_err(|invalid| Error::Invalid(invalid.to_string()))?;
-        let was_stored = self.store.generation(&delete.key).is_some();
-        let written = Arc::make_mut(&mut self.writes).insert(delete.key, None);
+        let (key, writes) = (key.as_ref(), Arc::make_mut(&mut self.writes));
+        check(key, b"")?;
+        let was_stored = self.store.generation(key).is_some();
+        let written = if was_stored { writes.insert(copy(key), None) } else { writes.remove(key) };
         Ok(written.map_or(was_stored, |kv| kv.is_some()))
     }
 }

@@ -14,9 +14,12 @@ use revd_wal::Wal;
 use super::error::{Error, Result};
 use super::format::{Group, Progress};
 use super::options::{Options, Retention};
+use crate::record::check_len;
+use crate::request::check_key;
+use crate::store::{KeyWrite, put_space};
 use crate::{
-    CheckpointResult, DeleteRange, Fatal, LeaseId, Op, Put, Quota, Rejected, SpaceEstimate, Store,
-    SweepJobResult, Txn,
+    CheckpointResult, DeleteRange, Fatal, Invalid, LeaseId, Put, Quota, Rejected, SpaceEstimate,
+    Store, SweepJobResult,
 };
 
 /// A larger group is not logged, because its checkpoint is due anyway.
@@ -27,6 +30,16 @@ const DIRTY_BYTES_MAX: u64 = 64 << 20;
 
 /// The largest buffer that is kept for the next entry.
 const KEPT_BUFFER_BYTES: usize = 256 << 10;
+
+pub(super) fn check(key: &[u8], value: &[u8]) -> Result<()> {
+    let checked = check_key(key).and(check_len(key, value).map_err(|_| Invalid::TooLarge));
+    checked.map(drop).map_err(|invalid| Error::Invalid(invalid.to_string()))
+}
+
+pub(super) fn check_put(store: &Store, put: &Put) -> Result<()> {
+    check(&put.key, &put.value)?;
+    store.check_put(put).map_err(|_| Error::LeaseNotFound(LeaseId(put.lease)))
+}
 
 /// The store and its WAL.
 pub(super) struct Writer {
@@ -75,23 +88,27 @@ impl Writer {
         &self.path
     }
 
-    pub(super) fn put(&mut self, put: &Put) -> Result<i64> {
-        put.check().map_err(|invalid| Error::Invalid(invalid.to_string()))?;
-        self.admit(put.space_estimate())?;
-        Ok(self.apply(LeaseId(put.lease), |store| store.put(put))?.revision.0)
+    pub(super) fn put(&mut self, put: Put) -> Result<i64> {
+        check_put(&self.store, &put)?;
+        self.write_all(vec![(put.key, Some((put.value, LeaseId(put.lease))))])
     }
 
-    pub(super) fn delete(&mut self, delete: &DeleteRange) -> Result<u64> {
-        Ok(self.apply(LeaseId(0), |store| store.delete_range(delete))?.deleted.unsigned_abs())
+    pub(super) fn delete(&mut self, delete: &DeleteRange) -> Result<i64> {
+        Ok(self.apply(LeaseId(0), |store| store.delete_range(delete))?.deleted)
     }
 
-    /// Applies valid operations on different keys atomically.
-    pub(super) fn apply_all(&mut self, success: Vec<Op>) -> Result<()> {
-        let txn = Txn { success, ..Txn::default() };
-        if txn.space_estimate().records > 0 {
-            self.admit(txn.space_estimate())?;
+    pub(super) fn write_batch(&mut self, mut writes: Vec<KeyWrite>) -> Result<i64> {
+        writes.retain(|(key, put)| put.is_some() || self.store.generation(key).is_some());
+        self.write_all(writes)
+    }
+
+    /// As [`Store::write_all`], within the quota. Returns the revision.
+    pub(super) fn write_all(&mut self, writes: Vec<KeyWrite>) -> Result<i64> {
+        let space = put_space(&writes);
+        if space.records > 0 {
+            self.admit(space)?;
         }
-        self.apply(LeaseId(0), |store| store.txn(&txn)).map(drop)
+        self.run(|store| store.write_all(writes).map(|()| store.revision().0))
     }
 
     pub(super) fn grant(&mut self, seconds: u64) -> Result<LeaseId> {

@@ -1,17 +1,59 @@
 //! What [`Db`](crate::Db) needs from a store beyond its public interface.
 
-use revd_btree::{Key, ReadOnly, Reserve};
+use bytes::Bytes;
+use revd_btree::{Key, ReadOnly, Reserve, SpaceEstimate};
 
 use super::open::decode_revision;
+use super::space::{record_space, tombstone_space};
 use super::tables::{META, SCHEDULED_COMPACTION_ROW};
 use super::{Outcome, ReplicatedBatch, Store};
 use crate::error::Fatal;
 use crate::events::Change;
 use crate::index::{IndexBuilder, NewRecord, RecentChanges, RecordPos};
+use crate::key_value::LeaseId;
 use crate::record;
 use crate::view::Snapshot;
 
+/// A key, and its new value and lease. `None` deletes it.
+pub(crate) type KeyWrite = (Bytes, Option<(Bytes, LeaseId)>);
+
+/// The space for the puts among these writes.
+pub(crate) fn put_space(writes: &[KeyWrite]) -> SpaceEstimate {
+    let mut sum = SpaceEstimate::default();
+    for (key, put) in writes {
+        put.iter().for_each(|(value, _)| sum.add(record_space(key.len(), value.len())));
+    }
+    sum
+}
+
 impl Store {
+    /// Applies valid writes of different keys at one revision. Deleted keys and leases must exist.
+    pub(crate) fn write_all(&mut self, writes: Vec<KeyWrite>) -> Result<(), Fatal> {
+        let (mut space, mut longest) = (put_space(&writes), 0);
+        let reserve = if space.records > 0 { Reserve::Half } else { Reserve::None };
+        for (key, put) in &writes {
+            longest = longest.max(key.len() + put.as_ref().map_or(0, |(value, _)| value.len()));
+            if put.is_none() {
+                space.add(tombstone_space(key.len()));
+            }
+        }
+        self.poison_on_error(|store| {
+            if !writes.is_empty() {
+                store.admit_with_longest(space, longest as u64, reserve)?;
+            }
+            let mut pending = store.begin();
+            store.pending.reserve(writes.len());
+            for (key, put) in writes {
+                match put {
+                    Some((value, lease)) => store.write_put(&mut pending, key, value, lease)?,
+                    None => store.write_tombstone(&mut pending, &key)?,
+                }
+            }
+            store.finish(&pending);
+            Ok(())
+        })
+    }
+
     /// Like [`Store::save`], but readers and watchers see nothing before the next publish.
     pub(crate) fn save_unpublished(&mut self, metadata: &[u8]) -> Result<(), Fatal> {
         // Readers ignore the records in the tree that their index does not have.

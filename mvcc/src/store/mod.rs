@@ -36,7 +36,7 @@ mod write;
 
 pub use crate::compaction::{SweepJob, SweepJobResult};
 #[cfg(feature = "db")]
-pub(crate) use for_db::read_state;
+pub(crate) use for_db::{KeyWrite, put_space, read_state};
 pub(crate) use lease::{is_lease_row, row as lease_row};
 pub use open::OpenReport;
 pub use replace::ReplacedStore;

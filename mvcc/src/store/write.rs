@@ -146,7 +146,7 @@ impl Store {
             value = Bytes::copy_from_slice(before.value);
         }
         let lease = if put.ignore_lease { self.lease_of(&put.key) } else { LeaseId(put.lease) };
-        self.write_put(pending, &put.key, value, lease)?;
+        self.write_put(pending, put.key.clone(), value, lease)?;
         Ok(PutResponse { revision: pending.revision(), prev_kv: None })
     }
 
@@ -188,14 +188,14 @@ impl Store {
         self.numbers.id(number).unwrap_or_default()
     }
 
-    fn write_put(
+    pub(super) fn write_put(
         &mut self,
         pending: &mut PendingRevision,
-        key: &Bytes,
+        key: Bytes,
         value: Bytes,
         lease: LeaseId,
     ) -> Result<(), Fatal> {
-        let (key, mod_revision) = (key.clone(), pending.main);
+        let mod_revision = pending.main;
         let kv = KeyValue { key, mod_revision, value, lease: lease.0, ..KeyValue::default() };
         self.record_put(pending.next(false), kv)
     }
