@@ -129,8 +129,7 @@ impl<'a> DiskInner<'a> {
         self.main(0)..self.main(self.mains.len() - 1)
     }
 
-    /// Returns the child for `key`, and the bounds of its `main` parts where this node has them.
-    /// Returns `None` if the `main` parts alone do not determine the child.
+    /// Returns the child for `key`, its separator, and the next one if this node has it.
     ///
     /// `mains` is the expected range of this node. It comes from the parent, so that the search
     /// need not wait for cache misses on this node's first and last entry.
@@ -139,17 +138,16 @@ impl<'a> DiskInner<'a> {
         self,
         key: Key,
         mains: Range<u64>,
-    ) -> Option<(Pointer, Range<Option<u64>>)> {
+    ) -> Option<(Pointer, Key, Option<Key>)> {
         let first = self.lower_bound_main(key.main, mains);
-        let main = |index: usize| self.mains.get(index).map(|main| u64::from_le_bytes(*main));
-        let index = if main(first) != Some(key.main) {
-            first.checked_sub(1)?
-        } else if self.key(first) <= key && main(first + 1) != Some(key.main) {
-            first
-        } else {
-            return None;
-        };
-        Some((self.child(index), main(index)..main(index + 1)))
+        let (len, mut count) = (self.mains.len(), 0);
+        // A transaction may fill many leaves.
+        while first + count < len && self.main(first + count) == key.main {
+            count = (len - first).min(2 * count + 1);
+        }
+        let after = first + partition_point(count, |at| self.key(first + at) <= key);
+        let index = after.checked_sub(1)?;
+        Some((self.child(index), self.key(index), (after < len).then(|| self.key(after))))
     }
 
     /// The first entry whose `main` is at least `wanted`. Leaves are full, so separators are evenly
@@ -417,11 +415,10 @@ mod tests {
                     assert_eq!(node.position(key), not_above.saturating_sub(1), "{key}");
                     // An expected range that is wrong costs time, but leads to no other child.
                     for expected in [page.mains(), 0..0, 0..u64::MAX, main..main] {
-                        if let Some((child, mains)) = page.find_child(key, expected) {
-                            assert_eq!(child.block as usize + 1, not_above, "{key}");
-                            assert!(mains.start <= Some(main), "{key} in {mains:?}");
-                            assert!(mains.end.is_none_or(|end| end > main), "{key} in {mains:?}");
-                        }
+                        let found = page.find_child(key, expected);
+                        let found = found.map(|(it, low, high)| (it.block as usize, low, high));
+                        let child = |at| (at, keys[at], keys.get(at + 1).copied());
+                        assert_eq!(found, not_above.checked_sub(1).map(child), "{key}");
                     }
                 }
             }

@@ -17,6 +17,7 @@
 //! records that one call of `publish` made visible to readers. That call adds the part to the
 //! leaf, and copies no earlier records.
 
+use std::cmp::Ordering;
 use std::hint::black_box;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) const LEAF_KIND: u8 = 1;
 const HEADER_BYTES: usize = 16;
 /// The length of a slot: `main - base` (the *delta*) and the offset of the cell.
 const SLOT_BYTES: usize = 6;
+/// A lookup compares this many records from its estimate on, before it uses a binary search.
+const NEAR_RECORDS: usize = 4;
 /// The length of a cache line.
 const CACHE_LINE_BYTES: usize = 64;
 /// The length of an extent's first block and checksum in a cell.
@@ -522,21 +525,52 @@ impl<'a> DiskLeaf<'a> {
         cell.rest().is_empty().then_some(RawRecord { key, head, value })
     }
 
+    /// Starts loading the first bytes of that cell, and its end if it is short.
+    #[inline]
+    pub(crate) fn prefetch_cell(&self, index: usize) {
+        let cell = self.offset(index).and_then(|offset| self.bytes.get(offset..));
+        cell.unwrap_or_default().iter().step_by(CACHE_LINE_BYTES).take(4).for_each(prefetch);
+    }
+
+    /// The probable index of `key`, from the slots and the separators alone. It is below the count.
+    #[inline]
+    pub(crate) fn estimate(&self, key: Key, Range { start, end }: &Range<Key>) -> Option<usize> {
+        let same = if start.main == end.main { 0..self.count } else { self.with_main(key.main)? };
+        let first = if start.main == key.main { start.sub } else { 0 };
+        let mut offset = key.sub.saturating_sub(first);
+        if end.main == key.main {
+            // Sweeps leave gaps.
+            offset =
+                offset.saturating_mul(same.len() as u64) / end.sub.saturating_sub(first).max(1);
+        }
+        Some(same.start + offset.min(same.len().checked_sub(1)? as u64) as usize)
+    }
+
     /// The record with this key. `None` if there is none, or if the leaf is corrupt.
     #[inline]
-    pub(crate) fn find(&self, key: Key) -> Option<RawRecord<'a>> {
+    pub(crate) fn find_near(&self, key: Key, mut index: usize) -> Option<RawRecord<'a>> {
+        for _ in 0..NEAR_RECORDS {
+            let record = self.record(index)?;
+            index = match record.key.cmp(&key) {
+                Ordering::Equal => return Some(record),
+                Ordering::Less => Some(index + 1).filter(|next| *next < self.count)?,
+                Ordering::Greater => index.checked_sub(1)?,
+            };
+        }
         let index = self.lower_bound(key).filter(|index| *index < self.count)?;
         self.record(index).filter(|record| record.key == key)
     }
 
-    fn lower_bound(&self, key: Key) -> Option<usize> {
-        let Some(delta) = key.main.checked_sub(self.base) else { return Some(0) };
-        let Ok(delta) = u32::try_from(delta) else { return Some(self.count) };
+    /// The indexes of the records with this `main`.
+    #[inline]
+    fn with_main(&self, main: u64) -> Option<Range<usize>> {
+        let Some(delta) = main.checked_sub(self.base) else { return Some(0..0) };
+        let Ok(delta) = u32::try_from(delta) else { return Some(self.count..self.count) };
         // Usually each `main` has exactly one record, and none is missing. The delta is then the
         // index of the record, and no search is needed.
         let guess = delta as usize;
         let is_match = guess < self.count && self.delta(guess)? == delta;
-        let mut low = match guess.checked_sub(1) {
+        let low = match guess.checked_sub(1) {
             None if is_match => 0,
             Some(before) if is_match && self.delta(before)? < delta => guess,
             _ => self.lower_bound_delta(delta)?,
@@ -545,6 +579,11 @@ impl<'a> DiskLeaf<'a> {
         while high < self.count && self.delta(high)? == delta {
             high += 1;
         }
+        Some(low..high)
+    }
+
+    fn lower_bound(&self, key: Key) -> Option<usize> {
+        let Range { start: mut low, end: mut high } = self.with_main(key.main)?;
         while low < high {
             let middle = low.midpoint(high);
             if self.key_and_rest(middle)?.0 < key {
@@ -571,8 +610,21 @@ impl<'a> DiskLeaf<'a> {
     }
 }
 
+/// Starts loading what [`DiskLeaf::estimate`] will probably read.
+#[inline]
+pub(crate) fn prefetch_slots(bytes: &[u8], key: Key, keys: &Range<Key>) {
+    if keys.start.main == keys.end.main {
+        let index = key.sub.wrapping_sub(keys.start.sub) as u16;
+        let slot = bytes.get(HEADER_BYTES + SLOT_BYTES * usize::from(index));
+        bytes.first().into_iter().chain(slot).for_each(prefetch);
+    } else {
+        bytes.iter().step_by(CACHE_LINE_BYTES).take(8).for_each(prefetch);
+    }
+}
+
 /// Prefetches the bytes of a leaf that a lookup of `main` will need: the header, the slot, and both
-/// ends of the cell. `mains` is the range of the leaf's `main` parts.
+/// ends of the cell. `mains` is the range of the leaf's `main` parts. If all are equal, pass the
+/// `sub` parts instead.
 ///
 /// Each of these is usually a cache miss, and each holds the position of the next, so a lookup
 /// would wait for one miss after the other. If the keys are dense and the records have similar

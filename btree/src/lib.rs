@@ -79,6 +79,7 @@ mod history;
 mod inner;
 mod leaf;
 mod link;
+mod lookup;
 mod rows;
 mod table;
 mod view;

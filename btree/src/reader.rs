@@ -13,7 +13,7 @@ use crate::link::Link;
 use crate::pages::{Epoch, Pages};
 use crate::scrub::{ScrubPosition, ScrubProgress, scrub};
 use crate::view::{RecentLeaves, TableRoots, View};
-use crate::{ColdReads, Error, Key, Table, prefetch};
+use crate::{ColdReads, Error, Key, Table, lookup, prefetch};
 
 /// An immutable state of all trees. The writer continues to append to `recent` and `open`, so the
 /// state records their lengths.
@@ -159,6 +159,16 @@ impl Pin<'_> {
     pub fn record(&self, key: Key) -> Result<Option<Record<'_>>, Error> {
         let view = self.view();
         Ok(view.record(key)?.map(|record| Record::new(record, view)))
+    }
+
+    /// As [`Pin::record`] for each key, but faster if the records are scattered.
+    pub fn records(&self, keys: &[Key]) -> impl Iterator<Item = Result<Option<Record<'_>>, Error>> {
+        let view = self.view();
+        let quick = keys.chunks(lookup::GROUP_LEN).flat_map(move |keys| lookup::group(view, keys));
+        quick.zip(keys).map(move |(found, key)| match found {
+            Some(record) => Ok(Some(Record::new(record, view))),
+            None => self.record(*key),
+        })
     }
 
     /// A cursor in the history, before the first record whose key is at least `from`.

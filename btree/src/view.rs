@@ -10,12 +10,12 @@
 
 use crate::append_only_vec::AppendOnlyVec;
 use crate::format::ROW_BYTES_MAX;
-use crate::inner::{Child, DiskInner, InnerView, level_of};
-use crate::leaf::{self, DiskLeaf, LeafPart, LeafView, MemLeaf, RawRecord, Value};
+use crate::inner::{Child, InnerView, level_of};
+use crate::leaf::{self, LeafPart, LeafView, MemLeaf, RawRecord, Value};
 use crate::link::Link;
 use crate::pages::{Pages, ReadScope};
 use crate::rows::RowsView;
-use crate::{Error, Key, Table};
+use crate::{Error, Key, Table, lookup};
 
 /// A closed leaf that no inner node lists.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ impl<'a> View<'a> {
                 return Ok(Some(pending.record(index)));
             }
         }
-        if let Some(record) = self.record_fast_path(key) {
+        if let Some(record) = lookup::one(self, key) {
             return Ok(Some(record));
         }
         let Some(bounded) = self.leaf(Seek::At(key))? else { return Ok(None) };
@@ -95,32 +95,8 @@ impl<'a> View<'a> {
         Ok((record.key == key).then_some(record))
     }
 
-    /// Looks up a record in the usual case, in which all nodes on its path are on disk, cached and
-    /// verified. This takes half the time of the general lookup. `None` does not mean that the
-    /// record is absent: the caller must fall back to that lookup, which also reports corruption.
-    fn record_fast_path(self, key: Key) -> Option<RawRecord<'a>> {
-        let Link::Disk(root) = *self.base else { return None };
-        if self.first_unindexed_key().is_some_and(|first| first <= key) {
-            return None;
-        }
-        let verified = self.pages.verified(self.scope);
-        let mut node = DiskInner::parse(verified(root)?)?;
-        let mut mains = node.mains();
-        loop {
-            let (child, below) = node.find_child(key, mains)?;
-            let bytes = verified(child)?;
-            if node.level == 1 {
-                leaf::prefetch_record(bytes, key.main, below.start?..below.end.unwrap_or(u64::MAX));
-                return DiskLeaf::parse(bytes, child.block)?.find(key);
-            }
-            // Levels strictly decrease, so this terminates even in a corrupt file.
-            node = DiskInner::parse(bytes).filter(|below| below.level < node.level)?;
-            mains = below.start?..below.end.unwrap_or_else(|| node.mains().end);
-        }
-    }
-
     /// The first key of the recent and open leaves, which the inner nodes do not list.
-    fn first_unindexed_key(self) -> Option<Key> {
+    pub(crate) fn first_unindexed_key(self) -> Option<Key> {
         let recent = self.recent.iter(self.recent_len.min(1)).next().map(|recent| recent.first);
         recent.or_else(|| self.open.filter(|(_, parts)| *parts > 0).map(|(leaf, _)| leaf.first))
     }

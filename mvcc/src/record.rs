@@ -251,6 +251,30 @@ impl<'a> Records<'a> {
         Ok(kv)
     }
 
+    /// As [`Records::load`] for each, until their values reach `bytes_max`.
+    #[cfg(feature = "db")]
+    pub(crate) fn load_all(
+        &self,
+        wanted: &[(&[u8], RecordPos)],
+        bytes_max: usize,
+    ) -> Result<Vec<KeyValueRef<'_>>, Fatal> {
+        let keys = Vec::from_iter(wanted.iter().map(|(_, pos)| tree_key(*pos)));
+        let (mut loaded, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        for (record, &(key, pos)) in self.pin.records(&keys).zip(wanted) {
+            let kv = match record? {
+                Some(record) => key_value(&record)?,
+                None => self.load(key, pos)?,
+            };
+            check_key(pos, kv.key == key)?;
+            loaded.push(kv);
+            bytes += key.len() + kv.value.len();
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(loaded)
+    }
+
     /// The record at `pos`, which must be in the index. With `keys_only` its value is empty.
     pub(crate) fn load_at(
         &self,

@@ -12,16 +12,20 @@ use bytes::Bytes;
 use super::error::{Error, Result};
 use super::snapshot::Snapshot;
 use super::transaction::{Writes, next_version};
-use crate::{Interval, KeyValue, Store};
+use crate::{Interval, KeyValue, KeyValueRef, Store};
 
-/// An iterator reads one key first, and then twice as many each time, up to these limits.
+/// An iterator reads one key first, and then this multiple each time, up to the limits.
+const CHUNK_GROWTH: usize = 10;
 const CHUNK_KEYS_MAX: usize = 128;
-const CHUNK_BYTES_MAX: usize = 64 << 10;
+const CHUNK_BYTES_MAX: usize = 32 << 10;
 
 /// The keys of a range, in ascending order, as they were when the iterator was created. `rev()` is
 /// as fast. After an error it ends.
 ///
 /// Like a [`Snapshot`], it keeps the store from reusing disk space until it is dropped.
+///
+/// Up to 128 consecutive keys share one allocation, and so do their values, up to about 32 KiB. Copy
+/// them if you keep only a few for long.
 #[must_use = "an iterator reads nothing until it is consumed"]
 pub struct Iter<'a> {
     source: Source<'a>,
@@ -65,14 +69,18 @@ impl<'a> Iter<'a> {
                 (store.read_context(), store.revision().0, *path)
             }
         };
-        let (chunk, mut bytes) = (&mut self.read[usize::from(is_reverse)], 0);
-        let is_complete = context.visit_values(&start, end.as_deref(), at, is_reverse, &mut |kv| {
-            bytes += kv.value.len();
-            chunk.push_back(kv.to_owned());
-            chunk.len() < self.chunk_keys && bytes < CHUNK_BYTES_MAX
+        let (bounds, mut wanted) =
+            ((&start[..], end.as_deref()), Vec::with_capacity(self.chunk_keys));
+        let has_all = context.keys.visit(bounds, is_reverse, at as u64, &mut |key, entry| {
+            wanted.extend(entry.visible_at(at as u64).map(|version| (key, version.pos)));
+            wanted.len() < self.chunk_keys
         });
-        let is_complete = is_complete.map_err(|fatal| Error::of_store(fatal, path))?;
-        self.chunk_keys = CHUNK_KEYS_MAX.min(2 * self.chunk_keys);
+        let loaded = context.records.load_all(&wanted, CHUNK_BYTES_MAX);
+        let loaded = loaded.map_err(|fatal| Error::of_store(fatal, path))?;
+        let is_complete = has_all && loaded.len() == wanted.len();
+        self.chunk_keys = (CHUNK_GROWTH * loaded.len()).clamp(1, CHUNK_KEYS_MAX);
+        let chunk = &mut self.read[usize::from(is_reverse)];
+        chunk.extend(to_owned(&loaded));
         let covered;
         (covered, self.unread) = match chunk.back().filter(|_| !is_complete).map(|kv| &kv.key) {
             None => ((start, end), None),
@@ -84,6 +92,21 @@ impl<'a> Iter<'a> {
         }
         Ok(())
     }
+}
+
+/// Keys and values get separate buffers, so that a caller who keeps the keys frees the values.
+fn to_owned(loaded: &[KeyValueRef<'_>]) -> impl Iterator<Item = KeyValue> {
+    let join = |part: for<'k> fn(&KeyValueRef<'k>) -> &'k [u8]| {
+        let mut all = Vec::with_capacity(loaded.iter().map(|kv| part(kv).len()).sum());
+        loaded.iter().for_each(|kv| all.extend_from_slice(part(kv)));
+        Bytes::from(all)
+    };
+    let (mut keys, mut values) = (join(|kv| kv.key), join(|kv| kv.value));
+    loaded.iter().map(move |kv| {
+        let KeyValueRef { key, create_revision, mod_revision, version, value, lease } = *kv;
+        let (key, value) = (keys.split_to(key.len()), values.split_to(value.len()));
+        KeyValue { key, create_revision, mod_revision, version, value, lease }
+    })
 }
 
 /// Applies the writes in the range that `chunk` covers.

@@ -174,27 +174,6 @@ impl<'a> ReadContext<'a> {
         continues.map(drop)
     }
 
-    /// Calls `each` with the records in `[start, end)` that are visible at revision `at`, in
-    /// ascending or descending order, until it returns false. Returns whether it never has.
-    #[cfg(feature = "db")]
-    pub(crate) fn visit_values(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        at: i64,
-        is_reverse: bool,
-        each: &mut dyn FnMut(KeyValueRef<'_>) -> bool,
-    ) -> Result<bool, Fatal> {
-        let (mut continues, at) = (Ok(true), at as u64);
-        self.keys.visit((start, end), is_reverse, at, &mut |key, entry| {
-            if let Some(version) = entry.visible_at(at) {
-                continues = self.records.load(key, version.pos).map(&mut *each);
-            }
-            matches!(continues, Ok(true))
-        });
-        continues
-    }
-
     fn is_cancelled(&self) -> bool {
         self.cancelled.is_some_and(|cancelled| cancelled.load(Relaxed))
     }
