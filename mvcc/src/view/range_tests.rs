@@ -211,3 +211,30 @@ fn large_values_are_not_read_for_keys_counts_and_open() {
         assert!(matches!(error, ReadError::Fatal(_)), "the values were corrupted: {error}");
     }
 }
+
+#[test]
+fn one_key_takes_few_visits_from_either_end_and_behind_deleted_keys() {
+    let mut store = filled(5_000);
+    store.delete_range(&DeleteRange::new("k".."k03000")).unwrap().unwrap();
+    let at = store.revision().0 as u64;
+    put(&mut store, 5_000, Vec::new());
+    for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
+        let visits = std::cell::Cell::new(0);
+        let proceed = |_| visits.replace(visits.get() + 1) < 100;
+        let context = ReadContext { proceed: Some(&proceed), ..store.read_context() };
+        let found = context.range(&Range { limit: 1, sort_order, ..all() }, at).unwrap();
+        assert!((found.returned, found.count) == (1, 2_000) && visits.get() < 100, "{visits:?}");
+    }
+}
+
+#[test]
+fn a_put_copies_index_nodes_only_while_a_reader_holds_them() {
+    let mut store = filled(5_000);
+    let [free, held] = [false, true].map(|holds| {
+        let _reader = Some(store.view().snapshot()).filter(|_| holds);
+        let seen = allocation_counter::measure(|| put(&mut store, 2_500, Vec::new()));
+        store.publish();
+        seen.bytes_total
+    });
+    assert!(free + 2_000 < held, "{free} and {held} bytes");
+}

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use revd_disk::{Disk, Sim};
-use revd_mvcc::db::{Error, Options, Retention};
+use revd_mvcc::db::{Error, Options, Retention, WriteBatch};
 use revd_mvcc::{Db, LeaseId};
 use revd_sim::Chance;
 use revd_sim::files::{Failure, each_damage};
@@ -85,7 +85,17 @@ impl Model {
                 put(&[&key], lease.0);
                 db.put_with_lease(key, value, lease).map(drop)
             }
-            (8 | 9, _) => {
+            (8, _) => {
+                self.change(|keys| {
+                    keys.insert(key.clone(), (value.clone(), 0));
+                    (keys.remove(&b"z"[..]), true).1
+                });
+                let mut batch = WriteBatch::new();
+                batch.delete("z");
+                batch.put(key, value);
+                db.write(batch).map(drop)
+            }
+            (9, _) => {
                 put(&[&key, b"z"], 0);
                 db.transact(|txn| Ok(txn.put(&key, &value).and(txn.put("z", &value))?))
             }

@@ -7,6 +7,7 @@ mod ageing;
 #[cfg(feature = "db")]
 mod db;
 mod growth;
+mod index;
 mod model;
 mod snapshot;
 mod storage;

@@ -136,3 +136,25 @@ fn a_watcher_tells_where_a_transaction_ends() {
     let is_within = [(); 4].map(|()| watcher.next().is_some() && watcher.is_within_revision());
     assert_eq!(is_within, [true, false, true, false]);
 }
+
+/// Batches of any size, with gaps from compaction, lead the tree's lookups to estimate wrongly.
+#[test]
+fn an_aged_store_has_the_same_values_by_key_and_in_a_scan() {
+    let (db, mut rng) = (new_db(), revd_sim::Chance::new(1));
+    let mut model = std::collections::BTreeMap::new();
+    for round in 0..150_u8 {
+        let mut batch = revd_mvcc::db::WriteBatch::new();
+        for _ in 0..1 << rng.below(11) {
+            let (key, value) =
+                (rng.below(10_000).to_string(), vec![round; rng.below(400) as usize]);
+            batch.put(&key, &value);
+            model.insert(key, value);
+        }
+        db.write(batch).unwrap();
+        if round % 50 == 49 {
+            db.compact(db.revision() - 20).and_then(|()| db.maintain()).unwrap();
+            assert!(model.iter().all(|(key, value)| db.get(key).unwrap().unwrap() == value));
+            assert!(db.range(..).map(|kv| kv.unwrap().value).eq(model.values()));
+        }
+    }
+}

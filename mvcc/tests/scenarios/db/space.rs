@@ -126,3 +126,38 @@ fn a_snapshot_keeps_only_its_own_state_whose_space_returns_without_a_write() {
     drop(snapshot);
     eventually("the snapshot's space is returned", || tree_bytes() < 10 << 20);
 }
+
+#[test]
+fn compacted_records_stay_until_they_take_a_third_of_the_space_or_that_is_needed() {
+    let write = |db: &Db, keys: std::ops::Range<u64>| {
+        let key = |n: u64| (n * 7_919 % 2_000).to_string();
+        db.transact(|txn| Ok(keys.map(key).try_for_each(|key| txn.put(key, [7; 1000]))?)).unwrap();
+        db.maintain().unwrap();
+        assert_eq!(db.oldest_revision(), db.revision());
+        db.bytes_in_use()
+    };
+    for (quota, percent) in [(u64::MAX, 135..155), (2_500_000, 100..115)] {
+        let options = Options::default().retention(Retention::Revisions(0)).quota(quota);
+        let db = open(&Sim::new(1), options.background_maintenance(false));
+        let live = write(&db, 0..2_000);
+        let most = (0..66).map(|n| write(&db, 50 * n..50 * n + 50)).max().unwrap();
+        assert!(percent.contains(&(100 * most / live)), "{most} for {live}");
+        db.compact(db.revision()).unwrap();
+        assert!(write(&db, 0..0) < live / 10 * 11);
+    }
+}
+
+#[test]
+fn a_few_large_values_are_removed_among_many_small_ones_even_after_a_restart() {
+    let (disk, options) = (Sim::new(1), Options::default().background_maintenance(false));
+    let db = open(&disk, options.clone());
+    for n in 0..30 {
+        db.put(format!("large/{n}"), vec![7; 17_000]).unwrap();
+        db.transact(|txn| Ok((0..50).try_for_each(|m| txn.put([n, m], ""))?)).unwrap();
+    }
+    db.delete_prefix("large/").unwrap();
+    drop(db);
+    let db = open(&disk, options.retention(Retention::Revisions(0)));
+    db.maintain().unwrap();
+    assert!(db.bytes_in_use() < 100_000, "{}", db.bytes_in_use());
+}

@@ -184,3 +184,21 @@ fn a_write_in_a_nested_transaction_of_another_store_is_no_deadlock() {
     let nested = one.transact(|_| Ok(other.transact(|_| Ok(one.put("key", "")?))?));
     assert!(matches!(nested, Err(Error::Invalid(_))));
 }
+
+#[test]
+fn a_batch_applies_the_last_write_of_each_key_at_one_revision_or_none() {
+    let (db, mut batch) = (new_db(), revd_mvcc::db::WriteBatch::new());
+    db.put("gone", "").unwrap();
+    batch.delete("c");
+    assert_eq!(db.write(batch.clone()).unwrap(), 2);
+    [("c", "1"), ("b", ""), ("a", ""), ("c", "2")].iter().for_each(|(k, v)| batch.put(k, v));
+    ["b", "gone"].iter().for_each(|key| batch.delete(key));
+
+    let mut invalid = batch.clone();
+    invalid.delete("");
+    assert!(matches!(db.write_async(invalid).wait(), Err(Error::Invalid(_))));
+    assert_eq!(db.write_async(batch).wait().unwrap(), 3);
+    assert_eq!(list(db.range(..)), "a= c=2");
+    let events = db.watch_range(.., 3).unwrap().take(3).map(|event| event.unwrap().kv.key);
+    assert_eq!(Vec::from_iter(events), ["a", "c", "gone"]);
+}
