@@ -9,13 +9,14 @@ use std::thread;
 
 use criterion::Criterion;
 use revd_disk::Real;
+use revd_mvcc::db::{self, Retention, WriteBatch};
 use revd_mvcc::{Db, Options, Put, Range, Store};
 
 use crate::Bench;
 use crate::harness::{CHECKPOINT_RECORDS, Durability, Growing, WriteGroup, scratch, timed};
 
 /// The benchmarks of write throughput.
-pub(crate) const WRITES: &[Bench] = &[durable_puts, puts];
+pub(crate) const WRITES: &[Bench] = &[durable_puts, durable_batches, puts];
 
 /// The other benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[gets, db_gets];
@@ -41,7 +42,11 @@ pub(crate) fn checkpoint(store: &mut Store) {
 
 /// One of 10,000 keys, in random order.
 fn random_key(n: u64) -> [u8; 16] {
-    u128::from(n % 10_000).wrapping_mul(0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645).to_be_bytes()
+    scattered_key(n % 10_000)
+}
+
+fn scattered_key(n: u64) -> [u8; 16] {
+    u128::from(n).wrapping_mul(0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645).to_be_bytes()
 }
 
 fn new_db() -> (Db, tempfile::TempDir) {
@@ -52,7 +57,7 @@ fn new_db() -> (Db, tempfile::TempDir) {
 fn durable_puts(c: &mut Criterion) {
     let description = "Db: threads put to 10,000 random keys, with maintenance in the background";
     let mut group = WriteGroup::new(c, "mvcc/durable put", Durability::Synced, description);
-    for threads in [1, 16] {
+    for threads in [1, 16, 64] {
         group.bench(&format!("272 B by {threads}"), 1, 272, new_db, |(db, _), puts| {
             let (first, started) = (db.revision().unsigned_abs(), AtomicU64::new(0));
             let write = || {
@@ -62,6 +67,32 @@ fn durable_puts(c: &mut Criterion) {
                 }
             };
             timed(1, || thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(write)))))
+        });
+    }
+}
+
+fn durable_batches(c: &mut Criterion) {
+    const KEYS: u64 = 200_000;
+    let description = "Db: batches of puts to 200,000 random keys, in an aged store that compacts";
+    let mut group = WriteGroup::new(c, "mvcc/durable batch", Durability::Synced, description);
+    let write = |db: &Db, random: &mut u64, puts| {
+        let mut batch = WriteBatch::new();
+        for _ in 0..puts {
+            *random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            batch.put(scattered_key((*random >> 33) % KEYS), [0x5a; 256]);
+        }
+        db.write(batch).expect("a batch");
+    };
+    let aged = || {
+        let (dir, options) =
+            (scratch(), db::Options::default().retention(Retention::Revisions(10)));
+        let (db, mut random) = (Db::open_with(dir.path(), options).expect("a store"), 0);
+        (0..3 * KEYS / 1_000).for_each(|_| write(&db, &mut random, 1_000));
+        (db, random, dir)
+    };
+    for puts in [100, 1_000] {
+        group.bench(&format!("{puts} x 272 B"), puts, 272, aged, |(db, random, _), batches| {
+            timed(batches, || write(db, random, puts))
         });
     }
 }

@@ -44,10 +44,10 @@ struct Arguments {
     /// Only cases whose name contains one of these texts.
     #[arg(long, value_delimiter = ';')]
     cases: Vec<String>,
-    /// Length of a run of a case of `log`, `commits` or `raft`, in milliseconds; 12 times as long for `db`.
+    /// Length of a run of a case of `log`, `commits` or `raft`, in milliseconds; 5 times as long for `db`.
     #[arg(long)]
     millis: Option<u64>,
-    /// Also `open` with 20 million records.
+    /// Also `open` with 20 million records; `db` has 10 million keys.
     #[arg(long)]
     large: bool,
     /// Print the table in Markdown.
@@ -85,7 +85,7 @@ enum Workload {
     Compaction,
     /// Opening a store whose process was killed.
     Open,
-    /// Durable puts and gets of random keys.
+    /// Durable writes, gets and scans of random keys.
     Db,
     /// Proposals and elections among three replicas.
     Raft,

@@ -32,6 +32,7 @@ const COLUMNS: &[&[&str]] = &[
     &[OPENRAFT],
     &["okaywal"],
     &["raft-engine"],
+    &["rocksdb"],
     &["lmdb"],
     &["lmdb-append"],
     &["redb"],

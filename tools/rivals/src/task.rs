@@ -75,12 +75,8 @@ pub(crate) enum Step {
     Open,
     /// Fills a store with random keys.
     DbFill,
-    /// Overwrites them for some time.
-    DbPuts,
-    /// Gets them, all with one snapshot.
-    DbGets,
-    /// Gets them from the latest state.
-    DbGetsFresh,
+    /// Ages that store, and then reads and writes in several ways.
+    Db,
     /// Proposes for some time.
     Raft,
     /// Counts what proposals cost.

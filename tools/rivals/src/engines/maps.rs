@@ -1,23 +1,52 @@
 //! The adapters for the `db` workload: stores with byte keys that several threads share.
 
+use std::collections::VecDeque;
+use std::ops::Bound;
 use std::path::Path;
 
 use fjall::{PersistMode, Readable as _};
 use redb::{ReadableDatabase, ReadableTable, TableDefinition};
 use revd_mvcc::Db;
+use revd_mvcc::db::{Options, WriteBatch};
 
 use super::{REVD_DB, Snapshot, touch};
 use crate::Result;
 
-/// A store with byte keys.
-pub(crate) trait Map: Sync {
-    /// Writes these keys and values. They are durable on return.
-    fn put(&self, puts: &[(&[u8], &[u8])]) -> Result<()>;
+pub(crate) type MapKey = [u8; 24];
 
-    /// Writes these as separate puts would, but faster. They are durable on return.
-    fn put_each(&self, puts: &[(&[u8], &[u8])]) -> Result<()> {
-        self.put(puts)
+/// A key and its new value. `None` removes it.
+pub(crate) type Write<'a> = (MapKey, Option<&'a [u8]>);
+
+/// The puts of [`Map::put_each`] that may wait for their sync.
+const IN_FLIGHT: usize = 256;
+
+/// A store with byte keys. All writes are durable on return.
+pub(crate) trait Map: Sync {
+    /// Applies the writes atomically.
+    fn write(&self, writes: &[Write<'_>]) -> Result<()>;
+
+    /// Independent puts. An engine without asynchronous calls gets them in batches.
+    fn put_each(&self, puts: &mut dyn Iterator<Item = Write<'_>>) -> Result<()> {
+        loop {
+            match &Vec::from_iter((&mut *puts).take(IN_FLIGHT))[..] {
+                [] => return Ok(()),
+                batch => self.write(batch)?,
+            }
+        }
     }
+
+    /// Whether a commit only appends to a log.
+    fn has_log(&self) -> bool {
+        true
+    }
+
+    /// Waits for the background work that is due, if the engine can tell.
+    fn settle(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Touches up to `count` values from a key on, and returns their number.
+    fn scan(&self, from: &[u8], count: usize) -> Result<usize>;
 
     /// Reads each key, and touches its value.
     fn gets(&self, keys: &mut dyn Iterator<Item = &[u8]>, snapshot: Snapshot) -> Result<u64>;
@@ -27,23 +56,50 @@ type Open = fn(&Path) -> Result<Box<dyn Map>>;
 
 /// All engines, by name.
 pub(crate) const MAPS: &[(&str, Open)] = &[
-    (REVD_DB, |dir| Ok(Box::new(Db::open(dir)?))),
+    (REVD_DB, |dir| Ok(Box::new(Db::open_with(dir, Options::default().quota(u64::MAX))?))),
+    ("rocksdb", |dir| Ok(Box::new(super::rocksdb::RocksDb::open(dir)?))),
     ("lmdb", |dir| Ok(Box::new(super::lmdb::create(dir)?))),
     ("redb", |dir| Ok(Box::new(super::redb::create(dir)?))),
     ("fjall", |dir| Ok(Box::new(super::fjall::create(dir)?))),
 ];
 
-const MISSING: &str = "a key is missing";
+pub(super) const MISSING: &str = "a key is missing";
+
+pub(super) fn count_touched(touched: impl Iterator<Item = Result<u64>>) -> Result<usize> {
+    touched.map(|sum| sum.map(std::hint::black_box).map(|_| 1)).sum()
+}
 
 impl Map for Db {
-    fn put(&self, puts: &[(&[u8], &[u8])]) -> Result<()> {
-        puts.iter().try_for_each(|(key, value)| Ok(Db::put(self, key, value).map(drop)?))
+    fn write(&self, writes: &[Write<'_>]) -> Result<()> {
+        if let [(key, Some(value))] = writes {
+            return Ok(self.put(key, value).map(drop)?);
+        }
+        let mut batch = WriteBatch::new();
+        for (key, value) in writes {
+            match value {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
+            }
+        }
+        Ok(Db::write(self, batch).map(drop)?)
     }
 
-    fn put_each(&self, puts: &[(&[u8], &[u8])]) -> Result<()> {
-        let pending: Vec<_> = puts.iter().map(|(key, value)| self.put_async(key, value)).collect();
-        pending.into_iter().try_for_each(|put| put.wait().map(drop))?;
+    fn put_each(&self, puts: &mut dyn Iterator<Item = Write<'_>>) -> Result<()> {
+        let mut pending = VecDeque::new();
+        for (key, value) in puts {
+            pending.push_back(self.put_async(key, value.unwrap_or_default()));
+            let excess = pending.len() / IN_FLIGHT;
+            pending.drain(..excess).try_for_each(|put| put.wait().map(drop))?;
+        }
+        Ok(pending.into_iter().try_for_each(|put| put.wait().map(drop))?)
+    }
+
+    fn settle(&self) -> Result<()> {
         Ok(self.maintain()?)
+    }
+
+    fn scan(&self, from: &[u8], count: usize) -> Result<usize> {
+        count_touched(self.range(from..).take(count).map(|kv| Ok(touch(&kv?.value))))
     }
 
     fn gets(&self, keys: &mut dyn Iterator<Item = &[u8]>, snapshot: Snapshot) -> Result<u64> {
@@ -54,10 +110,25 @@ impl Map for Db {
 }
 
 impl Map for (&'static heed::Env, super::lmdb::Records) {
-    fn put(&self, puts: &[(&[u8], &[u8])]) -> Result<()> {
+    fn write(&self, writes: &[Write<'_>]) -> Result<()> {
         let mut txn = self.0.write_txn()?;
-        puts.iter().try_for_each(|(key, value)| self.1.put(&mut txn, key, value))?;
+        for (key, value) in writes {
+            match value {
+                Some(value) => self.1.put(&mut txn, key, value)?,
+                None => _ = self.1.delete(&mut txn, key)?,
+            }
+        }
         Ok(txn.commit()?)
+    }
+
+    fn has_log(&self) -> bool {
+        false
+    }
+
+    fn scan(&self, from: &[u8], count: usize) -> Result<usize> {
+        let txn = self.0.read_txn()?;
+        let range = self.1.range(&txn, &(Bound::Included(from), Bound::Unbounded))?;
+        count_touched(range.take(count).map(|kv| Ok(touch(kv?.1))))
     }
 
     fn gets(&self, keys: &mut dyn Iterator<Item = &[u8]>, snapshot: Snapshot) -> Result<u64> {
@@ -73,12 +144,26 @@ impl Map for (&'static heed::Env, super::lmdb::Records) {
 const TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("records");
 
 impl Map for redb::Database {
-    fn put(&self, puts: &[(&[u8], &[u8])]) -> Result<()> {
+    fn write(&self, writes: &[Write<'_>]) -> Result<()> {
         let txn = self.begin_write()?;
         let mut table = txn.open_table(TABLE)?;
-        puts.iter().try_for_each(|(key, value)| table.insert(key, value).map(drop))?;
+        for (key, value) in writes {
+            match value {
+                Some(value) => _ = table.insert(&key[..], value)?,
+                None => _ = table.remove(&key[..])?,
+            }
+        }
         drop(table);
         Ok(txn.commit()?)
+    }
+
+    fn has_log(&self) -> bool {
+        false
+    }
+
+    fn scan(&self, from: &[u8], count: usize) -> Result<usize> {
+        let table = self.begin_read()?.open_table(TABLE)?;
+        count_touched(table.range(from..)?.take(count).map(|kv| Ok(touch(kv?.1.value()))))
     }
 
     fn gets(&self, keys: &mut dyn Iterator<Item = &[u8]>, snapshot: Snapshot) -> Result<u64> {
@@ -94,12 +179,21 @@ impl Map for redb::Database {
 }
 
 impl Map for (fjall::Database, fjall::Keyspace) {
-    fn put(&self, puts: &[(&[u8], &[u8])]) -> Result<()> {
+    fn write(&self, writes: &[Write<'_>]) -> Result<()> {
         let mut batch = self.0.batch();
-        puts.iter().for_each(|(key, value)| batch.insert(&self.1, *key, *value));
+        for (key, value) in writes {
+            match value {
+                Some(value) => batch.insert(&self.1, &key[..], *value),
+                None => batch.remove(&self.1, &key[..]),
+            }
+        }
         batch.commit()?;
         // A separate call lets one thread's sync cover the writes of others.
         Ok(self.0.persist(PersistMode::SyncData)?)
+    }
+
+    fn scan(&self, from: &[u8], count: usize) -> Result<usize> {
+        count_touched(self.1.range(from..).take(count).map(|kv| Ok(touch(&kv.value()?))))
     }
 
     fn gets(&self, keys: &mut dyn Iterator<Item = &[u8]>, snapshot: Snapshot) -> Result<u64> {

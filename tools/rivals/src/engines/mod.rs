@@ -9,6 +9,7 @@ mod raft_engine;
 mod redb;
 mod revd_btree;
 mod revd_wal;
+mod rocksdb;
 #[cfg(test)]
 mod tests;
 
@@ -16,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(crate) use floor::RECORD_BYTES_FILE;
-pub(crate) use maps::{MAPS, Map};
+pub(crate) use maps::{MAPS, Map, MapKey, Write};
 
 use crate::Result;
 use crate::content::Key;

@@ -1,104 +1,172 @@
-//! The `db` workload: durable puts and point reads of random keys, through revd-mvcc's `Db`.
+//! The `db` workload: the ways in which applications use an embedded store with random keys.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{FILL_BATCH, VALUE_BYTES};
-use crate::Result;
+use revd_measure::volume::Volume;
+
 use crate::content::{Dice, Pool};
-use crate::engines::{MAPS, Map, Snapshot};
+use crate::engines::{MAPS, Map, MapKey, Snapshot, Write};
 use crate::session::{Session, discard};
-use crate::statistics::Better;
+use crate::statistics::Better::{self, Higher, Lower};
 use crate::table::Row;
 use crate::task::{Step, Task};
+use crate::{Result, measure};
 
-/// Each case with its step, its threads and the base.
-const CASES: &[(&str, Step, usize, &str)] = &[
-    ("db, 1 thread, puts/s", Step::DbPuts, 1, "fjall"),
-    ("db, 16 threads, puts/s", Step::DbPuts, 16, "fjall"),
-    ("db, latest state, gets/s", Step::DbGetsFresh, 1, "redb"),
-    ("db, one snapshot, gets/s", Step::DbGets, 1, "redb"),
+const VALUE_BYTES: usize = 150;
+const BATCH: usize = 1_000;
+
+/// The name of each figure, and its row.
+const ROWS: &[(&str, &str, Better)] = &[
+    ("put-1", "db, 1 thread, puts/s", Higher),
+    ("put-16", "db, 16 threads, puts/s", Higher),
+    ("put-64", "db, 64 threads, puts/s", Higher),
+    ("overwrite", "db, 256 in flight, puts/s", Higher),
+    ("batch", "db, batches of 1000, puts/s", Higher),
+    ("remove", "db, batches of 1000, removals/s", Higher),
+    ("load", "db, load, puts/s", Higher),
+    ("get", "db, latest state, gets/s", Higher),
+    ("get-snapshot", "db, one snapshot, gets/s", Higher),
+    ("scan", "db, scans of 1000, keys/s", Higher),
+    ("get-mixed", "db, a reader beside batches, gets/s", Higher),
+    ("batch-mixed", "db, batches beside a reader, puts/s", Higher),
+    ("wear", "db, 256 in flight, disk bytes per put", Lower),
+    ("open", "db, open, ms", Lower),
+    ("memory", "db, MiB of memory", Lower),
 ];
 
-/// The rows. All cases use the same store of each engine, so that it has aged.
+/// The rows. In each run, one process loads a new store, and another one measures all the rest.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     let engines: Vec<_> = MAPS.iter().map(|map| map.0).filter(|name| session.takes(name)).collect();
-    let task = |step, engine: &str| {
-        let mut task = Task::new(step, engine, &session.dir(&format!("db-{engine}")));
-        (task.population, task.millis) =
-            (if session.quick { 50_000 } else { 200_000 }, 12 * session.millis());
-        task
+    let row = |&(name, what, better): &(&'static str, &str, Better)| {
+        let base = (better == Higher).then_some("rocksdb");
+        (name, Row { base, ..Row::new(what.to_owned(), better) })
     };
-    engines.iter().try_for_each(|engine| task(Step::DbFill, engine).run().map(drop))?;
-    let mut rows = Vec::new();
-    for &(what, step, threads, base) in CASES.iter().filter(|case| session.has(case.0)) {
-        let mut row = Row::new(what.to_owned(), Better::Higher);
-        row.base = Some(base);
-        session.in_turns(&engines, |run, engine| {
-            let task = Task { threads, run: run as u64, ..task(step, engine) };
-            row.add(engine, session.run(&task).and_then(|figures| figures.get("rate").copied()));
-        });
-        rows.push(row);
-    }
-    engines.iter().for_each(|engine| discard(&task(Step::DbFill, engine).dir));
-    Ok(rows)
+    let mut rows: Vec<_> = ROWS.iter().filter(|it| session.has(it.1)).map(row).collect();
+    let population = match (session.quick, session.large) {
+        (true, _) => 100_000,
+        (_, false) => 1_000_000,
+        (_, true) => 10_000_000,
+    };
+    session.in_turns(if rows.is_empty() { &[] } else { &engines }, |_, engine| {
+        let (dir, millis) = (session.dir("db"), 5 * session.millis());
+        let run = |step| session.run(&Task { population, millis, ..Task::new(step, engine, &dir) });
+        let figures = [Step::DbFill, Step::Db].map(run);
+        for (name, row) in &mut rows {
+            row.add(engine, figures.iter().flatten().find_map(|it| it.get(*name).copied()));
+        }
+        discard(&dir);
+    });
+    Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
 /// Consecutive numbers give unrelated keys.
-fn key(number: u64) -> [u8; 16] {
-    let mut dice = Dice::new(number);
-    (u128::from(dice.roll()) << 64 | u128::from(dice.roll())).to_be_bytes()
+fn key(number: u64) -> MapKey {
+    let (mut dice, mut key) = (Dice::new(number), MapKey::default());
+    key.as_chunks_mut().0.fill_with(|| dice.roll().to_be_bytes());
+    key
 }
 
-fn open(task: &Task) -> Result<Box<dyn Map>> {
-    let (_, open) = MAPS.iter().find(|map| map.0 == task.engine).ok_or("there is no such store")?;
-    open(&task.dir)
+struct Load {
+    map: Box<dyn Map>,
+    pool: Pool,
+    population: u64,
+    time: Duration,
 }
 
-/// Writes each key, and then as many random ones, so that the store has old versions to remove.
 pub(super) fn fill(task: &Task) -> Result<()> {
-    let (map, pool, mut dice) = (open(task)?, Pool::new(VALUE_BYTES), Dice::new(u64::MAX));
-    let again = (0..task.population).map(|_| dice.roll() % task.population);
-    let keys: Vec<_> = (0..task.population).chain(again).map(key).collect();
-    let values = (0..).map(|number| pool.slice(number, VALUE_BYTES));
-    let puts: Vec<_> = keys.iter().map(|key| &key[..]).zip(values).collect();
-    puts.chunks(FILL_BATCH as usize).try_for_each(|puts| map.put_each(puts))
+    let load = Load::open(task)?;
+    let puts: Vec<_> = (0..task.population).map(|number| load.put(number)).collect();
+    load.write_all("load", &puts, if load.map.has_log() { BATCH } else { puts.len() })?;
+    load.map.settle()
 }
 
-/// Each thread overwrites random keys for the time of the task, after a warm-up.
-pub(super) fn put(task: &Task) -> Result<()> {
-    let (map, pool) = (open(task)?, Pool::new(VALUE_BYTES));
-    let time = Duration::from_millis(task.millis);
-    let start = Instant::now() + time / 4;
-    let write = |thread: u64| -> Result<u32> {
-        let (mut dice, mut count) = (Dice::new(task.run << 32 | thread), 0);
-        loop {
-            let number = dice.roll();
-            map.put(&[(&key(number % task.population), pool.slice(number, VALUE_BYTES))])?;
-            match Instant::now().checked_duration_since(start) {
-                Some(elapsed) if elapsed >= time => return Ok(count),
-                elapsed => count += u32::from(elapsed.is_some()),
-            }
-        }
-    };
-    let count: u32 = thread::scope(|scope| {
-        let spawn = |thread| scope.spawn(move || write(thread));
-        let threads: Vec<_> = (0..task.threads as u64).map(spawn).collect();
-        threads.into_iter().map(|it| it.join().map_err(|_| "a panic")?).sum::<Result<_>>()
-    })?;
-    println!("rate {}", f64::from(count) / time.as_secs_f64());
-    Ok(())
-}
-
-/// Reads as many random keys as there are, after reading each one once to fill the caches.
-pub(super) fn get(task: &Task) -> Result<()> {
-    let (map, mut dice) = (open(task)?, Dice::new(task.run));
-    let snapshot = if task.step == Step::DbGets { Snapshot::Reused } else { Snapshot::Fresh };
-    let all: Vec<_> = (0..task.population).map(key).collect();
-    map.gets(&mut all.iter().map(|key| &key[..]), snapshot)?;
-    let keys: Vec<_> = all.iter().map(|_| key(dice.roll() % task.population)).collect();
+pub(super) fn run(task: &Task) -> Result<()> {
     let start = Instant::now();
-    std::hint::black_box(map.gets(&mut keys.iter().map(|key| &key[..]), snapshot)?);
-    println!("rate {}", keys.len() as f64 / start.elapsed().as_secs_f64());
-    Ok(())
+    let load = Load::open(task)?;
+    println!("open {}", start.elapsed().as_secs_f64() * 1e3);
+    load.age(&Volume::of(&task.dir)?)?;
+
+    // This also fills the caches.
+    if load.map.scan(&MapKey::default(), usize::MAX)? as u64 != task.population {
+        return Err("the store has lost keys".into());
+    }
+    load.repeat("get", 1, |dice| load.get(dice, Snapshot::Fresh))?;
+    load.repeat("get-snapshot", 1, |dice| load.get(dice, Snapshot::Reused))?;
+    load.repeat("scan", 1, |dice| load.map.scan(&key(dice.roll()), BATCH))?;
+    println!("memory {}", measure::anonymous_bytes() >> 20);
+
+    for threads in [1, 16, 64] {
+        load.repeat(&format!("put-{threads}"), threads, |dice| load.overwrite(dice, 1))?;
+    }
+    load.repeat("batch", 1, |dice| load.overwrite(dice, BATCH))?;
+    thread::scope(|scope| {
+        let reader =
+            scope.spawn(|| load.repeat("get-mixed", 1, |it| load.get(it, Snapshot::Fresh)));
+        load.repeat("batch-mixed", 1, |dice| load.overwrite(dice, BATCH))?;
+        reader.join().map_err(|_| "the reader has panicked")?
+    })?;
+    let removals: Vec<_> = (0..task.population / 20).map(|number| (key(number), None)).collect();
+    load.write_all("remove", &removals, BATCH)
+}
+
+impl Load {
+    fn open(task: &Task) -> Result<Self> {
+        let (_, open) =
+            MAPS.iter().find(|it| it.0 == task.engine).ok_or("there is no such store")?;
+        let (population, time) = (task.population, Duration::from_millis(task.millis));
+        Ok(Self { map: open(&task.dir)?, pool: Pool::new(VALUE_BYTES), population, time })
+    }
+
+    fn put(&self, number: u64) -> Write<'_> {
+        (key(number % self.population), Some(self.pool.slice(number, VALUE_BYTES)))
+    }
+
+    fn overwrite(&self, dice: &mut Dice, count: usize) -> Result<usize> {
+        self.map.write(&Vec::from_iter((0..count).map(|_| self.put(dice.roll())))).map(|()| count)
+    }
+
+    fn get(&self, dice: &mut Dice, snapshot: Snapshot) -> Result<usize> {
+        let keys: Vec<_> = (0..BATCH).map(|_| key(dice.roll() % self.population)).collect();
+        std::hint::black_box(self.map.gets(&mut keys.iter().map(|key| &key[..]), snapshot)?);
+        Ok(BATCH)
+    }
+
+    /// An engine with a log defers work, so it needs several rounds of that to show its cost.
+    fn age(&self, volume: &Volume) -> Result<()> {
+        let count = if self.map.has_log() { 2 * self.population } else { 20_000 };
+        let (mut dice, before, start) = (Dice::new(0), volume.written_bytes(), Instant::now());
+        self.map.put_each(&mut (0..count).map(|_| self.put(dice.roll())))?;
+        self.map.settle()?;
+        println!("overwrite {}", count as f64 / start.elapsed().as_secs_f64());
+        println!("wear {}", volume.written_since(before) / count as f64);
+        Ok(())
+    }
+
+    fn write_all(&self, name: &str, writes: &[Write<'_>], batch: usize) -> Result<()> {
+        let start = Instant::now();
+        writes.chunks(batch).try_for_each(|writes| self.map.write(writes))?;
+        println!("{name} {}", writes.len() as f64 / start.elapsed().as_secs_f64());
+        Ok(())
+    }
+
+    /// `step` returns its number of keys.
+    fn repeat(
+        &self,
+        name: &str,
+        threads: u32,
+        step: impl Fn(&mut Dice) -> Result<usize> + Sync,
+    ) -> Result<()> {
+        let (begun, seed) = (Instant::now(), u64::from(crc32fast::hash(name.as_bytes())) << 32);
+        let work = |thread| {
+            let mut dice = Dice::new(seed + u64::from(thread));
+            super::rate(begun, self.time, || step(&mut dice))
+        };
+        let rate: f64 = thread::scope(|scope| {
+            let all: Vec<_> = (0..threads).map(|it| scope.spawn(move || work(it))).collect();
+            all.into_iter().map(|it| it.join().map_err(|_| "a panic")?).sum::<Result<_>>()
+        })?;
+        println!("{name} {rate}");
+        Ok(())
+    }
 }

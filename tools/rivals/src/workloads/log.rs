@@ -1,8 +1,8 @@
 //! The `log` workload: measures durable appends to a WAL. It varies the record size, the number of
 //! records per sync, and the number of appending threads (one or eight).
 
-use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Barrier, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -96,7 +96,7 @@ pub(super) fn append(task: &Task) -> Result<()> {
         .collect();
     let (stopped, start) = (AtomicBool::new(false), Barrier::new(task.threads));
     let warm_up = (WARM_UP_BYTES / (task.bytes * task.batch)).min(WARM_UP_BATCHES) / task.threads;
-    let phases = Phases { warm_up, millis: task.millis, start: &start };
+    let phases = Phases { warm_up, millis: task.millis, start: &start, begun: &OnceLock::new() };
     let rates = thread::scope(|scope| {
         scope.spawn(|| keep_up(&*log, &stopped));
         let threads: Vec<_> = records
@@ -128,6 +128,8 @@ struct Phases<'t> {
     millis: u64,
     /// All appenders begin together: first to append, and then to count.
     start: &'t Barrier,
+    /// Rates add up only if all appenders count in the same interval.
+    begun: &'t OnceLock<Instant>,
 }
 
 /// Appends batches, and returns how many there were a second.
@@ -135,7 +137,7 @@ fn append_for(
     log: &dyn Log,
     number: usize,
     records: &[&[u8]],
-    Phases { warm_up, millis, start }: Phases<'_>,
+    Phases { warm_up, millis, start, begun }: Phases<'_>,
 ) -> Result<f64> {
     let mut appender = log.appender(number, records);
     for _ in 0..warm_up {
@@ -143,21 +145,8 @@ fn append_for(
     }
     start.wait();
     let time = Duration::from_millis(millis);
-    let begun = Instant::now();
-    while begun.elapsed() < time / 4 {
-        appender.append()?;
-    }
-    let (mut batches, measured) = (0_u32, Instant::now());
-    while measured.elapsed() < time {
-        appender.append()?;
-        batches += 1;
-    }
-    let rate = f64::from(batches) / measured.elapsed().as_secs_f64();
-    // Continues for a while, because other appenders may still be measuring.
-    while begun.elapsed() < time * 5 / 4 + time / 20 {
-        appender.append()?;
-    }
-    Ok(rate)
+    let begun = *begun.get_or_init(Instant::now);
+    super::rate(begun, time, || appender.append().map(|()| 1))
 }
 
 fn keep_up(log: &dyn Log, stopped: &AtomicBool) {

@@ -11,6 +11,8 @@ mod raft;
 mod reads;
 mod replay;
 
+use std::time::{Duration, Instant};
+
 use crate::content::{Key, Pool};
 use crate::engines::{STORES, Store, StoreEngine};
 use crate::session::Session;
@@ -53,11 +55,24 @@ pub(crate) fn perform(task: &Task) -> Result<()> {
         Step::WriteOn => open::write_on(task),
         Step::Open => open::open(task),
         Step::DbFill => db::fill(task),
-        Step::DbPuts => db::put(task),
-        Step::DbGets | Step::DbGetsFresh => db::get(task),
+        Step::Db => db::run(task),
         Step::Raft => raft::propose(task),
         Step::RaftCosts => raft::count_costs(task),
         Step::Elect => raft::elect(task),
+    }
+}
+
+/// Repeats `step`, and returns the sum of its results per second. Counts the steps that end within
+/// `time`, after a warm-up of a quarter of that from `begun` on.
+fn rate(begun: Instant, time: Duration, mut step: impl FnMut() -> Result<usize>) -> Result<f64> {
+    let mut count = 0;
+    loop {
+        let done = step()?;
+        match begun.elapsed().checked_sub(time / 4) {
+            Some(elapsed) if elapsed >= time => return Ok(count as f64 / time.as_secs_f64()),
+            Some(_) => count += done,
+            None => {}
+        }
     }
 }
 
