@@ -17,6 +17,9 @@ const SPAN_BYTES: u32 = 32 << 10;
 /// The maximum number of spans in one step of a scan. The writer copies them twice.
 const STEP_SPANS_MAX: usize = 1024;
 
+/// Searches of the spans are faster in a row, because the spans then stay in the CPU cache.
+const UNCOUNTED_MAX: usize = 2048;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) first: RecordPos,
@@ -74,6 +77,8 @@ pub(crate) struct Spans {
     is_open: bool,
     /// The bytes that the running scan has read only to complete checksums.
     pub(super) backfilled_bytes: u64,
+    /// The arguments of [`Spans::count_replaced`], until there are enough or the span is closed.
+    uncounted: Vec<(RecordPos, RecordPos)>,
     scratch: Vec<u8>,
 }
 
@@ -98,10 +103,21 @@ impl Spans {
 
     /// Records that `new` follows `old` in the history of a key.
     pub(crate) fn count_replaced(&mut self, old: RecordPos, new: RecordPos) {
-        let bytes = self.of_record(old).filter(|_| !old.is_tombstone()).map_or(0, |it| it.longest);
-        if let Some(span) = self.of_record(new) {
-            let own = if new.is_tombstone() { span.longest.min(bytes) } else { 0 };
-            span.replaced_bytes = span.replaced_bytes.saturating_add(bytes + own);
+        if !old.is_tombstone() {
+            self.uncounted.push((old, new));
+        }
+        if self.uncounted.len() == UNCOUNTED_MAX {
+            self.count_now();
+        }
+    }
+
+    fn count_now(&mut self) {
+        while let Some((old, new)) = self.uncounted.pop() {
+            let bytes = self.of_record(old).map_or(0, |span| span.longest);
+            if let Some(span) = self.of_record(new) {
+                let own = if new.is_tombstone() { span.longest.min(bytes) } else { 0 };
+                span.replaced_bytes = span.replaced_bytes.saturating_add(bytes + own);
+            }
         }
     }
 
@@ -133,6 +149,7 @@ impl Spans {
 
     /// Makes the next record start a new span, so that a scan can replace all earlier ones.
     pub(crate) fn close(&mut self) {
+        self.count_now();
         self.is_open = false;
     }
 

@@ -1,6 +1,7 @@
 //! The writes for which no thread blocks: asynchronous ones, and the revocation of expired leases.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -23,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Applies a write, and returns what to do after its commit.
 type Job = Box<dyn FnOnce(&mut Writer) -> Completion + Send>;
-type Completion = Box<dyn FnOnce(Result<()>)>;
+type Completion = Box<dyn FnOnce(Result<()>) -> Option<Waker>>;
 
 pub(super) struct Inbox {
     state: Mutex<State>,
@@ -93,13 +94,14 @@ impl Inbox {
         self.changed.notify_one();
     }
 
-    /// Waits for the next writes and expired leases. `None` once the inbox is closed and empty.
-    fn next_group(&self) -> Option<(Vec<Job>, Vec<LeaseId>)> {
+    /// Waits for writes or expired leases, and returns the latter. `None` once the inbox is closed
+    /// and empty.
+    fn wait(&self) -> Option<Vec<LeaseId>> {
         let mut state = self.state.lock();
         loop {
-            let (jobs, expired) = (state.take_jobs(), state.take_expired());
-            if !(jobs.is_empty() && expired.is_empty()) {
-                return Some((jobs, expired));
+            let expired = state.take_expired();
+            if !(state.jobs.is_empty() && expired.is_empty()) {
+                return Some(expired);
             }
             match state.deadlines.first().copied() {
                 _ if state.is_closed => return None,
@@ -124,13 +126,14 @@ impl State {
         Some(ttl)
     }
 
-    fn take_jobs(&mut self) -> Vec<Job> {
-        let (mut jobs, before) = (Vec::new(), self.bytes);
-        while jobs.len() < GROUP_WRITES_MAX
-            && before - self.bytes < GROUP_BYTES_MAX
+    /// Takes up to `count` jobs, and subtracts their size from `bytes_left`.
+    fn take_jobs(&mut self, count: usize, bytes_left: &mut usize) -> Vec<Job> {
+        let mut jobs = Vec::new();
+        while jobs.len() < count
+            && *bytes_left > 0
             && let Some((bytes, job)) = self.jobs.pop_front()
         {
-            self.bytes -= bytes;
+            (self.bytes, *bytes_left) = (self.bytes - bytes, bytes_left.saturating_sub(bytes));
             jobs.push(job);
         }
         jobs
@@ -152,14 +155,23 @@ impl State {
 
 /// The thread that runs these writes.
 pub(super) fn run(shared: &Shared) {
-    while let Some((jobs, mut expired)) = shared.inbox.next_group() {
-        let mut completions = Vec::new();
+    while let Some(mut expired) = shared.inbox.wait() {
+        let (mut completions, mut bytes_left) = (Vec::new(), GROUP_BYTES_MAX);
         let committed = shared.write(|writer| {
             expired.retain(|id| matches!(writer.revoke(*id), Err(Error::DiskFull(_))));
-            completions.extend(jobs.into_iter().map(|job| job(writer)));
-            Ok(())
+            // Writes that arrive meanwhile share the sync.
+            loop {
+                let count = GROUP_WRITES_MAX - completions.len();
+                let jobs = shared.inbox.state.lock().take_jobs(count, &mut bytes_left);
+                if jobs.is_empty() {
+                    return Ok(());
+                }
+                completions.extend(jobs.into_iter().map(|job| job(writer)));
+            }
         });
-        completions.into_iter().for_each(|complete| complete(committed.clone()));
+        // A caller with many writes is woken once, and then finds all their results.
+        let wakers = completions.into_iter().filter_map(|complete| complete(committed.clone()));
+        Vec::from_iter(wakers).into_iter().for_each(Waker::wake);
         let retries = expired.into_iter().map(|id| (Instant::now() + RETRY_DELAY, id));
         shared.inbox.state.lock().deadlines.extend(retries);
     }

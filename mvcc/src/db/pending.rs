@@ -4,10 +4,12 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use super::error::Result;
+use crate::watch::ThreadWaker;
 
 /// A write that is queued. Await it, or call [`Pending::wait`]. Dropping it does not cancel the
 /// write.
@@ -17,20 +19,18 @@ pub struct Pending<T>(Arc<Slot<T>>);
 /// Where the result is left.
 pub(super) struct Slot<T> {
     state: Mutex<(Option<Result<T>>, Option<Waker>)>,
-    filled: Condvar,
 }
 
 impl<T> Slot<T> {
-    pub(super) fn fill(&self, result: Result<T>) {
-        let (_, waker) = std::mem::replace(&mut *self.state.lock(), (Some(result), None));
-        self.filled.notify_one();
-        waker.into_iter().for_each(Waker::wake);
+    /// Returns the waker that the caller must wake.
+    pub(super) fn fill(&self, result: Result<T>) -> Option<Waker> {
+        std::mem::replace(&mut *self.state.lock(), (Some(result), None)).1
     }
 }
 
 impl<T> Pending<T> {
     pub(super) fn new() -> (Self, Arc<Slot<T>>) {
-        let slot = Arc::new(Slot { state: Mutex::new((None, None)), filled: Condvar::new() });
+        let slot = Arc::new(Slot { state: Mutex::new((None, None)) });
         (Self(Arc::clone(&slot)), slot)
     }
 
@@ -40,12 +40,15 @@ impl<T> Pending<T> {
     /// # Errors
     /// Those of the write.
     pub fn wait(self) -> Result<T> {
-        let mut state = self.0.state.lock();
         loop {
-            match state.0.take() {
-                Some(result) => return result,
-                None => self.0.filled.wait(&mut state),
+            let mut state = self.0.state.lock();
+            if let Some(result) = state.0.take() {
+                return result;
             }
+            let waker = Arc::new(ThreadWaker::default());
+            state.1 = Some(Arc::clone(&waker).into());
+            drop(state);
+            waker.wait_timeout(Duration::MAX);
         }
     }
 }

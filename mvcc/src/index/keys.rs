@@ -12,7 +12,7 @@ const CACHE_LINE_BYTES: usize = 64;
 /// and slightly more than the keys of most leaves occupy.
 const PREFETCH_LINES: usize = 24;
 /// The spare capacity after an insertion. It is small, because most nodes are then kept unchanged.
-const SPARE_BYTES: usize = 32;
+const SPARE_BYTES: usize = 96;
 const SPARE_ENDS: usize = 3;
 
 #[derive(Clone, Debug, Default)]
@@ -41,6 +41,15 @@ pub(super) fn common_len(left: &[u8], right: &[u8]) -> usize {
     left.iter().zip(right).take_while(|(l, r)| l == r).count()
 }
 
+/// `left < right`. Often the first bytes decide, which saves a call of `memcmp`.
+#[inline]
+fn is_less(left: &[u8], right: &[u8]) -> bool {
+    match (left.first_chunk(), right.first_chunk()) {
+        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a) < u64::from_be_bytes(*b),
+        _ => left < right,
+    }
+}
+
 impl Bounds {
     fn len(&self) -> usize {
         match self {
@@ -49,6 +58,7 @@ impl Bounds {
         }
     }
 
+    #[inline]
     fn begin(&self, at: usize) -> usize {
         match self {
             Self::Uniform { width, .. } => at * *width as usize,
@@ -148,6 +158,7 @@ impl Keys {
         self.bytes.len()
     }
 
+    #[inline]
     pub(super) fn get(&self, at: usize) -> &[u8] {
         &self.bytes[self.bounds.begin(at)..self.bounds.begin(at + 1)]
     }
@@ -163,12 +174,12 @@ impl Keys {
 
     /// The number of keys below `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
-        self.partition(|other| other < key)
+        self.partition(|other| is_less(other, key))
     }
 
     /// The number of keys less than or equal to `key`.
     pub(super) fn not_above(&self, key: &[u8]) -> usize {
-        self.partition(|other| other <= key)
+        self.partition(|other| !is_less(key, other))
     }
 
     fn partition(&self, is_left: impl Fn(&[u8]) -> bool) -> usize {

@@ -14,6 +14,7 @@
 
 mod walk;
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use super::column::{Column, EntryMut, EntryRef, Weight, insert_tight};
@@ -136,7 +137,7 @@ impl<C: Column> Map<C> {
                     let at = leaf.keys.find(key).ok()?;
                     return Some(EntryRef { column: &leaf.entries, at });
                 }
-                Node::Inner(inner) => node = &inner.children[inner.separators.not_above(key)].node,
+                Node::Inner(inner) => node = &inner.children[inner.position(key)].node,
             }
         }
     }
@@ -235,7 +236,7 @@ fn modify_in<C: Column, R>(
     match Arc::make_mut(node) {
         Node::Leaf(leaf) => leaf.modify(key, is_rightmost, change),
         Node::Inner(inner) => {
-            let at = inner.separators.not_above(key);
+            let at = inner.position(key);
             let is_rightmost = is_rightmost && at + 1 == inner.children.len();
             let mut written = modify_in(&mut inner.children[at].node, key, is_rightmost, change);
             inner.children[at].weight = inner.children[at].weight - written.before + written.after;
@@ -307,6 +308,13 @@ fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
 }
 
 impl<C: Column> Inner<C> {
+    /// The index of the child for `key`.
+    fn position(&self, key: &[u8]) -> usize {
+        // Loads the children into the CPU cache during the search.
+        self.children.iter().step_by(2).for_each(|child| _ = black_box(child.weight.live));
+        self.separators.not_above(key)
+    }
+
     /// Adds the right part of child `at`, which was split. Splits this node if it then has too many
     /// children.
     fn insert(&mut self, at: usize, split: Child<C>, is_rightmost: bool) -> Option<Child<C>> {
@@ -407,7 +415,7 @@ fn shrink_in<C: Column>(
     match Arc::make_mut(node) {
         Node::Leaf(leaf) => shrink(leaf),
         Node::Inner(inner) => {
-            let at = inner.separators.not_above(key);
+            let at = inner.position(key);
             let removed = shrink_in(&mut inner.children[at].node, key, shrink);
             inner.children[at].weight = inner.children[at].weight - removed;
             inner.rebalance(at);
