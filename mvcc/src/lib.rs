@@ -13,7 +13,7 @@
 //! A [`Store`] is the only writer. [`Store::publish`] makes its writes visible to readers, and
 //! [`Store::checkpoint`] makes them durable. Until a write is in a checkpoint, the application must
 //! keep it in a write-ahead log. Each checkpoint stores opaque metadata from the application, such
-//! as its log position. A [`View`] reads the published state on any thread and never waits for the
+//! as its log position. A [`View`] reads the published state on any thread, concurrently with the
 //! writer. A [`Hub`] creates watch streams, which deliver every change from a given revision on,
 //! once and in order. [`Store::compact`] raises the *compaction floor*, the oldest readable
 //! revision (etcd's compact revision), and background jobs called *sweeps* then remove the

@@ -1,9 +1,10 @@
 //! The data structures and the background work of compaction. `store::compact` schedules them.
 //!
-//! Each compaction is one *pass*, which ends before the next one starts. A pass has four phases:
+//! Each compaction is one *pass*, which ends before the next one starts. `Db` needs no hashes, and
+//! so postpones a pass until it covers enough compactions. A pass has four phases:
 //!
 //! 1. [`find_compacted`] lists the compacted records from the index, without reading the file. The
-//!    [`Spans`] that hold them become stale.
+//!    [`Spans`] that hold them become stale, and [`Found`] keeps the list.
 //! 2. A [`Scan`] computes the `HashKV` that etcd records for each compaction. That hash covers the
 //!    whole history, but the scan reads only the stale spans, and combines the checksums of the
 //!    others. It adds the compacted records to the [`Garbage`].
