@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::error::Result;
+use super::error::{Error, Result};
 use super::options::Retention;
 use super::shared::Shared;
 use super::space::CHECKPOINTS_TO_FREE;
@@ -163,7 +163,10 @@ impl Schedule {
             Retention::Period(period) => self.expired(period, oldest, latest),
             Retention::Manual => oldest,
         };
-        writer.discard_history(wanted)?;
+        match writer.discard_history(wanted) {
+            Err(Error::DiskFull(_)) => _ = writer.store.remove_compacted(),
+            done => done?,
+        }
         if writer.store.is_compacting() {
             // On a full disk, it continues only after a checkpoint.
             let may_wait = writer.store.dirty_bytes() > 0;

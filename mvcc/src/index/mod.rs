@@ -15,6 +15,10 @@
 //! instead. That would cost two pointers, a reference count and an allocation per key, and each
 //! write would copy a logarithmic number of nodes scattered across memory.
 //!
+//! A concurrent skip list (crossbeam's) has no counts, needs 1.7 times the memory, and takes twice
+//! as long per insertion and three times per lookup. A small layer of recent keys saves no copies,
+//! because its merge reaches most leaves.
+//!
 //! Measured with keys of 16 to 40 bytes, the overhead per key is 40 bytes if the keys were written
 //! in order or the store has been reopened, and 44 bytes if they were written in random order. That
 //! is a 32-byte entry, a 4-byte end offset (none if all keys in a leaf have the same length), and a
