@@ -17,6 +17,7 @@ use super::shared::Shared;
 use super::space::CHECKPOINTS_TO_FREE;
 use super::writer::Writer;
 use crate::Fatal;
+use crate::store::PINNED_BYTES_MIN;
 
 /// The pause after each round.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -25,9 +26,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 const CHECKPOINT_DIRTY_BYTES: u64 = 4 << 20;
 const CHECKPOINT_WAL_BYTES: u64 = 16 << 20;
 
-/// How often an idle store looks whether snapshots still keep at least this many bytes.
+/// How often an idle store looks whether snapshots still keep space.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
-const PINNED_BYTES_MIN: u64 = 1 << 20;
 
 const SWEEPS_PER_ROUND: usize = 32;
 

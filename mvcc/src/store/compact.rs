@@ -34,6 +34,9 @@ use crate::view::{COMPACTION_HASHES_MAX, HashState, push_compaction_hash};
 /// The most that the smallest sweep, of one leaf, writes: three leaves, and the nodes above them.
 const SWEEP_BYTES_MIN: u64 = 192 << 10;
 
+/// Readers that keep less than this from being reused do not matter.
+pub(crate) const PINNED_BYTES_MIN: u64 = 1 << 20;
+
 /// These records have taken a few MB in the index.
 const FREED_RECORDS_MIN: u64 = 50_000;
 
@@ -242,13 +245,19 @@ impl Store {
     /// are written, so a checkpoint that outgrew a full disk could never be written.
     fn sweep_budget(&mut self) -> Result<Option<usize>, Fatal> {
         let usual = (self.options.sweep_bytes as u64).min(self.tree.bytes_in_use());
+        // A sweep frees nothing that a reader holds. `Db` cannot cancel its readers, so its sweeps
+        // leave space for deletions.
+        let reserve = if self.options.is_for_db { Reserve::Half } else { Reserve::None };
         for budget in [usual, 0] {
             let estimate =
                 SpaceEstimate { bytes: 2 * budget + SWEEP_BYTES_MIN, ..SpaceEstimate::default() };
-            match self.admit(estimate, Reserve::None) {
+            match self.admit(estimate, reserve) {
                 Err(Fatal::Full { .. }) => {}
                 admitted => return admitted.map(|()| Some(budget as usize)),
             }
+        }
+        if self.options.is_for_db && self.tree.stats().pinned_bytes >= PINNED_BYTES_MIN {
+            return Ok(None);
         }
         // With nothing to write, waiting for a checkpoint would free nothing.
         Ok((self.tree.dirty_bytes() == 0 && !self.is_checkpointing()).then_some(0))

@@ -161,3 +161,21 @@ fn a_few_large_values_are_removed_among_many_small_ones_even_after_a_restart() {
     db.maintain().unwrap();
     assert!(db.bytes_in_use() < 100_000, "{}", db.bytes_in_use());
 }
+
+#[test]
+fn a_full_disk_allows_deletions_although_a_snapshot_keeps_what_compaction_rewrites() {
+    let disk = Sim::new(1);
+    disk.set_capacity(48 << 20);
+    let db = open(&disk, Options::default().background_maintenance(false));
+    fill(&db);
+    let snapshot = db.snapshot();
+    for (count, kv) in snapshot.range(..).step_by(5).take(600).enumerate() {
+        db.delete(kv.unwrap().key).unwrap();
+        if count % 100 == 0 {
+            let _ = db.put("key", VALUE);
+        }
+    }
+    db.delete_prefix("jobs/").unwrap();
+    drop(snapshot);
+    db.put("key", vec![0; 4 << 20]).unwrap();
+}
