@@ -59,7 +59,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         std::thread::sleep(next.saturating_sub(start.elapsed()));
     }
     let past = view.get_at("fruit/b", done.revision.0 - 1);
-    println!("reading the past: {}", past.expect_err("it is compacted"));
+    println!(
+        "after the compaction, reading the past fails: {}",
+        past.expect_err("it is compacted")
+    );
 
     drop((store, view, watch));
     let (store, opened) = Store::open(disk, &path, Options::new(*b"embedded example"))?;
@@ -69,7 +72,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Prints all fruit at a revision; 0 means the newest.
 fn print(view: &View, revision: i64) -> Result<(), Box<dyn Error>> {
-    println!("fruit at revision {revision}:");
+    println!("fruit at revision {}:", if revision == 0 { view.revision().0 } else { revision });
     for record in view.scan(&Range { revision, ..Range::new(Interval::prefix("fruit/")) })? {
         let record = record?;
         println!("  {:?} = {:?}, version {}", record.key, record.value, record.version);

@@ -22,10 +22,10 @@ const CHUNK_BYTES_MAX: usize = 32 << 10;
 /// The keys of a range, in ascending order, as they were when the iterator was created. `rev()` is
 /// as fast. After an error it ends.
 ///
-/// Like a [`Snapshot`], it keeps the store from reusing disk space until it is dropped.
+/// Like a [`Snapshot`], it keeps the disk space of its own state until it is dropped.
 ///
-/// Up to 128 consecutive keys share one allocation, and so do their values, up to about 32 KiB. Copy
-/// them if you keep only a few for long.
+/// Up to 128 consecutive keys share one allocation, and so do their values, up to about 32 KiB.
+/// Copy them if you keep only a few for long.
 #[must_use = "an iterator reads nothing until it is consumed"]
 pub struct Iter<'a> {
     source: Source<'a>,

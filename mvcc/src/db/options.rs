@@ -28,8 +28,8 @@ pub struct Options {
 }
 
 /// How much history a store keeps, for watches and for reads of earlier revisions. Compaction runs
-/// in steps, so up to a quarter more is kept. The space of older history is freed once that may be a
-/// third of the bytes in use, or by [`Db::compact`](super::Db::compact).
+/// in steps, so up to a quarter more is kept. The space of older history is freed once that may be
+/// a third of the bytes in use, or by [`Db::compact`](super::Db::compact).
 ///
 /// Current data comes first: if less than 10% of the quota is free, or a write does not fit, the
 /// store keeps less history, unless the retention is [`Retention::Manual`].

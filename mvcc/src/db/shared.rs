@@ -145,7 +145,8 @@ impl Shared {
         if self.holder.load(Relaxed) != this_thread() {
             return Ok(());
         }
-        let text = "cannot write to a `Db` in its own transaction; use the `Transaction`";
+        let text = "this call of a `Db` would wait for the transaction that it is made in; write \
+                    through the `Transaction`, or make the call afterwards";
         Err(Error::Invalid(text.to_owned()))
     }
 

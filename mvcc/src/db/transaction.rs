@@ -78,7 +78,8 @@ impl<'a> Transaction<'a> {
         Ok(found.map_err(|fatal| Error::of_store(fatal, self.path))?.map(|kv| kv.to_owned()))
     }
 
-    /// As [`Db::range`](super::Db::range). You can write while you iterate.
+    /// As [`Db::range`](super::Db::range). You can write while you iterate. Each new iterator takes
+    /// time for the transaction's earlier writes, so do not create one per key.
     pub fn range(&self, keys: impl Into<Interval>) -> Iter<'a> {
         let source = Source::Transaction(self.store, self.path, Arc::clone(&self.writes));
         Iter::new(source, &keys.into())

@@ -1,4 +1,4 @@
-//! Reads ranges of a [`Map`]. The weights of its subtrees let most reads skip what they do not need.
+//! Reads ranges of a [`Map`]. The weights of subtrees let most reads skip what they do not need.
 
 use std::ops::Range;
 
