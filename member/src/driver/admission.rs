@@ -29,6 +29,7 @@ use revd_replica::{
 use super::core::Core;
 use super::jobs;
 use super::logging;
+use super::margin::Margin;
 use crate::handle::PersistResult;
 
 /// The retry interval for work that found the disk full.
@@ -56,6 +57,7 @@ pub(super) struct Admission {
     shortage: Shortage,
     /// The total demand of the pending proposals that were admitted but are not yet applied.
     admitted: Demand,
+    pub(super) margin: Margin,
     alarm: SpaceAlarm,
     /// WAL writes that are waiting for space, or for the previous write to finish.
     unwritten: VecDeque<PersistJob>,
@@ -87,13 +89,16 @@ impl Core {
         }
         let mut sum = self.admission.admitted;
         sum.add(demand);
+        // Each peer may have admitted as much as this member.
+        let peers = self.machine.members().iter().count().saturating_sub(1) as u64;
+        let expected = sum.growth.bytes + peers * self.admission.admitted.growth.bytes;
         let shortage = if self.admission.retry_at.is_some() {
             None
         } else if !self.quota().admits(self.machine.store().bytes_in_use(), sum.cost) {
             Some(self.quota_shortage())
         } else if !self.consensus.has_space(sum.cost) {
             Some(Shortage::Disk(self.admission.wal_dir.clone()))
-        } else if !self.make_space(sum)? {
+        } else if !self.has_margin_after(expected) || !self.make_space(sum)? {
             Some(self.tree_shortage())
         } else {
             self.admission.admitted = sum;
@@ -103,10 +108,34 @@ impl Core {
         Ok(false)
     }
 
+    /// Reports a shortage that no write to this member has revealed yet.
+    pub(super) fn check_own_disk(&mut self) -> Result<(), Fatal> {
+        if !self.jobs.volumes.is_ample() && !self.has_ample_tree_space(None)? {
+            self.record_shortage(Some(self.tree_shortage()));
+        }
+        Ok(())
+    }
+
+    fn has_ample_tree_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
+        let reserve = self.machine.store().stats().tree.reserve_bytes;
+        Ok(self.has_margin_after(reserve) && self.machine.has_ample_space(quota)?)
+    }
+
+    /// Checks the disk and the quota after puts of `put_bytes` were added to `used` bytes.
+    pub(super) fn check_applied_puts(&mut self, used: u64, put_bytes: u64, now: Instant) {
+        if put_bytes > 0 {
+            self.admission.margin.record(used, self.machine.store().bytes_in_use(), now);
+            if !self.has_margin_after(0) {
+                self.record_shortage(Some(self.tree_shortage()));
+            }
+            self.check_quota(used, put_bytes);
+        }
+    }
+
     /// Raises the alarm if puts of `put_bytes` were applied although they did not fit beside the
     /// `used` bytes. The member that admitted them may have a higher quota than this one.
-    pub(super) fn check_applied_puts(&mut self, used: u64, put_bytes: u64) {
-        if put_bytes == 0 || self.quota().admits(used, put_bytes) {
+    fn check_quota(&mut self, used: u64, put_bytes: u64) {
+        if self.quota().admits(used, put_bytes) {
             return;
         }
         // A running compaction, or later entries of a replay, may free the space again.
@@ -133,7 +162,7 @@ impl Core {
         }
     }
 
-    pub(super) fn tree_shortage(&self) -> Shortage {
+    fn tree_shortage(&self) -> Shortage {
         match self.machine.store().stats().tree.is_at_size_limit {
             true => Shortage::AddressSpace,
             false => Shortage::Disk(self.admission.tree_dir.clone()),
@@ -156,6 +185,7 @@ impl Core {
             Shortage::Compaction => Cause::Compaction,
             Shortage::Disk(_) | Shortage::AddressSpace => Cause::DiskFull,
         };
+        self.admission.margin.is_held = true;
         self.shared.health.with(|monitor, now| monitor.ran_short(cause, now));
     }
 
@@ -190,6 +220,7 @@ impl Core {
             }
         };
         if has_ended {
+            self.admission.margin.is_held = false;
             self.shared.health.with(|monitor, _| monitor.end_shortage());
             // This member may complete a healthy quorum, which must then accept writes.
             if !self.consensus.is_lone() {
@@ -289,6 +320,7 @@ impl Core {
             self.retry_stalled_writes(now)?;
         }
         self.review_shortage(now)?;
+        self.admission.margin.expire(now);
         let (at, is_raised) = (self.clock.at(now), self.has_space_alarm());
         if !self.admission.alarm.is_due(at, is_raised) {
             return Ok(());
@@ -371,7 +403,7 @@ impl Core {
     fn has_ample_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
         self.consensus.prepare();
         let has_wal_space = self.admission.retry_at.is_none() && self.consensus.has_space(0);
-        Ok(has_wal_space && self.machine.has_ample_space(quota)?)
+        Ok(has_wal_space && self.has_ample_tree_space(quota)?)
     }
 
     fn space_alarm(&self) -> Alarm {

@@ -446,7 +446,7 @@ impl Core {
             self.jobs.prefetch(job);
         }
         self.schedule_after_apply(&application, bytes, now);
-        self.check_applied_puts(used, self.machine.counted().put_bytes - put);
+        self.check_applied_puts(used, self.machine.counted().put_bytes - put, now);
         let stalled_by = application.stalled_by.take();
         let applied = self.machine.applied().index;
         let (took, limit) = (begun.elapsed(), self.config.slow_apply_threshold);

@@ -12,6 +12,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -20,7 +21,7 @@ use revd_replica::job::PersistJob;
 use revd_replica::{Job, JobQueue, PrefetchJob};
 
 use super::logging;
-use super::reclaim::Volumes;
+use super::volumes::Volumes;
 use crate::handle::{PersistResult, Request, Shared};
 
 /// More jobs than can ever be queued. If a bug filled the queue, the sender would block.
@@ -107,7 +108,7 @@ fn run(jobs: &Receiver<Job>, core: &Shared, volumes: &Volumes) {
             core.meters.checkpoint.record(start.elapsed());
         }
         if changes_space {
-            volumes.measure();
+            volumes.measure(core.db_in_use.load(Relaxed).unsigned_abs());
         }
         if core.inbox.push_urgent(Request::JobDone(done)).is_err() {
             return;

@@ -165,7 +165,8 @@ impl Core {
             return;
         }
         self.maintenance.journal_at = self.shared.journal.get().map(|_| now + JOURNAL_INTERVAL);
-        let is_disk_full = self.shared.is_disk_full.load(Relaxed);
+        let is_disk_full = self.shared.is_disk_full.load(Relaxed)
+            || self.shared.journal.get().is_some_and(|it| self.needs_space_of(it.progress().bytes));
         if let Some(limit) = self.machine.limit_journal(self.config.quota(), is_disk_full) {
             tracing::warn!(
                 limit,

@@ -25,6 +25,7 @@ mod health;
 mod jobs;
 mod logging;
 mod maintenance;
+mod margin;
 mod own_urls;
 mod publish;
 mod quorum;
@@ -35,6 +36,7 @@ mod stand_in;
 mod ticks;
 mod traces;
 pub mod v2;
+mod volumes;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -2,21 +2,17 @@
 //! unused files, the database file's spare blocks, the old data of slow readers, and freed memory.
 //! The limits follow the free space of the volumes, so that all this gives way before writes fail.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use revd_replica::raft_log::store::{FOLDER, wal_options};
+use revd_replica::raft_log::store::wal_options;
 use revd_replica::{Demand, Fatal};
 
 use super::core::Core;
+use super::volumes::AMPLE_BYTES;
 
 /// With less free space than this, the database file keeps no spare blocks.
 const HEADROOM_BYTES: u64 = 64 << 20;
-
-/// With less free space than this, the WAL keeps no more unused files than it must.
-const AMPLE_BYTES: u64 = 4 * HEADROOM_BYTES;
 
 /// The bytes that the WAL may keep for followers that fall behind, however small the database is.
 const CATCH_UP_BYTES_MIN: u64 = 64 << 20;
@@ -32,28 +28,6 @@ const PINNED_BYTES_MIN: u64 = 1 << 20;
 
 /// How often an idle member looks for readers that have finished.
 const READER_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The free space for the database file and for the WAL. The job thread measures it, because a
-/// query may hang with its disk.
-#[derive(Debug)]
-pub(super) struct Volumes([(PathBuf, AtomicU64); 2]);
-
-impl Volumes {
-    pub(super) fn new(dir: &Path) -> Arc<Self> {
-        let dirs = [dir.to_owned(), dir.join(FOLDER)];
-        Arc::new(Self(dirs.map(|dir| (dir, AtomicU64::new(u64::MAX)))))
-    }
-
-    pub(super) fn measure(&self) {
-        for (dir, free) in &self.0 {
-            free.store(revd_disk::free_bytes(dir).unwrap_or(u64::MAX), Relaxed);
-        }
-    }
-
-    fn free_bytes(&self) -> [u64; 2] {
-        self.0.each_ref().map(|(_, free)| free.load(Relaxed))
-    }
-}
 
 impl Core {
     /// Updates the limits. Must precede each checkpoint, which applies them to the database file.
@@ -74,8 +48,7 @@ impl Core {
         let may_be_pinned = tree.retired_bytes >= PINNED_BYTES_MIN;
         self.maintenance.spare_at =
             if may_be_pinned { Some(now + READER_INTERVAL) } else { idle_at };
-        let free = tree_free.saturating_add(tree.free_bytes).saturating_sub(tree.reserve_bytes);
-        if free < tree.pinned_bytes.min(self.bytes_needed_soon()) {
+        if self.needs_space_of(tree.pinned_bytes) {
             self.cancel_slow_readers(now);
         }
         if idle_at.is_none() && self.machine.take_freed_memory() {
@@ -100,12 +73,14 @@ impl Core {
             self.machine.store().bytes_in_use().max(CATCH_UP_BYTES_MIN)
         };
         // Only what is missing is released, because a follower may have no room for a snapshot.
+        let free = free.saturating_sub(self.margin());
         let bytes_max =
             match (wal_options().segment_bytes + self.bytes_needed_soon()).saturating_sub(free) {
                 0 => u64::MAX,
                 missing => self.consensus.log().wal().capacity_bytes().saturating_sub(missing),
             };
-        self.consensus.limit_retention(catch_up, bytes_max)?;
+        self.consensus
+            .limit_retention(catch_up.min(bytes_max), bytes_max.max(CATCH_UP_BYTES_MIN))?;
         if is_idle || free < AMPLE_BYTES {
             self.consensus.trim_spare_files();
         }
@@ -121,14 +96,15 @@ impl Core {
         self.process_ready(now)
     }
 
-    /// Reports a shortage that no write to this member has revealed yet.
-    pub(super) fn check_own_disk(&mut self) -> Result<(), Fatal> {
-        let [tree_free, _] = self.jobs.volumes.free_bytes();
-        // The exact check preallocates.
-        if tree_free < AMPLE_BYTES && !self.machine.has_ample_space(None)? {
-            self.record_shortage(Some(self.tree_shortage()));
+    /// Whether the disk is about to fill up, and has less free space than these `held` bytes.
+    pub(super) fn needs_space_of(&self, held: u64) -> bool {
+        if self.jobs.volumes.is_ample() {
+            return false;
         }
-        Ok(())
+        let ([free, _], tree) = (self.jobs.volumes.free_bytes(), self.machine.store().stats().tree);
+        let kept = tree.reserve_bytes + self.margin();
+        free.saturating_add(tree.free_bytes).saturating_sub(kept)
+            < held.min(self.bytes_needed_soon())
     }
 
     /// Whether the database file has space for `demand`, if necessary at the cost of slow readers.
@@ -160,7 +136,8 @@ impl Core {
                 snapshots,
                 bytes,
                 "cancelled slow reads, because they keep compacted data on a disk that is nearly \
-                 full; check the clients that read large ranges or snapshots, or enlarge the disk"
+                 full; check the archive and the clients that read large ranges or snapshots, or \
+                 enlarge the disk"
             );
             self.checkpoints.no_later_than(now);
         }

@@ -9,7 +9,7 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_requires::requires;
 use tonic::transport::Channel;
 
-use crate::support::cluster::{Cluster, eventually, get, put, put_with_retry};
+use crate::support::cluster::{Cluster, eventually, get, put, put_with_retry, wait_or_fail};
 use crate::support::disk::{Kind, SmallDisk};
 use crate::support::{Server, revd, scratch};
 
@@ -113,12 +113,12 @@ async fn a_stalled_reader_also_gives_way_if_another_process_fills_the_disk() {
 }
 
 /// Three members, each on its own disk.
-fn on_small_disks(dir: &Path, megabytes: u64) -> ([SmallDisk; 3], Cluster) {
+fn on_small_disks(dir: &Path, megabytes: [u64; 3]) -> ([SmallDisk; 3], Cluster) {
     let mut cluster = Cluster::configure(3, "http", &[]);
     let disks = [0, 1, 2].map(|n| {
         let dir = dir.join(n.to_string());
         std::fs::create_dir(&dir).unwrap();
-        let disk = SmallDisk::of(Kind::Tmpfs, &dir, megabytes);
+        let disk = SmallDisk::of(Kind::Tmpfs, &dir, megabytes[n]);
         cluster.members[n].data_dir = disk.data();
         disk
     });
@@ -128,22 +128,39 @@ fn on_small_disks(dir: &Path, megabytes: u64) -> ([SmallDisk; 3], Cluster) {
 
 #[requires(mounts)]
 #[tokio::test]
-async fn equal_disks_that_fill_up_together_raise_the_alarm() {
-    let dir = scratch();
-    let (_disks, mut cluster) = on_small_disks(dir.path(), 100);
-    let leader = cluster.leader().await;
-    let (mut kv, value) = (cluster.kv(leader).await, "x".repeat(200_000));
-    let mut keys = (0..1_000).map(|number| format!("k{number}"));
-    eventually(async || {
-        loop {
-            match put(&mut kv, &keys.next().expect("the disks fill up"), &value).await {
-                Ok(()) => {}
-                Err(status) if status.message().contains("database space exceeded") => break Ok(()),
-                Err(status) => break Err(status),
-            }
+async fn disks_that_fill_up_together_raise_the_alarm_and_then_allow_a_deletion() {
+    for (megabytes, clients) in [([100; 3], 1), ([160; 3], 9), ([140, 130, 120], 3)] {
+        let dir = scratch();
+        let (_disks, mut cluster) = on_small_disks(dir.path(), megabytes);
+        let mut writers = tokio::task::JoinSet::new();
+        for client in 0..clients {
+            writers.spawn(fill(cluster.kv(client % 3).await, client));
         }
-    })
-    .await;
+        writers.join_all().await;
+
+        let mut kv = cluster.kv(0).await;
+        let (key, range_end) = ("k".into(), "l".into());
+        let all = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
+        let deleted = eventually(async || kv.delete_range(all.clone()).await).await;
+        let revision = deleted.into_inner().header.unwrap().revision;
+        kv.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+        for n in 0..3 {
+            let mut kv = cluster.kv(n).await;
+            eventually(async || put(&mut kv, "after", "x").await).await;
+        }
+    }
+}
+
+/// Puts new keys until the response is NOSPACE.
+async fn fill(mut kv: KvClient<Channel>, client: usize) {
+    let (value, start) = ("x".repeat(MB as usize), std::time::Instant::now());
+    for number in 0.. {
+        match put(&mut kv, &format!("k{client}/{number}"), &value).await {
+            Ok(()) => {}
+            Err(status) if status.message().contains("database space exceeded") => return,
+            Err(status) => wait_or_fail(start, &status).await,
+        }
+    }
 }
 
 /// The disks have no space for a snapshot beside the data.
@@ -151,7 +168,7 @@ async fn equal_disks_that_fill_up_together_raise_the_alarm() {
 #[tokio::test]
 async fn on_nearly_full_disks_a_follower_still_catches_up_from_the_log() {
     let dir = scratch();
-    let (_disks, mut cluster) = on_small_disks(dir.path(), 360);
+    let (_disks, mut cluster) = on_small_disks(dir.path(), [360; 3]);
     let leader = cluster.leader().await;
     let (channel, follower) = (cluster.connect(leader).await, (leader + 1) % 3);
     rewrite(&channel, 180, 180).await;

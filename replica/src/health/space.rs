@@ -113,7 +113,10 @@ impl Monitor {
     #[must_use]
     pub fn scope(&self, now: Now) -> Scope {
         let is_needed = |it: &Shortage| now.since(it.since) >= self.options.election_timeout;
-        let is_shared = !self.peers.can_do_without_me()
+        // Until the alarm, a peer with space admits writes that the others may be unable to apply.
+        let is_short =
+            |id| self.peers.current(id, now).is_some_and(|it| it.delay >= SHORTAGE_DELAY);
+        let is_shared = !self.peers.is_quorum(|id| id != self.peers.me && !is_short(id))
             || self.space.shortage.as_ref().is_some_and(is_needed)
             || planted(Bug::AlarmForOwnDisk);
         if is_shared { Scope::Cluster } else { Scope::Member }
