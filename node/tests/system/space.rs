@@ -9,7 +9,9 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_requires::requires;
 use tonic::transport::Channel;
 
-use crate::support::cluster::{Cluster, eventually, get, put, put_with_retry, wait_or_fail};
+use crate::support::cluster::{
+    Cluster, WAIT_TIMEOUT, eventually, get, put, put_with_retry, wait_or_fail,
+};
 use crate::support::disk::{Kind, SmallDisk};
 use crate::support::{Server, revd, scratch};
 
@@ -168,14 +170,21 @@ async fn fill(mut kv: KvClient<Channel>, client: usize) {
 #[tokio::test]
 async fn on_nearly_full_disks_a_follower_still_catches_up_from_the_log() {
     let dir = scratch();
-    let (_disks, mut cluster) = on_small_disks(dir.path(), [360; 3]);
+    let (_disks, mut cluster) = on_small_disks(dir.path(), [410; 3]);
     let leader = cluster.leader().await;
     let (channel, follower) = (cluster.connect(leader).await, (leader + 1) % 3);
     rewrite(&channel, 180, 180).await;
+    // For a second after growth, the margin for more of it takes precedence over the log.
+    let grown_at = std::time::Instant::now();
+    while grown_at.elapsed().as_secs() < 1 {
+        rewrite(&channel, 1, 10).await;
+    }
     put_with_retry(&mut cluster.kv(follower).await, "marker", "before").await;
     cluster.kill(follower);
     rewrite(&channel, 1, 40).await;
     put_with_retry(&mut KvClient::new(channel), "marker", "after").await;
     cluster.start_member(follower);
-    assert_eq!(get(&mut cluster.kv(follower).await, "marker", false).await.unwrap(), "after");
+    let read = async { get(&mut cluster.kv(follower).await, "marker", false).await };
+    let marker = tokio::time::timeout(WAIT_TIMEOUT, read).await.expect("the follower catches up");
+    assert_eq!(marker.unwrap(), "after");
 }
