@@ -18,9 +18,10 @@
 //! leaf, and copies no earlier records.
 
 use std::cmp::Ordering;
-use std::hint::black_box;
 use std::ops::Range;
 use std::sync::Arc;
+
+use revd_disk::prefetch_line;
 
 use crate::append_only_vec::AppendOnlyVec;
 use crate::format::{
@@ -28,7 +29,7 @@ use crate::format::{
     varint_len,
 };
 use crate::link::DiskLocation;
-use crate::pages::{Pages, prefetch};
+use crate::pages::Pages;
 use crate::{Error, Key};
 
 /// The first byte of a history leaf.
@@ -511,7 +512,7 @@ impl<'a> DiskLeaf<'a> {
         if index < self.count
             && let Some(byte) = self.offset(index).and_then(|offset| self.bytes.get(offset))
         {
-            prefetch(byte);
+            prefetch_line(byte);
         }
     }
 
@@ -529,7 +530,7 @@ impl<'a> DiskLeaf<'a> {
     #[inline]
     pub(crate) fn prefetch_cell(&self, index: usize) {
         let cell = self.offset(index).and_then(|offset| self.bytes.get(offset..));
-        cell.unwrap_or_default().iter().step_by(CACHE_LINE_BYTES).take(4).for_each(prefetch);
+        cell.unwrap_or_default().iter().step_by(CACHE_LINE_BYTES).take(4).for_each(prefetch_line);
     }
 
     /// The probable index of `key`, from the slots and the separators alone. It is below the count.
@@ -616,9 +617,9 @@ pub(crate) fn prefetch_slots(bytes: &[u8], key: Key, keys: &Range<Key>) {
     if keys.start.main == keys.end.main {
         let index = key.sub.wrapping_sub(keys.start.sub) as u16;
         let slot = bytes.get(HEADER_BYTES + SLOT_BYTES * usize::from(index));
-        bytes.first().into_iter().chain(slot).for_each(prefetch);
+        bytes.first().into_iter().chain(slot).for_each(prefetch_line);
     } else {
-        bytes.iter().step_by(CACHE_LINE_BYTES).take(8).for_each(prefetch);
+        bytes.iter().step_by(CACHE_LINE_BYTES).take(8).for_each(prefetch_line);
     }
 }
 
@@ -643,14 +644,11 @@ pub(crate) fn prefetch_record(bytes: &[u8], main: u64, mains: Range<u64>) {
     let len = bytes.len().saturating_sub(cells) * 2 / (count * 2 + 1);
     let (start, end) = (cells + len * index, cells + len * (index + 1));
     let previous_line = |at: usize| at.saturating_sub(CACHE_LINE_BYTES);
-    // Ordinary loads serve as the prefetch. `black_box` keeps the compiler from removing them.
-    let mut sum = 0;
     for at in
         [0, slot, previous_line(start), start, start + CACHE_LINE_BYTES, previous_line(end), end]
     {
-        sum ^= bytes.get(at).copied().unwrap_or(0);
+        bytes.get(at).into_iter().for_each(prefetch_line);
     }
-    black_box(sum);
 }
 
 /// Copies a leaf from disk into memory, to append to it.

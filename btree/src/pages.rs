@@ -341,17 +341,3 @@ impl Pages {
         unsafe { mapping.slice(run.offset(), run.bytes() as usize) }
     }
 }
-
-/// Starts loading the cache line of `byte`, without waiting for it or causing a page fault.
-#[cfg(all(target_arch = "x86_64", not(miri)))]
-#[allow(unsafe_code, unused_unsafe, reason = "not all compilers declare the intrinsic safe")]
-#[inline]
-pub(crate) fn prefetch(byte: &u8) {
-    use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-    // SAFETY: the instruction needs SSE, which every x86-64 CPU has.
-    unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(byte).cast()) }
-}
-
-/// Does nothing, because stable Rust has no prefetch intrinsic for this architecture.
-#[cfg(not(all(target_arch = "x86_64", not(miri))))]
-pub(crate) fn prefetch(_: &u8) {}

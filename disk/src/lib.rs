@@ -50,7 +50,7 @@
 //! - Mapped and positional reads return the same bytes, on both [`Real`] and [`Sim`].
 //! - `unsafe` code exists only in the modules `mapping` (the one unsafe function,
 //!   [`Mapping::slice`], and the signal handler of [`report_bus_errors`]), and `system` (system
-//!   calls).
+//!   calls and a CPU hint).
 
 mod disk;
 mod file;
@@ -78,7 +78,8 @@ pub use real::Real;
 pub use replace::{replace_file, replace_file_with};
 pub use sim::{Chances, Effect, Fault, Sim, Survivors};
 pub use system::{
-    free_bytes, release_free_memory, request_default_time_slices, request_short_time_slices,
+    free_bytes, prefetch_line, release_free_memory, request_default_time_slices,
+    request_short_time_slices,
 };
 
 #[doc(hidden)]

@@ -39,6 +39,24 @@ pub fn free_bytes(path: &std::path::Path) -> Option<u64> {
     Some(system.f_bavail.saturating_mul(system.f_frsize))
 }
 
+/// Starts to load the first bytes of `value` into the CPU's cache. Unlike after an ordinary load,
+/// the CPU does not stop for them a few hundred instructions later.
+#[inline]
+#[allow(unsafe_code, unused_unsafe, reason = "not all compilers declare the intrinsic safe")]
+pub fn prefetch_line<T>(value: &T) {
+    let _address = std::ptr::from_ref(value).cast::<i8>();
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    // SAFETY: The instruction needs SSE, which every x86-64 CPU has.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(_address);
+    }
+    #[cfg(all(target_arch = "aarch64", not(miri)))]
+    // SAFETY: The instruction is a hint. It changes no register or memory, and never faults.
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) _address, options(nostack, readonly));
+    }
+}
+
 /// The monotonic time. This only limits how long a hint about the page cache is reused, so the
 /// simulations, which never call it, stay deterministic.
 #[inline]

@@ -103,6 +103,10 @@ impl Shared {
     ) -> Result<i64> {
         self.check_unlocked()?;
         let (apply, mut queue) = (Box::new(apply), self.queue.lock());
+        if queue.writes.len() == GROUP_WRITES_MAX {
+            drop(queue);
+            return self.write(apply);
+        }
         let (position, results) = (queue.writes.len(), Arc::clone(&queue.results));
         queue.writes.push(apply);
         drop(queue);

@@ -46,7 +46,7 @@ pub(super) fn run<T>(
         Ok(output) => output.map_err(Error::of_body)?,
         Err(panic) => return Ok(Err(panic)),
     };
-    let writes = Arc::unwrap_or_clone(txn.writes).into_iter().collect();
+    let writes: Vec<_> = Arc::unwrap_or_clone(txn.writes).into_iter().collect();
     writer.write_all(writes).map(|_| Ok(output))
 }
 

@@ -16,7 +16,7 @@ use super::format::{Group, Progress};
 use super::options::{Options, Retention};
 use crate::record::check_len;
 use crate::request::check_key;
-use crate::store::{KeyWrite, put_space};
+use crate::store::{KeyWrite, KeyWrites, put_space};
 use crate::{
     CheckpointResult, DeleteRange, Fatal, Invalid, LeaseId, Put, Quota, Rejected, SpaceEstimate,
     Store, SweepJobResult,
@@ -90,7 +90,7 @@ impl Writer {
 
     pub(super) fn put(&mut self, put: Put) -> Result<i64> {
         check_put(&self.store, &put)?;
-        self.write_all(vec![(put.key, Some((put.value, LeaseId(put.lease))))])
+        self.write_all([(put.key, Some((put.value, LeaseId(put.lease))))])
     }
 
     pub(super) fn delete(&mut self, delete: &DeleteRange) -> Result<i64> {
@@ -103,12 +103,12 @@ impl Writer {
     }
 
     /// As [`Store::write_all`], within the quota. Returns the revision.
-    pub(super) fn write_all(&mut self, writes: Vec<KeyWrite>) -> Result<i64> {
-        let space = put_space(&writes);
+    pub(super) fn write_all(&mut self, writes: impl KeyWrites) -> Result<i64> {
+        let space = put_space(writes.as_ref());
         if space.records > 0 {
             self.admit(space)?;
         }
-        self.run(|store| store.write_all(writes).map(|()| store.revision().0))
+        self.run(|store| store.write_all(writes, space).map(|()| store.revision().0))
     }
 
     pub(super) fn grant(&mut self, seconds: u64) -> Result<LeaseId> {

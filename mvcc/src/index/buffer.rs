@@ -45,7 +45,9 @@ impl<T: Copy + Default> Buffer<T> {
         }
         self.len = len;
         let all = Arc::get_mut(&mut self.items).expect("nothing else refers to it");
-        all.copy_within(range.end..before, end);
+        if range.end < before {
+            all.copy_within(range.end..before, end);
+        }
         all[range.start..end].copy_from_slice(items);
         &mut all[end..len]
     }

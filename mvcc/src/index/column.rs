@@ -67,6 +67,8 @@ pub(crate) trait Column: Clone + Default {
     fn was_live(&self, at: usize, _revision: u64) -> bool {
         self.weight(at).live > 0
     }
+    /// Starts to load the entries into the CPU cache.
+    fn prefetch(&self) {}
     /// Inserts an entry before the one at `at`.
     fn insert(&mut self, at: usize, entry: Self::Entry);
     /// Replaces an entry.

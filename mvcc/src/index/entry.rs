@@ -10,7 +10,6 @@
 //! A generation of a key is the sequence of its records between two tombstones. It needs no
 //! separate structure, because each record stores its create revision and version.
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use super::column::{Column, EntryMut, EntryRef, LEAF_MAX, Weight, insert_tight};
@@ -167,13 +166,6 @@ impl Entries {
         self.entries.push(entry);
     }
 
-    /// Prefetches all entries into the CPU cache in parallel. Two entries share a cache line.
-    pub(super) fn prefetch(&self) {
-        for entry in self.entries.iter().step_by(2) {
-            black_box(entry.older_in_leaf());
-        }
-    }
-
     pub(super) fn shrink_to_fit(&mut self) {
         self.entries.shrink_to_fit();
         self.older.shrink_to_fit();
@@ -226,6 +218,11 @@ impl Column for Entries {
             historical: older as u64 + u64::from(!is_live),
             newest: self.entries[at].newest().pos().main,
         }
+    }
+
+    fn prefetch(&self) {
+        // Two entries share a cache line.
+        self.entries.iter().step_by(2).for_each(revd_disk::prefetch_line);
     }
 
     fn was_live(&self, at: usize, revision: u64) -> bool {
@@ -331,13 +328,16 @@ impl<'a> EntryRef<'a, Entries> {
         self.older().since(revision).chain((newest.main >= revision).then_some(newest))
     }
 
-    /// All records in the order in which they were written. Create revision, version and lease are
-    /// known only for the newest.
-    pub(super) fn records(self) -> impl Iterator<Item = NewRecord> + use<'a> {
-        let older = |pos| NewRecord { pos, create: 0, version: 0, lease: 0 };
+    /// Visits all records in the order in which they were written. Create revision, version and
+    /// lease are known only for the newest.
+    pub(super) fn for_each_record(self, mut visit: impl FnMut(NewRecord)) {
+        // Most keys have one record, and the iterator takes longer to set up than that visit.
+        if !matches!(self.key_entry().0, Records::Inline { older: 0, .. }) {
+            let older = |pos| NewRecord { pos, create: 0, version: 0, lease: 0 };
+            self.older().iter().map(older).for_each(&mut visit);
+        }
         let (create, version) = self.generation();
-        let newest = NewRecord { pos: self.pos(), create, version, lease: self.lease() };
-        self.older().iter().map(older).chain([newest])
+        visit(NewRecord { pos: self.pos(), create, version, lease: self.lease() });
     }
 
     /// The one record at or below `floor` that compaction at `floor` keeps: the newest, unless it

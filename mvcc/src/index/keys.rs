@@ -3,7 +3,7 @@
 //! Clones share that buffer, because most writes change no key of the nodes that they copy. The
 //! overhead is 4 bytes per key, or none if all keys in the node have the same length.
 
-use std::hint::black_box;
+use revd_disk::prefetch_line;
 
 use super::buffer::Buffer;
 
@@ -158,7 +158,7 @@ impl Keys {
         self.bytes.len()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, at: usize) -> &[u8] {
         &self.bytes[self.bounds.begin(at)..self.bounds.begin(at + 1)]
     }
@@ -167,9 +167,7 @@ impl Keys {
     /// cache misses one after another. This makes searches 20% faster in a large map, where leaves
     /// are not cached, and costs nothing otherwise.
     pub(super) fn prefetch(&self) {
-        for line in self.bytes.chunks(CACHE_LINE_BYTES).take(PREFETCH_LINES) {
-            black_box(line[0]);
-        }
+        self.bytes.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES).for_each(prefetch_line);
     }
 
     /// The number of keys below `key`.

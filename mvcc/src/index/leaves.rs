@@ -125,7 +125,7 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, on_omitted: Omitted<'_>)
         {
             merged.trim(floor);
         }
-        entry.records().for_each(|written| merged.add(key, written, floor, on_omitted));
+        entry.for_each_record(|written| merged.add(key, written, floor, on_omitted));
         if !head.advance(prefix_len) {
             PeekMut::pop(head);
         }

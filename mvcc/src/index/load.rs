@@ -4,6 +4,8 @@
 //! and a large index does not fit in the CPU cache. So the records are collected in batches. Each
 //! batch is sorted by key and becomes a list of leaves. The lists are merged at the end.
 
+use revd_disk::prefetch_line;
+
 use super::entry::Entries;
 use super::keys::common_len;
 use super::leaves::{Leaves, merge};
@@ -12,8 +14,8 @@ use super::position::RecordPos;
 
 /// The maximum number of records per batch. Tests use fewer, to get several batches.
 const BATCH_RECORDS_MAX: usize = if cfg!(test) { 10_000 } else { 128 * 1024 };
-/// How many records of a sorted batch are copied at a time.
-const COPY_RECORDS: usize = 256;
+/// Adding this many records takes longer than a miss of the CPU cache.
+const PREFETCH_RECORDS: usize = 8;
 /// A batch is flushed when its keys reach this size.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
@@ -71,24 +73,22 @@ impl IndexBuilder {
     fn flush_batch(&mut self, omitted: Omitted<'_>) {
         let sorted = self.batch.sorted();
         let Some(first) = sorted.first() else { return };
-        let first = self.batch.key(first.at as usize);
+        let first = self.batch.key(first.at());
         // If the keys were written in order, all batches share one list.
         if self.lists.last().is_none_or(|list| list.last_key().is_some_and(|last| first < last)) {
             self.lists.push(Leaves::default());
         }
         let list = self.lists.last_mut().expect("a list exists or was pushed above");
-        // The sorted records are scattered across the batch. A tight copy loop overlaps their cache
-        // misses; adding them to the leaves directly would stall on each one.
-        let mut chunk = Batch::default();
-        for slots in sorted.chunks(COPY_RECORDS) {
-            chunk.clear();
-            for slot in slots {
-                let at = slot.at as usize;
-                chunk.push(self.batch.key(at), self.batch.records[at].written);
-            }
-            for (at, record) in chunk.records.iter().enumerate() {
-                list.add(chunk.key(at), record.written, self.floor, omitted);
-            }
+        let Batch { records, key_bytes } = &self.batch;
+        // The sorted records are scattered across the batch.
+        let ahead = |nth: usize| &records[sorted[nth.min(sorted.len() - 1)].at()];
+        for (nth, slot) in sorted.iter().enumerate() {
+            prefetch_line(ahead(nth + 2 * PREFETCH_RECORDS));
+            key_bytes
+                .get(ahead(nth + PREFETCH_RECORDS).begin as usize)
+                .into_iter()
+                .for_each(prefetch_line);
+            list.add(self.batch.key(slot.at()), records[slot.at()].written, self.floor, omitted);
         }
         self.batch.clear();
     }
@@ -110,12 +110,25 @@ struct BatchRecord {
     len: u32,
 }
 
-/// A record of a batch during sorting.
+/// A record of a batch during sorting: the [`SLOT_KEY_BYTES`] of its key that are being compared,
+/// and then its index. One comparison of numbers thus orders two records.
 #[derive(Clone, Copy)]
-struct Slot {
-    /// The 16 bytes of the key that are being compared, as a big-endian number.
-    word: u128,
-    at: u32,
+struct Slot(u128);
+
+const SLOT_KEY_BYTES: usize = 12;
+
+impl Slot {
+    fn new(key_part: &[u8], at: usize) -> Self {
+        Self(word(key_part) >> u32::BITS << u32::BITS | at as u128)
+    }
+
+    fn key_part(self) -> u128 {
+        self.0 >> u32::BITS
+    }
+
+    fn at(self) -> usize {
+        self.0 as u32 as usize
+    }
 }
 
 impl Batch {
@@ -138,13 +151,12 @@ impl Batch {
 
     /// The part of a key after its first `depth` bytes.
     fn rest(&self, slot: Slot, depth: usize) -> &[u8] {
-        self.key(slot.at as usize).get(depth..).unwrap_or_default()
+        self.key(slot.at()).get(depth..).unwrap_or_default()
     }
 
     /// All records sorted by key. Records of the same key keep their order.
     fn sorted(&self) -> Vec<Slot> {
-        let mut slots: Vec<_> =
-            (0..self.records.len() as u32).map(|at| Slot { word: 0, at }).collect();
+        let mut slots: Vec<_> = (0..self.records.len()).map(|at| Slot::new(&[], at)).collect();
         let Some(first) = slots.first() else { return slots };
         let first = self.rest(*first, 0);
         let common = slots
@@ -154,25 +166,25 @@ impl Batch {
         slots
     }
 
-    /// Sorts keys that share their first `depth` bytes: sorts by the next 16 bytes, then recurses
+    /// Sorts keys that share their first `depth` bytes: sorts by the next bytes, then recurses
     /// into groups that share those too.
     fn sort(&self, slots: &mut [Slot], depth: usize, rounds: usize) {
         if slots.len() < SMALL_GROUP_LEN || rounds == 0 {
             // Compare whole keys, because zero-padded words do not show which key is shorter.
-            let key = |slot: &Slot| self.key(slot.at as usize);
-            slots.sort_unstable_by(|a, b| key(a).cmp(key(b)).then(a.at.cmp(&b.at)));
+            let key = |slot: &Slot| self.key(slot.at());
+            slots.sort_unstable_by(|a, b| key(a).cmp(key(b)).then(a.at().cmp(&b.at())));
             return;
         }
         for slot in &mut *slots {
-            slot.word = word(self.rest(*slot, depth));
+            *slot = Slot::new(self.rest(*slot, depth), slot.at());
         }
-        slots.sort_unstable_by_key(|slot| (slot.word, slot.at));
-        for equal in slots.chunk_by_mut(|a, b| a.word == b.word) {
-            let ends_in_word = |slot: &Slot| self.rest(*slot, depth).len() <= size_of::<u128>();
+        slots.sort_unstable_by_key(|slot| slot.0);
+        for equal in slots.chunk_by_mut(|a, b| a.key_part() == b.key_part()) {
+            let ends_in_word = |slot: &Slot| self.rest(*slot, depth).len() <= SLOT_KEY_BYTES;
             if equal.len() > 1 {
                 // Trailing zeros in a key are indistinguishable from padding.
                 let rounds = if equal.iter().all(ends_in_word) { 0 } else { rounds - 1 };
-                let depth = if rounds == 0 { depth } else { depth + size_of::<u128>() };
+                let depth = if rounds == 0 { depth } else { depth + SLOT_KEY_BYTES };
                 self.sort(equal, depth, rounds);
             }
         }
@@ -182,13 +194,15 @@ impl Batch {
 /// Groups smaller than this are sorted by comparing whole keys.
 const SMALL_GROUP_LEN: usize = 16;
 /// The maximum recursion depth, after which whole keys are compared.
-const ROUNDS_MAX: usize = 8;
+const ROUNDS_MAX: usize = 11;
 
 /// The first 16 bytes as a big-endian number, padded with zeros.
 pub(super) fn word(bytes: &[u8]) -> u128 {
+    if let Some(first) = bytes.first_chunk() {
+        return u128::from_be_bytes(*first);
+    }
     let mut word = [0; size_of::<u128>()];
-    let len = bytes.len().min(word.len());
-    word[..len].copy_from_slice(&bytes[..len]);
+    word[..bytes.len()].copy_from_slice(bytes);
     u128::from_be_bytes(word)
 }
 
@@ -209,7 +223,7 @@ mod tests {
         for (at, key) in keys.iter().enumerate() {
             batch.push(key, written(at as u64));
         }
-        let found: Vec<usize> = batch.sorted().iter().map(|slot| slot.at as usize).collect();
+        let found: Vec<usize> = batch.sorted().iter().map(|slot| slot.at()).collect();
         let mut expected: Vec<usize> = (0..keys.len()).collect();
         expected.sort_by(|a, b| keys[*a].cmp(&keys[*b]));
         assert!(found == expected, "{} keys, another order", keys.len());

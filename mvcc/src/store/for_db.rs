@@ -17,6 +17,11 @@ use crate::view::Snapshot;
 /// A key, and its new value and lease. `None` deletes it.
 pub(crate) type KeyWrite = (Bytes, Option<(Bytes, LeaseId)>);
 
+/// A vector or an array of writes.
+pub(crate) trait KeyWrites: AsRef<[KeyWrite]> + IntoIterator<Item = KeyWrite> {}
+
+impl<T: AsRef<[KeyWrite]> + IntoIterator<Item = KeyWrite>> KeyWrites for T {}
+
 /// The space for the puts among these writes.
 pub(crate) fn put_space(writes: &[KeyWrite]) -> SpaceEstimate {
     let mut sum = SpaceEstimate::default();
@@ -28,21 +33,26 @@ pub(crate) fn put_space(writes: &[KeyWrite]) -> SpaceEstimate {
 
 impl Store {
     /// Applies valid writes of different keys at one revision. Deleted keys and leases must exist.
-    pub(crate) fn write_all(&mut self, writes: Vec<KeyWrite>) -> Result<(), Fatal> {
-        let (mut space, mut longest) = (put_space(&writes), 0);
+    /// `space` is their [`put_space`].
+    pub(crate) fn write_all(
+        &mut self,
+        writes: impl KeyWrites,
+        mut space: SpaceEstimate,
+    ) -> Result<(), Fatal> {
+        let (count, mut longest) = (writes.as_ref().len(), 0);
         let reserve = if space.records > 0 { Reserve::Half } else { Reserve::None };
-        for (key, put) in &writes {
+        for (key, put) in writes.as_ref() {
             longest = longest.max(key.len() + put.as_ref().map_or(0, |(value, _)| value.len()));
             if put.is_none() {
                 space.add(tombstone_space(key.len()));
             }
         }
         self.poison_on_error(|store| {
-            if !writes.is_empty() {
+            if count > 0 {
                 store.admit_with_longest(space, longest as u64, reserve)?;
             }
             let mut pending = store.begin();
-            store.pending.reserve(writes.len());
+            store.pending.reserve(count);
             for (key, put) in writes {
                 match put {
                     Some((value, lease)) => store.write_put(&mut pending, key, value, lease)?,
@@ -115,5 +125,12 @@ pub(crate) fn read_state(
     }
     let (keys, revision) = (builder.finish(&mut |_| {}), (last.0 as i64).max(compacted).max(1));
     let recent = RecentChanges::since(revision);
-    Ok(Snapshot { keys, recent, revision, compacted, ..Snapshot::default() })
+    Ok(Snapshot {
+        key_count: keys.weight().live,
+        keys,
+        recent,
+        revision,
+        compacted,
+        ..Snapshot::default()
+    })
 }

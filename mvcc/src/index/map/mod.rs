@@ -14,7 +14,6 @@
 
 mod walk;
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use super::column::{Column, EntryMut, EntryRef, Weight, insert_tight};
@@ -262,6 +261,7 @@ impl<C: Column> Leaf<C> {
         change: impl FnOnce(Option<EntryMut<'_, C>>) -> (Option<C::Entry>, R),
     ) -> Effect<C, R> {
         let none = Weight::default();
+        self.entries.prefetch();
         match self.keys.find(key) {
             Ok(at) => {
                 let before = self.entries.weight(at);
@@ -311,7 +311,7 @@ impl<C: Column> Inner<C> {
     /// The index of the child for `key`.
     fn position(&self, key: &[u8]) -> usize {
         // Loads the children into the CPU cache during the search.
-        self.children.iter().step_by(2).for_each(|child| _ = black_box(child.weight.live));
+        self.children.iter().step_by(2).for_each(revd_disk::prefetch_line);
         self.separators.not_above(key)
     }
 
