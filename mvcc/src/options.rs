@@ -34,7 +34,8 @@ pub struct Options {
     /// replay the difference; see [`revd_btree::Options::allows_fallback`]. Default: false.
     pub allows_fallback: bool,
     /// `Db` needs neither the hashes of compactions nor fast counts at earlier revisions, but an
-    /// estimate of the compacted bytes.
+    /// estimate of the compacted bytes, with which it starts passes itself. It cannot cancel
+    /// readers, so its sweeps leave half of the reserve.
     pub(crate) is_for_db: bool,
 }
 

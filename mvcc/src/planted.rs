@@ -33,6 +33,8 @@ pub enum Bug {
     CountUnpublished,
     /// A range skips the leaves of the index whose keys were deleted after the reader's revision.
     SkipLaterDeletions,
+    /// A sweep removes a tombstone although that of the key's put was postponed.
+    TombstoneBeforePostponed,
 }
 
 #[cfg(any(test, feature = "planted-bugs"))]

@@ -70,14 +70,25 @@ impl Core {
         if !self.machine.is_compacting() || self.machine.is_sweeping() {
             return None;
         }
-        let (store, quota) = (self.machine.store(), self.config.quota());
-        let is_short = quota.is_some_and(|quota| store.bytes_in_use() > quota / 4 * 3)
-            || self.shared.is_disk_full.load(Relaxed);
+        let (store, is_short) = (self.machine.store(), self.is_short_of_space());
         let end = |(since, pause)| since + shorten(pause, store.unfinished_compactions(), is_short);
         self.sweeps.retry_at.or(self.sweeps.pause.map(end))
     }
 
+    fn is_short_of_space(&self) -> bool {
+        self.config.quota().is_some_and(|quota| self.machine.store().bytes_in_use() > quota / 4 * 3)
+            || self.shared.is_disk_full.load(Relaxed)
+    }
+
+    /// The last compaction that has left nothing on the disk.
+    fn swept_floor(&self) -> i64 {
+        let store = self.machine.store();
+        if store.postponed_bytes() > 0 { i64::MIN } else { store.finished_compaction() }
+    }
+
     pub(super) fn start_sweep(&mut self, now: Instant) -> Result<(), Fatal> {
+        let has_space = self.jobs.volumes.is_ample() && !self.is_short_of_space();
+        self.machine.postpone_sweeps(has_space && self.sweeps.waiters.is_empty());
         let store = self.machine.store();
         let backlog = store.compacted().max(0) - store.finished_compaction().max(0);
         self.shared.storage_meters.compaction_backlog.set(backlog.max(0) as u64);
@@ -150,10 +161,7 @@ impl Core {
 
     /// Returns whether a call waits for nothing but checkpoints.
     pub(super) fn is_checkpoint_awaited(&self) -> bool {
-        self.sweeps
-            .waiters
-            .first()
-            .is_some_and(|it| it.floor <= self.machine.store().finished_compaction())
+        self.sweeps.waiters.first().is_some_and(|it| it.floor <= self.swept_floor())
     }
 
     /// Called when a checkpoint starts, or has nothing to write. Calls wait for a fixed number of
@@ -163,7 +171,7 @@ impl Core {
             self.sweeps.checkpoints_left -= 1;
             self.checkpoints.make_prompt(now);
         }
-        let finished = self.machine.store().finished_compaction();
+        let finished = self.swept_floor();
         let is_done = |waiter: &mut Waiter| {
             waiter.checkpoints += u32::from(waiter.floor <= finished);
             waiter.checkpoints > if has_started { CHECKPOINTS_UNTIL_FREE } else { 0 }

@@ -664,6 +664,7 @@ impl Core {
         let used = tree.used_bytes.max(self.machine.store().bytes_in_use());
         let size = tree.file_bytes.saturating_sub(free).max(used);
         self.shared.db_size.store(size as i64, Relaxed);
+        let used = used.saturating_sub(self.machine.store().postponed_bytes());
         self.shared.db_in_use.store(used as i64, Relaxed);
         self.shared.bytes_in_use.store(self.machine.store().bytes_in_use(), Relaxed);
     }

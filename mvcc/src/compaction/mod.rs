@@ -7,7 +7,8 @@
 //!    [`Spans`] that hold them become stale, and [`Found`] keeps the list.
 //! 2. A [`Scan`] computes the `HashKV` that etcd records for each compaction. That hash covers the
 //!    whole history, but the scan reads only the stale spans, and combines the checksums of the
-//!    others. It adds the compacted records to the [`Garbage`].
+//!    others. It adds the compacted records to the [`Garbage`], or *postpones* them: they then stay
+//!    in their span until a later scan finds enough of it compacted.
 //! 3. Sweeps rewrite the leaves that hold garbage. They alternate with the steps of the scan, which
 //!    has just brought those leaves into the page cache.
 //! 4. The writer removes the compacted versions from the index.
@@ -27,7 +28,7 @@ pub(crate) use found::Found;
 pub(crate) use garbage::Garbage;
 pub(crate) use job::{Phase, Step, StepResult};
 pub use job::{SweepJob, SweepJobResult};
-pub(crate) use scan::{Floor, Scan, ScanResult};
+pub(crate) use scan::{Floor, SWEEP_PAYS_ONE_IN, Scan, ScanResult};
 pub(crate) use spans::Spans;
 
 use crate::index::{Entries, Map, RecordPos};

@@ -13,6 +13,7 @@ use super::{Found, Garbage};
 use crate::error::Fatal;
 use crate::index::{Entries, Map, RecordPos};
 use crate::options::Options;
+use crate::planted::{Bug, planted};
 use crate::record::{self, tree_key};
 use crate::view::{HashState, View, hash_record, hashed_len};
 
@@ -21,15 +22,26 @@ use crate::view::{HashState, View, hash_record, hashed_len};
 /// restart has interrupted: otherwise it would free no space until it had read the whole file.
 const BACKFILL_BYTES_MAX: u64 = 32 << 20;
 
+/// A sweep pays if it removes at least one of this many bytes. It then writes at most twice what it
+/// frees.
+pub(crate) const SWEEP_PAYS_ONE_IN: u64 = 3;
+
 /// The target of a pass.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Floor {
     pub(crate) revision: i64,
     /// The floor before this one, on which the hash depends. `None` if the pass records no hash.
     pub(crate) previous: Option<i64>,
+    /// Whether the pass may leave records whose sweep does not pay.
+    pub(crate) may_postpone: bool,
 }
 
 impl Floor {
+    /// A pass that removes all compacted records, and records no hash.
+    pub(crate) fn complete(revision: i64) -> Self {
+        Self { revision, previous: None, may_postpone: false }
+    }
+
     pub(crate) fn start_hash(self, keys: &Map<Entries>) -> Option<HashState> {
         let floor = self.revision as u64;
         let keeps_any = || keys.range(b"", None).any(|(_, entry)| entry.survivor(floor).is_some());
@@ -42,9 +54,11 @@ impl Floor {
 pub(crate) struct Scan {
     floor: i64,
     spans: Vec<Span>,
-    /// All compacted records in the spans, if they are known.
+    /// All compacted records in the spans except the postponed ones, if they are known.
     found: Option<Arc<Found>>,
     has_checksums: bool,
+    may_postpone: bool,
+    has_passed_postponed: bool,
     hash: Option<HashState>,
     bytes_max: u64,
     records_max: u64,
@@ -56,6 +70,8 @@ pub(crate) struct Scan {
 pub(crate) struct ScanResult {
     floor: i64,
     has_checksums: bool,
+    may_postpone: bool,
+    has_passed_postponed: bool,
     /// How many spans were scanned, and what is left of them.
     count: usize,
     spans: Vec<Span>,
@@ -72,7 +88,7 @@ impl Scan {
     pub(crate) fn new(
         spans: &Spans,
         found: Option<Arc<Found>>,
-        floor: i64,
+        Floor { revision: floor, may_postpone, .. }: Floor,
         hash: Option<HashState>,
         limits: &Options,
     ) -> Self {
@@ -82,6 +98,8 @@ impl Scan {
             spans: spans.unscanned(floor).to_vec(),
             found,
             has_checksums: !limits.is_for_db,
+            may_postpone,
+            has_passed_postponed: spans.has_passed_postponed,
             hash,
             bytes_max,
             records_max,
@@ -90,15 +108,22 @@ impl Scan {
     }
 
     pub(crate) fn run(self, view: &View) -> Result<ScanResult, Fatal> {
-        let Self { floor, hash, has_checksums, .. } = self;
-        let mut done = ScanResult { floor, hash, has_checksums, ..ScanResult::default() };
+        let Self { floor, hash, has_checksums, may_postpone, has_passed_postponed, .. } = self;
+        let mut done = ScanResult {
+            floor,
+            hash,
+            has_checksums,
+            may_postpone,
+            has_passed_postponed,
+            ..ScanResult::default()
+        };
         // A copy of the index slows the writer down.
         let (pin, snapshot) = (view.pin(), LazyCell::new(|| view.snapshot()));
         let first = self.spans.first().map(|span| span.first);
         let mut found = self.found.as_ref().zip(first).map(|(it, first)| it.from(first).peekable());
-        let mut classify = |pos: RecordPos, key: &[u8]| {
+        let mut classify = |span: &Span, pos: RecordPos, key: &[u8]| {
             let entry = || snapshot.keys.get(key);
-            let is_kept = match &mut found {
+            let is_kept = match found.as_mut().filter(|_| span.postponed_bytes == 0) {
                 _ if pos.main as i64 > floor => return (true, false),
                 Some(found) => from_fn(|| found.next_if(|it| *it <= pos)).last() != Some(pos),
                 None => entry().and_then(|it| it.survivor(floor as u64)) == Some(pos),
@@ -106,11 +131,15 @@ impl Scan {
             (is_kept, hash.is_some_and(|hash| is_kept || hash.covers(pos, entry)))
         };
         let may_backfill = self.backfilled_bytes < BACKFILL_BYTES_MAX;
-        let has_garbage = |span: &Span| span.is_stale || span.last.main as i64 > self.floor;
+        let has_garbage = |span: &Span| {
+            span.is_stale
+                || span.last.main as i64 > floor
+                || (span.postponed_bytes > 0 && !may_postpone)
+        };
         let must_read = |span: &Span| has_garbage(span) || (span.is_unread && may_backfill);
         let mut bytes = 0;
         let ahead = self.spans.iter().filter(|span| must_read(span)).take_while(|span| {
-            bytes += u64::from(span.checksum.len);
+            bytes += u64::from(span.len());
             bytes <= self.bytes_max
         });
         pin.prefetch(ahead.flat_map(|span| [span.first, span.last]).map(tree_key));
@@ -119,19 +148,21 @@ impl Scan {
                 if !has_garbage(&span) {
                     done.backfilled_bytes += u64::from(span.checksum.len);
                 }
-                done.read(span, &mut classify, &pin)?
+                let records = done.read(span, &mut classify, &pin)?;
+                done.remove_compacted(records)
             } else {
                 done.hash.take_if(|_| span.is_unread);
                 done.add_to_hash(span.checksum);
                 done.is_in_garbage = false;
                 Some(span)
             };
+            done.has_passed_postponed |= rest.is_some_and(|rest| rest.postponed_bytes > 0);
             // What later records have replaced is left for the next pass.
             let replaced_bytes =
                 if span.last.main as i64 > floor { span.replaced_bytes } else { 0 };
             let rest = rest.map(|rest| Span { replaced_bytes, ..rest });
             match (done.spans.last_mut(), rest) {
-                (Some(last), Some(rest)) if last.has_space(rest.checksum.len) => last.join(rest),
+                (Some(last), Some(rest)) if last.has_space(rest.len()) => last.join(rest),
                 _ => done.spans.extend(rest),
             }
             done.count += 1;
@@ -151,53 +182,70 @@ impl ScanResult {
         spans.replace(self.count, &self.spans, self.floor)
     }
 
-    /// Reads a span, and returns what compaction leaves of it. `classify` says whether a record is
+    /// Reads a span, and returns one for each of its records. `classify` says whether a record is
     /// kept, and whether it is hashed.
     fn read(
         &mut self,
         span: Span,
-        classify: &mut impl FnMut(RecordPos, &[u8]) -> (bool, bool),
+        classify: &mut impl FnMut(&Span, RecordPos, &[u8]) -> (bool, bool),
         pin: &Pin<'_>,
-    ) -> Result<Option<Span>, Fatal> {
-        let (mut rest, mut scratch) = (None::<Span>, Vec::new());
+    ) -> Result<Vec<Span>, Fatal> {
+        let (mut records, mut scratch) = (Vec::new(), Vec::new());
         let values_end = if self.has_checksums { tree_key(span.last) } else { Key::MIN };
         for stored in pin.history(tree_key(span.first)).with_values(values_end) {
             let stored = stored?;
             let pos = record::pos(stored.key)?;
+            // A sweep of retained records may have removed the span's last one.
+            if pos > span.last {
+                break;
+            }
             let len = stored.head.len() + stored.value_len();
             self.bytes_read += len as u64;
             self.records_read += 1;
 
-            let (is_kept, is_hashed) = classify(pos, record::user_key(&stored)?);
-            if is_kept || is_hashed {
-                let checksum = if self.has_checksums {
-                    let kv = record::key_value(&stored)?;
-                    Checksum {
-                        crc: hash_record(0, pos, kv, &mut scratch),
-                        len: hashed_len(pos, kv),
-                    }
-                } else {
-                    Checksum { crc: 0, len: unhashed_len(len) }
-                };
-                if is_hashed {
-                    self.add_to_hash(checksum);
-                }
-                match &mut rest {
-                    _ if !is_kept => {}
-                    Some(rest) => rest.join(Span::of(pos, checksum)),
-                    None => rest = Some(Span::of(pos, checksum)),
-                }
+            let (is_kept, is_hashed) = classify(&span, pos, record::user_key(&stored)?);
+            let checksum = if self.has_checksums && (is_kept || is_hashed) {
+                let kv = record::key_value(&stored)?;
+                Checksum { crc: hash_record(0, pos, kv, &mut scratch), len: hashed_len(pos, kv) }
+            } else {
+                Checksum { crc: 0, len: unhashed_len(len) }
+            };
+            if is_hashed {
+                self.add_to_hash(checksum);
             }
-            if !is_kept {
-                self.add_garbage(stored.key);
-            }
-            self.is_in_garbage = !is_kept;
-            // Checked here, because the next record may be in another leaf.
-            if pos >= span.last {
+            records.push(match is_kept {
+                true => Span::of(pos, checksum),
+                false => Span::compacted(pos, unhashed_len(len)),
+            });
+            // The next record may be in another leaf.
+            if pos == span.last {
                 break;
             }
         }
-        Ok(rest)
+        Ok(records)
+    }
+
+    /// Adds the compacted ones of a span's records to the garbage, and joins the others.
+    fn remove_compacted(&mut self, records: Vec<Span>) -> Option<Span> {
+        // Without its tombstone, a postponed put would bring its key back at the next start.
+        let keeps_tombstones = self.has_passed_postponed && !planted(Bug::TombstoneBeforePostponed);
+        let is_removable =
+            |it: &Span| it.postponed_bytes > 0 && !(keeps_tombstones && it.first.is_tombstone());
+        let bytes = |it: &Span| u64::from(it.len());
+        let removable: u64 = records.iter().filter(|it| is_removable(it)).map(bytes).sum();
+        let is_swept =
+            !self.may_postpone || SWEEP_PAYS_ONE_IN * removable >= records.iter().map(bytes).sum();
+        let mut rest = None::<Span>;
+        for record in records {
+            let is_removed = is_swept && is_removable(&record);
+            match &mut rest {
+                _ if is_removed => self.add_garbage(tree_key(record.first)),
+                Some(rest) => rest.join(record),
+                None => rest = Some(record),
+            }
+            self.is_in_garbage = is_removed;
+        }
+        rest
     }
 
     fn add_to_hash(&mut self, checksum: Checksum) {

@@ -29,6 +29,8 @@ pub(super) struct Span {
     pub(super) longest: u32,
     /// At least the bytes that become garbage when compaction passes these records.
     pub(super) replaced_bytes: u32,
+    /// The bytes of compacted records that a scan has left. The checksum excludes them.
+    pub(super) postponed_bytes: u32,
     /// The checksum includes a compacted record.
     pub(super) is_stale: bool,
     /// The checksum lacks a record whose value was not read.
@@ -43,13 +45,23 @@ impl Span {
             checksum,
             longest: checksum.len,
             replaced_bytes: 0,
+            postponed_bytes: 0,
             is_stale: false,
             is_unread: false,
         }
     }
 
+    /// A compacted record of `len` bytes.
+    pub(super) fn compacted(pos: RecordPos, len: u32) -> Self {
+        Self { postponed_bytes: len, ..Self::of(pos, Checksum { crc: 0, len: 0 }) }
+    }
+
+    pub(super) fn len(&self) -> u32 {
+        self.checksum.len + self.postponed_bytes
+    }
+
     pub(super) fn has_space(&self, len: u32) -> bool {
-        self.checksum.len + len <= SPAN_BYTES
+        self.len() + len <= SPAN_BYTES
     }
 
     pub(super) fn join(&mut self, next: Self) {
@@ -57,6 +69,7 @@ impl Span {
         self.longest = self.longest.max(next.longest);
         self.replaced_bytes = self.replaced_bytes.saturating_add(next.replaced_bytes);
         self.checksum.len += next.checksum.len;
+        self.postponed_bytes += next.postponed_bytes;
         self.last = next.last;
         self.is_unread |= next.is_unread;
     }
@@ -77,6 +90,10 @@ pub(crate) struct Spans {
     is_open: bool,
     /// The bytes that the running scan has read only to complete checksums.
     pub(super) backfilled_bytes: u64,
+    /// The sum over all spans.
+    pub(crate) postponed_bytes: u64,
+    /// Whether the running scan has passed postponed records.
+    pub(super) has_passed_postponed: bool,
     /// The arguments of [`Spans::count_replaced`], until there are enough or the span is closed.
     uncounted: Vec<(RecordPos, RecordPos)>,
     scratch: Vec<u8>,
@@ -174,11 +191,16 @@ impl Spans {
     /// Replaces the first `count` unscanned spans. Returns true if that ends the scan.
     pub(super) fn replace(&mut self, count: usize, new: &[Span], floor: i64) -> bool {
         assert!(new.len() <= count, "a scan has split a span");
+        let sum =
+            |spans: &[Span]| spans.iter().map(|it| u64::from(it.postponed_bytes)).sum::<u64>();
+        self.postponed_bytes += sum(new);
+        self.postponed_bytes -= sum(&self.list[self.gap.end..][..count]);
+        self.has_passed_postponed |= sum(new) > 0;
         self.list[self.gap.start..][..new.len()].copy_from_slice(new);
         self.gap = self.gap.start + new.len()..self.gap.end + count;
         let is_done = self.unscanned(floor).is_empty();
         if is_done {
-            self.backfilled_bytes = 0;
+            (self.backfilled_bytes, self.has_passed_postponed) = (0, false);
             self.list.drain(std::mem::take(&mut self.gap));
             self.list.shrink_to(2 * self.list.len());
         }

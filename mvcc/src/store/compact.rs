@@ -22,8 +22,8 @@ use revd_btree::{Key, Reserve, SpaceEstimate};
 use super::tables::{FINISHED_COMPACTION_ROW, META, SCHEDULED_COMPACTION_ROW};
 use super::{Outcome, Store};
 use crate::compaction::{
-    Floor, Found, Garbage, IndexCursor, Phase, Scan, Spans, Step, StepResult, SweepJob,
-    SweepJobResult,
+    Floor, Found, Garbage, IndexCursor, Phase, SWEEP_PAYS_ONE_IN, Scan, Spans, Step, StepResult,
+    SweepJob, SweepJobResult,
 };
 use crate::error::{Fatal, Rejected};
 use crate::index::TrimResult;
@@ -54,6 +54,7 @@ pub(super) struct Compaction {
     /// `None` unless the pass knows all compacted records in the tree.
     found: Option<Arc<Found>>,
     garbage: Garbage,
+    may_postpone: bool,
     pass: Option<(Floor, Phase)>,
     /// The floors whose pass has not started, oldest first.
     waiting: VecDeque<Floor>,
@@ -77,7 +78,7 @@ impl Compaction {
         has_garbage: bool,
     ) -> Self {
         spans.close();
-        let floor = Floor { revision: scheduled, previous: None };
+        let floor = Floor { revision: scheduled, previous: None, may_postpone: true };
         Self {
             scheduled,
             published: scheduled,
@@ -85,6 +86,7 @@ impl Compaction {
             spans,
             found: None,
             garbage: Garbage::default(),
+            may_postpone: false,
             pass: (scheduled > finished || has_garbage).then_some((floor, Phase::Scan(None))),
             waiting: VecDeque::new(),
             in_flight: Weak::new(),
@@ -98,7 +100,7 @@ impl Compaction {
         let last = self.waiting.back().or(self.pass.as_ref().map(|(floor, _)| floor));
         let is_postponed = last.map_or(self.finished, |floor| floor.revision) < self.scheduled;
         if is_postponed {
-            self.waiting = [Floor { revision: self.scheduled, previous: None }].into();
+            self.waiting = [Floor::complete(self.scheduled)].into();
         }
         is_postponed
     }
@@ -111,14 +113,16 @@ impl Compaction {
         }
         // Revision 0 has no hash, because it means the newest revision in a `HashKV` request.
         let previous = (revision > 0).then_some(self.scheduled);
-        self.waiting.push_back(Floor { revision, previous });
+        self.waiting.push_back(Floor { revision, previous, may_postpone: true });
     }
 
-    /// Starts the next pass, if its floor is published.
-    fn start_pass(&mut self, has_unpublished: bool) {
+    /// Starts the next pass, if its floor is published or postponed records must be removed.
+    fn start_pass(&mut self, has_unpublished: bool, is_complete: bool) {
         let is_due = self.waiting.front().is_some_and(|floor| floor.revision <= self.published);
         let floor = if is_due { self.waiting.pop_front() } else { None };
-        self.pass = floor.map(|floor| (floor, Phase::Find(IndexCursor::default())));
+        let floor = floor.map(|floor| Floor { may_postpone: !is_complete, ..floor });
+        self.pass = (floor.map(|floor| (floor, Phase::Find(IndexCursor::default()))))
+            .or(is_complete.then(|| (Floor::complete(self.finished), Phase::Scan(None))));
         // The scan reads the published tree. Earlier garbage, which is no longer in the index, is
         // still there if it is retained or if its sweep is not published.
         let has_earlier = has_unpublished || self.garbage.has_any_before(Key::MAX);
@@ -164,7 +168,26 @@ impl Store {
     /// Whether compacted records are still waiting to be removed.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
-        self.unfinished_compactions() > 0 || self.has_garbage()
+        self.unfinished_compactions() > 0 || self.has_garbage() || self.has_postponed_too_much()
+    }
+
+    /// Lets compaction leave records on the disk while they are less than a third of their
+    /// neighbours, which a sweep would have to rewrite. No read, hash or snapshot sees them. All
+    /// are removed once they take a third of the bytes in use, or when this is turned off again.
+    /// It is off after opening and after [`Store::replace`].
+    pub fn postpone_sweeps(&mut self, may_postpone: bool) {
+        self.compaction.may_postpone = may_postpone;
+    }
+
+    /// About how many of the bytes in use [`Store::postpone_sweeps`] has left.
+    #[must_use]
+    pub fn postponed_bytes(&self) -> u64 {
+        self.compaction.spans.postponed_bytes
+    }
+
+    fn has_postponed_too_much(&self) -> bool {
+        let (bytes, may_postpone) = (self.postponed_bytes(), self.compaction.may_postpone);
+        bytes > 0 && (!may_postpone || SWEEP_PAYS_ONE_IN * bytes >= self.bytes_in_use())
     }
 
     /// The number of compactions that are running or waiting, at most 11. More than one means that
@@ -219,14 +242,16 @@ impl Store {
 
     fn plan_pass(&mut self) -> Option<Step> {
         if self.compaction.pass.is_none() {
-            self.compaction.start_pass(self.is_changed);
+            let is_complete = self.has_postponed_too_much();
+            self.compaction.start_pass(self.is_changed, is_complete);
         }
         let (floor, phase) = self.compaction.pass.as_ref()?;
         Some(match phase {
             Phase::Find(from) => Step::Find(*floor, from.clone()),
             Phase::Scan(hash) => {
-                let Compaction { spans, found, .. } = &self.compaction;
-                Step::Scan(Scan::new(spans, found.clone(), floor.revision, *hash, &self.options))
+                let Compaction { spans, found, may_postpone, .. } = &self.compaction;
+                let floor = Floor { may_postpone: floor.may_postpone && *may_postpone, ..*floor };
+                Step::Scan(Scan::new(spans, found.clone(), floor, *hash, &self.options))
             }
             Phase::Trim(..) => Step::Trim,
         })

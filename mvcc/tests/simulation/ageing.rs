@@ -48,6 +48,7 @@ struct Run {
     has_unread_values: bool,
     /// Creations and deletions since the restart. The store remembers up to 65,536 of them.
     key_events: u64,
+    swept_bytes: u64,
 }
 
 fn options() -> Options {
@@ -106,6 +107,7 @@ impl Run {
         while let Some(checkpoint) = self.store.checkpoint(b"").unwrap() {
             let written = checkpoint.write().unwrap();
             bytes += written.bytes();
+            self.swept_bytes += written.swept_bytes();
             self.store.finish_checkpoint(written);
         }
         bytes
@@ -176,18 +178,33 @@ impl Run {
 
 const TREE: &str = "/data/tree";
 
-fn age(seed: u64) -> u64 {
+/// A filled store, its load and its number of keys.
+fn start(seed: u64) -> (Run, Shape, u64) {
     let shape =
         [Shape::HotKeys, Shape::Scattered, Shape::Queue, Shape::MassDeletion][seed as usize % 4];
     let (sizes, disk) = (SIZES[seed as usize / 4 % 4], Sim::new(seed));
     disk.create_dir(Path::new("/data")).unwrap();
     let store = Store::create(Arc::new(disk.clone()), Path::new(TREE), options(), b"").unwrap();
     let (live, garbage, rng) = (BTreeMap::new(), BTreeMap::new(), Chance::new(seed));
-    let mut run =
-        Run { disk, store, rng, sizes, live, garbage, has_unread_values: false, key_events: 0 };
+    let mut run = Run {
+        disk,
+        store,
+        rng,
+        sizes,
+        live,
+        garbage,
+        has_unread_values: false,
+        key_events: 0,
+        swept_bytes: 0,
+    };
     let keys = (2 * LIVE_BYTES / (sizes.0 + sizes.1)) as u64;
     (0..keys).for_each(|key| run.put(key));
+    (run, shape, keys)
+}
 
+fn age(seed: u64) -> u64 {
+    let (mut run, shape, keys) = start(seed);
+    let sizes = run.sizes;
     let (rounds, mut readers) = (60 * PERIOD / revd_sim::sample(10), Vec::new());
     let mut series = BTreeMap::<&str, Vec<u64>>::new();
     let mut record = |name, share| {
@@ -231,4 +248,31 @@ fn age(seed: u64) -> u64 {
 #[test]
 fn the_costs_of_an_old_store_stay_within_their_bounds() {
     println!("{} compactions", runs::each(Seeds::wanted(16), age).totals);
+}
+
+fn age_with_postponed_sweeps(seed: u64) -> u64 {
+    let (mut run, shape, keys) = start(seed);
+    run.store.postpone_sweeps(true);
+    let (mut compacted, mut postponed) = (0, 0);
+    for round in 0..8 * PERIOD {
+        run.write(shape, round, keys);
+        if round % 10 == 5 {
+            compacted += run.garbage.values().sum::<u64>();
+            run.compact(true);
+            assert!(run.space().iter().all(|share| *share <= 1_000), "{:?}", run.space());
+            postponed = postponed.max(run.store.postponed_bytes());
+        }
+    }
+    // The leaves at the ends of a span also have records of its neighbours.
+    assert!(run.swept_bytes <= 3 * compacted, "wrote {} to free {compacted}", run.swept_bytes);
+    run.store.postpone_sweeps(false);
+    run.compact(true);
+    run.restart();
+    postponed
+}
+
+#[test]
+fn postponed_sweeps_write_little_and_keep_the_hashes_and_the_space_bounds() {
+    let seeds = Seeds::wanted(16 / revd_sim::sample(2));
+    assert!(runs::each(seeds, age_with_postponed_sweeps).totals > 1 << 20 || !seeds.are_fixed());
 }

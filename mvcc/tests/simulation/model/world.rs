@@ -271,6 +271,8 @@ impl World {
             self.store().apply_sweep(job.run().unwrap()).unwrap();
             return "swept";
         }
+        let may_postpone = !self.random.one_in(8);
+        self.store().postpone_sweeps(may_postpone);
         self.sweep = self.store().plan_sweep();
         if self.sweep.is_some() { "sweep" } else { "nothing to sweep" }
     }

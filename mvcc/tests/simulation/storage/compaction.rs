@@ -143,3 +143,32 @@ fn removing_a_tombstone_before_its_put_is_detected() {
     drop(store);
     case.recover(&case.disk);
 }
+
+/// The deleted keys are too few for a sweep, but their tombstones are all in one place.
+fn restart_with_postponed_sweeps() {
+    let case = Case::new(1, 3_000, 10);
+    let mut store = open(Arc::new(case.disk.clone())).unwrap().0;
+    store.postpone_sweeps(true);
+    while step(&mut store) {}
+    assert!(store.postponed_bytes() > 100_000 && !store.is_compacting());
+    store.save(b"").unwrap();
+    let copy = case.disk.fork();
+    copy.crash(1);
+    case.recover(&copy);
+
+    store.postpone_sweeps(false);
+    while step(&mut store) {}
+    assert_eq!((store.postponed_bytes(), store.stats().tree.records), (0, 2_701));
+}
+
+#[test]
+fn a_tombstone_stays_while_its_put_is_postponed() {
+    restart_with_postponed_sweeps();
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[should_panic(expected = "a deleted key is back")]
+fn removing_a_tombstone_before_its_postponed_put_is_detected() {
+    revd_mvcc::with_bug(revd_mvcc::Bug::TombstoneBeforePostponed, restart_with_postponed_sweeps);
+}
