@@ -103,8 +103,9 @@ impl Run {
 
     /// Writes checkpoints until they have no more space to return. Returns the bytes written.
     fn save(&mut self) -> u64 {
-        let mut bytes = 0;
+        let (mut bytes, mut allowed) = (0, 0..100);
         while let Some(checkpoint) = self.store.checkpoint(b"").unwrap() {
+            assert!(allowed.next().is_some(), "an idle store keeps writing checkpoints");
             let written = checkpoint.write().unwrap();
             bytes += written.bytes();
             self.swept_bytes += written.swept_bytes();
