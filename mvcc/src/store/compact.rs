@@ -185,6 +185,16 @@ impl Store {
         self.compaction.spans.postponed_bytes
     }
 
+    /// Whether the records that a compaction at `revision` has made unreadable have left the tree,
+    /// except the [retained](Store::retain_after) ones.
+    #[must_use]
+    pub fn has_swept(&self, revision: i64) -> bool {
+        let Compaction { pass, finished, .. } = &self.compaction;
+        // After opening, only the end of the first pass shows what was postponed.
+        let is_repeating = pass.as_ref().is_some_and(|(floor, _)| floor.revision <= revision);
+        revision <= *finished && !is_repeating && self.postponed_bytes() == 0 && !self.has_garbage()
+    }
+
     fn has_postponed_too_much(&self) -> bool {
         let (bytes, may_postpone) = (self.postponed_bytes(), self.compaction.may_postpone);
         bytes > 0 && (!may_postpone || SWEEP_PAYS_ONE_IN * bytes >= self.bytes_in_use())

@@ -259,7 +259,7 @@ impl Store {
         let context = self.read_context();
         for (key, entry) in context.keys.range(b"", None) {
             let floor = u64::try_from(self.compaction.scheduled).unwrap_or(0);
-            for pos in entry.since(floor).chain(entry.survivor(floor)) {
+            for pos in entry.since(floor + 1).chain(entry.survivor(floor)) {
                 let meta = context.records.load_head(key, pos)?;
                 let is_newest = pos == entry.pos();
                 if is_newest && (meta.create, meta.version) != entry.generation() {

@@ -146,7 +146,7 @@ fn removing_a_tombstone_before_its_put_is_detected() {
 
 /// The deleted keys are too few for a sweep, but their tombstones are all in one place.
 fn restart_with_postponed_sweeps() {
-    let case = Case::new(1, 3_000, 10);
+    let case = Case::new(1, 15_000, 5);
     let mut store = open(Arc::new(case.disk.clone())).unwrap().0;
     store.postpone_sweeps(true);
     while step(&mut store) {}
@@ -158,7 +158,7 @@ fn restart_with_postponed_sweeps() {
 
     store.postpone_sweeps(false);
     while step(&mut store) {}
-    assert_eq!((store.postponed_bytes(), store.stats().tree.records), (0, 2_701));
+    assert_eq!((store.postponed_bytes(), store.stats().tree.records), (0, 12_001));
 }
 
 #[test]
