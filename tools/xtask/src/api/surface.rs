@@ -10,13 +10,16 @@ use rustdoc_types::{
 
 use super::Result;
 use super::docs::{Definition, Docs, Export};
-use super::render::Renderer;
+use super::render::{MARK, Renderer};
 
 /// Traits that rustdoc lists, but that stable Rust cannot name.
 const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 
 /// Modules of this name hold the entry points for the fuzz targets, which are not a stable API.
 const UNSTABLE_MODULE: &str = "fuzzing";
+
+/// A crate's top-level module of this name has what is public only for the other crates.
+const INTERNAL_MODULE: &str = "internal";
 
 /// Starts the sentence that says why a type never needs another field or variant.
 pub(super) const REASON: &str = "Exhaustive, because ";
@@ -62,7 +65,30 @@ impl Surface {
                 surface.add_definition(&Renderer::new(docs, krate), Definition { krate, item });
             }
         }
+        surface.remove_internals();
         Ok(surface)
+    }
+
+    /// Removes the paths in the internal modules, and the types and traits that nothing else
+    /// exports or mentions.
+    fn remove_internals(&mut self) {
+        let is_internal =
+            |key: &str| !key.contains(MARK) && key.split("::").nth(1) == Some(INTERNAL_MODULE);
+        let mut hidden = BTreeSet::new();
+        for (key, entry) in self.entries.extract_if(.., |key, _| is_internal(key)) {
+            let is_type = key.starts_with("type ") || key.starts_with("trait ");
+            hidden
+                .extend(entry.signature.split(MARK).nth(1).filter(|_| is_type).map(str::to_owned));
+        }
+        let mentions =
+            |text: &str, hidden: &BTreeSet<String>| text.split(MARK).any(|it| hidden.contains(it));
+        while let Some((_, entry)) = (self.entries.iter())
+            .find(|(key, entry)| !mentions(key, &hidden) && mentions(&entry.signature, &hidden))
+        {
+            entry.signature.split(MARK).for_each(|path| _ = hidden.remove(path));
+        }
+        self.entries.retain(|key, _| !mentions(key, &hidden));
+        self.definitions.retain(|path| !mentions(path, &hidden));
     }
 
     pub(super) fn len(&self) -> usize {

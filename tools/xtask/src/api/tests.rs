@@ -183,6 +183,21 @@ fn a_move_does_not_hide_a_breaking_change() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
+fn only_what_is_visible_outside_of_the_internal_module_is_frozen() {
+    let base = "pub mod internal { pub enum Hidden { A } pub enum Exported { A }
+        pub enum Returned { A } pub fn old() {} }";
+    let top = "pub use base::internal::Exported;
+        pub fn get() -> Option<base::internal::Returned> { None }";
+    let changed = base.replace("{ A }", "{ A, B }").replace("old", "new");
+    let found = compare::breaks(&surface(base, top, ""), &surface(&changed, top, ""), "");
+    assert_eq!(
+        found,
+        ["Exported", "Returned"].map(|it| format!("enum base::internal::{it}: new variant B"))
+    );
+}
+
+#[test]
 fn a_copy_without_history_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let error = release::resolve(directory.path(), release::LAST).unwrap_err();
