@@ -137,12 +137,16 @@ pub struct All<T> {
 }
 
 /// Runs one seed. A failed run is shrunk to the choices that it needs to fail, and repeated to
-/// record its last events.
+/// record its last events. `ONLY=all` skips the shrinking, which can take minutes.
 ///
 /// # Errors
 ///
 /// If the run violates an invariant.
 pub fn run<W: World>(seed: u64) -> Result<W::Totals, Box<Failed>> {
+    if std::env::var("ONLY").is_ok_and(|text| text == "all") {
+        let traced = |failed| attempt::<W>(seed, None, true).err().unwrap_or(failed);
+        return attempt::<W>(seed, None, false).map_err(traced);
+    }
     let only = std::env::var("ONLY").ok().map(|text| {
         // A run may fail without any choice.
         let choices = text.split_terminator(',').map(str::parse);
