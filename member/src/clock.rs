@@ -18,6 +18,10 @@ impl Clock {
         Self { start }
     }
 
+    pub(crate) fn now(self) -> Now {
+        self.at(Instant::now())
+    }
+
     pub(crate) fn at(self, now: Instant) -> Now {
         Now(now.duration_since(self.start).as_nanos() as u64)
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use revd_net::tls::Dialler;
+use revd_replica::{internal, lessor};
 
 use crate::auto_compaction::AutoCompaction;
 use crate::peer::Deployment;
@@ -132,7 +133,7 @@ impl Default for MemberConfig {
 
 impl MemberConfig {
     /// The longest time for which the leader delays a proposal to batch it.
-    pub const WRITE_BATCH_INTERVAL_MAX: Duration = Duration::from_millis(250);
+    pub const WRITE_BATCH_INTERVAL_MAX: Duration = internal::Config::WRITE_BATCH_INTERVAL_MAX;
 
     /// Returns the effective storage quota in bytes, or `None` if it is disabled.
     #[must_use]
@@ -146,6 +147,31 @@ impl MemberConfig {
     /// Returns the timeout for writes and linearizable reads: 5 s plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
-        Duration::from_millis(5_000 + 2 * u64::from(self.election_timeout))
+        internal::Config::request_timeout(Duration::from_millis(self.election_timeout.into()))
+    }
+
+    pub(crate) fn event_loop(&self) -> internal::Config {
+        let ms = |time: u32| Duration::from_millis(time.into());
+        let mut base =
+            internal::Config::new(ms(self.heartbeat_interval), ms(self.election_timeout));
+        base.lessor.checkpoint_interval =
+            self.lease_checkpoint.then_some(lessor::CHECKPOINT_INTERVAL);
+        internal::Config {
+            quota: self.quota(),
+            peer_urls: self.peer_urls.clone(),
+            auto_compaction: self.auto_compaction.retain(),
+            compaction_pause: self.compaction_pause,
+            checkpoint_entries: self.checkpoint_entries,
+            max_learners: self.max_learners,
+            promote_learners: self.promote_learners,
+            leader_priority: self.leader_priority,
+            transfer_leadership_if_slow: self.transfer_leadership_if_slow,
+            fast_failover: self.fast_failover,
+            initial_election_tick_advance: self.initial_election_tick_advance,
+            recover_lost_entries: self.recover_lost_entries,
+            journal: self.journal,
+            write_batch_interval: self.write_batch_interval.min(Self::WRITE_BATCH_INTERVAL_MAX),
+            ..base
+        }
     }
 }

@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use revd_replica::Now;
 use revd_replica::health::{Cause, Fault, Monitor};
+use revd_replica::{Consensus, Now, internal};
 use tokio::sync::watch;
 
 use crate::clock::Clock;
-use crate::config::MemberConfig;
 use crate::outage::Outage;
 
 /// The time between two warnings about the same fault.
@@ -26,7 +25,6 @@ struct Inner {
     member: u64,
     clock: Clock,
     election_timeout: Duration,
-    request_timeout: Duration,
     state: Mutex<State>,
     fault: watch::Sender<Option<Fault>>,
     /// See [`crate::Handle::rejects_calls`]. Every call reads it.
@@ -34,26 +32,18 @@ struct Inner {
 }
 
 struct State {
-    monitor: Monitor,
+    health: internal::Health,
     fault: Option<(Fault, Outage)>,
-    /// Since when a full disk is the cause of the fault.
-    full_since: Option<Instant>,
-}
-
-impl State {
-    fn has_been_full_for(&self, time: Duration, now: Instant) -> bool {
-        self.full_since.is_some_and(|since| now - since >= time)
-    }
 }
 
 impl Health {
-    pub(crate) fn new(monitor: Monitor, member: u64, clock: Clock, config: &MemberConfig) -> Self {
+    pub(crate) fn new(config: &internal::Config, consensus: &Consensus, clock: Clock) -> Self {
+        let health = internal::Health::new(config, consensus, clock.now());
         Self(Arc::new(Inner {
-            member,
+            member: consensus.status().id.0,
             clock,
-            election_timeout: Duration::from_millis(config.election_timeout.into()),
-            request_timeout: config.request_timeout(),
-            state: Mutex::new(State { monitor, fault: None, full_since: None }),
+            election_timeout: config.election_timeout,
+            state: Mutex::new(State { health, fault: None }),
             fault: watch::Sender::new(None),
             rejects_calls: AtomicBool::new(false),
         }))
@@ -65,14 +55,14 @@ impl Health {
 
     /// Calls `access` with the monitor and the current time.
     pub(crate) fn with<T>(&self, access: impl FnOnce(&mut Monitor, Now) -> T) -> T {
-        access(&mut self.0.state.lock().monitor, self.0.clock.at(Instant::now()))
+        self.update(|health, now| access(&mut health.monitor, now))
     }
 
-    /// Like [`Health::with`], and then publishes and logs a change of the member's fault.
-    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Monitor, Now) -> T) -> T {
+    /// Calls `change`, and then publishes and logs a change of the member's fault.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut internal::Health, Now) -> T) -> T {
         let (mut state, now) = (self.0.state.lock(), Instant::now());
-        let result = change(&mut state.monitor, self.0.clock.at(now));
-        let (before, after) = (state.fault.as_ref().map(|it| it.0), state.monitor.fault());
+        let result = change(&mut state.health, self.0.clock.at(now));
+        let (before, after) = (state.fault.as_ref().map(|it| it.0), state.health.monitor.fault());
         if before == after && after.is_none() {
             return result;
         }
@@ -83,21 +73,11 @@ impl Health {
         let is_due = outage.should_warn(now, Duration::ZERO, WARNING_INTERVAL);
         let duration = (is_due || before != after).then(|| outage.duration(now));
         state.fault = after.map(|fault| (fault, outage));
-        let is_full = after.is_some_and(|fault| fault.cause == Cause::DiskFull);
-        state.full_since = is_full.then(|| state.full_since.unwrap_or(now));
-        let is_stuck = state.has_been_full_for(self.0.request_timeout, now)
-            && state.monitor.report(self.0.clock.at(now)).is_cut_off;
-        self.0.rejects_calls.store(is_stuck, Relaxed);
+        self.0.rejects_calls.store(state.health.rejects_calls(self.0.clock.at(now)), Relaxed);
         // The log may be on the same disk.
         drop(state);
         duration.inspect(|duration| self.log(after, duration));
         result
-    }
-
-    /// Returns whether this member's disk alone has been full for a request timeout. etcd exits on
-    /// a full disk, so its clients do not wait for such a member either.
-    pub(crate) fn stays_full(&self) -> bool {
-        self.0.state.lock().has_been_full_for(self.0.request_timeout, Instant::now())
     }
 
     pub(crate) fn rejects_calls(&self) -> bool {

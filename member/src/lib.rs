@@ -68,6 +68,7 @@ mod progress;
 pub use config::{DEFAULT_QUOTA, MemberConfig};
 #[doc(inline)]
 pub use driver::{Bootstrap, Driver, DriverError, Ended};
+#[doc(inline)]
 pub use error::{CallError, Interruption, WriteError};
 pub use handle::{Handle, Leader, LongRead, Sizes, Status};
 #[doc(inline)]

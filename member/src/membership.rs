@@ -133,7 +133,7 @@ async fn forward_to_leader(
 ) -> Result<Vec<Member>, WriteError> {
     let request = handle.peer_client().change(urls, change, caller);
     let members = match tokio::time::timeout(handle.request_timeout(), request).await {
-        Ok(response) => response.map_err(WriteError::of_forwarded)?,
+        Ok(response) => response.map_err(crate::error::of_forwarded)?,
         Err(_) => return Err(OutcomeUnknown(Interruption::Timeout)),
     };
     let own = handle.status().member_id;

@@ -47,6 +47,10 @@
 //! Items that are hidden from this documentation are public for revd's other crates. This crate
 //! uses etcd's protobuf messages, but neither gRPC nor HTTP.
 
+// The event loop, which connects all of the following.
+#[doc(hidden)]
+mod event_loop;
+
 // Commands, and their encoding as log entries.
 #[doc(hidden)]
 pub mod command;
@@ -126,7 +130,13 @@ pub use self::{
     state::responses::BatchReads,
 };
 
-// For revd's other crates.
+/// What only revd's other crates use. Any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::event_loop::*;
+}
+
+// For revd's other crates, and released.
 #[doc(hidden)]
 pub use self::{
     auth::{Auth, PublishedPermissions},

@@ -140,6 +140,18 @@ pub enum Bug {
     AcknowledgeRevokeEarly,
     /// A leader renews a lease whose revocation it has replicated, but not applied yet.
     RenewWhileRevoking,
+    /// The same, but only without the event loop.
+    RenewAtOnceWhileRevoking,
+    /// During a long apply, a leader takes its own heartbeats for proof that it still leads.
+    StandInTrustsItself,
+    /// Admission ignores the writes that are admitted but not applied yet.
+    AdmitBeyondQuota,
+    /// The proposals that wait for a batch are lost if a timer ends their wait.
+    DropDelayedBatch,
+    /// The reads whose read index request has failed in an election are served without one.
+    ServeFailedReads,
+    /// A write that has timed out is reported as not applied, so that its client repeats it.
+    TimeoutMeansNotApplied,
 }
 
 #[cfg(feature = "planted-bugs")]

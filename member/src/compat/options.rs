@@ -111,7 +111,7 @@ impl Handle {
     }
 }
 
-fn configure(handle: &Handle, change: fn(&mut MemberConfig)) {
+fn configure(handle: &Handle, change: fn(&mut revd_replica::internal::Config)) {
     // Fails only if the member is stopping.
     let _ = handle.shared.inbox.push_urgent(Request::Configure(change));
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
-use revd_raft::{Index, Position};
+use revd_raft::Position;
 use revd_replica::raft_log::commit::CommitFile;
 
 use crate::handle::Shared;
@@ -49,16 +49,10 @@ impl CommitWriter {
         Ok(Self { latest, thread: Some((sender, thread)) })
     }
 
-    /// Reports the last applied entry, and the last one in this member's WAL.
-    pub(super) fn update(&self, applied: Position, persisted: Index) {
-        let mut latest = self.latest.lock();
-        // A restart ignores a position if the WAL has no entry of its term.
-        if applied != *latest && (applied.term == latest.term || applied.index <= persisted) {
-            *latest = applied;
-            drop(latest);
-            // If the channel is full, the thread has yet to read the position.
-            let _ = self.thread.as_ref().map(|(sender, _)| sender.try_send(()));
-        }
+    pub(super) fn update(&self, committed: Position) {
+        *self.latest.lock() = committed;
+        // If the channel is full, the thread has yet to read the position.
+        let _ = self.thread.as_ref().map(|(sender, _)| sender.try_send(()));
     }
 }
 

@@ -17,12 +17,13 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crossbeam::channel::{Receiver, Sender, bounded};
+use revd_replica::internal::{Volumes, Written};
 use revd_replica::job::PersistJob;
 use revd_replica::{Job, JobQueue, PrefetchJob};
 
 use super::logging;
-use super::volumes::Volumes;
-use crate::handle::{PersistResult, Request, Shared};
+use super::volumes::VolumeMeter;
+use crate::handle::{Request, Shared};
 
 /// More jobs than can ever be queued. If a bug filled the queue, the sender would block.
 const QUEUE_CAPACITY: usize = 64;
@@ -33,7 +34,7 @@ pub(super) struct Jobs {
     fetch: Option<Sender<Job>>,
     prefetch: Option<Sender<PrefetchJob>>,
     threads: Vec<JoinHandle<()>>,
-    pub(super) volumes: Arc<Volumes>,
+    pub(super) volumes: Arc<VolumeMeter>,
 }
 
 impl Jobs {
@@ -45,7 +46,7 @@ impl Jobs {
             fetch: None,
             prefetch: Some(prefetch),
             threads: Vec::new(),
-            volumes: Volumes::new(dir),
+            volumes: VolumeMeter::new(dir),
         };
         jobs.maintenance = Some(jobs.spawn_queue("revd-jobs", shared)?);
         jobs.fetch = Some(jobs.spawn_queue("revd-fetch", shared)?);
@@ -98,10 +99,10 @@ impl Jobs {
 }
 
 /// Runs jobs until the queue is closed.
-fn run(jobs: &Receiver<Job>, core: &Shared, volumes: &Volumes) {
+fn run(jobs: &Receiver<Job>, core: &Shared, volumes: &VolumeMeter) {
     for job in jobs {
         let is_checkpoint = matches!(job, Job::Checkpoint(_));
-        let changes_space = is_checkpoint || matches!(job, Job::Release(_) | Job::LogUpkeep(_));
+        let changes_space = Volumes::are_changed_by(&job);
         let start = Instant::now();
         let done = job.run();
         if is_checkpoint {
@@ -117,10 +118,10 @@ fn run(jobs: &Receiver<Job>, core: &Shared, volumes: &Volumes) {
 }
 
 /// Runs a WAL write on the calling thread.
-pub(super) fn write(job: PersistJob) -> PersistResult {
+pub(super) fn write(job: PersistJob) -> Written {
     let start = Instant::now();
     let outcome = job.run();
-    PersistResult { job, outcome, took: start.elapsed() }
+    Written { job, outcome, took: start.elapsed() }
 }
 
 impl Drop for Jobs {

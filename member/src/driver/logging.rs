@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use revd_mvcc::Revision;
 use revd_net::fields::{causes, list, took};
-use revd_raft::{Index, Position, RaftError, Role, RoleChange};
+use revd_raft::{Index, NodeId, Position, RaftError, Role, RoleChange};
+use revd_replica::health::{Reason, Transfer};
+use revd_replica::internal::Shortage;
 use revd_replica::recovery::force_new_cluster::Survival;
 use revd_replica::recovery::from_peers;
 use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
 
-use super::admission::Shortage;
 use crate::config::MemberConfig;
 use crate::names;
 use crate::outage::WarningLimit;
@@ -305,11 +306,9 @@ pub(super) fn synced(elapsed: Duration) {
     }
 }
 
-/// Warns if applying a batch that ended at index `last` took longer than `limit`. Returns whether
-/// it did.
-pub(super) fn applied(elapsed: Duration, limit: Duration, entries: u64, last: u64) -> bool {
-    let is_slow = elapsed > limit;
-    if is_slow {
+/// Warns if applying a batch that ended at index `last` took longer than `limit`.
+pub(super) fn applied(elapsed: Duration, limit: Duration, entries: u64, last: u64) {
+    if elapsed > limit {
         tracing::warn!(
             took = took(elapsed),
             "expected-duration" = took(limit),
@@ -318,7 +317,6 @@ pub(super) fn applied(elapsed: Duration, limit: Duration, entries: u64, last: u6
             "apply request took too long"
         );
     }
-    is_slow
 }
 
 /// The leader sent its heartbeats late.
@@ -373,8 +371,8 @@ pub(super) fn leader(member: u64, before: RoleChange, now: RoleChange) {
 }
 
 /// A write that can no longer be rejected ran out of space. Logged once per shortage.
-pub(super) fn writes_stalled(shortage: &Shortage, fatal: &Fatal) {
-    if let Shortage::Disk(path) = shortage {
+pub(super) fn writes_stalled(shortage: Shortage, path: &Path, fatal: &Fatal) {
+    if shortage != Shortage::AddressSpace {
         tracing::warn!(
             path = %path.display(),
             error = causes(fatal),
@@ -397,14 +395,19 @@ const AT_SIZE_LIMIT: &str =
 const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, LimitAS)";
 
 /// The member proposes to raise its NOSPACE alarm.
-pub(super) fn raising_space_alarm(shortage: &Shortage, config: &MemberConfig, in_use: u64) {
+pub(super) fn raising_space_alarm(
+    shortage: Shortage,
+    path: &Path,
+    config: &MemberConfig,
+    in_use: u64,
+) {
     match shortage {
         Shortage::Quota | Shortage::Compaction => tracing::warn!(
             "quota-size-bytes" = config.quota().unwrap_or(0),
             "db-size-in-use-bytes" = in_use,
             "message exceeded backend quota; raising alarm"
         ),
-        Shortage::Disk(path) => tracing::warn!(
+        Shortage::WalDisk | Shortage::TreeDisk => tracing::warn!(
             path = %path.display(),
             "db-size-in-use-bytes" = in_use,
             "the disk is full; raising alarm. To accept writes again, {FREE_SPACE}; the alarm \
@@ -477,5 +480,117 @@ pub(super) fn auto_compaction_done(config: &MemberConfig, is_compacted: bool, el
             took = took(elapsed),
             "failed auto {mode} compaction"
         );
+    }
+}
+
+pub(super) fn election_advanced(time: Duration) {
+    tracing::info!(
+        "forward-duration" = ?time,
+        "initialized peer connections; fast-forwarding election ticks"
+    );
+}
+
+pub(super) fn leader_suspected(leader: Option<NodeId>, silence: Duration) {
+    tracing::info!(
+        "leader-member-id" = %format_args!("{:x}", leader.map_or(0, |id| id.0)),
+        ?silence,
+        "the leader is silent; an election starts if a majority of voters agrees"
+    );
+}
+
+pub(super) fn needless_election(former: NodeId, silence: Duration, threshold: Duration) {
+    tracing::warn!(
+        "former-leader-member-id" = %format_args!("{:x}", former.0),
+        ?silence,
+        ?threshold,
+        "fast failover replaced a leader that had only paused, and uses a higher threshold for \
+         24 h; check that member's CPU limit and network"
+    );
+}
+
+pub(super) fn degraded_transferee(to: NodeId) {
+    tracing::warn!(
+        "transferee-member-id" = %format_args!("{:x}", to.0),
+        "rejected a leadership transfer to a degraded member"
+    );
+}
+
+pub(super) fn transferred(to: NodeId) {
+    tracing::info!(
+        "current-leader-member-id" = %format_args!("{:x}", to.0),
+        "leadership has been transferred"
+    );
+}
+
+pub(super) fn own_removal(NodeId(own): NodeId) {
+    tracing::warn!(
+        "local-member-id" = %format_args!("{own:x}"),
+        "this member was removed from its cluster; shutting down"
+    );
+}
+
+pub(super) fn ignored_snapshot(position: Position) {
+    tracing::info!(
+        "incoming-snapshot-index" = position.index.0,
+        "ignored snapshot; the local state is newer, or the sender is no longer the \
+         leader"
+    );
+}
+
+pub(super) fn clearing_alarm_of(member: NodeId) {
+    tracing::warn!(
+        "alarm-member-id" = %format_args!("{:x}", member.0),
+        "clearing the NOSPACE alarm of a degraded or silent member, because the other \
+         members form a quorum and have space"
+    );
+}
+
+pub(super) fn cancelled_slow_reads(ranges: usize, snapshots: usize, bytes: u64) {
+    tracing::warn!(
+        ranges,
+        snapshots,
+        bytes,
+        "cancelled slow reads, because they keep compacted data on a disk that is nearly \
+         full; check the archive and the clients that read large ranges or snapshots, or \
+         enlarge the disk"
+    );
+}
+
+pub(super) fn discarded_journal(limit: &str, revision: Revision) {
+    tracing::warn!(
+        limit,
+        revision = revision.0,
+        "the archive is too far behind, so this member has stopped keeping the changes up \
+         to this revision for it; the archive gets a gap unless another member has them"
+    );
+}
+
+pub(super) fn archive_dropped() {
+    tracing::warn!(
+        "this member last ran with --archive-url, and now archives nothing; if no other \
+         member has that flag, the timeline ends here"
+    );
+}
+
+pub(super) fn resigned(member: NodeId, transfer: Transfer) {
+    let [member, to] = [member, transfer.to].map(|id| format!("{:x}", id.0));
+    match transfer.reason {
+        Reason::Stalled(cause) => tracing::warn!(
+            "local-member-id" = member,
+            "transferee-member-id" = to,
+            cause = cause.name(),
+            "this member makes less progress than the others; transferring leadership"
+        ),
+        Reason::Connectivity => tracing::warn!(
+            "local-member-id" = member,
+            "transferee-member-id" = to,
+            "a voter is cut off from this member, but not from another one; transferring \
+                 leadership; check the network between the members"
+        ),
+        _ => tracing::info!(
+            "local-member-id" = member,
+            "transferee-member-id" = to,
+            "transferring leadership to a member with a higher --leader-priority"
+        ),
     }
 }

@@ -1,4 +1,4 @@
-//! The driver: starts a member, and runs the sans-I/O state machines of `revd_replica` with
+//! The driver: starts a member, and runs the sans-I/O event loop of `revd_replica` with
 //! threads, a clock and a disk.
 //!
 //! | thread | owns | waits for |
@@ -11,76 +11,59 @@
 //! response returns on a oneshot channel. Reads bypass the core thread: they run on the caller's
 //! thread, against the latest state that the core thread has made visible.
 
-mod admission;
-mod batching;
-mod checkpoints;
-mod cluster;
 mod commit_writer;
-mod compaction;
-mod core;
-mod event_loop;
-mod failover;
-mod first_election;
-mod health;
+mod event_log;
+mod host;
 mod jobs;
 mod logging;
-mod maintenance;
-mod margin;
-mod own_urls;
+mod meters;
 mod publish;
 mod quorum;
-mod reclaim;
 mod record;
-mod snapshot;
 mod stand_in;
-mod ticks;
+mod status;
+mod threads;
 mod traces;
 pub mod v2;
 mod volumes;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Release;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use revd_disk::Disk;
 use revd_net::fields::causes;
-use revd_raft::{NodeId, RaftInput, RoleChange};
-use revd_replica::consensus::deferral::Deferral;
-use revd_replica::consensus::failover::Detector;
+use revd_raft::NodeId;
+use revd_replica::internal::{self, EventLoop, Lendable, TICK};
 use revd_replica::raft_log::commit::CommitFile;
+use revd_replica::raft_log::store::FOLDER;
 use revd_replica::recovery::force_new_cluster;
-use revd_replica::v2::Expiry;
 use revd_replica::{
-    AutoCompaction, Consensus, Fatal, Identity, Leases, Machine, Member, Now, OpenError, Reads,
-    Report, Retention, RevocationDelay, Settings, SingleMemberReads, lessor, recover,
+    Fatal, Identity, Member, OpenError, Opened, Report, Retention, Settings, recover,
 };
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 
-pub use self::core::Ended;
 pub use crate::error::CallError;
 pub use crate::handle::{Handle, Leader, Search, Sizes, Statistics, Status, WAITING_BOUND};
 pub use crate::metric::{BOUNDS, Counter, Held, Histogram, Meters};
+pub use revd_replica::internal::Ended;
 
-use self::admission::Admission;
-use self::checkpoints::CheckpointSchedule;
-use self::cluster::UnsealedChange;
 use self::commit_writer::CommitWriter;
-use self::core::{Core, PendingRequests};
-use self::maintenance::Maintenance;
-use self::stand_in::Lendable;
-use self::ticks::{TICK, Ticks};
+use self::host::ServerHost;
 use self::traces::ProposalTraces;
 use crate::clock::Clock;
 use crate::config::MemberConfig;
-use crate::handle::{Request, Responder, Shared};
+use crate::handle::{Request, Shared};
+use crate::health::Health;
 use crate::peer::{Origin, PeerServices, Peers};
 use crate::port::Port;
 
 #[doc(hidden)]
 pub use crate::compat::driver::*;
+
+type Core = EventLoop<ServerHost>;
 
 /// A received snapshot is written and synced in steps of this size, so that the WAL and other users
 /// of the disk wait for at most one step.
@@ -157,112 +140,63 @@ impl Driver {
             config.force_new_cluster && force_new_cluster(&config, &disk, dir, &settings)?;
         let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
         let root = disk.absolute(dir).map_err(OpenError::from)?;
-        let opened = recover::open(Arc::clone(&disk), dir, settings)?;
-        let (identity, report, machine) = (opened.report.identity, opened.report, opened.machine);
+        let Opened { consensus, machine, leases, report } =
+            recover::open(Arc::clone(&disk), dir, settings)?;
+        let identity = report.identity;
         logging::opened(&config, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
         if is_forced {
             logging::surviving_revision(machine.store().revision());
         }
         logging::starting(identity, &config.version, machine.members().version());
-        let now = Instant::now();
-        let leases = Leases::new(lessor_options(&config), opened.leases);
-        let shared = share(&config, &opened.consensus, &machine, leases, now)?;
-        let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
-        let auto = config.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
+        let (clock, loop_config) = (Clock::new(Instant::now()), config.event_loop());
+        let health = Health::new(&loop_config, &consensus, clock);
+        let fast_paths = Arc::new(internal::Shared::new(&loop_config, leases));
+        let first_request = first_request_id(identity.member, unix_milliseconds());
+        let shared =
+            Shared::new(&config, &machine, clock, health, Arc::clone(&fast_paths), first_request);
+        let shared = Arc::new(shared?);
         shared.routes.set_origin(origin);
+        shared.cluster.write().status = initial_status(&report);
         let files = record::RecordFile::new(&shared.routes.deployment, Arc::clone(&disk), &root);
-        let record = files.open(&opened.consensus, &machine, origin, &report, is_forced);
-        let mut core = Core {
+        let record = files.open(&consensus, &machine, origin, &report, is_forced);
+        let host = ServerHost {
             shared: Arc::clone(&shared),
-            consensus: Lendable::new(opened.consensus),
-            machine,
-            reads: Reads::default(),
-            single_member: SingleMemberReads::default(),
-            jobs: jobs::Jobs::new(&shared, dir)?,
-            admission: Admission::new(&*disk, dir),
-            commit_writer: CommitWriter::start(CommitFile::new(disk, &root, identity), &shared)?,
-            peers: Lendable::new(peers(identity, met, generation, &shared)),
-            stand_in: Arc::default(),
-            clock: shared.clock,
-            wake_at: None,
-            revocation_delay: RevocationDelay::default(),
-            pending: PendingRequests::default(),
-            role: RoleChange::default(),
-            leaderless: None,
-            ticks: Ticks::new(now),
-            batching: batching::Batching::new(config.write_batch_interval, now),
-            deferral: Deferral::default(),
-            detector: Detector::new(failover::options(&config), Now(0)),
-            next_write: Arc::default(),
-            checkpoints: CheckpointSchedule::new(now),
-            maintenance: Maintenance::new(auto, now),
-            sweeps: compaction::Sweeps::default(),
-            unsealed,
-            promote_at: shared.config.promote_learners.then_some(now),
-            own_urls_at: Some(now + own_urls::CHECK_INTERVAL),
             record: record.map_err(OpenError::from)?,
-            stop_at: None,
-            received_snapshot: None,
-            outgoing_snapshots: Vec::new(),
-            commit_probe: snapshot::CommitProbe::default(),
-            snapshot_backoffs: snapshot::SnapshotBackoffs::default(),
+            jobs: jobs::Jobs::new(&shared, dir)?,
+            peers: Lendable::new(peers(identity, met, generation, &shared)),
+            next_write: Arc::default(),
+            tree_dir: dir.to_owned(),
+            wal_dir: disk.link_target(&dir.join(FOLDER)).ok().flatten().unwrap_or(dir.join(FOLDER)),
+            commit_writer: CommitWriter::start(CommitFile::new(disk, &root, identity), &shared)?,
+            leaderless: None,
+            compaction: None,
             traces: ProposalTraces::default(),
-            expiry: Expiry::default(),
-            config,
         };
-        core.start_journal(core.config.journal).map_err(OpenError::from)?;
-        core.initialize(&report, now)?;
+        if !config.journal && machine.has_stored_journal().map_err(OpenError::from)? {
+            logging::archive_dropped();
+        }
+        if !report.is_new {
+            // Publish first, so that the recovered members are not logged as newly added. Scripts
+            // wait for the line about the cluster version at every start.
+            host.publish_members(&machine, consensus.status().sealed);
+            machine.members().version().into_iter().for_each(logging::capabilities);
+        }
+        let core = Core::new(loop_config, consensus, machine, fast_paths, host);
+        let core = core.map_err(OpenError::from)?;
+        if let Some(journal) = &core.cx.journal {
+            shared.journal.get_or_init(|| journal.clone());
+        }
         Ok((Handle { shared }, spawn(core)?, report))
     }
 }
 
-fn share(
-    config: &MemberConfig,
-    consensus: &Consensus,
-    machine: &Machine,
-    leases: Leases<Responder<Option<i64>>>,
-    now: Instant,
-) -> std::io::Result<Arc<Shared>> {
-    let first_request = first_request_id(consensus.status().id.0, unix_milliseconds());
-    let clock = Clock::new(now);
-    let health = health::start(config, consensus, clock);
-    Shared::new(config, machine, clock, health, leases, first_request).map(Arc::new)
-}
-
 fn spawn(core: Core) -> std::io::Result<Driver> {
-    let (shared, (sender, ended)) = (Arc::clone(&core.shared), oneshot::channel());
+    let (shared, (sender, ended)) = (Arc::clone(&core.cx.host.shared), oneshot::channel());
     let thread =
-        std::thread::Builder::new().name(event_loop::THREAD_NAME.into()).spawn(move || {
-            let _ = sender.send(event_loop::run(core));
+        std::thread::Builder::new().name(threads::THREAD_NAME.into()).spawn(move || {
+            let _ = sender.send(threads::run(core));
         })?;
     Ok(Driver { shared, thread: Some(thread), ended })
-}
-
-impl Core {
-    /// Publishes the recovered state, and starts the peer streams.
-    fn initialize(&mut self, report: &Report, now: Instant) -> std::io::Result<()> {
-        self.shared.cluster.write().status = initial_status(report);
-        if !report.is_new {
-            // Publish first, so that the recovered members are not logged as newly added. Scripts
-            // wait for the line about the cluster version at every start.
-            self.publish_cluster_state();
-            self.machine.members().version().into_iter().for_each(logging::capabilities);
-        }
-        self.machine.enable_prefetch();
-        self.members_changed(now);
-        self.publish_sizes();
-        self.campaign_if_single_member()
-    }
-
-    /// The only member of a cluster need not wait for an election timeout.
-    fn campaign_if_single_member(&mut self) -> std::io::Result<()> {
-        if self.consensus.is_lone() {
-            self.consensus.handle(RaftInput::Campaign).map_err(|error| {
-                std::io::Error::other(format!("the member cannot start an election: {error}"))
-            })?;
-        }
-        Ok(())
-    }
 }
 
 /// Returns the status of a member that has not yet heard from any peer.
@@ -295,40 +229,35 @@ fn peers(identity: Identity, met: Vec<Member>, generation: u64, shared: &Arc<Sha
         .with_services(routes, services)
 }
 
-impl Core {
-    /// Publishes that the member has stopped, and returns why.
-    fn finish(&mut self, ended: Result<Ended, Fatal>) -> Result<Ended, String> {
-        // The other thread may be in a WAL write for long, which delays dropping the transport.
-        self.peers.set_pulse(None);
-        let ended = ended.or_else(|fatal| self.begin_recovery(&fatal));
-        let failure = match &ended {
-            Ok(Ended::Stopped) => None,
-            Ok(Ended::Removed) => Some("it was removed from its cluster"),
-            Ok(Ended::Lost) => Some("it has lost data and is restarting"),
-            Err(failure) => Some(failure.as_str()),
-        };
-        self.shared.cluster.write().failure = failure.map(Arc::from);
-        self.shared.is_single_member.store(false, Release);
-        ended
-    }
+/// Publishes that the member has stopped, and returns why.
+fn finish(core: &Core, ended: Result<Ended, Fatal>) -> Result<Ended, String> {
+    let ended = ended.or_else(|fatal| begin_recovery(core, &fatal));
+    let failure = match &ended {
+        Ok(Ended::Stopped) => None,
+        Ok(Ended::Removed) => Some("it was removed from its cluster"),
+        Ok(Ended::Lost) => Some("it has lost data and is restarting"),
+        Err(failure) => Some(failure.as_str()),
+    };
+    core.cx.host.shared.cluster.write().failure = failure.map(Arc::from);
+    ended
+}
 
-    /// Handles a fatal error. If it is a data loss that the peers can repair, marks the member for
-    /// recovery at its next start.
-    ///
-    /// # Errors
-    /// A message that explains why the member cannot be restarted.
-    fn begin_recovery(&self, fatal: &Fatal) -> Result<Ended, String> {
-        let Some(lost) = fatal.lost() else { return Err(causes(fatal)) };
-        match self.machine.begin_refill(self.consensus.status().id, lost) {
-            Ok(true) => {
-                logging::lost(lost, fatal);
-                Ok(Ended::Lost)
-            }
-            Ok(false) => Err(format!("{}; {}", causes(fatal), logging::CANNOT_RECOVER)),
-            Err(error) => {
-                let (fatal, error) = (causes(fatal), causes(&error));
-                Err(format!("{fatal}; preparing the recovery from peers also failed: {error}"))
-            }
+/// Handles a fatal error. If it is a data loss that the peers can repair, marks the member for
+/// recovery at its next start.
+///
+/// # Errors
+/// A message that explains why the member cannot be restarted.
+fn begin_recovery(core: &Core, fatal: &Fatal) -> Result<Ended, String> {
+    let Some(lost) = fatal.lost() else { return Err(causes(fatal)) };
+    match core.cx.machine.begin_refill(core.cx.consensus.status().id, lost) {
+        Ok(true) => {
+            logging::lost(lost, fatal);
+            Ok(Ended::Lost)
+        }
+        Ok(false) => Err(format!("{}; {}", causes(fatal), logging::CANNOT_RECOVER)),
+        Err(error) => {
+            let (fatal, error) = (causes(fatal), causes(&error));
+            Err(format!("{fatal}; preparing the recovery from peers also failed: {error}"))
         }
     }
 }
@@ -387,15 +316,6 @@ fn force_new_cluster(
     Ok(forced_new_cluster.is_some())
 }
 
-fn lessor_options(config: &MemberConfig) -> lessor::Options {
-    lessor::Options {
-        election_timeout: nanoseconds(u64::from(config.election_timeout)),
-        longest_gap: nanoseconds(3 * u64::from(config.heartbeat_interval)),
-        retry: config.request_timeout().as_nanos() as u64,
-        checkpoint_interval: config.lease_checkpoint.then_some(lessor::CHECKPOINT_INTERVAL),
-    }
-}
-
 fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) -> Settings {
     let mut raft = revd_raft::Config::new(NodeId(identity.member));
     let tick = TICK.as_millis() as u32;
@@ -448,10 +368,6 @@ const fn first_request_id(member: u64, unix_ms: u64) -> u64 {
 
 fn unix_milliseconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
-}
-
-fn nanoseconds(milliseconds: u64) -> u64 {
-    Duration::from_millis(milliseconds).as_nanos() as u64
 }
 
 #[cfg(test)]

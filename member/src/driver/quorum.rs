@@ -4,8 +4,9 @@
 use std::time::{Duration, Instant};
 
 use revd_net::fields::list;
+use revd_replica::internal::State;
 
-use super::core::Core;
+use super::host::ServerHost;
 use crate::names;
 use crate::outage::{Outage, START_GRACE};
 
@@ -21,10 +22,11 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The connection state is not enough, because a frozen process keeps its connections open.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 
-impl Core {
+impl ServerHost {
     /// Logs the loss or the return of the leader. Call it at every tick and every leader change.
-    pub(super) fn report_quorum(&mut self, now: Instant) {
-        if let Some(leader) = self.role.leader {
+    pub(super) fn report_quorum(&mut self, state: State<'_>) {
+        let now = Instant::now();
+        if let Some(leader) = state.role.leader {
             if let Some(outage) = self.leaderless.take().filter(Outage::has_warned) {
                 tracing::info!(
                     "leader-member-id" = %format_args!("{:x}", leader.0),
@@ -38,20 +40,20 @@ impl Core {
         let outage = self.leaderless.get_or_insert(Outage::new(now));
         if outage.should_warn(now, grace, WARNING_INTERVAL) {
             let duration = outage.duration(now);
-            self.warn_of_no_leader(&duration);
+            self.warn_of_no_leader(state, &duration);
         }
     }
 
     fn leaderless_grace(&self) -> Duration {
-        let timeout = Duration::from_millis(u64::from(self.config.election_timeout));
+        let timeout = Duration::from_millis(u64::from(self.shared.config.election_timeout));
         let is_starting = self.shared.meters.leader_changes.get() == 0;
         let least = if is_starting { START_GRACE } else { ELECTION_GRACE_MIN };
         least.max(GRACE_ELECTION_TIMEOUTS * timeout)
     }
 
-    fn warn_of_no_leader(&self, duration: &str) {
-        let own = self.consensus.status().id.0;
-        let voters = self.machine.members().iter().filter(|member| !member.is_learner);
+    fn warn_of_no_leader(&self, state: State<'_>, duration: &str) {
+        let own = state.consensus.status().id.0;
+        let voters = state.machine.members().iter().filter(|member| !member.is_learner);
         let mut missing: Vec<u64> = voters.map(|voter| voter.id).collect();
         let (voters, quorum) = (missing.len(), missing.len() / 2 + 1);
         missing.retain(|id| *id != own && !self.is_responsive(*id));

@@ -14,11 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use revd_replica::Fatal;
+use revd_replica::internal::{Ended, StandIn, Step};
 use revd_replica::job::PersistJob;
 
-use super::core::{Core, Ended};
-use super::jobs;
-use super::stand_in::{self, StandIn};
+use super::stand_in::Loan;
+use super::{Core, jobs};
 use crate::handle::{Request, Shared};
 
 pub(super) const THREAD_NAME: &str = "revd-core";
@@ -30,12 +31,12 @@ const TIMER_ADVANCE_MAX: Duration = Duration::from_millis(20);
 /// The WAL write that the next free thread performs.
 pub(super) type NextWrite = Arc<Mutex<Option<PersistJob>>>;
 
-struct EventLoop {
+struct Threads {
     shared: Arc<Shared>,
     /// Only the thread that has claimed the inbox takes this lock.
     state: Mutex<State>,
     next_write: NextWrite,
-    stand_in: Arc<StandIn>,
+    loan: Loan,
     has_ended: AtomicBool,
 }
 
@@ -47,25 +48,25 @@ struct State {
 
 /// Runs the event loop on the calling thread and one more. Returns why the member stopped.
 pub(super) fn run(core: Core) -> Result<Ended, String> {
-    let event_loop = EventLoop {
-        shared: Arc::clone(&core.shared),
-        next_write: Arc::clone(&core.next_write),
-        stand_in: Arc::clone(&core.stand_in),
+    let threads = Threads {
+        shared: Arc::clone(&core.cx.host.shared),
+        next_write: Arc::clone(&core.cx.host.next_write),
+        loan: Loan::default(),
         state: Mutex::new(State { core, batch: Vec::new(), timer: None }),
         has_ended: AtomicBool::new(false),
     };
     std::thread::scope(|scope| {
-        let _end = EndOnDrop(&event_loop);
+        let _end = EndOnDrop(&threads);
         let builder = std::thread::Builder::new().name(THREAD_NAME.into());
-        let second = builder.spawn_scoped(scope, || event_loop.work());
+        let second = builder.spawn_scoped(scope, || threads.work());
         let second = second.map_err(|error| format!("cannot spawn a thread: {error}"))?;
-        event_loop.push(Request::Timer);
-        let ended = event_loop.work().or(second.join().ok().flatten());
+        threads.push(Request::Timer);
+        let ended = threads.work().or(second.join().ok().flatten());
         ended.unwrap_or_else(|| Err("the core thread has panicked".to_owned()))
     })
 }
 
-impl EventLoop {
+impl Threads {
     /// The body of both threads. The one that stops the member returns the reason.
     fn work(&self) -> Option<Result<Ended, String>> {
         let _end = EndOnDrop(self);
@@ -73,13 +74,13 @@ impl EventLoop {
         while !self.has_ended.load(SeqCst) {
             let mut timeout = None;
             if inbox.claim() {
-                if let Some(ended) = self.state.lock().iterate() {
+                if let Some(ended) = self.state.lock().iterate(&self.shared, &self.loan) {
                     return Some(ended);
                 }
                 timeout = inbox.release().then_some(Duration::ZERO);
             } else if inbox.is_claimed() {
-                self.stand_in.step(&self.shared);
-                timeout = Some(stand_in::INTERVAL);
+                self.loan.stand_in(&self.shared);
+                timeout = Some(StandIn::INTERVAL);
             }
             let write = self.next_write.lock().take();
             if let Some(job) = write {
@@ -102,22 +103,21 @@ impl EventLoop {
 
 impl State {
     /// Processes the queued requests. Returns the reason if the member has stopped.
-    fn iterate(&mut self) -> Option<Result<Ended, String>> {
+    fn iterate(&mut self, shared: &Shared, loan: &Loan) -> Option<Result<Ended, String>> {
         let Self { core, batch, timer } = self;
-        core.shared.inbox.take(batch);
-        if timer.is_some() && !core.consensus.is_lone() {
+        shared.inbox.take(batch);
+        if timer.is_some() && !core.cx.consensus.is_lone() {
             // If this iteration takes long, the timer must wake the other thread to stand in.
             let now = Instant::now();
             if timer.take_if(|at| *at <= now).is_some() {
-                *timer = Some(now + stand_in::INTERVAL);
-                core.shared.poller.set_timer(*timer);
+                *timer = Some(now + StandIn::INTERVAL);
+                shared.poller.set_timer(*timer);
             }
         }
-        if let Some(ended) = core.iterate(batch).transpose() {
-            return Some(core.finish(ended));
+        if let Some(ended) = run_iteration(core, batch, loan).transpose() {
+            return Some(super::finish(core, ended));
         }
-        let deadline = core.deadline();
-        core.wake_at = deadline.map(|at| at.max(Instant::now()));
+        let deadline = core.deadline().map(|at| shared.clock.instant(at));
         let is_set = match (*timer, deadline) {
             (Some(set), Some(due)) => {
                 Instant::now() < set && (set..=set + TIMER_ADVANCE_MAX).contains(&due)
@@ -126,27 +126,34 @@ impl State {
         };
         if !is_set {
             *timer = deadline;
-            core.shared.poller.set_timer(deadline);
+            shared.poller.set_timer(deadline);
         }
         if let Some(time) = core.linger_duration() {
-            core.delegate_write();
-            core.shared.inbox.linger(time);
+            core.cx.host.delegate_write();
+            shared.inbox.linger(time);
         }
         None
     }
 }
 
-impl Core {
-    /// Wakes the other thread for the next WAL write, because this one will be busy for a while.
-    pub(super) fn delegate_write(&self) {
-        if self.next_write.lock().is_some() {
-            self.shared.poller.notify();
+fn run_iteration(
+    core: &mut Core,
+    batch: &mut Vec<Request>,
+    loan: &Loan,
+) -> Result<Option<Ended>, Fatal> {
+    let mut step = core.begin(batch)?;
+    loop {
+        match step {
+            Step::Apply => loan.apply(core),
+            Step::Wait => return Ok(None),
+            Step::End(ended) => return Ok(Some(ended)),
         }
+        step = core.advance()?;
     }
 }
 
 /// Ends both threads when one of them returns or panics.
-struct EndOnDrop<'a>(&'a EventLoop);
+struct EndOnDrop<'a>(&'a Threads);
 
 impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {

@@ -4,53 +4,38 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use parking_lot::Mutex;
+use revd_replica::internal::Volumes;
 use revd_replica::raft_log::store::FOLDER;
 use revd_replica::recovery::recover::TREE_FILE;
-
-/// With this much free space, a volume is far from full.
-pub(super) const AMPLE_BYTES: u64 = 256 << 20;
 
 /// ext4 keeps up to this much of its free space from root too.
 const METADATA_BYTES: u64 = 16 << 20;
 
 #[derive(Debug)]
-pub(super) struct Volumes {
-    free: [(PathBuf, AtomicU64); 2],
-    tree: PathBuf,
-    capacity: AtomicU64,
+pub(super) struct VolumeMeter {
+    dir: PathBuf,
+    latest: Mutex<Volumes>,
 }
 
-impl Volumes {
+impl VolumeMeter {
     pub(super) fn new(dir: &Path) -> Arc<Self> {
-        let free = [dir.to_owned(), dir.join(FOLDER)].map(|dir| (dir, u64::MAX.into()));
-        Arc::new(Self { free, tree: dir.join(TREE_FILE), capacity: u64::MAX.into() })
+        Arc::new(Self { dir: dir.to_owned(), latest: Mutex::new(Volumes::UNKNOWN) })
     }
 
     pub(super) fn measure(&self, bytes_in_use: u64) {
-        for (dir, free) in &self.free {
-            free.store(usable_bytes(dir).unwrap_or(u64::MAX), Relaxed);
-        }
-        let allocated = self.tree.metadata().map_or(u64::MAX, |file| file.blocks() * 512);
+        let [tree_free, wal_free] =
+            [&self.dir, &self.dir.join(FOLDER)].map(|dir| usable_bytes(dir).unwrap_or(u64::MAX));
+        let allocated =
+            self.dir.join(TREE_FILE).metadata().map_or(u64::MAX, |it| it.blocks() * 512);
         // A file system that compresses allocates less than is in use.
-        let own = allocated.max(bytes_in_use);
-        self.capacity.store(own.saturating_add(self.free_bytes()[0]), Relaxed);
+        let tree_capacity = allocated.max(bytes_in_use).saturating_add(tree_free);
+        *self.latest.lock() = Volumes { tree_free, wal_free, tree_capacity };
     }
 
-    pub(super) fn free_bytes(&self) -> [u64; 2] {
-        self.free.each_ref().map(|(_, free)| free.load(Relaxed))
-    }
-
-    /// Whether the database file's volume is far from full.
-    pub(super) fn is_ample(&self) -> bool {
-        self.free_bytes()[0] >= AMPLE_BYTES
-    }
-
-    /// The size that the database file can reach. Unlike the free space, this stays valid while the
-    /// file grows.
-    pub(super) fn capacity(&self) -> u64 {
-        self.capacity.load(Relaxed)
+    pub(super) fn latest(&self) -> Volumes {
+        *self.latest.lock()
     }
 }
 

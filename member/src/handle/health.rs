@@ -1,5 +1,7 @@
 //! The health of the member: whether it makes progress, and whether it serves calls.
 
+use std::time::Duration;
+
 use revd_replica::health::{Cause, Fault};
 
 use super::Handle;
@@ -39,6 +41,13 @@ impl Handle {
             |fault: &Option<Fault>| fault.is_none_or(|it| !it.is_unavailable) == is_available;
         // The sender lives as long as this handle.
         let _ = self.shared.health.faults().wait_for(is_expected).await;
+    }
+
+    /// Returns the silence after which this member suspects a leader. It is the election timeout
+    /// while fast failover is not in effect.
+    #[must_use]
+    pub fn failover_threshold(&self) -> Duration {
+        Duration::from_nanos(self.shared.failover_threshold.get())
     }
 
     pub(crate) fn check_available(&self) -> Result<(), CallError> {

@@ -141,13 +141,6 @@ impl<T> Inbox<T> {
         self.urgent.wait_while_until(&mut self.state.lock(), is_waiting, Instant::now() + time);
     }
 
-    /// Waits until an urgent item is queued. Returns false if the inbox is closed.
-    pub(crate) fn wait_for_urgent(&self) -> bool {
-        let mut state = self.state.lock();
-        self.urgent.wait_while(&mut state, |state| !state.is_urgent && !state.closed);
-        !state.closed
-    }
-
     /// Closes the inbox, and returns the items that were still queued.
     pub(crate) fn close(&self) -> Vec<T> {
         let mut state = self.state.lock();
@@ -226,6 +219,5 @@ mod tests {
         inbox.push(1).unwrap();
         assert_eq!(inbox.close(), [1]);
         assert_eq!(inbox.push(2), Err(PushError::Closed));
-        assert!(!inbox.wait_for_urgent(), "nothing can arrive any more");
     }
 }

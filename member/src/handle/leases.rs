@@ -1,10 +1,7 @@
 //! Lease renewal and TTL queries. Only the leader tracks lease expiry, so other members forward
 //! these calls to it.
 
-use std::sync::atomic::Ordering::Acquire;
 use std::time::Instant;
-
-use revd_replica::Now;
 
 use super::timeout::timeout;
 use super::{Handle, Leader, Request, Responder, Search};
@@ -60,13 +57,7 @@ impl Handle {
     /// this member is not the leader, has not confirmed its leadership recently, or does not have
     /// the lease.
     pub fn keep_alive_at_once(&self, id: i64) -> Option<i64> {
-        let now = self.shared.clock.at(Instant::now());
-        // Do not block: a new leader with many leases holds this lock for a long time.
-        let mut leases = self.shared.leases.try_lock()?;
-        if self.shared.is_single_member.load(Acquire) {
-            leases.confirm_single_member(now);
-        }
-        let ttl = leases.renew_at_once(id, now)?;
+        let ttl = self.shared.fast_paths.renew_at_once(id, self.shared.clock.now())?;
         self.shared.meters.leases_renewed.add(1);
         Some(ttl)
     }
@@ -79,7 +70,7 @@ impl Handle {
         if let Some(ttl) = self.keep_alive_at_once(id) {
             return Ok(Some(ttl));
         }
-        let arrival = self.shared.clock.at(Instant::now());
+        let arrival = self.shared.clock.now();
         self.query_lease(|responder| Request::KeepAlive { id, arrival, responder }).await
     }
 
@@ -118,7 +109,7 @@ impl Handle {
     /// [`revd_replica::RevocationDelay`].
     pub(super) async fn delay_revocation<T>(&self, revocation: impl Future<Output = T>) -> T {
         let result = revocation.await;
-        let until = self.shared.clock.instant(Now(self.shared.revocations_from.get()));
+        let until = self.shared.clock.instant(self.shared.fast_paths.revocations_from());
         if until > Instant::now() {
             tokio::time::sleep_until(until.into()).await;
         }

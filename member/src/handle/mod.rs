@@ -32,7 +32,7 @@ pub use cluster_state::Status;
 pub(crate) use inbox::{Inbox, PushError};
 pub use leader::{Leader, Search};
 pub use long_reads::LongRead;
-pub(crate) use request::{PendingCall, PersistResult, Proposal, Request, Responder};
+pub(crate) use request::{Channels, Request, Responder};
 pub(crate) use shared::Shared;
 pub use statistics::Statistics;
 pub use storage::Sizes;
@@ -43,7 +43,7 @@ use timeout::timeout;
 
 /// Backpressure limit: the maximum number of requests queued for the core thread. Further requests
 /// fail with [`CallError::TooManyRequests`].
-pub const WAITING_BOUND: usize = 65_536;
+pub const WAITING_BOUND: usize = revd_replica::internal::QUEUE_LEN_MAX;
 
 /// A handle to a running member. Cheap to clone.
 ///

@@ -1,22 +1,18 @@
 //! Writes: proposes commands to Raft and waits until they are applied.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use revd_mvcc::DeferredReads;
+use revd_replica::internal::{Proposal, REJECTION_GRACE, WriteResult, timed_out};
 use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, RequestId, entry};
 use tokio::sync::oneshot;
 
-use super::request::{WriteResponder, WriteResult};
 use super::timeout::timeout;
-use super::{Handle, Proposal, Request};
+use super::{Handle, Request};
 use crate::error::{CallError, Interruption, WriteError};
 use crate::memory::MemoryGuard;
 use crate::metric::{Held, RequestType};
 use crate::trace::RequestTrace;
-
-/// How long a call waits beyond its deadline. Only the core thread knows whether it has proposed
-/// the command, and it rejects one that it has not at the deadline.
-const REJECTION_GRACE: Duration = Duration::from_millis(100);
 
 impl Handle {
     /// Proposes a command on behalf of `caller`, whose permissions are checked at apply time, and
@@ -84,7 +80,7 @@ impl Handle {
         let result = match timeout(time, response).await {
             Some(Ok(result)) => result,
             Some(Err(_)) => Err(WriteError::OutcomeUnknown(Interruption::Stopped)),
-            None => Err(WriteError::OutcomeUnknown(Interruption::Timeout)),
+            None => Err(timed_out()),
         };
         if !matches!(result, Ok(_) | Err(WriteError::NotApplied(CallError::Rejected(_)))) {
             self.shared.meters.proposals_failed.add(1);
@@ -117,10 +113,12 @@ impl Handle {
         let pending = self.shared.pending_proposals.hold();
         if let Some(trace) = RequestTrace::current() {
             // If the inbox is full, the proposal is rejected as well.
-            let _ = self.send(Request::Trace { request, trace });
+            let _ = self.send(Request::Other((request, trace)));
         }
-        let (responder, response) = WriteResponder::new(deadline);
-        let proposal = Proposal { entry, decoded, responder, memory: MemoryGuard::current() };
+        let ((responder, response), deadline) =
+            (oneshot::channel(), self.shared.clock.at(deadline));
+        let proposal =
+            Proposal { entry, decoded, responder, deadline, memory: MemoryGuard::current() };
         let sent = self.send(Request::Propose(proposal));
         sent.inspect_err(|_| self.shared.meters.proposals_failed.add(1))?;
         Ok((response, pending))

@@ -1,8 +1,6 @@
 //! The read methods of a handle: access to the member's applied state, linearizable reads and
 //! watches.
 
-use std::sync::atomic::Ordering::Acquire;
-
 use revd_mvcc::{Hub, View};
 use revd_replica::{PublishedPermissions, v2};
 
@@ -29,7 +27,7 @@ impl Handle {
     /// # Errors
     /// The same as [`Handle::barrier`].
     pub async fn ensure_linearizable(&self) -> Result<(), CallError> {
-        if self.shared.is_single_member.load(Acquire) {
+        if self.shared.fast_paths.is_single_member() {
             return Ok(());
         }
         // Boxed, to keep the future small on the fast path.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use revd_mvcc::{Hub, View};
 use revd_replica::identity::Placement;
-use revd_replica::{Alarm, Leases, Machine, Member, PublishedPermissions, RequestId, v2};
+use revd_replica::{Alarm, Machine, Member, PublishedPermissions, RequestId, internal, v2};
 use tokio::runtime::Handle as Runtime;
 
 use super::long_reads::LongReads;
-use super::{Inbox, Request, Responder, Statistics, Status, WAITING_BOUND};
+use super::{Channels, Inbox, Request, Statistics, Status, WAITING_BOUND};
 use crate::clock::Clock;
 use crate::config::MemberConfig;
 use crate::health::Health;
@@ -27,8 +27,7 @@ pub(crate) struct Shared {
     pub(crate) inbox: Inbox<Request>,
     pub(crate) poller: Arc<Poller>,
     pub(crate) clock: Clock,
-    /// The core thread expires leases, but any thread may renew them.
-    pub(crate) leases: Mutex<Leases<Responder<Option<i64>>>>,
+    pub(crate) fast_paths: Arc<internal::Shared<Channels>>,
     pub(crate) health: Health,
     pub(crate) config: MemberConfig,
     pub(crate) view: View,
@@ -51,13 +50,6 @@ pub(crate) struct Shared {
     pub(crate) pending_proposals: Counter,
     pub(crate) db_size: AtomicI64,
     pub(crate) db_in_use: AtomicI64,
-    /// The bytes that the key space uses, as of the last batch.
-    pub(crate) bytes_in_use: AtomicU64,
-    /// This is the only member and its published state is current, so linearizable reads need no
-    /// read index. See [`revd_replica::consensus::single_member`].
-    pub(crate) is_single_member: AtomicBool,
-    /// The disk is full, and writes that can no longer be rejected are waiting for space.
-    pub(crate) is_disk_full: AtomicBool,
     /// When the member started.
     pub(crate) opened_at: Instant,
     /// A leader has been known at some time since the member started.
@@ -71,8 +63,6 @@ pub(crate) struct Shared {
     pub(crate) leader_suspicions: Counter,
     pub(crate) needless_elections: Counter,
     pub(crate) automatic_transfers: Counter,
-    /// On `clock`: [`revd_replica::RevocationDelay::until`].
-    pub(crate) revocations_from: Counter,
     next_request: AtomicU64,
 }
 
@@ -117,7 +107,7 @@ impl Shared {
         machine: &Machine,
         clock: Clock,
         health: Health,
-        leases: Leases<Responder<Option<i64>>>,
+        fast_paths: Arc<internal::Shared<Channels>>,
         first_request: u64,
     ) -> std::io::Result<Self> {
         let poller = Arc::new(Poller::new()?);
@@ -131,7 +121,7 @@ impl Shared {
             inbox: Inbox::new(WAITING_BOUND, move || poller.notify()),
             clock,
             health,
-            leases: Mutex::new(leases),
+            fast_paths,
             config: config.clone(),
             view: machine.view(),
             hub: machine.hub(),
@@ -155,9 +145,6 @@ impl Shared {
             pending_proposals: Counter::default(),
             db_size: AtomicI64::new(0),
             db_in_use: AtomicI64::new(0),
-            bytes_in_use: AtomicU64::new(0),
-            is_single_member: AtomicBool::new(false),
-            is_disk_full: AtomicBool::new(false),
             long_reads: LongReads::default(),
             opened_at: Instant::now(),
             has_had_leader: AtomicBool::new(false),
@@ -168,7 +155,6 @@ impl Shared {
             leader_suspicions: Counter::default(),
             needless_elections: Counter::default(),
             automatic_transfers: Counter::default(),
-            revocations_from: Counter::default(),
             next_request: AtomicU64::new(first_request),
         })
     }

@@ -3,7 +3,6 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use revd_replica::health::Scope;
 use revd_replica::maintenance::corruption_check::HashAt;
 use tokio::sync::oneshot;
 
@@ -48,19 +47,13 @@ impl Handle {
     ///
     /// If this returns false, the member raises the NOSPACE alarm, which affects the whole cluster.
     pub fn has_space(&self, cost: i64) -> bool {
-        let used = self.shared.bytes_in_use.load(Relaxed).saturating_add(cost.unsigned_abs());
-        let is_within_quota = self.shared.config.quota().is_none_or(|quota| used < quota);
-        if cost == 0 || (is_within_quota && !self.shared.is_disk_full.load(Relaxed)) {
+        let scope = || self.shared.health.with(|it, now| it.scope(now));
+        let Some(report) = self.shared.fast_paths.shortage(cost.unsigned_abs(), scope) else {
             return true;
-        }
-        // The core thread finds out whether the other members can take over.
-        let may_be_own = is_within_quota || self.shared.storage_meters.compaction_backlog.get() > 0;
-        if may_be_own && self.shared.health.with(|it, now| it.scope(now)) == Scope::Member {
-            return true;
-        }
+        };
         // If the inbox is full, the next rejected write reports the shortage. If it is closed, the
         // member has stopped.
-        let _ = self.send(Request::OutOfSpace { is_over_quota: !is_within_quota });
+        let _ = self.send(report);
         false
     }
 

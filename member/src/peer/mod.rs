@@ -60,7 +60,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revd_net::task::boxed;
 use revd_raft::{NodeId, RaftMessage, Rpc, SnapshotOutcome};
-use revd_replica::{Identity, Member, Members, Outgoing, Received};
+use revd_replica::{Identity, Member, Members, Outgoing};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
 
@@ -72,7 +72,7 @@ pub use incoming::{Arrivals, ConnectedPeers, PATH, accept};
 pub use latency::Latency;
 pub use origin::Origin;
 pub(crate) use polled::Polling;
-pub(crate) use pulse::Pulse;
+pub(crate) use revd_replica::internal::{PeerEvent, Pulse};
 pub(crate) use reverse::RequestHandler;
 pub(crate) use routes::Routes;
 pub use snapshot_receiver::SnapshotReceiver;
@@ -91,40 +91,6 @@ pub use crate::compat::peer::*;
 
 /// The name of the file in the member's directory that has the incarnations of the members.
 pub const INCARNATIONS_FILE: &str = revd_replica::identity::FILE_NAME;
-
-/// An event that the transport reports to the core thread.
-#[derive(Debug)]
-pub(crate) enum PeerEvent {
-    /// A Raft message has arrived.
-    Message(RaftMessage),
-    /// A message to the given peer was lost.
-    Unreachable(NodeId),
-    /// The last stream from the given peer has closed.
-    Gone(NodeId),
-    /// A snapshot was received and stored next to the database file.
-    Snapshot {
-        /// The snapshot.
-        received: Box<Received>,
-        /// The message to pass to Raft on behalf of the leader that sent the snapshot.
-        message: RaftMessage,
-    },
-    /// An outgoing snapshot was delivered, or has failed.
-    SnapshotSent {
-        /// The recipient.
-        to: NodeId,
-        /// The outcome.
-        outcome: SnapshotOutcome,
-    },
-    /// A peer reports that this member was removed from the cluster.
-    Removed,
-    /// A peer has completed a handshake with this member.
-    Met {
-        /// The peer's ID.
-        id: NodeId,
-        /// Its peer URLs.
-        urls: Vec<String>,
-    },
-}
 
 /// The callback for events. It returns false if the stream should be closed.
 pub(crate) type EventHandler = Arc<dyn Fn(PeerEvent) -> bool + Send + Sync>;

@@ -8,26 +8,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revd_net::task::boxed;
-use revd_raft::{NodeId, RaftMessage, Term};
+use revd_raft::{NodeId, RaftMessage};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::Pulse;
 use super::outgoing::Stream;
 
 /// Frequent heartbeats replace pulses, but a follower must still learn that this leader sends them.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The content and the timing of pulses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pulse {
-    pub(crate) term: Term,
-    /// See [`revd_raft::Rpc::Pulse`].
-    pub(crate) minimum: u64,
-    pub(crate) interval: Duration,
-    /// For how long after a heartbeat pulses continue.
-    pub(crate) duration: Duration,
-}
 
 /// Sends pulses until it is dropped.
 pub(super) struct Pulses {
@@ -87,7 +77,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pulses_fill_the_gaps_between_heartbeats_and_end_soon_after_them() {
         let (ms, start) = (Duration::from_millis, Instant::now());
-        let pulse = Pulse { term: Term(1), minimum: 0, interval: ms(55), duration: ms(200) };
+        let pulse =
+            Pulse { term: revd_raft::Term(1), minimum: 0, interval: ms(55), duration: ms(200) };
         let (heartbeat, (sender, sent)) = (Arc::new(Mutex::new(start)), std::sync::mpsc::channel());
         let send = move || sender.send(start.elapsed().as_millis()).unwrap();
         tokio::spawn(run(pulse, Arc::clone(&heartbeat), send));

@@ -14,7 +14,7 @@ pub(super) async fn run(id: u64, routes: Routes, client: PeerClient, health: Hea
     let (limit, mut last) = (health.election_timeout(), None::<Instant>);
     loop {
         // The event loop may be blocked, so this task keeps the member's fault current too.
-        let survey = health.update(|monitor, now| {
+        let survey = health.with(|monitor, now| {
             monitor.update(now);
             monitor.survey(now)
         });
@@ -23,7 +23,7 @@ pub(super) async fn run(id: u64, routes: Routes, client: PeerClient, health: Hea
             last = Some(Instant::now());
             let response =
                 timeout(limit, client.health(&routes.to(id), id, survey.is_urgent)).await;
-            health.update(|monitor, now| {
+            health.with(|monitor, now| {
                 match response {
                     Ok(report) => monitor.record(NodeId(id), report.ok(), now),
                     Err(_) => monitor.record_timeout(NodeId(id)),

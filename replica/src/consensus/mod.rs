@@ -361,9 +361,13 @@ impl Consensus {
     /// Returns a checkpoint's job if the WAL has all of its entries. Otherwise a later
     /// [`Consensus::take_output`] does, because the tree must never be ahead of the WAL.
     pub fn schedule_checkpoint(&mut self, job: CheckpointJob) -> Option<Job> {
+        self.queue_checkpoint(job);
+        self.take_checkpoint()
+    }
+
+    pub(crate) fn queue_checkpoint(&mut self, job: CheckpointJob) {
         assert!(self.checkpoint.is_none(), "two checkpoints are in flight");
         self.checkpoint = Some(job);
-        self.take_checkpoint()
     }
 
     fn take_checkpoint(&mut self) -> Option<Job> {
@@ -525,7 +529,6 @@ impl Consensus {
         if let Some(peer_recovery) = self.peer_recovery.take_if(|_| self.raft.has_recovered()) {
             jobs.push(Job::EndRefill(EndRefillJob { peer_recovery }));
         }
-        jobs.extend(self.take_checkpoint());
         self.writes.started += u64::from(output.persist.is_some());
         self.fetches.started += output.fetches.len() as u64;
         let log = &self.log;
@@ -540,6 +543,7 @@ impl Consensus {
         if let Some(prepare_job) = self.prepare_job(persist.as_ref()) {
             jobs.push(prepare_job);
         }
+        jobs.extend(self.take_checkpoint());
         let committed = output.committed.into_iter().map(|entry| self.committed(entry)).collect();
         ConsensusOutput {
             persist,

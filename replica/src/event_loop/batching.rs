@@ -11,19 +11,16 @@
 //! depends on this.
 
 use std::ops::RangeInclusive;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use revd_raft::Rpc;
+use revd_raft::{Role, Rpc};
 
-use crate::config::MemberConfig;
-use crate::handle::Request;
-use crate::peer::PeerEvent;
+use super::{Calls, Config, PeerEvent, Request};
+use crate::planted::{Bug, planted};
+use crate::{Consensus, Now};
 
 /// The period over which proposals are counted.
-const WINDOW: Duration = Duration::from_millis(250);
-
-/// The moderate load, in proposals per second.
-const RATES: RangeInclusive<f64> = 400.0..=4_000.0;
+const WINDOW: Duration = Config::WRITE_BATCH_INTERVAL_MAX;
 
 /// The share of proposals that arrive while another one is uncommitted. With fewer, the leader is
 /// mostly idle, or there is only one client. With more, it has batches already.
@@ -60,30 +57,42 @@ pub(super) enum Replication {
     Busy,
 }
 
+impl Replication {
+    pub(super) fn of(consensus: &Consensus) -> Self {
+        let raft = consensus.status();
+        if raft.role != Role::Leader || consensus.is_lone() {
+            Self::None
+        } else if raft.commit < raft.last.index {
+            Self::Busy
+        } else {
+            Self::Idle
+        }
+    }
+}
+
 /// The proposals that wait for the next batch.
-pub(super) struct Batching {
+pub(super) struct Batching<C: Calls> {
     interval: Duration,
     policy: Policy,
-    waiting: Vec<Request>,
+    waiting: Vec<Request<C>>,
     /// The earliest time for the next batch.
-    next_at: Instant,
+    next_at: Now,
     delayed: u64,
 }
 
-impl Batching {
-    /// An `interval` of zero disables batching.
-    pub(super) fn new(interval: Duration, now: Instant) -> Self {
-        let interval = interval.min(MemberConfig::WRITE_BATCH_INTERVAL_MAX);
-        Self { interval, policy: Policy::new(now), waiting: Vec::new(), next_at: now, delayed: 0 }
+impl<C: Calls> Batching<C> {
+    pub(super) fn new(config: &Config, now: Now) -> Self {
+        let (interval, policy) = (config.write_batch_interval, Policy::new(config, now));
+        Self { interval, policy, waiting: Vec::new(), next_at: now, delayed: 0 }
     }
 
     /// Takes the proposals that are to wait out of `requests`, or puts the waiting ones first.
     /// Returns whether all requests wait.
     pub(super) fn filter(
         &mut self,
-        requests: &mut Vec<Request>,
+        requests: &mut Vec<Request<C>>,
         replication: Replication,
-        now: Instant,
+        now: Now,
     ) -> bool {
         let (count, _) = size(requests);
         let is_enabled = replication != Replication::None && !self.interval.is_zero();
@@ -99,6 +108,9 @@ impl Batching {
         }
         if count > 0 || !self.waiting.is_empty() {
             self.next_at = now + self.interval;
+            if planted(Bug::DropDelayedBatch) && count == 0 {
+                self.waiting.clear();
+            }
             requests.splice(0..0, self.waiting.drain(..));
         }
         false
@@ -114,18 +126,18 @@ impl Batching {
     }
 
     /// When [`Batching::filter`] must be called again.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(super) fn deadline(&self) -> Option<Now> {
         (!self.waiting.is_empty()).then_some(self.next_at)
     }
 }
 
 /// Whether the leader may accept no proposal after this request.
-fn is_final(request: &Request) -> bool {
+fn is_final<C: Calls>(request: &Request<C>) -> bool {
     matches!(request, Request::Stop | Request::Transfer { .. } | Request::TransferToBestVoter(_))
 }
 
 /// The number and the bytes of a request's proposals.
-fn proposals(request: &Request) -> (usize, usize) {
+fn proposals<C: Calls>(request: &Request<C>) -> (usize, usize) {
     match request {
         Request::Propose(proposal) => (1, proposal.entry.len()),
         Request::Peer(PeerEvent::Message(message)) => match &message.body {
@@ -138,22 +150,23 @@ fn proposals(request: &Request) -> (usize, usize) {
     }
 }
 
-fn size(requests: &[Request]) -> (usize, usize) {
+fn size<C: Calls>(requests: &[Request<C>]) -> (usize, usize) {
     requests.iter().map(proposals).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
 }
 
 /// Decides from the arrivals of proposals whether to batch them.
 struct Policy {
+    rates: RangeInclusive<f64>,
     window: Window,
     score: u8,
     trial: Option<Trial>,
-    next_trial_at: Instant,
+    next_trial_at: Now,
     backoff: Duration,
-    recorded_at: Instant,
+    recorded_at: Now,
 }
 
 struct Window {
-    start: Instant,
+    start: Now,
     proposals: usize,
     overlaps: usize,
     /// For how long an entry was uncommitted.
@@ -161,7 +174,7 @@ struct Window {
 }
 
 impl Window {
-    fn new(start: Instant) -> Self {
+    fn new(start: Now) -> Self {
         Self { start, proposals: 0, overlaps: 0, busy: Duration::ZERO }
     }
 }
@@ -170,18 +183,19 @@ impl Window {
 struct Trial {
     /// The rate before it.
     rate: f64,
-    end: Instant,
+    end: Now,
 }
 
 impl Policy {
-    fn new(now: Instant) -> Self {
+    fn new(config: &Config, now: Now) -> Self {
+        let rates = config.batched_rates.clone();
         let (window, backoff) = (Window::new(now), *BACKOFFS.start());
-        Self { window, score: 0, trial: None, next_trial_at: now, backoff, recorded_at: now }
+        Self { rates, window, score: 0, trial: None, next_trial_at: now, backoff, recorded_at: now }
     }
 
     /// Counts proposals that have arrived together. `is_busy` means that an entry has been
     /// uncommitted since the previous call.
-    fn record(&mut self, proposals: usize, is_busy: bool, now: Instant) {
+    fn record(&mut self, proposals: usize, is_busy: bool, now: Now) {
         if is_busy {
             self.window.busy += now - self.recorded_at;
         }
@@ -194,7 +208,7 @@ impl Policy {
         self.window.overlaps += proposals.saturating_sub(usize::from(!is_busy));
     }
 
-    fn decide(&mut self, now: Instant) {
+    fn decide(&mut self, now: Now) {
         let Window { start, proposals, overlaps, busy } = self.window;
         let rate = proposals as f64 / (now - start).as_secs_f64();
         match &self.trial {
@@ -206,7 +220,7 @@ impl Policy {
                 (self.trial, self.backoff) = (None, *BACKOFFS.start())
             }
             Some(_) => {}
-            None if RATES.contains(&rate)
+            None if self.rates.contains(&rate)
                 && OVERLAPS.contains(&(overlaps as f64 / proposals as f64))
                 // Each proposal that has found the leader idle has begun a busy period.
                 && busy >= COMMIT_TIME_MIN * (proposals - overlaps) as u32 =>

@@ -7,6 +7,29 @@ use super::*;
 const INTERVAL: Duration = Duration::from_millis(4);
 const STEP: Duration = Duration::from_micros(50);
 
+/// All proposals come from a peer.
+struct NoCalls;
+
+impl Calls for NoCalls {
+    type Sender<T> = std::convert::Infallible;
+    type Memory = ();
+    type Other = ();
+
+    fn send<T>(sender: Self::Sender<T>, _: T) {
+        match sender {}
+    }
+
+    fn is_cancelled<T>(sender: &Self::Sender<T>) -> bool {
+        match *sender {}
+    }
+}
+
+type Request = super::Request<NoCalls>;
+
+fn config(write_batch_interval: Duration) -> Config {
+    Config { write_batch_interval, ..Config::new(Duration::ZERO, Duration::ZERO) }
+}
+
 /// The term names the client.
 fn request(client: usize, bytes: usize) -> Request {
     let body = Rpc::Propose { proposals: vec![ForwardedProposal::Normal(vec![0; bytes].into())] };
@@ -33,13 +56,13 @@ struct Outcome {
 }
 
 fn run(load: Load, interval: Duration, seconds: u32) -> Outcome {
-    let (mut now, mut outcome, mut random) = (Instant::now(), Outcome::default(), 1_u64);
-    let mut batching = Batching::new(interval, now);
+    let (mut now, mut outcome, mut random) = (Now(0), Outcome::default(), 1_u64);
+    let mut batching = Batching::new(&config(interval), now);
     let mut next_at = vec![Some(now); load.sequential];
     let (mut appended, mut writing, mut written_at) = (Vec::new(), Vec::new(), now);
     let mut first_arrival = None;
     for _ in 0..seconds * 20_000 {
-        now += STEP;
+        now = now + STEP;
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         let replication = if writing.is_empty() { Replication::Idle } else { Replication::Busy };
         for client in writing.extract_if(.., |_| now >= written_at) {
@@ -97,11 +120,11 @@ fn a_fast_or_mostly_idle_cluster_does_not_batch() {
 
 /// Whether the leader batches after each window. `windows` has their overlaps, in tenths.
 fn decisions(windows: &[usize]) -> Vec<bool> {
-    let mut start = Instant::now();
-    let mut policy = Policy::new(start);
+    let mut start = Now(0);
+    let mut policy = Policy::new(&config(INTERVAL), start);
     Vec::from_iter(windows.iter().map(|tenths| {
         policy.window = Window { start, proposals: 120, overlaps: 12 * tenths, busy: WINDOW / 2 };
-        start += WINDOW;
+        start = start + WINDOW;
         policy.decide(start);
         policy.trial.is_some()
     }))
@@ -154,8 +177,8 @@ fn a_full_batch_a_stop_and_lost_leadership_end_the_wait() {
         (vec![Request::Timer], Replication::None),
     ];
     for (mut requests, replication) in endings {
-        let now = Instant::now();
-        let mut batching = Batching::new(INTERVAL, now);
+        let now = Now(0);
+        let mut batching = Batching::new(&config(INTERVAL), now);
         batching.policy.trial = Some(Trial { rate: 1_000.0, end: now + PERIOD });
         assert!(!batching.filter(&mut vec![request(1, 1)], Replication::Idle, now));
         assert!(batching.filter(&mut vec![request(7, 1)], Replication::Idle, now));

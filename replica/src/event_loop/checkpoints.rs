@@ -4,9 +4,11 @@
 //! memory and disk space, while each one rewrites inner pages and syncs the tree. So checkpoints
 //! are paced by the amount of work to replay, and only loosely by time.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// The bytes of the WAL to replay that make a checkpoint due. `MemberConfig::checkpoint_entries`
+use crate::Now;
+
+/// The bytes of the WAL to replay that make a checkpoint due. `Config::checkpoint_entries`
 /// limits the number of entries.
 const REPLAY_BYTES_MAX: usize = 16 << 20;
 
@@ -35,19 +37,19 @@ const RECLAIM_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct CheckpointSchedule {
-    previous: Instant,
-    due: Option<Instant>,
+    previous: Now,
+    due: Option<Now>,
     /// Entries postpone the checkpoint no further than this.
-    latest: Option<Instant>,
+    latest: Option<Now>,
     bytes: usize,
     is_prompt: bool,
     /// When the member counts as idle, unless another entry arrives.
-    idle_at: Instant,
+    idle_at: Now,
 }
 
 impl CheckpointSchedule {
     /// Starts after a checkpoint at `previous`, with none due.
-    pub(super) fn new(previous: Instant) -> Self {
+    pub(super) fn new(previous: Now) -> Self {
         Self {
             previous,
             due: None,
@@ -58,15 +60,15 @@ impl CheckpointSchedule {
         }
     }
 
-    pub(super) fn is_saturated(&self, now: Instant) -> bool {
+    pub(super) fn is_saturated(&self, now: Now) -> bool {
         now < self.previous + SATURATED_INTERVAL
     }
 
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(super) fn due(&self) -> Option<Now> {
         self.due
     }
 
-    pub(super) fn applied(&mut self, bytes: usize, now: Instant) {
+    pub(super) fn applied(&mut self, bytes: usize, now: Now) {
         // A WAL write takes at least one block.
         self.bytes += bytes.max(revd_disk::BLOCK);
         self.idle_at = now + PROMPT_IDLE;
@@ -78,7 +80,7 @@ impl CheckpointSchedule {
     }
 
     /// Makes the next checkpoint start within seconds, however little is written.
-    pub(super) fn make_prompt(&mut self, now: Instant) {
+    pub(super) fn make_prompt(&mut self, now: Now) {
         self.is_prompt = true;
         self.no_later_than(now + PROMPT_AGE_MAX);
     }
@@ -93,12 +95,12 @@ impl CheckpointSchedule {
     }
 
     /// Records that a checkpoint would free space.
-    pub(super) fn reclaim(&mut self, now: Instant) {
+    pub(super) fn reclaim(&mut self, now: Now) {
         let soon = now + RECLAIM_DELAY;
         self.due = Some(self.due.map_or(soon, |due| due.min(soon)));
     }
 
-    pub(super) fn no_later_than(&mut self, at: Instant) {
+    pub(super) fn no_later_than(&mut self, at: Now) {
         for time in [&mut self.due, &mut self.latest] {
             *time = Some(time.map_or(at, |time| time.min(at)));
         }
@@ -111,7 +113,7 @@ mod tests {
 
     #[test]
     fn entries_postpone_a_checkpoint_up_to_an_age_and_a_size() {
-        let start = Instant::now();
+        let start = Now(0);
         let mut schedule = CheckpointSchedule::new(start);
         schedule.reclaim(start);
         assert_eq!(schedule.due(), Some(start + RECLAIM_DELAY));
@@ -122,7 +124,7 @@ mod tests {
         schedule.make_prompt(start);
         schedule.applied(1, start);
         assert_eq!(schedule.due(), Some(start + PROMPT_IDLE));
-        let later = start + PROMPT_AGE_MAX - RECLAIM_DELAY;
+        let later = start + (PROMPT_AGE_MAX - RECLAIM_DELAY);
         schedule.applied(1, later);
         assert_eq!(schedule.due(), Some(start + PROMPT_AGE_MAX));
         schedule.applied(REPLAY_BYTES_MAX, later);

@@ -4,9 +4,10 @@
 //! deletions after them would wait too. So the margin is what the database has recently gained in
 //! about that time. It is not preallocated, because the WAL or a snapshot may need it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::core::Core;
+use super::{Context, Host};
+use crate::Now;
 
 /// The margin is the growth in the current window and in the one before.
 const WINDOW: Duration = Duration::from_millis(500);
@@ -16,7 +17,7 @@ const BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Margin {
-    window_end: Option<Instant>,
+    window_end: Option<Now>,
     /// The bytes in use at the start of the previous window, and of the current one.
     starts: [u64; 2],
     bytes: u64,
@@ -26,7 +27,7 @@ pub(super) struct Margin {
 
 impl Margin {
     /// Records that puts have changed the bytes in use.
-    pub(super) fn record(&mut self, before: u64, after: u64, now: Instant) {
+    pub(super) fn record(&mut self, before: u64, after: u64, now: Now) {
         if self.window_end.is_none_or(|end| now >= end) {
             let is_adjacent = self.window_end.is_some_and(|end| now < end + WINDOW);
             self.starts = [if is_adjacent { self.starts[1] } else { before }, before];
@@ -35,7 +36,7 @@ impl Margin {
         self.bytes = after.saturating_sub(self.starts[0].min(self.starts[1])).min(BYTES_MAX);
     }
 
-    pub(super) fn expire(&mut self, now: Instant) {
+    pub(super) fn expire(&mut self, now: Now) {
         if !self.is_held && self.window_end.is_some_and(|end| now >= end + WINDOW) {
             self.bytes = 0;
         }
@@ -45,19 +46,16 @@ impl Margin {
     fn bytes(&self, in_use: u64) -> u64 {
         self.bytes.min(in_use / 2)
     }
-}
 
-impl Core {
-    pub(super) fn margin(&self) -> u64 {
-        let in_use = self.machine.store().bytes_in_use();
-        if self.consensus.is_lone() { 0 } else { self.admission.margin.bytes(in_use) }
+    pub(super) fn current(&self, cx: &Context<impl Host>) -> u64 {
+        if cx.consensus.is_lone() { 0 } else { self.bytes(cx.bytes_in_use()) }
     }
 
     /// Whether the margin and the reserve would remain if the database grew by `bytes`.
-    pub(super) fn has_margin_after(&self, bytes: u64) -> bool {
-        let (store, volumes) = (self.machine.store(), &self.jobs.volumes);
-        let needed = || store.bytes_in_use() + store.stats().tree.reserve_bytes + self.margin();
-        volumes.is_ample() || self.consensus.is_lone() || needed() + bytes <= volumes.capacity()
+    pub(super) fn remains_after(&self, bytes: u64, cx: &Context<impl Host>) -> bool {
+        let (store, volumes) = (cx.machine.store(), cx.host.volumes());
+        let needed = || store.bytes_in_use() + store.stats().tree.reserve_bytes + self.current(cx);
+        volumes.is_ample() || cx.consensus.is_lone() || needed() + bytes <= volumes.tree_capacity
     }
 }
 
@@ -67,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_margin_is_the_recent_growth_within_its_limits() {
-        let (mut margin, start) = (Margin::default(), Instant::now());
+        let (mut margin, start) = (Margin::default(), Now(0));
         let mut after = |windows, before, after| {
             margin.record(before, after, start + WINDOW * windows);
             margin.bytes(after)

@@ -16,50 +16,66 @@
 //! No two members can have one URL. Members that have exchanged their addresses therefore first
 //! register a name that never resolves (RFC 2606), which frees their former URLs.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use revd_replica::RaftCommand;
-
-use super::core::Core;
-use super::logging;
+use super::{Context, Event, Host};
+use crate::{Now, RaftCommand};
 
 /// How often the member checks which URLs its peers have dialled. The first check is delayed by the
 /// same time, so that the peers can connect.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The same while the configured URLs seem to be another member's, which is logged each time.
 const IN_USE_INTERVAL: Duration = Duration::from_secs(60);
 
-impl Core {
+/// What a member does if its configured and its registered URLs differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnUrlsVerdict {
+    /// It keeps the registered ones, which work.
+    Keep,
+    /// It waits, because another member has the configured ones.
+    InUse,
+    /// It registers the configured ones.
+    Update,
+}
+
+/// When to check next. `None` once no further check is needed.
+pub(super) struct OwnUrls(Option<Now>);
+
+impl OwnUrls {
+    pub(super) fn new(now: Now) -> Self {
+        Self(Some(now + CHECK_INTERVAL))
+    }
+
     /// Proposes the configured peer URLs if this member has moved.
-    pub(super) fn check_own_urls(&mut self, now: Instant) {
-        if self.own_urls_at.is_none_or(|at| now < at) {
+    pub(super) fn check(&mut self, cx: &mut Context<impl Host>) {
+        if self.0.is_none_or(|at| cx.now < at) {
             return;
         }
-        self.own_urls_at = Some(now + CHECK_INTERVAL);
-        let (id, members) = (self.consensus.status().id.0, self.machine.members());
+        self.0 = Some(cx.now + CHECK_INTERVAL);
+        let (member, members) = (cx.id().0, cx.machine.members());
         // A member that has just joined may not be in its own member list yet.
-        let Some(own) = members.get(id) else { return };
-        let (registered, configured) = (&own.peer_urls, &self.config.peer_urls);
-        let dialled = self.shared.routes.dialled_at();
+        let Some(own) = members.get(member) else { return };
+        let (registered, configured) = (&own.peer_urls, &cx.config.peer_urls);
+        let dialled = cx.host.dialled_urls();
         if configured.iter().all(|url| registered.contains(url)) {
-            self.own_urls_at = None;
+            self.0 = None;
         } else if was_dialled(registered, &dialled) {
-            logging::keeping_urls(id, registered, configured);
-            self.own_urls_at = None;
-        } else if members.others_have(id, configured) {
+            cx.emit(Event::OwnUrls(OwnUrlsVerdict::Keep));
+            self.0 = None;
+        } else if members.others_have(member, configured) {
             if !was_dialled(configured, &dialled) {
-                logging::urls_in_use(id, registered, configured);
-                self.own_urls_at = Some(now + IN_USE_INTERVAL);
-            } else if self.shared.routes.is_any_configured(registered) {
-                let peer_urls = vec![format!("http://{id:x}.invalid:0")];
-                self.propose_internal(RaftCommand::MemberUpdate { member: id, peer_urls });
+                cx.emit(Event::OwnUrls(OwnUrlsVerdict::InUse));
+                self.0 = Some(cx.now + IN_USE_INTERVAL);
+            } else if cx.host.is_any_configured(registered) {
+                let peer_urls = vec![format!("http://{member:x}.invalid:0")];
+                cx.propose_internal(RaftCommand::MemberUpdate { member, peer_urls });
             }
         } else if was_dialled(configured, &dialled) {
-            logging::updating_urls(id, registered, configured);
-            // If the proposal is lost, the next check repeats it.
             let peer_urls = configured.clone();
-            self.propose_internal(RaftCommand::MemberUpdate { member: id, peer_urls });
+            cx.emit(Event::OwnUrls(OwnUrlsVerdict::Update));
+            // If the proposal is lost, the next check repeats it.
+            cx.propose_internal(RaftCommand::MemberUpdate { member, peer_urls });
         }
     }
 }

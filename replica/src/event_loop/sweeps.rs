@@ -5,15 +5,12 @@
 //! queue up or space runs short.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use revd_mvcc::SweepJobResult;
-use revd_replica::{Fatal, TreeDone};
 
-use super::core::{Core, respond};
-use super::logging;
-use crate::handle::Responder;
-use crate::progress::Progress;
+use super::{Calls, Context, Event, Host, Responder};
+use crate::{Fatal, Now, TreeDone};
 
 /// How many more checkpoints it takes until compacted space is reusable, or returned to the file
 /// system.
@@ -30,156 +27,140 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The longest pause that an operator can configure.
 const CONFIGURED_PAUSE_MAX: Duration = Duration::from_secs(86_400);
 
-/// The core thread's state for compaction.
-#[derive(Default)]
-pub(super) struct Sweeps {
-    /// When the current compaction started, and what it has read.
-    since: Option<(Instant, Progress)>,
+pub(super) struct Sweeps<C: Calls> {
+    /// When the current compaction started.
+    since: Option<Now>,
     /// When the running step started, and how long it took to plan.
-    step: Option<(Instant, Duration)>,
+    step: Option<(Now, Duration)>,
     /// When the last step ended, and the pause after it if nothing is urgent.
-    pause: Option<(Instant, Duration)>,
-    retry_at: Option<Instant>,
+    pause: Option<(Now, Duration)>,
+    retry_at: Option<Now>,
     /// The checkpoints that are still needed to free the space of the last step.
     checkpoints_left: u32,
-    waiters: Vec<Waiter>,
+    waiters: Vec<Waiter<C>>,
 }
 
 /// A call that waits until the records up to `floor` are removed from the disk.
-struct Waiter {
-    responder: Responder<()>,
+struct Waiter<C: Calls> {
+    responder: Responder<C, ()>,
     floor: i64,
     is_defragmentation: bool,
     /// The checkpoints that have started since that compaction finished.
     checkpoints: u32,
 }
 
-impl Sweeps {
+impl<C: Calls> Sweeps<C> {
+    pub(super) fn new() -> Self {
+        let waiters = Vec::new();
+        Self { since: None, step: None, pause: None, retry_at: None, checkpoints_left: 0, waiters }
+    }
+
+    /// Returns when the next step is due, if one is waiting.
+    pub(super) fn deadline(&self, cx: &Context<impl Host>) -> Option<Now> {
+        if !cx.machine.is_compacting() || cx.machine.is_sweeping() {
+            return None;
+        }
+        let unfinished = cx.machine.store().unfinished_compactions();
+        let end = |(since, pause)| since + shorten(pause, unfinished, is_short_of_space(cx));
+        self.retry_at.or(self.pause.map(end))
+    }
+
+    pub(super) fn start(&mut self, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
+        let has_space = cx.host.volumes().is_ample() && !is_short_of_space(cx);
+        cx.machine.store.postpone_sweeps(has_space && self.waiters.is_empty());
+        let is_compacting = cx.machine.is_compacting();
+        cx.shared.is_compacting.store(is_compacting, Relaxed);
+        if !is_compacting {
+            (self.since, self.pause, self.retry_at) = (None, None, None);
+            return Ok(());
+        }
+        if cx.machine.is_sweeping() || self.deadline(cx).is_some_and(|at| cx.now < at) {
+            return Ok(());
+        }
+        let start = cx.host.now();
+        let sweep = cx.machine.sweep()?;
+        // A snapshot is being installed, or a full disk needs a checkpoint first.
+        self.retry_at = sweep.is_none().then_some(cx.now + PAUSE_MAX);
+        match sweep {
+            Some(sweep) => {
+                self.step = Some((start, cx.host.now() - start));
+                self.since.get_or_insert(cx.now);
+                cx.host.start_job(sweep);
+            }
+            None => cx.checkpoints.no_later_than(cx.now),
+        }
+        Ok(())
+    }
+
+    pub(super) fn done(
+        &mut self,
+        done: SweepJobResult,
+        cx: &mut Context<impl Host>,
+    ) -> Result<(), Fatal> {
+        let (removed, bytes_read) = (done.removed(), done.bytes_read());
+        let (start, finished) = (cx.host.now(), cx.machine.store().finished_compaction());
+        cx.machine.done(TreeDone::Swept(done))?;
+        let (end, (planned_at, planning)) =
+            (cx.host.now(), self.step.take().expect("a step was running"));
+        let core_time = planning + (end - start);
+        cx.emit(Event::Swept { removed, bytes_read, core_time });
+        let configured = if bytes_read > 0 { cx.config.compaction_pause } else { Duration::ZERO };
+        self.pause = Some((end, pause_after(end - planned_at, core_time, configured)));
+        self.checkpoints_left = CHECKPOINTS_UNTIL_FREE;
+        cx.checkpoints.make_prompt(cx.now);
+        if !cx.machine.is_compacting() {
+            cx.checkpoints.reclaim(cx.now);
+        }
+        if let Some(since) =
+            self.since.take_if(|_| cx.machine.store().finished_compaction() > finished)
+        {
+            cx.publish_sizes();
+            cx.emit(Event::Compacted { took: end - since });
+        }
+        Ok(())
+    }
+
+    pub(super) fn wait(
+        &mut self,
+        responder: Responder<C, ()>,
+        is_defragmentation: bool,
+        cx: &Context<impl Host>,
+    ) {
+        self.drop_cancelled_calls();
+        let floor = cx.machine.store().compacted();
+        self.waiters.push(Waiter { responder, floor, is_defragmentation, checkpoints: 0 });
+    }
+
     pub(super) fn is_defragmenting(&self) -> bool {
         self.waiters.iter().any(|waiter| waiter.is_defragmentation)
     }
 
     pub(super) fn drop_cancelled_calls(&mut self) {
-        self.waiters.retain(|waiter| !waiter.responder.is_closed());
-    }
-}
-
-impl Core {
-    /// Returns when the next step is due, if one is waiting.
-    pub(super) fn sweep_deadline(&self) -> Option<Instant> {
-        if !self.machine.is_compacting() || self.machine.is_sweeping() {
-            return None;
-        }
-        let (store, is_short) = (self.machine.store(), self.is_short_of_space());
-        let end = |(since, pause)| since + shorten(pause, store.unfinished_compactions(), is_short);
-        self.sweeps.retry_at.or(self.sweeps.pause.map(end))
-    }
-
-    fn is_short_of_space(&self) -> bool {
-        self.config.quota().is_some_and(|quota| self.machine.store().bytes_in_use() > quota / 4 * 3)
-            || self.shared.is_disk_full.load(Relaxed)
-    }
-
-    /// The last compaction that has left nothing on the disk.
-    fn swept_floor(&self) -> i64 {
-        let store = self.machine.store();
-        if store.postponed_bytes() > 0 { i64::MIN } else { store.finished_compaction() }
-    }
-
-    pub(super) fn start_sweep(&mut self, now: Instant) -> Result<(), Fatal> {
-        let has_space = self.jobs.volumes.is_ample() && !self.is_short_of_space();
-        self.machine.postpone_sweeps(has_space && self.sweeps.waiters.is_empty());
-        let store = self.machine.store();
-        let backlog = store.compacted().max(0) - store.finished_compaction().max(0);
-        self.shared.storage_meters.compaction_backlog.set(backlog.max(0) as u64);
-        if !self.machine.is_compacting() {
-            (self.sweeps.since, self.sweeps.pause, self.sweeps.retry_at) = (None, None, None);
-            return Ok(());
-        }
-        if self.machine.is_sweeping() || self.sweep_deadline().is_some_and(|at| now < at) {
-            return Ok(());
-        }
-        let start = Instant::now();
-        let sweep = self.machine.sweep()?;
-        // A snapshot is being installed, or a full disk needs a checkpoint first.
-        self.sweeps.retry_at = sweep.is_none().then_some(now + PAUSE_MAX);
-        match sweep {
-            Some(sweep) => {
-                self.sweeps.step = Some((start, start.elapsed()));
-                self.sweeps.since.get_or_insert_with(|| (now, Progress::start()));
-                self.jobs.start(sweep);
-            }
-            None => self.checkpoints.no_later_than(now),
-        }
-        Ok(())
-    }
-
-    pub(super) fn on_swept(&mut self, done: SweepJobResult, now: Instant) -> Result<(), Fatal> {
-        self.shared.meters.compacted_records.add(done.removed());
-        self.shared.storage_meters.compaction_read.add(done.bytes_read());
-        if let Some((_, progress)) = &mut self.sweeps.since
-            && let Some(bytes) = progress.add(done.bytes_read() as usize, now)
-        {
-            tracing::info!("read-bytes" = bytes, "still compacting");
-        }
-        let has_read = done.bytes_read() > 0;
-        let (start, finished) = (Instant::now(), self.machine.store().finished_compaction());
-        self.machine.done(TreeDone::Swept(done))?;
-        let (planned_at, planning) = self.sweeps.step.take().expect("a step was running");
-        let core_time = planning + start.elapsed();
-        self.shared.meters.sweep_pause.record(core_time);
-        let configured = if has_read { self.config.compaction_pause } else { Duration::ZERO };
-        let pause = pause_after(planned_at.elapsed(), core_time, configured);
-        self.sweeps.pause = Some((Instant::now(), pause));
-        self.sweeps.checkpoints_left = CHECKPOINTS_UNTIL_FREE;
-        self.checkpoints.make_prompt(now);
-        if !self.machine.is_compacting() {
-            self.checkpoints.reclaim(now);
-        }
-        if let Some((since, _)) =
-            self.sweeps.since.take_if(|_| self.machine.store().finished_compaction() > finished)
-        {
-            self.report_compaction(since.elapsed());
-        }
-        Ok(())
-    }
-
-    fn report_compaction(&self, took: Duration) {
-        self.publish_sizes();
-        let size = self.shared.db_size.load(Relaxed);
-        let in_use = self.shared.db_in_use.load(Relaxed);
-        self.shared.meters.compaction.record(took);
-        self.shared.meters.compacted();
-        logging::compacted(self.machine.store().finished_compaction(), took, size, in_use);
-    }
-
-    pub(super) fn await_compaction(&mut self, responder: Responder<()>, is_defragmentation: bool) {
-        self.sweeps.drop_cancelled_calls();
-        let floor = self.machine.store().compacted();
-        self.sweeps.waiters.push(Waiter { responder, floor, is_defragmentation, checkpoints: 0 });
+        self.waiters.retain(|waiter| !C::is_cancelled(&waiter.responder));
     }
 
     /// Returns whether a call waits for nothing but checkpoints.
-    pub(super) fn is_checkpoint_awaited(&self) -> bool {
-        self.sweeps.waiters.first().is_some_and(|it| it.floor <= self.swept_floor())
+    pub(super) fn is_checkpoint_awaited(&self, cx: &Context<impl Host>) -> bool {
+        self.waiters.first().is_some_and(|it| cx.machine.store().has_swept(it.floor))
     }
 
     /// Called when a checkpoint starts, or has nothing to write. Calls wait for a fixed number of
     /// checkpoints, because those never cease while clients write.
-    pub(super) fn count_checkpoint(&mut self, has_started: bool, now: Instant) {
-        if has_started && self.sweeps.checkpoints_left > 0 {
-            self.sweeps.checkpoints_left -= 1;
-            self.checkpoints.make_prompt(now);
+    pub(super) fn count_checkpoint(&mut self, has_started: bool, cx: &mut Context<impl Host>) {
+        if has_started && self.checkpoints_left > 0 {
+            self.checkpoints_left -= 1;
+            cx.checkpoints.make_prompt(cx.now);
         }
-        let finished = self.swept_floor();
-        let is_done = |waiter: &mut Waiter| {
-            waiter.checkpoints += u32::from(waiter.floor <= finished);
+        let is_done = |waiter: &mut Waiter<C>| {
+            waiter.checkpoints += u32::from(cx.machine.store().has_swept(waiter.floor));
             waiter.checkpoints > if has_started { CHECKPOINTS_UNTIL_FREE } else { 0 }
         };
-        for waiter in self.sweeps.waiters.extract_if(.., is_done) {
-            respond(waiter.responder, Ok(()));
-        }
+        self.waiters.extract_if(.., is_done).for_each(|waiter| C::send(waiter.responder, Ok(())));
     }
+}
+
+fn is_short_of_space(cx: &Context<impl Host>) -> bool {
+    cx.config.quota.is_some_and(|quota| cx.bytes_in_use() > quota / 4 * 3) || cx.is_disk_full()
 }
 
 /// The pause after a step. A non-zero `configured` pause takes precedence.

@@ -41,8 +41,8 @@ impl Links {
     /// leadership because of its links.
     pub(super) fn cut_off(&mut self, now: Now) {
         // The member may still be catching up on what it missed under the previous leader.
-        let is_established = |(_, since): &(NodeId, Now)| now.since(*since) >= self.timeout / 2;
-        let Some((leader, _)) = self.leader.filter(is_established) else { return };
+        let is_established = self.leader_age(now) >= self.timeout / 2;
+        let Some((leader, _)) = self.leader.filter(|_| is_established) else { return };
         let memory = MEMORY_TIMEOUTS * self.timeout;
         let before = self.failed.replace((leader, now));
         let is_second = before.is_some_and(|(id, at)| id != leader && now < at.plus(memory));

@@ -135,7 +135,9 @@ impl<C> Leases<C> {
     /// Fast path: renews a lease if that needs no waiting. On `None`, call [`Leases::renew`].
     pub fn renew_at_once(&mut self, id: i64, now: Now) -> Option<i64> {
         let Renewal::Renewed(ttl) = self.lessor.renew(id, now) else { return None };
-        (self.trust.covers(now) && !self.revoking.contains_key(&id)).then_some(ttl)
+        let is_revoking =
+            self.revoking.contains_key(&id) && !planted(Bug::RenewAtOnceWhileRevoking);
+        (self.trust.covers(now) && !is_revoking).then_some(ttl)
     }
 
     /// Reports that this member is the only one, and therefore certainly the leader at `now`. The

@@ -373,11 +373,6 @@ impl Machine {
         self.store.keep_spare(now, bytes_max)
     }
 
-    /// As [`mvcc::Store::postpone_sweeps`].
-    pub fn postpone_sweeps(&mut self, may_postpone: bool) {
-        self.store.postpone_sweeps(may_postpone);
-    }
-
     /// As [`mvcc::Store::has_surplus`].
     pub fn has_surplus(&mut self) -> bool {
         self.store.has_surplus()

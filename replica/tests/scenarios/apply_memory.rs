@@ -1,16 +1,11 @@
 //! Tests that applying or replaying an entry needs little memory, however much data it reads.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Interval, Op, Put, Range, SortOrder, Txn};
-use revd_raft::{Config, NodeId, RaftInput};
-use revd_replica::{
-    Author, BatchReads, DecodedEntry, Identity, JobDone, Member, Opened, RaftCommand, RequestId,
-    Retention, Settings, recover, v2,
-};
+use revd_replica::{RaftCommand, v2};
+
+use crate::support::{Process, Response, config, settings};
 
 const VALUE_BYTES: usize = 256 << 10;
 const KEYS: usize = 32;
@@ -26,29 +21,20 @@ enum Caller {
 }
 
 struct Replica {
-    opened: Opened,
+    process: Process,
     /// The peak memory used to apply a batch since the last checkpoint.
     peak_bytes: u64,
-    reads: BatchReads,
-    requests: u64,
+    /// The responses that have deferred reads.
+    reads: usize,
 }
 
 impl Replica {
     fn open(disk: &Sim) -> Self {
-        let identity = Identity { cluster: 7, member: 1 };
-        let settings = Settings {
-            identity,
-            founders: vec![Member { id: 1, ..Member::default() }],
-            raft: Config::new(NodeId(1)),
-            log: revd_wal::Options::default(),
-            store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention::default(),
-            seed: 1,
+        let mut replica = Self {
+            process: Process::open(disk, settings(1, 1), config()),
+            peak_bytes: 0,
+            reads: 0,
         };
-        let mut opened =
-            recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
-        opened.consensus.handle(RaftInput::Campaign).unwrap();
-        let mut replica = Self { opened, peak_bytes: 0, reads: Vec::new(), requests: 0 };
         replica.run([], Caller::Absent);
         replica
     }
@@ -64,45 +50,31 @@ impl Replica {
     }
 
     fn checkpoint(&mut self) {
-        let machine = &mut self.opened.machine;
-        let job = machine.checkpoint(machine.applied().index).unwrap().unwrap();
-        let JobDone::Tree(done) = job.run().unwrap() else { panic!("a job on the tree") };
-        machine.done(done).unwrap();
+        self.process.checkpoint().unwrap();
         self.peak_bytes = 0;
     }
 
     /// Applies the commands as one batch.
     fn run(&mut self, commands: impl IntoIterator<Item = RaftCommand>, caller: Caller) {
-        let Opened { consensus, machine, .. } = &mut self.opened;
+        let process = &mut self.process;
+        process.apply_memory = Some(Vec::new());
         for command in commands {
-            self.requests += 1;
-            let (author, request) = (Author::default(), RequestId(self.requests));
-            let bytes = command.encode(request, &author);
-            consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
-        }
-        loop {
-            let output = consensus.take_output();
-            if output.persist.is_none() && output.committed.is_empty() {
-                break;
+            let call = process.submit(&revd_replica::Caller::Anonymous, command);
+            if matches!(caller, Caller::Absent) {
+                process.host.calls.cancel(call);
             }
-            if let Some(persist) = output.persist {
-                consensus.done(persist.run().unwrap()).unwrap();
-            }
-            let mut applied = None;
-            let memory = allocation_counter::measure(|| {
-                applied = Some(match caller {
-                    Caller::Absent => machine.apply_entries(output.committed, &|_| false),
-                    Caller::Waiting => machine.apply_entries(output.committed, &|_| true),
-                    Caller::Eager => machine
-                        .apply_entries(output.committed, &|_| true)
-                        .and_then(revd_replica::ApplyResult::complete),
-                });
-            });
-            self.peak_bytes = self.peak_bytes.max(memory.bytes_max);
-            let application = applied.unwrap().unwrap();
-            self.reads.extend(application.reads);
-            consensus.applied(machine.applied().index, application.reconfigured).unwrap();
         }
+        process.settle().unwrap();
+        let mut memory = process.apply_memory.take().unwrap();
+        for (_, response) in process.host.calls.take_responses() {
+            let Response::Applied(Ok(mut applied), Some(reads)) = response else { continue };
+            self.reads += 1;
+            if matches!(caller, Caller::Eager) {
+                memory
+                    .push(allocation_counter::measure(|| applied.answer.complete(&reads).unwrap()));
+            }
+        }
+        self.peak_bytes = memory.iter().map(|it| it.bytes_max).fold(self.peak_bytes, u64::max);
     }
 
     fn assert_peak_below(&self, bytes: u64, what: &str) {
@@ -135,13 +107,13 @@ fn entries_that_read_gigabytes_are_applied_and_replayed_in_little_memory() {
         let mut replica = Replica::filled(&disk);
         replica.run(reading_commands(24), caller);
         replica.assert_peak_below(1 << 20, "applying");
-        assert_eq!(replica.reads.len(), reads);
-        let revision = replica.opened.machine.store().revision();
-        assert!(replica.opened.machine.checkpointed() < replica.opened.machine.applied().index);
+        assert_eq!(replica.reads, reads);
+        let revision = replica.process.machine.store().revision();
+        assert!(replica.process.machine.checkpointed() < replica.process.machine.applied().index);
         drop(replica);
 
         let replica = Replica::open(&disk);
-        assert_eq!(replica.opened.machine.store().revision(), revision);
+        assert_eq!(replica.process.machine.store().revision(), revision);
         replica.assert_peak_below(1 << 20, "replaying");
     }
 }
@@ -153,7 +125,7 @@ fn the_state_hash_does_not_depend_on_the_responses_that_are_built() {
         replica.run(reading_commands(1), caller);
         let is_built = replica.peak_bytes > (KEYS * VALUE_BYTES) as u64;
         assert_eq!(is_built, matches!(caller, Caller::Eager));
-        (replica.opened.machine.state_hash().unwrap(), replica.opened.machine.store().revision())
+        (replica.process.machine.state_hash().unwrap(), replica.process.machine.store().revision())
     });
     assert_eq!(outcomes, [outcomes[0]; 3]);
 }
@@ -178,7 +150,7 @@ fn a_deep_v2_path_in_the_log_takes_no_more_memory_than_its_rows() {
     replica.checkpoint();
     drop(replica);
 
-    let state = Replica::open(&disk).opened.machine.v2().view().read().state;
+    let state = Replica::open(&disk).process.machine.v2().view().read().state;
     let nodes: Vec<_> = state.list(&v2::Path::default(), true).collect();
     let shared = nodes[999].path.as_bytes();
     assert_eq!((nodes.len(), shared), (1_000, path.as_bytes()));

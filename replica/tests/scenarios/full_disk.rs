@@ -6,222 +6,85 @@
 //! `SEED=…` repeats one run.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
-use revd_raft::{Config, NodeId, RaftInput};
-use revd_replica::job::PersistJob;
-use revd_replica::{
-    Author, CommandResponse, Consensus, DecodedEntry, Demand, Fatal, Identity, Job, JobDone,
-    Machine, RaftCommand, RequestId, Retention, Settings, recover,
-};
-use revd_sim::Counts;
+use revd_replica::internal::{Config, Host};
+use revd_replica::{Author, Caller, DecodedEntry, RaftCommand, Rejected};
 use revd_sim::runs::{self, Seeds};
+use revd_sim::{Chance, Counts};
 
-const ID: u64 = 0x8e9e;
-const DIR: &str = "data";
+use crate::support::{Process, Response, config, settings};
 
-/// SplitMix64.
-struct Rng(u64);
+/// The time in which a member retries five times what has found the disk full.
+const RETRIES: Duration = Duration::from_millis(500);
 
-impl Rng {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
-    }
-}
-
-/// A member that runs each job immediately.
 struct Member {
     disk: Sim,
-    consensus: Consensus,
-    machine: Machine,
-    /// Pending persist jobs, in order. The first one has found the disk full.
-    unwritten: Vec<PersistJob>,
-    next: u64,
-    results: BTreeMap<u64, bool>,
+    process: Process,
     /// The expected keys once all proposals are applied.
     model: BTreeMap<Bytes, Bytes>,
 }
 
 impl Member {
     fn open(disk: &Sim, segment_bytes: u64) -> Self {
-        let identity = Identity { cluster: 0xc1, member: ID };
-        let mut log = revd_wal::Options::default();
+        let mut settings = settings(1, 1);
+        let log = &mut settings.log;
         (log.segment_bytes, log.first_segment_bytes) = (segment_bytes, Some(segment_bytes));
-        log.fill_ahead_bytes = segment_bytes;
-        let settings = Settings {
-            identity,
-            founders: vec![revd_replica::Member { id: ID, ..Default::default() }],
-            raft: Config::new(NodeId(ID)),
-            log,
-            store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention { entries: 20, ..Retention::default() },
-            seed: 1,
-        };
-        let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings).unwrap();
-        let mut member = Self {
-            disk: disk.clone(),
-            consensus: opened.consensus,
-            machine: opened.machine,
-            unwritten: Vec::new(),
-            next: 1,
-            results: BTreeMap::new(),
-            model: BTreeMap::new(),
-        };
-        member.consensus.handle(RaftInput::Campaign).unwrap();
-        member.drive();
-        member
+        (log.fill_ahead_bytes, settings.retention.entries) = (segment_bytes, 20);
+        let process =
+            Process::start(disk, settings, Config { checkpoint_entries: 100, ..config() });
+        Self { disk: disk.clone(), process, model: BTreeMap::new() }
     }
 
-    /// Whether admission control would accept this demand, which includes the commands in flight.
-    fn has_space(&mut self, demand: Demand) -> bool {
-        self.consensus.has_space(demand.cost) && self.machine.has_space(demand, None).unwrap()
-    }
-
-    fn propose(&mut self, command: RaftCommand) -> u64 {
-        let (author, request) = (Author::default(), RequestId(self.next));
-        self.next += 1;
-        match &command {
-            RaftCommand::Put(put) => drop(self.model.insert(put.key.clone(), put.value.clone())),
+    fn expect(&mut self, command: RaftCommand) {
+        match command {
+            RaftCommand::Put(put) => drop(self.model.insert(put.key, put.value)),
             RaftCommand::DeleteRange(delete) => {
                 self.model.retain(|key, _| *key < delete.key || *key >= delete.range_end);
             }
             _ => {}
         }
-        let bytes = command.encode(request, &author);
-        self.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
-        request.0
     }
 
-    fn drive(&mut self) {
-        loop {
-            let output = self.consensus.take_output();
-            let idle = output.persist.is_none() && output.committed.is_empty();
-            self.unwritten.extend(output.persist);
-            self.write();
-            for job in output.jobs {
-                self.run(job);
-            }
-            self.apply(output.committed);
-            if idle {
-                break;
+    /// Returns whether all commands were admitted. Those that were must complete.
+    fn execute(&mut self, commands: Vec<RaftCommand>) -> bool {
+        let calls = Vec::from_iter(
+            commands.iter().map(|it| self.process.submit(&Caller::Anonymous, it.clone())),
+        );
+        self.process.settle().unwrap();
+        if self.is_stalled() {
+            self.process.pass(RETRIES);
+        }
+        let mut has_space = true;
+        for (call, command) in calls.into_iter().zip(commands) {
+            match self.process.host.calls.take_response(call) {
+                Some(Response::Applied(Ok(_), _)) => self.expect(command),
+                Some(Response::Applied(Err(Rejected::NoSpace), _)) => has_space = false,
+                other => panic!("an admitted command has found no space: {other:?}"),
             }
         }
+        has_space
     }
 
-    fn write(&mut self) {
-        while let Some(persist) = self.unwritten.first() {
-            match persist.run() {
-                Ok(done) => self.consensus.done(done).unwrap(),
-                Err(fatal) => {
-                    assert!(fatal.is_full(), "{fatal}");
-                    return;
-                }
-            }
-            self.unwritten.remove(0);
-        }
-    }
-
-    fn apply(&mut self, committed: Vec<revd_replica::Committed>) {
-        let mut application = self
-            .machine
-            .apply_entries(committed, &|_| true)
-            .and_then(revd_replica::ApplyResult::complete)
-            .unwrap();
-        assert_eq!(application.stalled_by.is_some(), self.machine.is_stalled());
-        assert!(application.stalled_by.is_none_or(|fatal| fatal.is_full()));
-        let applied = self.machine.applied().index;
-        self.consensus.applied(applied, application.reconfigured.take()).unwrap();
-        for (id, result) in application.responses {
-            assert!(
-                self.results.insert(id.0, result.is_ok()).is_none(),
-                "a request has two results"
-            );
-            assert!(!matches!(
-                result.map(|applied| applied.answer),
-                Ok(CommandResponse::Alarms(_))
-            ));
-        }
-    }
-
-    fn run(&mut self, job: Job) {
-        match job.run().unwrap() {
-            JobDone::Log(done) => self.consensus.done(done).unwrap(),
-            JobDone::Tree(done) => {
-                if let Some(index) = self.machine.done(done).unwrap() {
-                    self.consensus.checkpointed(index).unwrap();
-                }
-            }
-            JobDone::Installed(_) => unreachable!("a single member receives no snapshots"),
-        }
-    }
-
-    /// Sweeps and writes checkpoints until there is nothing left to do. Returns false if a
-    /// checkpoint found no space.
-    fn run_maintenance(&mut self) -> bool {
-        for _ in 0..2_000 {
-            let sweep = self.machine.sweep().unwrap();
-            let is_swept = sweep.is_none();
-            if let Some(sweep) = sweep {
-                self.run(sweep);
-            }
-            match self.machine.checkpoint(self.consensus.status().persisted) {
-                Ok(Some(checkpoint)) => self.run(checkpoint),
-                Ok(None) if is_swept => {
-                    self.drive();
-                    return true;
-                }
-                Ok(None) => {}
-                Err(fatal) if fatal.is_full() => return false,
-                Err(fatal) => panic!("{fatal}"),
-            }
-            self.drive();
-        }
-        panic!("maintenance does not finish");
+    /// Appends a put without admission control, as if a leader had more space than this member.
+    fn append(&mut self, command: RaftCommand) {
+        let (author, request) = (Author::default(), self.process.host.next_request_id());
+        self.expect(command.clone());
+        let entry = command.encode(request, &author);
+        self.process.consensus.submit(entry, DecodedEntry { request, author, command }).unwrap();
     }
 
     /// Whether entries are waiting for space in the WAL or the tree.
-    fn is_stopped(&self) -> bool {
-        !self.unwritten.is_empty() || self.machine.is_stalled()
-    }
-
-    /// Retries, as the driver does every 100 ms after finding the disk full.
-    fn retry(&mut self) {
-        self.machine.recheck_space();
-        self.consensus.prepare();
-        if !self.unwritten.is_empty() {
-            self.consensus.give_up_spare().unwrap();
-            self.machine.renew_checkpoint().unwrap();
-            self.write();
-        }
-        self.apply(Vec::new());
-        self.drive();
-        self.run_maintenance();
-        self.drive();
-    }
-
-    /// Retries until everything is persisted, which may release entries kept only for followers.
-    fn settle(&mut self) {
-        for _ in 0..5 {
-            if self.unwritten.is_empty() {
-                break;
-            }
-            self.retry();
-        }
-        assert!(self.unwritten.is_empty(), "an admitted entry is not in the log");
-        assert!(!self.machine.is_stalled(), "an admitted entry found no space");
+    fn is_stalled(&self) -> bool {
+        self.process.machine.applied() != self.process.consensus.status().last
     }
 
     fn count(&self) -> i64 {
         let all = Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
-        self.machine.view().range(&all).unwrap().count
+        self.process.machine.view().range(&all).unwrap().count
     }
 
     /// Compares all keys with the model, which includes every proposal.
@@ -229,7 +92,7 @@ impl Member {
         assert_eq!(self.count(), self.model.len() as i64);
         for (key, value) in &self.model {
             let one = Range { key: key.clone(), ..Range::default() };
-            let kvs = self.machine.view().range(&one).unwrap().kvs;
+            let kvs = self.process.machine.view().range(&one).unwrap().kvs;
             assert!(kvs.windows(value.len().max(1)).any(|part| part == value), "{key:?}");
         }
     }
@@ -239,13 +102,11 @@ impl Member {
         drop(self);
         let mut member = Self::open(&disk, segment_bytes);
         member.model = model;
-        // The restart has replayed the log, with no calls waiting for results.
-        member.results.clear();
         member
     }
 }
 
-fn put(rng: &mut Rng) -> RaftCommand {
+fn put(rng: &mut Chance) -> RaftCommand {
     let len = match rng.below(8) {
         0 => 5_000 + rng.below(60_000),
         1..3 => 500 + rng.below(3_000),
@@ -264,66 +125,33 @@ fn delete_most() -> RaftCommand {
     })
 }
 
-/// Fills the disk with batches of admitted commands, and writes checkpoints from time to time.
-fn fill(member: &mut Member, rng: &mut Rng) {
-    for _ in 0..1_000_000 {
-        let mut sum = Demand::default();
-        for _ in 0..1 + rng.below(20) {
-            let command = put(rng);
-            sum.add(command.demand());
-            if !member.has_space(sum) {
-                member.drive();
-                member.settle();
-                return;
-            }
-            member.propose(command);
-        }
-        member.drive();
-        member.settle();
-        if rng.below(10) == 0 {
-            assert!(member.run_maintenance(), "a checkpoint has its reserve");
-        }
-    }
-    panic!("the disk is never full");
-}
-
 fn fill_and_free(seed: u64) {
-    let mut rng = Rng(seed);
+    let mut rng = Chance::new(seed);
     let disk = Sim::new(seed);
     let capacity = (24 << 20) + rng.below(16 << 20);
     disk.set_capacity(capacity);
     let segment = 4 << 20;
     let mut member = Member::open(&disk, segment);
     for _ in 0..2 {
-        fill(&mut member, &mut rng);
+        while member.execute((0..1 + rng.below(20)).map(|_| put(&mut rng)).collect()) {}
         member.check();
         if rng.below(2) == 0 {
             member = member.reopened(segment);
             member.check();
         }
-        let delete = member.propose(delete_most());
-        member.drive();
-        member.settle();
-        assert_eq!(member.results.get(&delete), Some(&true), "a deletion succeeds");
-        let revision = member.machine.store().revision().0;
-        let compact = member.propose(RaftCommand::Compact { revision, physical: false });
-        member.drive();
-        member.settle();
-        assert_eq!(member.results.get(&compact), Some(&true), "a compaction succeeds");
-        assert!(member.run_maintenance(), "a sweep and its checkpoints have their reserve");
-        member.consensus.prepare();
-        member.drive();
-        member.machine.recheck_space();
-        let more = put(&mut rng).demand();
-        assert!(member.has_space(more), "space was reclaimed");
+        assert!(member.execute(vec![delete_most()]), "a deletion succeeds");
+        let revision = member.process.machine.store().revision().0;
+        assert!(member.execute(vec![RaftCommand::Compact { revision, physical: false }]));
+        member.process.pass(Duration::from_secs(70));
+        assert!(member.execute(vec![put(&mut rng)]), "the alarm has cleared itself");
         member.check();
     }
-    member.machine.store().verify().unwrap();
+    member.process.machine.store().verify().unwrap();
 }
 
 /// Proposes without admission control, as if the leader had more space than this member.
 fn stall_and_resume(seed: u64) {
-    let mut rng = Rng(seed);
+    let mut rng = Chance::new(seed);
     let disk = Sim::new(seed);
     let capacity = (12 << 20) + rng.below(8 << 20);
     disk.set_capacity(capacity);
@@ -333,46 +161,42 @@ fn stall_and_resume(seed: u64) {
     let mut member = Member::open(&disk, segment);
     // A new member allocates its second segment only after some writes, when the tree may already
     // have taken the space. The smallest disks are full before all spare segments exist.
-    let wal = member.consensus.log().wal();
+    let wal = member.process.consensus.log().wal();
     while wal.maintain().inspect_err(|e| assert!(e.is_full(), "{e}")).unwrap_or(false) {}
-    let mut stalls = 0;
-    for _ in 0..100_000 {
-        put_or_wait(&mut member, &mut rng);
-        if rng.below(30) == 0 {
-            member.run_maintenance();
-        }
-        if member.is_stopped() {
-            stalls += 1;
-            if stalls > 3 {
-                break;
-            }
-            // Checkpoints and the removal of entries kept for followers may free space.
-            member.retry();
-        }
-    }
-    assert!(stalls > 0, "SEED={seed}: the disk is never full");
+    let appended = append_until_stalled(&mut member, &mut rng);
     assert!(member.count() > 0, "reads still work");
-    put_or_wait(&mut member, &mut rng);
-
+    // Checkpoints and the removal of entries kept for followers may free space.
+    member.process.pass(RETRIES);
     disk.set_capacity(4 * capacity);
-    for _ in 0..5 {
-        member.retry();
-    }
-    assert!(!member.is_stopped(), "an entry still waits");
-    assert_eq!(member.results.len() as u64, member.next - 1, "each proposal has a result");
-    assert!(member.results.values().all(|is_done| *is_done), "none was rejected");
+    member.process.pass(RETRIES);
+    assert_all_applied(&member, appended);
     member.check();
     let member = member.reopened(segment);
     member.check();
-    member.machine.store().verify().unwrap();
+    member.process.machine.store().verify().unwrap();
 }
 
 const COMPLETED_OR_STALLED: &str = "a put either completes or waits for space";
 
-fn put_or_wait(member: &mut Member, rng: &mut Rng) {
-    let id = member.propose(put(rng));
-    member.drive();
-    assert_ne!(member.results.contains_key(&id), member.is_stopped(), "{COMPLETED_OR_STALLED}");
+/// Returns the number of puts. Later ones would follow the NOSPACE alarm in the log.
+fn append_until_stalled(member: &mut Member, rng: &mut Chance) -> usize {
+    for appended in (4..100_000).step_by(4) {
+        (0..4).for_each(|_| member.append(put(rng)));
+        member.process.settle().unwrap();
+        let has_all = member.process.host.out.results.len() == appended;
+        assert_ne!((has_all, member.is_stalled()), (false, false), "{COMPLETED_OR_STALLED}");
+        if member.process.host.out.waits > 0 {
+            return appended;
+        }
+    }
+    panic!("the disk is never full");
+}
+
+fn assert_all_applied(member: &Member, appended: usize) {
+    let results = &member.process.host.out.results;
+    assert!(!member.is_stalled(), "an entry still waits");
+    assert!(results.is_sorted_by(|a, b| a.0 < b.0) && results.len() == appended, "one result each");
+    assert!(results.iter().all(|(_, is_done)| *is_done), "none was rejected");
 }
 
 fn each_seed(run: fn(u64)) {
@@ -417,22 +241,22 @@ fn skipping_a_stalled_entry_is_detected() {
 fn entries_wait_for_wal_space() {
     let disk = Sim::new(1);
     let mut member = Member::open(&disk, 1 << 20);
-    let mut rng = Rng(1);
-    member.propose(put(&mut rng));
-    member.drive();
+    let demand = Put::new("k", vec![0; 8 << 20]).space_estimate();
+    assert!(
+        member
+            .process
+            .machine
+            .has_space(revd_replica::Demand { cost: 0, growth: demand }, None)
+            .unwrap()
+    );
+    member.process.config.checkpoint_entries = u32::MAX;
     disk.set_capacity(disk.allocated());
-    let mut proposed = 0;
-    while member.unwritten.is_empty() {
-        proposed = member.propose(put(&mut rng));
-        member.drive();
-        assert!(proposed < 10_000, "the log is never full");
-    }
-    let full = member.unwritten[0].run().unwrap_err();
-    assert!(matches!(&full, Fatal::Log(error) if error.is_full()), "{full}");
-    assert!(!member.results.contains_key(&proposed), "not acknowledged");
+    let appended = append_until_stalled(&mut member, &mut Chance::new(1));
+    let raft = member.process.consensus.status();
+    assert!(raft.persisted < raft.last.index && !member.process.machine.is_stalled());
     disk.heal();
-    member.retry();
-    assert_eq!(member.results.get(&proposed), Some(&true));
+    member.process.pass(RETRIES);
+    assert_all_applied(&member, appended);
     member.check();
 }
 
@@ -443,9 +267,13 @@ fn rule_7_28_a_request_is_admitted_if_it_stays_below_the_quota() {
     let put = RaftCommand::Put(Put { key: "k".into(), value, ..Put::default() });
     let demand = put.demand();
     assert_eq!(demand.cost, 256 + 1 + 100);
-    let limit = member.machine.store().bytes_in_use() + demand.cost;
+    let limit = member.process.machine.store().bytes_in_use() + demand.cost;
     for (quota, passes) in [(limit + 1, true), (limit, false), (1, false)] {
-        assert_eq!(member.machine.has_space(demand, Some(quota)).unwrap(), passes, "{quota}");
+        assert_eq!(
+            member.process.machine.has_space(demand, Some(quota)).unwrap(),
+            passes,
+            "{quota}"
+        );
     }
-    assert!(member.machine.has_space(demand, None).unwrap(), "without a quota");
+    assert!(member.process.machine.has_space(demand, None).unwrap(), "without a quota");
 }

@@ -5,8 +5,6 @@
 //! counted. That covers copying, encoding and reading records, but not a scan that allocates
 //! nothing.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -14,12 +12,10 @@ use revd_api::authpb::Permission;
 use revd_api::authpb::permission::Type;
 use revd_disk::Sim;
 use revd_mvcc::{Compare, DeleteRange, Op, Put, Txn, Watch, WatchOptions};
-use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::auth::{Change, KeyChange, Need, PasswordHash, ROOT, Secret, TokenKey};
-use revd_replica::{
-    Author, Caller, Consensus, DecodedEntry, Identity, Machine, RaftCommand, RequestId, Retention,
-    Settings, recover, v2,
-};
+use revd_replica::{Caller, Machine, RaftCommand, v2};
+
+use crate::support::{Process, config, settings};
 
 const N: usize = 300;
 
@@ -29,30 +25,14 @@ const FACTOR_MAX: f64 = 18.0;
 /// A single member with authentication enabled. `ada` has the role `role`, which may read and write
 /// the keys that start with `a`.
 struct Member {
-    consensus: Consensus,
-    machine: Machine,
+    process: Process,
     /// The allocation count and allocated bytes of all measured work, including applying entries.
     counted: [u64; 2],
 }
 
 impl Member {
     fn open(disk: &Sim) -> Self {
-        let identity = Identity { cluster: 1, member: 7 };
-        let settings = Settings {
-            identity,
-            founders: vec![revd_replica::Member { id: 7, ..Default::default() }],
-            raft: Config::new(NodeId(7)),
-            log: revd_wal::Options::default(),
-            store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention::default(),
-            seed: 42,
-        };
-        let opened = recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
-        let (consensus, machine) = (opened.consensus, opened.machine);
-        let mut member = Self { consensus, machine, counted: [0; 2] };
-        member.consensus.handle(RaftInput::Campaign).unwrap();
-        member.apply_all();
-        member
+        Self { process: Process::start(disk, settings(1, 1), config()), counted: [0; 2] }
     }
 
     fn new(disk: &Sim) -> Self {
@@ -71,48 +51,28 @@ impl Member {
 
     fn count<T>(&mut self, work: impl FnOnce(&mut Machine) -> T) -> T {
         let mut result = None;
-        let seen = allocation_counter::measure(|| result = Some(work(&mut self.machine)));
-        self.counted[0] += seen.count_total;
-        self.counted[1] += seen.bytes_total;
+        let seen = allocation_counter::measure(|| result = Some(work(&mut self.process.machine)));
+        self.add(seen);
         result.unwrap()
     }
 
-    fn apply_all(&mut self) {
-        loop {
-            let output = self.consensus.take_output();
-            if output.persist.is_none() && output.committed.is_empty() {
-                return;
-            }
-            if let Some(persist) = output.persist {
-                self.consensus.done(persist.run().unwrap()).unwrap();
-            }
-            if !output.committed.is_empty() {
-                let applied = self
-                    .count(|machine| {
-                        machine
-                            .apply_entries(output.committed, &|_| true)
-                            .and_then(revd_replica::ApplyResult::complete)
-                    })
-                    .unwrap();
-                applied.responses.into_iter().for_each(|(_, result)| drop(result.unwrap()));
-                self.consensus.applied(self.machine.applied().index, None).unwrap();
-            }
-        }
+    fn add(&mut self, seen: allocation_counter::AllocationInfo) {
+        self.counted[0] += seen.count_total;
+        self.counted[1] += seen.bytes_total;
     }
 
     fn caller(&self, user: &str) -> Caller {
         Caller::User {
             name: user.into(),
-            auth_revision: self.machine.permissions().auth().revision(),
+            auth_revision: self.process.machine.permissions().auth().revision(),
         }
     }
 
     /// Applies a command, which must succeed, as a batch of its own.
     fn run(&mut self, user: &str, command: RaftCommand) {
-        let (author, request) = (Author::from(&self.caller(user)), RequestId(1));
-        let bytes = command.encode(request, &author);
-        self.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
-        self.apply_all();
+        self.process.apply_memory = Some(Vec::new());
+        self.process.execute(&self.caller(user), command).unwrap();
+        self.process.apply_memory.take().into_iter().flatten().for_each(|seen| self.add(seen));
     }
 
     fn change(&mut self, change: Change) {
@@ -293,7 +253,7 @@ fn operations_and_compares_of_a_transaction() {
 #[test]
 fn watches() {
     assert_linear(|member, count| {
-        let stream = member.machine.hub().stream(WatchOptions::default());
+        let stream = member.process.machine.hub().stream(WatchOptions::default());
         let respond = || assert!(stream.poll_next(Waker::noop()).is_ready());
         for n in 0..count {
             let range_end = if n % 2 == 0 { Bytes::new() } else { name("a", n + 1).into() };
@@ -341,10 +301,10 @@ fn a_role_with_many_permissions_is_complete_in_a_checkpoint() {
     let disk = Sim::new(1);
     let mut member = Member::new(&disk);
     (0..N).for_each(|n| member.change(grant("role", &name("k", n), "")));
-    let applied = member.machine.applied().index;
-    drop(member.machine.checkpoint(applied).unwrap().unwrap().run().unwrap());
+    let applied = member.process.machine.applied().index;
+    member.process.checkpoint().unwrap();
     drop(member);
-    let machine = Member::open(&disk).machine;
+    let machine = Member::open(&disk).process.event_loop.cx.machine;
     assert!(machine.checkpointed() >= applied);
     assert_eq!(machine.permissions().auth().role("role").unwrap().permissions().len(), N + 1);
 }

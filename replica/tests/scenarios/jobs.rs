@@ -1,58 +1,22 @@
 //! Tests when the state machine returns a job (blocking disk work for its caller to run), and what
 //! happens if a job is dropped.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{Config, Index, NodeId, RaftInput};
-use revd_replica::{
-    Author, DecodedEntry, Identity, Job, JobDone, Machine, Member, Opened, RaftCommand, RequestId,
-    Retention, Settings, recover,
-};
+use revd_raft::Index;
+use revd_replica::{Caller, Job, JobDone, Machine, RaftCommand};
 
-/// A single member that has put a key twice, and has compacted the first revision.
-fn open() -> Opened {
-    let identity = Identity { cluster: 7, member: 1 };
-    let settings = Settings {
-        identity,
-        founders: vec![Member { id: 1, ..Member::default() }],
-        raft: Config::new(NodeId(1)),
-        log: revd_wal::Options::default(),
-        store: revd_mvcc::Options::new(identity.owner()),
-        retention: Retention::default(),
-        seed: 1,
-    };
-    let mut member = recover::open(Arc::new(Sim::new(1)), Path::new("data"), settings).unwrap();
-    member.consensus.handle(RaftInput::Campaign).unwrap();
-    let put = || RaftCommand::Put(Put { key: "key".into(), ..Put::default() });
-    drive(&mut member);
+use crate::support::{Process, config, settings};
+
+/// A state machine that has put a key twice, and has compacted the first revision.
+fn open() -> Machine {
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config());
+    let put = || RaftCommand::Put(Put::new("key", ""));
     for command in [put(), put(), RaftCommand::Compact { revision: 3, physical: true }] {
-        let (author, request) = (Author::default(), RequestId(1));
-        let bytes = command.encode(request, &author);
-        member.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
-        drive(&mut member);
+        member.submit(&Caller::Anonymous, command);
     }
-    member
-}
-
-/// Makes the proposals durable and applies them.
-fn drive(Opened { consensus, machine, .. }: &mut Opened) {
-    loop {
-        let output = consensus.take_output();
-        if output.persist.is_none() && output.committed.is_empty() {
-            break;
-        }
-        if let Some(persist) = output.persist {
-            consensus.done(persist.run().unwrap()).unwrap();
-        }
-        let application = machine
-            .apply_entries(output.committed, &|_| true)
-            .and_then(revd_replica::ApplyResult::complete)
-            .unwrap();
-        consensus.applied(machine.applied().index, application.reconfigured).unwrap();
-    }
+    member.iterate(false).unwrap();
+    member.event_loop.cx.machine
 }
 
 fn complete(machine: &mut Machine, job: Job) {
@@ -62,7 +26,7 @@ fn complete(machine: &mut Machine, job: Job) {
 
 #[test]
 fn no_checkpoint_is_ahead_of_the_log() {
-    let machine = &mut open().machine;
+    let machine = &mut open();
     let applied = machine.applied().index;
     assert!(!machine.can_checkpoint(applied.previous()));
     assert!(machine.checkpoint(applied.previous()).unwrap().is_none());
@@ -77,7 +41,7 @@ fn no_checkpoint_is_ahead_of_the_log() {
 
 #[test]
 fn a_dropped_job_does_not_block_the_next() {
-    let machine = &mut open().machine;
+    let machine = &mut open();
     let durable = Index(u64::MAX);
     for is_run in [false, true, false] {
         // A dropped result is treated like a dropped job.

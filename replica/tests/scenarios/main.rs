@@ -13,4 +13,6 @@ mod read_index;
 mod single_member;
 mod snapshot;
 mod store_failures;
+#[path = "../support/mod.rs"]
+mod support;
 mod zero_copy;

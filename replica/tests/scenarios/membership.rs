@@ -6,38 +6,26 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{Config, Configuration, NodeId, RaftError, RaftInput};
+use revd_raft::{Configuration, NodeId};
+use revd_replica::internal::TICK;
 use revd_replica::recovery::force_new_cluster;
 use revd_replica::{
-    Author, CommandResponse, DecodedEntry, Identity, Job, JobDone, Member, Membership, OpenError,
-    RaftCommand, Rejected, RequestId, Retention, Settings, recover,
+    Applied, Caller, Member, Membership, OpenError, RaftCommand, Rejected, Settings,
 };
+
+use crate::support::{self, Process, config};
 
 const FIRST_MEMBER: u64 = 1;
 
 /// A single voter. Entries that need the acknowledgement of another member stay uncommitted.
 struct SingleVoter {
-    member: recover::Opened,
-    requests: u64,
+    member: Process,
 }
 
 fn settings(founders: Vec<Member>) -> Settings {
-    settings_of(FIRST_MEMBER, founders)
-}
-
-fn settings_of(member: u64, founders: Vec<Member>) -> Settings {
-    let identity = Identity { cluster: 7, member };
-    let mut log = revd_wal::Options::default();
-    log.segment_bytes = 64 << 10;
-    Settings {
-        identity,
-        founders,
-        raft: Config::new(NodeId(member)),
-        log,
-        store: revd_mvcc::Options::new(identity.owner()),
-        retention: Retention { decode_again: true, ..Retention::default() },
-        seed: 1,
-    }
+    let mut settings = Settings { founders, ..support::settings(FIRST_MEMBER, 0) };
+    (settings.log.segment_bytes, settings.retention.decode_again) = (64 << 10, true);
+    settings
 }
 
 fn member(id: u64, port: u16, is_learner: bool) -> Member {
@@ -48,67 +36,23 @@ fn member(id: u64, port: u16, is_learner: bool) -> Member {
 impl SingleVoter {
     fn open(disk: &Sim) -> Self {
         let settings = settings(vec![member(FIRST_MEMBER, 1, false)]);
-        let opened = recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
-        let mut voter = Self { member: opened, requests: 0 };
-        voter.member.consensus.handle(RaftInput::Campaign).unwrap();
-        voter.drive();
-        voter
+        Self { member: Process::start(disk, settings, config()) }
     }
 
-    /// Proposes a command, applies it, and returns the result.
-    fn get(&mut self, command: RaftCommand) -> Result<CommandResponse, Rejected> {
-        self.propose(command).expect("the leader accepts it");
-        let mut answers = self.drive();
-        assert_eq!(answers.len(), 1);
-        answers.remove(0)
-    }
-
-    fn propose(&mut self, command: RaftCommand) -> Result<(), RaftError> {
-        self.requests += 1;
-        let (request, author) = (RequestId(self.requests), Author::default());
-        let bytes = command.encode(request, &author);
-        self.member.consensus.submit(bytes, DecodedEntry { request, author, command })
+    fn get(&mut self, command: RaftCommand) -> Result<Applied, Rejected> {
+        self.member.execute(&Caller::Anonymous, command)
     }
 
     /// Proposes an invalid change. Raft rejects it if it can detect the error; otherwise the state
     /// machine does. In both cases nothing may change.
     fn assert_rejected(&mut self, change: Membership, why: Rejected) {
         let before = self.configuration();
-        if self.propose(RaftCommand::Membership(change.clone())).is_ok() {
-            let lines: Vec<_> =
-                self.drive().into_iter().map(|answer| answer.unwrap_err()).collect();
-            assert_eq!(lines, [why], "{change:?}");
-        }
+        assert_eq!(self.change(change.clone()).unwrap_err(), why, "{change:?}");
         assert_eq!(self.configuration(), before, "{change:?}");
     }
 
-    fn change(&mut self, change: Membership) -> Result<CommandResponse, Rejected> {
+    fn change(&mut self, change: Membership) -> Result<Applied, Rejected> {
         self.get(RaftCommand::Membership(change))
-    }
-
-    fn drive(&mut self) -> Vec<Result<CommandResponse, Rejected>> {
-        let mut answers = Vec::new();
-        loop {
-            let output = self.member.consensus.take_output();
-            let idle = output.persist.is_none() && output.committed.is_empty();
-            if let Some(persist) = output.persist {
-                self.member.consensus.done(persist.run().unwrap()).unwrap();
-            }
-            if !output.committed.is_empty() {
-                let application = self
-                    .member
-                    .machine
-                    .apply_entries(output.committed, &|_| true)
-                    .and_then(revd_replica::ApplyResult::complete)
-                    .unwrap();
-                let applied = self.member.machine.applied().index;
-                self.member.consensus.applied(applied, application.reconfigured).unwrap();
-                answers.extend(application.responses.into_iter().map(|(_, a)| a.map(|a| a.answer)));
-            }
-            if idle {
-                return answers;
-            }
-        }
     }
 
     fn configuration(&self) -> Configuration {
@@ -117,12 +61,7 @@ impl SingleVoter {
     }
 
     fn checkpoint(&mut self) {
-        let durable = self.member.consensus.status().persisted;
-        let job: Job = self.member.machine.checkpoint(durable).unwrap().unwrap();
-        let JobDone::Tree(done) = job.run().unwrap() else {
-            unreachable!("a checkpoint is a tree job")
-        };
-        self.member.machine.done(done).unwrap();
+        self.member.checkpoint().unwrap();
     }
 }
 
@@ -191,10 +130,15 @@ fn members_and_configuration_survive_a_restart_together() {
     let mut voter = SingleVoter::open(&disk);
     voter.change(Membership::Add(member(2, 2, true))).unwrap();
     voter.checkpoint();
-    voter.change(Membership::Add(member(3, 3, true))).unwrap();
-    // The second change is only in the log.
+    // The second change is only in the log, because no job runs.
+    voter
+        .member
+        .submit(&Caller::Anonymous, RaftCommand::Membership(Membership::Add(member(3, 3, true))));
+    voter.member.iterate(false).unwrap();
+    voter.member.write();
     drop(voter);
-    let voter = SingleVoter::open(&disk);
+    let mut voter = SingleVoter::open(&disk);
+    voter.member.campaign();
     assert_eq!(voter.configuration(), learners(&[2, 3]));
     assert!(voter.member.machine.members().get(3).is_some());
 }
@@ -203,50 +147,12 @@ fn members_and_configuration_survive_a_restart_together() {
 fn a_joining_member_starts_empty() {
     let disk = Sim::new(6);
     let joining = settings(Vec::new());
-    let opened = recover::open(Arc::new(disk), Path::new("data"), joining).unwrap();
+    let mut opened = Process::start(&disk, joining, config());
     assert_eq!(opened.machine.applied().index.0, 0);
     assert_eq!(opened.machine.configuration(), &Configuration::default());
     assert_eq!(opened.machine.members().iter().count(), 0);
-    let mut consensus = opened.consensus;
-    consensus.handle(RaftInput::Tick).unwrap();
-    assert!(consensus.take_output().messages.is_empty(), "there is no other member");
-}
-
-/// Delivers messages between two members until there are none left.
-fn exchange(one: &mut recover::Opened, other: &mut recover::Opened) {
-    let mut quiet = 0;
-    while quiet < 2 {
-        let mut sent = Vec::new();
-        let mut moved = false;
-        for member in [&mut *one, &mut *other] {
-            let output = member.consensus.take_output();
-            moved |= output.persist.is_some() || !output.committed.is_empty();
-            if let Some(persist) = output.persist {
-                member.consensus.done(persist.run().unwrap()).unwrap();
-            }
-            for job in output.jobs {
-                if let JobDone::Log(done) = job.run().unwrap() {
-                    member.consensus.done(done).unwrap();
-                    moved = true;
-                }
-            }
-            if !output.committed.is_empty() {
-                let application = member
-                    .machine
-                    .apply_entries(output.committed, &|_| true)
-                    .and_then(revd_replica::ApplyResult::complete)
-                    .unwrap();
-                let applied = member.machine.applied().index;
-                member.consensus.applied(applied, application.reconfigured).unwrap();
-            }
-            sent.extend(output.messages);
-        }
-        quiet = if moved || !sent.is_empty() { 0 } else { quiet + 1 };
-        for message in sent {
-            let to = if message.to.0 == FIRST_MEMBER { &mut *one } else { &mut *other };
-            to.consensus.handle(RaftInput::Message(message)).unwrap();
-        }
-    }
+    opened.pass(300 * TICK);
+    assert!(opened.host.out.messages.is_empty(), "there is no other member");
 }
 
 #[test]
@@ -257,14 +163,11 @@ fn a_joining_member_gets_the_bootstrap_entry_from_the_log() {
     // After a restart, the leader no longer knows the terms of entries that were applied long ago.
     drop(voter);
     let mut voter = SingleVoter::open(&disk);
-    let joining = settings_of(2, Vec::new());
-    let opened = recover::open(Arc::new(Sim::new(8)), Path::new("data"), joining);
-    let mut joiner = opened.unwrap();
-    voter.propose(RaftCommand::Membership(Membership::Add(member(2, 2, false)))).unwrap();
+    let mut joiner = Process::start(&Sim::new(8), support::settings(2, 0), config());
+    voter.change(Membership::Add(member(2, 2, false))).unwrap();
     for _ in 0..30 {
-        voter.member.consensus.handle(RaftInput::Tick).unwrap();
-        joiner.consensus.handle(RaftInput::Tick).unwrap();
-        exchange(&mut voter.member, &mut joiner);
+        voter.member.pass(TICK);
+        voter.member.exchange(&mut joiner);
     }
     assert_eq!(joiner.machine.applied(), voter.member.machine.applied());
     assert_eq!(joiner.machine.members(), voter.member.machine.members());
@@ -292,9 +195,10 @@ fn without_quorum(disk: &Sim) {
     voter.change(Membership::Add(member(2, 2, true))).unwrap();
     voter.change(Membership::Add(member(3, 3, false))).unwrap();
     for key in ["c", "d", "e"] {
-        voter.propose(put(key)).unwrap();
+        voter.member.submit(&Caller::Anonymous, put(key));
     }
-    assert!(voter.drive().is_empty(), "one of two is not a quorum");
+    voter.member.settle().unwrap();
+    assert!(voter.member.host.calls.take_responses().is_empty(), "one of two is not a quorum");
 }
 
 fn survive(disk: &Sim) -> Result<Option<force_new_cluster::Survival>, OpenError> {

@@ -10,161 +10,69 @@
 //! No message is duplicated, delayed or reordered in these tests. Some are lost with broken
 //! connections, and appends reach a member only after their stream has reconnected.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_mvcc::{Lease, Put};
-use revd_raft::{Config, NodeId, RaftInput, RaftMessage, RoleChange, Rpc};
+use revd_raft::{RaftMessage, Rpc};
 use revd_replica::consensus::reads::ASK_AGAIN;
-use revd_replica::{
-    Author, DecodedEntry, Identity, Leases, Member, Now, RaftCommand, Reads, RequestId, Retention,
-    Settings, lessor, recover,
-};
+use revd_replica::internal::TICK;
+use revd_replica::{Caller, RaftCommand};
+
+use crate::support::{CallId, Process, Response, config, settings};
 
 const MS: u64 = 1_000_000;
 
 /// A lease that each member knows from its start.
 const LEASE: i64 = 5;
 
-struct Node {
-    now: Now,
-    role: RoleChange,
-    leases: Leases<&'static str>,
-    member: recover::Opened,
-    reads: Reads<&'static str>,
-    out: Vec<RaftMessage>,
-    /// The reads that were served, each with the revision that it saw.
-    served: Vec<(&'static str, i64)>,
+/// The calls before and after a restart or a freeze.
+const BEFORE: CallId = 1;
+const AFTER: CallId = 2;
+
+fn open(disk: &Sim, id: u64) -> Process {
+    let member = Process::start(disk, settings(id, 3), config());
+    member.shared.leases.lock().replace([(LEASE, Lease::new(60))]);
+    member
 }
 
-impl Node {
-    fn open(disk: &Sim, id: u64) -> Node {
-        let identity = Identity { cluster: 7, member: id };
-        let settings = Settings {
-            identity,
-            founders: (1..=3).map(|id| Member { id, ..Member::default() }).collect(),
-            raft: Config::new(NodeId(id)),
-            log: revd_wal::Options::default(),
-            store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention::default(),
-            seed: id,
-        };
-        let member = recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
-        let limits = lessor::Options {
-            election_timeout: 1000 * MS,
-            longest_gap: 300 * MS,
-            retry: 7000 * MS,
-            checkpoint_interval: None,
-        };
-        Node {
-            now: Now(0),
-            role: RoleChange::default(),
-            leases: Leases::new(limits, [(LEASE, Lease::new(60))]),
-            member,
-            reads: Reads::default(),
-            out: Vec::new(),
-            served: Vec::new(),
-        }
-    }
-
-    /// Runs the driver loop until it is idle.
-    fn drive(&mut self) {
-        self.reads.ask(&mut self.member.consensus, self.now).unwrap();
-        self.leases.expire(&mut self.member.consensus, self.now);
-        loop {
-            let output = self.member.consensus.take_output();
-            let idle =
-                output.persist.is_none() && output.committed.is_empty() && output.reads.is_empty();
-            self.role = output.role.unwrap_or(self.role);
-            if let Some(persist) = output.persist {
-                self.member.consensus.done(persist.run().unwrap()).unwrap();
-            }
-            for read in output.reads {
-                self.leases.read_known(&mut self.member.consensus, read.id, self.now);
-                self.reads.known(read);
-            }
-            self.out.extend(output.messages);
-            if !output.committed.is_empty() {
-                let application = self
-                    .member
-                    .machine
-                    .apply_entries(output.committed, &|_| true)
-                    .and_then(revd_replica::ApplyResult::complete)
-                    .unwrap();
-                let applied = self.member.machine.applied().index;
-                self.member.consensus.applied(applied, application.reconfigured).unwrap();
-                let (changes, begun) = (application.leases, application.term_begun);
-                self.leases.applied(
-                    &mut self.member.consensus,
-                    changes,
-                    begun,
-                    self.role,
-                    self.now,
-                );
-            }
-            let revision = self.member.machine.view().revision().0;
-            let ready = self.reads.ready(self.member.machine.applied().index);
-            self.served.extend(ready.map(|call| (call, revision)));
-            if idle {
-                return;
-            }
-        }
-    }
-
-    fn put(&mut self, value: &'static str) {
-        let put = Put { key: "key".into(), value: value.into(), ..Put::default() };
-        let (request, author, command) = (RequestId(1), Author::default(), RaftCommand::Put(put));
-        let bytes = command.encode(request, &author);
-        self.member.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
-        self.drive();
-    }
-
-    fn renew(&mut self, call: &'static str) {
-        self.leases.renew(&mut self.member.consensus, LEASE, call, self.now);
-        self.drive();
-    }
-
-    /// The calls that have renewed the lease since this was last called.
-    fn renewed(&mut self) -> Vec<&'static str> {
-        let renewed = self.leases.answers().filter(|(_, result)| *result == Ok(Some(60)));
-        renewed.map(|(call, _)| call).collect()
-    }
-
-    fn revision(&self) -> i64 {
-        self.member.machine.view().revision().0
-    }
+fn put(member: &mut Process, value: &'static str) {
+    member.submit(&Caller::Anonymous, RaftCommand::Put(Put::new("key", value)));
+    member.settle().unwrap();
 }
 
-/// Delivers all messages between two members in order, until there are none left.
-fn exchange(one: &mut Node, other: &mut Node) {
-    while pass(one, other, true) + pass(other, one, true) > 0 {}
+fn read(member: &mut Process, call: CallId) {
+    member.barrier(call);
+    member.settle().unwrap();
 }
 
-/// Delivers the messages from `from` to `to` in order, but appends only if their stream is
-/// connected. Messages for other members stay.
-fn pass(from: &mut Node, to: &mut Node, appends: bool) -> usize {
-    let id = to.member.consensus.status().id;
-    let (arriving, rest): (Vec<_>, Vec<_>) = from.out.drain(..).partition(|m| m.to == id);
-    from.out = rest;
-    let count = arriving.len();
-    for message in arriving {
-        if appends || !matches!(message.body, Rpc::Append { .. }) {
-            to.member.consensus.handle(RaftInput::Message(message)).unwrap();
-            to.drive();
-        }
-    }
-    count
+fn renew(member: &mut Process, call: CallId) {
+    member.keep_alive(call, LEASE);
+    member.settle().unwrap();
+}
+
+/// The reads and renewals that have succeeded since the last call.
+fn served(member: &Process) -> Vec<CallId> {
+    let responses = member.host.calls.take_responses().into_iter();
+    let is_served = |it: &Response| matches!(it, Response::Done | Response::Renewed(Some(60)));
+    responses.filter(|(_, it)| is_served(it)).map(|(call, _)| call).collect()
+}
+
+fn all(_: &RaftMessage) -> bool {
+    true
+}
+
+fn no_appends(message: &RaftMessage) -> bool {
+    !matches!(message.body, Rpc::Append { .. })
 }
 
 /// Three members, of which the first is the leader.
-fn cluster(disks: &[Sim; 3]) -> [Node; 3] {
-    let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Node::open(&disks[id as usize - 1], id));
-    one.member.consensus.handle(RaftInput::Campaign).unwrap();
-    one.drive();
+fn cluster(disks: &[Sim; 3]) -> [Process; 3] {
+    let [mut one, mut two, mut three] = [1, 2, 3].map(|id| open(&disks[id as usize - 1], id));
+    one.campaign();
     for _ in 0..4 {
-        exchange(&mut one, &mut two);
-        exchange(&mut one, &mut three);
+        one.exchange(&mut two);
+        one.exchange(&mut three);
     }
     [one, two, three]
 }
@@ -172,110 +80,98 @@ fn cluster(disks: &[Sim; 3]) -> [Node; 3] {
 /// The latency to the leader is so high that a member always retries before the response arrives.
 #[test]
 fn a_late_response_still_serves_the_read() {
-    let [mut one, mut two, mut three] = cluster(&[Sim::new(1), Sim::new(2), Sim::new(3)]);
-    two.reads.push("far away");
-    two.drive();
-    assert_eq!(two.reads.overdue(Now(ASK_AGAIN)).len(), 1);
-    two.drive();
-    assert_eq!(two.out.len(), 2, "the request was retried");
-    two.out.truncate(1);
-    pass(&mut two, &mut one, true);
-    exchange(&mut one, &mut three);
-    pass(&mut one, &mut two, true);
-    assert_eq!(two.served.len(), 1);
+    let [mut one, mut two, mut three] = cluster(&[1, 2, 3].map(Sim::new));
+    read(&mut two, BEFORE);
+    let first = std::mem::take(&mut two.host.out.messages);
+    two.pass(Duration::from_nanos(ASK_AGAIN + 200 * MS));
+    let retries = std::mem::replace(&mut two.host.out.messages, first);
+    assert!(retries.iter().any(|it| matches!(it.body, Rpc::ReadIndex { .. })), "{retries:?}");
+    one.receive_from(&mut two, all);
+    one.exchange(&mut three);
+    two.receive_from(&mut one, all);
+    assert_eq!(served(&two), [BEFORE]);
 }
 
 #[test]
 fn a_read_after_a_restart_sees_what_was_acknowledged_before_it() {
-    let disks = [Sim::new(1), Sim::new(2), Sim::new(3)];
+    let disks = [1, 2, 3].map(Sim::new);
     let [mut one, mut two, mut three] = cluster(&disks);
-    one.put("old");
-    exchange(&mut one, &mut two);
-    exchange(&mut one, &mut three);
+    put(&mut one, "old");
+    one.exchange(&mut two);
+    one.exchange(&mut three);
 
     // Member 2 requests a read index and is killed. The connections to member 3 break, too.
-    two.reads.push("before");
-    two.drive();
-    pass(&mut two, &mut one, true);
-    one.out.clear();
+    read(&mut two, BEFORE);
+    one.receive_from(&mut two, all);
+    one.host.out.messages.clear();
     drop(two);
-    let mut two = Node::open(&disks[1], 2);
+    let mut two = open(&disks[1], 2);
 
     // Member 3 is connected again, and a write is acknowledged.
-    one.put("new");
-    exchange(&mut one, &mut three);
-    one.out.clear();
-    let acknowledged = one.revision();
-    assert_eq!(acknowledged, 3, "it is committed, and applied on the proposing member");
+    put(&mut one, "new");
+    one.exchange(&mut three);
+    one.host.out.messages.clear();
+    assert_eq!(one.machine.view().revision().0, 3);
 
     // Member 2 hears from the leader, and a client reads from member 2.
-    while one.out.is_empty() {
-        one.member.consensus.handle(RaftInput::Tick).unwrap();
-        one.drive();
+    while !two.receive_from(&mut one, no_appends) {
+        one.pass(TICK);
     }
-    pass(&mut one, &mut two, false);
-    two.reads.push("after");
-    two.drive();
-    pass(&mut two, &mut one, true);
-    pass(&mut one, &mut two, false);
+    read(&mut two, AFTER);
     // The leader finds out that member 2 lacks the lost appends.
-    for _ in 0..50 {
-        one.member.consensus.handle(RaftInput::Tick).unwrap();
-        one.drive();
-        exchange(&mut one, &mut two);
+    for round in 0..50 {
+        one.receive_from(&mut two, all);
+        two.receive_from(&mut one, if round == 0 { no_appends } else { all });
+        if served(&two) == [AFTER] {
+            return assert_eq!(two.machine.view().revision().0, 3);
+        }
+        one.pass(TICK);
     }
-    assert!(!two.served.is_empty(), "the read is served");
-    for (read, revision) in &two.served {
-        assert!(*revision >= acknowledged, "{read:?} sees {revision}, not {acknowledged}");
-    }
+    panic!("the read is not served");
 }
 
 /// A leader requests a leadership confirmation, and is frozen for `time` before it processes the
 /// response.
-fn frozen_before_the_response(time: u64) -> (Node, Node) {
-    let [mut one, mut two, _] = cluster(&[Sim::new(1), Sim::new(2), Sim::new(3)]);
-    one.now.0 += 1000 * MS;
-    one.renew("before");
-    pass(&mut one, &mut two, true);
-    one.now.0 += time;
-    pass(&mut two, &mut one, true);
+fn frozen_before_the_response(time: u64) -> (Process, Process) {
+    let [mut one, mut two, _] = cluster(&[1, 2, 3].map(Sim::new));
+    one.host.now.0 += 1000 * MS;
+    renew(&mut one, BEFORE);
+    two.receive_from(&mut one, all);
+    one.host.now.0 += time;
+    one.receive_from(&mut two, all);
     (one, two)
 }
 
 #[test]
 fn no_lease_is_renewed_on_a_confirmation_from_before_a_long_freeze() {
     let (mut one, mut two) = frozen_before_the_response(20_000 * MS);
-    one.renew("after");
-    assert!(one.renewed().is_empty(), "another member may have led for long");
-    exchange(&mut one, &mut two);
-    assert_eq!(one.renewed(), ["before", "after"]);
+    renew(&mut one, AFTER);
+    assert!(served(&one).is_empty(), "another member may have led for long");
+    one.exchange(&mut two);
+    assert_eq!(served(&one), [BEFORE, AFTER]);
 }
 
 #[test]
 fn a_confirmation_from_before_a_short_freeze_is_trusted_once() {
     let (mut one, mut two) = frozen_before_the_response(900 * MS);
-    for _ in 0..2 {
-        one.drive();
-        one.now.0 += 100 * MS;
-    }
-    one.renew("after");
-    assert_eq!(one.renewed(), ["before"]);
-    exchange(&mut one, &mut two);
-    assert_eq!(one.renewed(), ["after"]);
+    one.pass(20 * TICK);
+    renew(&mut one, AFTER);
+    assert_eq!(served(&one), [BEFORE]);
+    one.exchange(&mut two);
+    assert_eq!(served(&one), [AFTER]);
 }
 
 #[test]
 fn a_leader_frozen_before_its_first_commit_confirms_before_it_renews() {
-    let [mut one, mut two] = [1, 2].map(|id| Node::open(&Sim::new(id), id));
-    one.member.consensus.handle(RaftInput::Campaign).unwrap();
-    one.drive();
-    while !one.leases.lessor().is_leading() {
-        assert!(pass(&mut one, &mut two, true) > 0, "the election makes progress");
-        one.now.0 += 20_000 * MS;
-        pass(&mut two, &mut one, true);
+    let [mut one, mut two] = [1, 2].map(|id| open(&Sim::new(id), id));
+    one.campaign();
+    while !one.shared.leases.lock().lessor().is_leading() {
+        assert!(two.receive_from(&mut one, all), "the election makes progress");
+        one.host.now.0 += 20_000 * MS;
+        one.receive_from(&mut two, all);
     }
-    one.renew("after");
-    assert!(one.renewed().is_empty(), "another member may have led for long");
-    exchange(&mut one, &mut two);
-    assert_eq!(one.renewed(), ["after"]);
+    renew(&mut one, AFTER);
+    assert!(served(&one).is_empty(), "another member may have led for long");
+    one.exchange(&mut two);
+    assert_eq!(served(&one), [AFTER]);
 }

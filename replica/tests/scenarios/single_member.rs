@@ -3,130 +3,56 @@
 //! In the test, a second member joins and leaves while both members accept writes, and each step
 //! happens at a random time.
 
-use std::collections::VecDeque;
-use std::path::Path;
-use std::sync::Arc;
-
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{Config, NodeId, RaftInput, RaftMessage};
-use revd_replica::job::PersistJob;
-use revd_replica::{
-    Author, Committed, DecodedEntry, Identity, JobDone, Member, Membership, Opened, RaftCommand,
-    RequestId, Retention, Settings, SingleMemberReads, recover,
-};
+use revd_raft::RaftMessage;
+use revd_replica::internal::TICK;
+use revd_replica::{Caller, Member, Membership, RaftCommand};
 use revd_sim::Chance;
 
-struct Node {
-    opened: Opened,
-    fast_path: SingleMemberReads,
-    /// Persist jobs that have not run yet.
-    unwritten: VecDeque<PersistJob>,
-    /// Committed entries that other members may already know, but that are not published here.
-    unapplied: Vec<Committed>,
-}
+use crate::support::{Process, config, settings};
 
-fn member(id: u64, is_learner: bool) -> Member {
-    Member { id, peer_urls: vec![format!("http://m{id}")], is_learner, ..Member::default() }
-}
-
-impl Node {
-    fn open(id: u64, founders: Vec<Member>, seed: u64) -> Self {
-        let identity = Identity { cluster: 7, member: id };
-        let mut log = revd_wal::Options::default();
-        log.segment_bytes = 64 << 10;
-        let settings = Settings {
-            identity,
-            founders,
-            raft: Config::new(NodeId(id)),
-            log,
-            store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention::default(),
-            seed,
-        };
-        let opened = recover::open(Arc::new(Sim::new(id)), Path::new("data"), settings).unwrap();
-        let (unwritten, unapplied) = (VecDeque::new(), Vec::new());
-        Self { opened, fast_path: SingleMemberReads::default(), unwritten, unapplied }
-    }
-
-    /// Proposes a command. A rejection does not matter, because more proposals follow.
-    fn propose(&mut self, command: RaftCommand) {
-        let (author, request) = (Author::default(), RequestId(1));
-        let bytes = command.encode(request, &author);
-        let _ = self.opened.consensus.submit(bytes, DecodedEntry { request, author, command });
-    }
-
-    fn put(&mut self) {
-        self.propose(RaftCommand::Put(Put { key: "key".into(), ..Put::default() }));
-    }
-
-    /// One iteration of the driver loop. Committed entries are applied only in the next one,
-    /// because other members may learn earlier that they are committed.
-    fn drive(&mut self, sent: &mut Vec<RaftMessage>) {
-        if !self.unapplied.is_empty() {
-            let committed = std::mem::take(&mut self.unapplied);
-            let application = self
-                .opened
-                .machine
-                .apply_entries(committed, &|_| true)
-                .and_then(revd_replica::ApplyResult::complete)
-                .unwrap();
-            let applied = self.opened.machine.applied().index;
-            self.opened.consensus.applied(applied, application.reconfigured).unwrap();
-        }
-        let output = self.opened.consensus.take_output();
-        self.fast_path.look(&self.opened.consensus, self.opened.machine.applied());
-        for job in output.jobs {
-            if let JobDone::Log(done) = job.run().unwrap() {
-                self.opened.consensus.done(done).unwrap();
-            }
-        }
-        sent.extend(output.messages);
-        self.unapplied = output.committed;
-        self.unwritten.extend(output.persist);
-    }
-
-    fn write(&mut self) {
-        if let Some(job) = self.unwritten.pop_front() {
-            self.opened.consensus.done(job.run().unwrap()).unwrap();
-        }
-    }
+fn open(id: u64, founders: u64, seed: u64) -> Process {
+    let mut settings = settings(id, founders);
+    (settings.log.segment_bytes, settings.seed) = (64 << 10, seed);
+    Process::open(&Sim::new(id), settings, config())
 }
 
 /// A second member joins, as a learner or a voter, and is removed. Returns how often the fast path
 /// was enabled before and after.
 fn join_and_leave(seed: u64) -> [u32; 2] {
     let mut rng = Chance::new(seed);
-    let mut members =
-        [Node::open(1, vec![member(1, false)], seed), Node::open(2, Vec::new(), seed)];
-    members[0].opened.consensus.handle(RaftInput::Campaign).unwrap();
-    let is_learner = rng.below(2) == 0;
-    let (mut sent, mut found) = (Vec::new(), [0; 2]);
+    let mut members = [open(1, 1, seed), open(2, 0, seed)];
+    let second = Member { id: 2, is_learner: rng.below(2) == 0, ..Member::default() };
+    let (mut sent, mut found) = (Vec::<RaftMessage>::new(), [0; 2]);
     for step in 0..600 {
-        let at = rng.below(2) as usize;
+        let member = &mut members[rng.place(2)];
         match rng.below(16) {
-            0..5 => members[at].drive(&mut sent),
-            5..8 => members[at].write(),
-            8..13 if !sent.is_empty() => {
-                let message: RaftMessage = sent.remove(rng.below(sent.len() as u64) as usize);
-                let to = &mut members[message.to.0 as usize - 1].opened.consensus;
-                let _ = to.handle(RaftInput::Message(message));
+            0..5 => {
+                // Applying waits, because the other member may learn earlier what is committed.
+                member.iterate(!member.is_blocked()).unwrap();
+                sent.append(&mut member.host.out.messages);
+                (0..member.host.jobs.len()).for_each(|_| member.work(0));
             }
-            13 => members[at].put(),
-            14 => drop(members[at].opened.consensus.handle(RaftInput::Tick)),
+            5..8 => member.write(),
+            8..13 if !sent.is_empty() => {
+                let message = sent.remove(rng.place(sent.len()));
+                members[message.to.0 as usize - 1].receive(message);
+            }
+            13 => _ = member.submit(&Caller::Anonymous, RaftCommand::Put(Put::new("key", ""))),
+            14 => member.host.now = member.host.now + TICK,
             _ if step < 100 => {}
             _ => {
-                let change = match step {
-                    ..300 => Membership::Add(member(2, is_learner)),
-                    _ => Membership::Remove(2),
+                let change = if step < 300 {
+                    Membership::Add(second.clone())
+                } else {
+                    Membership::Remove(2)
                 };
-                members
-                    .iter_mut()
-                    .for_each(|node| node.propose(RaftCommand::Membership(change.clone())));
+                member.submit(&Caller::Anonymous, RaftCommand::Membership(change));
             }
         }
-        let [first, second] = members.each_ref().map(|node| node.opened.machine.applied().index);
-        if members[0].fast_path.is_so() {
+        let [first, second] = members.each_ref().map(|member| member.machine.applied().index);
+        if members[0].shared.is_single_member() {
             assert!(second <= first, "seed {seed}, step {step}: {second} of {first} is published");
             found[usize::from(second.0 > 0)] += 1;
         }

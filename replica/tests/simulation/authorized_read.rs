@@ -15,8 +15,8 @@ use revd_replica::{Auth, Caller};
 use revd_sim::{Checked, Time};
 
 use crate::client::What;
-use crate::driver::CallId;
 use crate::event::{Event, MS};
+use crate::support::CallId;
 use crate::world::{World, by};
 
 /// The maximum number of attempts for a read, as in the server's API layer.
@@ -68,7 +68,7 @@ impl World {
     }
 
     fn readings(&mut self, idx: usize) -> &mut BTreeMap<CallId, AuthorizedRead> {
-        &mut self.members[idx].driver_mut().waiting.readings
+        &mut self.members[idx].tasks.readings
     }
 
     fn read_step(
@@ -78,7 +78,7 @@ impl World {
         range: &Range,
         reading: &mut AuthorizedRead,
     ) -> Checked<Option<End>> {
-        let machine = &self.members[idx].driver().machine;
+        let machine = &self.members[idx].process().machine;
         let (index, permissions) = (machine.applied().index.0, machine.permissions());
         let authorizes_next = reading.found.is_some() || self.rng.permille(500);
         match (&reading.pass, &reading.found) {

@@ -1,5 +1,6 @@
-//! The simulated clients. Each makes one call at a time and waits for the response. If the call
-//! fails or times out, the client switches to another member. All written values are unique.
+//! The simulated clients. Each makes one call at a time, and retries it until its own deadline as
+//! etcd's Go client does. After a failure it switches to another member, unless it has only one
+//! endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,19 +8,23 @@ use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Range, RangeResponse, ReadError, Txn};
 use revd_raft::NodeId;
 use revd_replica::auth::{Change, Refused};
+use revd_replica::internal::CallError;
 use revd_replica::{
-    Alarm, AlarmAction, Applied, Caller, Fatal, Membership, RaftCommand, Rejected, RequestId,
+    Alarm, AlarmAction, Applied, Caller, Membership, RaftCommand, Rejected, RequestId,
 };
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
-use crate::driver::{CallId, Proposal, Response};
 use crate::event::{Event, MS, SECOND};
 use crate::member::{self, Member};
 use crate::oracle::Floor;
+use crate::support::{CallId, Request, Response};
 use crate::world::{Actor, World, by, note};
 
 /// How many granted leases clients remember.
 const LEASES_KNOWN: usize = 12;
+
+/// The backoff of etcd's Go client.
+const RETRY_DELAY: Time = 25 * MS;
 
 pub(crate) struct Clients {
     pub(crate) calls: BTreeMap<CallId, Call>,
@@ -28,6 +33,7 @@ pub(crate) struct Clients {
     next_call: CallId,
     /// The number of values and leases so far.
     values: u64,
+    value_bits: u64,
     next_lease: i64,
     /// Granted leases that may still exist.
     leases: Vec<i64>,
@@ -73,8 +79,9 @@ pub(crate) struct Call {
     /// The incarnation of the member that received the call.
     pub(crate) life: Life,
     begun: Time,
+    deadline: Time,
     /// Whether a missing response is a violation.
-    must_respond: bool,
+    pub(crate) must_respond: bool,
     /// How many leaders had been elected when the call began.
     leaders: u64,
     floor: Floor,
@@ -97,15 +104,17 @@ pub(crate) enum What {
         lease: i64,
         is_sure: bool,
     },
+    Defragment,
 }
 
 impl Clients {
-    pub(crate) fn new(count: usize) -> Clients {
+    pub(crate) fn new(count: usize, value_bits: u64) -> Clients {
         Clients {
             calls: BTreeMap::new(),
             at: (0..count).collect(),
             next_call: 0,
             values: 0,
+            value_bits,
             next_lease: 0,
             leases: Vec::new(),
             settled: None,
@@ -118,14 +127,15 @@ impl Clients {
         }
     }
 
-    /// A new, unique value. Most are short; some take several pages.
+    /// A new, unique value. Most are short. The others have any order of magnitude.
     pub(crate) fn value(&mut self, rng: &mut Chance) -> Bytes {
         self.values += 1;
-        let length = match rng.below(40) {
-            0 => 5_000 + rng.below(20_000),
-            1..4 => rng.below(1_500),
+        let bits = match rng.below(100) {
+            0 => rng.between(12, self.value_bits),
+            1..25 => rng.between(4, 14),
             _ => 0,
         };
+        let length = rng.below(1 << bits);
         let mut value = format!("value {}", self.values).into_bytes();
         value.resize(value.len() + length as usize, b'.');
         value.into()
@@ -161,12 +171,12 @@ impl World {
         let life = self.members[idx].life;
         // A renewal may wait for an expiry in flight, which is retried after a while.
         let bound = match what {
-            What::Renew { .. } if self.clients.settled.is_some() => self.plan.pace.lessor.retry,
+            What::Renew { .. } if self.clients.settled.is_some() => self.plan.config.lessor.retry,
             _ => 0,
         };
         let command = match &what {
             What::Write { command, .. } => Some(command),
-            What::Read { .. } | What::Renew { .. } => None,
+            _ => None,
         };
         let caller = self.caller(idx, command);
         // A member that has just joined must first catch up.
@@ -176,14 +186,61 @@ impl World {
             self.clients.waiting_since.entry((idx, operation)).or_insert(begun);
         }
         let leaders = self.totals.leaders;
-        let call =
-            Call { client, member: idx, life, begun, must_respond, leaders, floor, caller, what };
+        let deadline = self.time + bound + self.plan.call_timeout;
+        self.attempt(
+            Call {
+                client,
+                member: idx,
+                life,
+                begun,
+                deadline,
+                must_respond,
+                leaders,
+                floor,
+                caller,
+                what,
+            },
+            0,
+        );
+    }
+
+    fn attempt(&mut self, call: Call, delay: Time) {
         let id = self.clients.next_call;
         self.clients.next_call += 1;
+        let time = self.time + delay + 1 + self.rng.below(MS);
+        self.queue.push(time, Event::Call(call.life, id, false));
+        self.queue.push(call.deadline, Event::Timeout(id));
         self.clients.calls.insert(id, call);
-        let time = self.time + 1 + self.rng.below(MS);
-        self.queue.push(time, Event::Call(self.members[idx].life, id, false));
-        self.queue.push(self.time + bound + self.plan.call_timeout, Event::Timeout(id));
+    }
+
+    /// A call has failed without any effect. The Go client repeats reads and renewals, but a write
+    /// only after the status `DEADLINE_EXCEEDED`. The server sees a new request then.
+    fn failed(&mut self, idx: usize, mut call: Call, why: &CallError) -> Checked {
+        self.totals.refused += 1;
+        let mut repeats =
+            call.client < self.plan.clients && self.time + RETRY_DELAY < call.deadline;
+        if let What::Write { request, .. } = &mut call.what {
+            self.totals.not_applied += 1;
+            self.oracle.not_applied(*request).map_err(by(idx))?;
+            repeats &= matches!(why, CallError::NoLeaderInTime | CallError::Timeout);
+            *request = self.oracle.issue();
+        }
+        let next =
+            self.only_endpoint(call.client).unwrap_or((call.member + 1) % self.members.len());
+        if repeats && self.members[next].is_up() && (call.client == 0 || self.is_healthy(next)) {
+            self.totals.retries += 1;
+            let life = self.members[next].life;
+            self.attempt(Call { member: next, life, must_respond: false, ..call }, RETRY_DELAY);
+        } else {
+            self.switch_member(call.client);
+        }
+        Ok(())
+    }
+
+    /// Every third client knows one member, for as long as that belongs to the cluster.
+    fn only_endpoint(&self, client: usize) -> Option<usize> {
+        Some(client / 3 % self.plan.voters as usize)
+            .filter(|idx| client % 3 == 2 && self.is_member(*idx))
     }
 
     /// Schedules a client's next call.
@@ -211,6 +268,7 @@ impl World {
         if self.clients.at[client] >= count || self.healing || self.rng.permille(50) {
             self.clients.at[client] = self.rng.place(count);
         }
+        self.clients.at[client] = self.only_endpoint(client).unwrap_or(self.clients.at[client]);
         // Clients that wait at a member with a lasting fault would leave the others idle.
         if client > 0 && !self.is_healthy(self.clients.at[client]) && !self.serving().is_empty() {
             self.clients.at[client] = self.rng.pick(&self.serving());
@@ -245,9 +303,14 @@ impl World {
         if let Some(command) = self.migration_step() {
             return self.write(command);
         }
-        if self.rng.permille(self.plan.compactions) {
+        if !self.healing && self.rng.permille(2) {
+            return What::Defragment;
+        }
+        let is_over_quota =
+            self.plan.config.quota.is_some() && !self.oracle.model.alarms.is_empty();
+        if self.rng.permille(if is_over_quota { 100 } else { self.plan.compactions }) {
             let back = self.rng.below(60) as i64;
-            let revision = (self.members[idx].driver().machine.view().revision().0 - back).max(1);
+            let revision = (self.members[idx].process().machine.view().revision().0 - back).max(1);
             return self.write(RaftCommand::Compact { revision, physical: false });
         }
         if self.changes_users() {
@@ -375,51 +438,10 @@ impl World {
 
     fn grant(&mut self) -> What {
         self.clients.next_lease += 1;
-        let least = self.plan.pace.lessor.election_timeout.div_ceil(SECOND);
+        let least = self.plan.config.lessor.election_timeout.div_ceil(SECOND);
         let ttl = least.max(self.rng.pick(&[1, 2, 4, 9])) as i64;
         let id = self.clients.next_lease;
         self.write(RaftCommand::LeaseGrant { id, ttl })
-    }
-
-    /// A call arrives at a member.
-    pub(crate) fn call_arrives(
-        &mut self,
-        idx: usize,
-        id: CallId,
-        is_forwarded: bool,
-    ) -> Result<(), Fatal> {
-        let Some(call) = self.clients.calls.get(&id) else { return Ok(()) };
-        let (what, caller) = (call.what.clone(), call.caller.clone());
-        let now = self.members[idx].clock(self.time);
-        let driver = self.members[idx].driver_mut();
-        match what {
-            What::Read { linearizable: false, .. } => driver.respond(id, Response::MayRead),
-            What::Write { request, command } => {
-                driver.propose(Proposal { call: id, request, caller, command })?;
-            }
-            What::Read { linearizable: true, .. } => driver.barrier(id),
-            // A leader uses its own lessor.
-            What::Renew { lease, .. } if is_forwarded || driver.leases.lessor().is_leading() => {
-                driver.keep_alive(lease, id, now);
-            }
-            What::Renew { .. } => {
-                let leader = driver.role.leader.map(member::idx_of);
-                self.forward(idx, leader, id);
-            }
-        }
-        self.drive_later(idx);
-        Ok(())
-    }
-
-    /// Forwards a renewal to the leader, because only the leader tracks lease deadlines.
-    fn forward(&mut self, idx: usize, leader: Option<usize>, id: CallId) {
-        let arrival = leader.and_then(|leader| Some((leader, self.rpc_arrival(idx, leader)?)));
-        match arrival.filter(|(leader, _)| self.members[*leader].is_up()) {
-            Some((leader, time)) => {
-                self.queue.push(time, Event::Call(self.members[leader].life, id, true));
-            }
-            None => self.members[idx].driver_mut().respond(id, Response::Failed),
-        }
     }
 
     /// A call times out.
@@ -446,8 +468,9 @@ impl World {
             call.what,
             self.diagnostics()
         );
-        if let Some(driver) = &mut self.members[call.member].driver {
-            driver.forget(id);
+        self.members[call.member].tasks.readings.remove(&id);
+        for process in self.members.iter().filter_map(|member| member.process.as_ref()) {
+            process.host.calls.cancel(id);
         }
         self.switch_member(call.client);
         Ok(())
@@ -465,57 +488,86 @@ impl World {
         let Some(call) = self.clients.calls.remove(&id) else { return Ok(()) };
         note!(self, "{}: responds to {:?} with {response:?}", idx + 1, call.what);
         match (&call.what, response) {
-            (_, Response::Failed) => {
-                self.totals.refused += 1;
+            (_, Response::Failed(why)) => return self.failed(idx, call, &why),
+            (_, Response::OutcomeUnknown) => {
+                self.totals.unknown_outcomes += 1;
                 self.switch_member(call.client);
                 return Ok(());
             }
-            (What::Write { request, command }, Response::Applied(result)) => {
+            (What::Write { request, command }, Response::Applied(Err(why), _))
+                if !self.oracle.is_committed(*request) && is_checked_early(command, why) =>
+            {
+                self.totals.over_quota += u64::from(why == Rejected::NoSpace);
+                return self.failed(idx, call, &CallError::Rejected(why));
+            }
+            (What::Defragment, Response::Done) => self.totals.defragmentations += 1,
+            (What::Write { request, command }, Response::Applied(mut result, reads)) => {
+                let read =
+                    result.as_mut().ok().zip(reads).map(|(it, reads)| it.answer.complete(&reads));
+                if let Some(Err(fatal)) = read {
+                    self.switch_member(call.client);
+                    return self.found_corruption(idx, fatal);
+                }
                 self.oracle.on_response(*request, &result, call.floor).map_err(by(idx))?;
                 self.written(&call, command, &result);
             }
-            (What::Read { .. }, Response::MayRead) if self.plan.has_users => {
+            (What::Read { .. }, Response::Done) if self.plan.has_users => {
                 self.clients.calls.insert(id, call);
                 return self.continue_read(idx, id);
             }
-            (What::Read { range, linearizable }, Response::MayRead) => {
-                let result = self.members[idx].driver().machine.view().range(range);
+            (What::Read { range, linearizable }, Response::Done) => {
+                let result = self.members[idx].process().machine.view().range(range);
                 self.has_read(idx, &call, range, *linearizable, result)?;
             }
-            // A deposed leader or a lagging member may not know a lease that exists.
-            (What::Renew { lease, is_sure: false }, Response::Renewed(None)) => {
-                let what = What::Renew { lease: *lease, is_sure: true };
-                self.clients.calls.insert(id, Call { what, ..call });
-                self.members[idx].driver_mut().barrier(id);
-                self.drive_later(idx);
-                return Ok(());
-            }
-            (What::Renew { lease, is_sure: true }, Response::MayRead) => {
-                let (lease, now) = (*lease, self.members[idx].clock(self.time));
-                self.clients.calls.insert(id, call);
-                self.members[idx].driver_mut().keep_alive(lease, id, now);
-                self.drive_later(idx);
-                return Ok(());
-            }
-            (What::Renew { lease, .. }, Response::Renewed(Some(ttl))) => {
-                ensure!(
-                    self.clients.revoked.get(lease).is_none_or(|at| *at > call.begun),
-                    "member {} renews lease {lease} after its revocation was acknowledged",
-                    idx + 1
-                );
-                self.totals.renewals += 1;
-                self.clients.completed.insert((call.member, Operation::Renew));
-                self.oracle.promised(*lease, ttl, call.begun);
-            }
-            (What::Renew { lease, is_sure: true }, Response::Renewed(None)) => {
-                self.clients.leases.retain(|known| known != lease);
-                self.oracle.unknown_lease(*lease, call.floor).map_err(by(idx))?;
+            (&What::Renew { lease, is_sure }, response) => {
+                return self.on_renewal(idx, (id, call), (lease, is_sure), &response);
             }
             (what, response) => {
                 return Err(Violation(format!("{what:?} gets {response:?}")));
             }
         }
         self.acknowledged(idx, &call);
+        Ok(())
+    }
+
+    fn on_renewal(
+        &mut self,
+        idx: usize,
+        (id, call): (CallId, Call),
+        (lease, is_sure): (i64, bool),
+        response: &Response,
+    ) -> Checked {
+        match response {
+            // A deposed leader or a lagging member may not know a lease that exists.
+            Response::Renewed(None) if !is_sure => {
+                let what = What::Renew { lease, is_sure: true };
+                self.clients.calls.insert(id, Call { what, ..call });
+                self.members[idx].process_mut().barrier(id);
+                self.drive_later(idx);
+            }
+            Response::Done if is_sure => {
+                self.clients.calls.insert(id, call);
+                self.members[idx].process_mut().keep_alive(id, lease);
+                self.drive_later(idx);
+            }
+            Response::Renewed(Some(ttl)) => {
+                ensure!(
+                    self.clients.revoked.get(&lease).is_none_or(|at| *at > call.begun),
+                    "member {} renews lease {lease} after its revocation was acknowledged",
+                    idx + 1
+                );
+                self.totals.renewals += 1;
+                self.clients.completed.insert((call.member, Operation::Renew));
+                self.oracle.promised(lease, *ttl, call.begun);
+                self.acknowledged(idx, &call);
+            }
+            Response::Renewed(None) => {
+                self.clients.leases.retain(|known| *known != lease);
+                self.oracle.unknown_lease(lease, call.floor).map_err(by(idx))?;
+                self.acknowledged(idx, &call);
+            }
+            response => return Err(Violation(format!("a renewal gets {response:?}"))),
+        }
         Ok(())
     }
 
@@ -528,8 +580,10 @@ impl World {
         }
         self.totals.settled += u64::from(self.clients.settled.is_some());
         // A member serves these even before it has caught up.
-        let is_easy =
-            matches!(call.what, What::Read { linearizable: false, .. } | What::Renew { .. });
+        let is_easy = matches!(
+            call.what,
+            What::Read { linearizable: false, .. } | What::Renew { .. } | What::Defragment
+        );
         *self.clients.served.entry(idx).or_default() += u64::from(!is_easy);
         self.client_later(call.client);
     }
@@ -596,6 +650,12 @@ impl World {
         }
     }
 
+    fn found_corruption(&mut self, idx: usize, fatal: revd_mvcc::Fatal) -> Checked {
+        ensure!(self.members[idx].is_corrupt, "a read fails at member {}: {fatal}", idx + 1);
+        self.members[idx].process_mut().inbox.push(Request::Corrupted(fatal));
+        Ok(())
+    }
+
     /// Checks the result of a read as the client receives it.
     pub(crate) fn has_read(
         &mut self,
@@ -607,9 +667,7 @@ impl World {
     ) -> Checked {
         let result = match result {
             // The read has found the corruption. The call gets no response.
-            Err(ReadError::Fatal(fatal)) if self.members[idx].is_corrupt => {
-                return self.after(idx, Err(fatal.into()));
-            }
+            Err(ReadError::Fatal(fatal)) => return self.found_corruption(idx, fatal),
             result => result,
         };
         if linearizable {
@@ -625,4 +683,9 @@ impl World {
         let floor = linearizable.then_some(call.floor);
         self.oracle.read(range, &result, floor).map_err(by(idx))
     }
+}
+
+/// Whether a member may reject a command for this reason without proposing it.
+fn is_checked_early(command: &RaftCommand, why: Rejected) -> bool {
+    why == Rejected::NoSpace || matches!(command, RaftCommand::Membership(_))
 }

@@ -30,7 +30,7 @@ impl World {
         if self.members[idx].is_corrupt {
             return Ok(());
         }
-        let hashed = self.members[idx].driver().machine.view().hash_kv(0);
+        let hashed = self.members[idx].process().machine.view().hash_kv(0);
         match hashed {
             Ok(hashed) => {
                 self.totals.hashed += 1;
@@ -51,7 +51,7 @@ impl World {
             return Ok(());
         }
         self.totals.compared += 1;
-        let machine = &self.members[idx].driver().machine;
+        let machine = &self.members[idx].process().machine;
         let applied = machine.applied();
         let committed = self.oracle.committed();
         ensure!(

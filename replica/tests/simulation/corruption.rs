@@ -148,9 +148,9 @@ impl World {
         if !self.members[idx].is_corrupt {
             return Ok(true);
         }
-        let driver = self.members[idx].driver_mut();
-        let log = driver.consensus.log().wal().verify().map(drop).map_err(Fatal::from);
-        match log.and_then(|()| scrub(&mut driver.machine)) {
+        let process = self.members[idx].process_mut();
+        let log = process.consensus.log().wal().verify().map(drop).map_err(Fatal::from);
+        match log.and_then(|()| scrub(&mut process.machine)) {
             Ok(()) => {
                 self.members[idx].is_corrupt = false;
                 self.members[idx].was_spared = true;
@@ -201,10 +201,10 @@ impl World {
     /// Records a member's progress in recovering from its peers.
     pub(crate) fn track_recovery(&mut self, idx: usize) {
         let member = &mut self.members[idx];
-        let Some(driver) = &member.driver else { return };
-        let holds = driver.consensus.status().persisted.0;
+        let Some(process) = &member.process else { return };
+        let holds = process.consensus.status().persisted.0;
         member.needs = member.needs.filter(|needs| holds < *needs);
-        if member.is_recovering && !driver.consensus.status().recovering {
+        if member.is_recovering && !process.consensus.status().recovering {
             member.is_recovering = false;
             self.totals.recovered += 1;
             note!(self, "{}: has recovered", idx + 1);

@@ -66,7 +66,7 @@ impl World {
 
     fn heal_only(&mut self, healthy: &[usize]) {
         note!(self, "only {:?} are healed", healthy.iter().map(|idx| idx + 1).collect::<Vec<_>>());
-        let timeout = self.plan.pace.lessor.election_timeout;
+        let timeout = self.plan.config.lessor.election_timeout;
         let sick: Vec<_> = (0..self.members.len()).filter(|idx| !healthy.contains(idx)).collect();
         let faults: Vec<_> = sick.iter().map(|idx| self.current_fault(*idx, timeout)).collect();
         self.end_faults();
@@ -138,7 +138,7 @@ impl World {
     }
 
     fn check_steady(&mut self) -> Checked {
-        let timeout = self.plan.pace.lessor.election_timeout;
+        let timeout = self.plan.config.lessor.election_timeout;
         let longest = self.longest_interruption(STEADY_TIMEOUTS * timeout)?;
         ensure!(
             longest <= INTERRUPTION_TIMEOUTS_MAX * timeout + SECOND,
@@ -173,8 +173,8 @@ impl World {
         let revision = self.oracle.model.revision;
         let compact = RaftCommand::Compact { revision, physical: false };
         let store = |world: &World, idx: usize| {
-            let driver = world.members[idx].driver.as_ref();
-            driver.map(|it| {
+            let process = world.members[idx].process.as_ref();
+            process.map(|it| {
                 (it.machine.store().compacted(), it.machine.store().finished_compaction())
             })
         };
@@ -184,7 +184,7 @@ impl World {
         let index = self.oracle.committed();
         self.require("the space is freed", |world| {
             let is_freed = |idx: &usize| {
-                let checkpointed = world.members[*idx].driver().machine.checkpointed().0;
+                let checkpointed = world.members[*idx].process().machine.checkpointed().0;
                 checkpointed >= index && store(world, *idx).unwrap().1 >= revision
             };
             world.serving().iter().all(is_freed)
@@ -193,8 +193,11 @@ impl World {
             world.members.iter().all(|member| {
                 let is_slow =
                     matches!(member.lasting, Some(Lasting::SlowDisk(time)) if time < SECOND / 2);
-                let Some(driver) = member.driver.as_ref().filter(|_| is_slow) else { return true };
-                driver.machine.applied().index.0 < index || driver.machine.checkpointed().0 >= index
+                let Some(process) = member.process.as_ref().filter(|_| is_slow) else {
+                    return true;
+                };
+                process.machine.applied().index.0 < index
+                    || process.machine.checkpointed().0 >= index
             })
         })
     }

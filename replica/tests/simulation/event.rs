@@ -10,10 +10,12 @@ pub(crate) const SECOND: Time = 1_000 * MS;
 
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A member's clock ticks.
+    /// The tasks beside a member's event loop run.
     Tick(Life),
-    /// A member runs one iteration of its driver loop.
+    /// A member runs one iteration of its event loop.
     Drive(Life),
+    /// The event loop's timer fires, if it is still set to this time.
+    Timer(Life, Time),
     /// A message arrives.
     Deliver(RaftMessage),
     /// A call arrives at a member. The flag is true if another member has forwarded it.
@@ -38,12 +40,16 @@ pub(crate) enum Event {
     Client(usize),
     /// A client's call times out.
     Timeout(usize),
+    /// A member stops waiting for the event loop's response to a write.
+    RequestTimeout(Life, usize),
     /// A watching client reads its stream.
     Watch(usize),
     /// A fault occurs.
     Fault,
     /// The member that is restarted regularly is killed again.
     Restart,
+    /// Links are cut, usually those of this member.
+    Cut(usize),
     /// All links work again.
     Reconnect,
     /// A member's disk has space again.
@@ -66,6 +72,7 @@ impl Event {
             self,
             Tick(_)
                 | Drive(_)
+                | Timer(..)
                 | Deliver(_)
                 | Call(..)
                 | Persist(_)

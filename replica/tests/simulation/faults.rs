@@ -6,6 +6,7 @@ use revd_sim::{Checked, Cut, Time};
 
 use crate::event::{Event, MS};
 use crate::member::id;
+use crate::support::{CallId, Request};
 use crate::world::{Actor, World, note};
 
 impl World {
@@ -29,6 +30,7 @@ impl World {
             weights.cuts,
             weights.pauses,
             weights.broken_connections,
+            weights.long_applies,
             weights.corruption,
         ];
         let mut drawn = self.rng.below(weights.iter().sum());
@@ -61,6 +63,7 @@ impl World {
             Some(5) => self.cut(idx),
             Some(6) => self.pause(idx),
             Some(7) => self.break_connection(random_member),
+            Some(8) => self.block(idx),
             _ => self.corrupt(idx),
         }
         Ok(())
@@ -95,7 +98,14 @@ impl World {
             return;
         }
         let leads = self.members[idx].leads();
-        match self.rng.below(4) {
+        match self.rng.below(5) {
+            4 => {
+                note!(self, "{}: shuts down", idx + 1);
+                let process = self.members[idx].process_mut();
+                process.call(CallId::MAX, Request::TransferToBestVoter);
+                process.inbox.push(Request::Stop);
+                self.drive_later(idx);
+            }
             0 => {
                 self.totals.kills += 1;
                 note!(self, "{}: is killed", idx + 1);
@@ -142,7 +152,7 @@ impl World {
         member.disk.kill();
         if member.is_faulty {
             // The disk is repaired before the member starts again.
-            member.disk.heal();
+            member.repair_disk();
             member.is_faulty = false;
         }
         self.comes_back(idx, within);
@@ -154,7 +164,7 @@ impl World {
         let member = &mut self.members[idx];
         // A new process has the same disk, so the disk's limits remain.
         member.is_faulty &= member.is_up();
-        member.disk.heal();
+        member.repair_disk();
     }
 
     /// The next write or sync of a random file fails, and the member must stop.
@@ -185,8 +195,7 @@ impl World {
         }
         self.totals.full_disks += 1;
         let left = self.rng.below(300 << 10);
-        member.disk.set_capacity(member.disk.allocated() + left);
-        member.is_faulty = true;
+        member.fill_disk(left);
         note!(self, "{}: has {left} bytes free", idx + 1);
         self.queue.push(self.time + outage, Event::FreeSpace(idx));
     }
@@ -197,19 +206,19 @@ impl World {
         if self.rng.permille(600) {
             return self.fill_disk(idx, outage);
         }
-        let outage = outage + 2 * self.plan.pace.lessor.election_timeout;
+        let outage = outage + 2 * self.plan.config.lessor.election_timeout;
         (0..self.members.len()).for_each(|idx| self.fill_disk(idx, outage));
     }
 
     /// The disk has space and works again.
     pub(crate) fn free_space(&mut self, idx: usize) {
         let member = &mut self.members[idx];
-        member.disk.heal();
+        member.repair_disk();
         member.is_faulty = false;
         note!(self, "{}: has space", idx + 1);
     }
 
-    fn cut(&mut self, idx: usize) {
+    pub(crate) fn cut(&mut self, idx: usize) {
         if self.network.is_cut() {
             return;
         }
@@ -236,6 +245,16 @@ impl World {
         note!(self, "{}: is paused", idx + 1);
         let outage = self.outage();
         self.members[idx].paused_until = self.time + outage;
+    }
+
+    /// The next apply takes long. Sometimes the member loses its links meanwhile.
+    fn block(&mut self, idx: usize) {
+        note!(self, "{}: will apply for long", idx + 1);
+        self.members[idx].blocked_until = self.time + self.outage();
+        if self.rng.permille(400) {
+            let time = self.time + self.rng.below(200 * MS);
+            self.queue.push(time, Event::Cut(idx));
+        }
     }
 
     /// A connection breaks, and the follower assumes that the leader has stopped.

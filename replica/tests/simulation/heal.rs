@@ -1,8 +1,8 @@
 //! The liveness check at the end of a run: faults stop, and the cluster must recover.
 
+use revd_replica::internal::Context;
 use revd_sim::{Checked, Time, Violation, ensure};
 
-use crate::driver::Driver;
 use crate::event::{Event, MS, SECOND};
 use crate::member::Member;
 use crate::watcher::Watcher;
@@ -23,20 +23,23 @@ impl World {
         note!(self, "all faults end");
         self.healing = true;
         self.network.heal();
+        // The operator removes the quota, which needs a restart.
+        let had_quota = self.plan.config.quota.take().is_some();
         // A late message could still depose a leader, and a slow disk could still delay one.
         self.queue.hasten(self.time + 1, Event::may_be_held_up);
         for idx in 0..self.members.len() {
             let member = &mut self.members[idx];
             member.paused_until = 0;
             member.slow_until = 0;
+            member.blocked_until = 0;
             member.lasting = None;
             member.is_faulty = false;
             member.will_crash = false;
             member.disk.crash_at(u64::MAX);
-            member.disk.heal();
+            member.repair_disk();
             self.queue.push(self.time + 1, Event::Start(idx));
             // A restarted member reads all its files again, and finds the corruption.
-            if self.members[idx].is_corrupt && self.members[idx].is_up() {
+            if (had_quota || self.members[idx].is_corrupt) && self.members[idx].is_up() {
                 self.kill(idx);
             }
         }
@@ -48,7 +51,7 @@ impl World {
         self.end_faults();
         let begun = self.time;
         // A leadership transfer in flight may still start an election.
-        self.pass(2 * self.plan.pace.lessor.election_timeout)?;
+        self.pass(2 * self.plan.config.lessor.election_timeout)?;
         self.clients.served.clear();
         self.until("every member serves", SERVE_DEADLINE, World::is_served)?;
         self.totals.heal_milliseconds += (self.time - begun) / MS;
@@ -81,8 +84,8 @@ impl World {
     /// has joined late is still catching up.
     fn are_watches_synced(&self, revision: i64) -> bool {
         self.watchers.iter().all(|watcher| {
-            let driver = watcher.member_idx().and_then(|idx| self.members[idx].driver.as_ref());
-            let there = driver.map_or(revision, |driver| driver.machine.view().revision().0);
+            let process = watcher.member_idx().and_then(|idx| self.members[idx].process.as_ref());
+            let there = process.map_or(revision, |process| process.machine.view().revision().0);
             watcher.has_seen(revision.min(there), &self.oracle.model)
         })
     }
@@ -118,11 +121,11 @@ impl World {
     pub(crate) fn diagnostics(&self) -> Vec<String> {
         let running = self.members.iter().filter(|member| member.is_up());
         let standing = running.map(|member| {
-            let Driver { consensus, machine, monitor, .. } = member.driver();
+            let Context { consensus, machine, host, .. } = &**member.process();
             let (stalled, applied) = (machine.is_stalled(), machine.applied());
             let peers: Vec<_> = consensus.peers().collect();
-            let (lasting, now) = (member.lasting, member.clock(self.time));
-            let health = (monitor.fault(), monitor.report(now));
+            let lasting = member.lasting;
+            let health = host.monitor(|monitor, now| (monitor.fault(), monitor.report(now)));
             format!("{lasting:?} {:?} {applied} {stalled} {health:?} {peers:?}", consensus.status())
         });
         standing.collect()
@@ -151,8 +154,8 @@ impl World {
     fn is_idle(&self) -> bool {
         let committed = self.oracle.committed();
         let has_applied = |idx: usize| {
-            let driver = self.members[idx].driver.as_ref();
-            driver.is_some_and(|driver| driver.machine.applied().index.0 == committed)
+            let process = self.members[idx].process.as_ref();
+            process.is_some_and(|process| process.machine.applied().index.0 == committed)
         };
         self.clients.calls.is_empty()
             && self.oracle.model.leases.is_empty()

@@ -1,10 +1,8 @@
 //! Experiments with default timeouts, in which only one fault or a priority disturbs a cluster.
 
-use revd_raft::RaftInput;
 use revd_replica::{Bug, RaftCommand, with_bug};
 use revd_sim::{Chance, Checked, Time};
 
-use crate::driver::Driver;
 use crate::event::{Event, MS, SECOND};
 use crate::lasting::Lasting;
 use crate::member::id;
@@ -31,12 +29,12 @@ fn world_with(seed: u64, priorities: &[i32], delay: Time) -> World {
     // The server's settings.
     plan.raft = revd_raft::Config::new(plan.raft.id);
     (plan.raft.election_ticks, plan.raft.short_reads, plan.raft.idle_tail_bytes) = (90, true, 0);
-    (plan.watchers, plan.pace.checkpoint) = (1, 500 * MS);
+    (plan.watchers, plan.value_bits) = (1, 15);
     plan.raft.resigns_without_quorum = true;
     plan.retention = revd_replica::Retention::default();
-    plan.pace.lessor = Driver::lessor_options(ELECTION_TIMEOUT, ELECTION_TIMEOUT / 10, None);
-    plan.pace.failover = revd_replica::consensus::failover::Options::new(ELECTION_TIMEOUT);
-    plan.pace.sends_pulses = false;
+    let deferral = plan.config.deferral;
+    plan.config = crate::support::config();
+    (plan.config.checkpoint_entries, plan.config.deferral) = (30, deferral);
     let mut world = World::planned(plan, rng, None).expect("a world begins");
     world.pass(6 * SECOND).unwrap();
     world.totals.leaders = 0;
@@ -48,11 +46,13 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 fn term(world: &World) -> u64 {
-    world.members[world.leader().unwrap()].driver().consensus.status().term.0
+    world.members[world.leader().unwrap()].process().consensus.status().term.0
 }
 
 fn is_unavailable(world: &World, idx: usize) -> bool {
-    world.members[idx].driver.as_ref().is_some_and(Driver::is_unavailable)
+    let fault =
+        world.members[idx].process.as_ref().and_then(|it| it.host.monitor(|it, _| it.fault()));
+    fault.is_some_and(|fault| fault.is_unavailable)
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_requested_transfer_overrides_all_priorities_for_a_minute() {
         let mut world = world(seed, &[10, 5, -1]);
         let leads = |idx| move |world: &World| world.leader() == Some(idx);
         world.until("the highest priority leads", 5 * SECOND, leads(0)).unwrap();
-        world.members[0].driver_mut().input(RaftInput::Transfer(id(2)));
+        world.members[0].process_mut().transfer(id(2));
         world.until("the lowest priority leads", SECOND, leads(2)).unwrap();
         world.pass(55 * SECOND).unwrap();
         assert_eq!(world.leader(), Some(2), "seed {seed}");

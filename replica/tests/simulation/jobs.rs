@@ -1,6 +1,7 @@
 //! The job queues of a simulated member, and how long its disk takes for each job.
 
-use revd_replica::{Fatal, Job, JobQueue};
+use revd_replica::internal::Volumes;
+use revd_replica::{Job, JobQueue};
 use revd_sim::Time;
 
 use crate::event::{Event, MS};
@@ -11,22 +12,23 @@ impl World {
     /// Schedules the next WAL write, and the next job of each queue.
     pub(crate) fn schedule(&mut self, idx: usize) {
         let member = &self.members[idx];
-        let (life, driver) = (member.life, member.driver());
-        let writes = !driver.admission.unwritten.is_empty() && !driver.admission.is_waiting;
+        let (life, process) = (member.life, member.process());
+        let writes = process.host.wal_write.is_some();
         let is_due = |queue: &JobQueue| {
-            !member.working[*queue as usize] && driver.jobs.iter().any(|job| job.queue() == *queue)
+            !member.tasks.working[*queue as usize]
+                && process.host.jobs.iter().any(|job| job.queue() == *queue)
         };
         let queues = [JobQueue::Fetch, JobQueue::Maintenance].map(|it| Some(it).filter(is_due));
         if writes
-            && !member.writing
+            && !member.tasks.writing
             && let Some(time) = self.job_time(idx, None)
         {
-            self.members[idx].writing = true;
+            self.members[idx].tasks.writing = true;
             self.queue.push(self.time + time, Event::Persist(life));
         }
         for queue in queues.into_iter().flatten() {
             if let Some(time) = self.job_time(idx, Some(queue)) {
-                self.members[idx].working[queue as usize] = true;
+                self.members[idx].tasks.working[queue as usize] = true;
                 self.queue.push(self.time + time, Event::Work(life, queue));
             }
         }
@@ -51,14 +53,14 @@ impl World {
     }
 
     /// Runs a job from a queue.
-    pub(crate) fn work(&mut self, idx: usize, queue: JobQueue) -> Result<(), Fatal> {
-        self.members[idx].working[queue as usize] = false;
-        let now = self.members[idx].clock(self.time);
-        let driver = self.members[idx].driver.as_mut().expect("the member is up");
-        let places = driver.jobs.iter().enumerate().filter(|(_, job)| job.queue() == queue);
+    pub(crate) fn work(&mut self, idx: usize, queue: JobQueue) {
+        self.members[idx].tasks.working[queue as usize] = false;
+        let process = self.members[idx].process.as_mut().expect("the member is up");
+        let places = process.host.jobs.iter().enumerate().filter(|(_, job)| job.queue() == queue);
         let places: Vec<usize> = places.map(|(at, _)| at).collect();
         let at = if self.plan.keeps_job_order { places[0] } else { self.rng.pick(&places) };
-        let job = driver.jobs.remove(at);
+        let job = &process.host.jobs[at];
+        let changes_space = Volumes::are_changed_by(job);
         match job {
             Job::Checkpoint(_) => self.totals.checkpoints += 1,
             Job::Sweep(_) => self.totals.sweeps += 1,
@@ -71,6 +73,9 @@ impl World {
             }
             _ => {}
         }
-        driver.work(job, now)
+        process.work(at);
+        if changes_space {
+            self.members[idx].measure_volumes();
+        }
     }
 }

@@ -24,6 +24,8 @@ pub(crate) enum Lasting {
     HungWrites,
     /// No disk operation completes.
     HungDisk,
+    /// Applying entries never ends.
+    HungApply,
     FullDisk,
     /// The process runs for 5% of each period of this length.
     Throttled(Time),
@@ -42,13 +44,14 @@ pub(crate) enum Lasting {
 
 impl Lasting {
     /// Each kind of fault. `other` is a healthy member, and `timeout` the election timeout.
-    pub(crate) fn all(other: usize, timeout: Time) -> [Lasting; 16] {
+    pub(crate) fn all(other: usize, timeout: Time) -> [Lasting; 17] {
         use Lasting::*;
         [
             SlowDisk(timeout / 7),
             SlowDisk(2 * timeout),
             HungWrites,
             HungDisk,
+            HungApply,
             FullDisk,
             Throttled(timeout / 10),
             Throttled(timeout * 2 / 5),
@@ -101,12 +104,12 @@ impl World {
         match member.lasting {
             Some(Lasting::FullDisk) => {
                 // Another process takes all the space that the member frees.
-                member.disk.set_capacity(member.disk.allocated());
-                member.is_faulty = true;
+                member.fill_disk(0);
             }
             Some(Lasting::Throttled(period)) if self.time % period > period / 20 => {
                 member.paused_until = self.time.next_multiple_of(period);
             }
+            Some(Lasting::HungApply) => member.blocked_until = Time::MAX,
             Some(Lasting::Paused) => member.paused_until = self.time + 3_600 * SECOND,
             _ => {}
         }
@@ -131,7 +134,7 @@ impl World {
         let blocked_until = self.streams.entry((way, connection)).or_default();
         if bytes > PACKET_BYTES && *blocked_until <= self.time {
             // The server closes the connection after this time, and opens a new one.
-            *blocked_until = self.time + 7 * self.plan.pace.lessor.election_timeout;
+            *blocked_until = self.time + 7 * self.plan.config.lessor.election_timeout;
             let event = Event::Unreachable(self.members[way.0].life, message.to);
             self.queue.push(*blocked_until, event);
         }

@@ -12,9 +12,9 @@
 //!
 //! Start reading at `world`, whose event queue drives everything else:
 //!
-//! - `member`, `driver`, `jobs` and `admission` simulate a member. `plan` configures the members
-//!   and the network.
-//! - `client` and `watcher` use the cluster, `operator` administers it, and `snapshot` transfers
+//! - Each `member` runs the server's event loop. `iteration`, `jobs` and `background` decide when its
+//!   threads run. `plan` configures the members and the network.
+//! - `client` and `watcher` make `calls`, `operator` administers, and `snapshot` transfers
 //!   snapshots. `survey` carries the members' health reports.
 //! - Some runs have authentication (`users`, `authorized_read`, `publish_probe`), the v2 API (`v2`)
 //!   or a live migration (`migration`).
@@ -31,19 +31,19 @@
 // Shared test code may unwrap, as tests may.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod admission;
 mod archive;
 mod authorized_read;
 mod background;
+mod calls;
 mod client;
 mod compare;
 mod corruption;
 mod degraded;
-mod driver;
 mod event;
 mod faults;
 mod heal;
 mod health;
+mod iteration;
 mod jobs;
 mod lasting;
 mod member;
@@ -56,6 +56,8 @@ mod power_loss;
 mod publish_probe;
 mod self_managed;
 mod snapshot;
+#[path = "../support/mod.rs"]
+mod support;
 mod survey;
 mod totals;
 mod users;

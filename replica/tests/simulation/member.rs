@@ -1,21 +1,24 @@
 //! A simulated member: its disk, its clock, and, while the member is running, its event loop
-//! (`Driver`).
+//! (`Process`).
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_raft::NodeId;
+use revd_replica::internal::Volumes;
+use revd_replica::v2::Moment;
 use revd_replica::{Identity, Now, OpenError, Opened, Settings, recover};
 use revd_sim::{Chance, Life, Time};
 
-use crate::driver::Driver;
+use crate::archive::MemberArchiver;
+use crate::authorized_read::AuthorizedRead;
 use crate::event::MS;
 use crate::lasting::Lasting;
 use crate::plan::{Plan, TICK};
-
-/// The member's data directory.
-pub(crate) const DIR: &str = "data";
+pub(crate) use crate::support::DIR;
+use crate::support::{CallId, Process, Response};
 
 pub(crate) struct Member {
     pub(crate) life: Life,
@@ -23,17 +26,15 @@ pub(crate) struct Member {
     /// The initial members; empty if this member joined later.
     pub(crate) founders: Vec<revd_replica::Member>,
     /// `None` while the member is down.
-    pub(crate) driver: Option<Driver>,
-    /// True if the member's next loop iteration is scheduled.
-    pub(crate) drive_due: bool,
-    /// True while the disk runs a persist job, and a job from each `JobQueue`.
-    pub(crate) writing: bool,
-    pub(crate) working: [bool; 2],
-    /// When the member last asked its peers for their reports.
-    pub(crate) surveyed_at: Time,
+    pub(crate) process: Option<Process>,
+    pub(crate) tasks: Tasks,
+    /// The size of the disk while it is limited.
+    pub(crate) capacity: Option<u64>,
     pub(crate) lasting: Option<Lasting>,
     /// The process is paused until this time.
     pub(crate) paused_until: Time,
+    /// Applying entries takes until this time.
+    pub(crate) blocked_until: Time,
     /// The disk is slow until this time.
     pub(crate) slow_until: Time,
     /// True if the disk fails writes or is full, so that the member may stop or fail to start.
@@ -52,6 +53,31 @@ pub(crate) struct Member {
     /// True if the member was removed and shut down permanently.
     pub(crate) retired: bool,
     clock: Clock,
+    wall_clock_offset: Time,
+}
+
+/// The state of a process outside of its event loop.
+#[derive(Default)]
+pub(crate) struct Tasks {
+    /// True if the next iteration is scheduled.
+    pub(crate) drive_due: bool,
+    pub(crate) timer: Option<Time>,
+    /// How many iterations in a row have asked for the next one at once.
+    pub(crate) hurried: u32,
+    /// True while the disk runs a persist job, and a job from each `JobQueue`.
+    pub(crate) writing: bool,
+    pub(crate) working: [bool; 2],
+    /// When the member last asked its peers for their reports.
+    pub(crate) surveyed_at: Time,
+    /// When the wait for each peer's report ends.
+    pub(crate) survey_deadlines: BTreeMap<NodeId, Time>,
+    pub(crate) pulse_at: Now,
+    /// The leadership confirmations that are in the totals.
+    pub(crate) confirmations: u64,
+    /// The responses to revocations, each with the time until which it waits.
+    pub(crate) revocations: Vec<(Now, CallId, Response)>,
+    pub(crate) readings: BTreeMap<CallId, AuthorizedRead>,
+    pub(crate) archiver: Option<MemberArchiver>,
 }
 
 /// A monotonic clock: the world time at which it read 0, and its rate in thousandths of world time.
@@ -77,13 +103,12 @@ impl Member {
             life: Life { member: idx, incarnation: 0 },
             disk,
             founders,
-            driver: None,
-            drive_due: false,
-            writing: false,
-            working: [false; 2],
-            surveyed_at: 0,
+            process: None,
+            tasks: Tasks::default(),
+            capacity: None,
             lasting: None,
             paused_until: 0,
+            blocked_until: 0,
             slow_until: 0,
             is_faulty: false,
             will_crash: false,
@@ -93,6 +118,7 @@ impl Member {
             needs: None,
             retired: false,
             clock: Clock { zero: 0, rate: 1_000 },
+            wall_clock_offset: idx as u64 * plan.wall_clock_step,
         }
     }
 
@@ -101,7 +127,7 @@ impl Member {
     }
 
     pub(crate) fn is_up(&self) -> bool {
-        self.driver.is_some()
+        self.process.is_some()
     }
 
     /// Whether the member has all its data, as far as the simulation knows.
@@ -109,22 +135,58 @@ impl Member {
         !self.is_corrupt && !self.is_recovering
     }
 
-    /// The driver of a running member.
-    pub(crate) fn driver(&self) -> &Driver {
-        self.driver.as_ref().expect("the member is up")
+    /// The process of a running member.
+    pub(crate) fn process(&self) -> &Process {
+        self.process.as_ref().expect("the member is up")
     }
 
-    pub(crate) fn driver_mut(&mut self) -> &mut Driver {
-        self.driver.as_mut().expect("the member is up")
+    pub(crate) fn process_mut(&mut self) -> &mut Process {
+        self.process.as_mut().expect("the member is up")
     }
 
     pub(crate) fn leads(&self) -> bool {
-        self.driver.as_ref().is_some_and(Driver::leads)
+        self.process.as_ref().is_some_and(|it| it.leads())
     }
 
     /// The time on the member's own clock.
     pub(crate) fn clock(&self, time: Time) -> Now {
         Now((time - self.clock.zero) / 1_000 * self.clock.rate)
+    }
+
+    /// The first time in the world at which that clock shows `now`.
+    pub(crate) fn time_of(&self, now: Now) -> Time {
+        self.clock.zero.saturating_add(now.0.div_ceil(self.clock.rate).saturating_mul(1_000))
+    }
+
+    pub(crate) fn wall_clock(&self, time: Time) -> Moment {
+        Moment(time + self.wall_clock_offset)
+    }
+
+    /// The running process, with its clocks set.
+    pub(crate) fn at(&mut self, time: Time) -> &mut Process {
+        let times = (self.clock(time), self.wall_clock(time));
+        let process = self.process_mut();
+        (process.host.now, process.host.moment) = times;
+        process
+    }
+
+    /// Leaves this many bytes of the disk free.
+    pub(crate) fn fill_disk(&mut self, left: u64) {
+        self.disk.set_capacity(*self.capacity.insert(self.disk.allocated() + left));
+        self.is_faulty = true;
+    }
+
+    pub(crate) fn measure_volumes(&mut self) {
+        let free = self.capacity.map_or(u64::MAX, |it| it.saturating_sub(self.disk.allocated()));
+        let process = self.process_mut();
+        let tree = process.machine.store().stats().tree;
+        let tree_capacity = free.saturating_add(tree.file_bytes - tree.hole_bytes);
+        process.host.volumes = Volumes { tree_free: free, wal_free: free, tree_capacity };
+    }
+
+    pub(crate) fn repair_disk(&mut self) {
+        self.disk.heal();
+        self.capacity = None;
     }
 
     /// The length of one tick in the world's time.
@@ -184,10 +246,8 @@ impl Member {
 
     /// Drops everything that is not on the disk.
     pub(crate) fn forget(&mut self) {
-        self.driver = None;
-        self.drive_due = false;
-        self.writing = false;
-        self.working = [false; 2];
+        self.process = None;
+        self.tasks = Tasks::default();
         self.paused_until = 0;
     }
 }

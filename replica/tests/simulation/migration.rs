@@ -41,7 +41,7 @@ impl World {
     }
 
     fn newest_term(&self) -> u64 {
-        self.leader().map_or(0, |idx| self.members[idx].driver().role.term.0)
+        self.leader().map_or(0, |idx| self.members[idx].process().role.term.0)
     }
 
     /// The source's changes since the model's state. Other clients may meanwhile have proposed the

@@ -1,6 +1,5 @@
 //! The simulated operator, who transfers leadership and adds, promotes and removes members.
 
-use revd_raft::RaftInput;
 use revd_replica::{Membership, RaftCommand};
 use revd_sim::Checked;
 
@@ -51,7 +50,7 @@ impl World {
         note!(self, "{}: transfers leadership to {}", leader + 1, to + 1);
         self.totals.transfers += 1;
         self.operator.transfer = Some(to).filter(|&to| to != leader);
-        self.members[leader].driver_mut().input(RaftInput::Transfer(id(to)));
+        self.members[leader].process_mut().transfer(id(to));
         self.drive_later(leader);
     }
 

@@ -1,12 +1,13 @@
 //! The parameters of one simulation run, derived from its random seed: the cluster, its settings,
 //! and the frequency of each fault.
 
+use std::time::Duration;
+
 use revd_raft::{Config, NodeId};
-use revd_replica::Retention;
 use revd_replica::consensus::{deferral, failover};
+use revd_replica::{Retain, Retention, internal};
 use revd_sim::{Chance, Conditions, Time};
 
-use crate::driver::{Driver, Timing};
 use crate::event::{MS, SECOND};
 
 /// The maximum number of members in a run, including removed ones.
@@ -28,10 +29,10 @@ pub(crate) struct Plan {
     pub(crate) raft: Config,
     pub(crate) retention: Retention,
     pub(crate) segment_bytes: u64,
-    pub(crate) pace: Timing,
+    pub(crate) config: internal::Config,
     /// The leader priorities of the first members. The others have 0.
     pub(crate) priorities: Vec<i32>,
-    /// True if each job queue runs its jobs in order, as the server's do. A driver may also run
+    /// True if each job queue runs its jobs in order, as the server's do. A host may also run
     /// them in any order.
     pub(crate) keeps_job_order: bool,
 
@@ -59,6 +60,8 @@ pub(crate) struct Plan {
 
     /// The speed of clocks differs by up to this many thousandths in either direction.
     pub(crate) skew: u64,
+    /// How far each member's wall clock is ahead of the previous member's.
+    pub(crate) wall_clock_step: Time,
     /// The average time between two faults, and the longest duration of a fault.
     pub(crate) faults: Time,
     pub(crate) outage: Time,
@@ -79,6 +82,8 @@ pub(crate) struct Plan {
     pub(crate) call_timeout: Time,
     /// The number of keys.
     pub(crate) keys: u64,
+    /// The size limit of a value is 2 to the power of this.
+    pub(crate) value_bits: u64,
     /// The rate of compactions, per thousand calls.
     pub(crate) compactions: u64,
     /// True if calls come from users, and clients change users, roles and permissions.
@@ -99,6 +104,7 @@ pub(crate) struct Weights {
     pub(crate) slow_disks: u64,
     pub(crate) cuts: u64,
     pub(crate) pauses: u64,
+    pub(crate) long_applies: u64,
     pub(crate) broken_connections: u64,
     pub(crate) corruption: u64,
 }
@@ -122,7 +128,6 @@ impl Plan {
         let is_far = rng.permille(80);
         let raft = raft(rng, is_far);
         let election = u64::from(raft.election_ticks) * TICK;
-        let lease_checkpoint = rng.pick(&[None, Some(2 * SECOND)]);
         let heartbeat = u64::from(raft.heartbeat_ticks) * TICK;
         let delay = match is_far {
             true => (election / 6, election / 6 + 5 * MS),
@@ -139,14 +144,7 @@ impl Plan {
                 decode_again: rng.permille(300),
             },
             segment_bytes: rng.pick(&[64 << 10, 256 << 10, 1 << 20]),
-            pace: Timing {
-                checkpoint: rng.pick(&[20 * MS, 100 * MS, 100 * MS, 500 * MS]),
-                scrub: rng.pick(&[SECOND, 10 * SECOND]),
-                lessor: Driver::lessor_options(election, heartbeat, lease_checkpoint),
-                deferral: deferral_options(rng),
-                failover: failover_options(rng, election),
-                sends_pulses: rng.permille(500),
-            },
+            config: event_loop(rng, heartbeat, election),
             priorities: if rng.permille(250) { vec![-1, 0, 2, 0, 2] } else { Vec::new() },
             keeps_job_order: rng.permille(500),
             loss: rng.pick(&[0, 0, 2, 10, 50]),
@@ -161,6 +159,7 @@ impl Plan {
             reserve_bytes: rng.pick(&[16 << 10, 256 << 10, 256 << 10]),
             refuses_direct: rng.permille(300),
             skew: rng.pick(&[0, 5, 50]),
+            wall_clock_step: 20 * MS,
             faults: rng.pick(&[1, 2, 4, 8]) * SECOND,
             outage: rng.pick(&[SECOND / 2, 2 * SECOND, 5 * SECOND]),
             weights: Weights::new(rng),
@@ -173,6 +172,7 @@ impl Plan {
             // A call at a follower takes four sequential hops, and may wait as long again.
             call_timeout: (rng.pick(&[1, 3, 7]) * SECOND).max(10 * delay.0),
             keys: rng.pick(&[8, 30, KEYS_MAX]),
+            value_bits: rng.pick(&[13, 15, 15, 15, 17, 20]),
             compactions: rng.pick(&[0, 2, 10]),
             has_users: false,
             has_v2: false,
@@ -191,6 +191,7 @@ impl Weights {
             full_disks: rng.pick(&[0, 5]),
             slow_disks: rng.pick(&[0, 5]),
             cuts: rng.pick(&[0, 10, 20]),
+            long_applies: rng.pick(&[0, 10]),
             pauses: rng.pick(&[0, 10]),
             broken_connections: rng.pick(&[0, 5]),
             corruption: rng.pick(&[0, 5]),
@@ -212,6 +213,29 @@ fn raft(rng: &mut Chance, is_far: bool) -> Config {
     config.short_reads = rng.permille(800);
     config.resigns_without_quorum = rng.permille(800);
     config
+}
+
+fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> internal::Config {
+    let (ms, ns) = (Duration::from_millis, Duration::from_nanos);
+    let mut base = internal::Config::new(ns(heartbeat), ns(election));
+    base.lessor.checkpoint_interval = rng.pick(&[None, Some(2 * SECOND)]);
+    let scrub = ms(rng.pick(&[1_000, 10_000]));
+    internal::Config {
+        request_timeout: rng.pick(&[base.request_timeout, 2 * ns(election)]),
+        quota: rng.permille(150).then(|| rng.between(100 << 10, 600 << 10)),
+        auto_compaction: rng.permille(150).then_some(Retain::Period(5 * SECOND)),
+        checkpoint_entries: rng.pick(&[2, 8, 8, 100]),
+        promote_learners: rng.permille(150),
+        fast_failover: rng.permille(500),
+        initial_election_tick_advance: rng.permille(500),
+        write_batch_interval: ms(rng.pick(&[0, 4, 20])),
+        batched_rates: 10.0..=4_000.0,
+        scrub_delay: scrub,
+        scrub_interval: scrub,
+        deferral: deferral_options(rng),
+        failover: failover_options(rng, election),
+        ..base
+    }
 }
 
 /// Deferral at any load, at about the load of a run, or never.

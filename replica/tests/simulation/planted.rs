@@ -22,7 +22,7 @@ pub(crate) enum Bug {
 
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
-const PLANTED: [(Bug, u64, &str); 43] = [
+const PLANTED: [(Bug, u64, &str); 49] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 600, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
@@ -58,6 +58,12 @@ const PLANTED: [(Bug, u64, &str); 43] = [
     (Replica(IgnoreStranded), 100, "a healthy member that does not serve"),
     (Replica(AlarmForOwnDisk), 100, "a healthy majority that rejects puts"),
     (Replica(RenewWhileRevoking), 100, "a renewal after a revocation"),
+    (Replica(RenewAtOnceWhileRevoking), 100, "a renewal after a revocation"),
+    (Replica(StandInTrustsItself), 100, "a renewal by a deposed leader"),
+    (Replica(AdmitBeyondQuota), 60, "writes in flight that exceed the quota"),
+    (Replica(DropDelayedBatch), 60, "a call without a response in a healthy cluster"),
+    (Replica(ServeFailedReads), 20, "a read older than a write before it"),
+    (Replica(TimeoutMeansNotApplied), 20, "a committed write that was reported as not applied"),
     (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
     (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
     (KeySpace(ProgressWhileBehind), 20, "a progress notification before the events"),

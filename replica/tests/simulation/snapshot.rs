@@ -1,6 +1,7 @@
 //! Transfers Raft snapshots between simulated members, chunk by chunk.
 
-use revd_raft::{NodeId, RaftInput, SnapshotOutcome, SnapshotRequest};
+use revd_raft::{NodeId, SnapshotOutcome};
+use revd_replica::internal::PeerEvent;
 use revd_replica::{Incoming, Outgoing};
 use revd_sim::{Checked, Life, Time};
 
@@ -29,41 +30,27 @@ pub(crate) struct Transfer {
 }
 
 impl World {
-    /// Starts the snapshots that a leader's Raft has requested.
-    pub(crate) fn snapshots_wanted(&mut self, from: usize, wanted: &[SnapshotRequest]) {
-        for request in wanted {
-            let transfer = self.begin_transfer(from, request);
-            match transfer {
-                Some(transfer) => {
-                    note!(self, "{}: sends a snapshot to {}", from + 1, request.to);
-                    let number = transfer.number;
-                    self.transfers.push(transfer);
-                    self.queue.push(self.time + 1, Event::Chunk(number));
-                }
-                None => self.snapshot_failed(from, request.to),
-            }
-        }
-    }
-
-    fn begin_transfer(&mut self, from: usize, request: &SnapshotRequest) -> Option<Transfer> {
-        let to = idx_of(request.to);
-        let receiver = self.members.get(to).filter(|member| member.is_up())?;
-        let incoming = Incoming::begin(receiver.driver().machine.file()).ok()?;
-        let to = receiver.life;
-        let driver = self.members[from].driver_mut();
-        let outgoing = driver.machine.export(request).ok()??;
-        driver.consensus.sending(&outgoing);
+    pub(crate) fn begin_transfer(&mut self, from: usize, outgoing: Outgoing) {
+        let receiver = self.members.get(idx_of(outgoing.to())).filter(|member| member.is_up());
+        let begun = receiver.map(|it| (it.life, Incoming::begin(it.process().machine.file())));
+        let Some((to, Ok(incoming))) = begun else {
+            return self.snapshot_failed(from, outgoing.to());
+        };
+        note!(self, "{}: sends a snapshot to {}", from + 1, outgoing.to());
         self.totals.snapshots_sent += 1;
-        let number = self.totals.snapshots_sent;
-        let (from, begun) = (self.members[from].life, self.time);
-        Some(Transfer { number, from, to, outgoing, incoming, begun })
+        let (number, from) = (self.totals.snapshots_sent, self.members[from].life);
+        self.transfers.push(Transfer { number, from, to, outgoing, incoming, begun: self.time });
+        self.queue.push(self.time + 1, Event::Chunk(number));
     }
 
     fn snapshot_failed(&mut self, from: usize, to: NodeId) {
         self.totals.snapshots_failed += 1;
-        if let Some(driver) = &mut self.members[from].driver {
-            driver.consensus.sent(to, SnapshotOutcome::Failed);
-        }
+        self.snapshot_sent(from, to, SnapshotOutcome::Failed);
+    }
+
+    fn snapshot_sent(&mut self, from: usize, to: NodeId, outcome: SnapshotOutcome) {
+        self.members[from].process_mut().notify(PeerEvent::SnapshotSent { to, outcome });
+        self.drive_later(from);
     }
 
     fn lives(&self, life: Life) -> bool {
@@ -120,8 +107,7 @@ impl World {
             Err(_) => false,
         };
         if pushed {
-            let now = self.members[to].clock(self.time);
-            self.members[to].driver_mut().monitor.receiving_snapshot(now);
+            self.members[to].at(self.time).host.monitor(|it, now| it.receiving_snapshot(now));
             self.transfers.push(transfer);
             // The next chunk does not wait until this one has arrived, if that takes long.
             self.queue.push(arrival.min(self.time + CHUNK_PAUSE), Event::Chunk(number));
@@ -142,17 +128,9 @@ impl World {
             return self.after(to, Ok(()));
         };
         let message = received.raft_message(id(from), id(to), term);
-        let driver = self.members[to].driver_mut();
-        driver.received = Some(received);
-        driver.input(RaftInput::Message(message));
-        if driver.consensus.status().installing.is_none() {
-            // The receiver has applied the contents of the snapshot by now.
-            driver.received = None;
-        }
-        self.drive_later(to);
-        let outcome = SnapshotOutcome::Delivered(position);
-        self.members[from].driver_mut().consensus.sent(id(to), outcome);
-        self.drive_later(from);
+        let received = Box::new(received);
+        self.members[to].process_mut().notify(PeerEvent::Snapshot { received, message });
+        self.snapshot_sent(from, id(to), SnapshotOutcome::Delivered(position));
         self.after(to, Ok(()))
     }
 }

@@ -21,7 +21,7 @@ impl World {
         if !self.plan.has_users {
             return Caller::Anonymous;
         }
-        let auth = self.members[idx].driver().machine.permissions().auth();
+        let auth = self.members[idx].process().machine.permissions().auth();
         let drawn = self.rng.below(20);
         if !auth.is_enabled() || drawn == 0 {
             return Caller::Anonymous;

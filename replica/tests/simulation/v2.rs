@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use revd_replica::v2::{
-    Change, Delete, Expected, Moment, Operation, Path, Rule, State, Store, WatchOptions, Write,
+    Change, Delete, Expected, Operation, Path, Rule, State, Store, WatchOptions, Write,
 };
 use revd_replica::{RaftCommand, v2};
 use revd_sim::{Checked, Time, ensure};
@@ -13,9 +13,6 @@ use revd_sim::{Checked, Time, ensure};
 use crate::event::{MS, SECOND};
 use crate::oracle::{ModelEvent, ModelNode, V2};
 use crate::world::World;
-
-/// How far each member's wall clock is ahead of the previous member's.
-const AHEAD: Time = 20 * MS;
 
 const PATHS: [&str; 12] = [
     "/",
@@ -31,11 +28,6 @@ const PATHS: [&str; 12] = [
     "/g",
     "/g/h/i",
 ];
-
-/// The wall-clock time on a member.
-pub(crate) fn moment(idx: usize, time: Time) -> Moment {
-    Moment(time + idx as u64 * AHEAD)
-}
 
 impl World {
     /// Whether the next call goes to the v2 API.
@@ -53,7 +45,7 @@ impl World {
         } else {
             self.write_of_v2(idx, path)
         };
-        RaftCommand::V2(Box::new(Change { at: moment(idx, self.time), operation }))
+        RaftCommand::V2(Box::new(Change { at: self.members[idx].wall_clock(self.time), operation }))
     }
 
     fn write_of_v2(&mut self, idx: usize, path: Path) -> Operation {
@@ -70,7 +62,8 @@ impl World {
         let has_value = !(is_refresh || is_dir);
         let value = if has_value { "v".repeat(length as usize) } else { String::new() };
         let seconds = self.rng.pick(&[None, None, Some(0), Some(1), Some(5)]);
-        let expires = seconds.and_then(|seconds| moment(idx, self.time).after(seconds));
+        let expires =
+            seconds.and_then(|seconds| self.members[idx].wall_clock(self.time).after(seconds));
         Operation::Write(Write { path, value: value.into(), is_dir, expires, is_refresh, rule })
     }
 

@@ -327,7 +327,7 @@ impl World {
         }
         let has_begun = watcher.targets.iter().all(|target| target.next.is_some());
         self.totals.watch_resumed += u64::from(has_begun);
-        let machine = &member.driver().machine;
+        let machine = &member.process().machine;
         let probe = self.plan.has_users.then(|| PublishProbe::new(machine));
         watcher.task = Arc::new(Task { is_woken: AtomicBool::new(true), probe });
         let stream = machine.hub().stream(watcher.options.clone());

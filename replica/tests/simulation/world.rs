@@ -1,7 +1,8 @@
 //! The simulated cluster, in one thread: the event queue and the handling of each event.
 
-use revd_raft::{Configuration, NodeId, RaftInput, RaftMessage, Role, Rpc};
+use revd_raft::{Configuration, NodeId, RaftMessage, Role, Rpc};
 use revd_replica::Fatal;
+use revd_replica::internal::{Config, PeerEvent, timed_out};
 use revd_sim::{
     Chance, Checked, Choices, Life, Network, Queue, Time, Trace, Violation, ensure, runs,
 };
@@ -12,10 +13,11 @@ use crate::event::{Event, MS, SECOND};
 use crate::lasting::{Lasting, Streams};
 use crate::member::{self, Member};
 use crate::operator::Operator;
-use crate::oracle::{Model, Oracle};
+use crate::oracle::{INTERNAL_REQUESTS, Model, Oracle};
 use crate::plan::Plan;
 use crate::planted::Bug;
 use crate::snapshot::Transfer;
+use crate::support::{Outbox, Process, Response};
 use crate::totals::Totals;
 use crate::watcher::Watcher;
 
@@ -138,7 +140,7 @@ impl World {
             members: Vec::new(),
             network: Network::new(plan.conditions()),
             streams: Streams::default(),
-            clients: Clients::new(plan.clients),
+            clients: Clients::new(plan.clients, plan.value_bits),
             watchers: Vec::new(),
             operator: Operator::default(),
             transfers: Vec::new(),
@@ -210,7 +212,11 @@ impl World {
             Event::Compare => self.compare(),
             Event::Chunk(number) => self.chunk(number),
             // Lasting faults have replaced these.
-            Event::Reconnect | Event::FreeSpace(_) if self.healing => Ok(()),
+            Event::Reconnect | Event::FreeSpace(_) | Event::Cut(_) if self.healing => Ok(()),
+            Event::Cut(idx) => {
+                self.cut(idx);
+                Ok(())
+            }
             Event::Reconnect => {
                 note!(self, "all links work again");
                 self.network.reconnect();
@@ -227,6 +233,8 @@ impl World {
             }
             Event::Tick(life)
             | Event::Drive(life)
+            | Event::Timer(life, _)
+            | Event::RequestTimeout(life, _)
             | Event::Call(life, ..)
             | Event::Read(life, _)
             | Event::Persist(life)
@@ -263,58 +271,49 @@ impl World {
             self.queue.push(member.paused_until, event);
             return Ok(());
         }
-        let now = member.clock(self.time);
-        let driver = self.members[idx].driver_mut();
-        driver.moment = crate::v2::moment(idx, self.time);
-        driver.machine.set_journal_time(|| self.time / MS);
-        let done = match event {
-            Event::Tick(_) => {
-                driver.tick(now);
-                let done = self
-                    .tick_storage(idx, now)
-                    .and_then(|()| self.members[idx].driver_mut().run(now));
-                let again = self.time + self.members[idx].tick();
-                self.queue.push(again, Event::Tick(life));
-                self.survey(idx);
-                self.continue_lasting(idx);
-                done
-            }
+        let (process, mut done) = (self.members[idx].at(self.time), Ok(()));
+        match event {
+            Event::Tick(_) => done = self.tick(idx),
             Event::Drive(_) => {
-                self.members[idx].drive_due = false;
-                self.members[idx].driver_mut().run(now)
+                self.members[idx].tasks.drive_due = false;
+                done = self.iterate(idx);
             }
+            Event::Timer(_, set_to) => done = self.on_timer(idx, set_to),
             Event::Call(_, call, is_forwarded) => self.call_arrives(idx, call, is_forwarded),
+            Event::RequestTimeout(_, call) if process.host.calls.cancel(call) => {
+                process.host.calls.respond(call, Response::of_write(Err(timed_out())));
+            }
             Event::Read(_, call) => return self.continue_read(idx, call),
             Event::Persist(_) => {
-                self.members[idx].writing = false;
-                self.members[idx].driver_mut().write(now)
+                process.write();
+                self.members[idx].tasks.writing = false;
             }
             Event::Work(_, queue) => self.work(idx, queue),
-            Event::Report(_, from, report) => {
-                driver.monitor.record(from, report, now);
-                Ok(())
-            }
-            Event::LeaderLost(_, leader) => {
-                driver.input(RaftInput::LeaderLost(leader));
-                Ok(())
-            }
-            Event::Unreachable(_, node) => {
-                if driver.role.leader == Some(node) && !driver.waiting.proposals.is_empty() {
-                    driver.monitor.proposals_lost(now);
-                }
-                driver.input(RaftInput::Unreachable(node));
-                Ok(())
-            }
-            _ => Ok(()),
-        };
+            Event::Report(_, from, report) => self.on_report(idx, from, report),
+            Event::LeaderLost(_, leader) => process.notify(PeerEvent::Gone(leader)),
+            Event::Unreachable(_, node) => process.notify(PeerEvent::Unreachable(node)),
+            _ => {}
+        }
         self.after(idx, done)
+    }
+
+    fn tick(&mut self, idx: usize) -> Result<(), Fatal> {
+        let member = &self.members[idx];
+        self.queue.push(self.time + member.tick(), Event::Tick(member.life));
+        self.tick_storage(idx);
+        self.update_streams(idx);
+        self.send_pulses(idx);
+        self.survey(idx);
+        self.continue_lasting(idx);
+        self.continue_apply(idx)
     }
 
     /// Handles the result of a member's step: messages, responses and jobs, or the member stopping.
     pub(crate) fn after(&mut self, idx: usize, done: Result<(), Fatal>) -> Checked {
-        let out = std::mem::take(&mut self.members[idx].driver_mut().out);
-        for (at, kind, data) in out.committed {
-            let seen = self.oracle.committed_entry(at, kind, &data, self.time);
+        let out = std::mem::take(&mut self.members[idx].process_mut().host.out);
+        out.violation.clone().map_or(Ok(()), |what| Err(by(idx)(Violation(what))))?;
+        for (at, kind, data) in &out.committed {
+            let seen = self.oracle.committed_entry(*at, *kind, data, self.time);
             seen.map_err(by(idx))?;
             self.with_archive(Archiving::committed)?;
         }
@@ -327,12 +326,8 @@ impl World {
         if let Err(fatal) = done {
             return self.stopped(idx, &fatal);
         }
-        self.with_archive(|archiving, world| archiving.applied(world, idx, out.is_replaced))?;
-        self.totals.waits += out.waits;
-        self.totals.suspicions += out.suspicions;
-        self.totals.deferrals += out.deferrals;
-        self.totals.confirmations += out.confirmations;
-        self.totals.lost_proposals += out.lost;
+        self.with_archive(|archiving, world| archiving.applied(world, idx, &out))?;
+        self.count(idx, &out);
         for transfer in out.transfers {
             self.totals.automatic_transfers += 1;
             note!(self, "{}: gives up leadership: {transfer:?}", idx + 1);
@@ -340,7 +335,7 @@ impl World {
         for role in out.roles {
             self.role_changed(idx, role);
         }
-        for (call, response) in out.responses {
+        for (call, response) in self.due_responses(idx) {
             self.on_response(idx, call, response)?;
             if !self.members[idx].is_up() {
                 // The member has found the corruption on its disk.
@@ -352,8 +347,14 @@ impl World {
             self.check_vote_or_ack(&message)?;
             self.send(message);
         }
-        self.snapshots_wanted(idx, &out.snapshots);
+        if self.members[idx].process().ended.is_some() {
+            self.totals.shutdowns += 1;
+            self.kill(idx);
+            return Ok(());
+        }
+        out.snapshots.into_iter().for_each(|outgoing| self.begin_transfer(idx, outgoing));
         self.schedule(idx);
+        self.schedule_iteration(idx)?;
         if out.is_replaced {
             self.compare_member(idx)?;
         }
@@ -363,13 +364,16 @@ impl World {
         Ok(())
     }
 
-    /// Schedules an iteration of the member's loop, because it has a new input.
-    pub(crate) fn drive_later(&mut self, idx: usize) {
-        let member = &mut self.members[idx];
-        if !std::mem::replace(&mut member.drive_due, true) {
-            let time = self.time + 1 + self.rng.below(self.plan.batch_delay);
-            self.queue.push(time, Event::Drive(member.life));
-        }
+    fn count(&mut self, idx: usize, out: &Outbox) {
+        let (totals, member) = (&mut self.totals, &mut self.members[idx]);
+        totals.waits += out.waits;
+        totals.suspicions += out.suspicions;
+        totals.deferrals += out.deferrals;
+        totals.delayed += out.delayed;
+        totals.lost_proposals += out.lost;
+        totals.retried_reads += out.retried_reads;
+        let all = member.process().shared.leases.lock().confirmations();
+        totals.confirmations += all - std::mem::replace(&mut member.tasks.confirmations, all);
     }
 
     /// A member has stopped with an error.
@@ -410,15 +414,15 @@ impl World {
         }
         member.is_recovering |= opened.report.is_refilled;
         let priority = self.plan.priorities.get(idx).copied().unwrap_or(0);
-        let mut driver = crate::driver::Driver::new(opened, self.plan.pace.clone(), priority, now);
-        driver.machine.enable_prefetch();
+        let config = Config { leader_priority: priority, ..self.plan.config.clone() };
+        let process = match Process::new(opened, config, now) {
+            Ok(process) => member.process.insert(process),
+            Err(fatal) => return self.stopped(idx, &fatal),
+        };
+        process.host.last_request = INTERNAL_REQUESTS | self.rng.next();
         if let Some(Bug::Consensus(bug)) = self.bug {
-            driver.consensus.plant(bug);
+            process.consensus.plant(bug);
         }
-        if driver.consensus.is_lone() {
-            driver.input(RaftInput::Campaign);
-        }
-        member.driver = Some(driver);
         let tick = self.time + 1 + self.rng.below(member.tick());
         self.queue.push(tick, Event::Tick(member.life));
         if !self.verify_files(idx)? {
@@ -461,7 +465,7 @@ impl World {
     /// The leader of the newest term, if there is one.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leading = self.members.iter().filter(|member| member.leads());
-        let newest = leading.max_by_key(|member| member.driver().role.term);
+        let newest = leading.max_by_key(|member| member.process().role.term);
         newest.map(|member| member.life.member)
     }
 
@@ -513,10 +517,7 @@ impl World {
             return Ok(());
         }
         self.totals.messages += 1;
-        let now = member.clock(self.time);
-        let driver = member.driver_mut();
-        driver.detector.observe(&message, driver.consensus.status().term, now);
-        driver.input(RaftInput::Message(message));
+        member.process_mut().receive(message);
         self.drive_later(to);
         Ok(())
     }

@@ -5,12 +5,14 @@ use std::path::Path;
 use std::task::{Poll, Waker};
 
 use revd_mvcc::{Put, Watch, WatchOptions, WatchStream};
-use revd_raft::{Index, NodeId, RaftInput, SnapshotOutcome, SnapshotRequest};
+use revd_raft::{Index, NodeId, SnapshotOutcome, SnapshotRequest};
+use revd_replica::internal::TICK;
 use revd_replica::recovery::from_peers;
 use revd_replica::{Incoming, Lost, RaftCommand, ReceiveError, snapshot::Start};
 
-use crate::snapshot::replica::{DIR, Replica};
+use crate::snapshot::replica::Replica;
 use crate::snapshot::{Trio, chunks};
+use crate::support::DIR;
 
 /// The number of pending events, and whether the watch was cancelled.
 fn drain(stream: &WatchStream) -> (usize, bool) {
@@ -66,17 +68,17 @@ fn a_lagging_member_catches_up_by_snapshot() {
     let received = trio.third().received.as_ref().unwrap();
     assert_eq!(received.position(), outgoing.position());
     let message = received.raft_message(NodeId(1), NodeId(3), outgoing.term());
-    trio.third().step(RaftInput::Message(message)).unwrap();
+    trio.third().step(message).unwrap();
     assert_eq!(trio.third().state().applied, outgoing.position().index);
     assert_eq!(drain(&lost), (0, true), "its history was compacted");
     assert_eq!(drain(&kept), (11, false), "its history is here");
     let outcome = SnapshotOutcome::Delivered(outgoing.position());
-    trio.leader().consensus.sent(NodeId(3), outcome);
+    trio.report(outcome);
     drop(outgoing);
     for _ in 0..4 {
         trio.heartbeat();
     }
-    assert!(trio.leader().wanted.is_empty(), "the log had what came after");
+    assert!(trio.leader().host.out.snapshots.is_empty(), "the log had what came after");
     let (leader, third) = (trio.leader().state(), trio.third().state());
     assert_eq!(third, leader);
     assert_eq!(view.revision().0, third.revision, "readers see the new state");
@@ -107,9 +109,9 @@ fn the_backlog_of_a_large_snapshot_is_kept_until_the_member_has_caught_up() {
     trio.third().receive(&chunks(&mut outgoing)).unwrap();
     let received = trio.third().received.as_ref().unwrap();
     let message = received.raft_message(NodeId(1), NodeId(3), outgoing.term());
-    trio.third().step(RaftInput::Message(message)).unwrap();
-    for acknowledgement in std::mem::take(&mut trio.third().sent) {
-        trio.leader().step(RaftInput::Message(acknowledgement)).unwrap();
+    trio.third().step(message).unwrap();
+    for acknowledgement in std::mem::take(&mut trio.third().host.out.messages) {
+        trio.leader().step(acknowledgement).unwrap();
     }
     let first_kept = |trio: &mut Trio| {
         trio.leader().release();
@@ -129,7 +131,7 @@ fn a_second_snapshot_is_sent_if_the_log_is_shortened_again() {
     let outgoing = trio.outgoing();
     let first = outgoing.position();
     drop(outgoing);
-    trio.leader().consensus.sent(NodeId(3), SnapshotOutcome::Failed);
+    trio.report(SnapshotOutcome::Failed);
     trio.cut_off();
     trio.work(40);
     let outgoing = trio.outgoing();
@@ -181,7 +183,7 @@ fn a_snapshot_that_is_not_newer_is_not_installed() {
     let before = second.state();
     let received = second.received.as_ref().unwrap();
     let message = received.raft_message(NodeId(1), NodeId(2), outgoing.term());
-    second.step(RaftInput::Message(message)).unwrap();
+    second.step(message).unwrap();
     assert_eq!(second.consensus.status().installing, None);
     assert_eq!(second.state(), before);
 }
@@ -198,7 +200,7 @@ fn a_member_that_has_lost_its_log_recovers_and_removes_its_marker() {
     assert!(trio.third().consensus.status().recovering);
     // The third member's new term deposes the leader. The others elect a leader without it.
     for _ in 0..1_000 {
-        trio.members.iter_mut().for_each(|member| member.step(RaftInput::Tick).unwrap());
+        trio.members.iter_mut().for_each(|member| member.pass(TICK));
         trio.deliver();
     }
     assert!(!trio.third().consensus.status().recovering);

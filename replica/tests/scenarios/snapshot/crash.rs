@@ -3,8 +3,9 @@
 
 use revd_disk::{Disk as _, Sim};
 use revd_mvcc::Put;
-use revd_raft::{NodeId, Position, RaftInput, RaftMessage, Role};
-use revd_replica::RaftCommand;
+use revd_raft::{NodeId, Position, RaftMessage, Role};
+use revd_replica::internal::TICK;
+use revd_replica::{Caller, RaftCommand};
 
 use crate::snapshot::replica::{Replica, State};
 use crate::snapshot::{Trio, chunks};
@@ -24,7 +25,7 @@ fn install(member: &mut Replica, delivery: &Delivery) -> Result<(), String> {
     for message in &delivery.messages {
         // The leader repeats its heartbeat until it gets a response.
         let fatal = |error: revd_replica::Fatal| error.to_string();
-        member.step(RaftInput::Message(message.clone())).map_err(fatal)?;
+        member.step(message.clone()).map_err(fatal)?;
     }
     member.checkpoint().map_err(|error| error.to_string())
 }
@@ -51,9 +52,9 @@ fn set_up(is_forked: bool) -> (Sim, Delivery, State, State) {
     let snapshot = received.position();
     let first = received.raft_message(NodeId(1), NodeId(3), outgoing.term());
     assert_eq!(trio.third().consensus.status().last.index >= snapshot.index, is_forked);
-    trio.third().step(RaftInput::Message(first.clone())).unwrap();
+    trio.third().step(first.clone()).unwrap();
     let outcome = revd_raft::SnapshotOutcome::Delivered(snapshot);
-    trio.leader().consensus.sent(NodeId(3), outcome);
+    trio.report(outcome);
     trio.received_by_third.clear();
     for _ in 0..3 {
         trio.work(2);
@@ -66,20 +67,21 @@ fn set_up(is_forked: bool) -> (Sim, Delivery, State, State) {
 
 /// Makes the third member leader and disconnects it, so that its new entries reach no other member.
 fn fork(trio: &mut Trio) {
-    trio.leader().step(RaftInput::Transfer(NodeId(3))).unwrap();
+    trio.leader().transfer(NodeId(3));
+    trio.leader().settle().unwrap();
     trio.deliver();
     assert_eq!(trio.third().consensus.status().role, Role::Leader);
     trio.cut_off = Some(2);
     for n in 0..100 {
         let key = format!("nobody's {n}").into();
-        trio.third().propose(RaftCommand::Put(Put { key, ..Put::default() }));
+        trio.third().submit(&Caller::Anonymous, RaftCommand::Put(Put { key, ..Put::default() }));
     }
-    trio.third().drive().unwrap();
+    trio.third().settle().unwrap();
     // Wait until the other members would vote for another leader.
     for _ in 0..100 {
-        trio.members[..2].iter_mut().for_each(|member| member.step(RaftInput::Tick).unwrap());
+        trio.members[..2].iter_mut().for_each(|member| member.pass(TICK));
     }
-    trio.leader().step(RaftInput::Campaign).unwrap();
+    trio.leader().campaign();
     trio.deliver();
     assert_eq!(trio.leader().consensus.status().role, Role::Leader);
 }
@@ -111,14 +113,15 @@ fn cut_power_at_each_operation(is_forked: bool) {
     for moment in from..to {
         let (disk, mut member) = start(moment);
         disk.crash_at(moment);
-        let failure = install(&mut member, &delivery).expect_err("the power fails");
-        assert!(disk.crashed_in().is_some(), "{moment}: {failure}");
+        // The last operations only return space, and may fail.
+        let outcome = install(&mut member, &delivery);
+        assert!(disk.crashed_in().is_some(), "{moment} of {to}: {outcome:?}");
         drop(member);
         disk.recover(moment);
         let mut member = Replica::open(&disk, 3);
         let found = member.state();
         let context = format!("SEED={moment} of {from}..{to}, in {:?}", disk.crashed_in());
-        let held = member.report.last;
+        let held = member.consensus.status().last.index;
         if found.applied < delivery.snapshot.index {
             old += 1;
             assert!(held >= before.applied, "{context}: acknowledged entries up to {held}");
@@ -132,7 +135,7 @@ fn cut_power_at_each_operation(is_forked: bool) {
             install(&mut member, &delivery).unwrap_or_else(|error| panic!("{context}: {error}"));
         } else {
             for message in &delivery.messages {
-                member.step(RaftInput::Message(message.clone())).unwrap();
+                member.step(message.clone()).unwrap();
             }
         }
         assert_eq!(member.state(), after, "{context}");

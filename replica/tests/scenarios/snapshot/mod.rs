@@ -6,8 +6,9 @@ mod replica;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_raft::{NodeId, RaftInput, RaftMessage, Role};
-use revd_replica::{AlarmAction, AlarmType, Outgoing, RaftCommand};
+use revd_raft::{NodeId, RaftMessage, Role, SnapshotOutcome};
+use revd_replica::internal::{PeerEvent, TICK};
+use revd_replica::{AlarmAction, AlarmType, Caller, Outgoing, RaftCommand};
 
 use replica::Replica;
 
@@ -24,7 +25,7 @@ impl Trio {
     fn new() -> Self {
         let members = (1..=3).map(|id| Replica::open(&Sim::new(id), id)).collect();
         let mut trio = Self { members, cut_off: None, received_by_third: Vec::new() };
-        trio.leader().step(RaftInput::Campaign).unwrap();
+        trio.leader().campaign();
         trio.deliver();
         assert_eq!(trio.leader().consensus.status().role, Role::Leader);
         trio
@@ -41,7 +42,7 @@ impl Trio {
     /// Disconnects the third member, and reports this to the leader.
     fn cut_off(&mut self) {
         self.cut_off = Some(2);
-        self.leader().step(RaftInput::Unreachable(NodeId(3))).unwrap();
+        self.leader().notify(PeerEvent::Unreachable(NodeId(3)));
     }
 
     fn is_reached(&self, message: &RaftMessage) -> bool {
@@ -55,7 +56,7 @@ impl Trio {
             let sent: Vec<RaftMessage> = self
                 .members
                 .iter_mut()
-                .flat_map(|member| std::mem::take(&mut member.sent))
+                .flat_map(|member| std::mem::take(&mut member.host.out.messages))
                 .collect();
             if sent.is_empty() {
                 return;
@@ -64,7 +65,7 @@ impl Trio {
                 if self.is_reached(&message) {
                     self.received_by_third.extend((message.to.0 == 3).then(|| message.clone()));
                     let to = message.to.0 as usize - 1;
-                    self.members[to].step(RaftInput::Message(message)).unwrap();
+                    self.members[to].step(message).unwrap();
                 }
             }
         }
@@ -73,14 +74,14 @@ impl Trio {
     /// Sends one heartbeat of the leader, and delivers all messages that follow.
     fn heartbeat(&mut self) {
         for _ in 0..10 {
-            self.leader().step(RaftInput::Tick).unwrap();
+            self.leader().pass(TICK);
         }
         self.deliver();
     }
 
     fn propose(&mut self, command: RaftCommand) {
-        self.leader().propose(command);
-        self.leader().drive().unwrap();
+        self.leader().submit(&Caller::Anonymous, command);
+        self.leader().settle().unwrap();
         self.deliver();
     }
 
@@ -119,12 +120,14 @@ impl Trio {
         for _ in 0..4 {
             self.heartbeat();
         }
-        let wanted = std::mem::take(&mut self.leader().wanted);
+        let mut wanted = std::mem::take(&mut self.leader().host.out.snapshots);
         assert_eq!(wanted.len(), 1, "{wanted:?}");
-        assert_eq!(wanted[0].to.0, 3);
-        let outgoing = self.leader().machine.export(&wanted[0]).unwrap().expect("the first");
-        self.leader().consensus.sending(&outgoing);
-        outgoing
+        assert_eq!(wanted[0].to().0, 3);
+        wanted.remove(0)
+    }
+
+    fn report(&mut self, outcome: SnapshotOutcome) {
+        self.leader().notify(PeerEvent::SnapshotSent { to: NodeId(3), outcome });
     }
 }
 

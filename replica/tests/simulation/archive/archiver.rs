@@ -31,7 +31,7 @@ struct MemberView {
 
 impl MemberView {
     fn new(world: &World, idx: usize) -> Self {
-        let (member, machine) = (&world.members[idx], &world.members[idx].driver().machine);
+        let (member, machine) = (&world.members[idx], &world.members[idx].process().machine);
         let rank = machine.members().iter().filter(|other| other.id < member.id().0).count();
         let reaches = |leader| leader == idx || world.network.reaches(idx, leader);
         Self {
@@ -70,28 +70,33 @@ impl Cluster for MemberView {
 impl Archiving {
     /// A member has opened its files.
     pub(crate) fn started(&mut self, world: &mut World, idx: usize) -> Checked {
-        let driver = world.members[idx].driver_mut();
-        let journal = driver.machine.enable_journal().unwrap();
+        let journal = world.members[idx].process().journal.clone().unwrap();
         let progress = journal.progress();
         self.totals.resumed +=
             u64::from((progress.start.index..progress.end.index).contains(&self.store.archived()));
         let archiver = Archiver::new(self.archive.clone(), journal.clone(), self.options);
-        driver.archiver = Some(MemberArchiver { journal, archiver, job: None });
+        world.members[idx].tasks.archiver = Some(MemberArchiver { journal, archiver, job: None });
         self.members[idx].started(&progress, world.time);
         Ok(())
     }
 
     /// A member may have applied entries, or installed a snapshot.
-    pub(crate) fn applied(&mut self, world: &mut World, idx: usize, is_replaced: bool) -> Checked {
+    pub(crate) fn applied(
+        &mut self,
+        world: &mut World,
+        idx: usize,
+        out: &crate::support::Outbox,
+    ) -> Checked {
         let (member, history) = (&mut world.members[idx], &mut self.members[idx]);
         history.had_disk_fault |= member.is_faulty || !member.has_all_data();
-        let machine = &mut member.driver_mut().machine;
+        let machine = &mut member.process_mut().machine;
         let exceeded = machine.limit_journal(self.quota, false);
         ensure!(exceeded.is_none() || self.quota.is_some(), "a journal exceeds {exceeded:?}");
+        ensure!(!out.has_discarded_journal || history.had_disk_fault, "a journal is discarded");
         self.totals.discarded += u64::from(exceeded.is_some());
         let applied = machine.applied().index.0;
         history.applied_at.resize(applied as usize + 1, world.time);
-        if is_replaced || exceeded.is_some() {
+        if out.is_replaced || out.has_discarded_journal || exceeded.is_some() {
             history.discarded = history.discarded.max(applied);
         }
         Ok(())
@@ -104,7 +109,7 @@ impl Archiving {
             let member = &world.members[idx];
             self.members[idx].had_disk_fault |= !member.has_all_data();
             let runs = member.is_up() && member.paused_until <= world.time;
-            if runs && member.driver().machine.applied().index.0 > 1 {
+            if runs && member.process().machine.applied().index.0 > 1 {
                 self.step_member(world, idx).map_err(by(idx))?;
             } else {
                 self.members[idx].able_since = world.time;
@@ -116,9 +121,9 @@ impl Archiving {
     fn step_member(&mut self, world: &mut World, idx: usize) -> Checked {
         let (view, archived) = (MemberView::new(world, idx), self.store.archived());
         let due = world.time + if world.healing { 0 } else { world.rng.below(self.job_delay) };
-        let driver = world.members[idx].driver_mut();
-        let compacted = driver.machine.store().compacted();
-        let MemberArchiver { journal, archiver, job } = driver.archiver.as_mut().unwrap();
+        let member = &mut world.members[idx];
+        let compacted = member.process().machine.store().compacted();
+        let MemberArchiver { journal, archiver, job } = member.tasks.archiver.as_mut().unwrap();
         let before = journal.progress();
         self.members[idx].check_journal(&before, archived, world.time)?;
         let (events, attempts) = self.store.serve(idx, || {

@@ -15,7 +15,7 @@ mod model;
 mod users;
 pub(crate) mod v2;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use revd_mvcc::{Range, RangeResponse, ReadError, Rejected as Refused};
@@ -64,6 +64,8 @@ pub(crate) struct Oracle {
     /// The committed entries after the bootstrap entry.
     entries: Vec<Entry>,
     expected: BTreeMap<RequestId, Expected>,
+    /// The writes that were reported as not applied.
+    not_applied: BTreeSet<RequestId>,
     /// The number of requests so far.
     issued: u64,
     told: Floor,
@@ -88,6 +90,9 @@ struct Promise {
     granted: u64,
 }
 
+/// This bit marks the requests that members make themselves.
+pub(crate) const INTERNAL_REQUESTS: u64 = 1 << 63;
+
 /// The index of the bootstrap entry. The model and the initial members start after it.
 const BOOTSTRAP_INDEX: u64 = 1;
 
@@ -99,6 +104,7 @@ impl Oracle {
             users: History::new(),
             entries: Vec::new(),
             expected: BTreeMap::new(),
+            not_applied: BTreeSet::new(),
             issued: 0,
             told: Floor { compacted: -1, ..Floor::default() },
             promises: BTreeMap::new(),
@@ -208,10 +214,14 @@ impl Oracle {
             self.users.push(at.index.0, self.model.revision, self.model.users.clone());
         }
         self.is_sealed &= voters == self.model.configuration.voters();
-        if request == RequestId(0) {
+        if request == RequestId(0) || request.0 >= INTERNAL_REQUESTS {
             return Ok(());
         }
         ensure!(request.0 <= self.issued, "{at} has request {request:?}, which was never made");
+        ensure!(
+            !self.not_applied.contains(&request),
+            "commits {request:?}, which was reported as not applied"
+        );
         let (index, revision) = (at.index.0, self.model.revision);
         let expected = Expected { index, revision, term: at.term.0, done };
         let earlier = self.expected.insert(request, expected);
@@ -220,6 +230,17 @@ impl Oracle {
             "{at} has request {request:?}, and so has {}",
             earlier.map_or(0, |earlier| earlier.index)
         );
+        Ok(())
+    }
+
+    pub(crate) fn is_committed(&self, request: RequestId) -> bool {
+        self.expected.contains_key(&request)
+    }
+
+    /// Checks that a write is not committed, and never will be. Its client may repeat it.
+    pub(crate) fn not_applied(&mut self, request: RequestId) -> Checked {
+        ensure!(!self.is_committed(request), "reports the committed {request:?} as not applied");
+        self.not_applied.insert(request);
         Ok(())
     }
 

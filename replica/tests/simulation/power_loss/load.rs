@@ -3,36 +3,16 @@
 use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Txn};
 use revd_replica::RaftCommand;
+use revd_sim::Chance;
 
 /// A placeholder for the term in which the command is proposed.
 pub(super) const THIS_TERM: u64 = u64::MAX;
 
-/// A small random number generator (SplitMix64). A seed gives the same numbers in every version.
-pub(super) struct Rng(u64);
-
-impl Rng {
-    pub(super) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15))
-    }
-
-    pub(super) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-}
-
-fn key(rng: &mut Rng) -> Bytes {
+fn key(rng: &mut Chance) -> Bytes {
     format!("key-{:02}", rng.below(30)).into()
 }
 
-fn value(rng: &mut Rng) -> Bytes {
+fn value(rng: &mut Chance) -> Bytes {
     // Most values are short. Some take several pages, so that extents are written, too.
     let length = match rng.below(20) {
         0 => 9_000 + rng.below(30_000),
@@ -43,18 +23,18 @@ fn value(rng: &mut Rng) -> Bytes {
     (0..length).map(|n| (seed >> (n % 57)) as u8).collect::<Vec<u8>>().into()
 }
 
-fn put(rng: &mut Rng) -> Put {
+fn put(rng: &mut Chance) -> Put {
     let lease = if rng.below(6) == 0 { 1 + rng.below(5) as i64 } else { 0 };
     Put { key: key(rng), value: value(rng), lease, ..Put::default() }
 }
 
-fn delete(rng: &mut Rng) -> DeleteRange {
+fn delete(rng: &mut Chance) -> DeleteRange {
     let (a, b) = (key(rng), key(rng));
     let range_end = if rng.below(2) == 0 { Bytes::new() } else { b };
     DeleteRange { key: a, range_end, prev_kv: false }
 }
 
-fn txn(rng: &mut Rng) -> Txn {
+fn txn(rng: &mut Chance) -> Txn {
     let mut txn = Txn {
         compare: vec![Compare {
             result: rng.below(4) as i32,
@@ -76,12 +56,12 @@ fn txn(rng: &mut Rng) -> Txn {
 }
 
 /// The term in a leader's own command: [`THIS_TERM`], or an earlier one.
-fn term(rng: &mut Rng) -> u64 {
+fn term(rng: &mut Chance) -> u64 {
     if rng.below(4) == 0 { 0 } else { THIS_TERM }
 }
 
 /// A command that the API layer would accept, or that a leader proposes itself.
-pub(super) fn command(rng: &mut Rng, revision: i64) -> RaftCommand {
+pub(super) fn command(rng: &mut Chance, revision: i64) -> RaftCommand {
     loop {
         let command = match rng.below(42) {
             0..22 => RaftCommand::Put(put(rng)),

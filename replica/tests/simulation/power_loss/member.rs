@@ -8,17 +8,18 @@ use prost::Message;
 use revd_api::etcdserverpb::RangeResponse;
 use revd_disk::{Disk, Sim};
 use revd_mvcc::Range;
-use revd_raft::{Config, NodeId, RaftInput, Role};
+use revd_raft::NodeId;
+use revd_replica::internal::Config;
 use revd_replica::{
-    Author, Consensus, DecodedEntry, Fatal, Identity, Job, JobDone, Machine, OpenError,
-    RaftCommand, RequestId, Retention, Settings, recover,
+    Caller, Fatal, Identity, Job, Now, OpenError, RaftCommand, Retention, Settings, recover,
 };
+use revd_sim::Chance;
 
-use super::load::{self, Rng, THIS_TERM};
+use super::load::{self, THIS_TERM};
 use super::model::{Keys, Model, Record, Snapshot};
+use crate::support::{DIR, Process, Response, config};
 
 pub(super) const ID: u64 = 0x8e9e;
-const DIR: &str = "data";
 
 /// What the member was doing when the power failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,11 +37,8 @@ pub(super) enum Stage {
 }
 
 pub(super) struct Member {
-    consensus: Consensus,
-    machine: Machine,
-    jobs: Vec<Job>,
+    process: Process,
     disk: Sim,
-    next_request: u64,
     /// The number of sweeps. They only read the disk, so the power never fails during one. The next
     /// checkpoint makes their result durable.
     pub sweeps: usize,
@@ -49,63 +47,51 @@ pub(super) struct Member {
 impl Member {
     /// Opens the member and applies its whole log. The error has the stage, and whether the power
     /// had failed.
-    pub(super) fn open(disk: &Sim, rng: &mut Rng) -> Result<Self, (Stage, bool)> {
+    pub(super) fn open(disk: &Sim, rng: &mut Chance) -> Result<Self, (Stage, bool)> {
         let is_new = !disk.exists(&Path::new(DIR).join("vote")).unwrap_or(false);
         let stage = if is_new { Stage::Bootstrap } else { Stage::Recovery };
         let settings = settings(rng);
         let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings);
         let opened = opened.map_err(|error| (stage, report(disk, &error)))?;
-        let mut member = Self {
-            consensus: opened.consensus,
-            machine: opened.machine,
-            jobs: Vec::new(),
-            disk: disk.clone(),
-            next_request: 1,
-            sweeps: 0,
-        };
-        member.consensus.handle(RaftInput::Campaign).expect("a single voter can campaign");
-        let mut model = Model::default();
-        match member.drive(&mut model) {
-            Ok(()) => {
-                assert_eq!(member.consensus.status().role, Role::Leader);
-                Ok(member)
+        let config = Config { checkpoint_entries: 12, ..config() };
+        let started = Process::new(opened, config, Now(0)).and_then(|mut process| {
+            process.iterate(false)?;
+            while process.prefetch() {
+                process.iterate(false)?;
             }
-            Err(fatal) => Err((stage, report_fatal(disk, &fatal))),
-        }
+            Ok(process)
+        });
+        let process = started.map_err(|fatal| (stage, report_fatal(disk, &fatal)))?;
+        assert!(process.leads());
+        Ok(Self { process, disk: disk.clone(), sweeps: 0 })
     }
 
     /// Runs the workload until the power fails.
-    pub(super) fn work(&mut self, model: &mut Model, rng: &mut Rng) -> Stage {
+    pub(super) fn work(&mut self, model: &mut Model, rng: &mut Chance) -> Stage {
         for _ in 0..400 {
             for _ in 0..1 + rng.below(5) {
                 let command = load::command(rng, model.newest().revision);
                 self.propose(command, model);
             }
-            if let Err(fatal) = self.drive(model) {
-                assert!(report_fatal(&self.disk, &fatal), "{fatal}");
-                return Stage::Persist;
-            }
-            if rng.below(4) == 0 {
-                let persisted = self.consensus.status().persisted;
-                // Starting a checkpoint may grow the file.
-                match self.machine.checkpoint(persisted) {
-                    Ok(checkpoint) => self.jobs.extend(checkpoint),
-                    Err(fatal) => {
-                        assert!(report_fatal(&self.disk, &fatal), "{fatal}");
-                        return Stage::Checkpoint;
-                    }
-                }
-            }
-            self.jobs.extend(self.machine.sweep().expect("planning touches no disk"));
-            while !self.jobs.is_empty() && rng.below(3) > 0 {
-                let at = rng.below(self.jobs.len() as u64) as usize;
-                let job = self.jobs.swap_remove(at);
-                let stage = stage_of(&job);
-                self.sweeps += usize::from(stage == Stage::Sweep);
-                if let Err(fatal) = job.run().and_then(|done| self.done(done)) {
+            let mut stage = Stage::Persist;
+            loop {
+                self.process.prefetch();
+                let done = self.process.iterate(false);
+                let responses = self.process.host.calls.take_responses();
+                assert!(responses.iter().all(|(_, it)| matches!(it, Response::Applied(..))));
+                model.acknowledge(responses.len());
+                if let Err(fatal) = done {
                     assert!(report_fatal(&self.disk, &fatal), "{fatal}");
                     return stage;
                 }
+                let jobs = &self.process.host.jobs;
+                if jobs.is_empty() || rng.below(3) == 0 {
+                    break;
+                }
+                let at = rng.place(jobs.len());
+                stage = stage_of(&jobs[at]);
+                self.sweeps += usize::from(stage == Stage::Sweep);
+                self.process.work(at);
             }
         }
         self.disk.cut_power();
@@ -113,67 +99,27 @@ impl Member {
     }
 
     fn propose(&mut self, mut command: RaftCommand, model: &mut Model) {
-        let author = Author::default();
-        let request = RequestId(self.next_request);
-        self.next_request += 1;
         model.propose(&command);
         if let RaftCommand::LeaseExpire { term, .. } | RaftCommand::LeaseCheckpoint { term, .. } =
             &mut command
             && *term == THIS_TERM
         {
-            *term = self.consensus.status().term.0;
+            *term = self.process.consensus.status().term.0;
         }
-        let bytes = command.encode(request, &author);
-        let decoded = DecodedEntry { request, author, command };
-        self.consensus.submit(bytes, decoded).expect("the leader accepts proposals");
-    }
-
-    /// Handles all output of consensus.
-    fn drive(&mut self, model: &mut Model) -> Result<(), Fatal> {
-        loop {
-            let output = self.consensus.take_output();
-            self.jobs.extend(output.jobs);
-            let idle = output.persist.is_none() && output.committed.is_empty();
-            if let Some(persist) = output.persist {
-                let done = persist.run()?;
-                self.consensus.done(done)?;
-            }
-            if !output.committed.is_empty() {
-                let application = self
-                    .machine
-                    .apply_entries(output.committed, &|_| true)
-                    .and_then(revd_replica::ApplyResult::complete)?;
-                self.consensus.applied(self.machine.applied().index, application.reconfigured)?;
-                let own = |(id, _): &&(RequestId, _)| id.0 < self.next_request;
-                if self.next_request > 1 {
-                    model.acknowledge(application.responses.iter().filter(own).count());
-                }
-            }
-            if idle {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Feeds back the result of a job. This may make the tree's file longer.
-    fn done(&mut self, done: JobDone) -> Result<(), Fatal> {
-        match done {
-            JobDone::Log(done) => self.consensus.done(done),
-            JobDone::Tree(done) => match self.machine.done(done)? {
-                Some(index) => self.consensus.checkpointed(index),
-                None => Ok(()),
-            },
-            JobDone::Installed(_) => unreachable!("a single member receives no snapshots"),
-        }
+        self.process.submit(&Caller::Anonymous, command);
     }
 
     /// Everything that a client can read.
     pub(super) fn snapshot(&self) -> Snapshot {
-        let view = self.machine.view();
-        let leases =
-            self.machine.store().leases().map(|(id, lease)| (id.0, (lease.ttl, lease.remaining)));
+        let view = self.process.machine.view();
+        let leases = self
+            .process
+            .machine
+            .store()
+            .leases()
+            .map(|(id, lease)| (id.0, (lease.ttl, lease.remaining)));
         let leases = leases.collect();
-        let member = self.machine.members().get(ID).expect("the initial member");
+        let member = self.process.machine.members().get(ID).expect("the initial member");
         Snapshot {
             revision: view.revision().0,
             compacted: view.compacted(),
@@ -191,7 +137,7 @@ impl Member {
             revision,
             ..Range::default()
         };
-        let ranged = self.machine.view().range(&all).expect("the revision is readable");
+        let ranged = self.process.machine.view().range(&all).expect("the revision is readable");
         // The records are encoded as part of a response, so they decode as one.
         let response = RangeResponse::decode(ranged.kvs).expect("records decode");
         let kvs = response.kvs.decode().expect("records decode");
@@ -214,12 +160,12 @@ impl Member {
 
     /// Checks the whole tree and the whole log.
     pub(super) fn verify(&self) {
-        self.machine.store().verify().expect("the tree is intact");
-        self.consensus.log().wal().verify().expect("the log is intact");
+        self.process.machine.store().verify().expect("the tree is intact");
+        self.process.consensus.log().wal().verify().expect("the log is intact");
     }
 }
 
-fn settings(rng: &mut Rng) -> Settings {
+fn settings(rng: &mut Chance) -> Settings {
     let identity = Identity { cluster: 0xc1, member: ID };
     let mut log = revd_wal::Options::default();
     log.segment_bytes = 64 << 10;
@@ -229,7 +175,7 @@ fn settings(rng: &mut Rng) -> Settings {
     Settings {
         identity,
         founders: vec![revd_replica::Member { id: ID, ..Default::default() }],
-        raft: Config::new(NodeId(ID)),
+        raft: revd_raft::Config::new(NodeId(ID)),
         log,
         store,
         retention: Retention {

@@ -15,10 +15,10 @@ mod model;
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-use load::Rng;
 use member::{Member, Stage};
 use model::Model;
 use revd_disk::Sim;
+use revd_sim::Chance;
 use revd_sim::runs::{self, All, Seeds};
 
 /// The number of power failures in one run.
@@ -48,7 +48,7 @@ impl AddAssign for Tally {
 
 fn run(seed: u64) -> Tally {
     let mut tally = Tally::default();
-    let mut rng = Rng::new(seed);
+    let mut rng = Chance::new(seed);
     let disk = Sim::new(seed);
     let mut model = Model::default();
     for failure in 0..=FAILURES {
@@ -94,7 +94,7 @@ fn run(seed: u64) -> Tally {
 }
 
 /// Opens the member. Sometimes the power fails meanwhile.
-fn start(disk: &Sim, rng: &mut Rng, tally: &mut Tally, seed: u64) -> Member {
+fn start(disk: &Sim, rng: &mut Chance, tally: &mut Tally, seed: u64) -> Member {
     loop {
         let fails = rng.below(3) == 0;
         if fails {

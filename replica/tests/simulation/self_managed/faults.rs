@@ -221,8 +221,8 @@ impl World {
 
     fn may_restore(&self, idx: usize, copy: &Volume) -> bool {
         let (own, voters) = (&self.pods[idx], self.oracle.voters());
-        let term = |pod: &Pod| pod.member().map(|it| it.driver.consensus.status().term);
-        let last = own.member().map(|it| recency(it.driver.consensus.status().last));
+        let term = |pod: &Pod| pod.member().map(|it| it.process.consensus.status().term);
+        let last = own.member().map(|it| recency(it.process.consensus.status().last));
         let has_all = |id: &u64| {
             let pod = self.pod_of(*id).map(|idx| &self.pods[idx]);
             pod.is_some_and(|pod| {

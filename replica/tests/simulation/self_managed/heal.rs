@@ -49,7 +49,7 @@ impl World {
         let members = self.pods[..self.size as usize].iter().filter_map(Pod::member);
         members
             .into_iter()
-            .try_for_each(|running| self.oracle.check_writes(&running.driver.machine))
+            .try_for_each(|running| self.oracle.check_writes(&running.process.machine))
     }
 
     /// Keeps the pod with the better data, under the original index.
@@ -76,7 +76,7 @@ impl World {
             let (voters, size) = (self.oracle.voters(), self.size as usize);
             let is_current = |pod: &Pod| {
                 pod.member().is_some_and(|it| {
-                    voters.contains(&it.id()) && it.driver.machine.applied().index.0 > before
+                    voters.contains(&it.id()) && it.process.machine.applied().index.0 > before
                 })
             };
             if [voters.len(), self.oracle.members.len()] == [size; 2]

@@ -110,7 +110,7 @@ impl World {
         let place = ordinal(&member.name).unwrap();
         // A leader that is cut off cannot commit the change, and sees all of its peers as silent.
         let has_quorum = {
-            let voters = leader.driver.machine.configuration().voters();
+            let voters = leader.process.machine.configuration().voters();
             let is_active =
                 |id| leader.heard_at.get(&id).is_some_and(|at| at + SILENCE > self.time);
             2 * (1 + voters.iter().filter(|voter| is_active(voter.0)).count()) > voters.len()

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_mvcc::Put;
-use revd_raft::{NodeId, Position, RaftError, RaftInput, RaftMessage, SnapshotRequest};
+use revd_raft::{NodeId, Position, RaftMessage};
 use revd_replica::self_managed::{
     Action, Candidate, CandidateStep, MemberView, Process, RemovedStep, Report, after_removal,
 };
-use revd_replica::{Identity, Lost, Now, RaftCommand, Settings, recover};
+use revd_replica::{Fatal, Identity, Lost, Now, Outgoing, RaftCommand, Settings, recover};
 use revd_sim::{Chance, Checked, Life, Violation, ensure};
 
 use super::running::{CHANGE, ROUND_INTERVAL, Running, TICK, settings};
 use super::world::{Event, ORDINALS, World, note};
-use crate::driver::Response;
 use crate::event::{MS, SECOND};
 use crate::member::DIR;
+use crate::support::Response;
 
 /// A disk, and what the simulation knows about its contents.
 pub(super) struct Volume {
@@ -197,21 +197,28 @@ impl World {
         let pod = &mut self.pods[idx];
         let Stage::Member(running) = &mut pod.stage else { unreachable!("only members tick") };
         let done = running.tick(Now(self.time), &mut self.rng);
+        if matches!(done, Err(Fatal::OldCopy(_))) {
+            let is_spare = running.process.machine.begin_refill(NodeId(running.id()), Lost::Log);
+            note!(self, "{idx}: is an old copy; can recover: {is_spare:?}");
+            self.totals.copies_detected += 1;
+            self.reopen(idx);
+            return Ok(());
+        }
         done.map_err(|fatal| Violation(format!("{idx} stops: {fatal}")))?;
-        let out = std::mem::take(&mut running.driver.out);
-        let (status, identity) = (running.driver.consensus.status(), running.view.identity);
+        let out = std::mem::take(&mut running.process.host.out);
+        let (status, identity) = (running.process.consensus.status(), running.view.identity);
         if status.persisted == status.last.index {
             pod.volume.last = status.last;
         }
-        let voters = running.driver.machine.configuration().voters();
+        let voters = running.process.machine.configuration().voters();
         pod.volume.voters = voters.iter().map(|id| id.0).collect();
         pod.volume.is_stale &= status.recovering || status.last.index.0 < self.oracle.committed();
         for (position, _, data) in out.committed {
             self.oracle.entry(identity.cluster, position, data)?;
         }
-        self.oracle.applied(&running.driver.machine);
-        for (call, response) in out.responses {
-            if call != CHANGE && matches!(response, Response::Applied(Ok(_))) {
+        self.oracle.applied(&running.process.machine);
+        for (call, response) in running.process.host.calls.take_responses() {
+            if call != CHANGE && matches!(response, Response::Applied(Ok(_), _)) {
                 self.totals.acknowledged += 1;
                 self.oracle.acknowledge(call);
             }
@@ -223,21 +230,21 @@ impl World {
         }
         let is_raft = |it: &&RaftMessage| !matches!(it.body, revd_raft::Rpc::Propose { .. });
         out.messages.iter().filter(is_raft).for_each(|it| self.send(idx, identity.cluster, it));
-        out.snapshots.iter().for_each(|request| self.send_snapshot(idx, request));
+        out.snapshots.into_iter().for_each(|outgoing| self.send_snapshot(idx, outgoing));
         if is_out {
             self.leave(idx);
         }
         Ok(())
     }
 
-    fn send_snapshot(&mut self, from: usize, request: &SnapshotRequest) {
-        let to = self.pod_of(request.to.0).filter(|to| self.network.reaches(from, *to));
+    fn send_snapshot(&mut self, from: usize, outgoing: Outgoing) {
+        let to = self.pod_of(outgoing.to().0).filter(|to| self.network.reaches(from, *to));
         let (sender, receiver) = match to.map(|to| self.pods.get_disjoint_mut([from, to])) {
             Some(Ok([sender, receiver])) => (sender, receiver.member_mut()),
             _ => (&mut self.pods[from], None),
         };
         let sender = sender.member_mut().expect("the sender has just ticked");
-        self.totals.snapshots += u64::from(sender.send_snapshot(request, receiver));
+        self.totals.snapshots += u64::from(sender.send_snapshot(outgoing, receiver));
     }
 
     pub(super) fn deliver(
@@ -260,13 +267,7 @@ impl World {
             return;
         }
         running.heard_at.insert(message.from.0, self.time);
-        let stepped = running.driver.consensus.handle(RaftInput::Message(message));
-        if let Err(RaftError::Forgotten { .. }) = stepped {
-            let is_spare = running.driver.machine.begin_refill(NodeId(running.id()), Lost::Log);
-            note!(self, "{to}: is an old copy; can recover: {is_spare:?}");
-            self.totals.copies_detected += 1;
-            self.reopen(to);
-        }
+        running.process.receive(message);
     }
 
     fn leave(&mut self, idx: usize) {
@@ -280,7 +281,7 @@ impl World {
     pub(super) fn write(&mut self) {
         self.within(300 * MS, Event::Write);
         for running in self.pods.iter_mut().filter_map(Pod::member_mut) {
-            if running.driver.leads() && !self.oracle.is_closed {
+            if running.process.leads() && !self.oracle.is_closed {
                 let call = self.oracle.next_write();
                 running.propose(
                     call,
@@ -375,7 +376,7 @@ impl World {
             }
             Action::Transfer(to) => {
                 self.totals.transfers += 1;
-                self.pods[idx].member_mut().unwrap().driver.input(RaftInput::Transfer(NodeId(to)));
+                self.pods[idx].member_mut().unwrap().process.transfer(NodeId(to));
             }
             Action::Leave => self.leave(idx),
             Action::Abandon => self.set_aside(idx, |totals| &mut totals.abandoned)?,

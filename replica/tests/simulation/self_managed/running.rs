@@ -1,17 +1,19 @@
 //! An open member with its planner, as both simulations of this module run it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use revd_raft::{NodeId, RaftInput, SnapshotOutcome, SnapshotRequest};
+use revd_raft::{NodeId, SnapshotOutcome};
+use revd_replica::internal::{Config, PeerEvent};
 use revd_replica::self_managed::{Action, MemberView, Planner, Process, Report};
 use revd_replica::{
-    Caller, Fatal, Identity, Incoming, Member, Now, Opened, RaftCommand, RequestId, Retention,
-    Settings,
+    Caller, Fatal, Identity, Incoming, Member, Now, Opened, Outgoing, RaftCommand, RequestId,
+    Retention, Settings,
 };
 use revd_sim::{Chance, Time};
 
-use crate::driver::{Driver, Proposal, Timing};
 use crate::event::{MS, SECOND};
+use crate::support::Process as MemberProcess;
 
 pub(super) const TICK: Time = 25 * MS;
 const ELECTION_TICKS: u32 = 12;
@@ -24,7 +26,7 @@ pub(super) const SILENCE: Time = SECOND;
 pub(super) const CHANGE: usize = 0;
 
 pub(super) struct Running {
-    pub(super) driver: Driver,
+    pub(super) process: MemberProcess,
     pub(super) view: MemberView,
     planner: Planner,
     /// When each peer last sent a message.
@@ -35,22 +37,19 @@ pub(super) struct Running {
 impl Running {
     pub(super) fn new(opened: Opened, now: Now) -> Self {
         let view = MemberView::new(opened.report.identity, Vec::new());
-        let mut driver = Driver::new(opened, timing(), 0, now);
-        if driver.consensus.is_lone() {
-            driver.input(RaftInput::Campaign);
-        }
+        let process = MemberProcess::new(opened, config(), now).unwrap();
         let (planner, heard_at) = (Planner::new(SILENCE), BTreeMap::new());
-        let mut running = Self { driver, view, planner, heard_at, observed_at: 0 };
+        let mut running = Self { process, view, planner, heard_at, observed_at: 0 };
         running.update_view();
         running
     }
 
     /// Whether the member knows from its own log that it was removed.
     pub(super) fn is_out(&self) -> bool {
-        let Driver { machine, consensus, .. } = &self.driver;
-        machine.members().was_removed(self.id())
-            && consensus.status().sealed
-            && !self.driver.leads()
+        self.process.ended.is_some()
+            || (self.process.machine.members().was_removed(self.id())
+                && self.process.consensus.status().sealed
+                && !self.process.leads())
     }
 
     /// Handles the responses to one round of requests.
@@ -68,30 +67,24 @@ impl Running {
     /// Returns whether it was delivered.
     pub(super) fn send_snapshot(
         &mut self,
-        request: &SnapshotRequest,
-        to: Option<&mut Self>,
+        mut outgoing: Outgoing,
+        receiver: Option<&mut Self>,
     ) -> bool {
-        let own = NodeId(self.id());
+        let (own, to) = (NodeId(self.id()), outgoing.to());
         let transfer = || {
-            let receiver = &mut to?.driver;
+            let receiver = &mut receiver?.process;
             let mut incoming = Incoming::begin(receiver.machine.file()).ok()?;
-            let mut outgoing = self.driver.machine.export(request).ok()??;
-            self.driver.consensus.sending(&outgoing);
             while let Some(chunk) = outgoing.next_chunk(1 << 20).ok()? {
                 incoming.push(&chunk).ok()?;
             }
-            let received = incoming.finish().ok()?;
-            let message = received.raft_message(own, request.to, outgoing.term());
-            receiver.received = Some(received);
-            receiver.input(RaftInput::Message(message));
-            if receiver.consensus.status().installing.is_none() {
-                receiver.received = None;
-            }
+            let received = Box::new(incoming.finish().ok()?);
+            let message = received.raft_message(own, to, outgoing.term());
+            receiver.notify(PeerEvent::Snapshot { received, message });
             Some(SnapshotOutcome::Delivered(outgoing.position()))
         };
-        let outcome = transfer();
-        self.driver.consensus.sent(request.to, outcome.unwrap_or(SnapshotOutcome::Failed));
-        outcome.is_some()
+        let outcome = transfer().unwrap_or(SnapshotOutcome::Failed);
+        self.process.notify(PeerEvent::SnapshotSent { to, outcome });
+        outcome != SnapshotOutcome::Failed
     }
 
     pub(super) const fn id(&self) -> u64 {
@@ -99,7 +92,7 @@ impl Running {
     }
 
     pub(super) fn update_view(&mut self) {
-        let (status, members) = (self.driver.consensus.status(), self.driver.machine.members());
+        let (status, members) = (self.process.consensus.status(), self.process.machine.members());
         self.view.members = members.iter().cloned().collect();
         (self.view.generation, self.view.leader) =
             (members.generation(), status.leader.map_or(0, |id| id.0));
@@ -112,29 +105,30 @@ impl Running {
     }
 
     pub(super) fn propose(&mut self, call: usize, request: u64, command: RaftCommand) {
-        if self.driver.leads() && self.driver.consensus.is_led() {
-            let (request, caller) = (RequestId(request), Caller::Internal);
-            self.driver.propose(Proposal { call, request, caller, command }).unwrap();
-            // A change that must wait for another one is planned again in the next round.
-            self.driver.waiting.early.clear();
+        if self.process.leads() && self.process.consensus.is_led() {
+            self.process.propose(call, RequestId(request), &Caller::Internal, command);
         }
     }
 
     pub(super) fn tick(&mut self, now: Now, rng: &mut Chance) -> Result<(), Fatal> {
-        let driver = &mut self.driver;
-        driver.tick(now);
-        driver.run(now)?;
-        while !driver.admission.unwritten.is_empty() && rng.permille(900) {
-            driver.write(now)?;
+        let process = &mut self.process;
+        process.host.now = now;
+        process.iterate(false)?;
+        // A change that must wait for another one is planned again in the next round.
+        process.host.calls.cancel(CHANGE);
+        if rng.permille(900) {
+            process.write();
         }
-        if !driver.jobs.is_empty() {
-            let job = driver.jobs.swap_remove(rng.place(driver.jobs.len()));
-            driver.work(job, now)?;
+        if !process.host.jobs.is_empty() {
+            let at = rng.place(process.host.jobs.len());
+            process.work(at);
         }
-        driver.drive(now)?;
-        // Only a leader proposes here, so a proposal that a leader change has lost stays lost.
-        driver.waiting.early.clear();
-        Ok(())
+        process.prefetch();
+        if process.inbox.is_empty() || process.ended.is_some() {
+            Ok(())
+        } else {
+            process.iterate(false)
+        }
     }
 }
 
@@ -159,13 +153,12 @@ pub(super) fn settings(
     Settings { identity, founders, raft, log, store, retention, seed: rng.next() }
 }
 
-fn timing() -> Timing {
-    Timing {
-        deferral: revd_replica::consensus::deferral::Options::default(),
-        failover: revd_replica::consensus::failover::Options::new(u64::from(ELECTION_TICKS) * TICK),
-        sends_pulses: false,
-        checkpoint: 500 * MS,
-        scrub: 1_000 * SECOND,
-        lessor: Driver::lessor_options(u64::from(ELECTION_TICKS) * TICK, 2 * TICK, None),
+fn config() -> Config {
+    let tick = Duration::from_nanos(TICK);
+    Config {
+        tick,
+        checkpoint_entries: 3,
+        recover_lost_entries: true,
+        ..Config::new(2 * tick, ELECTION_TICKS * tick)
     }
 }

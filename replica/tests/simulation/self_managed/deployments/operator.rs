@@ -104,7 +104,7 @@ impl Procedure<'_> {
     /// Takes backups, which reach only some pods, and copies of the volumes.
     fn save(&mut self) {
         let (pods, is_shared) = (self.pods(), self.rng.permille(500));
-        let backup = Backup::of(&self.world.pods[pods[0]].member().unwrap().driver.machine);
+        let backup = Backup::of(&self.world.pods[pods[0]].member().unwrap().process.machine);
         for idx in pods {
             if is_shared || self.rng.permille(400) {
                 self.world.pods[idx].backup.0 = Some(backup.clone());
@@ -209,7 +209,7 @@ impl Procedure<'_> {
         // With one DNS name, the restore rejects the server flags.
         let way = self.rng.between(settings.has_one_name.into(), 2);
         note!(self.world, "deployment {} is restored by hand in way {way}", self.target);
-        let backup = Backup::of(&self.world.pods[self.pods()[0]].member().unwrap().driver.machine);
+        let backup = Backup::of(&self.world.pods[self.pods()[0]].member().unwrap().process.machine);
         // Ids follow from the flags, so every restore of this kind has the same.
         let member = |ordinal: u64| Member {
             id: 1 + ordinal,

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use revd_raft::{NodeId, RaftError, RaftInput, RaftMessage, Rpc, SnapshotRequest};
+use revd_raft::{RaftMessage, Rpc};
+use revd_replica::Now;
 use revd_replica::identity::{Finding, Peer};
 use revd_replica::self_managed::{Report, ordinal};
-use revd_replica::{Lost, Now};
-use revd_sim::{Checked, Life, Violation, ensure};
+use revd_sim::{Checked, Life, ensure};
 
 use super::pod::{Pod, Stage};
 use super::world::{Event, ORDINALS, World};
@@ -98,7 +98,7 @@ impl World {
         {
             return Ok(Some(*life));
         }
-        let listed = running.driver.machine.members().get(id).map(|member| &member.peer_urls);
+        let listed = running.process.machine.members().get(id).map(|member| &member.peer_urls);
         let registered = listed.or(pod.peers.discovered.get(&id)).cloned().unwrap_or_default();
         let mut routes = pod.admission.routes(id, &registered);
         routes.extend(pod.peers.announced.get(&id).cloned());
@@ -157,7 +157,7 @@ impl World {
         &mut self,
         idx: usize,
         messages: Vec<RaftMessage>,
-        snapshots: &[SnapshotRequest],
+        snapshots: Vec<revd_replica::Outgoing>,
     ) -> Checked {
         let (from, running) = (self.pods[idx].life, self.pods[idx].member().unwrap());
         // A member keeps streams to all peers, also to those that it has nothing to send to.
@@ -172,15 +172,15 @@ impl World {
                 self.queue.push(time, Event::Deliver(from, to, message.clone()));
             }
         }
-        for request in snapshots {
-            let to = self.stream(idx, request.to.0)?.map(|life| life.member);
+        for outgoing in snapshots {
+            let to = self.stream(idx, outgoing.to().0)?.map(|life| life.member);
             let (sender, receiver) = match to.filter(|to| self.network.reaches(idx, *to)) {
                 Some(to) => {
                     self.pods.get_disjoint_mut([idx, to]).map(|[a, b]| (a, b.member_mut())).unwrap()
                 }
                 None => (&mut self.pods[idx], None),
             };
-            sender.member_mut().map(|sender| sender.send_snapshot(request, receiver));
+            sender.member_mut().map(|sender| sender.send_snapshot(outgoing, receiver));
         }
         Ok(())
     }
@@ -196,20 +196,7 @@ impl World {
             return Ok(());
         }
         running.heard_at.insert(message.from.0, self.time);
-        match running.driver.consensus.handle(RaftInput::Message(message)) {
-            Err(error @ RaftError::Forgotten { .. }) => Err(Violation(format!(
-                "{} is not the directory that its leader knows: {error}",
-                to.member
-            ))),
-            Err(error) if error.is_committed_conflict() => {
-                let is_spare =
-                    running.driver.machine.begin_refill(NodeId(running.id()), Lost::Tree);
-                let is_copy = self.pods[to.member].admission.has_just_moved();
-                ensure!(is_copy && is_spare.unwrap(), "{} has other entries: {error}", to.member);
-                self.totals.later_copies += 1;
-                self.locate(to.member)
-            }
-            _ => Ok(()),
-        }
+        running.process.receive(message);
+        Ok(())
     }
 }

@@ -4,23 +4,23 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_mvcc::Put;
-use revd_raft::{NodeId, RaftInput};
+use revd_raft::NodeId;
 use revd_replica::identity::{Addresses, Admission, Opening, Placement, Record};
 use revd_replica::recovery::force_new_cluster::survive;
 use revd_replica::self_managed::{
     Action, Candidate, CandidateStep, MemberView, Process, Reason, RemovedStep, Report, SIZE_MAX,
     Standing, after_removal, before_opening,
 };
-use revd_replica::{Identity, Now, RaftCommand, recover};
+use revd_replica::{Fatal, Identity, Lost, Now, RaftCommand, recover};
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
 use super::peers::Peers;
 use super::volume::{Backup, Volume};
 use super::world::{Event, ORDINALS, World, note};
-use crate::driver::Response;
 use crate::event::MS;
 use crate::member::DIR;
 use crate::self_managed::running::{CHANGE, ROUND_INTERVAL, Running, TICK, settings};
+use crate::support::Response;
 
 const RETAINED_ENTRIES: u64 = 40;
 
@@ -136,13 +136,13 @@ impl Pod {
     /// Tells the peer transport what the member knows, and stores the record.
     pub(super) fn maintain(&mut self) {
         let Stage::Member(running) = &mut self.stage else { return };
-        let members = running.driver.machine.members();
+        let members = running.process.machine.members();
         let known = members.iter().map(|it| (it.id, it.peer_urls.clone()));
         let known: Vec<_> = known.chain(self.peers.discovered.clone()).collect();
         self.admission.set_members(&known, members.removed());
-        let term = running.driver.consensus.status().term.0;
+        let term = running.process.consensus.status().term.0;
         if let Some(record) =
-            self.admission.maintain(term, running.driver.machine.applied().term.0).cloned()
+            self.admission.maintain(term, running.process.machine.applied().term.0).cloned()
         {
             record.store(&self.volume.disk, Path::new(DIR)).unwrap();
             self.admission.on_stored(record);
@@ -240,18 +240,27 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, idx: usize) -> Checked {
+        let has_just_moved = self.pods[idx].admission.has_just_moved();
         let (life, running) = (self.pods[idx].life, self.pods[idx].member_mut().unwrap());
+        running.process.host.has_just_moved = has_just_moved;
         let done = running.tick(Now(self.time), &mut self.rng);
+        if matches!(done, Err(Fatal::LaterCopy))
+            && running.process.machine.begin_refill(NodeId(running.id()), Lost::Tree).unwrap()
+        {
+            self.totals.later_copies += 1;
+            return self.locate(idx);
+        }
         done.map_err(|fatal| Violation(format!("{idx} stops: {fatal}")))?;
-        let (out, is_out) = (std::mem::take(&mut running.driver.out), running.is_out());
-        for (write, response) in out.responses {
-            if write != CHANGE && matches!(response, Response::Applied(Ok(_))) {
+        let (out, is_out) = (std::mem::take(&mut running.process.host.out), running.is_out());
+        out.violation.map_or(Ok(()), |what| Err(Violation(format!("{idx} {what}"))))?;
+        for (write, response) in running.process.host.calls.take_responses() {
+            if write != CHANGE && matches!(response, Response::Applied(Ok(_), _)) {
                 self.totals.acknowledged += 1;
                 let oracle = &mut self.deployments[idx / ORDINALS].oracle;
                 oracle.acknowledge(
                     write,
                     (self.writes[write], self.time),
-                    &running.driver.machine,
+                    &running.process.machine,
                 )?;
             }
         }
@@ -260,7 +269,7 @@ impl World {
             note!(self, "{idx}: leads term {}", change.term);
         }
         self.queue.push(self.time + TICK, Event::Tick(life));
-        self.send(idx, out.messages, &out.snapshots)?;
+        self.send(idx, out.messages, out.snapshots)?;
         if is_out && self.pods[idx].life == life {
             self.leave(idx);
         }
@@ -282,7 +291,7 @@ impl World {
         self.within(600 * MS, Event::Write);
         for (idx, pod) in self.pods.iter_mut().enumerate() {
             let serves = |it: &&mut Running| it.view.standing == Standing::Serving;
-            if let Some(running) = pod.member_mut().filter(serves).filter(|it| it.driver.leads()) {
+            if let Some(running) = pod.member_mut().filter(serves).filter(|it| it.process.leads()) {
                 let write = self.writes.len() + idx / ORDINALS;
                 self.writes.extend([self.time; 2]);
                 let put = RaftCommand::Put(Put::new(write.to_string(), ""));
@@ -357,7 +366,7 @@ impl World {
                 running.propose(CHANGE, request, RaftCommand::Membership(change));
                 note!(self, "{idx}: proposes a change: {why}");
             }
-            Action::Transfer(to) => running.driver.input(RaftInput::Transfer(NodeId(to))),
+            Action::Transfer(to) => running.process.transfer(NodeId(to)),
             Action::Leave => self.leave(idx),
             Action::Abandon => self.start_over(idx)?,
             Action::Hold(reason) => {
@@ -377,7 +386,7 @@ impl World {
 
 /// Updates one outdated entry of the member list. In the server, each member updates its own.
 fn register(leader: &mut Running, responses: &[Report], request: u64) {
-    let members = leader.driver.machine.members();
+    let members = leader.process.machine.members();
     let peers = responses.iter().filter(|it| it.cluster() == Some(leader.view.identity.cluster));
     let change = peers.filter_map(|it| Some((members.get(it.id())?, it.process()))).find_map(
         |(entry, Process { name, peer_urls, .. })| {

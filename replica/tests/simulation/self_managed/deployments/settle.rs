@@ -60,13 +60,13 @@ impl World {
         self.waits(limit, |world| {
             let (pods, own) =
                 (&world.pods[world.wanted(deployment)], &world.deployments[deployment]);
-            let Some(first) = pods[0].member().map(|it| it.driver.machine.applied()) else {
+            let Some(first) = pods[0].member().map(|it| it.process.machine.applied()) else {
                 return false;
             };
             let is_current = |pod: &Pod| {
                 pod.reason.is_none()
                     && pod.member().is_some_and(|it| {
-                        let (machine, view) = (&it.driver.machine, &it.view);
+                        let (machine, view) = (&it.process.machine, &it.view);
                         let is_registered = machine.members().get(it.id()).is_some_and(|it| {
                             it.peer_urls == [pod.own_url()] && !it.name.is_empty()
                         });

@@ -1,0 +1,89 @@
+//! Passes the events of the event loop on to handles, traces, the peer transport and side files.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use revd_replica::Machine;
+use revd_replica::internal::{Event, State};
+
+use super::host::ServerHost;
+use crate::handle::Status;
+
+/// Applying more entries or bytes than this takes longer than waking a thread, so the next WAL
+/// write then runs concurrently instead of afterwards.
+const SHORT_APPLY_ENTRIES_MAX: usize = 8;
+const SHORT_APPLY_BYTES_MAX: usize = 64 << 10;
+
+impl ServerHost {
+    #[inline]
+    pub(super) fn publish(&mut self, event: Event<'_>, state: State<'_>) {
+        let State { consensus, machine, .. } = state;
+        match event {
+            Event::Status => self.publish_status(state),
+            Event::Members { is_sealed } => {
+                self.publish_members(machine, is_sealed);
+                self.peers.set(machine.members());
+                if is_sealed {
+                    self.peers.part();
+                }
+            }
+            Event::Met { id, urls } => self.peers.meet(id.0, urls, machine.members()),
+            Event::Committed(position) => self.commit_writer.update(position),
+            Event::Ticked => {
+                self.peers.close_if_locked_out();
+                self.record.maintain(consensus, machine, Instant::now());
+            }
+            Event::Appended(id) => self.traces.proposed(id, || consensus.status().last.index),
+            Event::Written { took, .. } => {
+                self.traces.written(|| consensus.status().persisted, took)
+            }
+            Event::Applying(entries) => {
+                let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
+                if entries.len() > SHORT_APPLY_ENTRIES_MAX || bytes > SHORT_APPLY_BYTES_MAX {
+                    self.delegate_write();
+                }
+            }
+            Event::Applied { result, start, took, .. } => {
+                self.traces.applied(result, self.shared.clock.instant(start), took)
+            }
+            Event::CommitLatency(took) => self.peers.committed(took),
+            Event::MemoryFreed => self.jobs.spawn_background(revd_disk::release_free_memory),
+            _ => {}
+        }
+    }
+
+    fn publish_status(&self, State { consensus, machine, .. }: State<'_>) {
+        let raft = consensus.status();
+        let applied = machine.applied();
+        let is_learner = machine.configuration().is_learner(raft.id);
+        let mut cluster = self.shared.cluster.write();
+        cluster.status = Status {
+            term: applied.term.0,
+            raft_term: raft.term.0,
+            commit: raft.commit.0,
+            applied: applied.index.0,
+            is_learner,
+            ..cluster.status
+        };
+        cluster.has_own_data = machine.has_own_data();
+        cluster.set_leader(raft.leader);
+        cluster.last = raft.last;
+        cluster.is_log_unused = raft.last.term.0 <= 1 && !raft.recovering;
+    }
+
+    pub(super) fn publish_members(&self, machine: &Machine, is_sealed: bool) {
+        let members = machine.members();
+        let mut cluster = self.shared.cluster.write();
+        cluster.members = Arc::new(members.iter().cloned().collect());
+        cluster.generation = members.generation();
+        if is_sealed {
+            cluster.removed = Arc::new(members.removed().collect());
+        }
+        cluster.alarms = Arc::new(machine.alarms().collect());
+        cluster.cluster_version = members.version().map(Arc::from);
+        cluster.downgrade_target = members.downgrade_target().map(Arc::from);
+        cluster.is_following = members.source().is_some();
+        cluster.has_followed = members.has_followed();
+        cluster.migration = members.migration().cloned().map(Arc::new);
+    }
+}

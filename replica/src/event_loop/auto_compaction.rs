@@ -1,0 +1,60 @@
+//! Proposes the compactions that the retention policy makes due.
+
+use super::{Config, Context, Event, Host};
+use crate::{
+    Applied, Author, AutoCompaction, Caller, DecodedEntry, Now, RaftCommand, Rejected, RequestId,
+};
+
+pub(super) struct AutoCompactor {
+    policy: Option<AutoCompaction>,
+    /// The compaction in flight, and when it was proposed.
+    pending: Option<(RequestId, Now)>,
+}
+
+impl AutoCompactor {
+    pub(super) fn new(config: &Config, now: Now) -> Self {
+        Self {
+            policy: config.auto_compaction.map(|kept| AutoCompaction::new(kept, now)),
+            pending: None,
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Now> {
+        self.policy.as_ref().map(AutoCompaction::deadline)
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context<impl Host>) {
+        let Some(policy) = &mut self.policy else { return };
+        if !cx.leads() && self.pending.take().is_some() {
+            policy.done(cx.now, false);
+        }
+        let current = cx.machine.store().revision().0;
+        let Some(revision) = policy.due(cx.now, current, cx.leads()) else { return };
+        cx.emit(Event::AutoCompactionStarted { revision });
+        let command = RaftCommand::Compact { revision, physical: false };
+        let (request, author) = (cx.host.next_request_id(), Author::from(&Caller::Internal));
+        let entry = command.encode(request, &author);
+        match cx.consensus.submit(entry, DecodedEntry { request, author, command }) {
+            Ok(()) => self.pending = Some((request, cx.now)),
+            Err(error) => {
+                cx.emit(Event::AutoCompactionRejected { revision, error: &error });
+                policy.done(cx.now, false);
+            }
+        }
+    }
+
+    /// Takes the result of any entry for which no call waits.
+    pub(super) fn applied(
+        &mut self,
+        id: RequestId,
+        result: &Result<Applied, Rejected>,
+        cx: &mut Context<impl Host>,
+    ) {
+        let Some((_, since)) = self.pending.take_if(|(request, _)| *request == id) else { return };
+        // A client may have compacted the same revision in the meantime.
+        let is_compacted =
+            matches!(result, Ok(_) | Err(Rejected::KeySpace(revd_mvcc::Rejected::Compacted)));
+        cx.emit(Event::AutoCompactionEnded { is_compacted, took: cx.host.now() - since });
+        self.policy.iter_mut().for_each(|policy| policy.done(cx.now, is_compacted));
+    }
+}

@@ -1,0 +1,157 @@
+//! What the event loop tells its host. It expects nothing in return.
+
+use std::time::Duration;
+
+use revd_raft::{Index, NodeId, Position, RaftError, RaftMessage, ReadId, RoleChange};
+
+use super::{OwnUrlsVerdict, Shortage};
+use crate::health::Transfer;
+use crate::{ApplyResult, Committed, Consensus, Fatal, Machine, Now, RequestId};
+
+/// The member at the time of an [`Event`].
+#[derive(Clone, Copy)]
+pub struct State<'a> {
+    pub consensus: &'a Consensus,
+    pub machine: &'a Machine,
+    pub role: RoleChange,
+    /// The start of the iteration.
+    pub now: Now,
+}
+
+/// Something to publish, log or count.
+#[derive(Debug)]
+pub enum Event<'a> {
+    // State to publish. Callers get their responses only afterwards.
+    /// The leader, the term or the applied index has changed.
+    Status,
+    /// The members, the alarms or the cluster version may have changed. Removed members are needed
+    /// until their removal is sealed.
+    Members {
+        is_sealed: bool,
+    },
+    /// A peer has completed a handshake.
+    Met {
+        id: NodeId,
+        urls: Vec<String>,
+    },
+    Sizes {
+        size: u64,
+        in_use: u64,
+    },
+    /// A restart may apply the entries up to this one without a leader.
+    Committed(Position),
+
+    // Iterations.
+    Ticked,
+    IterationEnded {
+        delayed_proposals: u64,
+        failover_threshold: u64,
+        has_deferred: bool,
+    },
+    InputRejected(&'a RaftError),
+    Received(&'a RaftMessage),
+
+    // Calls.
+    /// The leader has appended this proposal to its log.
+    Appended(RequestId),
+    /// A leader change has lost this many proposals, which are retried.
+    ProposalsLost(usize),
+    Written {
+        bytes: usize,
+        took: Duration,
+    },
+    Applying(&'a [Committed]),
+    Applied {
+        result: &'a ApplyResult,
+        entries: u64,
+        start: Now,
+        took: Duration,
+    },
+    Renewed(usize),
+    ReadIndexFailed,
+    ReadIndexOverdue(ReadId),
+
+    // Leadership.
+    RoleChanged {
+        before: RoleChange,
+    },
+    ElectionAdvanced(Duration),
+    HeartbeatLate {
+        expected: Duration,
+        exceeded: Duration,
+    },
+    LeaderSuspected {
+        silence: Duration,
+    },
+    NeedlessElection {
+        former: NodeId,
+        silence: Duration,
+        threshold: Duration,
+    },
+    Resigned(Transfer),
+    DegradedTransferee(NodeId),
+    Transferred(NodeId),
+    CommittedConflict,
+
+    // Membership.
+    Promoting(NodeId),
+    Removed,
+    OwnUrls(OwnUrlsVerdict),
+
+    // Snapshots.
+    /// A sample for the throttle of the transfers.
+    CommitLatency(Duration),
+    SnapshotSent {
+        took: Duration,
+    },
+    SnapshotIgnored(Position),
+    Installing(Position),
+    Installed(Position),
+
+    // Space.
+    WritesStalled(Shortage, &'a Fatal),
+    WritesResumed,
+    RaisingAlarm(Shortage),
+    ClearingAlarm,
+    ClearingAlarmOf(NodeId),
+    SlowReadsCancelled {
+        ranges: usize,
+        snapshots: usize,
+        bytes: u64,
+    },
+    JournalDiscarded {
+        limit: &'static str,
+    },
+    /// Enough memory was freed to return it to the system.
+    MemoryFreed,
+
+    // Maintenance.
+    LogReleased(Index),
+    Checkpointed {
+        bytes: u64,
+        swept_bytes: u64,
+    },
+    Swept {
+        removed: u64,
+        bytes_read: u64,
+        core_time: Duration,
+    },
+    Compacted {
+        took: Duration,
+    },
+    Scrubbed {
+        bytes: u64,
+        is_complete: bool,
+    },
+    AutoCompactionStarted {
+        revision: i64,
+    },
+    AutoCompactionRejected {
+        revision: i64,
+        error: &'a RaftError,
+    },
+    AutoCompactionEnded {
+        is_compacted: bool,
+        took: Duration,
+    },
+}

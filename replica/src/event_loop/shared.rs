@@ -1,0 +1,72 @@
+//! The decisions that callers make on their own threads, without waking the event loop.
+
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use parking_lot::Mutex;
+use revd_mvcc::{Lease, Quota};
+
+use super::{Calls, Config, Request, Responder};
+use crate::health::Scope;
+use crate::{Leases, Now};
+
+/// The state that the event loop keeps current for these decisions.
+pub struct Shared<C: Calls> {
+    /// The event loop expires leases, but any thread may renew them.
+    pub leases: Mutex<Leases<Responder<C, Option<i64>>>>,
+    pub(super) quota: Quota,
+    pub(super) bytes_in_use: AtomicU64,
+    pub(super) is_compacting: AtomicBool,
+    /// Writes that can no longer be rejected are waiting for space.
+    pub(super) is_disk_full: AtomicBool,
+    pub(super) is_single_member: AtomicBool,
+    pub(super) revocations_from: AtomicU64,
+}
+
+impl<C: Calls> Shared<C> {
+    /// The state of a member that was opened with these leases.
+    pub fn new(config: &Config, leases: Vec<(i64, Lease)>) -> Self {
+        Self {
+            leases: Mutex::new(Leases::new(config.lessor, leases)),
+            quota: config.quota.map_or(Quota::UNLIMITED, Quota::new),
+            bytes_in_use: AtomicU64::new(0),
+            is_compacting: AtomicBool::new(false),
+            is_disk_full: AtomicBool::new(false),
+            is_single_member: AtomicBool::new(false),
+            revocations_from: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether a linearizable read needs no read index; see [`crate::consensus::single_member`].
+    pub fn is_single_member(&self) -> bool {
+        self.is_single_member.load(Acquire)
+    }
+
+    /// Renews a lease, and returns its TTL. On `None`, send [`Request::KeepAlive`].
+    pub fn renew_at_once(&self, id: i64, now: Now) -> Option<i64> {
+        // Do not block: a new leader with many leases holds this lock for a long time.
+        let mut leases = self.leases.try_lock()?;
+        if self.is_single_member() {
+            leases.confirm_single_member(now);
+        }
+        leases.renew_at_once(id, now)
+    }
+
+    /// The response to a revocation waits until this time; see [`crate::RevocationDelay`].
+    pub fn revocations_from(&self) -> Now {
+        Now(self.revocations_from.load(Relaxed))
+    }
+
+    /// If a write of this cost is to be rejected at once for lack of space, returns the request
+    /// that reports that. The event loop checks the other writes again.
+    pub fn shortage(&self, cost: u64, scope: impl FnOnce() -> Scope) -> Option<Request<C>> {
+        let is_within_quota = self.quota.admits(self.bytes_in_use.load(Relaxed), cost);
+        if cost == 0 || (is_within_quota && !self.is_disk_full.load(Relaxed)) {
+            return None;
+        }
+        // The event loop finds out whether the other members can take over.
+        let may_be_own = is_within_quota || self.is_compacting.load(Relaxed);
+        let is_own = may_be_own && scope() == Scope::Member;
+        (!is_own).then_some(Request::OutOfSpace { is_over_quota: !is_within_quota })
+    }
+}

@@ -1,0 +1,84 @@
+//! When and how a member stops.
+//!
+//! In a graceful shutdown it drops new calls, completes deferred work, waits for the running jobs,
+//! and writes a final checkpoint, so that the next start has little to replay.
+
+use super::{Context, Host};
+use crate::Fatal;
+
+/// Why a member stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ended {
+    /// The application stopped it.
+    Stopped,
+    /// It was removed from its cluster.
+    Removed,
+    /// It has lost data. When it is started again, it recovers the data from its peers.
+    Lost,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shutdown {
+    pub(super) is_requested: bool,
+    /// What a read has found. It was returned to the reader, and logged.
+    pub(super) corruption: Option<revd_mvcc::Fatal>,
+    reason: Option<Ended>,
+    has_checkpointed: bool,
+}
+
+impl Shutdown {
+    pub(super) fn has_begun(&self) -> bool {
+        self.reason.is_some()
+    }
+
+    /// Returns whether the shutdown has begun.
+    pub(super) fn begin_if_due(&mut self, is_removed: bool, cx: &mut Context<impl Host>) -> bool {
+        if self.is_requested || is_removed {
+            self.reason = Some(if self.is_requested { Ended::Stopped } else { Ended::Removed });
+            cx.host.set_pulse(None);
+        }
+        self.has_begun()
+    }
+
+    /// Returns the reason for the shutdown once it is complete.
+    pub(super) fn step(
+        &mut self,
+        is_writing: bool,
+        cx: &mut Context<impl Host>,
+    ) -> Result<Option<Ended>, Fatal> {
+        let machine = &mut cx.machine;
+        let is_busy = is_writing
+            // With no write in flight, a checkpoint waits for the WAL only if the disk is full.
+            || (machine.is_checkpointing() && !cx.consensus.is_checkpoint_waiting())
+            || machine.is_sweeping()
+            || machine.is_prefetching()
+            || machine.is_installing();
+        if is_busy {
+            return Ok(None);
+        }
+        if std::mem::replace(&mut self.has_checkpointed, true) {
+            return Ok(self.reason);
+        }
+        match machine.checkpoint(cx.consensus.status().persisted) {
+            Ok(Some(job)) => {
+                cx.host.start_job(job);
+                Ok(None)
+            }
+            // The checkpoint is optional: the WAL still has all of its entries.
+            Err(fatal) if !fatal.is_full() => Err(fatal),
+            _ => Ok(self.reason),
+        }
+    }
+
+    /// A corrupt member continues until the connected voters form a majority without it.
+    pub(super) fn check_corruption(&mut self, cx: &Context<impl Host>) -> Result<(), Fatal> {
+        let is_spare = |_: &mut _| {
+            let configuration = cx.machine.configuration();
+            [configuration.voters(), configuration.outgoing()].iter().all(|voters| {
+                let connected = voters.iter().filter(|id| cx.host.is_connected(**id));
+                voters.is_empty() || 2 * connected.count() > voters.len()
+            })
+        };
+        self.corruption.take_if(is_spare).map_or(Ok(()), |error| Err(error.into()))
+    }
+}

@@ -1,0 +1,68 @@
+//! The one write to the WAL that Raft may have outstanding. A single member performs it within the
+//! iteration, because it has nothing else to do meanwhile.
+
+use super::admission::Admission;
+use super::{Context, Event, Host, Written};
+use crate::Fatal;
+use crate::job::PersistJob;
+
+#[derive(Debug, Default)]
+pub(super) struct WalWrites {
+    /// The write, if it waits for space.
+    stalled: Option<PersistJob>,
+    /// Whether the host has it.
+    pub(super) is_writing: bool,
+}
+
+impl WalWrites {
+    pub(super) fn start(
+        &mut self,
+        job: PersistJob,
+        admission: &mut Admission,
+        cx: &mut Context<impl Host>,
+    ) -> Result<(), Fatal> {
+        assert!(!self.is_writing && self.stalled.is_none(), "two WAL writes are outstanding");
+        if cx.consensus.is_lone() {
+            return self.written(cx.host.write(job), admission, cx);
+        }
+        self.is_writing = true;
+        cx.host.start_write(job);
+        Ok(())
+    }
+
+    pub(super) fn written(
+        &mut self,
+        Written { job, outcome, took }: Written,
+        admission: &mut Admission,
+        cx: &mut Context<impl Host>,
+    ) -> Result<(), Fatal> {
+        self.is_writing = false;
+        match outcome {
+            Err(fatal) if fatal.is_full() => {
+                self.stalled = Some(job);
+                admission.on_disk_full(&fatal, cx);
+            }
+            done => {
+                cx.consensus.done(done?)?;
+                cx.emit(Event::Written { bytes: job.bytes(), took });
+            }
+        }
+        Ok(())
+    }
+
+    /// Retries after a full disk. To free space, it drops the entries retained for followers, and
+    /// has another checkpoint written so that older segments are no longer needed.
+    pub(super) fn retry(
+        &mut self,
+        admission: &mut Admission,
+        cx: &mut Context<impl Host>,
+    ) -> Result<(), Fatal> {
+        let Some(job) = self.stalled.take() else { return Ok(()) };
+        cx.consensus.give_up_spare()?;
+        match cx.machine.renew_checkpoint() {
+            Err(fatal) if fatal.is_full() => admission.on_disk_full(&fatal, cx),
+            done => done?,
+        }
+        self.start(job, admission, cx)
+    }
+}
