@@ -131,9 +131,18 @@ impl From<Error> for OpenError {
             Error::TooLarge { .. } => {
                 OpenError::Options("the initial checkpoint metadata or table row is too long")
             }
-            _ => OpenError::Options(
+            Error::Full { .. } => OpenError::Options(
                 "cannot create the B+tree file: the disk is too full, or map_bytes is too small",
             ),
+            Error::OutOfOrder { .. } => {
+                OpenError::Options("the keys of the initial records are not in ascending order")
+            }
+            Error::CheckpointPending
+            | Error::StaleSweep { .. }
+            | Error::Poisoned
+            | Error::NotCached => {
+                OpenError::Options("a checkpoint, sweep or read of the initial contents failed")
+            }
         }
     }
 }

@@ -651,8 +651,12 @@ pub(crate) fn prefetch_record(bytes: &[u8], main: u64, mains: Range<u64>) {
     }
 }
 
-/// Copies a leaf from disk into memory, to append to it.
-pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, LeafSize), Error> {
+/// Copies a leaf from disk into memory, to append to it. `block` is its block, for errors.
+pub(crate) fn reopen(
+    view: LeafView<'_>,
+    block: u32,
+    pages: &Pages,
+) -> Result<(MemLeaf, LeafSize), Error> {
     let first = view.record(0, pages)?.key;
     let mut size = LeafSize::new(first);
     let mut part = LeafPart::default();
@@ -660,7 +664,7 @@ pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, Leaf
         let record = view.record(index, pages)?;
         if part.slots.last().is_some_and(|slot| slot.key >= record.key) {
             return Err(pages.corrupt(
-                0,
+                block,
                 "the keys of the newest leaf are out of order",
                 index as u64,
                 0,

@@ -377,7 +377,7 @@ pub(crate) fn load_state(
     if let Some(pointer) = commit.open {
         // The open leaf is copied into memory, because records will be appended to it.
         let view = LeafView::parse(pages.read(pointer, epoch.scope())?, pointer.block, &pages)?;
-        let (leaf, leaf_size) = reopen(view, &pages)?;
+        let (leaf, leaf_size) = reopen(view, pointer.block, &pages)?;
         let last = view.record(view.count() - 1, &pages)?.key;
         let before = commit.recent.last().map(|(first, _)| *first);
         if commit.last_key < Some(last) || before.is_some_and(|before| before >= leaf.first) {

@@ -75,3 +75,14 @@ fn the_initial_contents_are_in_the_first_checkpoint() {
     });
     assert!(long.is_err() && !disk.exists(Path::new("/data/b")).unwrap());
 }
+
+#[test]
+fn unordered_initial_records_are_not_reported_as_a_full_disk() {
+    let created = Tree::create_with(Arc::new(Sim::new(1)), Path::new("tree"), options(), |tree| {
+        tree.append(Key::new(2, 0, 0), b"head", b"value")?;
+        tree.append(Key::new(1, 0, 0), b"head", b"value")?;
+        Ok(Vec::new())
+    });
+    let error = created.err().unwrap().to_string();
+    assert!(error.contains("not in ascending order"), "{error}");
+}
