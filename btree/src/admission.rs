@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use crate::format::{BLOCK_BYTES, FIRST_FREE_BLOCK, VALUE_BYTES_MAX, blocks_of};
+use crate::format::{BLOCK_BYTES, FIRST_FREE_BLOCK, INLINE_ROW_BYTES, VALUE_BYTES_MAX, blocks_of};
 use crate::link::Link;
 use crate::tree::OVERHEAD_BLOCKS;
 use crate::{Error, Key, Table, Tree};
@@ -29,7 +29,8 @@ pub struct SpaceEstimate {
     pub records: u64,
     /// The bytes of their heads and values.
     pub bytes: u64,
-    /// The number of large values: those above 4 KiB. Each needs consecutive blocks.
+    /// The number of large values: those above 4 KiB, or above 1 KiB in a table. Each needs
+    /// consecutive blocks.
     pub long: u64,
 }
 
@@ -54,6 +55,12 @@ impl SpaceEstimate {
         let bytes = self.bytes + self.records * RECORD_OVERHEAD_BYTES;
         (bytes + bytes / 7) / BLOCK_BYTES as u64 + self.long + MARGIN_BLOCKS
     }
+}
+
+/// The space for a table row whose value has `len` bytes.
+#[must_use]
+pub fn row_space(len: usize) -> SpaceEstimate {
+    SpaceEstimate { records: 1, bytes: len as u64, long: u64::from(len > INLINE_ROW_BYTES) }
 }
 
 /// How much of the *reserve* must stay free. The reserve is disk space that the file holds back, so
@@ -173,5 +180,18 @@ impl Tree {
         let written = map.used().saturating_sub(overhead + self.dirty.swept_blocks);
         let dirty = if self.changed { self.dirty_blocks() - OVERHEAD_BLOCKS } else { 0 };
         (written + dirty) * BLOCK_BYTES as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_estimate_has_a_block_for_each_row_with_an_extent() {
+        let mut sum = SpaceEstimate::default();
+        (0..100).for_each(|_| sum.add(row_space(1_100)));
+        assert!(sum.blocks() >= 100, "{sum:?}");
+        assert_eq!(row_space(INLINE_ROW_BYTES).long, 0);
     }
 }

@@ -106,6 +106,12 @@ pub use sweep::{Sweep, SweepResult};
 pub use tree::Tree;
 pub use verify::VerifyReport;
 
+/// For revd's other crates. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::admission::row_space;
+}
+
 /// Compiles the examples of the README.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -10,7 +10,8 @@
 use std::ops::RangeInclusive;
 
 use prost::Message;
-use revd_mvcc::{Fatal, Key, SpaceEstimate, Store, Table};
+use revd_btree::internal::row_space;
+use revd_mvcc::{Fatal, Key, Store, Table};
 
 use super::{Entries, Journal, Note, Point, Shared};
 use crate::planted::{Bug, planted};
@@ -112,8 +113,7 @@ pub(super) fn save(store: &mut Store, journal: &Journal, saved: &mut Saved) -> R
 
 /// Returns false if the row does not fit.
 fn put(store: &mut Store, main: u64, row: &[u8]) -> Result<bool, Fatal> {
-    let long = u64::from(row.len() > crate::v2::LONG_BYTES);
-    let growth = SpaceEstimate { records: 1, bytes: row.len() as u64, long };
+    let growth = row_space(row.len());
     match store.admit_rows(growth).and_then(|()| store.put_row(JOURNAL, key(main), row)) {
         Err(fatal) if fatal.is_recoverable() => Ok(false),
         done => done.map(|()| true),

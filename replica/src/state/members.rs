@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use revd_api::etcdserverpb as pb;
+use revd_btree::internal::row_space;
 use revd_btree::{Key, Table};
 use revd_mvcc::{Fatal, SpaceEstimate, Store};
 
 use crate::MigrationState;
 use crate::planted::{Bug, planted};
-use crate::v2::LONG_BYTES;
 
 /// The table of members.
 pub const MEMBERS: Table = Table(8);
@@ -197,9 +197,9 @@ impl Members {
         state: MigrationState,
     ) -> Result<(), Fatal> {
         let text = state.encode();
-        let bytes = (state.endpoints.len() + text.len()) as u64;
-        let long = 2 * u64::from(text.len() > LONG_BYTES);
-        store.admit_rows(SpaceEstimate { records: 2, bytes, long })?;
+        let mut growth = row_space(state.endpoints.len());
+        growth.add(row_space(text.len()));
+        store.admit_rows(growth)?;
         self.follow(store, Some(state.endpoints.clone()))?;
         store.put_row(CLUSTER, MIGRATION_KEY, text.as_bytes())?;
         self.migration = Some(state);
@@ -258,12 +258,7 @@ impl Members {
 pub(crate) fn reserve(store: &mut Store, members: &[Member], small_rows: u64) -> Result<(), Fatal> {
     let mut growth = SpaceEstimate { records: small_rows, ..SpaceEstimate::default() };
     for member in members {
-        let bytes = pb::Member::from(member.clone()).encoded_len();
-        growth.add(SpaceEstimate {
-            records: 1,
-            bytes: bytes as u64,
-            long: u64::from(bytes > LONG_BYTES),
-        });
+        growth.add(row_space(pb::Member::from(member.clone()).encoded_len()));
     }
     store.reserve_rows(growth)
 }

@@ -54,7 +54,6 @@ pub use import::{Inherited, V2Import};
 pub use node::{Action, Event, Moment, Node};
 pub use path::Path;
 pub(crate) use payload::Payload;
-pub(crate) use rows::LONG_BYTES;
 pub use rows::V2;
 pub use watch::{Watch, WatchOptions};
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use revd_btree::internal::row_space;
 use revd_btree::{Key, Table};
 use revd_mvcc::{self as mvcc, Fatal, SpaceEstimate};
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,9 +29,6 @@ pub const V2: Table = Table(12);
 const STATE_ROW: Key = Key { main: 0, sub: 0, kind: 0 };
 const NODE: u8 = 1;
 const EVENT: u8 = 2;
-
-/// The tree stores longer values in separate blocks.
-pub(crate) const LONG_BYTES: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct StateRow {
@@ -160,8 +158,7 @@ impl Rows<'_> {
         let mut sum = SpaceEstimate { records: 1, ..SpaceEstimate::default() };
         let nodes = self.nodes.iter().map(|node| NodeRow::from(&**node).encoded_len());
         for length in nodes.chain(self.events.iter().map(|event| event_len(event))) {
-            let long = u64::from(length > LONG_BYTES);
-            sum.add(SpaceEstimate { records: 1, bytes: length as u64, long });
+            sum.add(row_space(length));
         }
         sum
     }

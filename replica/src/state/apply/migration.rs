@@ -1,6 +1,6 @@
 //! Applies live migration steps, and rejects other writes while a migration is running.
 
-use revd_mvcc::SpaceEstimate;
+use revd_btree::internal::row_space;
 
 use super::{auth, changes_keys_or_leases};
 use crate::MigrationState;
@@ -9,7 +9,6 @@ use crate::error::Fatal;
 use crate::migration::step::{self, Batch, Follow};
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, LeaseChange, Machine};
-use crate::v2::LONG_BYTES;
 
 type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
 
@@ -89,11 +88,10 @@ fn reset_lease_checkpoints(
 ) -> Result<(), Fatal> {
     let leases = machine.store.leases().filter(|(_, lease)| lease.remaining > 0);
     let leases: Vec<_> = leases.map(|(id, _)| id).collect();
-    let long = u64::from(source.len() > LONG_BYTES);
     // Reserve first, so that all leases change or none does: the state hash counts them.
     machine.store.reserve_leases(leases.iter().copied())?;
     // For the row that names the source cluster.
-    machine.store.admit_rows(SpaceEstimate { records: 1, bytes: source.len() as u64, long })?;
+    machine.store.admit_rows(row_space(source.len()))?;
     for id in leases {
         if machine.store.set_remaining_ttl(id, 0)?.is_ok() {
             result.leases.push(LeaseChange::Checkpointed { id: id.0, remaining: 0 });

@@ -1,17 +1,18 @@
 //! Applies changes to the v2 store, and estimates the space that they need.
 
+use revd_btree::internal::row_space;
 use revd_mvcc::SpaceEstimate;
 
 use crate::command::{CommandResponse, Rejected};
 use crate::error::Fatal;
 use crate::state::machine::Machine;
-use crate::v2::{Change, LONG_BYTES};
+use crate::v2::Change;
 
 /// The bytes that a change needs in addition to its path and value, including its history event.
 const OVERHEAD_BYTES: usize = 512;
 
 /// The bytes that a directory's row needs in addition to its path.
-const DIRECTORY_OVERHEAD_BYTES: u64 = 64;
+const DIRECTORY_OVERHEAD_BYTES: usize = 64;
 
 pub(super) fn change(
     machine: &mut Machine,
@@ -32,9 +33,7 @@ pub(super) fn directories(change: &Change) -> SpaceEstimate {
     let ends = path.as_bytes().iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
     let mut sum = SpaceEstimate::default();
     for (length, _) in ends {
-        let (bytes, long) =
-            (DIRECTORY_OVERHEAD_BYTES + length as u64, u64::from(length > LONG_BYTES));
-        sum.add(SpaceEstimate { records: 1, bytes, long });
+        sum.add(row_space(DIRECTORY_OVERHEAD_BYTES + length));
     }
     sum
 }
@@ -44,6 +43,6 @@ pub(super) fn growth(change: &Change) -> SpaceEstimate {
     change.operation.added_bytes().map_or_else(SpaceEstimate::default, |added| SpaceEstimate {
         records: 3,
         bytes: (OVERHEAD_BYTES + 3 * added) as u64,
-        long: if added > LONG_BYTES { 2 } else { 0 },
+        long: 2 * row_space(added).long,
     })
 }
