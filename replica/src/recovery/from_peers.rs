@@ -209,8 +209,8 @@ mod tests {
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /dev/shm")]
     fn a_wal_on_another_disk_is_quarantined_in_place() {
-        let (dir, other) = (tempfile::tempdir_in("/var/tmp"), tempfile::tempdir_in("/dev/shm"));
-        let (Ok(dir), Ok(other)) = (dir, other) else { return };
+        let (dir, other) = (tempfile::tempdir(), tempfile::tempdir_in("/dev/shm"));
+        let (dir, other) = (dir.unwrap(), other.unwrap());
         let disk: Arc<dyn Disk> = Arc::new(revd_disk::Real::new());
         let log = dir.path().join(store::FOLDER);
         disk.link_dir(&log, other.path()).unwrap();
