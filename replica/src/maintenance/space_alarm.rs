@@ -32,8 +32,8 @@ pub enum Verdict {
 pub struct SpaceAlarm {
     /// Whether a write ran out of space, and the alarm has not been raised since.
     is_wanted: bool,
-    /// When the alarm may be cleared, if space stays ample until then.
-    clear_at: Option<Now>,
+    /// Since when space has been ample without interruption.
+    ample_since: Option<Now>,
     /// Whether the alarm is cleared as soon as space is ample.
     skips_wait: bool,
     /// The time of the last proposal.
@@ -78,20 +78,20 @@ impl SpaceAlarm {
     pub fn look(&mut self, now: Now, is_active: bool, is_ample: bool) -> Verdict {
         self.next_check = Now(now.0 + CHECK_INTERVAL_NANOS);
         if !is_active {
-            self.clear_at = None;
+            self.ample_since = None;
             return self.propose(now, self.is_wanted, Verdict::Raise);
         }
         if self.is_wanted {
             // The requested alarm is active. An earlier proposal to clear it is obsolete.
             self.is_wanted = false;
             self.proposed = None;
-            self.clear_at = None;
+            self.ample_since = None;
         }
         if !is_ample {
-            self.clear_at = None;
+            self.ample_since = None;
             return Verdict::Nothing;
         }
-        let clear_at = *self.clear_at.get_or_insert(now.plus(CLEAR_AFTER_NANOS));
+        let clear_at = self.ample_since.get_or_insert(now).plus(CLEAR_AFTER_NANOS);
         self.propose(now, self.skips_wait || now >= clear_at, Verdict::Clear)
     }
 
