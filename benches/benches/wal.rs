@@ -30,7 +30,8 @@ fn open(dir: &Path) -> Wal {
 
 /// The background work of a server: prepares space, and releases old segments.
 fn keep_up(wal: &Wal) {
-    while wal.maintain().expect("preallocation") {}
+    // Concurrent appends can keep adding work, which must not delay the release.
+    let _ = (0..16).all(|_| wal.maintain().expect("preallocation"));
     wal.release_segments_before(wal.bounds().1).expect("old segments are released");
 }
 

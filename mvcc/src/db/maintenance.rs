@@ -31,6 +31,9 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
 const SWEEPS_PER_ROUND: usize = 32;
 
+/// Concurrent appends can keep adding to the WAL's maintenance, which must not delay a checkpoint.
+const WAL_STEPS_MAX: usize = 16;
+
 #[derive(Default)]
 pub(super) struct Maintenance {
     /// Locked during a round. Taken before the writer's lock.
@@ -130,7 +133,7 @@ impl Schedule {
             Ok((Arc::clone(&writer.wal), has_compacted, store.is_compacting(), store.has_surplus()))
         })?;
         // This only makes appends faster, and they report a failure of their file.
-        let prepare_wal = || while wal.maintain().unwrap_or(false) {};
+        let prepare_wal = || _ = (0..WAL_STEPS_MAX).all(|_| wal.maintain().unwrap_or(false));
         prepare_wal();
         let sweeps = if is_compacting { sweep(shared, prepare_wal)? } else { 0 };
         // While sweeps continue, the bytes that they have rewritten make checkpoints due.
