@@ -23,7 +23,9 @@ pub(super) fn write(shared: &Shared, to: &Path) -> Result<i64> {
     let revision = export.revision().0;
     disk.create_dir(to)?;
     let _lock = disk.lock(to)?;
-    if let Some(name) = disk.list(to)?.into_iter().find(|name| name != "lost+found") {
+    // Other programs leave hidden files, such as `.DS_Store`, in any directory.
+    let is_content = |name: &String| name != "lost+found" && !name.starts_with('.');
+    if let Some(name) = disk.list(to)?.into_iter().find(is_content) {
         let to = to.display();
         return Err(Error::Invalid(format!("cannot back up to {to}: it is not empty ({name})")));
     }

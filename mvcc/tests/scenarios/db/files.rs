@@ -104,6 +104,16 @@ fn a_backup_during_writes_is_a_store_at_one_revision() {
 }
 
 #[test]
+fn a_hidden_file_does_not_prevent_a_backup() {
+    let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::write(to.path().join(".DS_Store"), "").unwrap();
+    let db = open(dir.path());
+    db.put("key", "value").unwrap();
+    let revision = db.backup(to.path()).unwrap();
+    assert_eq!(open(to.path()).revision(), revision);
+}
+
+#[test]
 fn of_threads_that_open_a_new_store_none_loses_a_write() {
     for _ in 0..10 {
         let dir = tempfile::tempdir().unwrap();
