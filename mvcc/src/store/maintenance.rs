@@ -46,7 +46,7 @@ impl Store {
         self.options.sweep_bytes = configured;
         let has_job = job.is_some();
         if let Some(job) = job {
-            let done = job.run()?;
+            let done = self.poison_on_error(|_| job.run())?;
             self.apply_sweep(done)?;
             self.publish();
         }

@@ -312,7 +312,9 @@ impl WatchStream {
             }
             if reader.is_catch_up_due() {
                 if has_read_history {
-                    // Yield, so that other streams on this thread can run.
+                    // Yield, so that other streams on this thread can run. The waker may poll
+                    // this stream, which needs the lock.
+                    drop(reader);
                     waker.wake_by_ref();
                     return Poll::Pending;
                 }

@@ -152,6 +152,25 @@ fn a_dropped_step_of_compaction_is_offered_again() {
     assert!(store.stats().tree.records < 100);
 }
 
+#[test]
+fn a_step_of_maintenance_that_finds_corruption_poisons_the_store() {
+    let (disk, path) = (Arc::new(Sim::new(1)), Path::new(PATH));
+    let mut store = Store::create(disk.clone(), path, Options::new([7; 16]), b"").unwrap();
+    for n in 0..3_000 {
+        // Each leaf keeps a record, so compaction must read it.
+        let key = if n % 8 == 0 { n.to_string() } else { "k".to_owned() };
+        store.put(&put(key, 1_000)).unwrap().unwrap();
+    }
+    store.compact(store.revision().0).unwrap().unwrap();
+    store.publish();
+    // Time does not advance, so only this step writes a checkpoint.
+    store.maintain(Duration::ZERO, 64 << 10, b"").unwrap();
+    let damaged = (3..).take_while(|block| disk.damage(path, block * 4096, 0xff).is_ok());
+    assert!(damaged.count() > 700);
+    assert!((0..1_000).any(|_| store.maintain(Duration::ZERO, 64 << 10, b"").is_err()));
+    assert!(matches!(store.put(&put("k", 1)), Err(Fatal::Poisoned)));
+}
+
 /// Returns a stream's remaining responses, and the error that closed it, if any.
 fn drain(stream: &WatchStream) -> (Vec<WatchResponse>, Option<Fatal>) {
     let (mut responses, mut waits) = (Vec::new(), 0);
@@ -173,6 +192,28 @@ impl Wake for CountingWaker {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+#[test]
+fn a_waker_may_poll_the_stream_that_yields() {
+    struct PollingWaker(WatchStream, AtomicU32);
+
+    impl Wake for PollingWaker {
+        fn wake(self: Arc<Self>) {
+            let _ = self.0.poll_next(Waker::noop());
+            self.1.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    let mut store = store();
+    (0..100).for_each(|_| _ = store.put(&put("other", 1)).unwrap().unwrap());
+    store.publish();
+    let stream = store.hub().stream(WatchOptions { chunk_records: 1, ..WatchOptions::default() });
+    let (key, range_end) = ("a".into(), "b".into());
+    stream.create(Watch { key, range_end, start_revision: 1, ..Watch::default() });
+    let polling = Arc::new(PollingWaker(stream, AtomicU32::new(0)));
+    while polling.0.poll_next(&Waker::from(polling.clone())).is_ready() {}
+    assert_eq!(polling.1.load(Ordering::Relaxed), 1);
 }
 
 #[test]
