@@ -14,7 +14,7 @@ use revd_mvcc::{
     Hub, Interval, KeyValue, NO_WATCHER, Watch, WatchOptions, WatchResponse, WatchStream,
 };
 
-use crate::support::model::{CheckpointResult, Mark, Model};
+use crate::support::model::{KeyVersion, Mark, Model};
 use crate::support::random::Random;
 use crate::support::wire;
 
@@ -202,7 +202,7 @@ impl WatchClient {
 }
 
 impl Watcher {
-    fn wants(&self, written: &CheckpointResult) -> bool {
+    fn wants(&self, written: &KeyVersion) -> bool {
         let is_left_out =
             if written.kv.is_some() { self.watch.no_put } else { self.watch.no_delete };
         written.main >= self.from && !is_left_out && self.keys.contains(&written.key)
@@ -241,7 +241,7 @@ impl Watcher {
         key: &[u8],
         main: i64,
         put: Option<&KeyValue>,
-    ) -> &'m CheckpointResult {
+    ) -> &'m KeyVersion {
         loop {
             let position = self.at;
             let written = model.written.get(position).expect("an event that was never written");
@@ -261,7 +261,7 @@ impl Watcher {
         &self,
         model: &Model,
         now: &Mark,
-        written: &CheckpointResult,
+        written: &KeyVersion,
         previous: Option<KeyValue>,
     ) {
         let is_creation =

@@ -518,7 +518,7 @@ fn responses(done: &TxnResponse) -> Vec<OpResult> {
         OpResponse::Deleted(deleted) => {
             let mut prev = deleted.prev_kvs.clone();
             prev.resize(deleted.deleted as usize, revd_mvcc::KeyValue::default());
-            OpResult::DeleteRangeResponse { revision: deleted.revision.0, prev }
+            OpResult::DeleteRange { revision: deleted.revision.0, prev }
         }
         OpResponse::Txn(txn) => OpResult::Txn { succeeded: txn.succeeded, did: responses(txn) },
     };

@@ -13,7 +13,7 @@ use revd_mvcc::{
 
 /// One version. `kv` is `None` in a deletion.
 #[derive(Clone, Debug)]
-pub(crate) struct CheckpointResult {
+pub(crate) struct KeyVersion {
     pub(crate) main: i64,
     pub(crate) key: Bytes,
     pub(crate) kv: Option<KeyValue>,
@@ -42,7 +42,7 @@ pub(crate) struct Mark {
 /// The list, and the current state.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
-    pub(crate) written: Vec<CheckpointResult>,
+    pub(crate) written: Vec<KeyVersion>,
     /// For each key, the indexes of its versions in the list.
     positions: BTreeMap<Bytes, Vec<usize>>,
     pub(crate) now: Mark,
@@ -62,7 +62,7 @@ pub(crate) struct Found {
 pub(crate) enum OpResult {
     Range(Found),
     Put { revision: i64, prev: Option<KeyValue> },
-    DeleteRangeResponse { revision: i64, prev: Vec<KeyValue> },
+    DeleteRange { revision: i64, prev: Vec<KeyValue> },
     Txn { succeeded: bool, did: Vec<OpResult> },
 }
 
@@ -86,7 +86,7 @@ impl Model {
     }
 
     /// The newest version of a key up to a revision, which may be a deletion.
-    pub(crate) fn newest(&self, key: &[u8], main: i64) -> Option<&CheckpointResult> {
+    pub(crate) fn newest(&self, key: &[u8], main: i64) -> Option<&KeyVersion> {
         self.last(self.positions.get(key)?, main)
     }
 
@@ -95,7 +95,7 @@ impl Model {
         self.newest(key, main)?.kv.as_ref()
     }
 
-    fn last(&self, positions: &[usize], main: i64) -> Option<&CheckpointResult> {
+    fn last(&self, positions: &[usize], main: i64) -> Option<&KeyVersion> {
         let count = positions.partition_point(|position| self.written[*position].main <= main);
         positions[..count].last().map(|position| &self.written[*position])
     }
@@ -187,7 +187,7 @@ impl Model {
 
     fn write(&mut self, main: i64, key: Bytes, kv: Option<KeyValue>) {
         self.positions.entry(key.clone()).or_default().push(self.written.len());
-        self.written.push(CheckpointResult { main, key, kv });
+        self.written.push(KeyVersion { main, key, kv });
         self.now.len = self.written.len();
     }
 
@@ -273,7 +273,7 @@ impl Model {
                     if !delete.prev_kv {
                         prev.iter_mut().for_each(|kv| *kv = KeyValue::default());
                     }
-                    OpResult::DeleteRangeResponse { revision: self.header(main, len), prev }
+                    OpResult::DeleteRange { revision: self.header(main, len), prev }
                 }
                 Op::Txn(_) | Op::Empty => unreachable!("made into steps"),
             });
