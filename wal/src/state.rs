@@ -158,6 +158,13 @@ pub(crate) struct StateFiles {
     older: usize,
 }
 
+/// The copies that [`StateFiles::record`] overwrites. The value is their number.
+#[derive(Clone, Copy)]
+pub(crate) enum Copies {
+    Older = 1,
+    Both = 2,
+}
+
 impl StateFiles {
     /// Makes both copies equal to `state`. `stored` is what [`State::read`] has returned.
     pub(crate) fn open(
@@ -182,7 +189,7 @@ impl StateFiles {
             newer.sync_data()?;
         }
         unless_full(files.create_missing())?;
-        files.record(2, |_| {})?;
+        files.record(Copies::Both, |_| {})?;
         Ok(files)
     }
 
@@ -194,13 +201,13 @@ impl StateFiles {
     /// sector, so no crash tears them. They only help to detect damage, so a full disk is no error.
     pub(crate) fn record(
         &mut self,
-        copies: usize,
+        copies: Copies,
         change: impl FnOnce(&mut State),
     ) -> Result<(), DiskError> {
         change(&mut self.state);
         self.state.counter += 1;
         let block = self.state.encode();
-        match (0..copies).try_for_each(|_| self.write_older(&block)) {
+        match (0..copies as usize).try_for_each(|_| self.write_older(&block)) {
             Err(error) if error.is_full() => Ok(()),
             written => written,
         }
@@ -214,7 +221,7 @@ impl StateFiles {
         change(&mut next);
         self.write_older(&next.encode())?;
         self.state = next;
-        self.record(1, |_| {})
+        self.record(Copies::Older, |_| {})
     }
 
     fn write_older(&mut self, block: &[u8]) -> Result<(), DiskError> {

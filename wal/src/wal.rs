@@ -18,7 +18,7 @@ use crate::pool::{BeginError, Pool, Predecessor, leaves_file_usable};
 use crate::recover::{Recovered, Recovery, recover, scan_sealed};
 use crate::replay::{ReadOptions, Replay};
 use crate::scanner::{BatchBoundary, NextBatch, Scanner};
-use crate::state::{METADATA_BYTES_MAX, StateFiles};
+use crate::state::{Copies, METADATA_BYTES_MAX, StateFiles};
 use crate::stats::{BytesWritten, Stats};
 
 /// A write-ahead log in a directory of its own.
@@ -326,7 +326,7 @@ impl Wal {
         let obsolete = self.index.lock().restart(origin);
         // The old segments are obsolete, so maintenance or the next open may remove their files.
         pool.retire(obsolete);
-        let recorded = self.state.lock().record(2, |state| {
+        let recorded = self.state.lock().record(Copies::Both, |state| {
             (state.oldest, state.first_index) = (sequence, 0);
             state.set_end(sequence, &writer.boundary);
         });
@@ -376,7 +376,8 @@ impl Wal {
     /// Returns false if nothing is due until more is appended or released.
     ///
     /// Call this from a background thread. An append waits for at most one such step, and only if
-    /// the step prepares the very blocks that the append needs.
+    /// the step prepares the very blocks that the append needs. Concurrent appends can keep adding
+    /// work, so a thread that has other duties should limit its consecutive calls.
     ///
     /// # Errors
     ///
@@ -482,7 +483,7 @@ impl Wal {
         let oldest = self.index.lock().segments[0].sequence();
         let mut state = self.state.lock();
         if state.state().oldest < oldest {
-            state.record(2, |state| state.oldest = oldest)?;
+            state.record(Copies::Both, |state| state.oldest = oldest)?;
         }
         drop(state);
         Ok(pool.reclaim_one()?)
@@ -491,7 +492,7 @@ impl Wal {
     /// Records the end of the log, so that the next open detects the loss of anything before it.
     fn record_end(&self, writer: &Writer) -> Result<(), DiskError> {
         let newest = writer.segment.sequence();
-        self.state.lock().record(1, |state| state.set_end(newest, &writer.boundary))
+        self.state.lock().record(Copies::Older, |state| state.set_end(newest, &writer.boundary))
     }
 
     /// Locks the writer. Fails if an earlier write has failed.
