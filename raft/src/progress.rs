@@ -21,6 +21,8 @@ use crate::number::{Index, NodeId, Position};
 use crate::output::Fetch;
 use crate::status::{PeerStatus, ProgressState};
 
+/// Invariants: `matched` never decreases, and is below `next` unless a snapshot is being sent.
+/// Each change of `state` empties the window.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) id: NodeId,
@@ -64,16 +66,51 @@ pub(crate) struct Progress {
     pub(crate) fetched_position: Option<Position>,
     /// The outstanding fetch of old entries for this follower.
     pub(crate) fetching: Option<Fetch>,
+    probe: Probe,
+    window: Window,
+}
+
+/// The search for the last matching entry.
+#[derive(Clone, Debug, Default)]
+struct Probe {
     /// The follower is installing a snapshot up to this index. Lower acknowledgements still refer
     /// to its old log.
     installing: Index,
     /// How many entries the next [`Progress::step_back`] skips.
     stride: u64,
     /// The last entry of the current probe, and the bytes of its entries.
-    probed: (Index, usize),
-    /// The in-flight appends: the last index and size of each.
-    window: VecDeque<(Index, usize)>,
-    window_bytes: usize,
+    sent: (Index, usize),
+}
+
+/// The pipelined appends that are in flight.
+#[derive(Clone, Debug, Default)]
+struct Window {
+    /// The last index and size of each, oldest first.
+    appends: VecDeque<(Index, usize)>,
+    /// The sum of their sizes.
+    bytes: usize,
+}
+
+impl Window {
+    fn push(&mut self, last: Index, bytes: usize) {
+        self.appends.push_back((last, bytes));
+        self.bytes += bytes;
+    }
+
+    /// Removes the appends that end at or before `matched`.
+    fn acknowledge(&mut self, matched: Index) {
+        while let Some(&(last, bytes)) = self.appends.front()
+            && last <= matched
+        {
+            self.bytes -= bytes;
+            self.appends.pop_front();
+        }
+    }
+
+    fn clear(&mut self) {
+        self.appends.clear();
+        self.bytes = 0;
+    }
 }
 
 impl Progress {
@@ -99,11 +136,8 @@ impl Progress {
             matched_before: Index(0),
             fetched_position: None,
             fetching: None,
-            installing: Index(0),
-            stride: 0,
-            probed: (Index(0), 0),
-            window: VecDeque::new(),
-            window_bytes: 0,
+            probe: Probe::default(),
+            window: Window::default(),
         }
     }
 
@@ -130,9 +164,8 @@ impl Progress {
         self.state = ProgressState::Probe;
         self.paused = false;
         self.next = next.max(self.matched.next());
-        self.installing = Index(0);
-        self.probed = (Index(0), 0);
-        self.clear_window();
+        self.probe = Probe { stride: self.probe.stride, ..Probe::default() };
+        self.window.clear();
     }
 
     /// Returns the next index to probe when the leader no longer knows its terms, and so cannot
@@ -141,9 +174,9 @@ impl Progress {
     /// the length of the conflict. The search stops at `first`, because earlier entries need a
     /// snapshot.
     pub(crate) fn step_back(&mut self, highest: Index, first: Index) -> Index {
-        let index = Index(highest.0.saturating_sub(self.stride)).max(first).min(highest);
+        let index = Index(highest.0.saturating_sub(self.probe.stride)).max(first).min(highest);
         // 0, 1, 3, 7 and so on; saturates at `u64::MAX`.
-        self.stride = (self.stride << 1) | 1;
+        self.probe.stride = (self.probe.stride << 1) | 1;
         index
     }
 
@@ -151,35 +184,29 @@ impl Progress {
     /// next heartbeat shows whether it was installed.
     pub(crate) fn snapshot_delivered(&mut self, index: Index) {
         self.become_probe(index.next());
-        self.installing = index;
+        self.probe.installing = index;
     }
 
     /// Records a probe with entries up to `last`.
     pub(crate) fn record_probe(&mut self, last: Index, bytes: usize) {
         self.paused = true;
-        self.probed = (last, bytes);
+        self.probe.sent = (last, bytes);
     }
 
     /// Enters the snapshot state, in which the follower is sent no appends.
     pub(crate) fn become_snapshot(&mut self) {
         self.state = ProgressState::Snapshot;
         self.fetching = None;
-        self.clear_window();
+        self.window.clear();
     }
 
     /// Records an acknowledgement up to `matched`. Returns whether the match index advanced.
     pub(crate) fn acknowledged(&mut self, matched: Index, log_first: Index) -> bool {
         let more = matched > self.matched;
         self.matched = self.matched.max(matched);
-        while let Some(&(last, bytes)) = self.window.front() {
-            if last > self.matched {
-                break;
-            }
-            self.window_bytes -= bytes;
-            self.window.pop_front();
-        }
+        self.window.acknowledge(self.matched);
         let can_replicate = match self.state {
-            ProgressState::Probe => self.matched >= self.installing,
+            ProgressState::Probe => self.matched >= self.probe.installing,
             // The follower has obtained the missing entries some other way.
             ProgressState::Snapshot => self.matched.next() >= log_first,
             ProgressState::Replicate => {
@@ -189,13 +216,13 @@ impl Progress {
         };
         if can_replicate {
             // The follower has also accepted the probe's entries, whether or not they are durable.
-            let (probed, bytes) = self.probed;
+            let (probed, bytes) = self.probe.sent;
             let accepted = self.state == ProgressState::Probe && self.matched.next() >= self.next;
             self.state = ProgressState::Replicate;
-            self.stride = 0;
+            self.probe.stride = 0;
             self.paused = false;
             self.next = self.matched.next();
-            self.clear_window();
+            self.window.clear();
             if accepted && probed > self.matched {
                 self.sent(probed, bytes);
             }
@@ -217,26 +244,20 @@ impl Progress {
     /// The maximum size of the next append, or `None` if the in-flight window is full. If nothing
     /// is in flight, one entry of any size may be sent.
     pub(crate) fn capacity(&self, config: &Config) -> Option<usize> {
-        let left = config.max_inflight_bytes.saturating_sub(self.window_bytes);
-        let open = self.window.len() < config.max_inflight_appends && left > 0;
-        (self.window.is_empty() || open).then(|| left.min(config.max_append_bytes))
+        let left = config.max_inflight_bytes.saturating_sub(self.window.bytes);
+        let open = self.window.appends.len() < config.max_inflight_appends && left > 0;
+        (self.window.appends.is_empty() || open).then(|| left.min(config.max_append_bytes))
     }
 
     /// Whether no append is in flight.
     pub(crate) fn window_is_empty(&self) -> bool {
-        self.window.is_empty()
+        self.window.appends.is_empty()
     }
 
     /// Records a pipelined append with entries up to `last`.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
-        self.window.push_back((last, bytes));
-        self.window_bytes += bytes;
+        self.window.push(last, bytes);
         self.next = last.next();
-    }
-
-    fn clear_window(&mut self) {
-        self.window.clear();
-        self.window_bytes = 0;
     }
 }
 
