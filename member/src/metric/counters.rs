@@ -163,8 +163,7 @@ impl Meters {
                 LeaseChange::Checkpointed { .. } | LeaseChange::Stopped | LeaseChange::Resumed => {}
             }
         }
-        let [_, expired] = applied.commands()[CommandType::LeaseExpire as usize];
-        self.leases_expired.add(expired);
+        self.leases_expired.add(expired_leases(applied.commands(), &applied.leases));
         // The gRPC services count the read-only transactions.
         self.txns.add(applied.commands()[CommandType::Txn as usize].iter().sum());
     }
@@ -183,6 +182,14 @@ impl Meters {
     }
 }
 
+/// An expiry also succeeds if its lease is gone or its term is over, and then revokes nothing.
+fn expired_leases(commands: &[[u64; 2]], changes: &[LeaseChange]) -> u64 {
+    let [_, expiries] = commands[CommandType::LeaseExpire as usize];
+    let [_, by_clients] = commands[CommandType::LeaseRevoke as usize];
+    let revoked = changes.iter().filter(|it| matches!(it, LeaseChange::Revoked { .. })).count();
+    expiries.min((revoked as u64).saturating_sub(by_clients))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -195,5 +202,13 @@ mod tests {
         assert_eq!(counter.get(), 1);
         drop(second);
         assert_eq!(counter.get(), 0);
+    }
+
+    #[test]
+    fn an_expiry_that_revokes_nothing_is_not_counted() {
+        let mut commands = [[0; 2]; CommandType::COUNT];
+        commands[CommandType::LeaseExpire as usize] = [0, 3];
+        commands[CommandType::LeaseRevoke as usize] = [1, 1];
+        assert_eq!(expired_leases(&commands, &[1, 2].map(|id| LeaseChange::Revoked { id })), 1);
     }
 }
