@@ -1,9 +1,9 @@
 //! The `ETCD_*` environment variables, which set the same options as the flags.
 
+use revd_files::internal::unquote;
 use revd_server::fields::redact;
 
 use super::option_values::{AddError, OptionValues, Origin};
-use super::value::unquote;
 use super::{Error, Notice, Stop, options};
 
 /// `ETCD_*` variables that are not server options, and cause no warning.

@@ -6,11 +6,12 @@
 
 use std::path::Path;
 
+use revd_files::internal::unquote;
 use revd_server::fields::redact;
 use serde_json::{Map, Number, Value};
 
 use super::option_values::{AddError, OptionValues, Origin};
-use super::value::{self, Kind, unquote};
+use super::value::{self, Kind};
 use super::{Error, Notice, Stop, file_text, options};
 
 /// The size limit for the file, far above any real configuration.

@@ -58,6 +58,7 @@ pub use crate::commands::help;
 use crate::log;
 use environment::Variable;
 use option_values::OptionValues;
+use revd_files::internal::unquote;
 
 /// A larger `--max-request-bytes` causes a warning, as in etcd.
 const RECOMMENDED_REQUEST_BYTES_MAX: u32 = 10 * 1024 * 1024;
@@ -159,7 +160,7 @@ const CONFIG_FILE: &str = "config-file";
 fn config_file(values: &OptionValues, variables: &[Variable]) -> Option<PathBuf> {
     let flag = values.text(CONFIG_FILE).filter(|path| !path.is_empty());
     let variable = variables.iter().find(|variable| variable.option == CONFIG_FILE);
-    flag.or(variable.map(|variable| value::unquote(&variable.value))).map(PathBuf::from)
+    flag.or(variable.map(|variable| unquote(&variable.value))).map(PathBuf::from)
 }
 
 /// The flags and variables that a configuration file overrides.

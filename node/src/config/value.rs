@@ -5,6 +5,7 @@
 //! that the remaining code parses. Anything else is rejected with the expected format and an
 //! example.
 
+use revd_files::internal::unquote;
 use revd_server::auto_compaction::duration;
 use revd_server::config::Urls;
 
@@ -112,19 +113,6 @@ pub(crate) fn normalize(kind: Kind, text: &str) -> Result<String, String> {
 pub(crate) fn expectation(kind: Kind) -> String {
     let (_, description, example) = format_of(kind);
     format!("expected {description}, such as {example}")
-}
-
-/// Strips what editors, shells and container tools leave around a value: whitespace, a carriage
-/// return, a byte order mark, and one pair of quotes.
-pub(crate) fn unquote(text: &str) -> &str {
-    let is_space = |c: char| c.is_whitespace() || c == '\u{feff}';
-    let text = text.trim_matches(is_space);
-    let pairs = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
-    let inner = pairs.iter().find_map(|(open, compact)| {
-        let inner = text.strip_prefix(*open)?.strip_suffix(*compact)?;
-        (!inner.contains([*open, *compact])).then_some(inner)
-    });
-    inner.map_or(text, |inner| inner.trim_matches(is_space))
 }
 
 /// The value for display: `***` for a password.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_etcd::RestoreHandle;
+use revd_files::internal::unquote;
 
 use super::convert::write_snapshot;
 use super::input::{Access, Input, Kind, Work, is_in_place, with_spinner};
@@ -77,10 +78,9 @@ impl Restore {
             let message = "--bump-revision and --mark-compacted must be used together";
             return Err(Failure::bad_arguments(message));
         }
-        let given = |dir: &Option<OsString>| dir.clone().filter(|dir| !dir.is_empty());
-        let data_dir = given(&self.data_dir).unwrap_or(format!("{}.etcd", self.name).into());
-        let (data_dir, wal_dir) =
-            (PathBuf::from(data_dir), given(&self.wal_dir).map(PathBuf::from));
+        let data_dir = given_directory(self.data_dir.as_deref());
+        let data_dir = data_dir.unwrap_or_else(|| format!("{}.etcd", unquote(&self.name)).into());
+        let wal_dir = given_directory(self.wal_dir.as_deref());
         check_unused(&data_dir, wal_dir.as_deref())?;
         // The server copies a stream to the data directory's volume, which has room for it.
         let input = match is_in_place(path) {
@@ -133,6 +133,12 @@ impl Restore {
         }
         arguments
     }
+}
+
+/// Reads a flag as the server does, so that the checks apply to the directory that it will write.
+fn given_directory(flag: Option<&OsStr>) -> Option<PathBuf> {
+    let dir = flag.map(|dir| dir.to_str().map_or(dir, |text| OsStr::new(unquote(text))));
+    dir.filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
 /// Runs the restore, and shows its progress. After a signal, it waits until the restore has stopped
@@ -251,5 +257,15 @@ mod tests {
         lock.unlock().unwrap();
         remove_created(&data_dir, &created, &[]);
         assert!(!data_dir.exists());
+    }
+
+    #[test]
+    fn spaces_or_quotes_around_a_used_directory_do_not_hide_it() {
+        let dir = tempfile::tempdir().unwrap();
+        File::create(dir.path().join("file")).unwrap();
+        for flag in [format!("{} ", dir.path().display()), format!("'{}'", dir.path().display())] {
+            let data_dir = given_directory(Some(OsStr::new(&flag))).unwrap();
+            assert!(check_unused(&data_dir, None).is_err(), "{flag}");
+        }
     }
 }
