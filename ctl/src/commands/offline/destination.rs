@@ -64,7 +64,9 @@ pub(crate) fn cleanup_interruption(output: &Path) -> Outcome<impl Future<Output 
 /// and replaced, because that directory is often the only volume of a container.
 fn check_replaceable(output: &Path) -> Work {
     let is_members = |path: &PathBuf| {
-        let is_named = |names: [&str; 4]| names.iter().any(|name| path.ends_with(name));
+        // The volume may ignore case.
+        let lowercase = PathBuf::from(path.as_os_str().to_ascii_lowercase());
+        let is_named = |names: [&str; 4]| names.iter().any(|name| lowercase.ends_with(name));
         // Released versions keep their files directly in the data directory.
         let is_next_to_vote = path.with_file_name("vote").is_file();
         is_named(["member/snap", "member/wal", "member/revd", "member/etcd-before-revd"])
@@ -83,4 +85,18 @@ fn enclosing(path: &Path) -> Vec<PathBuf> {
     // The file may not exist yet, or be a link that leads out of its directory.
     let resolved = path.ancestors().take(2).filter_map(|path| path.canonicalize().ok());
     resolved.flat_map(|path| path.ancestors().map(Path::to_owned).collect::<Vec<_>>()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_a_member_are_recognized_in_any_case() {
+        let dir = tempfile::tempdir().unwrap();
+        let output = dir.path().join("Member/REVD/file");
+        std::fs::create_dir_all(output.parent().unwrap()).unwrap();
+        std::fs::write(&output, "").unwrap();
+        assert!(check_replaceable(&output).is_err());
+    }
 }
