@@ -71,9 +71,14 @@ fn rank(path: &Path) -> Result<(i64, u64), Box<dyn Error + Send + Sync>> {
     if let Some(rank) = known.get(&fingerprint) {
         return Ok(*rank);
     }
-    let mut copy = tempfile::NamedTempFile::with_prefix("revd-snapshot-")
-        .map_err(|error| format!("cannot decompress it: {error}; set TMPDIR"))?;
-    io::copy(&mut revd_files::Reader::open(path)?, &mut copy)?;
+    let unusable = |error: io::Error| format!("cannot decompress it: {error}; set TMPDIR");
+    let mut copy = tempfile::NamedTempFile::with_prefix("revd-snapshot-").map_err(unusable)?;
+    match io::copy(&mut revd_files::Reader::open(path)?, &mut copy) {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            return Err(unusable(error).into());
+        }
+        copied => copied?,
+    };
     let rank = revd_etcd::snapshot_rank(&disk, copy.path())?;
     if known.len() >= KNOWN_RANKS_MAX {
         known.pop_first();
