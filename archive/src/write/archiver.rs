@@ -34,7 +34,7 @@ pub struct Archiver {
     /// When the last round started, and when the head last changed.
     round_at: Option<Duration>,
     head_at: Duration,
-    /// When the last listing was, and whether it has shown that nobody writes what is due.
+    /// When the last listing was, and whether it has shown that no member writes what is due.
     listed_at: Duration,
     is_stalled: bool,
     /// Whether the location is known to have the marker.

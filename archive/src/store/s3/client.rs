@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use http::Uri;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::response::Parts;
 use http_body_util::BodyExt;
 use object_store::ClientOptions;
@@ -111,7 +111,7 @@ impl Client {
             .is_some_and(|it| it.as_bytes().starts_with(b"AWS4"));
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let response = self.in_time(bytes, self.client.call(request)).await?;
-        let (head, body) = response.map_err(|error| Failure::connection(&error))?.into_parts();
+        let (mut head, body) = response.map_err(|error| Failure::connection(&error))?.into_parts();
         self.restore.iter().for_each(|it| it.has_connected.store(true, Relaxed));
         if !head.status.is_success() {
             let body = self.read(&head, body, ERROR_BYTES_MAX).await.unwrap_or_default();
@@ -127,6 +127,10 @@ impl Client {
             false if is_s3 && is_page => return Err(Failure::not_from_s3("is a web page")),
             false => body,
         };
+        // `object_store` requires a length. Without either header, the body may be truncated.
+        if head.headers.remove(TRANSFER_ENCODING).is_some() {
+            head.headers.insert(CONTENT_LENGTH, body.len().into());
+        }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 

@@ -140,6 +140,13 @@ fn a_stalled_or_oversized_response_is_an_error() {
 }
 
 #[test]
+fn a_chunked_response_needs_no_length() {
+    let sent = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n4\r\ndata\r\n0\r\n\r\n";
+    let (bucket, _requests) = bucket(vec![sent.to_owned()], TIMEOUT);
+    assert_eq!(bucket.get("file").unwrap().unwrap(), "data");
+}
+
+#[test]
 fn a_listing_that_repeats_its_page_is_an_error() {
     let page =
         listing("<IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken>");
