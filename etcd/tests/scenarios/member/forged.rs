@@ -197,3 +197,15 @@ fn a_corrupt_native_snapshot_is_named_in_the_error() {
         assert!(error.to_string().starts_with("cannot read snapshot d/snapshot: "), "{error}");
     }
 }
+
+#[test]
+fn a_cancelled_restore_of_a_native_snapshot_does_not_report_corruption() {
+    let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(Sim::new(1)), Path::new("d/snapshot"));
+    write(&disk, path, b"revdsnap");
+    let cluster =
+        NewCluster { identity: IDENTITY, founders: founders(), bump: None, skip_hash_check: false };
+    let handle = revd_etcd::RestoreHandle::default();
+    handle.cancel();
+    let done = revd_etcd::restore_with(&disk, path, Path::new("d"), cluster, &mut |_| (), &handle);
+    assert!(matches!(done, Err(Error::Cancelled)), "{done:?}");
+}
