@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use revd_btree::{Corruption, Error, Key, OpenError, Tree};
 use revd_disk::{Disk, Sim};
+use revd_sim::Chance;
 
 use crate::support::layout::{BLOCK, SLOTS, content, replace, slots};
-use crate::support::{Model, PATH, Rng, TABLES};
+use crate::support::{Model, PATH, TABLES, random_bytes};
 
 const SIZE: usize = BLOCK as usize;
 
@@ -72,7 +73,7 @@ impl Fixture {
 
     /// A file with all kinds of nodes in as few blocks as possible.
     fn tiny() -> Fixture {
-        let mut rng = Rng(5);
+        let mut rng = Chance::new(5);
         Fixture::new(2, |tree, model, round| {
             // A new leaf begins when a key is too far from the first key of the leaf.
             for near in 0..3u64 {
@@ -89,7 +90,7 @@ impl Fixture {
 
     /// A file with many leaves and several checkpoints.
     fn large(rounds: u64, records: u64) -> Fixture {
-        let mut rng = Rng(6);
+        let mut rng = Chance::new(6);
         Fixture::new(rounds, |tree, model, round| {
             for main in 0..records {
                 let len = if main % 700 == 3 { 60_000 } else { 250 };
@@ -110,15 +111,15 @@ impl Fixture {
     }
 }
 
-fn append(tree: &mut Tree, model: &mut Model, rng: &mut Rng, key: Key, len: usize) {
-    let (head, value) = (rng.bytes(3), rng.bytes(len));
+fn append(tree: &mut Tree, model: &mut Model, rng: &mut Chance, key: Key, len: usize) {
+    let (head, value) = (random_bytes(rng, 3), random_bytes(rng, len));
     tree.append(key, &head, &value).unwrap();
     model.records.insert(key, (head, value));
 }
 
-fn put(tree: &mut Tree, model: &mut Model, rng: &mut Rng, row: u64, len: usize) {
+fn put(tree: &mut Tree, model: &mut Model, rng: &mut Chance, row: u64, len: usize) {
     let (table, key) = (TABLES[row as usize % 2], Key::new(row, 1, 0));
-    let value = rng.bytes(len);
+    let value = random_bytes(rng, len);
     tree.put_row(table, key, &value).unwrap();
     model.rows.insert((table.0, key), value);
 }
@@ -383,7 +384,7 @@ fn random_corruption_in_a_large_file_is_reported_or_harmless() {
     println!("a file of {} MiB", of.bytes.len() >> 20);
     let mut outcomes = Outcomes::default();
     for seed in 0..cases {
-        let mut rng = Rng(seed);
+        let mut rng = Chance::new(seed);
         let corrupted = of.disk.fork();
         let file = corrupted
             .open(Path::new(PATH), revd_disk::Open::existing(revd_disk::Access::Buffered))
@@ -418,7 +419,7 @@ fn bit_rot_while_the_tree_is_open_is_an_error() {
     let state = of.states.last().unwrap();
     assert!(matches!(state.read_all(&tree.reader()), Err(Error::Corrupt(_))));
     assert!(matches!(tree.verify(), Err(Error::Corrupt(_))));
-    let Some(sweep) = tree.plan_sweep(Key::MIN, 1 << 20) else { return };
+    let sweep = tree.plan_sweep(Key::MIN, 1 << 20).expect("the file has closed leaves");
     assert!(matches!(sweep.run(&mut |_, _| true), Err(Error::Corrupt(_))));
 }
 

@@ -20,11 +20,12 @@ use std::time::Instant;
 
 use revd_btree::{Error, Key, OpenError, OpenReport, Tree};
 use revd_disk::{Chances, Disk, Operation, Sim};
+use revd_sim::Chance;
 use revd_sim::runs::{self, All, Seeds};
 
 use crate::support::layout::{BLOCK, newest, slots};
 use crate::support::watch::{Moment, Purpose, Watched};
-use crate::support::{Model, PATH, Rng, Run, options};
+use crate::support::{Model, PATH, Run, options};
 
 /// The work that the power failure interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -129,7 +130,7 @@ impl Points {
         depth: u32,
     ) {
         for subset in 0..phase.subsets(self.kind) {
-            let mut rng = Rng(mix(self.salt ^ name, moment.number << 8 | subset));
+            let mut rng = Chance::new(mix(self.salt ^ name, moment.number << 8 | subset));
             let disk = moment.disk.fork();
             let survivors = disk.recover(rng.next());
             let point = mix(mix(name, moment.number), survivors.digest);
@@ -156,7 +157,7 @@ impl Points {
     /// The process is killed while the machine runs on, so all writes are in the page cache. Then
     /// the power fails while the next process opens the file.
     fn kill(&mut self, moment: &Moment, expected: Expected<'_>, name: u64) {
-        let mut rng = Rng(name);
+        let mut rng = Chance::new(name);
         if !rng.one_in(4) {
             return;
         }
@@ -178,12 +179,12 @@ impl Points {
         &mut self,
         disk: Sim,
         expected: Expected<'_>,
-        rng: &mut Rng,
+        rng: &mut Chance,
         point: u64,
         depth: u32,
     ) {
         let slots = RootSlots::read(&disk);
-        let mut fault_rng = Rng(!point);
+        let mut fault_rng = Chance::new(!point);
         if fault_rng.one_in(16) {
             self.with_faults.recover(disk.fork(), expected, &mut fault_rng);
         }
@@ -219,7 +220,7 @@ impl Points {
 }
 
 fn mix(a: u64, b: u64) -> u64 {
-    Rng(a.rotate_left(17) ^ b).next()
+    Chance::new(a.rotate_left(17) ^ b).next()
 }
 
 fn open(watched: &Watched) -> Result<(Tree, OpenReport), OpenError> {
@@ -261,7 +262,7 @@ impl RootSlots {
 }
 
 /// Continues with a recovered tree, lets the power fail between two changes, and checks again.
-fn check_after_more_writes(mut run: Run, disk: &Sim, rng: &mut Rng) {
+fn check_after_more_writes(mut run: Run, disk: &Sim, rng: &mut Chance) {
     for _ in 0..8 {
         run.step().unwrap();
     }
@@ -302,7 +303,7 @@ struct Faults {
 impl Faults {
     /// Opens a file after a power failure on a disk with random faults, with as many attempts as
     /// necessary. Then works until that fails, too, and checks the file on a healthy disk.
-    fn recover(&mut self, disk: Sim, expected: Expected<'_>, rng: &mut Rng) {
+    fn recover(&mut self, disk: Sim, expected: Expected<'_>, rng: &mut Chance) {
         self.lives += 1;
         disk.fail_by_chance(rng.next(), FAULT_RATES);
         for _ in 0..3 {
@@ -319,7 +320,7 @@ impl Faults {
         check_one_of(&tree, expected.states);
     }
 
-    fn work(&mut self, tree: Tree, disk: &Sim, expected: Expected<'_>, rng: &mut Rng) {
+    fn work(&mut self, tree: Tree, disk: &Sim, expected: Expected<'_>, rng: &mut Chance) {
         let found =
             expected.states.iter().find(|state| state.metadata == tree.checkpoint_metadata());
         let found = found.expect("the metadata of the last checkpoint or of the one in flight");
@@ -345,7 +346,7 @@ impl Faults {
 }
 
 /// Kills the process or lets the power fail.
-fn end_process(disk: &Sim, rng: &mut Rng) {
+fn end_process(disk: &Sim, rng: &mut Chance) {
     if rng.one_in(2) {
         disk.kill();
     } else {
@@ -374,7 +375,7 @@ struct Workload<'p> {
     seed: u64,
     kind: Kind,
     watched: Watched,
-    rng: Rng,
+    rng: Chance,
     points: &'p mut Points,
 }
 
@@ -501,7 +502,7 @@ fn workload(seed: u64) -> Points {
     let mut points = Points { kind, salt: seed, ..Points::default() };
     let sim = Sim::new(seed);
     sim.create_dir(Path::new("/data")).unwrap();
-    let (watched, rng) = (Watched::new(sim), Rng(!seed));
+    let (watched, rng) = (Watched::new(sim), Chance::new(!seed));
     let steps = if kind == Kind::Small { 60 } else { 26 };
     Workload { seed, kind, watched, rng, points: &mut points }.go(steps);
     points

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use revd_btree::{Error, Key, OpenError, Table, Tree};
 use revd_disk::{Chances, Disk, Effect, Fault, Operation, Sim};
+use revd_sim::Chance;
 
 use crate::support::watch::Watched;
-use crate::support::{Model, PATH, Rng, Run, options};
+use crate::support::{Model, PATH, Run, options};
 
 fn disk(seed: u64) -> Sim {
     let disk = Sim::new(seed);
@@ -104,7 +105,7 @@ impl Tally {
     }
 
     fn reopen(&mut self, disk: &Sim, states: Vec<&Model>, seed: u64) {
-        if Rng(seed).one_in(2) {
+        if Chance::new(seed).one_in(2) {
             disk.crash(seed);
         } else {
             disk.kill();
@@ -167,7 +168,7 @@ fn random_io_errors_lose_nothing() {
     let mut tally = Tally::default();
     for seed in seeds(150) {
         println!("SEED={seed}");
-        let (disk, mut rng) = (disk(seed), Rng(seed));
+        let (disk, mut rng) = (disk(seed), Chance::new(seed));
         for _ in 0..4 {
             let operation =
                 [Operation::Read, Operation::Write, Operation::Sync, Operation::Allocate]
@@ -193,7 +194,7 @@ fn intermittent_disk_failures_lose_nothing() {
     let mut tally = Tally::default();
     for seed in seeds(200) {
         println!("SEED={seed}");
-        let (disk, mut rng) = (disk(seed), Rng(!seed));
+        let (disk, mut rng) = (disk(seed), Chance::new(!seed));
         // The rate is between almost never and one operation in a hundred.
         let often = 1u32 << rng.below(7);
         let rates = Chances {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use revd_btree::{Error, Key, OpenError, Options, Tree};
 use revd_disk::{Disk, Effect, Fault, Operation, Sim};
+use revd_sim::Chance;
 
 use crate::support::layout::BLOCK;
-use crate::support::{Model, PATH, Rng, Run, TABLES, options};
+use crate::support::{Model, PATH, Run, TABLES, options, random_bytes};
 
 fn disk(seed: u64) -> Sim {
     let disk = Sim::new(seed);
@@ -33,7 +34,7 @@ fn fill(run: &mut Run, most: u64) -> bool {
         let key = Key::new(run.next, 0, 0);
         run.next += 1;
         let len = if number % 9 == 0 { 30_000 } else { 1_500 };
-        let value = run.rng.bytes(len);
+        let value = random_bytes(&mut run.rng, len);
         match run.tree.append(key, b"", &value) {
             Ok(()) => drop(run.live.records.insert(key, (b""[..].into(), value))),
             Err(Error::Full { free_bytes, needed_bytes }) => {
@@ -204,7 +205,7 @@ fn a_disk_that_is_full_at_any_change_loses_nothing() {
         for operation in [Operation::Allocate, Operation::Write, Operation::PunchHole] {
             for nth in 0..40 {
                 println!("SEED={seed} {operation:?} {nth}");
-                struck += u64::from(full_at(operation, nth, 1 + Rng(nth).below(3), seed));
+                struck += u64::from(full_at(operation, nth, 1 + Chance::new(nth).below(3), seed));
             }
         }
     }

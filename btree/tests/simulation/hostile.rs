@@ -7,7 +7,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use crate::support::Rng;
+use revd_sim::Chance;
+
 use crate::support::forge::{Fixture, TARGETS, Target, exercise, forge, seed};
 
 fn corpus(name: &str) -> PathBuf {
@@ -65,7 +66,7 @@ fn the_corpus_causes_no_panic() {
 }
 
 /// Changes a few bytes of an intact input, often to a value at the limit of its range.
-fn mutate(target: Target, rng: &mut Rng) -> Vec<u8> {
+fn mutate(target: Target, rng: &mut Chance) -> Vec<u8> {
     let places = match target {
         Target::File | Target::Mutated => 1,
         _ => Fixture::get().places(target).len() as u64,
@@ -105,7 +106,7 @@ fn from_seeds(targets: &[Target]) {
         let mut opened = 0;
         let mut panicked = Vec::new();
         for seed in only.map_or(0..cases, |seed| seed..seed + 1) {
-            match try_one(target, &mutate(target, &mut Rng(seed))) {
+            match try_one(target, &mutate(target, &mut Chance::new(seed))) {
                 Some(done) => opened += u64::from(done),
                 None => panicked.push(seed),
             }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use revd_btree::{Error, Key, OpenError, Table, Tree};
 use revd_disk::{Disk, Sim};
+use revd_sim::Chance;
 
-use crate::support;
-use crate::support::{PATH, Run, options};
+use crate::support::{PATH, Run, options, random_bytes};
 
 fn disk(seed: u64) -> Arc<Sim> {
     let disk = Sim::new(seed);
@@ -235,7 +235,7 @@ fn a_failed_checkpoint_poisons_the_tree_and_loses_nothing_durable() {
     drop(run);
     let (tree, _) = Tree::open(disk, Path::new(PATH), options()).unwrap();
     let wanted = if tree.checkpoint_metadata() == durable.metadata { durable } else { in_flight };
-    wanted.check(&tree.reader().pin(), &mut support::Rng(1));
+    wanted.check(&tree.reader().pin(), &mut Chance::new(1));
 }
 
 #[test]
@@ -262,14 +262,14 @@ fn a_table_of_many_levels_agrees_with_the_model() {
     let disk = disk(8);
     let mut tree = Tree::create(disk.clone(), Path::new(PATH), options()).unwrap();
     let mut model = std::collections::BTreeMap::new();
-    let mut rng = support::Rng(8);
+    let mut rng = Chance::new(8);
     for round in 0..120_000 {
         // The table grows at first, and then shrinks until it is empty.
         let key = Key::new(rng.below(40_000), 0, 0);
         if round < 60_000 {
             let limit = if rng.one_in(20) { 1_000 } else { 60 };
             let len = rng.below(limit) as usize;
-            let value = rng.bytes(len);
+            let value = random_bytes(&mut rng, len);
             tree.put_row(Table(2), key, &value).unwrap();
             model.insert(key, value);
         } else {

@@ -2,6 +2,7 @@
 
 use prost::Message as _;
 use revd_api::etcdserverpb as pb;
+use revd_sim::Chance;
 use serde_json::Value;
 
 use super::read;
@@ -243,33 +244,21 @@ fn a_response_that_ends_inside_a_nested_message_is_an_error() {
     }
 }
 
-/// A seeded random number generator (splitmix64).
-struct Rng(u64);
+/// Generates random messages.
+struct Generator(Chance);
 
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, limit: usize) -> usize {
-        (self.next() % limit as u64) as usize
-    }
-
+impl Generator {
     /// A random message in the encoding that `read` produces: fields in order, no default values.
     fn message(&mut self, id: MessageId, depth: usize) -> Vec<u8> {
         let (mut out, mut chosen) = (Vec::new(), None);
         for field in &SCHEMA.message(id).fields {
             let is_left_out =
-                self.below(3) == 0 || (field.oneof.is_some() && chosen == field.oneof);
+                self.0.place(3) == 0 || (field.oneof.is_some() && chosen == field.oneof);
             if is_left_out || (depth == 0 && matches!(field.kind, Kind::Message(_))) {
                 continue;
             }
             chosen = field.oneof.or(chosen);
-            for _ in 0..if field.is_list { 1 + self.below(3) } else { 1 } {
+            for _ in 0..if field.is_list { 1 + self.0.place(3) } else { 1 } {
                 self.value(field, depth, &mut out);
             }
         }
@@ -277,7 +266,7 @@ impl Rng {
     }
 
     fn value(&mut self, field: &Field, depth: usize, out: &mut Vec<u8>) {
-        let number = self.next() >> self.below(64) | 1;
+        let number = self.0.next() >> self.0.place(64) | 1;
         let number = match field.kind {
             Kind::Bool => 1,
             Kind::Int32 | Kind::Enum(_) => i64::from(number as i32) as u64,
@@ -286,10 +275,11 @@ impl Rng {
             Kind::Text | Kind::Bytes | Kind::Message(_) => {
                 let content = match field.kind {
                     Kind::Message(id) => self.message(id, depth - 1),
-                    Kind::Bytes => (0..=self.below(200)).map(|_| self.next() as u8).collect(),
+                    Kind::Bytes => (0..=self.0.place(200)).map(|_| self.0.next() as u8).collect(),
                     _ => {
                         let letters = ['a', '"', '\\', '\n', '\u{1}', '<', 'é', '\u{2028}', '🦀'];
-                        let text = (0..=self.below(20)).map(|_| letters[self.below(letters.len())]);
+                        let text =
+                            (0..=self.0.place(20)).map(|_| letters[self.0.place(letters.len())]);
                         text.collect::<String>().into_bytes()
                     }
                 };
@@ -305,7 +295,7 @@ impl Rng {
 #[test]
 fn random_messages_of_every_type_go_to_json_and_back_unchanged() {
     for (seed, id) in (0..20).flat_map(|seed| SCHEMA.all().map(move |id| (seed, id))) {
-        let message = Rng(seed).message(id, 4);
+        let message = Generator(Chance::new(seed)).message(id, 4);
         let mut json = Writer::new(id);
         json.add(&message).unwrap();
         json.end().unwrap();
@@ -323,19 +313,19 @@ fn random_messages_of_every_type_go_to_json_and_back_unchanged() {
 fn mutated_json_and_arbitrary_bytes_never_panic() {
     let all: Vec<_> = SCHEMA.all().collect();
     for seed in 0..20_000 {
-        let mut rng = Rng(seed);
-        let id = all[rng.below(all.len())];
+        let mut rng = Generator(Chance::new(seed));
+        let id = all[rng.0.place(all.len())];
         let mut message = rng.message(id, 2);
         let mut json = Writer::new(id);
         json.add(&message).unwrap();
         json.end().unwrap();
         let mut json = json.take();
-        for _ in 0..=rng.below(4) {
+        for _ in 0..=rng.0.place(4) {
             for text in [&mut json, &mut message] {
-                let at = rng.below(text.len() + 1);
+                let at = rng.0.place(text.len() + 1);
                 let byte =
-                    *b"\"\\{}[]:,0-.eE\xff\0".get(rng.below(20)).unwrap_or(&(rng.next() as u8));
-                match rng.below(3) {
+                    *b"\"\\{}[]:,0-.eE\xff\0".get(rng.0.place(20)).unwrap_or(&(rng.0.next() as u8));
+                match rng.0.place(3) {
                     0 => text.insert(at, byte),
                     1 if at < text.len() => text[at] = byte,
                     _ => text.truncate(at),

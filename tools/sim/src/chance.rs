@@ -45,6 +45,21 @@ impl Chance {
         choices[self.place(choices.len())]
     }
 
+    /// This many random bytes. No two blocks of them are equal.
+    pub fn bytes(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(len + 7);
+        while bytes.len() < len {
+            bytes.extend_from_slice(&self.next().to_le_bytes());
+        }
+        bytes.truncate(len);
+        bytes
+    }
+
+    /// True with a probability of 1 / `count`.
+    pub fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
     /// True with a probability of `thousandths` / 1,000.
     pub fn permille(&mut self, thousandths: u64) -> bool {
         self.below(1_000) < thousandths

@@ -2,9 +2,10 @@
 //! log returns no wrong entry, and once reopened it has everything that was acknowledged.
 
 use revd_disk::{Effect, Fault, Kind, Operation, Sim};
+use revd_sim::Chance;
 use revd_wal::{Error, Wal};
 
-use crate::model::{Model, Random, Step, apply, open, options, workload};
+use crate::model::{Model, Step, apply, open, options, workload};
 
 const STEPS: usize = 40;
 
@@ -183,7 +184,7 @@ fn each_failing_read_of_a_replay_ends_it_with_an_error() {
     for seed in 0..4 {
         let disk = new_disk(seed);
         let (wal, _) = open(disk.clone(), &options(seed)).unwrap();
-        let mut random = Random::new(seed);
+        let mut random = Chance::new(seed);
         for index in 1..=60 {
             let len = random.below(3000) as usize;
             wal.append(index, &[random.bytes(len)]).unwrap();

@@ -1,7 +1,7 @@
 //! Shared test code: an in-memory reference model of the B+tree file, and workloads that apply the
 //! same changes to the file and to the model.
 
-#![allow(missing_docs, unreachable_pub, reason = "the modules of a test are nobody else's")]
+#![allow(missing_docs, unreachable_pub, reason = "no other crate uses the modules of a test")]
 
 pub mod forge;
 pub mod layout;
@@ -15,6 +15,7 @@ use revd_btree::{
     Checkpoint, CheckpointResult, Error, Key, Options, Pin, Reader, Sweep, SweepResult, Table, Tree,
 };
 use revd_disk::Disk;
+use revd_sim::Chance;
 
 pub const PATH: &str = "/data/tree";
 pub const TABLES: [Table; 3] = [Table(0), Table(1), Table(15)];
@@ -26,30 +27,9 @@ pub fn options() -> Options {
     options
 }
 
-/// SplitMix64.
-pub struct Rng(pub u64);
-
-impl Rng {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    pub fn one_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
-    }
-
-    pub fn bytes(&mut self, len: usize) -> Arc<[u8]> {
-        let seed = self.next();
-        (0..len).map(|i| (seed.rotate_left((i % 61) as u32) as u8) ^ (i / 61) as u8).collect()
-    }
+pub fn random_bytes(rng: &mut Chance, len: usize) -> Arc<[u8]> {
+    let seed = rng.next();
+    (0..len).map(|i| (seed.rotate_left((i % 61) as u32) as u8) ^ (i / 61) as u8).collect()
 }
 
 type Bytes = Arc<[u8]>;
@@ -63,7 +43,7 @@ pub struct Model {
 
 impl Model {
     /// Compares a pinned state with the model, through every read method.
-    pub fn check(&self, pin: &Pin<'_>, rng: &mut Rng) {
+    pub fn check(&self, pin: &Pin<'_>, rng: &mut Chance) {
         let from = Key::new(rng.below(self.last_main() + 2), rng.below(3), 0);
         let mut cursor = pin.history(from);
         let mut wanted = self.records.range(from..);
@@ -131,7 +111,7 @@ impl Model {
 /// A tree, its model, and its outstanding jobs.
 pub struct Run {
     pub tree: Tree,
-    pub rng: Rng,
+    pub rng: Chance,
     pub next: u64,
     pub live: Model,
     pub published: Model,
@@ -153,7 +133,7 @@ impl Run {
     pub fn new(tree: Tree, seed: u64) -> Run {
         Run {
             tree,
-            rng: Rng(seed),
+            rng: Chance::new(seed),
             next: 1,
             live: Model::default(),
             published: Model::default(),
@@ -214,7 +194,10 @@ impl Run {
             let last = self.tree.last_key().unwrap_or_default();
             let sub = if last.main == self.next { last.sub + 1 } else { self.rng.below(2) };
             let key = Key::new(self.next, sub, (self.rng.below(2)) as u8);
-            let (head, value) = (self.rng.bytes(head as usize), self.rng.bytes(len as usize));
+            let (head, value) = (
+                random_bytes(&mut self.rng, head as usize),
+                random_bytes(&mut self.rng, len as usize),
+            );
             self.tree.append(key, &head, &value)?;
             self.live.records.insert(key, (head, value));
         }
@@ -228,7 +211,7 @@ impl Run {
                 _ => self.rng.below(200),
             };
             let (table, key) = self.row();
-            let value = self.rng.bytes(len as usize);
+            let value = random_bytes(&mut self.rng, len as usize);
             self.tree.put_row(table, key, &value)?;
             self.live.rows.insert((table.0, key), value);
         }
@@ -266,7 +249,8 @@ impl Run {
         }
         let len = self.rng.below(60) as usize;
         // The metadata is unique, so that it identifies the checkpoint that was found.
-        self.live.metadata = [&self.rng.next().to_le_bytes(), &*self.rng.bytes(len)].concat();
+        self.live.metadata =
+            [&self.rng.next().to_le_bytes(), &*random_bytes(&mut self.rng, len)].concat();
         // A checkpoint that has found the disk full is written before the next one.
         let unwritten = self.in_flight.clone();
         self.frozen = self.tree.checkpoint(&self.live.metadata)?;

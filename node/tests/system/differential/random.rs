@@ -4,6 +4,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use revd_api::etcdserverpb as pb;
+use revd_sim::Chance;
 
 use crate::differential::comparison::Comparison;
 use crate::differential::requests::{
@@ -33,20 +34,20 @@ pub async fn write(t: &mut Comparison) -> i64 {
     for lease in LEASES {
         t.call("random: a lease", grant(lease, 600)).await;
     }
-    let mut generator = Generator { state: seed, revision: 1 };
+    let mut generator = Generator { rng: Chance::new(seed), revision: 1 };
     let first = t.call("random: the first key", put(KEYS[0], "first")).await.revision();
     t.call("random: no earlier history", compact(first)).await;
     generator.revision = first;
     let mut floor = first;
     for step in 0..steps {
         let case = |request: &dyn std::fmt::Debug| format!("SEED={seed} step {step} {request:?}");
-        let both = match generator.below(100) {
+        let both = match generator.rng.below(100) {
             0 => {
                 floor = floor.max(generator.earlier());
                 t.call(&case(&floor), compact(floor)).await
             }
             1 => {
-                let lease = generator.pick(&LEASES);
+                let lease = generator.rng.pick(&LEASES);
                 t.call(&case(&lease), revoke(lease)).await;
                 t.call(&case(&lease), grant(lease, 600)).await
             }
@@ -110,68 +111,48 @@ async fn history(t: &mut Comparison, start: i64) {
 
 /// A random request generator.
 struct Generator {
-    state: u64,
+    rng: Chance,
     /// The last revision that is known.
     revision: i64,
 }
 
 impl Generator {
-    /// The generator SplitMix64.
-    fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    fn one_in(&mut self, count: u64) -> bool {
-        self.below(count) == 0
-    }
-
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len() as u64) as usize]
-    }
-
     /// A revision of the recent past, or the present one.
     fn earlier(&mut self) -> i64 {
-        (self.revision - self.below(30) as i64).max(1)
+        (self.revision - self.rng.below(30) as i64).max(1)
     }
 
     /// A key and a range end. Some ranges are empty.
     fn interval(&mut self) -> (&'static str, &'static str) {
-        let end = match self.below(6) {
+        let end = match self.rng.below(6) {
             0..3 => "",
-            3 => self.pick(&KEYS),
+            3 => self.rng.pick(&KEYS),
             4 => PREFIX_END,
             _ => REST,
         };
-        (self.pick(&KEYS), end)
+        (self.rng.pick(&KEYS), end)
     }
 
     fn range(&mut self) -> pb::RangeRequest {
         let (key, end) = self.interval();
         with(range(key, end), |r| {
-            r.limit = self.pick(&[0, 0, 1, 2, 5]);
-            r.revision = match self.below(8) {
+            r.limit = self.rng.pick(&[0, 0, 1, 2, 5]);
+            r.revision = match self.rng.below(8) {
                 0..5 => 0,
                 5 | 6 => self.earlier(),
                 _ => self.revision + 1,
             };
-            if self.one_in(2) {
-                r.sort_order = self.below(3) as i32;
-                r.sort_target = self.below(5) as i32;
+            if self.rng.one_in(2) {
+                r.sort_order = self.rng.below(3) as i32;
+                r.sort_target = self.rng.below(5) as i32;
             }
-            r.serializable = self.one_in(4);
-            r.count_only = self.one_in(8);
-            if self.one_in(4) {
+            r.serializable = self.rng.one_in(4);
+            r.count_only = self.rng.one_in(8);
+            if self.rng.one_in(4) {
                 r.min_mod_revision = self.earlier();
                 r.max_create_revision = self.earlier();
             }
-            if self.one_in(4) {
+            if self.rng.one_in(4) {
                 r.max_mod_revision = self.earlier();
                 r.min_create_revision = self.earlier();
             }
@@ -179,29 +160,29 @@ impl Generator {
     }
 
     fn put(&mut self) -> pb::PutRequest {
-        let value = self.pick(&["", "1", "2", "3"]);
-        with(put(self.pick(&KEYS), value), |r| {
-            r.lease = self.pick(&[0, 0, LEASES[0], LEASES[1], 899]);
-            r.prev_kv = self.one_in(2);
-            r.ignore_value = self.one_in(8);
-            r.ignore_lease = self.one_in(8);
+        let value = self.rng.pick(&["", "1", "2", "3"]);
+        with(put(self.rng.pick(&KEYS), value), |r| {
+            r.lease = self.rng.pick(&[0, 0, LEASES[0], LEASES[1], 899]);
+            r.prev_kv = self.rng.one_in(2);
+            r.ignore_value = self.rng.one_in(8);
+            r.ignore_lease = self.rng.one_in(8);
         })
     }
 
     fn delete(&mut self) -> pb::DeleteRangeRequest {
         let (key, end) = self.interval();
-        with(delete(key, end), |r| r.prev_kv = self.one_in(2))
+        with(delete(key, end), |r| r.prev_kv = self.rng.one_in(2))
     }
 
     fn condition(&mut self) -> pb::Compare {
         let (key, end) = self.interval();
-        let end = if self.one_in(2) { "" } else { end };
-        let operand = match self.below(5) {
-            0 => TargetUnion::Version(self.below(4) as i64),
+        let end = if self.rng.one_in(2) { "" } else { end };
+        let operand = match self.rng.below(5) {
+            0 => TargetUnion::Version(self.rng.below(4) as i64),
             1 => TargetUnion::CreateRevision(self.earlier()),
             2 => TargetUnion::ModRevision(self.earlier()),
-            3 => value(self.pick(&["", "1", "2"])),
-            _ => TargetUnion::Lease(self.pick(&[0, LEASES[0]])),
+            3 => value(self.rng.pick(&["", "1", "2"])),
+            _ => TargetUnion::Lease(self.rng.pick(&[0, LEASES[0]])),
         };
         let results = [
             CompareResult::Equal,
@@ -209,21 +190,21 @@ impl Generator {
             CompareResult::Less,
             CompareResult::NotEqual,
         ];
-        compare_range(key, end, self.pick(&results), operand)
+        compare_range(key, end, self.rng.pick(&results), operand)
     }
 
     /// A transaction, with nested transactions up to this depth.
     fn txn(&mut self, depth: usize) -> pb::TxnRequest {
-        let conditions = (0..self.below(3)).map(|_| self.condition()).collect();
+        let conditions = (0..self.rng.below(3)).map(|_| self.condition()).collect();
         let [success, failure] = [(); 2].map(|()| {
-            let count = self.below(4);
+            let count = self.rng.below(4);
             (0..count).flat_map(|_| self.operation(depth)).collect()
         });
         txn(conditions, success, failure)
     }
 
     fn operation(&mut self, depth: usize) -> Vec<pb::RequestOp> {
-        match self.below(8) {
+        match self.rng.below(8) {
             0..3 => ops![self.put()],
             3 | 4 => {
                 // etcd misses that an open-ended deletion covers a later put, and crashes if that

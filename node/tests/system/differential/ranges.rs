@@ -44,7 +44,7 @@ async fn write_history(t: &mut Comparison) -> i64 {
     t.call("1.7 a tombstone", delete("r/e", "")).await;
     t.call("1.5 a key that ends in zero", put("r/f\0", "z")).await;
     t.call("1.5 a key that ends in 0xff", put(b"r/\xff", "ff")).await;
-    t.call("1.7 a deleted key begins anew", put("r/e", "back")).await;
+    t.call("1.7 a deleted key starts again", put("r/e", "back")).await;
     first - 1
 }
 

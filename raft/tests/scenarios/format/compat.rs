@@ -10,7 +10,7 @@ use super::{INDEX, Rng, Value};
 
 #[test]
 fn a_message_converts_to_the_released_type_and_back() {
-    let mut rng = Rng(5);
+    let mut rng = Rng::new(5);
     for message in (0..2_000).map(|turn| rng.message(turn)) {
         assert_eq!(RaftMessage::from(Message::from(message.clone())), message);
     }
@@ -29,8 +29,8 @@ fn encodings_match_the_golden_file() {
             .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
             .collect();
         let model = match name {
-            "message" => Value::Message(Rng(0).message(0)),
-            "entry" => Value::Entry(Rng(0).entry(INDEX)),
+            "message" => Value::Message(Rng::new(0).message(0)),
+            "entry" => Value::Entry(Rng::new(0).entry(INDEX)),
             "change" => Value::Change(ConfChange::Noop),
             _ => Value::HardState(HardState::default()),
         };

@@ -57,7 +57,7 @@ impl Value {
 
 #[test]
 fn every_value_is_decoded_as_it_was_encoded() {
-    let mut rng = Rng(1);
+    let mut rng = Rng::new(1);
     for turn in 0..20_000 {
         let value = Value::random(&mut rng, turn);
         assert_eq!(value.decode(&value.encode()), Ok(value.clone()), "turn {turn}");
@@ -66,7 +66,7 @@ fn every_value_is_decoded_as_it_was_encoded() {
 
 #[test]
 fn truncated_input_and_trailing_bytes_are_rejected() {
-    let mut rng = Rng(2);
+    let mut rng = Rng::new(2);
     for turn in 0..4_000 {
         let value = Value::random(&mut rng, turn);
         let mut bytes = value.encode();
@@ -103,7 +103,7 @@ fn damaged(rng: &mut Rng, value: &Value) -> Vec<u8> {
 
 #[test]
 fn corrupt_input_is_rejected_or_decodes_to_another_valid_value() {
-    let mut rng = Rng(3);
+    let mut rng = Rng::new(3);
     let (mut read, mut rejected) = (0, 0);
     for turn in 0..300_000 {
         let value = Value::random(&mut rng, turn);
@@ -123,7 +123,7 @@ fn corrupt_input_is_rejected_or_decodes_to_another_valid_value() {
 /// for twice its items, and its old buffer is still allocated during reallocation.
 #[test]
 fn decoder_memory_is_proportional_to_input_length() {
-    let mut rng = Rng(4);
+    let mut rng = Rng::new(4);
     for turn in 0..100_000 {
         let value = Value::random(&mut rng, turn);
         let bytes = damaged(&mut rng, &value);

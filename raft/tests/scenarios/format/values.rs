@@ -2,24 +2,25 @@
 
 use bytes::Bytes;
 use revd_raft::*;
+use revd_sim::Chance;
 
 /// The number of message types.
 const KINDS: u64 = 14;
 
-/// A seeded random number generator (SplitMix64).
-pub(crate) struct Rng(pub(crate) u64);
+/// Generates random values from a seed.
+pub(crate) struct Rng(Chance);
 
 impl Rng {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(Chance::new(seed))
+    }
+
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next()
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        self.0.below(bound)
     }
 
     pub(crate) fn flag(&mut self) -> bool {

@@ -4,10 +4,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use revd_disk::{Access, BLOCK, Disk, Open, Sim};
+use revd_sim::Chance;
 
 use super::DIR;
 use super::logs::{Block, Log, read_block};
-use crate::model::Random;
 
 /// The content of a block.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -161,8 +161,8 @@ pub(crate) fn names(log: &Log) -> Vec<Mutation> {
 }
 
 /// Random corruption of any kind, except missing and renamed files.
-pub(crate) fn any(log: &Log, blocks: &[Block], random: &mut Random) -> Mutation {
-    let block = |random: &mut Random| blocks[random.below(blocks.len() as u64) as usize].clone();
+pub(crate) fn any(log: &Log, blocks: &[Block], random: &mut Chance) -> Mutation {
+    let block = |random: &mut Chance| blocks[random.below(blocks.len() as u64) as usize].clone();
     let one = block(random);
     let (_, len) = log.files().into_iter().find(|(path, _)| *path == one.0).unwrap();
     let earlier: Vec<Bytes> = log.earlier(&one).into_iter().collect();
@@ -180,7 +180,7 @@ pub(crate) fn any(log: &Log, blocks: &[Block], random: &mut Random) -> Mutation 
         6 => Mutation::Cut(one.0, random.below(len / 512) * 512),
         _ => {
             // Two of three flips are near the start of a block, where a header may be.
-            let within = random.one_of(&[80, 200, BLOCK as u64]);
+            let within = random.pick(&[80, 200, BLOCK as u64]);
             let offset = one.1 * BLOCK as u64 + random.below(within);
             Mutation::Flip(one.0, offset, random.below(8) as u8)
         }

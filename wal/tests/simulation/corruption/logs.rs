@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use revd_disk::{BLOCK, Disk, Open, Sim};
+use revd_sim::Chance;
 use revd_wal::{Options, Part, Wal, inspect};
 
 use super::DIR;
 use super::kinds::Bytes;
-use crate::model::Random;
 
 /// Entries with their indexes.
 pub(crate) type Content = Vec<(u64, Vec<u8>)>;
@@ -148,7 +148,7 @@ pub(crate) fn small_logs() -> Vec<(&'static str, Log)> {
 pub(crate) fn large_log() -> Log {
     let mut options = small(2);
     options.segment_bytes = 64 << 10;
-    let mut random = Random::new(7);
+    let mut random = Chance::new(7);
     let work: Vec<(u64, u64)> =
         (0..220).map(|_| (random.below(12), 1 + random.below(3000))).collect();
     let calls: Vec<Call> = work
@@ -181,7 +181,7 @@ fn small(spares_max: usize) -> Options {
 fn append(wal: &Wal, count: u64, len: usize) {
     let first = wal.bounds().1 + 1;
     let entries: Vec<Vec<u8>> =
-        (first..first + count).map(|index| Random::new(index).bytes(len)).collect();
+        (first..first + count).map(|index| Chance::new(index).bytes(len)).collect();
     wal.append(first, &entries).unwrap();
 }
 

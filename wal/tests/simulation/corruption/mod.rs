@@ -10,8 +10,7 @@ mod kinds;
 mod logs;
 mod outcome;
 
-use crate::model::Random;
-use revd_sim::sample;
+use revd_sim::{Chance, sample};
 
 use kinds::Mutation;
 use logs::Log;
@@ -98,7 +97,7 @@ fn random_corruption_of_a_large_log_is_detected() {
     let first = number("SEED", 1);
     let mut outcomes = Outcomes::default();
     for seed in first..first + number("REVD_DAMAGES", 10_000 / sample(10)) {
-        let mutation = kinds::any(&log, &blocks, &mut Random::new(seed));
+        let mutation = kinds::any(&log, &blocks, &mut Chance::new(seed));
         outcomes.check(&log, &mutation, &format!("SEED={seed}"));
     }
     println!("a large log: {outcomes}");

@@ -1,9 +1,10 @@
 //! Tests that one WAL survives many consecutive power losses and process kills.
 
 use revd_disk::{Chances, Sim};
+use revd_sim::Chance;
 use revd_wal::{Options, Wal};
 
-use crate::model::{DIR, Model, Random, Step, apply, open, options, workload};
+use crate::model::{DIR, Model, Step, apply, open, options, workload};
 
 /// Takes steps until one fails. Returns the states that the log may then be in.
 fn run_until_failure(
@@ -106,7 +107,7 @@ fn run_with_faults(disk: &Sim, seed: u64, steps: &[Step], mut model: Model) -> (
 fn random_io_errors_lose_nothing_that_was_acknowledged() {
     let mut failed = 0;
     for seed in 0..60 {
-        let mut random = Random::new(seed);
+        let mut random = Chance::new(seed);
         let disk = Sim::new(seed);
         if seed % 2 == 1 {
             disk.refuse_direct();
@@ -137,7 +138,7 @@ fn random_io_errors_lose_nothing_that_was_acknowledged() {
 #[test]
 fn many_crashes_in_a_row_lose_nothing_that_was_acknowledged() {
     for seed in 0..40 {
-        let mut random = Random::new(seed);
+        let mut random = Chance::new(seed);
         let disk = Sim::new(seed);
         let mut model = Model::new();
         for life in 0..30 {

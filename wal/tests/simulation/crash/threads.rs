@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use revd_disk::Sim;
+use revd_sim::Chance;
 use revd_wal::Wal;
 
 use super::phase::{Histogram, Phase};
 use super::trace::{Moment, Recorder};
-use crate::model::{Random, open, options};
+use crate::model::{open, options};
 
 const THREADS: u64 = 4;
 const PUSHES: u64 = 40;
@@ -70,7 +71,7 @@ pub(crate) fn explore(seed: u64, histogram: &mut Histogram) {
 
 /// Pushes pairs of entries, and runs maintenance now and then.
 fn push(wal: &Wal, thread: u64, seed: u64, acknowledged: &Acknowledged, count: &AtomicUsize) {
-    let mut random = Random::new(seed * THREADS + thread);
+    let mut random = Chance::new(seed * THREADS + thread);
     for number in 0..PUSHES {
         let stamps = [2 * number, 2 * number + 1].map(|number| Stamp { thread, number });
         let first = wal.push(&stamps.map(|stamp| stamp.entry(random.below(900)))).unwrap();

@@ -7,7 +7,7 @@ mod targets;
 
 use std::path::Path;
 
-use crate::model::Random;
+use revd_sim::Chance;
 
 /// Runs a target on its corpus, and on random changes of it.
 fn run_target(name: &str, target: fn(&[u8])) {
@@ -24,7 +24,7 @@ fn run_target(name: &str, target: fn(&[u8])) {
     };
     let first = number("SEED", 0);
     for seed in first..first + number("REVD_HOSTILE", 3000) {
-        let mut random = Random::new(seed);
+        let mut random = Chance::new(seed);
         let mut data = corpus[random.below(corpus.len() as u64) as usize].clone();
         if random.below(4) == 0 {
             let len = random.below(200) as usize;
@@ -33,7 +33,7 @@ fn run_target(name: &str, target: fn(&[u8])) {
         for _ in 0..random.below(8) {
             let at = random.below(data.len() as u64 + 1) as usize;
             match data.get_mut(at) {
-                Some(byte) => *byte = random.one_of(&[0, 1, 2, 0x7f, 0x80, 0xff, *byte ^ 1]),
+                Some(byte) => *byte = random.pick(&[0, 1, 2, 0x7f, 0x80, 0xff, *byte ^ 1]),
                 None => data.push(random.next() as u8),
             }
         }

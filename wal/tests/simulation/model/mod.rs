@@ -1,6 +1,5 @@
 //! A reference model of the WAL, which tests compare with the real one, and random workloads.
 
-mod random;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -10,7 +9,6 @@ use std::sync::Arc;
 use revd_disk::Disk;
 use revd_wal::{Error, OpenError, Options, Recovery, Wal};
 
-pub(crate) use random::Random;
 pub(crate) use workload::{Step, options, workload};
 
 /// The directory of every log in the tests.

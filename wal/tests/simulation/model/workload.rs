@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use revd_sim::Chance;
 use revd_wal::Options;
-
-use super::Random;
 
 /// One call of a log. Positions are relative, so that each step is possible in any log.
 #[derive(Clone, Debug)]
@@ -28,21 +27,21 @@ pub(crate) enum Step {
 
 /// Options with small segments, so that a log uses many. The seed varies them.
 pub(crate) fn options(seed: u64) -> Options {
-    let mut random = Random::new(seed ^ 0x6f70_7469);
+    let mut random = Chance::new(seed ^ 0x6f70_7469);
     let mut options = Options::default();
-    options.segment_bytes = random.one_of(&[16 << 10, 32 << 10, 32 << 10, 64 << 10, 128 << 10]);
-    options.fill_ahead_bytes = random.one_of(&[8 << 10, 16 << 10, 48 << 10]);
-    options.spares_max = random.one_of(&[0, 1, 2]);
+    options.segment_bytes = random.pick(&[16 << 10, 32 << 10, 32 << 10, 64 << 10, 128 << 10]);
+    options.fill_ahead_bytes = random.pick(&[8 << 10, 16 << 10, 48 << 10]);
+    options.spares_max = random.pick(&[0, 1, 2]);
     options.salt_seed = random.below(3);
-    options.first_segment_bytes = random.one_of(&[None, None, Some(16 << 10)]);
-    options.spares_min = random.one_of(&[0, 0, 2]);
+    options.first_segment_bytes = random.pick(&[None, None, Some(16 << 10)]);
+    options.spares_min = random.pick(&[0, 0, 2]);
     options.owner = *b"a store in tests";
     options
 }
 
 /// Random steps of all kinds. If `long` is set, a few batches need several writes.
 pub(crate) fn workload(seed: u64, steps: usize, long: bool) -> Vec<Step> {
-    let mut random = Random::new(seed);
+    let mut random = Chance::new(seed);
     (0..steps)
         .map(|_| match random.below(24) {
             0 | 1 => Step::Truncate(random.below(101)),
@@ -59,13 +58,13 @@ pub(crate) fn workload(seed: u64, steps: usize, long: bool) -> Vec<Step> {
         .collect()
 }
 
-fn entries(random: &mut Random) -> Vec<Arc<[u8]>> {
-    let bound = random.one_of(&[0, 1, 300, 300, 300, 4000, 4000, 9000, 30_000]);
+fn entries(random: &mut Chance) -> Vec<Arc<[u8]>> {
+    let bound = random.pick(&[0, 1, 300, 300, 300, 4000, 4000, 9000, 30_000]);
     let count = 1 + random.below(if bound > 5000 { 2 } else { 8 });
     (0..count).map(|_| entry(random, bound)).collect()
 }
 
-fn entry(random: &mut Random, bound: u64) -> Arc<[u8]> {
+fn entry(random: &mut Chance, bound: u64) -> Arc<[u8]> {
     let len = random.below(bound + 1) as usize;
     random.bytes(len).into()
 }
