@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -15,7 +14,7 @@ use super::callers::{Credential, DELETED, PASSWORD};
 use super::messages;
 use super::operations::{LOG_IN, SECRET, Step};
 use super::transport::{Client, Protocol, Request, Response};
-use crate::support::cluster::WAIT_TIMEOUT;
+use crate::support::cluster::{WAIT_TIMEOUT, eventually};
 use crate::support::http::Headers;
 
 const USERS: [&str; 5] = ["root", "norole", "reader", "writer", "editor"];
@@ -59,18 +58,6 @@ pub struct Admin {
     next_number: AtomicU64,
 }
 
-/// Polls a condition until it yields a value.
-pub async fn wait_for<T, E: std::fmt::Debug>(mut poll: impl AsyncFnMut() -> Result<T, E>) -> T {
-    let start = Instant::now();
-    loop {
-        match poll().await {
-            Ok(value) => return value,
-            Err(error) => assert!(start.elapsed() < WAIT_TIMEOUT, "still not ready: {error:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
 impl Admin {
     /// Fills the empty cluster at a URL, and enables authentication.
     pub async fn populate(url: &str) -> Self {
@@ -83,7 +70,7 @@ impl Admin {
             tokens: Mutex::default(),
             next_number: AtomicU64::new(1000),
         };
-        wait_for(async || admin.try_call(url, "KV/Range", "key: a").await).await;
+        eventually(async || admin.try_call(url, "KV/Range", "key: a").await).await;
         admin.call("Lease/LeaseGrant", "ID: 1, TTL: 3600").await;
         for key in ["app/secret", "app/election/1", "other/secret", "app/leased, lease: 1"] {
             admin.call("KV/Put", &format!("value: {SECRET}, key: {key}")).await;
@@ -248,7 +235,7 @@ impl Admin {
             (&self.cluster_url, "Follow/Progress", ""),
         ] {
             // After a restart, the cluster first elects a leader.
-            let mut part = wait_for(async || self.try_call(url, name, body).await).await;
+            let mut part = eventually(async || self.try_call(url, name, body).await).await;
             if let Some(fields) = part.as_object_mut() {
                 // The term changes with an election, and a migration's revision as it catches up.
                 fields.retain(|name, _| name != "header" && name != "revision");

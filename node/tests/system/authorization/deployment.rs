@@ -10,12 +10,12 @@ use rcgen::DistinguishedName;
 use revd_server::member::tls::Dialler;
 use tokio::sync::watch;
 
-use super::admin::{Admin, wait_for};
+use super::admin::Admin;
 use super::callers::{CALLERS, Identity, PASSWORD};
 use super::modes::{Mode, Port};
 use super::transport::{Client, Request};
 use crate::support::certificates::{Authority, Pair};
-use crate::support::cluster::WAIT_TIMEOUT;
+use crate::support::cluster::{WAIT_TIMEOUT, eventually};
 use crate::support::proxies::Proxy;
 use crate::support::{self, Server, free_port, scratch};
 
@@ -216,7 +216,7 @@ impl Deployment {
     async fn add_voter(&mut self, admin: &mut Admin) {
         let request = format!("ID: {}", self.add_learner(admin).await);
         let (leader, follower) = (self.first.url(Port::Client), self.second.url(Port::Client));
-        wait_for(async || admin.try_call(leader, "Cluster/MemberPromote", &request).await).await;
+        eventually(async || admin.try_call(leader, "Cluster/MemberPromote", &request).await).await;
         // With the setup going through the member under test, that member never lags behind it.
         (admin.data_url, admin.cluster_url) = (follower.to_owned(), follower.to_owned());
         admin.state().await;
@@ -271,7 +271,7 @@ impl Deployment {
 
     async fn migrate(&mut self, admin: &mut Admin) {
         self.start_migration(admin).await;
-        wait_for(async || admin.try_call(&admin.cluster_url, "Follow/TakeOver", "").await).await;
+        eventually(async || admin.try_call(&admin.cluster_url, "Follow/TakeOver", "").await).await;
         admin.data_url = admin.cluster_url.clone();
         admin.log_all_in().await;
         admin.put_v2_secret().await;
@@ -299,9 +299,9 @@ impl Deployment {
             let probe = async || client.send(url, &health, tokio::time::sleep(WAIT_TIMEOUT)).await;
             let rejection = |error: Option<String>| match error {
                 Some(error) if error.contains("has the common name") => Ok(()),
-                other => Err(other),
+                other => Err(format!("{other:?}")),
             };
-            wait_for(async || rejection(probe().await.error)).await;
+            eventually(async || rejection(probe().await.error)).await;
         }
         self.proxies.clear();
         let sidecar = self.start_sidecar().await;
@@ -371,14 +371,14 @@ impl Deployment {
         if self.mode == Mode::Restarting {
             // Clients are served after three election timeouts without a leader.
             self.second.start(&[NO_ELECTIONS]);
-            wait_for(async || admin.try_call(&url, "GET /readyz/serializable_read", "").await)
+            eventually(async || admin.try_call(&url, "GET /readyz/serializable_read", "").await)
                 .await;
             for client in target.clients.values() {
                 client.disconnect().await;
             }
             return;
         }
-        wait_for(async || {
+        eventually(async || {
             let status = admin.try_call(&url, "Maintenance/Status", "").await.unwrap();
             status.get("leader").map_or(Ok(()), |leader| Err(leader.clone()))
         })

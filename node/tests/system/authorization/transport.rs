@@ -79,6 +79,12 @@ pub struct Response {
     pending: Vec<u8>,
 }
 
+impl std::fmt::Display for Response {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self:?}")
+    }
+}
+
 impl Response {
     pub fn contains(&self, text: &str) -> bool {
         self.messages.iter().any(|message| messages::contains(message, text))

@@ -27,12 +27,13 @@ mod rust;
 mod secure;
 
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use external::Program;
 use revd_api::etcdserverpb::RangeRequest;
 use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_launcher::OwnedChild;
 use revd_requires::requires;
 use tempfile::TempDir;
 use tonic::transport::Channel;
@@ -44,28 +45,16 @@ use crate::support::{self, Server, free_port, scratch};
 const EXPECTED: &str = include_str!("expected.txt");
 const EXPECTED_IN_JSON: &str = include_str!("expected-json.txt");
 
-/// A running process, killed when this is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-impl Running {
-    /// Waits until the process exits. Returns `None` on timeout.
-    async fn ended(&mut self) -> Option<ExitStatus> {
-        let start = Instant::now();
-        while start.elapsed() < WAIT_TIMEOUT {
-            if let Some(status) = self.0.try_wait().unwrap() {
-                return Some(status);
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+/// Waits until the process exits. Returns `None` on timeout.
+async fn wait_for_exit(child: &mut OwnedChild) -> Option<ExitStatus> {
+    let start = Instant::now();
+    while start.elapsed() < WAIT_TIMEOUT {
+        if let Some(status) = child.0.try_wait().unwrap() {
+            return Some(status);
         }
-        None
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    None
 }
 
 /// Waits until a server serves reads. Its port opens before it is ready.
@@ -137,7 +126,7 @@ async fn check_transcript(
     let mut command = program.against(address);
     command.stdin(Stdio::null()).stdout(std::fs::File::create(&transcript).unwrap());
     command.stderr(std::fs::File::create(&log).unwrap());
-    let status = Running(command.spawn().unwrap()).ended().await;
+    let status = wait_for_exit(&mut OwnedChild(command.spawn().unwrap())).await;
     let transcript = std::fs::read_to_string(transcript).unwrap();
     let log = std::fs::read_to_string(log).unwrap();
     let is_well = status.is_some_and(|status| status.success());
@@ -241,14 +230,14 @@ async fn rust_sees_the_same_at_etcd() {
 }
 
 /// Starts a proxy in front of a server. `command` gets its configuration file as the last argument.
-async fn proxy(text: &str, mut command: Command, before: &Ready) -> (Running, String) {
+async fn proxy(text: &str, mut command: Command, before: &Ready) -> (OwnedChild, String) {
     let address = format!("127.0.0.1:{}", free_port());
     let file = before.dir.path().join("proxy.conf");
     let text = text.replace("LISTEN", &address).replace("SERVER", before.address());
     std::fs::write(&file, text).unwrap();
     let log = std::fs::File::create(before.dir.path().join("proxy.log")).unwrap();
     command.arg(file).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-    let mut running = Running(command.spawn().unwrap());
+    let mut running = OwnedChild(command.spawn().unwrap());
     while std::net::TcpStream::connect(&address).is_err() {
         let log = || std::fs::read_to_string(before.dir.path().join("proxy.log")).unwrap();
         assert!(running.0.try_wait().unwrap().is_none(), "{command:?} has ended: {}", log());

@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use revd_launcher::OwnedChild;
 use revd_requires::requires;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::clients::{Running, wait_until_ready};
+use crate::clients::wait_until_ready;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::support::etcds::Release;
 use crate::support::free_port;
@@ -66,8 +67,8 @@ struct Node {
     name: &'static str,
     dir_path: PathBuf,
     rest: Client,
-    patroni: Option<Running>,
-    _writer: Running,
+    patroni: Option<OwnedChild>,
+    _writer: OwnedChild,
 }
 
 impl Node {
@@ -94,7 +95,7 @@ impl Node {
         command.arg(writer).arg(postgres).stdin(Stdio::null());
         command.stdout(std::fs::File::create(dir_path.join("written")).unwrap());
         command.stderr(std::fs::File::create(dir_path.join("writer.log")).unwrap());
-        let writer = Running(command.spawn().unwrap());
+        let writer = OwnedChild(command.spawn().unwrap());
         let rest = Client::new(&format!("127.0.0.1:{rest}"));
         let mut node = Self { name, dir_path, rest, patroni: None, _writer: writer };
         node.start_member();
@@ -113,7 +114,7 @@ impl Node {
         if let Some((user, group)) = other_user() {
             command.uid(user).gid(group);
         }
-        self.patroni = Some(Running(command.spawn().unwrap()));
+        self.patroni = Some(OwnedChild(command.spawn().unwrap()));
     }
 
     /// Stops Patroni and PostgreSQL abruptly.

@@ -8,11 +8,12 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use revd_client::{Client, Connection, Error, Keys, Options, Tls};
+use revd_launcher::OwnedChild;
 use revd_requires::requires;
 use tempfile::TempDir;
 
 use crate::clients::external::{self, Program};
-use crate::clients::{Running, wait_until_ready};
+use crate::clients::{wait_for_exit, wait_until_ready};
 use crate::support::certificates::Authority;
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
@@ -65,7 +66,7 @@ async fn run_session(program: &Program, server: &Path, expected: &str) {
     command.arg(&site.authority.file).stdin(Stdio::piped());
     command.stdout(std::fs::File::create(&transcript).unwrap());
     command.stderr(std::fs::File::create(&log).unwrap());
-    let mut running = Running(command.spawn().unwrap());
+    let mut running = OwnedChild(command.spawn().unwrap());
     let read = |path: &Path| std::fs::read_to_string(path).unwrap();
     let start = Instant::now();
     while !read(&transcript).contains("watching\n") {
@@ -77,7 +78,7 @@ async fn run_session(program: &Program, server: &Path, expected: &str) {
     let _server = site.start();
     running.0.stdin.take().unwrap().write_all(b"go\n").unwrap();
 
-    let status = running.ended().await;
+    let status = wait_for_exit(&mut running).await;
     let is_well = status.is_some_and(|status| status.success());
     let (transcript, log) = (read(&transcript), read(&log));
     assert!(is_well && transcript == expected, "{command:?}\n{status:?}\n{transcript}\n{log}");

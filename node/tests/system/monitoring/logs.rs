@@ -1,6 +1,6 @@
 //! Tests what the log output tells an operator, and when it warns.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_requires::requires;
@@ -34,12 +34,11 @@ fn warnings(server: &Server, text: &str) -> Vec<Value> {
 }
 
 async fn wait_for(count: usize, found: impl Fn() -> Vec<Value>) -> Vec<Value> {
-    let start = Instant::now();
-    while found().len() < count {
-        assert!(start.elapsed() < WAIT_TIMEOUT, "fewer than {count}: {:#?}", found());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    found()
+    cluster::eventually(async || match found() {
+        lines if lines.len() < count => Err(format!("fewer than {count}: {lines:#?}")),
+        lines => Ok(lines),
+    })
+    .await
 }
 
 fn pid(server: &Server) -> Pid {
