@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value = "etcdctl")]
     etcdctl: PathBuf,
     /// How many keys the server has, rounded up to a multiple of 100.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 1_000_000, value_parser = super::positive::<u32>())]
     keys: u32,
     /// The size of each value, whose bytes are random.
     #[arg(long, default_value_t = 256)]

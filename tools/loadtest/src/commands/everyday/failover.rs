@@ -11,17 +11,18 @@ use revd_measure::comparison::{Comparison, Figure, alternating};
 use rustix::process::Signal;
 
 use super::{Arguments, duration, milliseconds};
+use crate::commands::positive;
 
 #[derive(Args)]
 pub(crate) struct Options {
     /// The number of samples for each server.
-    #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 10, value_parser = positive::<u32>())]
     times: u32,
     /// The minimum time for which a cluster runs before its leader is frozen.
     #[arg(long, default_value = "60s", value_parser = duration)]
     calm: Duration,
     /// The maximum number of clusters that run at the same time.
-    #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 10, value_parser = positive::<u32>())]
     concurrent: u32,
     /// Puts per second in each cluster, and as many linearizable gets.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..=1_000))]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::Args;
 use revd_loadtest::client::Connection;
 use revd_loadtest::servers::cluster::Cluster;
 use revd_loadtest::workloads::fill;
@@ -14,11 +14,12 @@ use tokio::time::sleep;
 use super::cost::{self, Run};
 use super::{Arguments, duration};
 use crate::commands::figures::percentiles;
+use crate::commands::positive;
 
 #[derive(Args)]
 pub(crate) struct Kube {
     /// The number of Kubernetes nodes. 1,000 nodes cause 145 writes per second.
-    #[arg(long, default_value_t = 5_000, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 5_000, value_parser = positive::<u32>())]
     nodes: u32,
     /// The number of pods of 4 KiB that are created for each node before the measurement.
     #[arg(long, default_value_t = 5)]
@@ -64,7 +65,7 @@ impl Kube {
 #[derive(Args)]
 pub(crate) struct Puts {
     /// Puts per second.
-    #[arg(long, default_value_t = 2_000, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 2_000, value_parser = positive::<u32>())]
     rate: u32,
     /// The bytes of a value. There are 100,000 keys of 8 bytes.
     #[arg(long, default_value_t = 512)]

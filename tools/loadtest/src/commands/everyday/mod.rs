@@ -11,10 +11,11 @@ mod loads;
 
 use std::time::Duration;
 
-use clap::{Parser, Subcommand, value_parser};
+use clap::{Parser, Subcommand};
 use revd_loadtest::servers::cluster::{Cluster, Setup};
 
 use crate::commands::figures::milliseconds;
+use crate::commands::positive;
 use crate::commands::sides::Sides;
 
 /// Compares revd and etcd at everyday loads. Each run has a new cluster.
@@ -24,13 +25,13 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
     /// The number of runs for each server (kube, puts, idle, floor, footprint).
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 3, value_parser = positive::<u32>())]
     rounds: u32,
     /// The length of each run (kube, puts, idle, floor) [default: 60 for kube, otherwise 20]
-    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_parser = positive::<u32>())]
     seconds: Option<u32>,
     /// The number of members (kube, puts, idle, floor).
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u8).range(1..))]
+    #[arg(long, default_value_t = 3, value_parser = positive::<u8>())]
     members: u8,
     /// Use mutual TLS for clients and peers (kube, puts, idle, failover).
     #[arg(long)]
