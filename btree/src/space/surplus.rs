@@ -27,8 +27,8 @@ impl Allocator {
     /// Takes the runs for the new checkpoint to punch.
     pub(super) fn take_surplus(&mut self) -> Vec<Run> {
         let mut runs = Vec::new();
-        // The checkpoint has taken its own blocks from the surplus that has caused it. With the same
-        // limit as there, it could return nothing and cause the next one, for ever.
+        // The checkpoint has taken its own blocks from the surplus that has caused it. With the
+        // same limit as there, it could return nothing and cause the next one, for ever.
         while runs.len() < RUNS_MAX
             && let Some(run) = self.next_surplus(if runs.is_empty() { BLOCKS_MIN / 2 } else { 1 })
         {

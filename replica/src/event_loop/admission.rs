@@ -124,8 +124,8 @@ impl Admission {
         self.review(cx)
     }
 
-    /// Checks the disk and the quota after puts of `put_bytes`, and before the new size is published.
-    /// The member that admitted them may have more space than this one.
+    /// Checks the disk and the quota after puts of `put_bytes`, and before the new size is
+    /// published. The member that admitted them may have more space than this one.
     pub(super) fn applied(&mut self, put_bytes: u64, cx: &Context<impl Host>) {
         if put_bytes == 0 {
             return;

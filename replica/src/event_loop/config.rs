@@ -9,7 +9,8 @@ use crate::{Retain, lessor};
 /// The default duration of one Raft tick.
 pub const TICK: Duration = Duration::from_millis(10);
 
-/// The limit for the requests that wait for an iteration, and for the writes that wait for a leader.
+/// The limit for the requests that wait for an iteration, and for the writes that wait for a
+/// leader.
 pub const QUEUE_LEN_MAX: usize = 65_536;
 
 /// The fields without a comment are those of `revd_member::MemberConfig`.

@@ -133,7 +133,8 @@ impl<H: Host> EventLoop<H> {
             }
             Request::TimeToLive { id, responder } => {
                 let leases = cx.shared.leases.lock();
-                // A new leader has a follower's deadlines until it has applied an entry of its term.
+                // A new leader has a follower's deadlines until it has applied an entry of its
+                // term.
                 let lessor = Some(leases.lessor()).filter(|lessor| lessor.is_leading());
                 let remaining = lessor.map(|lessor| lessor.remaining(id, cx.now));
                 drop(leases);

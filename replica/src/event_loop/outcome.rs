@@ -1,5 +1,5 @@
-//! The outcomes that a caller is told. Clients repeat a write that was certainly not applied, so the
-//! type of a waiting write decides how it can fail: a [`Proposal`] or a [`PendingCall`].
+//! The outcomes that a caller is told. Clients repeat a write that was certainly not applied, so
+//! the type of a waiting write decides how it can fail: a [`Proposal`] or a [`PendingCall`].
 
 use std::time::Duration;
 

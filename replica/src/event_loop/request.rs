@@ -10,7 +10,8 @@ use crate::job::PersistJob;
 use crate::maintenance::corruption_check::HashAt;
 use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, Received};
 
-/// How responses reach their callers. A caller whose sender is dropped learns that the member stops.
+/// How responses reach their callers. A caller whose sender is dropped learns that the member
+/// stops.
 pub trait Calls {
     /// The channel for one response.
     type Sender<T>;

@@ -41,7 +41,7 @@ const SNAPSHOT_START_TIMEOUTS: u64 = 3;
 
 /// Each resignation doubles the time for which replication may stall, up to this many times. All
 /// links may be equally slow, and some leader must then be patient enough.
-const PATIENCE_DOUBLINGS_MAX: u32 = 5;
+const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 
 /// Why a leader gives up leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +151,7 @@ impl Leadership {
     /// For how long replication has stalled beyond `allowance`, in thousandths of the limit.
     fn replication_delay(&self, allowance: u64, now: Now) -> u64 {
         let Some(since) = self.replication.stalled_since else { return 0 };
-        let doublings = self.resignations.attempts(now).min(PATIENCE_DOUBLINGS_MAX);
+        let doublings = self.resignations.attempts(now).min(BACKOFF_DOUBLINGS_MAX);
         now.since(since.plus(allowance)).saturating_mul(STALLED) / ((self.timeout / 2) << doublings)
     }
 }

@@ -243,8 +243,8 @@ impl World {
         Ok(())
     }
 
-    fn require(&mut self, what: &str, is_so: impl Fn(&World) -> bool) -> Checked {
-        self.until(what, STEP_DEADLINE, is_so).map_err(|Violation(what)| {
+    fn require(&mut self, what: &str, holds: impl Fn(&World) -> bool) -> Checked {
+        self.until(what, STEP_DEADLINE, holds).map_err(|Violation(what)| {
             match what.strip_prefix("no progress: ") {
                 Some(what) => Violation(format!("a healthy majority has {what}")),
                 None => Violation(what),

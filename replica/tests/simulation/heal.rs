@@ -94,12 +94,12 @@ impl World {
         &mut self,
         what: &str,
         most: Time,
-        is_so: impl Fn(&World) -> bool,
+        holds: impl Fn(&World) -> bool,
     ) -> Checked {
         let begun = self.time;
         while self.time < begun + most {
             self.pass(50 * MS)?;
-            if is_so(self) {
+            if holds(self) {
                 return Ok(());
             }
         }

@@ -1,4 +1,5 @@
-//! When a member's event loop runs: soon after a request, and at the deadline that it has asked for.
+//! When a member's event loop runs: soon after a request, and at the deadline that it has asked
+//! for.
 
 use revd_replica::Fatal;
 use revd_sim::{Checked, Time, ensure};

@@ -12,8 +12,8 @@
 //!
 //! Start reading at `world`, whose event queue drives everything else:
 //!
-//! - Each `member` runs the server's event loop. `iteration`, `jobs` and `background` decide when its
-//!   threads run. `plan` configures the members and the network.
+//! - Each `member` runs the server's event loop. `iteration`, `jobs` and `background` decide when
+//!   its threads run. `plan` configures the members and the network.
 //! - `client` and `watcher` make `calls`, `operator` administers, and `snapshot` transfers
 //!   snapshots. `survey` carries the members' health reports.
 //! - Some runs have authentication (`users`, `authorized_read`, `publish_probe`), the v2 API (`v2`)
