@@ -54,7 +54,7 @@ impl ConnectedPeers {
         peer.replaced.subscribe()
     }
 
-    fn close_streams(&self, member: u64) {
+    pub(super) fn close_streams(&self, member: u64) {
         self.0.lock().get(&member).inspect(|peer| peer.replaced.send_replace(()));
     }
 

@@ -98,6 +98,9 @@ pub(crate) type EventHandler = Arc<dyn Fn(PeerEvent) -> bool + Send + Sync>;
 /// The maximum number of tracked peers that are not yet in this member's member list.
 const DISCOVERED_MAX: usize = 64;
 
+/// The time that a removed member gets to apply its removal, and to respond to the operator.
+const REMOVED_STREAMS_GRACE: Duration = Duration::from_secs(2);
+
 /// What [`Peers`] needs in order to offer reverse connections and to probe its peers.
 pub(crate) struct PeerServices {
     /// Serves the requests that arrive on reverse connections.
@@ -228,9 +231,17 @@ impl Peers {
         is_locked_out
     }
 
-    /// Closes the streams to removed members.
+    /// Closes the streams to removed members, and soon those from them. A member that cannot apply
+    /// its removal learns of it when it dials again.
     pub fn part(&mut self) {
-        self.to.retain(|_, peer| !peer.is_removed);
+        for (id, _) in self.to.extract_if(.., |_, peer| peer.is_removed) {
+            let Some(services) = &self.services else { continue };
+            let connected = services.connected.clone();
+            self.runtime.spawn(boxed(async move {
+                tokio::time::sleep(REMOVED_STREAMS_GRACE).await;
+                connected.close_streams(id);
+            }));
+        }
         self.routes.retain(|id| self.to.contains_key(&id));
     }
 

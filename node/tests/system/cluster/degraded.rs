@@ -180,7 +180,7 @@ async fn a_leader_whose_disk_hangs_sends_away_only_the_clients_that_have_other_e
 /// etcd would have exited, so its clients would not keep waiting for that member either.
 #[requires(ext4, loop_devices)]
 #[tokio::test]
-async fn a_member_whose_disk_stays_full_rejects_calls_but_forwards_renewals() {
+async fn a_member_whose_disk_stays_full_forwards_only_renewals_and_exits_when_removed() {
     let dir = support::scratch();
     let disk = SmallDisk::new(dir.path(), 100);
     let mut cluster = Cluster::configure(3, "http", &[]);
@@ -191,6 +191,7 @@ async fn a_member_whose_disk_stays_full_rejects_calls_but_forwards_renewals() {
     let mut leases = LeaseClient::new(cluster.connect(0).await);
     leases.lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
     let mut watch = watch(cluster.members[0].client_url()).await;
+    let id = cluster.id(0).await;
 
     disk.fill();
     // Uses up the space that the member has preallocated.
@@ -206,6 +207,10 @@ async fn a_member_whose_disk_stays_full_rejects_calls_but_forwards_renewals() {
     let renewal = requiring_leader(tokio_stream::once(LeaseKeepAliveRequest { id: 7 }));
     let mut renewed = leases.lease_keep_alive(renewal).await.unwrap();
     assert_eq!(renewed.get_mut().message().await.unwrap().unwrap().ttl, 600);
+
+    cluster.remove_with_retry(1, id).await;
+    let (status, log) = cluster.server(0).ended().await;
+    assert_eq!(status.code(), Some(0), "{log}");
 }
 
 /// Every member applies the transaction on its core thread, for several election timeouts.
