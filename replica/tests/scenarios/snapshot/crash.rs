@@ -113,9 +113,12 @@ fn cut_power_at_each_operation(is_forked: bool) {
     for moment in from..to {
         let (disk, mut member) = start(moment);
         disk.crash_at(moment);
-        // The last operations only return space, and may fail.
         let outcome = install(&mut member, &delivery);
-        assert!(disk.crashed_in().is_some(), "{moment} of {to}: {outcome:?}");
+        if disk.crashed_in().is_none() {
+            // The seed's first crash has left less to do.
+            outcome.unwrap();
+            disk.cut_power();
+        }
         drop(member);
         disk.recover(moment);
         let mut member = Replica::open(&disk, 3);

@@ -31,7 +31,7 @@ use member::Member;
 use state::State;
 
 /// The free blocks of a member before it is padded: more than any command needs.
-const FREE_BLOCKS: u64 = 128;
+const FREE_BLOCKS: u64 = 192;
 
 fn has_succeeded(result: &ApplyResult) -> bool {
     let mut answers = result.responses.iter().map(|(_, result)| result);
