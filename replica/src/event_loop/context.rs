@@ -54,8 +54,10 @@ impl<H: Host> Context<H> {
         self.shared.is_disk_full.load(Relaxed)
     }
 
+    /// Excludes postponed records, which a burst of writes may overtake before they are removed.
     pub(super) fn bytes_in_use(&self) -> u64 {
-        self.machine.store().bytes_in_use()
+        let store = self.machine.store();
+        store.bytes_in_use().saturating_sub(store.postponed_bytes())
     }
 
     pub(super) fn monitor<T>(&self, access: impl FnOnce(&mut Monitor, Now) -> T) -> T {
@@ -90,7 +92,7 @@ impl<H: Host> Context<H> {
         // None of this counts against the quota, with which operators compare the size.
         let free = tree.reserve_bytes + tree.spare_bytes + tree.pinned_bytes + tree.hole_bytes;
         // The next checkpoint may be minutes away, so include its records.
-        let used = tree.used_bytes.max(self.bytes_in_use());
+        let used = tree.used_bytes.max(self.machine.store().bytes_in_use());
         let size = tree.file_bytes.saturating_sub(free).max(used);
         let in_use = used.saturating_sub(self.machine.store().postponed_bytes());
         self.shared.bytes_in_use.store(self.bytes_in_use(), Relaxed);

@@ -61,7 +61,9 @@ impl<C: Calls> Sweeps<C> {
             return None;
         }
         let unfinished = cx.machine.store().unfinished_compactions();
-        let end = |(since, pause)| since + shorten(pause, unfinished, is_short_of_space(cx));
+        // Defragmentation jobs often have the default timeout of 5 s.
+        let is_urgent = is_short_of_space(cx) || self.is_defragmenting();
+        let end = |(since, pause)| since + shorten(pause, unfinished, is_urgent);
         self.retry_at.or(self.pause.map(end))
     }
 
@@ -160,7 +162,8 @@ impl<C: Calls> Sweeps<C> {
 }
 
 fn is_short_of_space(cx: &Context<impl Host>) -> bool {
-    cx.config.quota.is_some_and(|quota| cx.bytes_in_use() > quota / 4 * 3) || cx.is_disk_full()
+    let with_postponed = cx.machine.store().bytes_in_use();
+    cx.config.quota.is_some_and(|quota| with_postponed > quota / 4 * 3) || cx.is_disk_full()
 }
 
 /// The pause after a step. A non-zero `configured` pause takes precedence.
@@ -172,8 +175,8 @@ fn pause_after(step_time: Duration, core_time: Duration, configured: Duration) -
 }
 
 /// Each compaction that waits for the running one divides the pause by four.
-fn shorten(pause: Duration, unfinished: usize, is_short_of_space: bool) -> Duration {
-    match is_short_of_space {
+fn shorten(pause: Duration, unfinished: usize, is_urgent: bool) -> Duration {
+    match is_urgent {
         true => Duration::ZERO,
         false => pause / 4_u32.saturating_pow(unfinished.saturating_sub(1) as u32),
     }

@@ -9,6 +9,7 @@ mod jobs;
 mod leases;
 mod membership;
 mod peer_recovery;
+mod postponed_sweeps;
 mod read_index;
 mod single_member;
 mod snapshot;

@@ -1,0 +1,49 @@
+//! Tests that the compacted records which a member leaves on its disk do not affect its clients.
+
+use std::time::Duration;
+
+use revd_disk::Sim;
+use revd_mvcc::Put;
+use revd_replica::internal::Config;
+use revd_replica::{Caller, RaftCommand};
+
+use crate::support::{Process, Request, Response, config, settings};
+
+const QUOTA: u64 = 4_000_000;
+
+fn put(key: u64, len: u64) -> RaftCommand {
+    RaftCommand::Put(Put::new(key.to_string(), vec![7; len as usize]))
+}
+
+/// A member that has overwritten every fifth key, and compacted.
+fn start() -> Process {
+    let config =
+        Config { quota: Some(QUOTA), compaction_pause: Duration::from_secs(1), ..config() };
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
+    let mut revision = 0;
+    for key in (0..2_000).chain((0..2_000).step_by(5)) {
+        revision = member.execute(&Caller::Anonymous, put(key, 1_000)).unwrap().revision;
+    }
+    member.execute(&Caller::Anonymous, RaftCommand::Compact { revision, physical: false }).unwrap();
+    member.pass(Duration::from_secs(100));
+    assert!(member.machine.store().postponed_bytes() > 300_000);
+    member
+}
+
+#[test]
+fn they_do_not_count_against_the_quota() {
+    let mut member = start();
+    let len = QUOTA - member.machine.store().bytes_in_use() + 100_000;
+    member.execute(&Caller::Anonymous, put(1, len)).unwrap();
+    assert_eq!(member.machine.store().postponed_bytes(), 0);
+    assert_eq!(member.machine.alarms().count(), 0);
+}
+
+#[test]
+fn a_defragmentation_removes_them_without_pauses() {
+    let mut member = start();
+    member.call(0, Request::Defragment);
+    member.settle().unwrap();
+    assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
+    assert_eq!(member.machine.store().postponed_bytes(), 0);
+}
