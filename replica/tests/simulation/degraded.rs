@@ -73,7 +73,8 @@ impl World {
         for (idx, current) in sick.into_iter().zip(faults) {
             let other = healthy[self.rng.place(healthy.len())];
             let new = self.rng.pick(&Lasting::all(other, timeout));
-            self.begin_lasting(idx, current.unwrap_or(new));
+            let wanted = self.bug.and_then(|bug| bug.lasting_fault(other, timeout));
+            self.begin_lasting(idx, current.or(wanted).unwrap_or(new));
         }
     }
 

@@ -68,7 +68,9 @@ impl World {
             self.drive_later(idx);
         }
         let member = &mut self.members[idx];
-        ensure!(member.tasks.hurried < HURRIED_MAX, "the event loop of member {} spins", idx + 1);
+        // A planted bug must be found by its harm to clients.
+        let spins = member.tasks.hurried >= HURRIED_MAX && self.bug.is_none();
+        ensure!(!spins, "the event loop of member {} spins", idx + 1);
         let deadline =
             member.process().event_loop.deadline().filter(|_| !member.process().is_blocked());
         let due = deadline.map(|at| member.time_of(at).max(self.time + TIMER_DELAY));

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use revd_mvcc::Bug::*;
 use revd_raft::{Bug::*, without_asserts};
 use revd_replica::Bug::*;
-use revd_sim::Violation;
 use revd_sim::runs::{Failed, What, attempt};
+use revd_sim::{Time, Violation};
 
 use self::Bug::{Consensus, KeySpace, Replica};
+use crate::lasting::Lasting;
 use crate::world::World;
 
 /// A bug, and the crate that has it.
@@ -20,11 +21,26 @@ pub(crate) enum Bug {
     Consensus(revd_raft::Bug),
 }
 
+impl Bug {
+    /// The one of [`Lasting::all`] without which the bug does no harm. Its search skips the other
+    /// faults and most of the chaotic phase, and would otherwise need hundreds of seeds.
+    pub(crate) fn lasting_fault(self, other: usize, timeout: Time) -> Option<Lasting> {
+        match self {
+            Replica(CheckpointOnlyWhenDurable) => Some(Lasting::SlowDisk(timeout / 7)),
+            Replica(LeadWhileStalled) => Some(Lasting::HungApply),
+            Replica(LeadWithoutAppends) => Some(Lasting::SmallMtu),
+            Replica(IgnoreStranded) => Some(Lasting::CutFrom(other)),
+            Replica(AlarmForOwnDisk) => Some(Lasting::FullDisk),
+            _ => None,
+        }
+    }
+}
+
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
 const PLANTED: [(Bug, u64, &str); 49] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
-    (Replica(CheckpointAheadOfLog), 600, "a tree that is ahead of its log"),
+    (Replica(CheckpointAheadOfLog), 100, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
     (Replica(ExpireDeposed), 60, "a lease expired by a deposed leader"),
     (Replica(RenewDeposed), 60, "a lease that expires early"),
@@ -37,7 +53,7 @@ const PLANTED: [(Bug, u64, &str); 49] = [
     (Replica(ProposeAgainTooEarly), 20, "a request applied twice"),
     (Replica(CountRemoved), 20, "a configuration with a member that was removed"),
     (Replica(InstallWithoutMembers), 60, "a member that does not know the others"),
-    (Replica(ForgetAlarms), 600, "a member that lacks an active alarm"),
+    (Replica(ForgetAlarms), 100, "a member that lacks an active alarm"),
     (Replica(ForgetLeaseOfOwn), 20, "a state hash that differs from the others"),
     (Replica(ForgetRejected), 5, "a call without a response in a healthy cluster"),
     (Replica(GiveUpRootBefore), 20, "a member that does not recover from the older root"),
@@ -52,9 +68,9 @@ const PLANTED: [(Bug, u64, &str); 49] = [
     (Replica(PassOldRevision), 20, "a write by a caller of an old auth revision"),
     (Replica(ForgetSource), 60, "a write accepted during live migration"),
     (Replica(TakeOvertaken), 20, "a batch that was proposed twice"),
-    (Replica(CheckpointOnlyWhenDurable), 600, "a member with a slow disk that never checkpoints"),
+    (Replica(CheckpointOnlyWhenDurable), 100, "a member with a slow disk that never checkpoints"),
     (Replica(LeadWhileStalled), 100, "a healthy majority that does not serve"),
-    (Replica(LeadWithoutAppends), 600, "a healthy majority that does not serve"),
+    (Replica(LeadWithoutAppends), 100, "a healthy majority that does not serve"),
     (Replica(IgnoreStranded), 100, "a healthy member that does not serve"),
     (Replica(AlarmForOwnDisk), 100, "a healthy majority that rejects puts"),
     (Replica(RenewWhileRevoking), 100, "a renewal after a revocation"),
@@ -76,17 +92,20 @@ const PLANTED: [(Bug, u64, &str); 49] = [
 
 /// Seeds that find the rare bugs, to be tried first. If a change of the simulation outdates one,
 /// the search only takes longer, and prints the new seed.
-const KNOWN_SEEDS: [(Bug, u64); 10] = [
-    (Consensus(ReadWithoutRound), 36),
-    (Replica(AlarmForOwnDisk), 27),
-    (Replica(CheckpointOnlyWhenDurable), 158),
-    (Replica(DoubtAgain), 25),
-    (Replica(ForgetAlarms), 12),
-    (Replica(IgnoreStranded), 66),
+const KNOWN_SEEDS: &[(Bug, u64)] = &[
+    (Consensus(ReadWithoutRound), 12),
+    (Replica(AdmitBeyondQuota), 7),
+    (Replica(CheckpointAheadOfLog), 4),
+    (Replica(CheckpointOnlyWhenDurable), 69),
+    (Replica(DoubtAgain), 3),
+    (Replica(ForgetAlarms), 21),
+    (Replica(ForgetRefill), 6),
+    (Replica(ForgetSource), 3),
     (Replica(InstallWithoutUsers), 10),
-    (Replica(LeadWhileStalled), 16),
-    (Replica(LeadWithoutAppends), 73),
-    (Replica(RenewBehindCheckpoint), 18),
+    (Replica(RenewDeposed), 6),
+    (Replica(StandInTrustsItself), 23),
+    (Replica(TakeOvertaken), 3),
+    (Replica(TimeoutMeansNotApplied), 5),
 ];
 
 fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {
@@ -120,11 +139,12 @@ fn search(bug: Bug, seeds: u64, why: &str) -> (String, bool) {
     (format!("{bug:?}: MISSED in {seeds} seeds ({others} others), expected {why}"), false)
 }
 
-/// `REVD_SIM_BUG=…` looks only for bugs whose name contains this text.
+/// `REVD_SIM_BUG=…` looks only for bugs whose name contains one of these comma-separated texts.
 #[test]
 fn planted_bugs_are_found() {
     let wanted = std::env::var("REVD_SIM_BUG").unwrap_or_default();
-    let is_wanted = |(bug, ..): &&(Bug, u64, &str)| format!("{bug:?}").contains(&wanted);
+    let is_wanted =
+        |(bug, ..): &&(Bug, u64, &str)| wanted.split(',').any(|it| format!("{bug:?}").contains(it));
     let planted: Vec<_> = PLANTED.iter().filter(is_wanted).copied().collect();
     let next = AtomicUsize::new(0);
     let work = || {

@@ -88,7 +88,8 @@ impl runs::World for World {
 
     fn new(seed: u64, length: Time, bug: Option<Bug>) -> Checked<World> {
         let mut rng = Chance::new(seed);
-        let mut plan = Plan::new(&mut rng, length);
+        let skips_chaos = bug.is_some_and(|bug| bug.lasting_fault(0, 0).is_some());
+        let mut plan = Plan::new(&mut rng, if skips_chaos { length / 20 } else { length });
         plan.has_users = seed.is_multiple_of(SEEDS_WITH_USERS);
         plan.has_v2 = seed % SEEDS_WITH_V2 == 1;
         plan.has_migration = [3, 5].contains(&(seed % SEEDS_WITH_MIGRATION));
