@@ -76,6 +76,8 @@ impl Archiving {
             u64::from((progress.start.index..progress.end.index).contains(&self.store.archived()));
         let archiver = Archiver::new(self.archive.clone(), journal.clone(), self.options);
         world.members[idx].tasks.archiver = Some(MemberArchiver { journal, archiver, job: None });
+        // Corruption and the restart can both fall between two steps.
+        self.members[idx].had_disk_fault |= !world.members[idx].has_all_data();
         self.members[idx].started(&progress, world.time);
         Ok(())
     }

@@ -133,7 +133,7 @@ impl runs::World for ArchiveWorld {
         (plan.config.journal, plan.config.quota) = (true, None);
         // A restore to a time is only as exact as the members' clocks.
         plan.wall_clock_step = 0;
-        (plan.compactions, plan.faults) = (rng.pick(&[10, 40]), plan.faults.min(2 * SECOND));
+        (plan.compactions, plan.faults) = (rng.pick(&[10, 120]), plan.faults.min(2 * SECOND));
         if seed.is_multiple_of(2) {
             // Snapshots and disk faults can justify a gap, so half of the runs have neither.
             (plan.retention.entries, plan.retention.bytes) = (1_000_000, 1 << 30);

@@ -68,7 +68,7 @@ fn copies_restores_and_moves_never_split_or_mix_clusters() {
 /// that has found it. An outdated seed only makes the search longer.
 const PLANTED: [(Bug, &str, u64); 5] = [
     (Bug::AdmitOtherDeployment, "another deployment", 5),
-    (Bug::AdmitOtherIncarnation, "but it acknowledged", 7),
+    (Bug::AdmitOtherIncarnation, "but it acknowledged", 25),
     (Bug::OpenWithoutSurvey, "lacks the acknowledged write", 16),
     (Bug::DialOnlyRegistered, "does not come back", 1),
     (Bug::RestoreFirstBackup, "not the newest backup", 33),
