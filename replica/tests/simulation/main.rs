@@ -7,7 +7,7 @@
 //! - `REVD_SOAK_SECONDS=n` runs new seeds for n seconds, as `cargo xtask soak` does.
 //! - `SEED=n` repeats the run of one seed. A failing run is minimized to the calls and faults that
 //!   are needed to reproduce the failure. The test prints an `ONLY=…` setting, which repeats the
-//!   run with only those calls and faults.
+//!   run with only those calls and faults. `ONLY=all` skips the minimizing.
 //! - The `planted` module adds deliberate bugs to members, which the oracle must find.
 //!
 //! Start reading at `world`, whose event queue drives everything else:
