@@ -165,7 +165,7 @@ impl<'a> DiskInner<'a> {
         let share = wanted.saturating_sub(mains.start) as f64 / width as f64;
         let guess = ((share * self.mains.len() as f64) as usize).min(self.mains.len() - 1);
         // Loads the rest of the expected entry into the cache during the search.
-        revd_disk::prefetch_line(&self.rest[guess]);
+        revd_disk::internal::prefetch_line(&self.rest[guess]);
         let low = guess
             .saturating_sub(INTERPOLATION_ENTRIES / 2)
             .min(self.mains.len().checked_sub(INTERPOLATION_ENTRIES)?);

@@ -21,7 +21,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-use revd_disk::prefetch_line;
+use revd_disk::internal::prefetch_line;
 
 use crate::append_only_vec::AppendOnlyVec;
 use crate::format::{

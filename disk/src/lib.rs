@@ -78,13 +78,18 @@ pub use real::Real;
 pub use replace::{replace_file, replace_file_with};
 pub use sim::{Chances, Effect, Fault, Sim, Survivors};
 pub use system::{
-    free_bytes, prefetch_line, release_free_memory, request_default_time_slices,
-    request_short_time_slices,
+    free_bytes, release_free_memory, request_default_time_slices, request_short_time_slices,
 };
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "keeps the former name importable")]
 pub use compat::take_short_turns;
+
+/// For revd's other crates. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::system::prefetch_line;
+}
 
 /// The unit of direct writes, in bytes: the size of a file system block. A memory page may be
 /// larger, such as 16 KiB on a Mac.

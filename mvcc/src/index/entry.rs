@@ -222,7 +222,7 @@ impl Column for Entries {
 
     fn prefetch(&self) {
         // Two entries share a cache line.
-        self.entries.iter().step_by(2).for_each(revd_disk::prefetch_line);
+        self.entries.iter().step_by(2).for_each(revd_disk::internal::prefetch_line);
     }
 
     fn was_live(&self, at: usize, revision: u64) -> bool {

@@ -3,7 +3,7 @@
 //! Clones share that buffer, because most writes change no key of the nodes that they copy. The
 //! overhead is 4 bytes per key, or none if all keys in the node have the same length.
 
-use revd_disk::prefetch_line;
+use revd_disk::internal::prefetch_line;
 
 use super::buffer::Buffer;
 

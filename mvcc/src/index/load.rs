@@ -4,7 +4,7 @@
 //! and a large index does not fit in the CPU cache. So the records are collected in batches. Each
 //! batch is sorted by key and becomes a list of leaves. The lists are merged at the end.
 
-use revd_disk::prefetch_line;
+use revd_disk::internal::prefetch_line;
 
 use super::entry::Entries;
 use super::keys::common_len;

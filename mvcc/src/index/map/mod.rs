@@ -311,7 +311,7 @@ impl<C: Column> Inner<C> {
     /// The index of the child for `key`.
     fn position(&self, key: &[u8]) -> usize {
         // Loads the children into the CPU cache during the search.
-        self.children.iter().step_by(2).for_each(revd_disk::prefetch_line);
+        self.children.iter().step_by(2).for_each(revd_disk::internal::prefetch_line);
         self.separators.not_above(key)
     }
 
