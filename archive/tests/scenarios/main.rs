@@ -10,4 +10,6 @@ mod merging;
 mod months;
 #[cfg(feature = "s3")]
 mod servers;
+#[path = "../../../replica/tests/support/mod.rs"]
+mod support;
 mod writing;

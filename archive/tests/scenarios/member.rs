@@ -11,10 +11,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use revd_archive::{Archive, Archiver, Cluster, Error, Event, Keys, Now, Options, Store};
 use revd_archive::{Target, Timeline};
-use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::journal::Journal;
-use revd_replica::{Author, DecodedEntry, Identity, JobDone, Opened, RaftCommand, RequestId};
-use revd_replica::{Retention, Settings, recover};
+use revd_replica::v2::Moment;
+use revd_replica::{Caller, RaftCommand};
+
+use crate::support::{self, Outbox, Process};
 
 pub(crate) const START_MS: u64 = 1_800_000_000_000;
 
@@ -82,78 +83,33 @@ impl Cluster for Clock {
 
 /// A cluster of one member, without an archiver.
 pub(crate) struct Replica {
-    pub(crate) opened: Opened,
+    pub(crate) process: Process,
     pub(crate) journal: Journal,
 }
 
 impl Replica {
     pub(crate) fn start() -> Self {
-        let identity = Identity { cluster: 7, member: 1 };
-        let mut log = revd_wal::Options::default();
-        log.segment_bytes = 1 << 20;
-        let settings = Settings {
-            identity,
-            founders: vec![revd_replica::Member { id: 1, ..Default::default() }],
-            raft: Config::new(NodeId(1)),
-            log,
-            store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention { entries: 10, ..Retention::default() },
-            seed: 1,
-        };
-        let disk = Arc::new(revd_disk::Sim::new(1));
-        let mut opened = recover::open(disk, Path::new("data"), settings).unwrap();
-        let journal = opened.machine.enable_journal().unwrap();
-        opened.consensus.handle(RaftInput::Campaign).unwrap();
-        let mut replica = Self { opened, journal };
-        replica.apply_committed(START_MS);
+        let (mut settings, mut config) = (support::settings(1, 1), support::config());
+        (settings.log.segment_bytes, settings.retention.entries) = (1 << 20, 10);
+        config.journal = true;
+        let mut process = Process::open(&revd_disk::Sim::new(1), settings, config);
+        process.host.moment = Moment(START_MS * 1_000_000);
+        process.settle().unwrap();
+        let mut replica = Self { journal: process.journal.clone().unwrap(), process };
         replica.maintain();
         replica
     }
 
     pub(crate) fn apply(&mut self, command: RaftCommand, unix_ms: u64) {
-        let (author, request) = (Author::default(), RequestId(1));
-        let bytes = command.encode(request, &author);
-        self.opened.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
-        self.apply_committed(unix_ms);
-    }
-
-    fn apply_committed(&mut self, unix_ms: u64) {
-        let Opened { consensus, machine, .. } = &mut self.opened;
-        machine.set_journal_time(|| unix_ms);
-        loop {
-            let output = consensus.take_output();
-            if output.persist.is_none() && output.committed.is_empty() && output.jobs.is_empty() {
-                break;
-            }
-            if let Some(persist) = output.persist {
-                consensus.done(persist.run().unwrap()).unwrap();
-            }
-            for job in output.jobs {
-                let JobDone::Log(done) = job.run().unwrap() else { unreachable!() };
-                consensus.done(done).unwrap();
-            }
-            let application = machine
-                .apply_entries(output.committed, &|_| true)
-                .and_then(revd_replica::ApplyResult::complete)
-                .unwrap();
-            consensus.applied(machine.applied().index, application.reconfigured).unwrap();
-        }
+        self.process.host.moment = Moment(unix_ms * 1_000_000);
+        // The archive must also cope with the commands that are rejected.
+        let _ = self.process.execute(&Caller::Internal, command);
+        self.process.host.out = Outbox::default();
     }
 
     /// Sweeps and checkpoints everything.
     pub(crate) fn maintain(&mut self) {
-        let Opened { consensus, machine, .. } = &mut self.opened;
-        let durable = consensus.status().persisted;
-        while let Some(job) =
-            machine.sweep().unwrap().or_else(|| machine.checkpoint(durable).unwrap())
-        {
-            let JobDone::Tree(done) = job.run().unwrap() else { unreachable!() };
-            machine
-                .done(done)
-                .unwrap()
-                .into_iter()
-                .for_each(|it| consensus.checkpointed(it).unwrap());
-        }
+        self.process.checkpoint().unwrap();
     }
 }
 

@@ -51,7 +51,7 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         (0..100).for_each(|_| member.put("a", &"x".repeat(20_000), 0));
         (0..20).for_each(|_| member.put("b", &"x".repeat(2_000), 0));
         member.apply(RaftCommand::Compact { revision: 121, physical: true });
-        let machine = &mut member.replica.opened.machine;
+        let machine = &mut member.replica.process.machine;
         assert!(!machine.is_compacting() && machine.store().bytes_in_use() > 2_000_000);
         assert_eq!(machine.limit_journal(Some(quota), false).is_some(), has_gap);
 
@@ -59,7 +59,7 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         assert_eq!(state(&member.archive, Target::Revision(50)).is_err(), has_gap);
         assert!(state(&member.archive, Target::Revision(121)).is_ok());
         member.replica.maintain();
-        assert!(member.replica.opened.machine.store().bytes_in_use() < 1_000_000);
+        assert!(member.replica.process.machine.store().bytes_in_use() < 1_000_000);
     }
 }
 
@@ -72,7 +72,7 @@ fn a_slow_base_keeps_its_state_but_no_later_garbage() {
     member.pass(5);
     member.apply(RaftCommand::Compact { revision: 102, physical: true });
     member.replica.maintain();
-    let store = member.replica.opened.machine.store();
+    let store = member.replica.process.machine.store();
     assert!(store.bytes_in_use() < 200_000, "{}", store.bytes_in_use());
 
     let read = || {

@@ -13,41 +13,25 @@ use revd_etcd::follow::{Next, Replicator, Snapshot, account_steps};
 use revd_mvcc::{
     DeleteRange, LeaseId, Op, Put, Range, Txn, View, Watch, WatchOptions, WatchStream,
 };
-use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::auth::{Change, PasswordHash};
-use revd_replica::{
-    Author, Caller, CommandResponse, DecodedEntry, Follow, Identity, JobDone, Member, RaftCommand,
-    Rejected, RequestId, Retention, Settings, recover,
-};
+use revd_replica::{Caller, CommandResponse, Follow, RaftCommand, Rejected};
 use revd_sim::Chance;
+
+use crate::support::{self, Process};
 
 const SNAPSHOT: &str = "snapshot";
 
 /// A cluster of one member.
 struct Cluster {
     disk: Arc<dyn Disk>,
-    member: recover::Opened,
-    requests: u64,
+    member: Process,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(Sim::new(1));
-        let identity = Identity { cluster: 7, member: 1 };
-        let settings = Settings {
-            identity,
-            founders: vec![Member { id: 1, ..Member::default() }],
-            raft: Config::new(NodeId(1)),
-            log: revd_wal::Options::default(),
-            store: revd_mvcc::Options::new(identity.owner()),
-            retention: Retention { decode_again: true, ..Retention::default() },
-            seed: 1,
-        };
-        let member = recover::open(Arc::clone(&disk), Path::new("data"), settings).unwrap();
-        let mut cluster = Self { disk, member, requests: 0 };
-        cluster.member.consensus.handle(RaftInput::Campaign).unwrap();
-        cluster.run_until_idle();
-        cluster
+        let (disk, mut settings) = (Sim::new(1), support::settings(1, 1));
+        settings.retention.decode_again = true;
+        Self { member: Process::start(&disk, settings, support::config()), disk: Arc::new(disk) }
     }
 
     fn view(&self) -> View {
@@ -55,46 +39,12 @@ impl Cluster {
     }
 
     fn execute(&mut self, command: RaftCommand) -> Result<CommandResponse, Rejected> {
-        self.requests += 1;
-        let (request, author) = (RequestId(self.requests), Author::from(&Caller::Internal));
-        let bytes = command.encode(request, &author);
-        let decoded = DecodedEntry { request, author, command };
-        self.member.consensus.submit(bytes, decoded).unwrap();
-        self.run_until_idle().pop().expect("the command has a response")
-    }
-
-    fn run_until_idle(&mut self) -> Vec<Result<CommandResponse, Rejected>> {
-        let recover::Opened { consensus, machine, .. } = &mut self.member;
-        let mut responses = Vec::new();
-        loop {
-            let output = consensus.take_output();
-            let idle = output.persist.is_none() && output.committed.is_empty();
-            if let Some(persist) = output.persist {
-                consensus.done(persist.run().unwrap()).unwrap();
-            }
-            if !output.committed.is_empty() {
-                let application = machine
-                    .apply_entries(output.committed, &|_| true)
-                    .and_then(revd_replica::ApplyResult::complete)
-                    .unwrap();
-                consensus.applied(machine.applied().index, application.reconfigured).unwrap();
-                responses
-                    .extend(application.responses.into_iter().map(|(_, a)| a.map(|a| a.answer)));
-            }
-            if idle {
-                return responses;
-            }
-        }
+        self.member.execute(&Caller::Internal, command).map(|applied| applied.answer)
     }
 
     /// Removes all compacted history.
     fn sweep(&mut self) {
-        while let Some(job) = self.member.machine.sweep().unwrap() {
-            let JobDone::Tree(done) = job.run().unwrap() else {
-                unreachable!("a sweep is a tree job")
-            };
-            self.member.machine.done(done).unwrap();
-        }
+        self.member.checkpoint().unwrap();
     }
 
     /// A snapshot as etcd's `Snapshot` call would send it.

@@ -4,3 +4,5 @@
 
 mod follow;
 mod member;
+#[path = "../../../replica/tests/support/mod.rs"]
+mod support;
