@@ -73,7 +73,8 @@ impl Server {
     async fn has_initial_storage_version(&self) -> bool {
         let request = http::Request::post("/v3/maintenance/status", "{}");
         let status = self.json_client().send(&request).await.map(|(_, body)| body);
-        String::from_utf8_lossy(&status.unwrap_or_default()).contains(r#""storageVersion":"3.5"#)
+        let status = String::from_utf8_lossy(status.as_deref().unwrap_or_default());
+        status.is_empty() || status.contains(r#""storageVersion":"3.5"#)
     }
 
     /// Switches the client to the JSON gateway.

@@ -18,8 +18,8 @@ use tonic::{Code, Request, Status};
 use crate::differential::gateway::json;
 use crate::support::http;
 
-/// The timeout for a call.
-pub const CALL_LIMIT: Duration = Duration::from_secs(10);
+/// Ends a call that hangs. An unoptimized server needs seconds of CPU time for the largest JSON.
+pub const CALL_LIMIT: Duration = Duration::from_secs(60);
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(revd_api::FILE_DESCRIPTOR_SET).expect("the set of our own api")
