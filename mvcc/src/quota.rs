@@ -1,6 +1,6 @@
 //! The limit on the size of a key space.
 
-/// A limit on [`Store::bytes_in_use`](crate::Store::bytes_in_use), which includes the history.
+/// A limit on [`Store::quota_bytes`](crate::Store::quota_bytes), which includes the history.
 ///
 /// Check it before a write that adds data. Deletions and compaction are exempt, because they free
 /// space. A [`Store`](crate::Store) does not check it by itself: replicas differ in the bytes that

@@ -64,7 +64,7 @@ impl ServerHost {
             }
             Event::WritesResumed => log::writes_resumed(),
             Event::RaisingAlarm(why) => {
-                log::raising_space_alarm(why, self.directory(why), config, store.bytes_in_use())
+                log::raising_space_alarm(why, self.directory(why), config, store.quota_bytes())
             }
             Event::ClearingAlarm => log::clearing_space_alarm(config),
             Event::ClearingAlarmOf(id) => log::clearing_alarm_of(id),

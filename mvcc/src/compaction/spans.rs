@@ -193,9 +193,10 @@ impl Spans {
         assert!(new.len() <= count, "a scan has split a span");
         let sum =
             |spans: &[Span]| spans.iter().map(|it| u64::from(it.postponed_bytes)).sum::<u64>();
-        self.postponed_bytes += sum(new);
+        let postponed = sum(new);
+        self.postponed_bytes += postponed;
         self.postponed_bytes -= sum(&self.list[self.gap.end..][..count]);
-        self.has_passed_postponed |= sum(new) > 0;
+        self.has_passed_postponed |= postponed > 0;
         self.list[self.gap.start..][..new.len()].copy_from_slice(new);
         self.gap = self.gap.start + new.len()..self.gap.end + count;
         let is_done = self.unscanned(floor).is_empty();

@@ -185,6 +185,13 @@ impl Store {
         self.compaction.spans.postponed_bytes
     }
 
+    /// The bytes to compare with a [`Quota`](crate::Quota): those in use, without the postponed
+    /// ones, which a burst of writes may overtake before they are removed.
+    #[must_use]
+    pub fn quota_bytes(&self) -> u64 {
+        self.bytes_in_use().saturating_sub(self.postponed_bytes())
+    }
+
     /// Whether the records that a compaction at `revision` has made unreadable have left the tree,
     /// except the [retained](Store::retain_after) ones.
     #[must_use]

@@ -84,7 +84,7 @@ impl Admission {
         let expected = sum.growth.bytes + peers * self.admitted.growth.bytes;
         let shortage = if self.retry_at.is_some() {
             self.shortage
-        } else if !cx.shared.quota.admits(cx.bytes_in_use(), cost) {
+        } else if !cx.shared.quota.admits(cx.quota_bytes(), cost) {
             Shortage::of_quota(cx)
         } else if !cx.consensus.has_space(sum.cost) {
             Shortage::WalDisk
@@ -130,8 +130,8 @@ impl Admission {
         if put_bytes == 0 {
             return;
         }
-        let before = cx.shared.bytes_in_use.load(Relaxed);
-        self.margin.record(before, cx.bytes_in_use(), cx.now);
+        let before = cx.shared.quota_bytes.load(Relaxed);
+        self.margin.record(before, cx.quota_bytes(), cx.now);
         if !self.margin.remains_after(0, cx) {
             self.record(Shortage::of_tree(cx), cx);
         }
@@ -230,7 +230,7 @@ impl Admission {
         cx.emit(event);
         cx.propose_internal(RaftCommand::Alarm {
             action,
-            member: cx.id().0,
+            member: cx.id.0,
             alarm: AlarmType::NoSpace,
         });
         Ok(())
@@ -299,7 +299,7 @@ fn make_space(demand: Demand, cx: &mut Context<impl Host>) -> Result<bool, Fatal
 }
 
 fn has_alarm(cx: &Context<impl Host>) -> bool {
-    cx.machine.alarms().any(|it| it == Alarm { member: cx.id().0, alarm: AlarmType::NoSpace })
+    cx.machine.alarms().any(|it| it == Alarm { member: cx.id.0, alarm: AlarmType::NoSpace })
 }
 
 /// On the leader, clears the NOSPACE alarms of removed members. Each member clears only its own

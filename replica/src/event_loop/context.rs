@@ -23,6 +23,7 @@ pub struct Context<H: Host> {
     pub host: H,
     /// The last change in Raft's output.
     pub role: RoleChange,
+    pub(super) id: NodeId,
     /// The start of this iteration.
     pub(super) now: Now,
     /// Any part may need a checkpoint sooner.
@@ -30,10 +31,6 @@ pub struct Context<H: Host> {
 }
 
 impl<H: Host> Context<H> {
-    pub(super) fn id(&self) -> NodeId {
-        self.consensus.status().id
-    }
-
     /// Whether this member is the leader.
     pub fn leads(&self) -> bool {
         self.role.role == Role::Leader
@@ -54,10 +51,8 @@ impl<H: Host> Context<H> {
         self.shared.is_disk_full.load(Relaxed)
     }
 
-    /// Excludes postponed records, which a burst of writes may overtake before they are removed.
-    pub(super) fn bytes_in_use(&self) -> u64 {
-        let store = self.machine.store();
-        store.bytes_in_use().saturating_sub(store.postponed_bytes())
+    pub(super) fn quota_bytes(&self) -> u64 {
+        self.machine.store().quota_bytes()
     }
 
     pub(super) fn monitor<T>(&self, access: impl FnOnce(&mut Monitor, Now) -> T) -> T {
@@ -83,7 +78,7 @@ impl<H: Host> Context<H> {
     }
 
     pub(super) fn publish_status(&mut self) {
-        self.shared.bytes_in_use.store(self.bytes_in_use(), Relaxed);
+        self.shared.quota_bytes.store(self.quota_bytes(), Relaxed);
         self.emit(Event::Status);
     }
 
@@ -95,7 +90,7 @@ impl<H: Host> Context<H> {
         let used = tree.used_bytes.max(self.machine.store().bytes_in_use());
         let size = tree.file_bytes.saturating_sub(free).max(used);
         let in_use = used.saturating_sub(self.machine.store().postponed_bytes());
-        self.shared.bytes_in_use.store(self.bytes_in_use(), Relaxed);
+        self.shared.quota_bytes.store(self.quota_bytes(), Relaxed);
         self.emit(Event::Sizes { size, in_use });
     }
 }

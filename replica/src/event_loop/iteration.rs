@@ -389,7 +389,7 @@ impl<H: Host> EventLoop<H> {
         let cx = &mut self.cx;
         let before = std::mem::replace(&mut cx.role, role);
         self.failover.role_changed(cx);
-        self.ticks.has_had_leader |= role.leader.is_some();
+        self.ticks.may_advance_election &= role.leader.is_none();
         if !cx.leads() {
             cx.shared.leases.lock().follow();
             cx.host.stop_snapshots();

@@ -48,7 +48,7 @@ impl Margin {
     }
 
     pub(super) fn current(&self, cx: &Context<impl Host>) -> u64 {
-        if cx.consensus.is_lone() { 0 } else { self.bytes(cx.bytes_in_use()) }
+        if cx.consensus.is_lone() { 0 } else { self.bytes(cx.quota_bytes()) }
     }
 
     /// Whether the margin and the reserve would remain if the database grew by `bytes`.

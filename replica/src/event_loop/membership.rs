@@ -79,7 +79,7 @@ impl<C: Calls> MembershipChanges<C> {
         let awaits_seal =
             !self.is_sealed && (is_promotion || before.voters().len() > after.voters().len());
         // A removed follower never learns of the seal.
-        let learns_of_seal = cx.leads() || !cx.machine.members().was_removed(cx.id().0);
+        let learns_of_seal = cx.leads() || !cx.machine.members().was_removed(cx.id.0);
         let is_deferred = awaits_seal && learns_of_seal && applied.change_has_response;
         // Remove the call from the proposed ones, or a leader change would propose it again.
         let deferred = (applied.responses.pop_if(|_| is_deferred))
@@ -98,7 +98,7 @@ impl<C: Calls> MembershipChanges<C> {
     /// Handles a change to the members, the alarms or the cluster version.
     pub(super) fn members_changed(&mut self, cx: &mut Context<impl Host>) {
         cx.emit(Event::Members { is_sealed: self.is_sealed });
-        if cx.machine.members().was_removed(cx.id().0) {
+        if cx.machine.members().was_removed(cx.id.0) {
             if self.stop_at.is_none() {
                 cx.emit(Event::Removed);
             }

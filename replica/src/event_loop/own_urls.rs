@@ -53,7 +53,7 @@ impl OwnUrls {
             return;
         }
         self.0 = Some(cx.now + CHECK_INTERVAL);
-        let (member, members) = (cx.id().0, cx.machine.members());
+        let (member, members) = (cx.id.0, cx.machine.members());
         // A member that has just joined may not be in its own member list yet.
         let Some(own) = members.get(member) else { return };
         let (registered, configured) = (&own.peer_urls, &cx.config.peer_urls);

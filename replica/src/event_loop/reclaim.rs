@@ -59,14 +59,14 @@ fn bytes_needed_soon(cx: &Context<impl Host>) -> u64 {
 }
 
 fn limit_wal(is_idle: bool, margin: u64, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
-    let is_present = |id| id == cx.id() || cx.host.is_connected(id);
+    let is_present = |id| id == cx.id || cx.host.is_connected(id);
     let catch_up = if cx.consensus.is_lone() {
         0
     } else if is_idle && cx.machine.configuration().members().into_iter().all(is_present) {
         CATCH_UP_BYTES_MIN
     } else {
         // Beyond that, a snapshot is smaller than the entries.
-        cx.bytes_in_use().max(CATCH_UP_BYTES_MIN)
+        cx.quota_bytes().max(CATCH_UP_BYTES_MIN)
     };
     // Only what is missing is released, because a follower may have no room for a snapshot.
     let free = cx.host.volumes().wal_free.saturating_sub(margin);

@@ -15,7 +15,7 @@ pub struct Shared<C: Calls> {
     /// The event loop expires leases, but any thread may renew them.
     pub leases: Mutex<Leases<Responder<C, Option<i64>>>>,
     pub(super) quota: Quota,
-    pub(super) bytes_in_use: AtomicU64,
+    pub(super) quota_bytes: AtomicU64,
     pub(super) is_compacting: AtomicBool,
     /// Writes that can no longer be rejected are waiting for space.
     pub(super) is_disk_full: AtomicBool,
@@ -29,7 +29,7 @@ impl<C: Calls> Shared<C> {
         Self {
             leases: Mutex::new(Leases::new(config.lessor, leases)),
             quota: config.quota.map_or(Quota::UNLIMITED, Quota::new),
-            bytes_in_use: AtomicU64::new(0),
+            quota_bytes: AtomicU64::new(0),
             is_compacting: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
             is_single_member: AtomicBool::new(false),
@@ -60,7 +60,7 @@ impl<C: Calls> Shared<C> {
     /// If a write of this cost is to be rejected at once for lack of space, returns the request
     /// that reports that. The event loop checks the other writes again.
     pub fn shortage(&self, cost: u64, scope: impl FnOnce() -> Scope) -> Option<Request<C>> {
-        let is_within_quota = self.quota.admits(self.bytes_in_use.load(Relaxed), cost);
+        let is_within_quota = self.quota.admits(self.quota_bytes.load(Relaxed), cost);
         if cost == 0 || (is_within_quota && !self.is_disk_full.load(Relaxed)) {
             return None;
         }

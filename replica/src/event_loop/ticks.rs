@@ -15,12 +15,13 @@ pub(super) struct Ticks {
     counted: Now,
     /// The number of ticks after which the event loop must wake up.
     planned: u32,
-    pub(super) has_had_leader: bool,
+    /// Until there is a leader, the first election timeout may be shortened once.
+    pub(super) may_advance_election: bool,
 }
 
 impl Ticks {
     pub(super) fn new(tick: Duration, now: Now) -> Self {
-        Self { tick, started_at: now, counted: now, planned: 1, has_had_leader: false }
+        Self { tick, started_at: now, counted: now, planned: 1, may_advance_election: true }
     }
 
     pub(super) fn deadline(&self) -> Now {
@@ -52,7 +53,7 @@ impl Ticks {
             cx.shared.leases.lock().ticks_dropped();
         }
         (0..ticks).for_each(|_| cx.input(RaftInput::Tick));
-        if cx.config.initial_election_tick_advance {
+        if self.may_advance_election && cx.config.initial_election_tick_advance {
             self.advance_first_election(cx);
         }
         cx.emit(Event::Ticked);
@@ -72,19 +73,19 @@ impl Ticks {
     }
 
     /// Shortens the first election timeout once a quorum is connected.
-    fn advance_first_election(&self, cx: &mut Context<impl Host>) {
+    fn advance_first_election(&mut self, cx: &mut Context<impl Host>) {
         let waited = 2 * cx.config.heartbeat_interval + (cx.now - self.started_at);
         let ticks = self.count(cx.config.election_timeout.saturating_sub(waited));
-        if ticks > 0 && !self.has_had_leader {
+        if ticks > 0 {
             let voters = cx.machine.configuration().voters();
-            let is_connected = |id: &&NodeId| **id == cx.id() || cx.host.is_connected(**id);
+            let is_connected = |id: &&NodeId| **id == cx.id || cx.host.is_connected(**id);
             if 2 * voters.iter().filter(is_connected).count() <= voters.len() {
                 return;
             }
             cx.emit(Event::ElectionAdvanced(self.tick * ticks));
             (0..ticks).for_each(|_| cx.input(RaftInput::Tick));
         }
-        cx.config.initial_election_tick_advance = false;
+        self.may_advance_election = false;
     }
 }
 

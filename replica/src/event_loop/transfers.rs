@@ -27,7 +27,7 @@ impl<C: Calls> Transfers<C> {
         let Some(to) = to.or_else(best).filter(|_| cx.leads()) else {
             return C::send(responder, Err(CallError::NotLeader));
         };
-        if to == cx.id() {
+        if to == cx.id {
             return C::send(responder, Ok(()));
         }
         // No write would be accepted until the transfer has timed out.

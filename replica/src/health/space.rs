@@ -134,8 +134,7 @@ impl Monitor {
     }
 
     pub(super) fn observe_space(&mut self, consensus: &Consensus, machine: &Machine, now: Now) {
-        let is_ample =
-            |quota| revd_mvcc::Quota::new(quota).is_ample(machine.store().bytes_in_use());
+        let is_ample = |quota| revd_mvcc::Quota::new(quota).is_ample(machine.store().quota_bytes());
         self.space.has_ample_quota = self.options.quota.is_none_or(is_ample);
         // If this member is needed, the alarm must commit while the WAL still has its reserve.
         if !consensus.has_space(0) && self.peers.can_do_without_me() && !self.space.is_short() {

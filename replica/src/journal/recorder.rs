@@ -119,7 +119,7 @@ impl Machine {
         is_disk_full: bool,
     ) -> Option<&'static str> {
         let mut shared = self.recorder.as_ref()?.journal.0.lock();
-        let free = quota.map(|quota| (quota, quota.saturating_sub(self.store.bytes_in_use())));
+        let free = quota.map(|quota| (quota, quota.saturating_sub(self.store.quota_bytes())));
         shared.bytes_max = match free {
             _ if is_disk_full => FULL_DISK_BYTES_MAX,
             Some((quota, free)) => free.clamp(quota / 100, quota / 4),

@@ -345,7 +345,7 @@ impl Machine {
     /// [`Fatal`]: the member must stop.
     pub fn has_space(&mut self, demand: Demand, quota: Option<u64>) -> Result<bool, Fatal> {
         let quota = quota.map_or(Quota::UNLIMITED, Quota::new);
-        Ok(quota.admits(self.store.bytes_in_use(), demand.cost)
+        Ok(quota.admits(self.store.quota_bytes(), demand.cost)
             && self.store.has_space(demand.growth)?)
     }
 
@@ -355,7 +355,7 @@ impl Machine {
     /// # Errors
     /// [`Fatal`]: the member must stop.
     pub fn has_ample_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
-        if quota.is_some_and(|quota| !Quota::new(quota).is_ample(self.store.bytes_in_use())) {
+        if quota.is_some_and(|quota| !Quota::new(quota).is_ample(self.store.quota_bytes())) {
             return Ok(false);
         }
         self.store.recheck_space();

@@ -154,10 +154,7 @@ impl Host for TestHost {
                 out.delayed +=
                     delayed_proposals - std::mem::replace(&mut self.delayed, delayed_proposals);
             }
-            Event::Appended(id) => {
-                let store = state.machine.store();
-                self.check_quota(id, store.bytes_in_use().saturating_sub(store.postponed_bytes()));
-            }
+            Event::Appended(id) => self.check_quota(id, state.machine.store().quota_bytes()),
             Event::Committed(position) => self.committed = Some(position),
             Event::CommittedConflict => out.violation = Some("has other committed entries".into()),
             Event::Members { .. } => out.cluster_changed = true,
