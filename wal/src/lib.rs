@@ -92,7 +92,7 @@ pub use options::{InvalidOptions, Options};
 pub use planted::Bug;
 pub use read_only::{exists, replay_read_only};
 pub use recover::{End, Recovery};
-pub use repair::{RepairReport, repair};
+pub use repair::{RepairReport, repair, salvage};
 pub use replay::Replay;
 /// The disks that a log can be on, and their errors.
 pub use revd_disk as disk;

@@ -24,11 +24,12 @@ const READ: ReadOptions = ReadOptions { buffer_bytes: 256 << 10, mapped: false }
 /// If the directory exists, but cannot be listed.
 pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     let names = if disk.exists(dir)? { disk.list(dir)? } else { Vec::new() };
-    let is_own = |name: &String| {
-        matches!(FileName::parse(name), Some(FileName::Segment(_)))
-            || state::paths(dir).contains(&dir.join(name))
-    };
-    Ok(names.iter().any(is_own))
+    Ok(names.iter().any(|name| is_file_of_log(dir, name)))
+}
+
+pub(crate) fn is_file_of_log(dir: &Path, name: &str) -> bool {
+    matches!(FileName::parse(name), Some(FileName::Segment(_)))
+        || state::paths(dir).contains(&dir.join(name))
 }
 
 /// Returns the entries of the log in `dir` from `first` on, or from its first entry if that is

@@ -72,7 +72,7 @@ pub(crate) struct Recovered {
 pub(crate) struct Listing {
     /// The log's segments, ascending without a gap.
     pub(crate) segments: VecDeque<Arc<Segment>>,
-    /// Segments from before the last reset, which no longer belong to the log.
+    /// Released segments, and those from before the last reset. They no longer belong to the log.
     obsolete: Vec<PathBuf>,
     spares: Vec<u64>,
     pub(crate) state: Option<State>,
@@ -248,7 +248,9 @@ impl Listing {
         while let Some(sequence) = sequences.pop() {
             let path = dir.join(segment_name(sequence));
             let newer = listing.segments.front();
-            if newer.is_some_and(|newer| newer.is_origin()) {
+            // A copy in several passes keeps the segments that were released between them.
+            let is_released = listing.state.as_ref().is_some_and(|state| sequence < state.oldest);
+            if newer.is_some_and(|newer| newer.is_origin() || is_released) {
                 listing.obsolete.push(path);
                 continue;
             }

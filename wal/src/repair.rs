@@ -10,6 +10,7 @@ use crate::directory::Directory;
 use crate::error::{Corruption, OpenError};
 use crate::format::BatchHeader;
 use crate::options::Options;
+use crate::read_only::is_file_of_log;
 use crate::recover::{scan_newest, scan_sealed};
 use crate::scanner::{BatchBoundary, NextBatch, ScanError, Scanner};
 use crate::segment::{FileName, Segment, segment_name};
@@ -60,7 +61,7 @@ pub fn repair(
     let stored = stored.flatten();
     let mut state = stored.clone().unwrap_or_default();
     repair.report.dropped.end = state.next_index;
-    let segments = repair.open_segments(options)?;
+    let segments = repair.open_segments(options, state.oldest)?;
     let cut = repair.find_cut(&segments, &state)?;
     let newest = segments.last().map_or(0, Segment::sequence);
     repair.unless_corrupt(state.check_newest(dir, newest).map_err(OpenError::from))?;
@@ -88,6 +89,38 @@ pub fn repair(
     Ok(repair.report)
 }
 
+/// Copies the closed log in `from` to the new directory `to`, without changing `from`. Returns
+/// whether the entries from `first` on are intact. If not, it has [repaired](repair) the copy, or
+/// has found no log.
+///
+/// # Errors
+///
+/// As [`repair`].
+pub fn salvage(
+    disk: &Arc<dyn Disk>,
+    from: &Path,
+    to: &Path,
+    first: u64,
+    options: &Options,
+) -> Result<bool, OpenError> {
+    if !crate::exists(&**disk, from)? {
+        return Ok(false);
+    }
+    disk.create_dir(to)?;
+    for name in disk.list(from)?.iter().filter(|name| is_file_of_log(from, name)) {
+        copy_prefix(&**disk, &from.join(name), &to.join(name), u64::MAX, 0)?;
+    }
+    let entries = crate::replay_read_only(Arc::clone(disk), to, first);
+    let is_intact = entries.is_ok_and(|mut entries| entries.all(|entry| entry.is_ok()));
+    if !is_intact {
+        repair(Arc::clone(disk), to, options)?
+            .saved_files
+            .iter()
+            .try_for_each(|it| disk.remove(it))?;
+    }
+    Ok(is_intact)
+}
+
 /// The position of the last segment to keep, and the end of its last valid batch.
 type Cut = Option<(usize, BatchBoundary)>;
 
@@ -108,12 +141,15 @@ impl Repair {
         Ok(None)
     }
 
-    /// The segments with a valid header since the last reset, oldest first.
-    fn open_segments(&mut self, options: &Options) -> Result<Vec<Segment>, OpenError> {
+    /// The segments with a valid header since the last reset and from `oldest` on, in order.
+    fn open_segments(&mut self, options: &Options, oldest: u64) -> Result<Vec<Segment>, OpenError> {
         let Directory { disk, dir, .. } = &*Arc::clone(&self.directory);
         let mut segments = Vec::new();
         for name in disk.list(dir)?.into_iter().rev() {
             let Some(FileName::Segment(sequence)) = FileName::parse(&name) else { continue };
+            if sequence < oldest {
+                break;
+            }
             let (path, owner) = (dir.join(segment_name(sequence)), Some(options.owner));
             let opened = Segment::open_header(&**disk, path.clone(), sequence, Access::Read, owner);
             let Some(segment) = self.unless_corrupt(opened)? else {

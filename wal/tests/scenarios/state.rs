@@ -160,3 +160,26 @@ fn segments_grow_only_with_the_log() {
     (0..4000).for_each(|_| append(true));
     assert!(wal.stats().segments < 10, "{:?}", wal.stats());
 }
+
+#[test]
+fn released_segments_that_a_copy_has_kept_are_ignored() {
+    // The old copy of the first segment is incomplete, and a gap may follow it.
+    for first in [9, 22] {
+        let disk = Sim::new(1);
+        let wal = open(&disk).unwrap();
+        wal.push(&[entry(1).1]).unwrap();
+        let (path, bytes) = files(&disk, Path::new(DIR)).remove(0);
+        (2..=25).for_each(|index| wal.append(index, &[entry(index).1]).unwrap());
+        wal.remove_prefix(first).unwrap();
+        drop(wal);
+        assert!(!disk.exists(&path).unwrap());
+        revd_disk::replace_file(&disk, &path, &bytes).unwrap();
+        let report = repair(Arc::new(disk.clone()), Path::new(DIR), &options()).unwrap();
+        assert_eq!(report.corruption, []);
+        assert_eq!(
+            entries(&open(&disk).unwrap()).unwrap(),
+            Vec::from_iter((first..=25).map(entry))
+        );
+        assert!(!disk.exists(&path).unwrap());
+    }
+}
