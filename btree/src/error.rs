@@ -70,6 +70,15 @@ pub enum Error {
     NotCached,
 }
 
+impl Error {
+    /// Whether the disk has failed to return stored data: it is corrupt or truncated, or the device
+    /// has reported a read error.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Corrupt(_)) || matches!(self, Self::Disk(it) if it.is_unreadable())
+    }
+}
+
 /// Why a tree could not be created or opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

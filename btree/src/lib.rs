@@ -54,11 +54,13 @@ mod admission;
 mod checkpoint;
 mod compat;
 mod cursor;
+mod damage;
 mod error;
 mod key;
 mod options;
 mod read_only;
 mod reader;
+mod salvage;
 mod scrub;
 mod stats;
 mod sweep;
@@ -66,6 +68,7 @@ mod tree;
 mod verify;
 // The file: its format, recovery, reads and block allocation.
 mod cache;
+mod correction;
 mod file_map;
 mod format;
 mod open;
@@ -90,6 +93,7 @@ pub use checkpoint::{Checkpoint, CheckpointResult};
 #[allow(deprecated, reason = "re-exports former names")]
 pub use compat::{Growth, NOTE_BYTES_MAX, Opened, ScrubAt, Scrubbed, Swept, Verified, Written};
 pub use cursor::{Cursor, Record, Rows};
+pub use damage::ReadFaults;
 pub use error::{Corruption, Error, OpenError};
 pub use format::{HEAD_BYTES_MAX, METADATA_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX};
 pub use key::{Key, Table};
@@ -110,6 +114,9 @@ pub use verify::VerifyReport;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admission::row_space;
+    pub use crate::damage::{Damage, Place};
+    pub use crate::salvage::{Salvage, Salvaged};
+    pub use crate::scrub::find_damage;
 }
 
 /// Compiles the examples of the README.

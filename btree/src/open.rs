@@ -281,6 +281,7 @@ pub(crate) fn recover(pages: &Pages, slots: Slots, store_id: [u8; 16]) -> Result
         };
         return Err(Error::Corrupt(corruption.unwrap_or_else(none)));
     };
+    pages.forget_unreadable();
     let fallback = roots.next().map(|(_, map)| map);
     Ok(Recovered { root, map, fallback, corruption })
 }
@@ -461,7 +462,7 @@ fn read_root(
     check_map_end(pages, &map)?;
     if verify_manifest {
         for pointer in &commit.manifest {
-            pages.check(*pointer)?;
+            pages.check_or_repair(*pointer)?;
         }
     }
     Ok((Root { slot, commit }, AllocationMap::new(map)))

@@ -12,7 +12,7 @@
 //! blocks are unchanged until that borrow ends:
 //!
 //! 1. Only blocks that the `Allocator` had as free are written or punched. The file is never
-//!    truncated.
+//!    truncated. [`Pages::repair`] writes only bytes that any slice of those blocks has already.
 //! 2. An epoch starts when a checkpoint completes (`Tree::finish_checkpoint`). Every pointer that
 //!    is read under it leads to blocks of that checkpoint, because newer nodes are read from
 //!    memory. A reader's snapshot (`State`) and a job that removes records (`Sweep`) each hold the
@@ -55,6 +55,7 @@
 //! checksum in the parent. Later reads trust the mapping, until the blocks are reused or
 //! [`CacheMap`] finds that the kernel has evicted them. Decoders always check all bounds.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -63,13 +64,17 @@ use parking_lot::Mutex;
 use revd_disk::{Buffer, File, Lock, Mapping};
 
 use crate::cache::{CacheMap, Residency};
+use crate::correction::correct;
 use crate::file_map::{FileMap, RetainedMappings};
 use crate::format::{BLOCK_BYTES, Pointer, Run};
 use crate::planted::{Bug, planted};
-use crate::{ColdReads, Corruption, Error};
+use crate::{ColdReads, Corruption, Error, ReadFaults};
 
 /// The number of bytes to read at once when checking a long extent.
 const CHECK_BYTES: usize = 256 * 1024;
+
+/// The most unreadable nodes and extents that are remembered.
+const UNREADABLE_MAX: usize = 1024;
 
 /// The time between two checkpoints of a tree; see the pin rule. It belongs to one file.
 #[derive(Debug)]
@@ -108,6 +113,10 @@ pub(crate) struct Pages {
     cache: CacheMap,
     cold_requests: AtomicU64,
     cold_bytes: AtomicU64,
+    is_writable: bool,
+    repaired: AtomicU64,
+    /// The first block and the checksum of what could not be read.
+    unreadable: Mutex<BTreeSet<(u32, u32)>>,
     /// Set when a checkpoint or a sweep has failed in a way that leaves the tree unusable.
     poisoned: AtomicBool,
     /// False if the last attempt to punch a hole failed.
@@ -123,6 +132,7 @@ impl Pages {
         direct: Option<Arc<dyn File>>,
         map_bytes: u64,
     ) -> Result<Pages, Error> {
+        let is_writable = direct.is_some();
         let direct = direct.filter(|direct| direct.is_direct());
         // In this order, the mapping covers these blocks even if another process extends the file.
         let blocks = (file.len()?.min(map_bytes) / BLOCK_BYTES as u64) as u32;
@@ -137,6 +147,9 @@ impl Pages {
             cache: CacheMap::new(map_bytes / BLOCK_BYTES as u64),
             cold_requests: AtomicU64::new(0),
             cold_bytes: AtomicU64::new(0),
+            is_writable,
+            repaired: AtomicU64::new(0),
+            unreadable: Mutex::default(),
             poisoned: AtomicBool::new(false),
             can_punch_holes: AtomicBool::new(true),
             reader_lock: OnceLock::new(),
@@ -168,11 +181,11 @@ impl Pages {
         let run = pointer.run();
         match self.cache.residency(run, self.mapping_of(run, scope)) {
             Residency::Verified => {}
-            Residency::Unverified => self.check(pointer)?,
+            Residency::Unverified => self.check_or_repair(pointer)?,
             Residency::Disk if scope.may_wait => {
                 // A read of pages that are already requested starts no readahead in the kernel.
                 self.request(run, scope);
-                self.check(pointer)?;
+                self.check_or_repair(pointer)?;
             }
             Residency::Disk => return Err(Error::NotCached),
         }
@@ -234,6 +247,62 @@ impl Pages {
         self.file.read_exact_at(&mut bytes, pointer.run().offset())?;
         self.compare(pointer, crate::format::checksum(&bytes))?;
         Ok(bytes)
+    }
+
+    /// As [`Pages::load`], but corrects one wrong byte in the copy of a node.
+    pub(crate) fn load_corrected(&self, pointer: Pointer) -> Result<Vec<u8>, Error> {
+        self.load(pointer).or_else(|error| {
+            // No node is that large.
+            if pointer.run().bytes() > CHECK_BYTES as u64 || !matches!(error, Error::Corrupt(_)) {
+                return Err(error);
+            }
+            self.check_bounds(pointer)?;
+            let mut bytes = vec![0; pointer.run().bytes() as usize];
+            self.file.read_exact_at(&mut bytes, pointer.run().offset())?;
+            if correct(&mut bytes, pointer.crc) { Ok(bytes) } else { Err(error) }
+        })
+    }
+
+    /// Rewrites a node or extent whose read has failed with `error`, if the page cache has it or if
+    /// it can be corrected. A write that is lost in a crash is repeated after the next read.
+    pub(crate) fn repair(&self, pointer: Pointer, error: Error) -> Result<Vec<u8>, Error> {
+        if !error.is_unreadable() {
+            return Err(error);
+        }
+        if self.is_writable
+            && matches!(error, Error::Corrupt(_))
+            && let Ok(bytes) = self.load_corrected(pointer)
+            && self.file.write_at(&bytes, pointer.run().offset()).is_ok()
+        {
+            self.repaired.fetch_add(1, Ordering::Relaxed);
+            return Ok(bytes);
+        }
+        let mut unreadable = self.unreadable.lock();
+        if unreadable.len() < UNREADABLE_MAX {
+            unreadable.insert((pointer.block, pointer.crc));
+        }
+        Err(error)
+    }
+
+    pub(crate) fn check_or_repair(&self, pointer: Pointer) -> Result<(), Error> {
+        self.check(pointer)
+            .or_else(|error| self.repair(pointer, error).and_then(|_| self.check(pointer)))
+    }
+
+    /// Repeats a read that has failed. The page cache may be damaged although the disk is not.
+    pub(crate) fn check_if_unreadable(&self, pointer: Pointer) -> Result<(), Error> {
+        let has_failed = self.unreadable.lock().contains(&(pointer.block, pointer.crc));
+        if has_failed { self.check(pointer) } else { Ok(()) }
+    }
+
+    pub(crate) fn read_faults(&self) -> ReadFaults {
+        let repaired = self.repaired.load(Ordering::Relaxed);
+        ReadFaults { repaired, unreadable: self.unreadable.lock().len() as u64 }
+    }
+
+    /// What a torn checkpoint lacks is no damage.
+    pub(crate) fn forget_unreadable(&self) {
+        self.unreadable.lock().clear();
     }
 
     /// Compares a node or extent on disk with its checksum.

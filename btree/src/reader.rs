@@ -145,7 +145,7 @@ impl Pin<'_> {
         }
     }
 
-    fn view(&self) -> View<'_> {
+    pub(crate) fn view(&self) -> View<'_> {
         let mut view = self.state.view();
         view.scope.may_wait = self.may_wait;
         view
@@ -196,7 +196,7 @@ impl Pin<'_> {
     ///
     /// [`Error::Corrupt`] with the offset of the corruption. [`Error::Disk`].
     pub fn scrub(&self, at: ScrubPosition, max_bytes: u64) -> Result<ScrubProgress, Error> {
-        scrub(self.view(), at, max_bytes)
+        scrub(self.view(), at, max_bytes, None)
     }
 
     /// The rows of a table whose key is at least `from`, in ascending order.

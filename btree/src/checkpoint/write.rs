@@ -7,6 +7,7 @@ use revd_disk::Buffer;
 
 use super::{Checkpoint, CheckpointResult, DirtyItem, DroppedCheckpoint, WritePlan};
 use crate::Error;
+use crate::correction;
 use crate::format::{BLOCK_BYTES, Run, SLOT_BLOCKS, Slot, blocks_of, checksum};
 use crate::link::Link;
 use crate::open::vacate_other_slot;
@@ -114,7 +115,14 @@ impl WritePlan {
                 DirtyItem::Extent(extent) if extent.bytes.len() >= WRITE_BUFFER_BYTES => {
                     output.write_large(run, &extent.bytes)?
                 }
-                _ => output.write(run, stays_cached, |out| item.encode(out))?,
+                DirtyItem::Extent(_) => output.write(run, stays_cached, |out| item.encode(out))?,
+                _ => output.write(run, stays_cached, |out| {
+                    let start = out.len();
+                    item.encode(out);
+                    let len = out.len() - start;
+                    out.pad_to_block();
+                    correction::add_hash(&mut out[start..], len);
+                })?,
             };
             item.location().set_checksum(crc);
         }

@@ -179,7 +179,8 @@ impl Sweep {
                 link => {
                     let pointer =
                         link.pointer().expect("a leaf that is not in memory has a disk location");
-                    bytes = self.pages.load(pointer)?;
+                    bytes =
+                        self.pages.load(pointer).or_else(|it| self.pages.repair(pointer, it))?;
                     LeafView::parse(&bytes, pointer.block, &self.pages)?
                 }
             };

@@ -77,7 +77,7 @@ fn any_damage_to_a_closed_tree_is_harmless_or_an_error_that_names_the_file() {
     };
     let disk = closed_tree(small(false));
     let counts = each_damage(&disk, Path::new("/data"), |it| read(&it).map_err(|e| e.to_string()));
-    assert!(counts.0 > 100 && counts.1 > 50, "{counts:?}");
+    assert!(counts.0 > 400 && counts.1 > 40, "{counts:?}");
 }
 
 #[test]
@@ -86,7 +86,10 @@ fn only_an_option_makes_opening_fall_back_from_a_durable_checkpoint() {
         let disk = closed_tree(small(allows_fallback));
         let (_, bytes) = files(&disk, Path::new("/data")).remove(0);
         let at = bytes.windows(9).position(|found| found == b"value 075").unwrap();
-        disk.damage(Path::new(PATH), at as u64, 1).unwrap();
+        // One wrong byte would be repaired.
+        for at in [at as u64, at as u64 + 1] {
+            disk.damage(Path::new(PATH), at, 1).unwrap();
+        }
         match Tree::open(Arc::new(disk), Path::new(PATH), small(allows_fallback)) {
             Ok((tree, report)) => {
                 assert!(allows_fallback && report.fell_back && tree.stats().records == 50);

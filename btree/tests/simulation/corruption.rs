@@ -414,7 +414,10 @@ fn bit_rot_while_the_tree_is_open_is_an_error() {
     // Nodes of the last checkpoint are checked at open, all others at their first read.
     let (mut tree, _) = Tree::open(Arc::new(disk.clone()), Path::new(PATH), options()).unwrap();
     for block in 3..of.blocks() as u64 {
-        disk.damage(Path::new(PATH), block * BLOCK + 100, 4).unwrap();
+        // One wrong byte would be repaired.
+        for at in [block * BLOCK + 100, block * BLOCK + 101] {
+            disk.damage(Path::new(PATH), at, 4).unwrap();
+        }
     }
     let state = of.states.last().unwrap();
     assert!(matches!(state.read_all(&tree.reader()), Err(Error::Corrupt(_))));

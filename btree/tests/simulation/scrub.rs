@@ -60,7 +60,10 @@ fn count_detected(disk: &Sim, tree: &Tree) -> u64 {
     let blocks = disk.open(Path::new(PATH), revd_disk::Open::read()).unwrap().len().unwrap() / 4096;
     let mut found = 0;
     for block in 0..blocks {
-        disk.damage(Path::new(PATH), block * 4096 + 7, 0x10).unwrap();
+        // One wrong byte would be repaired.
+        for at in [block * 4096 + 7, block * 4096 + 8] {
+            disk.damage(Path::new(PATH), at, 0x10).unwrap();
+        }
         match scrub(tree, u64::MAX / 2) {
             Err(Error::Corrupt(corruption)) => {
                 assert_eq!(corruption.file, Path::new(PATH));
@@ -70,7 +73,9 @@ fn count_detected(disk: &Sim, tree: &Tree) -> u64 {
             Ok(_) => {}
             Err(error) => panic!("{error}"),
         }
-        disk.damage(Path::new(PATH), block * 4096 + 7, 0x10).unwrap();
+        for at in [block * 4096 + 7, block * 4096 + 8] {
+            disk.damage(Path::new(PATH), at, 0x10).unwrap();
+        }
     }
     found
 }
