@@ -222,7 +222,7 @@ impl Fatal {
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
         match self {
-            Self::Tree(revd_btree::Error::Disk(error)) => error.is_unreadable(),
+            Self::Tree(error) => error.is_unreadable(),
             other => other.is_corruption(),
         }
     }

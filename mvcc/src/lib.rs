@@ -77,6 +77,7 @@ mod record;
 
 // The writer, the readers, the watchers, and snapshots for other replicas.
 mod compaction;
+mod damage;
 mod scrub;
 mod snapshot;
 mod store;
@@ -113,6 +114,7 @@ pub use request::{Compare, DeleteRange, Op, Operand, Put, Range, SortOrder, Sort
 pub use response::{DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse};
 pub use revd_btree::{Key, ScrubPosition, ScrubProgress, SpaceEstimate, Table};
 pub use scrub::ScrubJob;
+pub use snapshot::salvage::Losses;
 pub use snapshot::{
     BulkLoader, ChunkError, CompactionProgress, EditRow, Export, ExportError, Import, ImportError,
     ImportedSnapshot, SNAPSHOT_HEADER_BYTES, SnapshotPosition, Version, snapshot_chunk_len,
@@ -129,6 +131,13 @@ pub use watch::{
 };
 /// Dependencies whose types appear in the API.
 pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};
+
+/// For revd's other crates. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::damage::{DamageReport, KnownDamage};
+    pub use crate::snapshot::salvage::salvage;
+}
 
 /// Compiles the examples of the README and of `STORE.md`.
 #[cfg(all(doctest, feature = "db"))]

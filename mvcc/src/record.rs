@@ -180,6 +180,14 @@ pub(crate) fn user_key<'a>(record: &Record<'a>) -> Result<&'a [u8], Fatal> {
     }
 }
 
+/// The key of a record whose value cannot be read, unless it was stored with that.
+pub(crate) fn key_in_head(at: Key, head: &[u8]) -> Option<&[u8]> {
+    match try_decode_head(pos(at).ok()?, head)?.key_location {
+        KeyLocation::InHead(key) => Some(key),
+        KeyLocation::InValue(_) => None,
+    }
+}
+
 /// Checks that a version from another store, with sub-revision `sub`, is valid and comes after the
 /// record `last`. Returns its (main, sub), or the reason why it is invalid.
 pub(crate) fn check_external(

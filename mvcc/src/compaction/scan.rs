@@ -204,17 +204,23 @@ impl ScanResult {
             self.records_read += 1;
 
             let (is_kept, is_hashed) = classify(&span, pos, record::user_key(&stored)?);
-            let checksum = if self.has_checksums && (is_kept || is_hashed) {
-                let kv = record::key_value(&stored)?;
-                Checksum { crc: hash_record(0, pos, kv, &mut scratch), len: hashed_len(pos, kv) }
-            } else {
-                Checksum { crc: 0, len: unhashed_len(len) }
+            let kv =
+                (self.has_checksums && (is_kept || is_hashed)).then(|| record::key_value(&stored));
+            // A damaged value costs only the hash. Removing it is what cures the store.
+            let is_unread = matches!(&kv, Some(Err(error)) if error.is_unreadable());
+            let checksum = match kv.filter(|_| !is_unread).transpose()? {
+                Some(kv) => Checksum {
+                    crc: hash_record(0, pos, kv, &mut scratch),
+                    len: hashed_len(pos, kv),
+                },
+                None => Checksum { crc: 0, len: unhashed_len(len) },
             };
+            self.hash.take_if(|_| is_unread);
             if is_hashed {
                 self.add_to_hash(checksum);
             }
             records.push(match is_kept {
-                true => Span::of(pos, checksum),
+                true => Span { is_unread, ..Span::of(pos, checksum) },
                 false => Span::compacted(pos, unhashed_len(len)),
             });
             // The next record may be in another leaf.

@@ -21,21 +21,27 @@ pub(super) fn write(shared: &Shared, to: &Path) -> Result<i64> {
         shared.between_writes(|writer| Ok((writer.store.export(b""), writer.progress)))?;
     let export = export.map_err(|error| export_error(error, shared))?;
     let revision = export.revision().0;
+    let progress = Progress { last_lease: progress.last_lease, ..Progress::of_new_store() };
+    fill_new(&**disk, to, "back up", || copy(shared, export, progress, to)).map(|()| revision)
+}
+
+/// Has `fill` write a store into an empty directory, and empties that again after an error.
+pub(super) fn fill_new<T>(
+    disk: &dyn Disk,
+    to: &Path,
+    verb: &str,
+    fill: impl FnOnce() -> Result<T>,
+) -> Result<T> {
     disk.create_dir(to)?;
     let _lock = disk.lock(to)?;
     // Other programs leave hidden files, such as `.DS_Store`, in any directory.
     let is_content = |name: &String| name != "lost+found" && !name.starts_with('.');
     if let Some(name) = disk.list(to)?.into_iter().find(is_content) {
         let to = to.display();
-        return Err(Error::Invalid(format!("cannot back up to {to}: it is not empty ({name})")));
+        return Err(Error::Invalid(format!("cannot {verb} to {to}: it is not empty ({name})")));
     }
-    let progress = Progress { last_lease: progress.last_lease, ..Progress::of_new_store() };
-    let copied = copy(shared, export, progress, to);
-    if copied.is_err() {
-        // The files may fill the disk. The first error explains the failure.
-        let _ = empty(&**disk, to);
-    }
-    copied.map(|()| revision)
+    // The files may fill the disk. The first error explains the failure.
+    fill().inspect_err(|_| drop(empty(disk, to)))
 }
 
 /// Removes what [`copy`] has written, in the reverse order.

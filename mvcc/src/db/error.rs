@@ -109,7 +109,7 @@ impl Error {
     }
 
     pub(super) fn of_import(error: ImportError, path: &Path) -> Self {
-        let text = format!("cannot write the backup {}: {error}", path.display());
+        let text = format!("cannot write the copy {}: {error}", path.display());
         match error {
             ImportError::Write(revd_btree::Error::Full { .. }) => Self::DiskFull(text),
             ImportError::Disk(error)

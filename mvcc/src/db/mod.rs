@@ -24,6 +24,7 @@ mod maintenance;
 mod open;
 mod options;
 mod pending;
+mod salvage;
 mod shared;
 mod snapshot;
 mod space;
@@ -117,9 +118,18 @@ impl Db {
     /// corrupt one on**, but keeps the damaged files.
     ///
     /// # Errors
-    /// As [`Db::open`]. [`Error::Corrupt`] if the file `tree` is damaged: restore a backup.
+    /// As [`Db::open`]. [`Error::Corrupt`] if the file `tree` is damaged: use [`Db::salvage`].
     pub fn repair(dir: impl AsRef<Path>) -> Result<RepairReport> {
         open::repair(dir.as_ref(), Options::default())
+    }
+
+    /// Copies all that is intact in a closed, damaged store to the new or empty directory `to`, and
+    /// returns what is lost. It changes nothing in `from`.
+    ///
+    /// # Errors
+    /// As [`Db::open`] and [`Db::backup`]. [`Error::Corrupt`] if no checkpoint can be found.
+    pub fn salvage(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<crate::Losses> {
+        salvage::write(from.as_ref(), to.as_ref(), &Options::default())
     }
 }
 

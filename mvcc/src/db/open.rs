@@ -102,7 +102,7 @@ fn check_unused(disk: &dyn Disk, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn read_progress(metadata: &[u8], path: &Path) -> Result<Progress> {
+pub(super) fn read_progress(metadata: &[u8], path: &Path) -> Result<Progress> {
     Progress::decode(metadata).ok_or_else(|| {
         Error::Invalid(format!("{} was written by a newer release of revd-mvcc", path.display()))
     })
@@ -167,7 +167,7 @@ pub(super) fn read_only(dir: &Path, options: &Options) -> Result<Snapshot> {
     Ok(Snapshot::new(Arc::new(state), pin, changes.into(), path))
 }
 
-fn check_exists(disk: &dyn Disk, dir: &Path) -> Result<()> {
+pub(super) fn check_exists(disk: &dyn Disk, dir: &Path) -> Result<()> {
     match disk.exists(&dir.join(TREE))? {
         true => Ok(()),
         false if disk.exists(&dir.join(WAL))? => Err(Error::missing(&dir.join(TREE))),

@@ -20,6 +20,7 @@ mod export;
 mod import;
 mod pins;
 mod position;
+pub(crate) mod salvage;
 mod staging;
 #[cfg(test)]
 mod tests;

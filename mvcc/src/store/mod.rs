@@ -46,7 +46,7 @@ pub use replicate::{LeaseChange, ReplicatedBatch};
 pub use retain::RetainedHistory;
 pub use revd_btree::{Checkpoint, CheckpointResult};
 pub use tables::FIRST_APPLICATION_TABLE;
-pub(crate) use tables::{LEASES, write_meta_rows};
+pub(crate) use tables::{LEASES, META, write_meta_rows};
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -277,8 +277,13 @@ impl Store {
         let records = Records::new(self.view.pin().may_wait(false), &self.pending);
         let context =
             ReadContext::new(Cow::Owned(self.keys()), &self.recent, records, self.revision);
-        // The write itself reports any other error.
-        !prefetch.load(&context).is_err_and(|error| error.is_not_cached())
+        prefetch.load(&context).is_ok()
+    }
+
+    /// Counts the damage that reads have found since the store was opened or replaced.
+    #[must_use]
+    pub fn read_faults(&self) -> revd_btree::ReadFaults {
+        self.tree.read_faults()
     }
 
     /// Takes the result of [`View::prefetch`] on a view of this store. The next transaction uses it

@@ -8,7 +8,7 @@ use super::space::PAGE_BYTES;
 use crate::error::Fatal;
 
 /// The store's format version and compaction progress.
-pub(super) const META: Table = Table(0);
+pub(crate) const META: Table = Table(0);
 /// The leases.
 pub(crate) const LEASES: Table = Table(1);
 /// The number of the first table that belongs to the application; the last is 15.

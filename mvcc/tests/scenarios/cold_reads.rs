@@ -90,7 +90,10 @@ fn a_page_that_is_read_again_is_verified_again() {
     for n in [5, 30] {
         let start = &value(n).into_bytes()[..10];
         let at = bytes.windows(10).position(|window| window == start).unwrap();
-        disk.damage(Path::new("tree"), at as u64, 1).unwrap();
+        // One wrong byte would be repaired.
+        for at in [at as u64, at as u64 + 1] {
+            disk.damage(Path::new("tree"), at, 1).unwrap();
+        }
         evict(&disk);
         // Readahead loads the page first.
         assert!(fatal(store.view().range(&Range::new(Interval::all()))).is_corruption());

@@ -2,6 +2,7 @@
 
 mod files;
 mod reads;
+mod salvage;
 mod space;
 mod writes;
 

@@ -192,7 +192,8 @@ fn flip_bits(parity: u64) {
     println!("bits of {} blocks: {} cases, {outcomes:?}", of.len / BLOCK, outcomes.total());
     assert!(outcomes.total() > 10_000 / one_in);
     assert!(outcomes.fell_back > 0 && outcomes.harmless > 0 && outcomes.lost_root == 0);
-    assert!(outcomes.reported_at_open > 0);
+    // Nodes are repaired, but the header in block 0 is not.
+    assert_eq!(outcomes.reported_at_open > 0, parity == 0);
 }
 
 // Split into two tests so that they run on two cores.
@@ -277,14 +278,19 @@ fn a_scrub_reports_corruption_in_an_open_store() {
     let mut reported = 0;
     for block in 0..blocks {
         let at = block * BLOCK + block * 37 % BLOCK;
-        disk.damage(path, at, 1).unwrap();
+        // One wrong byte would be repaired.
+        for at in [at, at ^ 1] {
+            disk.damage(path, at, 1).unwrap();
+        }
         if let Err(fatal) = scrub(&view) {
             assert!(fatal.is_corruption(), "block {block}: {fatal:?}");
             let Fatal::Tree(revd_btree::Error::Corrupt(found)) = fatal else { panic!("{fatal:?}") };
             assert_eq!((&*found.file, found.offset / BLOCK <= block), (path, true), "{found:?}");
             reported += 1;
         }
-        disk.damage(path, at, 1).unwrap();
+        for at in [at, at ^ 1] {
+            disk.damage(path, at, 1).unwrap();
+        }
     }
     scrub(&view).unwrap();
     println!("{reported} of {blocks} blocks hold what a scrub reads");
