@@ -58,7 +58,7 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         assert_eq!(member.pass(5).iter().any(|it| matches!(it, Event::Gap(..))), has_gap);
         assert_eq!(state(&member.archive, Target::Revision(50)).is_err(), has_gap);
         assert!(state(&member.archive, Target::Revision(121)).is_ok());
-        member.replica.maintain();
+        member.replica.process.pass(std::time::Duration::from_secs(2));
         assert!(member.replica.process.machine.store().bytes_in_use() < 1_000_000);
     }
 }
