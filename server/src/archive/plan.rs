@@ -82,7 +82,11 @@ impl Plan {
     }
 
     fn newest(point: &RestorePoint, deployment: u16) -> Result<Option<Self>, Error> {
-        let all = timelines(&point.location)?;
+        let mut all = timelines(&point.location)?;
+        // A name starts with the second in which its timeline began, which two may share.
+        all.sort_by_key(|it| {
+            (it.name().split('-').next().map(str::to_owned), it.highest_revision())
+        });
         if all.is_empty() {
             let is_foreign = |path: &Path| {
                 !path.file_name().and_then(|name| name.to_str()).is_some_and(Timeline::is_name)
@@ -94,17 +98,27 @@ impl Plan {
             }
             return Ok(None);
         }
-        let mut current = all.clone();
+        // A restored cluster that was lost before its first base and its first write adds nothing.
+        let mut used = &all[..];
+        while let [earlier @ .., last] = used
+            && !earlier.is_empty()
+            && last.spans().is_empty()
+            && last.highest_revision() == Timeline::next_revision(earlier)
+        {
+            used = earlier;
+        }
+        let mut current = used.to_vec();
         Timeline::retain_current(&mut current);
         // A restored cluster starts above all revisions, unlike one that started empty by mistake.
-        let highest = all.iter().map(Timeline::highest_revision).max();
+        let highest = used.iter().map(Timeline::highest_revision).max();
         let only = current
             .first()
-            .filter(|it| current.len() == 1 && Some(it.highest_revision()) == highest);
+            .filter(|it| current.len() == 1 && Some(it.highest_revision()) == highest)
+            .filter(|it| !it.spans().is_empty());
         // A copy or a clone may have written to this archive after its original had stopped.
         let is_own = |timeline: &Timeline| timeline.deployment() == deployment;
         let is_successor = |newest: &&Timeline| {
-            let mut others = all.iter().filter(|other| other.name() != newest.name());
+            let mut others = used.iter().filter(|other| other.name() != newest.name());
             is_own(newest) || !others.any(|it| is_own(it) || it.cluster() == newest.cluster())
         };
         Self::choose(&all, only.filter(is_successor).map(Timeline::name), point, None).map(Some)

@@ -114,3 +114,31 @@ async fn founders_do_not_take_the_timeline_of_a_copy_for_their_own() {
     original.start_member(0);
     original.server(0).logs("choose one with --cluster-restore-timeline").await;
 }
+
+#[tokio::test]
+async fn a_timeline_without_a_base_is_skipped_unless_it_has_writes() {
+    let store = Store::new();
+    fs::create_dir_all(store.path("archive")).unwrap();
+    let mut cluster = configure(&store, 1);
+    cluster.start_member(0);
+    set(&mut cluster, "first").await;
+    archived(&mut cluster).await;
+    destroy(&mut cluster);
+    let bases = || {
+        let timelines = fs::read_dir(store.path("archive")).unwrap();
+        timelines.map(|it| it.unwrap().path().join("bases")).filter(|it| it.exists())
+    };
+    let first = bases().next().unwrap();
+    for writes in [false, true] {
+        cluster.start_member(0);
+        assert_eq!(value(&mut cluster, 0).await, "first");
+        if writes {
+            set(&mut cluster, "second").await;
+        }
+        archived(&mut cluster).await;
+        destroy(&mut cluster);
+        fs::remove_dir_all(bases().find(|it| *it != first).unwrap()).unwrap();
+    }
+    cluster.start_member(0);
+    cluster.server(0).logs("choose one with --cluster-restore-timeline").await;
+}
