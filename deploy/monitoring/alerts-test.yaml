@@ -359,6 +359,19 @@ tests:
           - {labels: '{alertname="RevdMigrationLagging"}', value: 1}
           - {labels: '{alertname="RevdMembershipBlocked"}', value: 1}
 
+  - name: one member recovers from damage at once, and later another does not
+    interval: 1m
+    input_series:
+      - {series: 'revd_data_damaged{job="kv",instance="a"}', values: 0 1 0x20}
+      - {series: 'revd_data_damaged{job="kv",instance="b"}', values: 0x10 1x10}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[10m])
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RevdDataDamaged"}', value: 1}
+
   - name: an archive survives a brief outage, then fails for 45 min and continues after a gap
     interval: 1m
     input_series:

@@ -76,6 +76,17 @@ groups:
             {{ $labels.cause }}. The cluster works without it, but may not survive another failure.
           runbook: docs/operations/troubleshooting.md#a-member-is-degraded
 
+      - alert: RevdDataDamaged
+        expr: revd_data_damaged == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A revd member cannot read all of its data.
+          description: >-
+            Some reads and all snapshots fail at {{ $labels.instance }} of {{ $labels.job }}.
+            `revctl doctor` names the keys and the remedy.
+          runbook: docs/operations/troubleshooting.md#corruption
+
       - alert: RevdMembershipBlocked
         expr: revd_membership_blocked == 1
         for: 10m

@@ -58,6 +58,7 @@ mod clock;
 #[doc(hidden)]
 mod compat;
 mod config;
+mod damage;
 mod error;
 mod handle;
 mod health;

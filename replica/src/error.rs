@@ -83,7 +83,8 @@ pub enum OpenError {
     /// this member.
     #[error(
         "{source}; nothing was changed; this member cannot recover from its peers, because there \
-         is no majority of voters without it: restore the data directory from a backup"
+         is no majority of voters without it: restore the data directory from a backup, or copy \
+         what is intact with `revctl salvage DATA-DIR NEW-DIR`"
     )]
     Alone {
         /// The corruption that was found.
@@ -172,6 +173,16 @@ pub enum Fatal {
     /// Raft rejected an input from the local driver, or a WAL record is not a Raft entry.
     #[error("internal Raft error: {0}")]
     Consensus(String),
+    /// Data that the member needs is unreadable, and its peers have a quorum without it.
+    #[error("{0}")]
+    Damaged(String),
+    /// The member has committed entries that its leader lacks, and may have their only copy.
+    #[error(
+        "this member has writes that its leader lacks; the others were probably restored from \
+         older copies. To keep their state, remove this member and add it again with an empty data \
+         directory. To keep this member's, stop them and start it with --force-new-cluster"
+    )]
+    Conflict,
 }
 
 impl Fatal {
@@ -186,7 +197,7 @@ impl Fatal {
                 Some(Lost::Tree)
             }
             Self::Reopen(error) if error.is_corruption() => Some(Lost::Tree),
-            Self::Differs(_) | Self::LaterCopy => Some(Lost::Tree),
+            Self::Differs(_) | Self::LaterCopy | Self::Damaged(_) => Some(Lost::Tree),
             Self::Log(revd_wal::Error::Corrupt(_)) | Self::OldCopy(_) => Some(Lost::Log),
             _ => None,
         }

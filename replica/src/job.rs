@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use revd_mvcc as mvcc;
+use revd_mvcc::internal::{DamageReport, KnownDamage};
 use revd_raft::{Fetch, Fetched, Index, Persist, PersistNumber};
 
 use crate::error::Fatal;
@@ -102,6 +103,8 @@ pub struct Scrubbed {
     pub bytes: u64,
     /// Where the next step starts; `None` after the last step.
     pub(crate) next: Option<mvcc::ScrubPosition>,
+    /// The known damage and its report, if either may have changed.
+    pub(crate) damage: Option<Box<(KnownDamage, Option<DamageReport>)>>,
     pub(crate) in_flight: Arc<()>,
 }
 
@@ -142,9 +145,19 @@ pub struct EndRefillJob {
 /// See [`Job::Scrub`].
 #[derive(Debug)]
 pub struct ScrubJob {
-    pub(crate) scrub: mvcc::ScrubJob,
+    pub(crate) view: mvcc::View,
+    pub(crate) step: ScrubStep,
     /// The state machine holds a weak reference to see whether this job or its result still exists.
     pub(crate) in_flight: Arc<()>,
+}
+
+/// A position, and the bytes to read from there.
+#[derive(Debug)]
+pub(crate) enum ScrubStep {
+    /// Fails at any damage.
+    Strict(mvcc::ScrubPosition, u64),
+    /// Adds to the known damage. Without a position, reads that again instead.
+    Tolerant(KnownDamage, Option<(mvcc::ScrubPosition, u64)>),
 }
 
 /// See [`Job::Checkpoint`].
@@ -197,10 +210,7 @@ impl Job {
                 Ok(JobDone::Tree(done))
             }
             Self::Sweep(job) => Ok(JobDone::Tree(TreeDone::Swept(job.run()?))),
-            Self::Scrub(ScrubJob { scrub, in_flight }) => {
-                let mvcc::ScrubProgress { next, bytes } = scrub.run()?;
-                Ok(JobDone::Tree(TreeDone::Scrubbed(Scrubbed { bytes, next, in_flight })))
-            }
+            Self::Scrub(job) => Ok(JobDone::Tree(TreeDone::Scrubbed(job.run()?))),
             Self::Install(job) => Ok(JobDone::Installed(Box::new(job.run()?))),
             Self::EndRefill(job) => {
                 job.peer_recovery.end().map_err(Fatal::Refill)?;
@@ -263,6 +273,27 @@ impl ReleaseJob {
     }
 }
 
+impl ScrubJob {
+    fn run(self) -> Result<Scrubbed, mvcc::Fatal> {
+        let Self { view, step, in_flight } = self;
+        let (mvcc::ScrubProgress { next, bytes }, changed) = match step {
+            ScrubStep::Strict(at, bytes) => {
+                (mvcc::ScrubJob::new(view.clone(), at, bytes).run()?, None)
+            }
+            ScrubStep::Tolerant(before, Some((at, bytes))) => {
+                let mut known = before.clone();
+                (known.scrub(&view, at, bytes)?, Some(known).filter(|known| *known != before))
+            }
+            ScrubStep::Tolerant(mut known, None) => {
+                known.recheck(&view)?;
+                (mvcc::ScrubProgress { next: None, bytes: 0 }, Some(known))
+            }
+        };
+        let damage = changed.map(|known| Box::new((known.clone(), known.report(&view))));
+        Ok(Scrubbed { bytes, next, damage, in_flight })
+    }
+}
+
 impl FetchJob {
     fn run(self) -> Result<LogDone, Fatal> {
         let Fetch { number, first, last, max_bytes } = self.fetch;
@@ -271,7 +302,10 @@ impl FetchJob {
             // The log no longer has these entries. Either they were released, and Raft accepts an
             // empty result; or they were truncated, and Raft no longer waits for them.
             Err(_) if !self.log.holds(first, last) => Vec::new(),
-            Err(fatal) => return Err(fatal),
+            Err(fatal) => {
+                self.log.failed_fetches.lock().push(self.fetch);
+                return Err(fatal);
+            }
         };
         Ok(LogDone::Fetched(Fetched { number, entries }))
     }

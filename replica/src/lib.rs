@@ -134,6 +134,7 @@ pub use self::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::event_loop::*;
+    pub use crate::recovery::salvage::{Salvaged, salvage, table_contents};
 }
 
 // For revd's other crates, and released.

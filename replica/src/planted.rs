@@ -152,6 +152,8 @@ pub enum Bug {
     ServeFailedReads,
     /// A write that has timed out is reported as not applied, so that its client repeats it.
     TimeoutMeansNotApplied,
+    /// A damaged member discards its files although the quorum needs it.
+    LeaveWithoutQuorum,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -43,7 +43,11 @@ impl ServerHost {
             Event::Resigned(transfer) => log::resigned(state.consensus.status().id, transfer),
             Event::DegradedTransferee(id) => log::degraded_transferee(id),
             Event::Transferred(id) => log::transferred(id),
-            Event::CommittedConflict => log::committed_conflict(Instant::now()),
+            Event::ReadFaults { repaired, unreadable } => log::read_faults(repaired, unreadable),
+            Event::Damage(report) => {
+                log::damage(report.map(|it| &**it), state.machine.members().iter().len())
+            }
+            Event::OldEntriesDamaged(error) => log::old_entries_damaged(error),
             Event::Promoting(id) => log::promoting(id.0),
             Event::Removed => log::own_removal(state.consensus.status().id),
             Event::OwnUrls(verdict) => self.log_own_urls(verdict, state),

@@ -63,7 +63,8 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
 
 /// Tells the operator why a member that has lost data cannot restart, and what to do.
 pub(super) const CANNOT_RECOVER: &str = "this member cannot recover from its peers, because the \
-    other voters are not a majority: restore the data directory from a backup";
+    other voters are not a majority: restore the data directory from a backup, or copy what is \
+    intact with `revctl salvage DATA-DIR NEW-DIR`";
 
 /// The member has lost data, and will recover it from its peers after a restart.
 pub(super) fn lost(lost: Lost, fatal: &Fatal) {
@@ -205,16 +206,31 @@ pub(super) fn urls_in_use(member: u64, kept: &[String], taken: &[String]) {
     );
 }
 
-/// The leader lacks entries that this member has committed. It retries with every heartbeat.
-pub(super) fn committed_conflict(now: Instant) {
-    static LIMIT: WarningLimit = WarningLimit::new(Duration::from_secs(60));
+pub(super) fn no_descriptor(error: &revd_disk::Error, now: Instant) {
+    static LIMIT: WarningLimit = WarningLimit::new(Duration::from_secs(10));
     if LIMIT.should_warn(now) {
-        tracing::error!(
-            "this member has writes that its leader lacks, so it cannot follow; the others were \
-             probably restored from older copies. To keep their state, replace this member. To \
-             keep this member's, stop them and force a new cluster"
-        );
+        tracing::warn!(%error, "waiting for a file descriptor; raise the limit on open files");
     }
+}
+
+pub(super) fn read_faults(repaired: u64, unreadable: u64) {
+    tracing::warn!(
+        repaired,
+        unreadable,
+        "found damaged pages in the database file; check the disk"
+    );
+}
+
+pub(super) fn damage(report: Option<&revd_mvcc::internal::DamageReport>, members: usize) {
+    match report.map(|report| crate::damage::describe(report, members, true)) {
+        Some(error) => tracing::error!(error, "this member cannot read all of its data"),
+        None => tracing::info!("this member no longer needs any damaged data"),
+    }
+}
+
+pub(super) fn old_entries_damaged(fatal: &Fatal) {
+    let error = causes(fatal);
+    tracing::warn!(error, "dropping damaged WAL entries that the database has; check the disk");
 }
 
 /// The leader is automatically promoting a learner.
@@ -580,6 +596,11 @@ pub(super) fn resigned(member: NodeId, transfer: Transfer) {
             "transferee-member-id" = to,
             cause = cause.name(),
             "this member makes less progress than the others; transferring leadership"
+        ),
+        Reason::Damage => tracing::warn!(
+            "local-member-id" = member,
+            "transferee-member-id" = to,
+            "transferring leadership to a member without damaged data"
         ),
         Reason::Connectivity => tracing::warn!(
             "local-member-id" = member,

@@ -60,6 +60,11 @@ pub(super) fn count(event: &Event<'_>, state: State<'_>, shared: &Shared) {
             meters.compaction.record(took);
             meters.compacted();
         }
+        Event::ReadFaults { repaired, unreadable } => {
+            shared.storage_meters.damaged_reads.add(repaired + unreadable)
+        }
+        Event::OldEntriesDamaged(_) => shared.storage_meters.damaged_reads.add(1),
+        Event::Damage(report) => shared.storage_meters.is_damaged.set(report.is_some().into()),
         Event::Scrubbed { bytes, .. } => meters.scrubbed_bytes.add(bytes),
         _ => {}
     }

@@ -12,6 +12,7 @@
 //! thread, against the latest state that the core thread has made visible.
 
 mod commit_writer;
+mod descriptors;
 mod event_log;
 mod host;
 mod jobs;
@@ -134,6 +135,7 @@ impl Driver {
         bootstrap: Bootstrap,
     ) -> Result<(Handle, Driver, Report), DriverError> {
         let opening = Instant::now();
+        let disk: Arc<dyn Disk> = Arc::new(descriptors::RetryingDisk(disk));
         let Bootstrap { identity, founders, met, generation } = bootstrap;
         let settings = settings(&config, identity, founders);
         let is_forced =

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Error};
-use revd_replica::identity::{Addresses, Opening, Record};
+use revd_net::url::Urls;
+use revd_replica::identity::{Addresses, Opening, Placement, Record};
 use revd_replica::{Consensus, Machine, Report};
 
 use crate::peer::{Deployment, Origin, random};
@@ -41,17 +42,21 @@ impl RecordFile {
         opening.is_founder = report.is_new && origin == Some(Origin::Empty);
         opening.listed = Addresses::of(members.iter().flat_map(|member| &member.peer_urls));
         opening.random = random();
-        self.deployment.update(|admission| {
-            let record = Record::open(stored.clone(), admission.placement(), &opening);
-            if stored.is_some() && record.is_new_since(stored.as_ref()) {
-                tracing::warn!(
-                    "the data directory was moved or copied from other addresses; this member \
-                     connects only to members that have the new ones too. To change the \
-                     addresses one member at a time, keep one of the former ones in the list"
-                );
-            }
-            admission.open(status.id.0, record, stored);
-        });
+        let placement = self.deployment.admission().placement().clone();
+        let seems_moved =
+            |record: &Record| stored.is_some() && record.is_new_since(stored.as_ref());
+        let mut record = Record::open(stored.clone(), &placement, &opening);
+        // Other starts need no DNS lookup.
+        if let Some(own) =
+            members.get(status.id.0).filter(|_| seems_moved(&record) && !placement.is_self_managed)
+        {
+            opening.is_at_listed_address = share_address(&own.peer_urls, &placement.own_urls);
+            record = Record::open(stored.clone(), &placement, &opening);
+        }
+        self.deployment.update(|admission| admission.open(status.id.0, record, stored));
+        if self.deployment.admission().has_just_moved() && !consensus.is_lone() {
+            report_move(status.id.0, &placement);
+        }
         self.maintain(consensus, machine, Instant::now());
         Ok(self)
     }
@@ -73,4 +78,23 @@ impl RecordFile {
             }
         }
     }
+}
+
+fn share_address(listed: &[String], own: &[String]) -> bool {
+    let [listed, own] = [listed, own].map(|urls| Urls::parse(&urls.join(",")).unwrap_or_default());
+    own.iter().any(|url| listed.has_endpoint(url) == Ok(true))
+}
+
+fn report_move(member: u64, placement: &Placement) {
+    let remedy = match placement.is_self_managed {
+        true => "keep one of the former addresses in --cluster-peers".to_owned(),
+        false => format!(
+            "run `revctl member update {member:x} --peer-urls={}` against the others",
+            placement.own_urls.join(",")
+        ),
+    };
+    tracing::warn!(
+        "the data directory was moved or copied from other addresses; this member waits for \
+         members that have the new ones too. If only this member has moved, {remedy}"
+    );
 }

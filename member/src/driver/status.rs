@@ -28,6 +28,7 @@ impl ServerHost {
                 }
             }
             Event::Met { id, urls } => self.peers.meet(id.0, urls, machine.members()),
+            Event::Damage(report) => self.shared.cluster.write().damage = report.cloned(),
             Event::Committed(position) => self.commit_writer.update(position),
             Event::Ticked => {
                 self.peers.close_if_locked_out();

@@ -76,6 +76,7 @@ pub(crate) struct ClusterState {
     /// The IDs of removed members, sorted.
     pub(crate) removed: Arc<Vec<u64>>,
     pub(crate) alarms: Arc<Vec<Alarm>>,
+    pub(crate) damage: Option<Arc<revd_mvcc::internal::DamageReport>>,
     pub(crate) cluster_version: Option<Arc<str>>,
     pub(crate) downgrade_target: Option<Arc<str>>,
     /// Whether a live migration is in progress.

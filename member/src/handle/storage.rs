@@ -107,7 +107,9 @@ impl Handle {
     /// Reports corruption that a read has found. If the member can recover from its peers, it stops
     /// with [`Ended::Lost`](crate::Ended::Lost). Otherwise it keeps serving the data that it has.
     pub fn damaged(&self, error: revd_mvcc::Fatal) {
-        // The report may be dropped: one of many is enough, and a stopping member needs none.
-        let _ = self.shared.inbox.push(Request::Corrupted(error));
+        if error.is_unreadable() {
+            // The report may be dropped: one of many is enough, and a stopping member needs none.
+            let _ = self.shared.inbox.push(Request::Corrupted(error));
+        }
     }
 }

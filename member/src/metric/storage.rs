@@ -14,10 +14,12 @@ pub(crate) struct StorageMeters {
     pub(crate) compaction_read: Counter,
     pub(crate) compaction_backlog: Counter,
     pub(crate) cold_applies: Counter,
+    pub(crate) damaged_reads: Counter,
+    pub(crate) is_damaged: Counter,
 }
 
 impl StorageMeters {
-    pub(crate) fn metrics(&self, cold: ColdReads) -> [Metric; 5] {
+    pub(crate) fn metrics(&self, cold: ColdReads) -> [Metric; 7] {
         [
             Metric {
                 name: "revd_cold_reads_total",
@@ -33,6 +35,16 @@ impl StorageMeters {
                 name: "revd_cold_applies_total",
                 help: "Committed entries that waited for a read from disk, delaying later ones.",
                 value: Value::Counter(self.cold_applies.get()),
+            },
+            Metric {
+                name: "revd_damaged_pages_total",
+                help: "Damaged parts of this member's files that were found, even if repaired.",
+                value: Value::Counter(self.damaged_reads.get()),
+            },
+            Metric {
+                name: "revd_data_damaged",
+                help: "1 while this member cannot read data that reads or snapshots need.",
+                value: Value::Gauge(self.is_damaged.get() as i64),
             },
             Metric {
                 name: "revd_compaction_backlog_revisions",

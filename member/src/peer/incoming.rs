@@ -22,7 +22,7 @@ use super::outgoing::into_connection;
 use super::polled::{self, Polling};
 use super::routes::Routes;
 use super::traffic::Traffic;
-use super::{EventHandler, Origin, PeerEvent, SnapshotReceiver, logging};
+use super::{Deployment, EventHandler, Origin, PeerEvent, SnapshotReceiver, logging};
 
 /// The HTTP path of the stream handshake.
 pub const PATH: &str = "/revd/stream";
@@ -141,6 +141,10 @@ impl Arrivals {
         let origins = routes.origin().zip(Origin::from_headers(headers));
         let conflict = origins.filter(|(own, peer)| own.conflicts_with(*peer));
         let (from, is_valid) = (handshake.from, validated.is_ok() && conflict.is_none());
+        let claim = Deployment::claim_in(headers).filter(|_| is_valid);
+        if claim.is_some_and(|claim| routes.deployment.admission().on_dialled(&claim)) {
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
         let directory = (from, earlier_incarnation(headers));
         let earlier = Peer::Earlier(Some(directory), Some(&handshake.configured));
         let is_connected = connected_peers.of(from).is_some();

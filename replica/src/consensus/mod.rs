@@ -510,6 +510,27 @@ impl Consensus {
         self.log.wal().stats().available_bytes >= bytes.saturating_add(LOG_RESERVE_BYTES)
     }
 
+    /// The highest index at which a fetch starts that has failed.
+    pub(crate) fn last_failed_fetch(&self) -> Option<Index> {
+        self.log.failed_fetches.lock().iter().map(|fetch| fetch.first).max()
+    }
+
+    /// Releases the entries that a follower needs and the WAL cannot read, so that it gets a
+    /// snapshot instead. Returns whether that waits for a checkpoint of the `applied` entries.
+    pub(crate) fn drop_unreadable_entries(&mut self, applied: Index) -> Result<bool, Fatal> {
+        let Some(first) = self.last_failed_fetch() else { return Ok(false) };
+        if first > self.checkpointed {
+            return Ok(first <= applied);
+        }
+        self.release(self.checkpointed.next())?;
+        let failed =
+            Vec::from_iter(self.log.failed_fetches.lock().extract_if(.., |it| it.first <= first));
+        for revd_raft::Fetch { number, .. } in failed {
+            self.done(LogDone::Fetched(revd_raft::Fetched { number, entries: Vec::new() }))?;
+        }
+        Ok(false)
+    }
+
     fn release(&mut self, keep_from: Index) -> Result<(), Fatal> {
         if keep_from > self.released {
             self.handle_internal(RaftInput::Checkpointed(keep_from.previous()))?;

@@ -1,7 +1,9 @@
 //! What the event loop tells its host. It expects nothing in return.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use revd_mvcc::internal::DamageReport;
 use revd_raft::{Index, NodeId, Position, RaftError, RaftMessage, ReadId, RoleChange};
 
 use super::{OwnUrlsVerdict, Shortage};
@@ -91,7 +93,6 @@ pub enum Event<'a> {
     Resigned(Transfer),
     DegradedTransferee(NodeId),
     Transferred(NodeId),
-    CommittedConflict,
 
     // Membership.
     Promoting(NodeId),
@@ -124,6 +125,17 @@ pub enum Event<'a> {
     },
     /// Enough memory was freed to return it to the system.
     MemoryFreed,
+
+    // Damage.
+    /// Reads have found this many more damaged parts of the tree.
+    ReadFaults {
+        repaired: u64,
+        unreadable: u64,
+    },
+    /// The damage that calls may need has changed.
+    Damage(Option<&'a Arc<DamageReport>>),
+    /// The entries are dropped, and a follower that needs them gets a snapshot.
+    OldEntriesDamaged(&'a Fatal),
 
     // Maintenance.
     LogReleased(Index),

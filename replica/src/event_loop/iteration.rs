@@ -109,7 +109,6 @@ impl<H: Host> EventLoop<H> {
             self.drop_cancelled_calls();
         }
         requests.drain(..).try_for_each(|request| self.handle(request))?;
-        self.shutdown.check_corruption(&self.cx)?;
         self.failover.check_leader_silence(&mut self.cx);
         if self.batching.is_active() && Replication::of(&self.cx.consensus) == Replication::Idle {
             // No entry follows soon, with which the deferred messages could be sent.
@@ -156,16 +155,17 @@ impl<H: Host> EventLoop<H> {
             Request::PhysicallyCompacted(to) => self.maintenance.sweeps.wait(to, false, cx),
             Request::Defragment(to) => self.maintenance.sweeps.wait(to, true, cx),
             Request::OutOfSpace { is_over_quota } => admission.on_rejected(is_over_quota, cx)?,
-            Request::JobDone(done) => match done? {
-                JobDone::Log(done) => cx.consensus.done(done)?,
-                JobDone::Tree(done) => self.maintenance.done(done, admission, cx)?,
-                JobDone::Installed(installation) => self.on_installed(*installation)?,
-            },
+            Request::JobDone(done) => self.on_job_done(done)?,
+            // The member can still vote and acknowledge entries. Without peers, that is of no use.
+            Request::Prefetched(None) if !cx.consensus.is_lone() => {
+                cx.machine.prefetch_failed();
+                self.maintenance.damage.recheck_soon(cx.now);
+            }
             Request::Prefetched(done) => {
                 cx.machine.prefetched(done);
                 self.iteration.committed.get_or_insert_default();
             }
-            Request::Corrupted(error) => self.shutdown.corruption = Some(error),
+            Request::Corrupted(error) => self.maintenance.damage.found(error.into(), cx)?,
             Request::Failed(fatal) => return Err(fatal),
             Request::Stop => self.shutdown.is_requested = true,
             Request::Configure(change) => change(&mut cx.config),
@@ -173,6 +173,24 @@ impl<H: Host> EventLoop<H> {
             Request::Timer => {}
         }
         Ok(())
+    }
+
+    fn on_job_done(&mut self, done: Result<JobDone, Fatal>) -> Result<(), Fatal> {
+        let Self { cx, maintenance, .. } = self;
+        match done {
+            Ok(JobDone::Log(done)) => cx.consensus.done(done),
+            Ok(JobDone::Tree(done)) => {
+                if cx.machine.retry_prefetch() {
+                    self.iteration.committed.get_or_insert_default();
+                }
+                maintenance.done(done, &mut self.admission, cx)
+            }
+            Ok(JobDone::Installed(installation)) => self.on_installed(*installation),
+            Err(fatal) => {
+                maintenance.sweeps.job_failed(cx);
+                maintenance.damage.found(fatal, cx)
+            }
+        }
     }
 
     fn submit_waiting_calls(&mut self) -> Result<(), Fatal> {
@@ -449,7 +467,7 @@ impl<H: Host> EventLoop<H> {
             Err(error) if error.is_committed_conflict() && cx.host.has_just_moved() => {
                 return Err(Fatal::LaterCopy);
             }
-            Err(error) if error.is_committed_conflict() => cx.emit(Event::CommittedConflict),
+            Err(error) if error.is_committed_conflict() => return Err(Fatal::Conflict),
             Err(error) => cx.emit(Event::InputRejected(&error)),
             Ok(()) => {}
         }
@@ -467,6 +485,7 @@ impl<H: Host> EventLoop<H> {
         cx.host.discard(Box::new(installed.retired), None);
         cx.emit(Event::Installed(installed.position));
         self.membership.installed(cx);
+        self.maintenance.damage.installed(cx);
         cx.publish_status();
         cx.publish_sizes();
         cx.checkpoints.reclaim(cx.now);

@@ -1,10 +1,10 @@
-//! Starts the jobs on the database file: installations, sweeps, checkpoints, and the *scrub* (a
-//! scan for checksum errors).
+//! Starts the jobs on the database file: installations, sweeps, checkpoints and scrubs.
 
 use std::time::Duration;
 
 use super::admission::Admission;
 use super::checkpoints::CheckpointSchedule;
+use super::damage::Damage;
 use super::reclaim::{limit_spare_space, needs_space_of};
 use super::sweeps::Sweeps;
 use super::{Calls, Config, Context, Event, Host};
@@ -13,17 +13,12 @@ use crate::{ApplyResult, CommandType, Fatal, Now, Reconfigured, TreeDone};
 /// How long after a change the reported database size is updated.
 const SIZES_DELAY: Duration = Duration::from_millis(100);
 
-/// The scrub reads this many bytes per step. With the delay, that is at most 8 MiB/s.
-const SCRUB_STEP_BYTES: u64 = 2 << 20;
-const SCRUB_STEP_DELAY: Duration = Duration::from_millis(250);
-
 /// How often an idle member looks for history that its archiver has released.
 const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Maintenance<C: Calls> {
     pub(super) sweeps: Sweeps<C>,
-    /// When the next scrub step is due. `None` while one is running.
-    scrub_at: Option<Now>,
+    pub(super) damage: Damage,
     /// When to update the reported database size.
     sizes_at: Option<Now>,
     journal_at: Option<Now>,
@@ -35,7 +30,7 @@ impl<C: Calls> Maintenance<C> {
     pub(super) fn new(config: &Config, now: Now) -> Self {
         Self {
             sweeps: Sweeps::new(),
-            scrub_at: Some(now + config.scrub_delay),
+            damage: Damage::new(now + config.scrub_delay),
             sizes_at: None,
             journal_at: config.journal.then_some(now),
             spare_at: Some(now),
@@ -43,10 +38,10 @@ impl<C: Calls> Maintenance<C> {
     }
 
     pub(super) fn deadline(&self, cx: &Context<impl Host>) -> Option<Now> {
-        let Self { scrub_at, sizes_at, journal_at, spare_at, .. } = *self;
+        let Self { sizes_at, journal_at, spare_at, .. } = *self;
         let checkpoint = cx.checkpoints.due().filter(|_| cx.machine.can_begin_checkpoint());
-        let sweep = self.sweeps.deadline(cx);
-        [checkpoint, sweep, scrub_at, sizes_at, journal_at, spare_at].into_iter().flatten().min()
+        let (sweep, scrub) = (self.sweeps.deadline(cx), self.damage.deadline());
+        [checkpoint, sweep, scrub, sizes_at, journal_at, spare_at].into_iter().flatten().min()
     }
 
     /// Schedules what follows from applying entries of this many bytes.
@@ -91,13 +86,8 @@ impl<C: Calls> Maintenance<C> {
             self.journal_at = Some(now + JOURNAL_INTERVAL);
             limit_journal(admission.margin.current(cx), cx);
         }
-        self.sweeps.start(cx)?;
-        if is_due(self.scrub_at) {
-            let scrub = cx.machine.scrub(SCRUB_STEP_BYTES);
-            // A snapshot blocks the scrub.
-            self.scrub_at = scrub.is_none().then_some(now + SCRUB_STEP_DELAY);
-            scrub.into_iter().for_each(|job| cx.host.start_job(job));
-        }
+        self.sweeps.start(self.damage.is_known(), cx)?;
+        self.damage.poll(cx)?;
         if self.sizes_at.take_if(|at| *at <= now).is_some() {
             cx.publish_sizes();
         }
@@ -163,11 +153,9 @@ impl<C: Calls> Maintenance<C> {
                 // So keep scheduling one more until a checkpoint has nothing to write.
                 cx.checkpoints.reclaim(cx.now);
             }
-            TreeDone::Scrubbed(ref scrubbed) => {
-                let is_complete = scrubbed.next.is_none();
-                cx.emit(Event::Scrubbed { bytes: scrubbed.bytes, is_complete });
-                let delay = if is_complete { cx.config.scrub_interval } else { SCRUB_STEP_DELAY };
-                self.scrub_at = Some(cx.now + delay);
+            TreeDone::Scrubbed(scrubbed) => {
+                self.damage.scrubbed(scrubbed, cx);
+                return Ok(());
             }
         }
         cx.machine.done(done)?.map_or(Ok(()), |index| cx.consensus.checkpointed(index))

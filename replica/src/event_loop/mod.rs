@@ -20,6 +20,7 @@ mod admission;
 mod auto_compaction;
 mod batching;
 mod checkpoints;
+mod damage;
 mod failover;
 mod health;
 mod maintenance;

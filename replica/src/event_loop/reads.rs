@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Release;
 use std::time::Duration;
 
-use revd_raft::{ReadId, ReadReady};
+use revd_raft::{ReadId, ReadReady, Term};
 
 use super::outcome::to_call_error;
 use super::{Calls, Context, Event, Host, Responder};
@@ -24,11 +24,13 @@ const LINGER_MAX: Duration = Duration::from_millis(1);
 pub(super) struct LinearizableReads<C: Calls> {
     reads: Reads<Responder<C, ()>>,
     single_member: SingleMemberReads,
+    /// The term in which the last read index has arrived.
+    term: Term,
 }
 
 impl<C: Calls> Default for LinearizableReads<C> {
     fn default() -> Self {
-        Self { reads: Reads::default(), single_member: SingleMemberReads::default() }
+        Self { reads: Reads::default(), single_member: SingleMemberReads::default(), term: Term(0) }
     }
 }
 
@@ -67,6 +69,7 @@ impl<C: Calls> LinearizableReads<C> {
         cx.shared.leases.lock().read_known(&mut cx.consensus, read.id, cx.now);
         cx.monitor(|monitor, _| monitor.read_known(read));
         self.reads.known(read);
+        self.term = cx.role.term;
     }
 
     /// The leader was lost, so the reads wait for a read index from the next one.
@@ -86,7 +89,11 @@ impl<C: Calls> LinearizableReads<C> {
 
     /// Responds to the reads whose index is applied.
     pub(super) fn respond(&mut self, cx: &Context<impl Host>) {
-        self.reads.ready(cx.machine.applied().index).for_each(|it| C::send(it, Ok(())));
+        // After volumes were rolled back unevenly, other entries than the leader's may be applied.
+        let applied = cx.machine.applied();
+        if applied.term >= self.term {
+            self.reads.ready(applied.index).for_each(|it| C::send(it, Ok(())));
+        }
     }
 
     pub(super) fn drop_cancelled_calls(&mut self) {

@@ -20,8 +20,6 @@ pub enum Ended {
 #[derive(Debug, Default)]
 pub(super) struct Shutdown {
     pub(super) is_requested: bool,
-    /// What a read has found. It was returned to the reader, and logged.
-    pub(super) corruption: Option<revd_mvcc::Fatal>,
     reason: Option<Ended>,
     has_checkpointed: bool,
 }
@@ -68,17 +66,5 @@ impl Shutdown {
             Err(fatal) if !fatal.is_full() => Err(fatal),
             _ => Ok(self.reason),
         }
-    }
-
-    /// A corrupt member continues until the connected voters form a majority without it.
-    pub(super) fn check_corruption(&mut self, cx: &Context<impl Host>) -> Result<(), Fatal> {
-        let is_spare = |_: &mut _| {
-            let configuration = cx.machine.configuration();
-            [configuration.voters(), configuration.outgoing()].iter().all(|voters| {
-                let connected = voters.iter().filter(|id| cx.host.is_connected(**id));
-                voters.is_empty() || 2 * connected.count() > voters.len()
-            })
-        };
-        self.corruption.take_if(is_spare).map_or(Ok(()), |error| Err(error.into()))
     }
 }

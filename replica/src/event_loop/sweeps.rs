@@ -24,6 +24,9 @@ const PAUSE_PER_CORE_TIME: u32 = 19;
 /// The longest adaptive pause, and the retry interval while no step can start.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
+/// The retry interval for a step that needs a damaged leaf.
+const FAILED_STEP_DELAY: Duration = Duration::from_secs(10);
+
 /// The longest pause that an operator can configure.
 const CONFIGURED_PAUSE_MAX: Duration = Duration::from_secs(86_400);
 
@@ -57,7 +60,7 @@ impl<C: Calls> Sweeps<C> {
 
     /// Returns when the next step is due, if one is waiting.
     pub(super) fn deadline(&self, cx: &Context<impl Host>) -> Option<Now> {
-        if !cx.machine.is_compacting() || cx.machine.is_sweeping() {
+        if !cx.machine.is_compacting() || self.step.is_some() {
             return None;
         }
         let unfinished = cx.machine.store().unfinished_compactions();
@@ -67,16 +70,20 @@ impl<C: Calls> Sweeps<C> {
         self.retry_at.or(self.pause.map(end))
     }
 
-    pub(super) fn start(&mut self, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
+    pub(super) fn start(
+        &mut self,
+        is_damaged: bool,
+        cx: &mut Context<impl Host>,
+    ) -> Result<(), Fatal> {
         let has_space = cx.host.volumes().is_ample() && !is_short_of_space(cx);
-        cx.machine.store.postpone_sweeps(has_space && self.waiters.is_empty());
+        cx.machine.store.postpone_sweeps(has_space && !is_damaged && self.waiters.is_empty());
         let is_compacting = cx.machine.is_compacting();
         cx.shared.is_compacting.store(is_compacting, Relaxed);
         if !is_compacting {
             (self.since, self.pause, self.retry_at) = (None, None, None);
             return Ok(());
         }
-        if cx.machine.is_sweeping() || self.deadline(cx).is_some_and(|at| cx.now < at) {
+        if self.step.is_some() || self.deadline(cx).is_some_and(|at| cx.now < at) {
             return Ok(());
         }
         let start = cx.host.now();
@@ -120,6 +127,13 @@ impl<C: Calls> Sweeps<C> {
             cx.emit(Event::Compacted { took: end - since });
         }
         Ok(())
+    }
+
+    /// Called when any job has failed. If that was the running step, it is repeated later.
+    pub(super) fn job_failed(&mut self, cx: &Context<impl Host>) {
+        if self.step.take_if(|_| !cx.machine.is_sweeping()).is_some() {
+            self.retry_at = Some(cx.now + FAILED_STEP_DELAY);
+        }
     }
 
     pub(super) fn wait(

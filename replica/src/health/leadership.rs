@@ -7,6 +7,8 @@
 //! 3. A healthy voter is cut off from it, and another voter reaches both.
 //! 4. A healthy voter has a higher priority.
 //!
+//! A leader with damaged files can send no snapshot, so any intact voter is preferred to it.
+//!
 //! A member that has given up leadership for one of the first three backs off: for a growing time,
 //! it takes over only from a degraded leader, or from one that reaches fewer voters.
 
@@ -53,6 +55,8 @@ pub enum Reason {
     Connectivity,
     /// The successor has a higher priority.
     Priority,
+    /// Its files are damaged, and the successor's are not.
+    Damage,
 }
 
 /// A decision to give up leadership.
@@ -353,6 +357,11 @@ impl Monitor {
 
     /// The third and the fourth reason.
     fn better(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
+        if self.damaged_since.is_some() {
+            return self
+                .best(consensus, now, is_fit)
+                .map(|to| Transfer { to, reason: Reason::Damage });
+        }
         if self.sends_snapshot(now) {
             return None;
         }
@@ -380,7 +389,7 @@ impl Monitor {
         incomplete_since.is_some_and(|since| now.since(since) >= time)
             && report.reached > active
             && report.is_healthy()
-            && !report.is_cut_off
+            && !(report.is_cut_off || report.is_damaged)
     }
 
     fn is_preferred(&self, report: &Report, now: Now) -> bool {
@@ -420,5 +429,9 @@ impl Monitor {
 
 /// Whether a member may take over from a leader that has no fault.
 fn is_fit(report: &Report) -> bool {
-    report.is_healthy() && !report.is_degraded && !report.is_cut_off && !report.is_backing_off
+    report.is_healthy()
+        && !report.is_degraded
+        && !report.is_cut_off
+        && !report.is_backing_off
+        && !report.is_damaged
 }

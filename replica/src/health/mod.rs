@@ -106,6 +106,7 @@ pub struct Monitor {
     leadership: Leadership,
     role: RoleChange,
     is_catching_up: bool,
+    damaged_since: Option<Now>,
     /// Until when a large message counts as arriving.
     receiving_until: Now,
     /// The same for a snapshot.
@@ -140,6 +141,7 @@ impl Monitor {
             leadership: Leadership::new(timeout, now),
             role: RoleChange::default(),
             is_catching_up: false,
+            damaged_since: None,
             receiving_until: Now(0),
             receiving_snapshot_until: Now(0),
             surveys_until: Now(0),
@@ -239,6 +241,19 @@ impl Monitor {
         self.cut_off_until = now.plus(self.options.election_timeout);
     }
 
+    pub(crate) fn set_damaged(&mut self, is_damaged: bool, now: Now) {
+        self.damaged_since = is_damaged.then(|| self.damaged_since.unwrap_or(now));
+    }
+
+    /// Whether this damaged member may discard its files, because intact peers form a quorum.
+    pub(crate) fn may_leave(&self, now: Now) -> bool {
+        // By then each current report was made after this member began to report its damage. So of
+        // two damaged members, at least one knows of the other.
+        let is_announced = |since| now.since(since) >= 2 * self.options.election_timeout;
+        let is_intact = |it: &Report| !it.is_damaged && it.is_healthy();
+        self.damaged_since.is_some_and(is_announced) && self.peers.others_are_quorum(now, is_intact)
+    }
+
     /// How to ask the peers for their reports now, if at all. Call it at least four times per
     /// election timeout, on a thread that the disk cannot block.
     #[must_use]
@@ -262,6 +277,7 @@ impl Monitor {
             || self.peers.voters(now).any(Report::is_stranded)
             || self.leadership.needs_reports(self.check.allowance(), now)
             || self.space.has_foreign_alarm()
+            || self.damaged_since.is_some()
     }
 
     /// Reports an urgent survey by a peer, which needs to know whom this member reaches.
@@ -295,6 +311,7 @@ impl Monitor {
             is_cut_off: self.is_cut_off(now),
             has_bad_links: self.links.are_bad(now),
             is_catching_up: self.is_catching_up,
+            is_damaged: self.damaged_since.is_some(),
             is_receiving: now < self.receiving_until,
             is_receiving_snapshot: now < self.receiving_snapshot_until,
             has_ample_quota: self.space.has_ample_quota,

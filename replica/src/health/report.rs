@@ -81,6 +81,8 @@ pub struct Report {
     pub has_bad_links: bool,
     /// It is installing a snapshot or recovering lost data, and so cannot help a quorum yet.
     pub is_catching_up: bool,
+    /// It cannot read all of its data, and so can send no snapshot.
+    pub is_damaged: bool,
     /// It is in the middle of receiving a large message.
     pub is_receiving: bool,
     /// A part of a snapshot has recently arrived there.

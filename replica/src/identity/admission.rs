@@ -235,6 +235,23 @@ impl Admission {
         Ok(())
     }
 
+    /// Reports that a peer has dialled this process as its member. If the directory seems to be a
+    /// copy, and this is a peer of the original, then their member list proves it to have moved.
+    ///
+    /// Returns whether the peer must retry, because that is not on disk yet.
+    pub fn on_dialled(&mut self, claim: &Claim) -> bool {
+        let OpenMember { record, stored, term, .. } = &mut self.member;
+        if self.placement.is_self_managed {
+            return false;
+        }
+        record.return_to(claim, *term);
+        let has_returned = |stored: &Record| {
+            stored.incarnations().own != record.incarnations().own
+                && !record.is_new_since(Some(stored))
+        };
+        stored.as_ref().is_some_and(has_returned)
+    }
+
     /// Checks a peer before its request is served, or before its response is believed.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Error, Open, replace_file};
 
-use super::{Addresses, Placement};
+use super::{Addresses, Claim, Placement};
 use crate::planted::{Bug, planted};
 
 /// The name of the file in the member's directory.
@@ -74,6 +74,8 @@ pub struct Opening {
     pub generation: u64,
     /// The addresses in the member list.
     pub listed: Addresses,
+    /// Whether the member advertises an address of its entry in that list, under whatever name.
+    pub is_at_listed_address: bool,
     /// Whether the directory was created from a snapshot, or from etcd's files.
     pub is_restored: bool,
     /// Whether the member has just been created empty, as one of its cluster's initial members.
@@ -106,13 +108,21 @@ impl Record {
             })
         };
         let former = record.former.take().filter(|_| opening.term <= record.current.term);
+        // etcd ignores `--initial-cluster` after the first start, so it alone proves no move.
+        let has_stayed = opening.is_at_listed_address && !placement.is_self_managed;
+        let names_former =
+            !placement.is_self_managed && record.current.foreign.overlaps(&configured);
         match former {
-            Some(former) if is_elsewhere(&record.current) => record.current = former,
+            Some(former) if is_elsewhere(&record.current) || names_former => {
+                record.current = former
+            }
             former => record.former = former,
         }
         let listed = opening.listed.without(&record.current.foreign);
         let is_unlisted = !configured.is_empty() && !listed.overlaps(&configured);
-        let has_moved = is_elsewhere(&record.current) && (placement.is_self_managed || is_unlisted);
+        let has_moved = is_elsewhere(&record.current)
+            && (placement.is_self_managed || is_unlisted)
+            && !has_stayed;
         // Either a member that is joining, or a copy for which an earlier release kept no record.
         let is_unregistered = record.current.deployment.is_none()
             && !listed.overlaps(&Addresses::of(&placement.own_urls));
@@ -164,6 +174,19 @@ impl Record {
         let earlier = stored.into_iter().flat_map(|it| it.former.iter().chain([&it.current]));
         let own = self.current.known.own;
         own != 0 && earlier.map(|it| it.known.own).all(|earlier| earlier != own)
+    }
+
+    /// Resumes the former incarnation if `claim` comes from one of its peers, unless the current
+    /// one has had effect.
+    pub(super) fn return_to(&mut self, claim: &Claim, term: u64) {
+        let (has_effect, foreign) = (self.has_effect(term), &self.current.foreign);
+        let is_peer = |former: &mut Incarnation| match former.known.peers.get(&claim.member) {
+            Some(known) => claim.incarnation == Some(*known),
+            None => claim.addresses.overlaps(foreign),
+        };
+        if let Some(former) = self.former.take_if(|former| !has_effect && is_peer(former)) {
+            self.current = Incarnation { deployment: self.current.deployment.take(), ..former };
+        }
     }
 
     pub(super) const fn has_just_moved(&self) -> bool {

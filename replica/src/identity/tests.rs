@@ -124,3 +124,20 @@ fn a_history_begins_again_with_a_move_a_generation_or_a_secret() {
     assert_eq!(own.history_start(1, 40), 40);
     assert_eq!(start(Some(&record), "x y z", 5).1.history_start(0, 50), 50);
 }
+
+#[test]
+fn a_moved_directory_returns_only_if_a_former_peer_dials_it_before_an_election() {
+    let (home, original) = start(None, "a b c", 5);
+    let (_, mut moved) = start(Some(&home), "x", 5);
+    assert!(!moved.on_dialled(&start(Some(&home), "y x z", 5).1.claim()), "another copy");
+    let mut elected = moved.clone();
+    elected.maintain(6, 5);
+    assert!(!elected.on_dialled(&original.claim()));
+    assert_eq!([&moved, &elected].map(|it| it.claim().incarnation), [Some(105); 2]);
+
+    assert!(moved.on_dialled(&original.claim()), "a crash would undo it");
+    let record = moved.maintain(5, 5).unwrap().clone();
+    moved.on_stored(record.clone());
+    assert!(!moved.on_dialled(&original.claim()));
+    assert_eq!(start(Some(&record), "x", 6).1.claim().incarnation, Some(0));
+}

@@ -29,6 +29,8 @@ pub(crate) const RECORD_HEADER_BYTES: usize = Entry::HEADER_BYTES;
 pub struct LogStore {
     wal: Wal,
     vote: Mutex<VoteFile>,
+    /// Raft still waits for these. It has one fetch at most for each peer, and one for itself.
+    pub(crate) failed_fetches: Mutex<Vec<revd_raft::Fetch>>,
 }
 
 /// The file sizes of a member's WAL.
@@ -63,7 +65,7 @@ impl LogStore {
     }
 
     pub(crate) fn new(wal: Wal, vote: VoteFile) -> Self {
-        Self { wal, vote: Mutex::new(vote) }
+        Self { wal, vote: Mutex::new(vote), failed_fetches: Mutex::default() }
     }
 
     /// The identity of the member that owns the log.

@@ -100,7 +100,7 @@ pub fn survive(
 }
 
 /// Persists and applies the entry that removes all other members.
-fn remove_others(
+pub(super) fn remove_others(
     machine: &mut Machine,
     log: &LogStore,
     term: Term,

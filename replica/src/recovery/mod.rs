@@ -10,4 +10,5 @@ pub mod force_new_cluster;
 pub mod from_peers;
 pub mod import;
 pub mod recover;
+pub(crate) mod salvage;
 pub mod stopped;

@@ -30,7 +30,7 @@ use crate::command::{
 };
 use crate::consensus::Committed;
 use crate::error::Fatal;
-use crate::job::{CheckpointJob, Job, ScrubJob, Scrubbed, TreeDone};
+use crate::job::{CheckpointJob, Job, ScrubJob, ScrubStep, Scrubbed, TreeDone};
 use crate::journal::{self, Recorder};
 use crate::maintenance::backup;
 use crate::maintenance::corruption_check::HashHistory;
@@ -454,13 +454,16 @@ impl Machine {
     /// Returns the next step of the scrub, which re-reads and verifies the whole tree. `None` while
     /// a step is in flight. After the last step the scrub starts over.
     pub fn scrub(&mut self, max_bytes: u64) -> Option<Job> {
+        self.scrub_job(ScrubStep::Strict(self.scrub_at, max_bytes))
+    }
+
+    pub(crate) fn scrub_job(&mut self, step: ScrubStep) -> Option<Job> {
         if self.is_scrubbing() || self.installing.is_some() {
             return None;
         }
         let in_flight = Arc::new(());
         self.scrubbing = Arc::downgrade(&in_flight);
-        let scrub = mvcc::ScrubJob::new(self.store.view(), self.scrub_at, max_bytes);
-        Some(Job::Scrub(ScrubJob { scrub, in_flight }))
+        Some(Job::Scrub(ScrubJob { view: self.view(), step, in_flight }))
     }
 
     /// Whether the scrub is between two passes, so that its next step is the first.

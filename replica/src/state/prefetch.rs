@@ -29,6 +29,8 @@ pub(super) enum Prefetching {
     Idle,
     Due(Prefetch),
     Running,
+    /// The pages are unreadable.
+    Failed,
     /// The next entry is applied without another check, since its pages may exceed the memory.
     Done,
 }
@@ -84,6 +86,20 @@ impl Machine {
         }
     }
 
+    /// Keeps the next entry waiting although its prefetch has ended, since applying it would fail.
+    pub(crate) fn prefetch_failed(&mut self) {
+        self.prefetching = Prefetching::Failed;
+    }
+
+    /// Returns whether an entry has waited for this.
+    pub(crate) fn retry_prefetch(&mut self) -> bool {
+        let has_failed = matches!(self.prefetching, Prefetching::Failed);
+        if has_failed {
+            self.prefetching = Prefetching::Idle;
+        }
+        has_failed
+    }
+
     /// Whether the next entry, which has this command, must wait for a job.
     pub(super) fn awaits_pages(&mut self, command: &RaftCommand) -> bool {
         match self.prefetching {
@@ -93,8 +109,8 @@ impl Machine {
                 }
             }
             Prefetching::Done => self.prefetching = Prefetching::Idle,
-            Prefetching::Disabled | Prefetching::Due(_) | Prefetching::Running => {}
+            _ => {}
         }
-        matches!(self.prefetching, Prefetching::Due(_) | Prefetching::Running)
+        matches!(self.prefetching, Prefetching::Due(_) | Prefetching::Running | Prefetching::Failed)
     }
 }

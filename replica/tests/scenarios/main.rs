@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod apply_memory;
+mod event_loop;
 mod full_disk;
 mod growth;
 mod jobs;

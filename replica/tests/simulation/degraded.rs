@@ -18,6 +18,9 @@ const CHOICE_DEADLINE: Time = 20 * SECOND;
 /// The deadline for each step. It allows for the backoffs that the chaotic phase has caused.
 const STEP_DEADLINE: Time = 60 * SECOND;
 
+/// For how long a member keeps its NOSPACE alarm after its quota was raised.
+const ALARM_DELAY: Time = 60 * SECOND;
+
 /// For how many election timeouts interruptions are measured, and the longest one allowed. The
 /// simulated network and disks are slower than the election timeout is meant for.
 const STEADY_TIMEOUTS: u64 = 10;
@@ -35,8 +38,9 @@ impl World {
                 None => return Ok(()),
             }
         };
+        let alarm_end = self.time + self.plan.config.quota.map_or(0, |_| ALARM_DELAY);
         self.heal_only(&healthy);
-        self.check_operations()
+        self.check_operations(alarm_end)
             .and_then(|()| self.check_steady())
             .and_then(|()| self.check_compaction())
             .and_then(|()| self.check_membership())
@@ -116,8 +120,14 @@ impl World {
     }
 
     /// Waits until each healthy voter has served a put, a linearizable read, a renewal and a watch.
-    fn check_operations(&mut self) -> Checked {
+    fn check_operations(&mut self, alarm_end: Time) -> Checked {
         self.clients.completed.clear();
+        self.clients.awaited = Some(Operation::Put);
+        while self.time < alarm_end
+            && !self.clients.completed.iter().any(|it| it.1 == Operation::Put)
+        {
+            self.pass(100 * MS)?;
+        }
         for operation in [Operation::Put, Operation::Read, Operation::Renew] {
             self.clients.awaited = Some(operation);
             self.require(&format!("each serves {operation:?}"), |world| {

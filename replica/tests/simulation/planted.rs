@@ -99,7 +99,7 @@ const KNOWN_SEEDS: &[(Bug, u64)] = &[
     (Replica(CheckpointOnlyWhenDurable), 69),
     (Replica(DoubtAgain), 3),
     (Replica(ForgetAlarms), 21),
-    (Replica(ForgetRefill), 6),
+    (Replica(ForgetRefill), 7),
     (Replica(ForgetSource), 3),
     (Replica(InstallWithoutUsers), 10),
     (Replica(RenewDeposed), 6),

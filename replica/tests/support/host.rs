@@ -61,6 +61,7 @@ pub(crate) struct TestHost {
     /// What is to be written to the commit file.
     pub(crate) committed: Option<Position>,
     pub(crate) pulse: Option<Pulse>,
+    pub(crate) damage: Option<std::sync::Arc<revd_mvcc::internal::DamageReport>>,
     pub(crate) heartbeat_at: Now,
     pub(crate) rejects_calls: Cell<bool>,
     health: RefCell<Health>,
@@ -88,6 +89,7 @@ impl TestHost {
             prefetch: None,
             committed: None,
             pulse: None,
+            damage: None,
             heartbeat_at: now,
             rejects_calls: Cell::new(false),
             health: RefCell::new(Health::new(config, consensus, now)),
@@ -156,7 +158,7 @@ impl Host for TestHost {
             }
             Event::Appended(id) => self.check_quota(id, state.machine.store().quota_bytes()),
             Event::Committed(position) => self.committed = Some(position),
-            Event::CommittedConflict => out.violation = Some("has other committed entries".into()),
+            Event::Damage(report) => self.damage = report.cloned(),
             Event::Members { .. } => out.cluster_changed = true,
             Event::Installed(_) => out.is_replaced = true,
             Event::JournalDiscarded { .. } => out.has_discarded_journal = true,

@@ -126,9 +126,9 @@ pub enum DirectoryError {
     },
     /// The member's WAL is not in the configured `--wal-dir`.
     #[error(
-        "this member's WAL is in {}, not in --wal-dir {}; omit --wal-dir, or move the WAL while \
-         the member is stopped and create a symbolic link to it at {}",
-        found.display(), asked.display(), link.display()
+        "this member's WAL is in {found}, not in --wal-dir {asked}. Revert the flag, or run \
+         `mkdir -p {asked} && mv {found} {asked}/`",
+        found = found.display(), asked = asked.display()
     )]
     LogElsewhere {
         /// Where the WAL is.
@@ -140,7 +140,8 @@ pub enum DirectoryError {
     },
     /// The member's WAL is in a separate directory, which does not exist.
     #[error(
-        "this member's WAL is missing: {} is a dangling link; is its disk mounted?",
+        "this member's WAL is missing: {} is a dangling link; is its disk mounted? If the WAL has \
+         moved, set --wal-dir to its new directory",
         .0.display()
     )]
     NoLog(PathBuf),
@@ -232,6 +233,31 @@ pub enum DirectoryError {
         /// The I/O error.
         #[source]
         source: revd_disk::Error,
+    },
+    /// Another data directory uses the WAL, probably the original of this one.
+    #[error(
+        "the WAL in {wal} belongs to {owner}; nothing was changed. If you have copied the WAL too, \
+         set --wal-dir to that copy. If this data directory replaces the other one, run \
+         `rm {owner}/wal`",
+        wal = wal.display(), owner = owner.display()
+    )]
+    LogOfOther {
+        /// The WAL.
+        wal: PathBuf,
+        /// The directory with the other member's files.
+        owner: PathBuf,
+    },
+    /// The WAL in `--wal-dir` lacks writes of the one that the member has used.
+    #[error(
+        "the WAL in {named} is outdated, damaged or another member's; nothing was changed. Revert \
+         --wal-dir, or run `mv {named} {named}.old && mv {found} {named}`",
+        named = named.display(), found = found.display()
+    )]
+    LogOutdated {
+        /// The WAL in `--wal-dir`.
+        named: PathBuf,
+        /// The member's WAL.
+        found: PathBuf,
     },
 }
 
@@ -373,6 +399,7 @@ pub(crate) fn lock_layout(
         Err(error) if error.is_full() => {}
         Err(error) => return Err(unwritable(error)),
     }
+    layout.update_wal_link()?;
     Ok((layout, strays))
 }
 
@@ -432,8 +459,10 @@ pub(super) fn link_wal_dir(
     let wal_dir = disk.absolute(wal_dir).map_err(unusable)?;
     let link = disk.absolute(link).map_err(unusable)?;
     let target = wal_dir.join(WAL);
-    if [&wal_dir, &target].contains(&&link) {
-        // The default location needs no link.
+    if [&wal_dir, &target].contains(&&link)
+        || disk.link_target(&link).map_err(unusable)?.as_ref() == Some(&wal_dir)
+    {
+        // The default location needs no link, and a WAL may have been moved into `wal_dir` itself.
         return Ok(());
     }
     if !disk.exists(&link).map_err(unusable)? {

@@ -282,9 +282,7 @@ pub fn broken(handle: &Handle, why: mvcc::Fatal) -> Status {
     }
     tracing::error!(error = %why, "failed to read the key space");
     let status = Status::new(Code::DataLoss, format!("failed to read the key space: {why}"));
-    if why.is_unreadable() {
-        handle.damaged(why);
-    }
+    handle.damaged(why);
     status
 }
 

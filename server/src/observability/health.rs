@@ -17,7 +17,8 @@ pub async fn answer(member: &impl Member, query: &str) -> Reply {
     match outcome {
         Ok(()) => {
             tracing::debug!("status-code" = 200, "/health OK");
-            reply::text(body("true", ""))
+            // This is often a liveness probe, and a restart cures no damage.
+            reply::text(body("true", &member.damage().unwrap_or_default()))
         }
         Err(reason) => {
             let output = body("false", &reason);

@@ -32,6 +32,11 @@ pub trait Member: Clone + Send + Sync + 'static {
         self.facts().starting.is_some()
     }
 
+    /// The data that the member cannot read, if any. Anyone may see the text, so it names no key.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
     /// What self-managed membership waits for, if anything.
     fn waits_for(&self) -> Option<Reason> {
         None

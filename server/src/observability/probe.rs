@@ -52,6 +52,12 @@ pub(super) async fn respond(
         let (sign, outcome) = if is_healthy { ('+', "ok") } else { ('-', "failed") };
         lines += &format!("[{sign}]membership {outcome}: {reason}\n");
     }
+    if let Some(damage) = member.damage().filter(|_| chosen.contains(&Check::DataCorruption)) {
+        // A member that stays despite damage is needed, so only the check's own path fails.
+        is_healthy &= name.is_none();
+        lines =
+            lines.replace("[+]data_corruption ok", &format!("[-]data_corruption failed: {damage}"));
+    }
     if !is_healthy {
         if member.is_starting() {
             tracing::info!(path, reason = lines, "status-code" = 503, "Health check error");

@@ -121,8 +121,9 @@ impl FlagError for StartError {
             Self::LostTooOften => "the member has lost data repeatedly; check its disk".into(),
             Self::Damaged { damage, why } => format!(
                 "{damage}; nothing was changed. This member cannot recover from its peers: {why}. \
-                 List running members in --initial-cluster, restore the data directory from a \
-                 backup, or remove the member and add it again with an empty data directory"
+                 If it has intact peers, start them and list them in --initial-cluster. Otherwise \
+                 restore the data directory from a backup, or copy what is intact with \
+                 `revctl salvage DATA-DIR NEW-DIR`"
             ),
             Self::Publish(why) => {
                 format!("cannot publish the member's attributes to the cluster: {why}")

@@ -308,6 +308,7 @@ impl Startup<'_> {
         let is_joining = !initial.met.is_empty();
         ports.set_startup_step("opening the data directory");
         let (member, driver, report) = self.open(&files, initial).await?;
+        self.directory.layout().own_wal(&files)?;
         if participant.is_some() {
             locate::check_owner(config, &member)?;
         } else if Origin::has_data(origin) {

@@ -39,12 +39,12 @@ use crate::services::{ServerContext, ServiceSet};
 use crate::tls::ServerTls;
 use crate::transport::accept::{Bounds, Keepalive, Place, accept_all, serve};
 use crate::transport::http2::Http2Settings;
-use crate::transport::listen::{ListenError, Listener, Sockets};
+use crate::transport::listen::{ListenError, Listener, Sockets, descriptor_limit};
 use crate::transport::shutdown::Stopper;
 use crate::transport::workers::Workers;
 
 /// The maximum number of peer connections in total. Each peer needs a few.
-const PEER_CONNECTIONS_MAX: usize = 1024;
+const PEER_CONNECTIONS_MAX: u64 = 1024;
 
 /// The maximum number of connections to the metrics ports.
 const METRICS_CONNECTIONS_MAX: usize = 64;
@@ -242,7 +242,9 @@ impl Ports {
     }
 
     fn serve_peers(&self, listeners: Vec<Listener>, participant: Option<&Participant>) {
-        let limit = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
+        // Idle connections to this port must leave descriptors for clients.
+        let limit = (descriptor_limit().unwrap_or(u64::MAX) / 4).min(PEER_CONNECTIONS_MAX);
+        let limit = Arc::new(Semaphore::new(limit as usize));
         for listener in listeners {
             let stopping = self.peer_stopper.share();
             let (backend, streams) = (Arc::clone(&self.backend), stopping.clone());

@@ -82,7 +82,7 @@ pub(super) async fn start(
         true => Backup::begin_in_own_form(&member).await,
         false => Backup::begin(&member).await,
     };
-    let backup = backup.map_err(backup_status)?;
+    let backup = backup.map_err(|why| backup_status(&member, why))?;
     let len = backup.len().unwrap_or(member.sizes().db_size.unsigned_abs());
     let time_limit = LARGE_RESPONSE_TIMEOUT + Duration::from_secs(len / BACKUP_RATE);
     let (responses, stream) = mpsc::channel(QUEUED_MESSAGES_MAX);
@@ -113,7 +113,9 @@ async fn send(
     // The length of a native backup is not known in advance, so `remaining` stays 0.
     let mut remaining = backup.len().map_or(0, |len| len - HASH_BYTES);
     let trailer_bytes = if backup.len().is_some() { HASH_BYTES } else { u64::MAX };
-    while let Some(chunk) = backup.next(throttle.next_chunk().await).await.map_err(backup_status)? {
+    let member = throttle.member.clone();
+    let failed = |why| backup_status(&member, why);
+    while let Some(chunk) = backup.next(throttle.next_chunk().await).await.map_err(failed)? {
         let charge = account.charge(chunk.len()).map_err(errors::exhausted)?;
         let mut chunk = charge.tie(Bytes::from(chunk));
         while !chunk.is_empty() {
@@ -136,9 +138,10 @@ async fn send(
     Ok(())
 }
 
-fn backup_status(why: BackupError) -> Status {
+fn backup_status(member: &Handle, why: BackupError) -> Status {
     match why {
         BackupError::Refused(why) => errors::call_failed(why),
+        BackupError::Export(ExportError::Fatal(why)) => errors::broken(member, why),
         BackupError::Export(why @ ExportError::Released) => {
             Status::new(Code::Aborted, format!("{why}; see the member's log, and retry"))
         }

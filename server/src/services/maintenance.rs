@@ -33,13 +33,14 @@ impl MaintenanceService {
         Self { context }
     }
 
-    /// The `errors` field of a Status response: a missing leader, a fault, then each active alarm.
-    fn status_errors(&self, leader: u64) -> Vec<String> {
+    /// The `errors` field of a Status response: a missing leader, a fault, damage, then each alarm.
+    fn status_errors(&self, leader: u64, is_admin: bool) -> Vec<String> {
         let mut status_errors = Vec::new();
         if leader == 0 {
             status_errors.push(EtcdError::NoLeader.text().to_owned());
         }
         status_errors.extend(checks::unavailability(&self.context.member));
+        status_errors.extend(self.context.member.damage(is_admin));
         for active in self.context.member.alarms().iter() {
             // The trailing space matches etcd.
             status_errors.push(format!("memberID:{} alarm:{} ", active.member, name(active.alarm)));
@@ -98,8 +99,10 @@ impl MaintenanceService {
         &self,
         call: Call<pb::StatusRequest>,
     ) -> Result<pb::StatusResponse, Status> {
-        self.context.admit_to_learner(&call)?;
+        let caller = self.context.admit_to_learner(&call)?;
         let handle = &self.context.member;
+        let is_admin =
+            caller.known().is_ok_and(|it| handle.permissions().auth().check_admin(it).is_ok());
         let (status, sizes, target) = (handle.status(), handle.sizes(), handle.downgrade_target());
         Ok(pb::StatusResponse {
             header: self.context.header.now(handle),
@@ -109,7 +112,7 @@ impl MaintenanceService {
             raft_index: status.commit,
             raft_term: status.term,
             raft_applied_index: status.applied,
-            errors: self.status_errors(status.leader),
+            errors: self.status_errors(status.leader, is_admin),
             db_size_in_use: sizes.db_in_use,
             is_learner: status.is_learner,
             storage_version: ETCD_VERSION.to_owned(),

@@ -43,6 +43,10 @@ fn free_space(ServerContext { config, free_space, .. }: &ServerContext) -> Optio
 }
 
 impl Member for ServerContext {
+    fn damage(&self) -> Option<String> {
+        self.member.damage(false)
+    }
+
     fn facts(&self) -> MemberFacts {
         let (status, alarms) = (self.member.status(), self.member.alarms());
         let alarm = |active: &Alarm| (active.member, i32::from(active.alarm.number()));

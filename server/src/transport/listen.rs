@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileTypeExt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -22,6 +23,9 @@ const BACKLOG: u32 = 4096;
 
 /// The file descriptors reserved for files and peer connections, as in etcd.
 pub(crate) const RESERVED_DESCRIPTORS: u64 = 150;
+
+/// The highest descriptors, which no incoming connection may keep, whatever its port.
+const FILE_DESCRIPTORS: u64 = 32;
 
 /// A failure to listen on a URL.
 #[derive(Debug, thiserror::Error)]
@@ -101,9 +105,23 @@ impl Listener {
     /// The socket's errors.
     pub async fn accept(&self) -> io::Result<Accepted> {
         Ok(match &self.socket {
-            Socket::Tcp(socket) => Accepted::Tcp(socket.accept().await?.0.into_std()?),
-            Socket::Unix(socket) => Accepted::Unix(socket.accept().await?.0.into_std()?),
+            Socket::Tcp(socket) => {
+                Accepted::Tcp(unless_reserved(socket.accept().await?.0)?.into_std()?)
+            }
+            Socket::Unix(socket) => {
+                Accepted::Unix(unless_reserved(socket.accept().await?.0)?.into_std()?)
+            }
         })
+    }
+}
+
+/// The system assigns the lowest free number, so a high one shows that few are left.
+fn unless_reserved<S: AsRawFd>(socket: S) -> io::Result<S> {
+    match descriptor_limit() {
+        Some(limit) if socket.as_raw_fd() as u64 + FILE_DESCRIPTORS >= limit => {
+            Err(Errno::MFILE.into())
+        }
+        _ => Ok(socket),
     }
 }
 

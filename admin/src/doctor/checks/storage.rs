@@ -55,7 +55,20 @@ fn percent(bytes: i64, quota: i64) -> i64 {
     if quota > 0 { bytes.saturating_mul(100) / quota } else { 0 }
 }
 
+/// A member reports this beside its alarms.
+fn damage(cluster: &Cluster, verdict: &mut Verdict) {
+    for member in &cluster.members {
+        let errors = member.status.iter().flat_map(|status| &status.errors);
+        let damage = errors.filter_map(|error| error.strip_prefix("revd: damaged data: "));
+        for (evidence, remedy) in damage.filter_map(|text| text.rsplit_once("; remedy: ")) {
+            let problem = format!("{} has damaged data", member.name());
+            verdict.report(Critical, problem, evidence.to_owned(), remedy.to_owned());
+        }
+    }
+}
+
 pub(super) fn alarms(cluster: &Cluster, verdict: &mut Verdict) {
+    damage(cluster, verdict);
     let known = verdict.gather(cluster, Member::alarms);
     if !known.is_empty() {
         // Each member knows the alarms of all.

@@ -25,8 +25,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "wal-dir",
         Field::Custom(Kind::Text),
         "<data-dir>/member/revd/wal",
-        "Separate directory for the WAL, ideally on a dedicated disk. The flag takes effect at \
-         the first start; afterwards the data directory has a link to the WAL directory.",
+        "Separate directory for the WAL, ideally on a dedicated disk. The data directory keeps \
+         a link to it. If the WAL was moved or copied, set this to its new directory.",
     ),
     option(
         MEMBER,

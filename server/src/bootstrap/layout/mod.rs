@@ -34,6 +34,7 @@ mod set_aside;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod wal_link;
 
 pub(crate) use set_aside::SetAside;
 

@@ -29,7 +29,7 @@ const ALLOWED: [(&str, &[&str]); 28] = [
         "server",
         &[
             "member", "client", "http2", "api", "etcd", "archive", "replica", "mvcc", "disk",
-            "net", "console", "files",
+            "net", "console", "files", "wal",
         ],
     ),
     // The proxies are independent of members, storage and consensus.

@@ -1,0 +1,92 @@
+//! Makes a single-member cluster from all that is intact in the files of a stopped member.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::Disk;
+use revd_mvcc::{Losses, Store, Table};
+use revd_raft::Index;
+
+use super::force_new_cluster::{apply_through, remove_others};
+use super::recover::{self, TREE_FILE};
+use crate::error::OpenError;
+use crate::identity::{Opening, Placement, Record};
+use crate::raft_log::store::{FOLDER, LogStore, wal_options};
+use crate::raft_log::vote::VoteFile;
+use crate::snapshot::TreeFile;
+use crate::state::machine::Machine;
+use crate::state::members::{self, Member};
+
+/// The result of [`salvage`].
+#[derive(Debug)]
+pub struct Salvaged {
+    pub losses: Losses,
+    pub revision: i64,
+    pub keys: i64,
+    /// The revision from which on the WAL's commands were applied again, to the salvaged data.
+    pub replayed_after: i64,
+    /// The number of other members, which the copy has removed.
+    pub removed: usize,
+}
+
+/// Writes the member into `to`, which has only a copy of its vote file. Changes no other file.
+///
+/// # Errors
+/// [`OpenError`]. `to` must then be removed.
+pub fn salvage(
+    disk: &Arc<dyn Disk>,
+    tree: &Path,
+    wal: &Path,
+    to: &Path,
+) -> Result<Salvaged, OpenError> {
+    let vote = VoteFile::open(&**disk, to)?;
+    let (identity, term) = (vote.identity(), vote.state().term);
+    let file = TreeFile::new(
+        Arc::clone(disk),
+        to.join(TREE_FILE),
+        revd_mvcc::Options::new(identity.owner()),
+    );
+    let mut losses = revd_mvcc::internal::salvage(disk, tree, &file.path, &file.options)?;
+    let (store, _) = Store::open(Arc::clone(disk), &file.path, file.options.clone())?;
+    let (meta, replayed_after) = (recover::read_checkpoint_meta(&store)?, store.revision().0);
+
+    let (mut options, first) = (wal_options(), meta.applied.index.0 + 1);
+    options.owner = identity.owner();
+    let is_intact = revd_wal::salvage(disk, wal, &to.join(FOLDER), first, &options)?;
+    let (log, _) = LogStore::open(Arc::clone(disk), to, vote, options)?;
+    let continues = recover::join(&log, &meta).is_ok();
+    let mut machine = Machine::new(store, meta, file)?;
+    if continues {
+        apply_through(&mut machine, log.wal(), Index(u64::MAX))?;
+    }
+    let (revision, keys) = (machine.store().revision().0, machine.view().key_count());
+    losses.after_revision = (!(is_intact && continues)).then_some(revision);
+
+    // Older entries may be damaged, and would give a new member another state.
+    recover::checkpoint(&mut machine)?;
+    log.wal().reset(machine.applied().index.0 + 1)?;
+    let configuration = machine.configuration();
+    let all = configuration.voters().iter().chain(configuration.learners());
+    let removed = all.filter(|id| id.0 != identity.member).count();
+    // The URL counts only if the member list is lost.
+    let peer_urls = vec!["http://localhost:2380".to_owned()];
+    let own = Member { id: identity.member, peer_urls, ..Member::default() };
+    remove_others(&mut machine, &log, term.next(), own)?;
+    recover::checkpoint(&mut machine)?;
+    // The copy must not continue the original's timeline in an archive.
+    let forced = Opening { is_forced: true, ..Opening::default() };
+    Record::open(None, &Placement::default(), &forced).store(&**disk, to)?;
+    Ok(Salvaged { losses, revision, keys, replayed_after, removed })
+}
+
+/// What one of a member's tables holds, for an operator.
+#[must_use]
+pub fn table_contents(table: Table) -> &'static str {
+    match table {
+        members::MEMBERS | members::CLUSTER => "the member list and the cluster's settings",
+        members::ALARMS => "the alarms",
+        crate::auth::AUTH => "the users and roles; authentication may now be disabled",
+        crate::v2::V2 => "the keys of the v2 API",
+        _ => "the progress of an archive or a live migration",
+    }
+}
