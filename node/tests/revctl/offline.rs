@@ -249,7 +249,15 @@ fn truncated_and_corrupt_files_are_rejected() {
     }
     // A restore writes all data to the database file.
     succeed(&cluster, "snapshot restore a.db");
-    assert!(corrupt(&cluster.dir().join("default.etcd/member/revd/tree")));
+    let tree = cluster.dir().join("default.etcd/member/revd/tree");
+    let intact = fs::read(&tree).unwrap();
+    assert!(corrupt(&tree));
+    let checksums = &json(&cluster, "inspect default.etcd")["checksums"];
+    assert_eq!(checksums, "verified, after repairing bytes");
+    let mut bytes = fs::read(&tree).unwrap();
+    let at = bytes.iter().zip(&intact).position(|(now, before)| now != before).unwrap();
+    bytes[at + 1] ^= 1;
+    fs::write(&tree, bytes).unwrap();
     fail(&cluster, "inspect default.etcd", 1, "cannot read default.etcd");
     fail(&cluster, "snapshot save --data-dir default.etcd b.db", 5, "no snapshot was saved");
     assert!(!cluster.dir().join("b.db").exists() && !cluster.dir().join("b.db.part").exists());

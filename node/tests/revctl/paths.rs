@@ -63,7 +63,7 @@ const WRITERS: [(&str, &str); 5] = [
 
 /// The others, by the reason why the forms do not apply.
 const EXEMPT: [(&str, &str); 7] = [
-    ("a directory", "--data-dir, --wal-dir, revd man, revctl man"),
+    ("a directory", "--data-dir, --wal-dir, revd man, revctl man, revctl salvage"),
     ("a log is appended to, and rotated", "--log-outputs"),
     ("random bytes, so only a pipe applies, as `revd-files` tests", "--cluster-secret-file"),
     ("read repeatedly; `self_managed::snapshots` tests compression", "--cluster-restore-from"),

@@ -51,7 +51,7 @@ impl Input {
     pub(super) fn copy(&self, scratch: &Path) -> Work<PathBuf> {
         let (disk, copy) = (scratch_disk(), scratch.join("copy"));
         match &self.kind {
-            Kind::RevdDirectory { state } => copy_member(state, &copy)?,
+            Kind::RevdDirectory { state, wal } => copy_member(state, wal, &copy)?,
             Kind::EtcdDirectory(from) => drop(revd_etcd::import(&disk, from, &copy, &mut drop)?),
             Kind::OwnFile | Kind::EtcdFile => {
                 let identity = Identity { cluster: 1, member: 1 };
@@ -87,7 +87,7 @@ impl Input {
         error: &revd_replica::OpenError,
     ) -> std::io::Error {
         let text = match &self.kind {
-            Kind::RevdDirectory { state } => {
+            Kind::RevdDirectory { state, .. } => {
                 let original = format!("the temporary copy of {}", state.display());
                 error.to_string().replace(&*copy.to_string_lossy(), &original)
             }
@@ -97,13 +97,12 @@ impl Input {
     }
 }
 
-fn copy_member(state: &Path, copy: &Path) -> Work {
+fn copy_member(state: &Path, wal: &Path, copy: &Path) -> Work {
     if from_peers::is_under_way(&Real::new(), state)? {
         return Err("the member is recovering lost data from its peers; use another member".into());
     }
-    let wal = state.join("wal");
     // Unlike opening the copy, this reports a torn end, and names the original files in errors.
-    if let End::Torn { segment, .. } = revd_wal::inspect(&Real::new(), &wal, &mut drop)? {
+    if let End::Torn { segment, .. } = revd_wal::inspect(&Real::new(), wal, &mut drop)? {
         note(format_args!(
             "Note: the last write to {} is incomplete and is left out. After a crash that is \
              normal, and the write was never acknowledged.",
@@ -111,14 +110,15 @@ fn copy_member(state: &Path, copy: &Path) -> Work {
         ));
     }
     let segments = wal.read_dir().map_err(|error| format!("{}: {error}", wal.display()))?;
-    let mut names = vec![PathBuf::from("vote"), TREE_FILE.into()];
+    let mut files = ["vote", TREE_FILE].map(|name| (state.join(name), copy.join(name))).to_vec();
     for segment in segments {
-        let name = Path::new("wal").join(segment?.file_name());
-        names.extend(state.join(&name).is_file().then_some(name));
+        let name = segment?.file_name();
+        files.extend(
+            wal.join(&name).is_file().then(|| (wal.join(&name), copy.join("wal").join(name))),
+        );
     }
     std::fs::create_dir_all(copy.join("wal"))?;
-    for name in names {
-        let (from, to) = (state.join(&name), copy.join(&name));
+    for (from, to) in files {
         // Unlike `fs::copy`, this does not pass on the mode of a read-only backup.
         let copied = File::open(&from)
             .and_then(|mut original| std::io::copy(&mut original, &mut File::create(&to)?));

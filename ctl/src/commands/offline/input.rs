@@ -42,13 +42,14 @@ pub(super) enum Kind {
     /// `state` is the directory with the member's files.
     RevdDirectory {
         state: PathBuf,
+        wal: PathBuf,
     },
 }
 
 /// How a command opens its input.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Access<'a> {
-    /// The WAL directory of an etcd that ran with `--wal-dir`.
+    /// The WAL directory of a member that ran with `--wal-dir`.
     pub(super) wal_dir: Option<&'a Path>,
     /// How long to wait for a server to stop.
     pub(super) timeout: Duration,
@@ -271,10 +272,14 @@ fn directory_kind(root: &Path, wal_dir: Option<&Path>) -> Work<Kind> {
         && (!(is_flat && root.join(revd_etcd::MARK).exists())
             || revd_etcd::has_changed_since_import(&disk, &etcd, root)?);
     let is_reverting = root.join("member/revd.revert").exists();
+    // The link in a copy leads to the original's WAL.
+    let named = wal_dir.map(|dir| dir.join("wal")).filter(|wal| wal.is_dir());
+    let revd =
+        |state: PathBuf| Kind::RevdDirectory { wal: named.unwrap_or(state.join("wal")), state };
     match (has_state, is_flat, has_etcd) {
         _ if is_reverting => Err("`revd revert-to-etcd` was interrupted; run it again".into()),
-        (true, false, false) => Ok(Kind::RevdDirectory { state }),
-        (false, true, false) => Ok(Kind::RevdDirectory { state: root.to_owned() }),
+        (true, false, false) => Ok(revd(state)),
+        (false, true, false) => Ok(revd(root.to_owned())),
         (false, false, true) => Ok(Kind::EtcdDirectory(etcd)),
         (false, false, false) => {
             Err("it has no complete member; name the --data-dir of a member, \

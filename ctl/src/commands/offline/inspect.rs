@@ -107,6 +107,7 @@ fn examine(input: &Input, scratch: &Path, entries: Option<mpsc::Sender<Entry>>) 
     let checksums = match input.kind {
         Kind::EtcdDirectory(_) => "verified in the WAL; etcd's database has none",
         _ if member.fell_back => "verified, after discarding the last write to the database",
+        _ if member.machine.store().read_faults().repaired > 0 => "verified, after repairing bytes",
         _ => "verified",
     };
     extend(&mut report, json!({ "checksums": checksums }));

@@ -14,6 +14,7 @@ mod key_history;
 mod maintenance;
 mod restore;
 mod retention;
+mod salvage;
 mod save;
 mod status;
 
@@ -38,6 +39,7 @@ pub(crate) enum Command {
     Snapshot(Snapshot),
     Hashkv(status::Hashkv),
     Inspect(inspect::Inspect),
+    Salvage(salvage::Salvage),
 }
 
 #[derive(clap::Subcommand)]
@@ -68,6 +70,7 @@ impl Command {
                 restore.run(context.server, timeout).await
             }
             Self::Hashkv(hashkv) => hashkv.run(&mut context.out, timeout).await,
+            Self::Salvage(salvage) => salvage.run(&mut context.out).await,
             Self::Inspect(inspect) => inspect.run(&mut context.out).await,
         }
     }
@@ -75,7 +78,7 @@ impl Command {
 
 #[derive(clap::Args)]
 struct WalDir {
-    /// The WAL directory, if the data directory is that of an etcd that ran with --wal-dir
+    /// The WAL directory, if the member ran with --wal-dir
     #[arg(long, value_name = "DIR")]
     wal_dir: Option<PathBuf>,
 }
