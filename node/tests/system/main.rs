@@ -7,6 +7,7 @@
 #![allow(unreachable_pub, reason = "a test binary has no public interface")]
 
 mod addresses;
+mod advice;
 mod api_semantics;
 mod archive;
 mod authorization;
@@ -17,7 +18,9 @@ mod cluster;
 mod compat;
 mod console;
 mod corruption;
+mod damage;
 mod debian_service;
+mod descriptors;
 mod differential;
 mod discovery;
 mod distributions;
@@ -34,6 +37,7 @@ mod manual;
 mod membership;
 mod migration;
 mod monitoring;
+mod operations;
 mod robustness;
 mod self_managed;
 mod small_quota;

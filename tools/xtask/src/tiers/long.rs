@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 26] = [
+const PARTS: [Part; 27] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -51,6 +51,12 @@ const PARTS: [Part; 26] = [
         what: "200 rounds of etcd's robustness checker, each with a random fault",
         command: "cargo test --workspace --test system -- --ignored --nocapture \
                   robustness::a_history_of_etcds_traffic_is_valid_after_random_faults",
+    },
+    Part {
+        name: "operations",
+        what: "200 random sequences of moves, restores and changes of members, beside etcd",
+        command: "cargo test --workspace --test system -- --ignored --nocapture \
+                  operations::revd_survives_many_random_operations_that_etcd_does",
     },
     Part {
         name: "revctl",

@@ -1,0 +1,170 @@
+//! Provokes a refusal to start or to join, does what its message says, and expects all data.
+
+use std::path::Path;
+
+use crate::support::cluster::{Cluster, eventually, get, put_with_retry};
+use crate::support::{command, free_port};
+
+/// Runs a script in `dir`, with this build's programs on the path.
+pub fn shell(dir: &Path, script: &str) -> String {
+    let programs = Path::new(env!("CARGO_BIN_EXE_revd")).parent().unwrap();
+    let mut shell = command("sh");
+    shell.args(["-ec", &format!("PATH=$0:$PATH; {script}")]).arg(programs).current_dir(dir);
+    let output = shell.output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The last command that a message quotes.
+pub fn command_in(message: &str) -> &str {
+    message.rsplit('`').nth(1).unwrap_or_else(|| panic!("no command in {message}"))
+}
+
+/// Starts a member that must exit, and returns the line of its log that has `advice`.
+pub async fn refusal(cluster: &mut Cluster, n: usize, advice: &str) -> String {
+    std::fs::write(&cluster.members[n].log, "").unwrap();
+    cluster.start_member(n);
+    assert!(!cluster.server(n).ended().await.0.success());
+    cluster.server(n).logs(advice).await
+}
+
+async fn with_data(mut cluster: Cluster) -> Cluster {
+    cluster.start_rest().unwrap();
+    for n in 0..cluster.members.len() {
+        put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
+    }
+    cluster.kill(0);
+    cluster
+}
+
+async fn starts_with_data(cluster: &mut Cluster, n: usize) {
+    cluster.start_member(n);
+    put_with_retry(&mut cluster.kv(n).await, "later", "v").await;
+    assert_eq!(get(&mut cluster.kv(n).await, "k", false).await.as_deref(), Some("v"));
+}
+
+fn use_directories(cluster: &mut Cluster, data: &str, wal: Option<&str>) {
+    let member = &mut cluster.members[0];
+    member.data_dir = member.dir.join(data);
+    member.flags = Vec::from_iter(wal.map(|it| format!("--wal-dir={}/{it}", member.dir.display())));
+}
+
+#[tokio::test]
+async fn the_command_for_each_mistake_with_directories_works() {
+    let mut cluster = with_data(Cluster::configure(1, "http", &[])).await;
+    let dir = cluster.members[0].dir.clone();
+    for (mistake, data, wal, advice) in [
+        ("rm data/member/snap", "data", None, "to keep the data, run"),
+        (":", "data", Some("a"), "not in --wal-dir"),
+        ("cp -a a old", "data", Some("b"), "not in --wal-dir"),
+        (":", "data", Some("old"), "is outdated"),
+        ("cp -a data copy", "copy", Some("old"), "If this data directory replaces"),
+        ("cp -a copy last", "last", None, "If this data directory replaces"),
+    ] {
+        shell(&dir, mistake);
+        use_directories(&mut cluster, data, wal);
+        shell(&dir, command_in(&refusal(&mut cluster, 0, advice).await));
+        starts_with_data(&mut cluster, 0).await;
+        cluster.kill(0);
+    }
+}
+
+#[tokio::test]
+async fn the_flag_for_each_mistake_with_a_wal_works() {
+    let mut cluster = Cluster::configure(1, "http", &[]);
+    use_directories(&mut cluster, "data", Some("a"));
+    let mut cluster = with_data(cluster).await;
+    for (mistake, data, wrong, advice, right) in [
+        (":", "data", Some("typo"), "Revert the flag", "a"),
+        ("cp -a a old; mv a b", "data", None, "set --wal-dir to its new directory", "b"),
+        (":", "data", Some("old"), "Revert --wal-dir", "b"),
+        ("cp -a data copy; cp -a b c", "copy", None, "set --wal-dir to that copy", "c"),
+        ("cp -RL copy last; cp -R c d", "last", Some("c"), "set --wal-dir to that copy", "d"),
+    ] {
+        shell(&cluster.members[0].dir, mistake);
+        use_directories(&mut cluster, data, wrong);
+        refusal(&mut cluster, 0, advice).await;
+        use_directories(&mut cluster, data, Some(right));
+        starts_with_data(&mut cluster, 0).await;
+        cluster.kill(0);
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_may_be_a_copy_joins_after_a_revert_or_after_the_command() {
+    let mut cluster = with_data(Cluster::configure(3, "http", &[])).await;
+    let url = format!("http://127.0.0.1:{}", free_port());
+    let flags = ["--listen-peer-urls=", "--initial-advertise-peer-urls=", "--initial-cluster=m0="];
+    let flags = flags.map(|flag| format!("{flag}{url}"));
+    let flags = flags.each_ref().map(String::as_str);
+    cluster.start_member_with(0, &flags);
+    let advice = cluster.server(0).logs("If only this member has moved").await;
+    starts_with_data(&mut cluster, 0).await;
+
+    cluster.start_member_with(0, &flags);
+    put_with_retry(&mut cluster.kv(1).await, "k", "w").await;
+    let peer = &cluster.members[1];
+    shell(&peer.dir, &format!("{} --endpoints {}", command_in(&advice), peer.client_url()));
+    assert_eq!(get(&mut cluster.kv(0).await, "k", false).await.as_deref(), Some("w"));
+}
+
+/// Removes a member, and adds it again with an empty data directory. Returns its new index.
+async fn replace(cluster: &mut Cluster, n: usize) -> usize {
+    let id = cluster.list(1).await.iter().find(|it| it.name == cluster.members[n].name).unwrap().id;
+    cluster.remove_with_retry(1, id).await;
+    let (n, _) = cluster.add_with_retry(1).await;
+    starts_with_data(cluster, n).await;
+    n
+}
+
+#[tokio::test]
+async fn a_member_without_its_own_data_joins_once_it_is_added_again() {
+    for restores in [false, true] {
+        let flags = ["--strict-reconfig-check=false"];
+        let mut cluster = with_data(Cluster::configure(3, "http", &flags)).await;
+        let (own, peer) = (&cluster.members[0], cluster.members[1].client_url());
+        shell(&own.dir, "rm -r data");
+        if restores {
+            shell(&own.dir, &format!("revctl --endpoints {peer} snapshot save db"));
+            shell(
+                &own.dir,
+                &format!("revd restore db --data-dir data {}", own.identity_flags().join(" ")),
+            );
+        }
+        refusal(&mut cluster, 0, "and add it again").await;
+        let n = replace(&mut cluster, 0).await;
+        cluster.kill(n);
+        shell(&cluster.members[n].dir, "rm -r data");
+        refusal(&mut cluster, n, "and add it again").await;
+        replace(&mut cluster, n).await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_with_writes_that_its_leader_lacks_stops_and_either_state_can_be_kept() {
+    let flags = ["--strict-reconfig-check=false", "--leader-priority=0"];
+    let mut cluster = Cluster::configure(3, "http", &flags);
+    cluster.start_member_with(0, &["--leader-priority=1"]);
+    cluster.start_rest().unwrap();
+    eventually(async || if cluster.leader().await == 0 { Ok(()) } else { Err("m0 follows") }).await;
+    for n in [1, 2] {
+        put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
+        cluster.kill(n);
+        shell(&cluster.members[n].dir, "cp -a data old");
+        starts_with_data(&mut cluster, n).await;
+    }
+    put_with_retry(&mut cluster.kv(0).await, "only", "m0").await;
+    for n in [1, 2] {
+        cluster.kill(n);
+        shell(&cluster.members[n].dir, "rm -r data; mv old data");
+    }
+    cluster.members[0].server.take().unwrap().terminate();
+    cluster.start_member(1);
+    starts_with_data(&mut cluster, 2).await;
+    refusal(&mut cluster, 0, "has writes that its leader lacks").await;
+
+    let n = replace(&mut cluster, 0).await;
+    [1, 2, n].into_iter().for_each(|n| cluster.kill(n));
+    cluster.start_member_with(0, &["--force-new-cluster"]);
+    assert_eq!(get(&mut cluster.kv(0).await, "only", false).await.as_deref(), Some("m0"));
+}

@@ -1,0 +1,125 @@
+//! A member without peers whose database is damaged: what it serves, what it reports, and the cure.
+
+use std::fs;
+
+use revd_api::etcdserverpb as pb;
+
+use crate::advice::{command_in, refusal, shell};
+use crate::support::cluster::{Cluster, eventually, get, put_with_retry};
+use crate::support::http::{Client, Request};
+
+/// Larger values are not in a leaf.
+const LARGE: usize = 70_000;
+
+fn value(key: &str, len: usize) -> String {
+    format!("<{key}>{}", ".".repeat(len))
+}
+
+/// A stopped member with the keys `k0` to `k9`, in whose file `bytes` of the value of `k3` differ.
+async fn damaged(len: usize, bytes: usize) -> Cluster {
+    let mut cluster = Cluster::configure(1, "http", &[]);
+    // The WAL would make up for damage in the last checkpoint.
+    for keys in [0..8, 8..9, 9..10] {
+        cluster.start_member(0);
+        for key in keys.map(|n| format!("k{n}")) {
+            put_with_retry(&mut cluster.kv(0).await, &key, &value(&key, len)).await;
+        }
+        cluster.members[0].server.take().unwrap().terminate();
+    }
+    let path = cluster.members[0].data_dir.join("member/revd/tree");
+    let mut file = fs::read(&path).unwrap();
+    for at in 0..file.len() {
+        if file[at] == b'<' && file[at..].starts_with(b"<k3>") {
+            file[at + 10..][..bytes].fill(b'x');
+        }
+    }
+    fs::write(path, file).unwrap();
+    cluster
+}
+
+async fn page(cluster: &Cluster, path: &str) -> (u16, String) {
+    let request = Request { method: "GET".into(), body: None, ..Request::post(path, "") };
+    let (head, body) = Client::new(&cluster.members[0].client_url()).send(&request).await.unwrap();
+    (head.status, String::from_utf8(body).unwrap())
+}
+
+async fn shows(cluster: &Cluster, path: &str, status: u16, text: &str) {
+    eventually(async || match page(cluster, path).await {
+        (found, body) if found == status && body.contains(text) => Ok(()),
+        other => Err(format!("{path}: {other:?}")),
+    })
+    .await;
+}
+
+fn revctl(cluster: &Cluster, arguments: &str) -> String {
+    let member = &cluster.members[0];
+    shell(&member.dir, &format!("revctl --endpoints {} {arguments}", member.client_url()))
+}
+
+#[tokio::test]
+async fn a_wrong_byte_in_a_leaf_is_repaired_and_counted() {
+    let mut cluster = damaged(9_000, 1).await;
+    for count in [1, 0] {
+        cluster.start_member(0);
+        assert_eq!(get(&mut cluster.kv(0).await, "k3", false).await, Some(value("k3", 9_000)));
+        shows(&cluster, "/metrics", 200, &format!("\nrevd_damaged_pages_total {count}")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_value_is_reported_until_the_remedy_has_removed_it() {
+    let mut cluster = damaged(LARGE, 1).await;
+    cluster.start_member(0);
+    assert_eq!(get(&mut cluster.kv(0).await, "k4", false).await, Some(value("k4", LARGE)));
+    assert!(revctl(&cluster, "snapshot save db 2>&1 || true").contains("checksum mismatch"));
+    shows(&cluster, "/readyz/data_corruption", 503, "reads of 1 key;").await;
+    shows(&cluster, "/readyz?verbose", 200, "[-]data_corruption failed").await;
+    shows(&cluster, "/health", 200, "reads of 1 key;").await;
+    shows(&cluster, "/livez", 200, "ok").await;
+    shows(&cluster, "/metrics", 200, "\nrevd_data_damaged 1").await;
+    let report = revctl(&cluster, "doctor || echo exit $?");
+    assert!(["\"k3\"", "overwrite", "exit 12"].iter().all(|it| report.contains(it)), "{report}");
+    let read = cluster
+        .kv(0)
+        .await
+        .range(pb::RangeRequest { key: "k3".into(), ..Default::default() })
+        .await;
+    assert_eq!(read.unwrap_err().code(), tonic::Code::DataLoss);
+
+    revctl(&cluster, "compact --physical 11");
+    revctl(&cluster, "put k3 new");
+    shows(&cluster, "/health", 200, "disk; compact the history").await;
+    revctl(&cluster, "compact --physical 12");
+    shows(&cluster, "/metrics", 200, "\nrevd_data_damaged 0").await;
+    assert_eq!(cluster.status(0).await.errors, [""; 0]);
+    revctl(&cluster, "snapshot save db");
+}
+
+#[tokio::test]
+async fn a_damaged_leaf_costs_only_its_own_revisions() {
+    let mut cluster = damaged(7_500, 512).await;
+    let advice = refusal(&mut cluster, 0, "salvage").await;
+    let salvage = command_in(&advice).replace("DATA-DIR NEW-DIR", "data new");
+    let dir = cluster.members[0].dir.clone();
+    let report = shell(&dir, &format!("cp -a data before; {salvage}; diff -r data before"));
+    assert!(
+        report.contains("revisions 4 to 5.") && report.contains("8 keys at revision 11"),
+        "{report}"
+    );
+    assert!(shell(&dir, &format!("! {salvage} 2>&1")).contains("is not empty"));
+    cluster.members[0].data_dir = dir.join("new");
+    cluster.start_member(0);
+    for (n, key) in (0..10).map(|n| (n, format!("k{n}"))) {
+        let expected = (n / 2 != 1).then(|| value(&key, 7_500));
+        assert_eq!(get(&mut cluster.kv(0).await, &key, false).await, expected);
+    }
+    // A new member must get the salvaged state, and not the log that has led to the original one.
+    let (n, _) = cluster.add_with_retry(0).await;
+    cluster.start_member(n);
+    put_with_retry(&mut cluster.kv(n).await, "later", "v").await;
+    assert_eq!(get(&mut cluster.kv(n).await, "k3", false).await, None);
+    cluster.kill(0);
+    assert!(shell(&dir, "! revctl salvage new other 2>&1").contains("the member has peers"));
+    let report = shell(&dir, "revctl salvage new other --force-new-cluster");
+    assert!(report.contains("Nothing is lost.\nSalvaged 9 keys"), "{report}");
+}
