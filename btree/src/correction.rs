@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::format::checksum;
 
-pub(crate) const HASH_BYTES: usize = 4;
+const HASH_BYTES: usize = 4;
 
 /// That of CRC-32, with the coefficient of x^0 in the highest bit.
 const POLYNOMIAL: u32 = 0xedb8_8320;

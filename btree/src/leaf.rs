@@ -24,7 +24,6 @@ use std::sync::Arc;
 use revd_disk::internal::prefetch_line;
 
 use crate::append_only_vec::AppendOnlyVec;
-use crate::correction::HASH_BYTES;
 use crate::format::{
     BLOCK_BYTES, Decoder, Encode, LEAF_BYTES, Pointer, blocks_of, padding, u16_at, u32_at, u64_at,
     varint_len,
@@ -385,8 +384,7 @@ impl LeafSize {
         let is_encodable = self.bytes + SLOT_BYTES <= usize::from(u16::MAX)
             && key.main - self.first.main <= u64::from(u32::MAX);
         self.count == 0
-            || (is_encodable
-                && (self.bytes + encoded_len + HASH_BYTES <= LEAF_BYTES || saves_space()))
+            || (is_encodable && (self.bytes + encoded_len <= LEAF_BYTES || saves_space()))
     }
 
     pub(crate) fn add(&mut self, encoded_len: usize) {
