@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::{Key, Table, Tree};
 
-/// An unreadable part of a file.
+/// An unreadable part of a file. Exhaustive, because only `revd-mvcc` of this version uses it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// What it has held.
@@ -13,7 +13,7 @@ pub struct Damage {
     pub cause: String,
 }
 
-/// See [`Damage`].
+/// See [`Damage`]. Exhaustive, because the store must report each kind of loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// The value of the record with this key and this head.

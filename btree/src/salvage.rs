@@ -15,7 +15,7 @@ use crate::pages::Pages;
 use crate::rows::RowsView;
 use crate::{Error, Key, OpenError, Options, Table, Tree};
 
-/// What [`Salvage::visit`] finds.
+/// What [`Salvage::visit`] finds. Exhaustive, because a caller that skips a case loses data.
 #[derive(Debug)]
 pub enum Salvaged<'a> {
     /// A key, its head and its value.
