@@ -1,4 +1,4 @@
-//! The one policy for damaged files, whoever finds the damage.
+//! The one policy for damaged files, whether a call, a job or a scrub finds the damage.
 //!
 //! A call or a job that needs unreadable data fails by itself, and an entry that needs it waits.
 //! The tree counts such reads, and each new one starts a *scrub*, a scan of all checksums that
