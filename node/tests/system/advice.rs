@@ -50,6 +50,7 @@ fn use_directories(cluster: &mut Cluster, data: &str, wal: Option<&str>) {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn the_command_for_each_mistake_with_directories_works() {
     let mut cluster = with_data(Cluster::configure(1, "http", &[])).await;
     let dir = cluster.members[0].dir.clone();
@@ -70,6 +71,7 @@ async fn the_command_for_each_mistake_with_directories_works() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn the_flag_for_each_mistake_with_a_wal_works() {
     let mut cluster = Cluster::configure(1, "http", &[]);
     use_directories(&mut cluster, "data", Some("a"));
@@ -118,6 +120,7 @@ async fn replace(cluster: &mut Cluster, n: usize) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_member_without_its_own_data_joins_once_it_is_added_again() {
     for restores in [false, true] {
         let flags = ["--strict-reconfig-check=false"];
@@ -141,6 +144,7 @@ async fn a_member_without_its_own_data_joins_once_it_is_added_again() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_member_with_writes_that_its_leader_lacks_stops_and_either_state_can_be_kept() {
     let flags = ["--strict-reconfig-check=false", "--leader-priority=0"];
     let mut cluster = Cluster::configure(3, "http", &flags);

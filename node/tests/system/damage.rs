@@ -96,6 +96,7 @@ async fn a_damaged_value_is_reported_until_the_remedy_has_removed_it() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_damaged_leaf_costs_only_its_own_revisions() {
     let mut cluster = damaged(7_500, 512).await;
     let advice = refusal(&mut cluster, 0, "salvage").await;

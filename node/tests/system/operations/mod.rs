@@ -108,6 +108,7 @@ async fn host_names_and_stale_lists_eject_no_member() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn both_directories_can_be_moved_and_copied() {
     survives(true, &Tool::ALL.map(|tool| Step::Relocate(0, tool))).await;
 }
