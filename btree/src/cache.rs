@@ -23,6 +23,10 @@ const REUSE_MILLISECONDS: u64 = 1_000;
 /// How long an eviction counts as a sign of memory pressure.
 const MEMORY_PRESSURE_MILLISECONDS: u64 = 10_000;
 
+/// After this time without a query, blocks are verified again. The kernel may have evicted them,
+/// and another program, such as a backup, may have loaded them from a damaged disk.
+const UNOBSERVED_MILLISECONDS: u64 = 10_000;
+
 /// Where the blocks of a node or extent are, from the worst case to the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Residency {
@@ -107,6 +111,9 @@ impl CacheMap {
             group.verified.fetch_and(!evicted, Relaxed);
             self.memory_pressure_until.store(now + MEMORY_PRESSURE_MILLISECONDS, Relaxed);
         }
+        if now > group.queried_at.load(Relaxed) + UNOBSERVED_MILLISECONDS {
+            group.verified.fetch_and(!verified, Relaxed);
+        }
         group.missing.store(missing, Relaxed);
         group.queried_at.store(now, Release);
     }
@@ -120,6 +127,11 @@ impl CacheMap {
         for (index, mask) in masks(run) {
             self.group(index).verified.fetch_or(mask, Relaxed);
         }
+    }
+
+    pub(crate) fn invalidate_all(&self) {
+        let groups = self.chunks.iter().filter_map(OnceLock::get).flat_map(|chunk| chunk.iter());
+        groups.for_each(|group| group.verified.store(0, Relaxed));
     }
 
     pub(crate) fn invalidate(&self, run: Run) {

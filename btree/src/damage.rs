@@ -30,7 +30,7 @@ pub enum Place {
 pub struct ReadFaults {
     /// Those that were written again with their original bytes. The disk may be failing.
     pub repaired: u64,
-    /// The others, up to 1,024.
+    /// The others. One counts again after a scrub could read it, or after 1,024 further ones.
     pub unreadable: u64,
 }
 
@@ -40,4 +40,9 @@ impl Tree {
     pub fn read_faults(&self) -> ReadFaults {
         self.pages.read_faults()
     }
+}
+
+/// Makes the next read of each node and large value compare its checksum, even if it is cached.
+pub fn verify_next_reads(tree: &Tree) {
+    tree.pages.invalidate_all();
 }

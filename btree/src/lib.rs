@@ -114,9 +114,10 @@ pub use verify::VerifyReport;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admission::row_space;
-    pub use crate::damage::{Damage, Place};
+    pub use crate::damage::{Damage, Place, verify_next_reads};
     pub use crate::salvage::{Salvage, Salvaged};
     pub use crate::scrub::find_damage;
+    pub use crate::sweep::unreadable::sweep_ranges;
 }
 
 /// Compiles the examples of the README.

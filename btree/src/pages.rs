@@ -53,9 +53,9 @@
 //! The first read of a node or extent uses `read_at` instead of the mapping, so that an I/O error
 //! is returned as an error. This read also compares the checksum of all its blocks with the
 //! checksum in the parent. Later reads trust the mapping, until the blocks are reused or
-//! [`CacheMap`] finds that the kernel has evicted them. Decoders always check all bounds.
+//! [`CacheMap`] finds that the kernel may have evicted them. Decoders always check all bounds.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -115,8 +115,10 @@ pub(crate) struct Pages {
     cold_bytes: AtomicU64,
     is_writable: bool,
     repaired: AtomicU64,
-    /// The first block and the checksum of what could not be read.
-    unreadable: Mutex<BTreeSet<(u32, u32)>>,
+    /// The first block and the checksum of what could not be read, oldest first.
+    unreadable: Mutex<VecDeque<(u32, u32)>>,
+    /// How many were ever added to `unreadable`.
+    unreadable_count: AtomicU64,
     /// Set when a checkpoint or a sweep has failed in a way that leaves the tree unusable.
     poisoned: AtomicBool,
     /// False if the last attempt to punch a hole failed.
@@ -150,6 +152,7 @@ impl Pages {
             is_writable,
             repaired: AtomicU64::new(0),
             unreadable: Mutex::default(),
+            unreadable_count: AtomicU64::new(0),
             poisoned: AtomicBool::new(false),
             can_punch_holes: AtomicBool::new(true),
             reader_lock: OnceLock::new(),
@@ -242,25 +245,25 @@ impl Pages {
     /// Reads the blocks of a node or extent into memory, and checks them even if they were checked
     /// before.
     pub(crate) fn load(&self, pointer: Pointer) -> Result<Vec<u8>, Error> {
-        self.check_bounds(pointer)?;
-        let mut bytes = vec![0; pointer.run().bytes() as usize];
-        self.file.read_exact_at(&mut bytes, pointer.run().offset())?;
-        self.compare(pointer, crate::format::checksum(&bytes))?;
-        Ok(bytes)
+        let bytes = self.load_unchecked(pointer)?;
+        self.compare(pointer, crate::format::checksum(&bytes)).map(|()| bytes)
     }
 
     /// As [`Pages::load`], but corrects one wrong byte in the copy of a node.
     pub(crate) fn load_corrected(&self, pointer: Pointer) -> Result<Vec<u8>, Error> {
-        self.load(pointer).or_else(|error| {
-            // No node is that large.
-            if pointer.run().bytes() > CHECK_BYTES as u64 || !matches!(error, Error::Corrupt(_)) {
-                return Err(error);
-            }
-            self.check_bounds(pointer)?;
-            let mut bytes = vec![0; pointer.run().bytes() as usize];
-            self.file.read_exact_at(&mut bytes, pointer.run().offset())?;
-            if correct(&mut bytes, pointer.crc) { Ok(bytes) } else { Err(error) }
-        })
+        let mut bytes = self.load_unchecked(pointer)?;
+        let may_be_node = bytes.len() <= CHECK_BYTES;
+        match self.compare(pointer, crate::format::checksum(&bytes)) {
+            Err(error) if !(may_be_node && correct(&mut bytes, pointer.crc)) => Err(error),
+            _ => Ok(bytes),
+        }
+    }
+
+    fn load_unchecked(&self, pointer: Pointer) -> Result<Vec<u8>, Error> {
+        self.check_bounds(pointer)?;
+        let mut bytes = vec![0; pointer.run().bytes() as usize];
+        self.file.read_exact_at(&mut bytes, pointer.run().offset())?;
+        Ok(bytes)
     }
 
     /// Rewrites a node or extent whose read has failed with `error`, if the page cache has it or if
@@ -278,8 +281,12 @@ impl Pages {
             return Ok(bytes);
         }
         let mut unreadable = self.unreadable.lock();
-        if unreadable.len() < UNREADABLE_MAX {
-            unreadable.insert((pointer.block, pointer.crc));
+        if !unreadable.contains(&(pointer.block, pointer.crc)) {
+            if unreadable.len() == UNREADABLE_MAX {
+                unreadable.pop_front();
+            }
+            unreadable.push_back((pointer.block, pointer.crc));
+            self.unreadable_count.fetch_add(1, Ordering::Relaxed);
         }
         Err(error)
     }
@@ -291,18 +298,23 @@ impl Pages {
 
     /// Repeats a read that has failed. The page cache may be damaged although the disk is not.
     pub(crate) fn check_if_unreadable(&self, pointer: Pointer) -> Result<(), Error> {
-        let has_failed = self.unreadable.lock().contains(&(pointer.block, pointer.crc));
-        if has_failed { self.check(pointer) } else { Ok(()) }
+        let place = (pointer.block, pointer.crc);
+        if self.unreadable.lock().contains(&place) {
+            self.check(pointer)?;
+            self.unreadable.lock().retain(|it| *it != place);
+        }
+        Ok(())
     }
 
     pub(crate) fn read_faults(&self) -> ReadFaults {
         let repaired = self.repaired.load(Ordering::Relaxed);
-        ReadFaults { repaired, unreadable: self.unreadable.lock().len() as u64 }
+        ReadFaults { repaired, unreadable: self.unreadable_count.load(Ordering::Relaxed) }
     }
 
     /// What a torn checkpoint lacks is no damage.
     pub(crate) fn forget_unreadable(&self) {
         self.unreadable.lock().clear();
+        self.unreadable_count.store(0, Ordering::Relaxed);
     }
 
     /// Compares a node or extent on disk with its checksum.
@@ -346,6 +358,10 @@ impl Pages {
         if !planted(Bug::TrustWhatWasThere) {
             self.cache.invalidate(run);
         }
+    }
+
+    pub(crate) fn invalidate_all(&self) {
+        self.cache.invalidate_all();
     }
 
     pub(crate) fn poison(&self) {

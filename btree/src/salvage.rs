@@ -79,6 +79,13 @@ impl Salvage {
         copy.mark_changed();
     }
 
+    /// Makes [`Salvage::visit`] skip all but this table.
+    #[must_use]
+    pub fn only(self, table: Table) -> Self {
+        let tables = self.commit.tables.into_iter().filter(|it| it.0 == table.0).collect();
+        Self { pages: self.pages, commit: Commit { tables, ..Commit::default() } }
+    }
+
     /// Visits the history and then the tables, in ascending order.
     ///
     /// # Errors

@@ -74,18 +74,25 @@ pub(crate) fn scrub(
     found: Option<&mut Vec<Damage>>,
 ) -> Result<ScrubProgress, Error> {
     let View { pages, scope, .. } = view;
-    let mut scrubber =
-        Scrubber { pages, scope, inner: BTreeSet::new(), bytes: 0, high: None, found };
+    let mut scrubber = Scrubber {
+        pages,
+        scope,
+        inner: BTreeSet::new(),
+        bytes: 0,
+        high: None,
+        low: Key::MIN,
+        found,
+    };
     let mut at = at;
     while at.tree <= Table::COUNT {
-        scrubber.high = None;
+        (scrubber.low, scrubber.high) = (Key::MIN, None);
         let table = at.tree.checked_sub(1).map(Table);
         let read = match table {
             None => scrubber.history(view, at.key),
             Some(table) => scrubber.leaf_below(&view.tables[table.index()], at.key, true),
         };
         let high = scrubber.high.filter(|high| *high > at.key);
-        let records = Place::Records(at.key..high.unwrap_or(Key::MAX));
+        let records = Place::Records(scrubber.low..high.unwrap_or(Key::MAX));
         scrubber.record(read, || table.map_or(records, |table| Place::Rows(table, at.key)))?;
         at = match high {
             Some(key) => ScrubPosition { key, ..at },
@@ -107,6 +114,8 @@ struct Scrubber<'a> {
     bytes: u64,
     /// The separator after the node that was read last, or that could not be read.
     high: Option<Key>,
+    /// The separator before it.
+    low: Key,
     found: Option<&'a mut Vec<Damage>>,
 }
 
@@ -143,6 +152,7 @@ impl Scrubber<'_> {
         let Some(recent) = after.checked_sub(1).and_then(listed) else {
             return self.leaf_below(view.base, key, false);
         };
+        self.low = recent.first;
         match &recent.link {
             // A pending checkpoint may have assigned blocks to this leaf without writing them yet,
             // so only its values are read.
@@ -169,6 +179,7 @@ impl Scrubber<'_> {
             }
             let node = child.inner(Some(level), self.pages, self.scope)?;
             let index = node.position(key);
+            self.low = node.key(index);
             if index + 1 < node.count() {
                 self.high = Some(node.key(index + 1));
             }

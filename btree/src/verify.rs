@@ -12,6 +12,8 @@ use crate::pages::Pages;
 use crate::rows::RowsView;
 use crate::{Error, Key, Table, Tree};
 
+const WRONG_MAP: &str = "the allocation map disagrees with the blocks actually in use";
+
 /// What [`Tree::verify`] has checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -46,37 +48,14 @@ impl Tree {
     ///
     /// [`Error::Corrupt`] for the first corruption found; [`Error::Disk`].
     pub fn verify(&self) -> Result<VerifyReport, Error> {
-        let verified = self.verify_durable()?;
-        self.verify_current()?;
-        Ok(verified)
-    }
-
-    fn verify_durable(&self) -> Result<VerifyReport, Error> {
-        let block = SLOT_BLOCKS[(self.sequence % 2) as usize];
-        let run = Run { block, blocks: 1 };
-        let mut bytes = vec![0; BLOCK_BYTES];
-        self.pages.file.read_exact_at(&mut bytes, run.offset())?;
-        let slot = Slot::decode(&bytes).filter(|slot| slot.sequence == self.sequence);
-        let corrupt = || {
-            self.pages.corrupt(
-                block,
-                "the root slot does not point to the last checkpoint",
-                self.sequence,
-                0,
-            )
-        };
-        let slot = slot.ok_or_else(corrupt)?;
-        let commit = read_commit(&self.pages, slot)?;
         let mut verifier = Verifier::new(&self.pages);
-        verifier.mark_reachable(Run { block: 0, blocks: FIRST_FREE_BLOCK })?;
-        verifier.mark_reachable(slot.commit)?;
-        verifier.history(&commit)?;
-        for (_, root) in &commit.tables {
-            verifier.last = None;
-            verifier.table(*root, None)?;
-        }
+        let commit = verifier.checkpoint(self.sequence)?;
+        verifier.check_leaf_totals(&commit)?;
         verifier.check_counts(&commit)?;
-        verifier.check_allocation_map(&commit)?;
+        if let Some(run) = verifier.unreachable_blocks(&commit)?.first() {
+            return verifier.fail(run.block, WRONG_MAP, 0, 1);
+        }
+        self.verify_current()?;
         Ok(verifier.report)
     }
 
@@ -122,6 +101,31 @@ impl Tree {
     }
 }
 
+/// What a checkpoint accounts for, but none of its readable leaves has.
+pub(crate) struct Unaccounted {
+    /// The unreadable leaves of the history, in ascending order.
+    pub(crate) leaves: Vec<Pointer>,
+    pub(crate) records: u64,
+    pub(crate) totals: LeafTotals,
+    pub(crate) extents: Vec<Run>,
+}
+
+impl Unaccounted {
+    /// Reads all nodes. The caller must hold the checkpoint's epoch.
+    pub(crate) fn find(pages: &Pages, sequence: u64) -> Result<Self, Error> {
+        let mut verifier = Verifier { lost: Some(Vec::new()), ..Verifier::new(pages) };
+        let commit = verifier.checkpoint(sequence)?;
+        let mut totals = commit.leaves;
+        totals.replace(verifier.closed, LeafTotals::default());
+        Ok(Self {
+            extents: verifier.unreachable_blocks(&commit)?,
+            leaves: verifier.lost.unwrap_or_default(),
+            records: commit.records.saturating_sub(verifier.report.records),
+            totals,
+        })
+    }
+}
+
 /// Checks one checkpoint. It reads the file, not the nodes in memory.
 struct Verifier<'p> {
     pages: &'p Pages,
@@ -130,12 +134,51 @@ struct Verifier<'p> {
     /// The last key that was visited.
     last: Option<Key>,
     report: VerifyReport,
+    /// The visited leaves before the open one.
+    closed: LeafTotals,
+    /// If set, gets the unreadable leaves of the history, which are then no error.
+    lost: Option<Vec<Pointer>>,
 }
 
 impl<'p> Verifier<'p> {
     fn new(pages: &'p Pages) -> Verifier<'p> {
         let words = (pages.blocks() as usize).div_ceil(64);
-        Verifier { pages, reachable: vec![0; words], last: None, report: VerifyReport::default() }
+        let report = VerifyReport::default();
+        Verifier {
+            pages,
+            reachable: vec![0; words],
+            last: None,
+            report,
+            closed: LeafTotals::default(),
+            lost: None,
+        }
+    }
+
+    /// Visits all that a checkpoint refers to.
+    fn checkpoint(&mut self, sequence: u64) -> Result<Commit, Error> {
+        let block = SLOT_BLOCKS[(sequence % 2) as usize];
+        let run = Run { block, blocks: 1 };
+        let mut bytes = vec![0; BLOCK_BYTES];
+        self.pages.file.read_exact_at(&mut bytes, run.offset())?;
+        let slot = Slot::decode(&bytes).filter(|slot| slot.sequence == sequence);
+        let corrupt = || {
+            self.pages.corrupt(
+                block,
+                "the root slot does not point to the last checkpoint",
+                sequence,
+                0,
+            )
+        };
+        let slot = slot.ok_or_else(corrupt)?;
+        let commit = read_commit(self.pages, slot)?;
+        self.mark_reachable(Run { block: 0, blocks: FIRST_FREE_BLOCK })?;
+        self.mark_reachable(slot.commit)?;
+        self.history(&commit)?;
+        for (_, root) in &commit.tables {
+            self.last = None;
+            self.table(*root, None)?;
+        }
+        Ok(commit)
     }
 
     fn mark_reachable(&mut self, run: Run) -> Result<(), Error> {
@@ -184,7 +227,8 @@ impl<'p> Verifier<'p> {
         for (first, pointer) in recent {
             self.history_leaf(*pointer, *first, highs.next().filter(|high| *high < Key::MAX))?;
         }
-        self.check_leaf_totals(commit)?;
+        let VerifyReport { leaves: count, leaf_bytes, filled_bytes: bytes, .. } = self.report;
+        self.closed = LeafTotals { count, blocks: leaf_bytes / BLOCK_BYTES as u64, bytes };
         if let Some(open) = commit.open {
             self.history_leaf(open, self.last.and_then(Key::next).unwrap_or(Key::MIN), None)?;
         }
@@ -229,6 +273,12 @@ impl<'p> Verifier<'p> {
     }
 
     fn history_leaf(&mut self, pointer: Pointer, low: Key, high: Option<Key>) -> Result<(), Error> {
+        if let Some(lost) = &mut self.lost
+            && self.pages.check_or_repair(pointer).is_err()
+        {
+            lost.push(pointer);
+            return self.mark_reachable(pointer.run());
+        }
         let bytes = self.load(pointer)?;
         let leaf = LeafView::parse(&bytes, pointer.block, self.pages)?;
         if self.last.is_some_and(|last| last >= low) {
@@ -339,7 +389,9 @@ impl<'p> Verifier<'p> {
 
     fn extent(&mut self, value: Value<'_>) -> Result<(), Error> {
         if let Value::Disk { pointer, .. } = value {
-            self.pages.check(pointer)?;
+            if self.lost.is_none() {
+                self.pages.check(pointer)?;
+            }
             self.mark_reachable(pointer.run())?;
             self.report.extents += 1;
         }
@@ -348,10 +400,9 @@ impl<'p> Verifier<'p> {
 
     /// Compares the visited leaves with the totals in the commit record.
     fn check_leaf_totals(&self, commit: &Commit) -> Result<(), Error> {
-        let VerifyReport { leaves, leaf_bytes, filled_bytes, .. } = self.report;
-        let found = [leaves, leaf_bytes / BLOCK_BYTES as u64, filled_bytes];
-        let LeafTotals { count, blocks, bytes } = commit.leaves;
-        for (expected, found) in [count, blocks, bytes].into_iter().zip(found) {
+        let [expected, found] =
+            [commit.leaves, self.closed].map(|it| [it.count, it.blocks, it.bytes]);
+        for (expected, found) in expected.into_iter().zip(found) {
             if expected != found {
                 return self.fail(
                     0,
@@ -384,9 +435,9 @@ impl<'p> Verifier<'p> {
         Ok(())
     }
 
-    /// Compares the visited blocks with the allocation map.
-    fn check_allocation_map(&mut self, commit: &Commit) -> Result<(), Error> {
-        let mut words = Vec::new();
+    /// Compares the visited blocks with the allocation map, and returns the other used ones.
+    fn unreachable_blocks(&mut self, commit: &Commit) -> Result<Vec<Run>, Error> {
+        let (mut words, mut runs) = (Vec::new(), Vec::<Run>::new());
         for &(block, crc) in &commit.map {
             let pointer = Pointer { block, blocks: 1, crc };
             let bytes = self.pages.load(pointer)?;
@@ -394,14 +445,14 @@ impl<'p> Verifier<'p> {
             words.extend(bytes.chunks_exact(8).filter_map(|word| u64_at(word, 0)));
         }
         for block in 0..(words.len() * 64) as u32 {
-            let used = bit_of(&words, block);
-            let reachable = bit_of(&self.reachable, block);
-            if used != reachable {
-                let what = "the allocation map disagrees with the blocks actually in use";
-                return self.fail(block, what, u64::from(reachable), u64::from(used));
+            match (bit_of(&words, block), bit_of(&self.reachable, block), runs.last_mut()) {
+                (false, true, _) => return self.fail(block, WRONG_MAP, 1, 0),
+                (true, false, Some(run)) if run.end() == block => run.blocks += 1,
+                (true, false, _) => runs.push(Run { block, blocks: 1 }),
+                _ => {}
             }
         }
-        Ok(())
+        Ok(runs)
     }
 
     fn fail<T>(

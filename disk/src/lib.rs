@@ -88,7 +88,7 @@ pub use compat::take_short_turns;
 /// For revd's other crates. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::system::prefetch_line;
+    pub use crate::system::{prefetch_line, shares_blocks};
 }
 
 /// The unit of direct writes, in bytes: the size of a file system block. A memory page may be

@@ -10,10 +10,12 @@
 //! part would leave it underfull in turn, and the rewriting would cascade through all later leaves.
 
 mod plan;
+pub(crate) mod unreadable;
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use crate::format::{LEAF_BYTES, LeafTotals, Run, blocks_of, total_blocks};
+use crate::format::{LEAF_BYTES, LeafTotals, Pointer, Run, blocks_of, total_blocks};
 use crate::history::{HistoryEdit, preload_inner_nodes};
 use crate::inner::{Child, Replacement};
 use crate::leaf::{Extent, LeafPart, LeafSize, LeafView, MemLeaf, RawRecord, Value};
@@ -42,6 +44,8 @@ pub struct Sweep {
     /// Keeps the blocks of the leaves and inner nodes from being reused: see the pin rule in
     /// [`pages`](crate::pages).
     epoch: Arc<Epoch>,
+    /// The checkpoint with which that epoch began.
+    sequence: u64,
 }
 
 /// The new leaves that a [`Sweep`] has built. Pass them to [`Tree::apply_sweep`].
@@ -165,14 +169,24 @@ impl Sweep {
     /// # Errors
     ///
     /// [`Error::Corrupt`] or [`Error::Disk`] if a leaf cannot be read.
-    pub fn run(mut self, keep: &mut dyn FnMut(Key, &[u8]) -> bool) -> Result<SweepResult, Error> {
+    pub fn run(self, keep: &mut dyn FnMut(Key, &[u8]) -> bool) -> Result<SweepResult, Error> {
+        self.run_with(keep, &mut |_, _, error| Err(error))
+    }
+
+    /// `keep_unreadable` decides for a whole leaf, by the keys that it may have.
+    fn run_with(
+        mut self,
+        keep: &mut dyn FnMut(Key, &[u8]) -> bool,
+        keep_unreadable: &mut dyn FnMut(Range<Key>, Pointer, Error) -> Result<bool, Error>,
+    ) -> Result<SweepResult, Error> {
         if let Some(error) = self.planning_error.take() {
             return Err(error);
         }
         let on_disk = self.leaves.iter().filter_map(|(_, link)| Child::Link(link).on_disk());
         self.pages.prefetch(on_disk, self.epoch.scope());
         let mut leaves = LeafPacker::default();
-        for (low, link) in &self.leaves {
+        let highs = self.leaves.iter().skip(1).map(|(low, _)| *low).chain([self.end]);
+        for ((low, link), high) in self.leaves.iter().zip(highs) {
             let bytes;
             let view = match link {
                 Link::Leaf(leaf) => leaf.view(),
@@ -180,7 +194,16 @@ impl Sweep {
                     let pointer =
                         link.pointer().expect("a leaf that is not in memory has a disk location");
                     bytes =
-                        self.pages.load(pointer).or_else(|it| self.pages.repair(pointer, it))?;
+                        match self.pages.load(pointer).or_else(|it| self.pages.repair(pointer, it))
+                        {
+                            Err(error) if error.is_unreadable() => {
+                                if keep_unreadable(*low..high, pointer, error)? {
+                                    leaves.keep_unreadable(*low, link);
+                                }
+                                continue;
+                            }
+                            bytes => bytes?,
+                        };
                     LeafView::parse(&bytes, pointer.block, &self.pages)?
                 }
             };
@@ -324,6 +347,12 @@ impl LeafPacker {
         }
         self.unchanged = (begins && keeps_all).then(|| (low, link.clone()));
         Ok(())
+    }
+
+    fn keep_unreadable(&mut self, low: Key, link: &Link) {
+        self.finish();
+        self.done.push((low, link.clone()));
+        self.last_partial = None;
     }
 
     fn push(&mut self, record: &RawRecord<'_>) {

@@ -116,7 +116,16 @@ impl Tree {
         let open = self.open.as_ref().map(|open| open.leaf.first);
         let end = next.or(open).or(self.last_key.and_then(Key::next)).unwrap_or(Key::MAX);
         let (pages, base, epoch) = (self.pages.clone(), self.base.clone(), self.epoch.clone());
-        Sweep { pages, leaves, next, end, planning_error: None, base, epoch }
+        Sweep {
+            pages,
+            leaves,
+            next,
+            end,
+            planning_error: None,
+            base,
+            epoch,
+            sequence: self.sequence,
+        }
     }
 
     /// The leaves below the inner nodes, from the one that holds `from` on.

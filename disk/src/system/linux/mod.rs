@@ -28,16 +28,24 @@ pub(crate) const BUS_FAULTS: [libc::c_int; 3] =
 const LOCK_LIST_ATTEMPTS: usize = 4;
 
 const BTRFS: u64 = 0x9123_683e;
+const XFS: u64 = 0x5846_5342;
 
 /// The file systems on which a direct, synchronous write is known to be durable when it returns:
 /// ext2 to ext4, XFS, btrfs and F2FS. Others, such as 9p and some FUSE file systems, accept such
 /// writes but keep them in a cache of their own. overlayfs is excluded because it can be stacked on
 /// any of them.
-const DURABLE: [u64; 4] = [0xef53, 0x5846_5342, BTRFS, 0xf2f5_2010];
+const DURABLE: [u64; 4] = [0xef53, XFS, BTRFS, 0xf2f5_2010];
 
 /// The magic number of the file system that holds `file`.
 fn kind_of(file: &File) -> Option<u64> {
     fstatfs(file).ok().map(|stat| stat.f_type as u64 & 0xffff_ffff)
+}
+
+/// Whether files in `dir` can share blocks with their copies, so that an overwrite may need space,
+/// while a preallocation still reserves space.
+#[must_use]
+pub fn shares_blocks(dir: &Path) -> bool {
+    matches!(File::open(dir).ok().as_ref().and_then(kind_of), Some(BTRFS | XFS))
 }
 
 /// Opens a file with `O_DIRECT`. `None` if the file system does not support direct writes, or if

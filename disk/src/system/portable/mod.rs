@@ -85,6 +85,12 @@ fn or_unsupported(error: io::Error) -> io::Result<()> {
 
 pub(crate) fn keep_in_place(_file: &File) {}
 
+/// Only Linux has XFS and btrfs.
+#[must_use]
+pub fn shares_blocks(_dir: &Path) -> bool {
+    false
+}
+
 pub(crate) fn lock_holder(_file: &File) -> Option<u32> {
     None
 }
