@@ -29,7 +29,7 @@ pub struct DamageReport {
     pub key_count: u64,
     /// The first of them.
     pub keys: Vec<Bytes>,
-    /// Whether only values are damaged, so that overwriting and compacting removes the damage.
+    /// Whether only values are damaged, so that the store can still be opened.
     pub is_in_values: bool,
 }
 
@@ -38,6 +38,12 @@ impl KnownDamage {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether a scrub could record no more.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.0.len() == PLACES_MAX
     }
 
     /// As [`ScrubJob::run`](crate::ScrubJob::run), but repairs or records damage, and continues.

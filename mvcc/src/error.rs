@@ -323,6 +323,12 @@ impl OpenError {
     }
 }
 
+/// Whether the store's file is missing, truncated or on unreadable sectors.
+#[must_use]
+pub fn is_file_lost(error: &OpenError) -> bool {
+    matches!(error, OpenError::Tree(revd_btree::OpenError::Disk(it)) if it.is_unreadable() || it.is_not_found())
+}
+
 impl From<revd_btree::Error> for OpenError {
     fn from(error: revd_btree::Error) -> Self {
         Self::Rebuild(error.into())

@@ -136,7 +136,8 @@ pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::damage::{DamageReport, KnownDamage};
-    pub use crate::snapshot::salvage::salvage;
+    pub use crate::error::is_file_lost;
+    pub use crate::snapshot::salvage::{salvage, salvaged_rows};
 }
 
 /// Compiles the examples of the README and of `STORE.md`.

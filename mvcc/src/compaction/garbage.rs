@@ -16,12 +16,13 @@ use crate::planted::{Bug, planted};
 const JOB_RANGES_MAX: usize = 1024;
 
 /// Ranges of keys that hold only compacted records: each start with its end. They may overlap. They
-/// cover at most one step of a scan, plus the records that the application retains.
+/// cover at most one step of a scan, plus the records that the application retains, or all that
+/// precede an unreadable leaf.
 #[derive(Debug, Default)]
 pub(crate) struct Garbage(BTreeMap<Key, Key>);
 
 impl Garbage {
-    pub(super) fn insert(&mut self, range: Range<Key>) {
+    pub(crate) fn insert(&mut self, range: Range<Key>) {
         let end = self.0.entry(range.start).or_default();
         *end = range.end.max(*end);
     }
@@ -50,10 +51,5 @@ impl Garbage {
 /// Runs sweeps that remove the records in `ranges`. Both are in ascending order.
 pub(crate) fn sweep(sweeps: Vec<Sweep>, ranges: &[Range<Key>]) -> Result<Vec<SweepResult>, Fatal> {
     let skipped = usize::from(planted(Bug::TombstoneBeforePut) && ranges.len() > 1);
-    let mut ranges = ranges.iter().skip(skipped).peekable();
-    let mut keep = |key: Key, _: &[u8]| {
-        while ranges.next_if(|range| range.end <= key).is_some() {}
-        ranges.peek().is_none_or(|range| key < range.start)
-    };
-    sweeps.into_iter().map(|sweep| Ok(sweep.run(&mut keep)?)).collect()
+    Ok(revd_btree::internal::sweep_ranges(sweeps, &ranges[skipped..])?)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use revd_btree::{Key, Sweep, SweepResult};
 
-use super::{Floor, IndexCursor, Scan, ScanResult, find_compacted, garbage};
+use super::{Floor, IndexCursor, Scan, ScanResult, find_compacted, garbage, unreadable};
 use crate::error::Fatal;
 use crate::index::RecordPos;
 use crate::view::{HashState, View};
@@ -18,6 +18,7 @@ pub struct SweepJob {
     /// The step, or the error that prevented the writer from planning it.
     pub(crate) step: Box<Result<Step, Fatal>>,
     pub(crate) view: View,
+    pub(crate) first_retained: Key,
 }
 
 #[derive(Debug)]
@@ -45,6 +46,8 @@ pub(crate) enum StepResult {
     /// Compacted records, and the state in which the pass continues.
     Find(Vec<RecordPos>, Phase),
     Scan(ScanResult),
+    /// The step is to be repeated once this garbage, which ends with an unreadable leaf, is gone.
+    Unreadable(Vec<Range<Key>>),
     Sweep {
         swept: Vec<SweepResult>,
         end: Key,
@@ -67,6 +70,13 @@ impl SweepJob {
     /// # Errors
     /// [`Fatal`] if the tree cannot be read. The store must no longer be used.
     pub fn run(self) -> Result<SweepJobResult, Fatal> {
+        let skip_leaf = |error: Fatal, keys, known: &[Range<Key>]| {
+            let leaf =
+                error.is_unreadable().then(|| unreadable::next_leaf(&self.view, keys, known));
+            let leaf = leaf.flatten().filter(|leaf| leaf.end <= self.first_retained);
+            let garbage = leaf.and_then(|leaf| unreadable::garbage_through(&self.view, &leaf));
+            garbage.map(StepResult::Unreadable).ok_or(error)
+        };
         let done = match (*self.step)? {
             Step::Find(floor, from) => {
                 let keys = &self.view.snapshot().keys;
@@ -74,10 +84,14 @@ impl SweepJob {
                 let scan = || Phase::Scan(floor.start_hash(keys));
                 StepResult::Find(found, next.map_or_else(scan, Phase::Find))
             }
-            Step::Scan(scan) => StepResult::Scan(scan.run(&self.view)?),
-            Step::Sweep { sweeps, ranges, end } => {
-                StepResult::Sweep { swept: garbage::sweep(sweeps, &ranges)?, end }
+            Step::Scan(scan) => {
+                let keys = scan.first()..Key::MAX;
+                scan.run(&self.view).map(StepResult::Scan).or_else(|it| skip_leaf(it, keys, &[]))?
             }
+            Step::Sweep { sweeps, ranges, end } => match garbage::sweep(sweeps, &ranges) {
+                Ok(swept) => StepResult::Sweep { swept, end },
+                Err(error) => skip_leaf(error, ranges[0].start..end, &ranges)?,
+            },
             Step::Trim => StepResult::Trim,
         };
         Ok(SweepJobResult { in_flight: self.in_flight, done })
@@ -90,7 +104,7 @@ impl SweepJobResult {
     pub fn removed(&self) -> u64 {
         match &self.done {
             StepResult::Sweep { swept, .. } => swept.iter().map(SweepResult::removed).sum(),
-            StepResult::Find(..) | StepResult::Scan(_) | StepResult::Trim => 0,
+            _ => 0,
         }
     }
 
@@ -100,7 +114,7 @@ impl SweepJobResult {
         match &self.done {
             StepResult::Sweep { swept, .. } => swept.iter().map(SweepResult::bytes_read).sum(),
             StepResult::Scan(scanned) => scanned.bytes_read,
-            StepResult::Find(..) | StepResult::Trim => 0,
+            _ => 0,
         }
     }
 }

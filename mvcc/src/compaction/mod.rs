@@ -21,6 +21,7 @@ mod garbage;
 mod job;
 mod scan;
 mod spans;
+mod unreadable;
 
 use bytes::Bytes;
 

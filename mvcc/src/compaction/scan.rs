@@ -107,6 +107,10 @@ impl Scan {
         }
     }
 
+    pub(super) fn first(&self) -> Key {
+        self.spans.first().map_or(Key::MIN, |span| tree_key(span.first))
+    }
+
     pub(crate) fn run(self, view: &View) -> Result<ScanResult, Fatal> {
         let Self { floor, hash, has_checksums, may_postpone, has_passed_postponed, .. } = self;
         let mut done = ScanResult {

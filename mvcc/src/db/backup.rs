@@ -11,7 +11,7 @@ use super::format::Progress;
 use super::open::{TREE, WAL};
 use super::options;
 use super::shared::Shared;
-use crate::{Export, ExportError, Import, ScrubJob, ScrubPosition};
+use crate::{Export, ExportError, Import};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -62,12 +62,6 @@ fn copy(shared: &Shared, mut export: Export, progress: Progress, to: &Path) -> R
     let mut import = import.map_err(failed)?;
     while let Some(chunk) = export.next_chunk(CHUNK_BYTES).map_err(|it| export_error(it, shared))? {
         import.push(&chunk).map_err(failed)?;
-    }
-    // The export has trusted the page cache, and the copy gives its data new checksums.
-    let mut next = Some(ScrubPosition::default());
-    while let Some(at) = next {
-        let step = ScrubJob::new(shared.view.clone(), at, CHUNK_BYTES as u64).run();
-        next = step.map_err(|fatal| Error::of_store(fatal, &shared.tree_path))?.next;
     }
     let imported = import.finish(&progress.encode()).map_err(failed)?;
     let wal = Wal::open(Arc::clone(disk), &to.join(WAL), options::for_wal());

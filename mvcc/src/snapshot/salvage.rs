@@ -89,7 +89,38 @@ pub fn salvage(
     to: &Path,
     options: &Options,
 ) -> Result<Losses, ImportError> {
-    let source = Salvage::open(&**disk, from, &options.tree()).map_err(OpenError::from)?;
+    copy(disk, &open(&**disk, from, options)?, to, options)
+}
+
+/// The readable values in one table of a closed store.
+#[must_use]
+pub fn salvaged_rows(
+    disk: &dyn Disk,
+    from: &Path,
+    options: &Options,
+    table: Table,
+) -> Vec<Vec<u8>> {
+    let mut rows = Vec::new();
+    let mut add = |found: Salvaged<'_>| {
+        if let Salvaged::Row(_, _, value) = found {
+            rows.push(value.to_vec());
+        }
+        Ok::<(), revd_btree::Error>(())
+    };
+    drop(open(disk, from, options).map(|source| source.only(table).visit(&mut add)));
+    rows
+}
+
+pub(crate) fn open(disk: &dyn Disk, from: &Path, options: &Options) -> Result<Salvage, OpenError> {
+    Ok(Salvage::open(disk, from, &options.tree())?)
+}
+
+pub(crate) fn copy(
+    disk: &Arc<dyn Disk>,
+    source: &Salvage,
+    to: &Path,
+    options: &Options,
+) -> Result<Losses, ImportError> {
     let mut copy = StagingTree::create(Arc::clone(disk), &disk.absolute(to)?, options)?;
     let mut losses = Losses::default();
     source.visit(&mut |found| match found {

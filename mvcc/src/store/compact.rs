@@ -14,6 +14,7 @@
 //! starts. That pass has no hash, because some of its records may be gone.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -103,6 +104,17 @@ impl Compaction {
             self.waiting = [Floor::complete(self.scheduled)].into();
         }
         is_postponed
+    }
+
+    /// The unfinished passes will not see these records, which their hashes would cover.
+    fn add_unread_garbage(&mut self, ranges: Vec<Range<Key>>) {
+        ranges.into_iter().for_each(|range| self.garbage.insert(range));
+        self.waiting.iter_mut().for_each(|floor| floor.previous = None);
+        match &mut self.pass {
+            Some((_, Phase::Scan(hash))) => *hash = None,
+            Some((floor, _)) => floor.previous = None,
+            None => {}
+        }
     }
 
     fn queue_pass(&mut self, revision: i64) {
@@ -247,7 +259,12 @@ impl Store {
         let step = Box::new(step.transpose()?);
         let in_flight = Arc::new(());
         self.compaction.in_flight = Arc::downgrade(&in_flight);
-        Some(SweepJob { in_flight, step, view: self.view.clone() })
+        Some(SweepJob {
+            in_flight,
+            step,
+            view: self.view.clone(),
+            first_retained: self.first_retained(),
+        })
     }
 
     /// Whether a job from [`Store::plan_sweep`] is in flight: neither passed to
@@ -325,6 +342,7 @@ impl Store {
                     garbage.clear_before(end);
                     store.is_changed = true;
                 }
+                (StepResult::Unreadable(ranges), _) => store.compaction.add_unread_garbage(ranges),
                 (StepResult::Find(more, next), Some((_, phase))) => {
                     spans.mark_stale(&more);
                     // A longer list would save few lookups for its memory.

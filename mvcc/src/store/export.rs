@@ -23,6 +23,8 @@ impl Store {
             return Err(Fatal::Poisoned.into());
         }
         self.publish();
+        // The copy would give damage in the page cache a valid checksum.
+        revd_btree::internal::verify_next_reads(&self.tree);
         Export::begin(&self.view, &self.exports, metadata)
     }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod cold_reads;
+mod damaged_leaves;
 #[cfg(feature = "db")]
 mod db;
 mod full_disk;

@@ -191,6 +191,6 @@ fn a_backup_does_not_copy_corruption_that_reads_have_missed() {
     db.get("key").unwrap();
     let bytes = std::fs::read(&tree).unwrap();
     let at = bytes.windows(11).position(|found| found == b"balance=100").unwrap();
-    std::fs::File::options().write(true).open(tree).unwrap().write_at(b"X", at as u64).unwrap();
+    std::fs::File::options().write(true).open(tree).unwrap().write_at(b"XX", at as u64).unwrap();
     assert!(matches!(db.backup(dir.path().join("copy")), Err(Error::Corrupt(_))));
 }
