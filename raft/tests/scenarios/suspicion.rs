@@ -73,3 +73,19 @@ fn a_leader_that_returns_during_the_election_causes_no_outage() {
     assert!(cluster.leader().is_some());
     assert_eq!(cluster.words(3), ["meanwhile"]);
 }
+
+#[test]
+fn a_member_that_has_granted_a_pre_vote_does_not_split_the_vote() {
+    let mut cluster = led_by_1(3, None);
+    let Status { term, last, .. } = cluster.status(2);
+    let (campaign, committed) = (term.next(), Position::default());
+    cluster.raft(2).suspect_leader();
+    for body in [
+        Rpc::PreVote { campaign, last, committed },
+        Rpc::PreVoteResponse { campaign, granted: true, committed },
+    ] {
+        let message = RaftMessage { from: id(3), to: id(2), term, body };
+        cluster.raft(2).handle(RaftInput::Message(message)).unwrap();
+    }
+    assert_eq!(cluster.role(2), Role::Follower);
+}
