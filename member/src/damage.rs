@@ -1,6 +1,7 @@
 //! Describes the damage in a member's files to operators.
 
 use revd_mvcc::internal::DamageReport;
+use revd_replica::internal::RESTORE_OR_SALVAGE;
 
 use crate::Handle;
 
@@ -17,6 +18,7 @@ impl Handle {
     }
 }
 
+/// The prefix and the separator are part of the protocol: `revctl doctor` of any release reads them.
 pub(crate) fn describe(report: &DamageReport, members: usize, detailed: bool) -> String {
     let mut text = format!(
         "revd: damaged data: snapshots fail, and so do reads of {}",
@@ -33,15 +35,19 @@ pub(crate) fn describe(report: &DamageReport, members: usize, detailed: bool) ->
         let more = if report.key_count > report.keys.len() as u64 { " ..." } else { "" };
         text += &format!("{more} ({})", report.cause);
     }
-    let remedy = match (report.is_in_values, report.key_count, members) {
-        (true, 0, _) => "compact the history",
-        (true, ..) => "overwrite or delete these keys, and then compact the history",
-        (false, _, 1) => {
-            "it will not start again, so stop it and restore a backup, or run \
-             `revctl salvage DATA-DIR NEW-DIR`"
-        }
-        (false, ..) => "remove it and add it again with an empty data directory",
+    let cure = match report.key_count {
+        0 => "compact the history",
+        _ => "overwrite or delete these keys, and then compact the history",
     };
+    let last_resort = match members {
+        1 => RESTORE_OR_SALVAGE,
+        _ => {
+            "remove it and add it again with an empty data directory. Without a quorum, first \
+              restart the member with the newest data with --force-new-cluster"
+        }
+    };
+    let restart = if report.is_in_values { "" } else { " Until then the member cannot restart." };
+    let remedy = format!("{cure}.{restart} If the damage stays, {last_resort}");
     let automatic = "it recovers by itself once the intact members have a quorum; otherwise ";
     format!(
         "{text}; remedy: check the member's disk; {}{remedy}",

@@ -7,6 +7,10 @@ use crate::maintenance::corruption_check::Difference;
 use crate::recovery::from_peers::Lost;
 use crate::state::checkpoint_meta::CheckpointMetaError;
 
+/// The remedy for a damaged member that has no peers to recover from.
+pub const RESTORE_OR_SALVAGE: &str = "restore the data directory from a backup, or copy what is \
+    intact with `revctl salvage DATA-DIR NEW-DIR`";
+
 /// Why a member's files could not be opened. The attempt changed nothing, except that it may have
 /// cleaned up after an interrupted write.
 #[derive(Debug, thiserror::Error)]
@@ -83,8 +87,7 @@ pub enum OpenError {
     /// this member.
     #[error(
         "{source}; nothing was changed; this member cannot recover from its peers, because there \
-         is no majority of voters without it: restore the data directory from a backup, or copy \
-         what is intact with `revctl salvage DATA-DIR NEW-DIR`"
+         is no majority of voters without it: {RESTORE_OR_SALVAGE}"
     )]
     Alone {
         /// The corruption that was found.
@@ -116,7 +119,11 @@ impl OpenError {
     #[must_use]
     pub fn lost(&self) -> Option<Lost> {
         match self {
-            Self::KeySpace(error) if error.is_corruption() => Some(Lost::Tree),
+            Self::KeySpace(error)
+                if error.is_corruption() || revd_mvcc::internal::is_file_lost(error) =>
+            {
+                Some(Lost::Tree)
+            }
             Self::KeySpace(revd_mvcc::OpenError::Rebuild(fatal)) | Self::KeySpaceUse(fatal)
                 if fatal.is_unreadable() =>
             {
@@ -183,6 +190,13 @@ pub enum Fatal {
          directory. To keep this member's, stop them and start it with --force-new-cluster"
     )]
     Conflict,
+    /// A cluster of one member has the ids of a member of a larger one.
+    #[error(
+        "this member is alone, but running members of a larger cluster take it for one of theirs: \
+         its data directory was emptied or replaced. Start it on the right --data-dir, or remove \
+         it from their cluster and add it again with an empty one. To keep it alone, stop them"
+    )]
+    Emptied,
 }
 
 impl Fatal {

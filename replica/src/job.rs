@@ -104,7 +104,7 @@ pub struct Scrubbed {
     /// Where the next step starts; `None` after the last step.
     pub(crate) next: Option<mvcc::ScrubPosition>,
     /// The known damage and its report, if either may have changed.
-    pub(crate) damage: Option<Box<(KnownDamage, Option<DamageReport>)>>,
+    pub(crate) damage: Option<Box<(Option<DamageReport>, KnownDamage)>>,
     pub(crate) in_flight: Arc<()>,
 }
 
@@ -154,7 +154,7 @@ pub struct ScrubJob {
 /// A position, and the bytes to read from there.
 #[derive(Debug)]
 pub(crate) enum ScrubStep {
-    /// Fails at any damage.
+    /// Fails at any damage, as the released [`Machine::scrub`](crate::Machine::scrub) promises.
     Strict(mvcc::ScrubPosition, u64),
     /// Adds to the known damage. Without a position, reads that again instead.
     Tolerant(KnownDamage, Option<(mvcc::ScrubPosition, u64)>),
@@ -289,7 +289,7 @@ impl ScrubJob {
                 (mvcc::ScrubProgress { next: None, bytes: 0 }, Some(known))
             }
         };
-        let damage = changed.map(|known| Box::new((known.clone(), known.report(&view))));
+        let damage = changed.map(|known| Box::new((known.report(&view), known)));
         Ok(Scrubbed { bytes, next, damage, in_flight })
     }
 }

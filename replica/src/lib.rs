@@ -133,8 +133,10 @@ pub use self::{
 /// What only revd's other crates use. Any release may change it.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::error::RESTORE_OR_SALVAGE;
     pub use crate::event_loop::*;
-    pub use crate::recovery::salvage::{Salvaged, salvage, table_contents};
+    pub use crate::recovery::salvage::{Salvaged, salvage, salvaged_members, table_contents};
+    pub use crate::state::prefetch::run_prefetch;
 }
 
 // For revd's other crates, and released.

@@ -10,14 +10,13 @@
 //!
 //! At most one job of each kind is in flight, and one fetch per member, which bounds the queues.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crossbeam::channel::{Receiver, Sender, bounded};
-use revd_replica::internal::{Volumes, Written};
+use revd_replica::internal::{Volumes, Written, run_prefetch};
 use revd_replica::job::PersistJob;
 use revd_replica::{Job, JobQueue, PrefetchJob};
 
@@ -39,14 +38,14 @@ pub(super) struct Jobs {
 
 impl Jobs {
     /// Starts the threads.
-    pub(super) fn new(shared: &Arc<Shared>, dir: &Path) -> std::io::Result<Self> {
+    pub(super) fn new(shared: &Arc<Shared>, volumes: Arc<VolumeMeter>) -> std::io::Result<Self> {
         let (prefetch, prefetches) = bounded(1);
         let mut jobs = Self {
             maintenance: None,
             fetch: None,
             prefetch: Some(prefetch),
             threads: Vec::new(),
-            volumes: VolumeMeter::new(dir),
+            volumes,
         };
         jobs.maintenance = Some(jobs.spawn_queue("revd-jobs", shared)?);
         jobs.fetch = Some(jobs.spawn_queue("revd-fetch", shared)?);
@@ -54,7 +53,7 @@ impl Jobs {
         jobs.spawn("revd-prefetch", move || {
             for job in prefetches {
                 let start = Instant::now();
-                let done = job.run();
+                let done = run_prefetch(job);
                 logging::prefetched(start.elapsed(), core.config.slow_apply_threshold);
                 // Fails only after the member has stopped.
                 let _ = core.inbox.push_urgent(Request::Prefetched(done));

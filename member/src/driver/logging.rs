@@ -61,10 +61,9 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
     );
 }
 
-/// Tells the operator why a member that has lost data cannot restart, and what to do.
+/// Tells the operator why a member that has lost data cannot restart.
 pub(super) const CANNOT_RECOVER: &str = "this member cannot recover from its peers, because the \
-    other voters are not a majority: restore the data directory from a backup, or copy what is \
-    intact with `revctl salvage DATA-DIR NEW-DIR`";
+    other voters are not a majority";
 
 /// The member has lost data, and will recover it from its peers after a restart.
 pub(super) fn lost(lost: Lost, fatal: &Fatal) {
@@ -454,9 +453,9 @@ pub(super) fn prefetched(elapsed: Duration, limit: Duration) {
     }
 }
 
-/// The scrub has verified the whole database file.
+/// The scrub has read the whole database file. Its findings are logged separately.
 pub(super) fn scrubbed() {
-    tracing::info!("finished scrubbing the backend db; no corruption found");
+    tracing::info!("finished scrubbing the backend db");
 }
 
 /// An automatic compaction is being proposed.

@@ -12,7 +12,6 @@
 //! thread, against the latest state that the core thread has made visible.
 
 mod commit_writer;
-mod descriptors;
 mod event_log;
 mod host;
 mod jobs;
@@ -21,6 +20,8 @@ mod meters;
 mod publish;
 mod quorum;
 mod record;
+mod reserve_file;
+mod retrying_disk;
 mod stand_in;
 mod status;
 mod threads;
@@ -135,7 +136,9 @@ impl Driver {
         bootstrap: Bootstrap,
     ) -> Result<(Handle, Driver, Report), DriverError> {
         let opening = Instant::now();
-        let disk: Arc<dyn Disk> = Arc::new(descriptors::RetryingDisk(disk));
+        let reserves = reserve_file::ReserveFile::open_all(&*disk, dir);
+        let volumes = volumes::VolumeMeter::new(dir, reserves.clone());
+        let disk: Arc<dyn Disk> = Arc::new(retrying_disk::RetryingDisk { disk, reserves });
         let Bootstrap { identity, founders, met, generation } = bootstrap;
         let settings = settings(&config, identity, founders);
         let is_forced =
@@ -164,7 +167,7 @@ impl Driver {
         let host = ServerHost {
             shared: Arc::clone(&shared),
             record: record.map_err(OpenError::from)?,
-            jobs: jobs::Jobs::new(&shared, dir)?,
+            jobs: jobs::Jobs::new(&shared, volumes)?,
             peers: Lendable::new(peers(identity, met, generation, &shared)),
             next_write: Arc::default(),
             tree_dir: dir.to_owned(),
@@ -256,7 +259,12 @@ fn begin_recovery(core: &Core, fatal: &Fatal) -> Result<Ended, String> {
             logging::lost(lost, fatal);
             Ok(Ended::Lost)
         }
-        Ok(false) => Err(format!("{}; {}", causes(fatal), logging::CANNOT_RECOVER)),
+        Ok(false) => Err(format!(
+            "{}; {}: {}",
+            causes(fatal),
+            logging::CANNOT_RECOVER,
+            internal::RESTORE_OR_SALVAGE
+        )),
         Err(error) => {
             let (fatal, error) = (causes(fatal), causes(&error));
             Err(format!("{fatal}; preparing the recovery from peers also failed: {error}"))

@@ -89,7 +89,8 @@ fn report_move(member: u64, placement: &Placement) {
     let remedy = match placement.is_self_managed {
         true => "keep one of the former addresses in --cluster-peers".to_owned(),
         false => format!(
-            "run `revctl member update {member:x} --peer-urls={}` against the others",
+            "run `revctl member update {member:x} --peer-urls={}` against the others. If they \
+             have no quorum, restart it with their current URLs in --initial-cluster",
             placement.own_urls.join(",")
         ),
     };

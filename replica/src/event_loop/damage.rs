@@ -7,7 +7,7 @@
 //! | damaged | consequence |
 //! |---|---|
 //! | one byte of a node, or data that the page cache still has | the tree repairs it |
-//! | compacted values, or WAL entries that the tree has | they are removed |
+//! | compacted values and leaves, or WAL entries that the tree has | they are removed |
 //! | anything else | it is reported until it is gone, and the member keeps serving |
 //!
 //! In the last case the member leaves to recover from its peers, but only once these report that
@@ -39,6 +39,8 @@ pub(super) struct Damage {
     /// Damage that no checksum of the tree shows, so that a scrub cannot tell when it is gone.
     lasting: Option<DamageReport>,
     faults: ReadFaults,
+    /// Saves a lock in each iteration of an intact member.
+    has_failed_fetch: bool,
     position: ScrubPosition,
     /// The number of passes, including the current one, that run without delays.
     urgent_passes: u8,
@@ -55,6 +57,7 @@ impl Damage {
             report: None,
             lasting: None,
             faults: ReadFaults::default(),
+            has_failed_fetch: false,
             position: ScrubPosition::default(),
             urgent_passes: 0,
             step_at: first_step_at,
@@ -80,7 +83,10 @@ impl Damage {
             }
             Fatal::KeySpace(cause) if cause.is_corruption() => {}
             Fatal::Log(revd_wal::Error::Corrupt(_)) => {
-                if cx.consensus.last_failed_fetch() <= Some(cx.machine.applied().index) {
+                self.has_failed_fetch = true;
+                let applied = cx.machine.applied().index;
+                // Only fetches read entries. Those of this one may have been dropped already.
+                if cx.consensus.last_failed_fetch().is_none_or(|first| first <= applied) {
                     cx.emit(Event::OldEntriesDamaged(&error));
                     return Ok(());
                 }
@@ -110,7 +116,10 @@ impl Damage {
         }
         self.count_faults(cx);
         // The older checkpoint must have the entries too, before the WAL can drop them.
-        if cx.consensus.drop_unreadable_entries(cx.machine.applied().index)? && !cx.is_disk_full() {
+        if self.has_failed_fetch
+            && cx.consensus.drop_unreadable_entries(cx.machine.applied().index)?
+            && !cx.is_disk_full()
+        {
             cx.machine.renew_checkpoint()?;
             cx.checkpoints.make_prompt(cx.now);
         }
@@ -138,11 +147,15 @@ impl Damage {
         let repaired = self.faults.repaired - before.repaired;
         let unreadable = self.faults.unreadable - before.unreadable;
         cx.emit(Event::ReadFaults { repaired, unreadable });
-        if unreadable > 0 {
-            // The current pass may be past that place.
-            let is_in_pass = self.position != ScrubPosition::default() || self.job.is_some();
-            (self.urgent_passes, self.step_at) = (1 + u8::from(is_in_pass), cx.now);
+        if unreadable > 0 && !self.known.is_full() {
+            self.scrub_now(cx.now);
         }
+    }
+
+    fn scrub_now(&mut self, now: Now) {
+        // The current pass may be past the damage.
+        let is_in_pass = self.position != ScrubPosition::default() || self.job.is_some();
+        (self.urgent_passes, self.step_at) = (1 + u8::from(is_in_pass), now);
     }
 
     pub(super) fn scrubbed(&mut self, done: Scrubbed, cx: &mut Context<impl Host>) {
@@ -155,8 +168,10 @@ impl Damage {
             let usual = if is_complete { cx.config.scrub_interval } else { STEP_DELAY };
             self.step_at = if self.urgent_passes > 0 { cx.now } else { cx.now + usual };
         }
-        let Some((known, report)) = done.damage.map(|found| *found) else { return };
-        self.known = known;
+        let Some((report, known)) = done.damage.map(|found| *found) else { return };
+        if std::mem::replace(&mut self.known, known).is_full() && !self.known.is_full() {
+            self.scrub_now(cx.now);
+        }
         if self.is_known() {
             let pause = RECHECK_INTERVAL.max((cx.now - start) * RECHECK_PAUSE_FACTOR);
             self.recheck_at.get_or_insert(cx.now + pause);

@@ -73,12 +73,18 @@ pub struct Volumes {
     pub wal_free: u64,
     /// The size that the database file can reach. This stays valid while the file grows.
     pub tree_capacity: u64,
+    /// Whether writes have needed the host's own reserve, so that free space is not for new data.
+    pub uses_reserve: bool,
 }
 
 impl Volumes {
     /// Unlimited space, which is assumed until it is measured.
-    pub const UNKNOWN: Self =
-        Self { tree_free: u64::MAX, wal_free: u64::MAX, tree_capacity: u64::MAX };
+    pub const UNKNOWN: Self = Self {
+        tree_free: u64::MAX,
+        wal_free: u64::MAX,
+        tree_capacity: u64::MAX,
+        uses_reserve: false,
+    };
 
     /// Whether the host measures the volumes after this job.
     pub fn are_changed_by(job: &Job) -> bool {

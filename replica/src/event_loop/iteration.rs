@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::Duration;
 
+use revd_mvcc::ReadError;
 use revd_raft::{Position, RaftError, RaftInput, RaftMessage, RoleChange};
 
 use super::batching::Replication;
@@ -157,12 +158,15 @@ impl<H: Host> EventLoop<H> {
             Request::OutOfSpace { is_over_quota } => admission.on_rejected(is_over_quota, cx)?,
             Request::JobDone(done) => self.on_job_done(done)?,
             // The member can still vote and acknowledge entries. Without peers, that is of no use.
-            Request::Prefetched(None) if !cx.consensus.is_lone() => {
+            Request::Prefetched(Err(ReadError::Fatal(error)))
+                if error.is_unreadable() && !cx.consensus.is_lone() =>
+            {
                 cx.machine.prefetch_failed();
+                self.maintenance.damage.found(error.into(), cx)?;
                 self.maintenance.damage.recheck_soon(cx.now);
             }
             Request::Prefetched(done) => {
-                cx.machine.prefetched(done);
+                cx.machine.prefetched(done.ok());
                 self.iteration.committed.get_or_insert_default();
             }
             Request::Corrupted(error) => self.maintenance.damage.found(error.into(), cx)?,
@@ -410,7 +414,7 @@ impl<H: Host> EventLoop<H> {
         self.ticks.may_advance_election &= role.leader.is_none();
         if !cx.leads() {
             cx.shared.leases.lock().follow();
-            cx.host.stop_snapshots();
+            self.snapshots.stop(cx);
         }
         if !cx.consensus.is_lone() {
             self.revocation_delay.role_changed(role, &cx.config.lessor, cx.host.now());
@@ -444,7 +448,10 @@ impl<H: Host> EventLoop<H> {
                 self.snapshots.received(*received, message, cx)
             }
             PeerEvent::SnapshotSent { to, outcome } => self.snapshots.sent(to, outcome, cx),
-            PeerEvent::Met { id, urls } => cx.emit(Event::Met { id, urls }),
+            PeerEvent::Met { id, urls } => {
+                self.membership.on_met(id, cx)?;
+                cx.emit(Event::Met { id, urls });
+            }
             PeerEvent::Removed => self.membership.on_removed(cx.now),
         }
         Ok(())

@@ -63,6 +63,9 @@ impl<C: Calls> Maintenance<C> {
         {
             cx.checkpoints.make_prompt(cx.now);
         }
+        if is_applied(CommandType::Compact) {
+            self.sweeps.compacted();
+        }
         cx.checkpoints.applied(bytes, cx.now);
         if matches!(applied.reconfigured, Some(Reconfigured::To(_))) {
             // If the WAL is corrupt, the voters in the tree decide whether the member can recover.

@@ -55,7 +55,8 @@ impl Margin {
     pub(super) fn remains_after(&self, bytes: u64, cx: &Context<impl Host>) -> bool {
         let (store, volumes) = (cx.machine.store(), cx.host.volumes());
         let needed = || store.bytes_in_use() + store.stats().tree.reserve_bytes + self.current(cx);
-        volumes.is_ample() || cx.consensus.is_lone() || needed() + bytes <= volumes.tree_capacity
+        let is_unneeded = volumes.is_ample() || cx.consensus.is_lone();
+        !volumes.uses_reserve && (is_unneeded || needed() + bytes <= volumes.tree_capacity)
     }
 }
 

@@ -14,7 +14,7 @@ use super::outcome::{PendingCall, to_call_error};
 use super::writes::Writes;
 use super::{CallError, Calls, Context, Event, Host};
 use crate::{
-    Applied, ApplyResult, Consensus, Membership, Now, RaftCommand, Reconfigured, Rejected,
+    Applied, ApplyResult, Consensus, Fatal, Membership, Now, RaftCommand, Reconfigured, Rejected,
 };
 
 /// How long a removed member keeps running, so that the remaining members can complete the change.
@@ -35,6 +35,8 @@ pub(super) struct MembershipChanges<C: Calls> {
     promote_at: Now,
     /// When this member stops, if it was removed.
     stop_at: Option<Now>,
+    /// The last unknown member that has connected while this one was alone.
+    unknown_peer: Option<NodeId>,
 }
 
 /// The response to an applied change, held back until the seal. Before that, the operator must not
@@ -54,6 +56,7 @@ impl<C: Calls> MembershipChanges<C> {
             deferred: None,
             promote_at: now,
             stop_at: None,
+            unknown_peer: None,
         }
     }
 
@@ -105,6 +108,20 @@ impl<C: Calls> MembershipChanges<C> {
             let at = cx.now + if self.is_sealed { REMOVAL_GRACE } else { UNSEALED_REMOVAL_GRACE };
             self.stop_at = Some(self.stop_at.map_or(at, |before| before.min(at)));
         }
+    }
+
+    /// With an empty directory, the flags of a cluster's first member found that cluster again. Its
+    /// clients would find no keys, while two other members may have a quorum.
+    pub(super) fn on_met(&mut self, peer: NodeId, cx: &Context<impl Host>) -> Result<(), Fatal> {
+        let is_alone = cx.consensus.is_lone() && cx.machine.applied() == cx.consensus.status().last;
+        let members = cx.machine.members();
+        let is_unknown = members.get(peer.0).is_none() && !members.was_removed(peer.0);
+        // Self-managed members compare their clusters themselves.
+        let is_second = is_alone
+            && is_unknown
+            && !cx.config.recover_lost_entries
+            && self.unknown_peer.replace(peer).is_some_and(|first| first != peer);
+        if is_second { Err(Fatal::Emptied) } else { Ok(()) }
     }
 
     /// A peer reports that this member was removed.

@@ -68,7 +68,7 @@ pub enum Request<C: Calls> {
     /// The job thread finished a job.
     JobDone(Result<JobDone, Fatal>),
     /// The pages that the next committed entry reads are loaded.
-    Prefetched(Option<revd_mvcc::PrefetchResult>),
+    Prefetched(Result<revd_mvcc::PrefetchResult, revd_mvcc::ReadError>),
     /// Change the event loop's configuration.
     Configure(fn(&mut Config)),
     /// Write a final checkpoint and stop.

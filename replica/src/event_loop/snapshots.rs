@@ -78,6 +78,12 @@ impl Snapshots {
         Ok(())
     }
 
+    /// A new leader may need the recipient for its quorum, and would resign during a long backoff.
+    pub(super) fn stop(&mut self, cx: &mut Context<impl Host>) {
+        self.backoffs = SnapshotBackoffs::default();
+        cx.host.stop_snapshots();
+    }
+
     /// Samples the commit latency while snapshots are being sent, as feedback for their throttle.
     pub(super) fn sample_commit_latency(&mut self, cx: &mut Context<impl Host>) {
         if self.outgoing.is_empty() {

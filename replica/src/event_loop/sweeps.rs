@@ -136,6 +136,11 @@ impl<C: Calls> Sweeps<C> {
         }
     }
 
+    /// A higher compact revision may let a failed step remove its damaged leaf.
+    pub(super) fn compacted(&mut self) {
+        self.retry_at = None;
+    }
+
     pub(super) fn wait(
         &mut self,
         responder: Responder<C, ()>,

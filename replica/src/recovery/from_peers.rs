@@ -154,7 +154,8 @@ fn quarantine(
     names: &[String],
 ) -> Result<(), revd_disk::Error> {
     let quarantine_dir = dir.join(DAMAGED);
-    for name in names.iter().filter(|name| !name.ends_with(QUARANTINE_SUFFIX)) {
+    // Hidden files belong to the directory, and not to the WAL in it.
+    for name in names.iter().filter(|it| !it.ends_with(QUARANTINE_SUFFIX) && !it.starts_with('.')) {
         let (from, to) = (source_dir.join(name), quarantine_dir.join(name));
         if !disk.exists(&from)? {
             continue;

@@ -301,7 +301,7 @@ pub(crate) fn clear(disk: &dyn Disk, dir: &Path) -> Result<(), OpenError> {
     }
     let log = dir.join(store::FOLDER);
     if disk.exists(&log)? {
-        for name in disk.list(&log)? {
+        for name in disk.list(&log)?.into_iter().filter(|it| !it.starts_with('.')) {
             disk.remove(&log.join(name))?;
         }
     }

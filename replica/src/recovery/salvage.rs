@@ -3,12 +3,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use prost::Message;
+use revd_api::etcdserverpb as pb;
 use revd_disk::Disk;
 use revd_mvcc::{Losses, Store, Table};
-use revd_raft::Index;
+use revd_raft::{HardState, Index};
 
 use super::force_new_cluster::{apply_through, remove_others};
 use super::recover::{self, TREE_FILE};
+use crate::Identity;
 use crate::error::OpenError;
 use crate::identity::{Opening, Placement, Record};
 use crate::raft_log::store::{FOLDER, LogStore, wal_options};
@@ -39,7 +42,16 @@ pub fn salvage(
     wal: &Path,
     to: &Path,
 ) -> Result<Salvaged, OpenError> {
-    let vote = VoteFile::open(&**disk, to)?;
+    let vote = match VoteFile::open(&**disk, to) {
+        // The copy has no peers that could rely on an earlier vote.
+        Err(error @ OpenError::Corrupt { .. }) => VoteFile::create(
+            &**disk,
+            to,
+            owner_of(&**disk, wal).ok_or(error)?,
+            HardState::default(),
+        ),
+        vote => vote,
+    }?;
     let (identity, term) = (vote.identity(), vote.state().term);
     let file = TreeFile::new(
         Arc::clone(disk),
@@ -71,12 +83,34 @@ pub fn salvage(
     // The URL counts only if the member list is lost.
     let peer_urls = vec!["http://localhost:2380".to_owned()];
     let own = Member { id: identity.member, peer_urls, ..Member::default() };
+    let term = term.max(machine.applied().term);
     remove_others(&mut machine, &log, term.next(), own)?;
     recover::checkpoint(&mut machine)?;
     // The copy must not continue the original's timeline in an archive.
     let forced = Opening { is_forced: true, ..Opening::default() };
     Record::open(None, &Placement::default(), &forced).store(&**disk, to)?;
     Ok(Salvaged { losses, revision, keys, replayed_after, removed })
+}
+
+fn owner_of(disk: &dyn Disk, wal: &Path) -> Option<Identity> {
+    let mut found = None;
+    // One intact segment header is enough.
+    drop(revd_wal::inspect(disk, wal, &mut |part| {
+        if let revd_wal::Part::Segment { owner, .. } = part {
+            found = Some(u128::from_le_bytes(owner));
+        }
+    }));
+    found.map(|owner| Identity { cluster: owner as u64, member: (owner >> 64) as u64 })
+}
+
+/// The members that the damaged database in `dir` still names.
+#[must_use]
+pub fn salvaged_members(disk: &dyn Disk, dir: &Path, identity: Identity) -> Vec<Member> {
+    let (tree, options) = (dir.join(TREE_FILE), revd_mvcc::Options::new(identity.owner()));
+    let rows = revd_mvcc::internal::salvaged_rows(disk, &tree, &options, members::MEMBERS);
+    // The row of a removed member is empty.
+    let decode = |row: &Vec<u8>| pb::Member::decode(&row[..]).ok().map(Member::from);
+    rows.iter().filter(|row| !row.is_empty()).filter_map(decode).collect()
 }
 
 /// What one of a member's tables holds, for an operator.

@@ -19,8 +19,16 @@ pub struct PrefetchJob {
 impl PrefetchJob {
     /// Blocks until the pages are loaded. `None` after an error, which applying the entry reports.
     pub fn run(self) -> Option<PrefetchResult> {
-        self.view.prefetch(&self.prefetch).ok()
+        run_prefetch(self).ok()
     }
+}
+
+/// As [`PrefetchJob::run`].
+///
+/// # Errors
+/// If the pages cannot be read.
+pub fn run_prefetch(job: PrefetchJob) -> Result<PrefetchResult, revd_mvcc::ReadError> {
+    job.view.prefetch(&job.prefetch)
 }
 
 #[derive(Debug)]

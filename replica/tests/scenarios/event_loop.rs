@@ -1,14 +1,17 @@
 //! Decisions of the event loop that the simulation does not reach, or accepts either way.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
+use revd_raft::{HardState, Index, NodeId, Position, SnapshotOutcome, Term};
 use revd_replica::health::Scope;
-use revd_replica::internal::Config;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::internal::{Config, PeerEvent};
+use revd_replica::{Beginning, Caller, Fatal, NewMember, RaftCommand, Rejected};
 
-use crate::support::{Process, Response, config, settings};
+use crate::support::{DIR, Process, Response, config, settings};
 
 fn put() -> RaftCommand {
     RaftCommand::Put(Put::new("key", vec![7; 50_000]))
@@ -48,4 +51,113 @@ fn a_deletion_is_not_rejected_above_the_quota() {
     let member = Process::start(&disk, settings(1, 1), Config { quota: Some(1_000), ..config() });
     let is_rejected = |cost| member.shared.shortage(cost, || Scope::Cluster).is_some();
     assert_eq!([0, 1].map(is_rejected), [false, true]);
+}
+
+#[test]
+fn a_write_that_the_wal_has_no_space_for_is_rejected() {
+    let (disk, mut settings) = (Sim::new(1), settings(1, 1));
+    (settings.log.segment_bytes, settings.log.first_segment_bytes) = (1 << 20, Some(1 << 20));
+    let mut member = Process::start(&disk, settings, config());
+    let large = RaftCommand::Put(Put::new("key", vec![7; 30 << 20]));
+    assert!(member.machine.has_space(large.demand(), None).unwrap());
+    let rejection = (0..200).find_map(|_| {
+        disk.set_capacity(disk.allocated());
+        member.execute(&Caller::Anonymous, put()).err()
+    });
+    assert_eq!(rejection, Some(Rejected::NoSpace));
+}
+
+#[test]
+fn a_single_member_renews_a_lease_at_once_until_it_has_expired() {
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config());
+    member.execute(&Caller::Anonymous, RaftCommand::LeaseGrant { id: 7, ttl: 10 }).unwrap();
+    for (seconds, ttl) in [(8, Some(10)), (8, Some(10)), (11, None)] {
+        // The event loop is blocked, so it does not revoke the lease.
+        member.host.now = member.host.now + Duration::from_secs(seconds);
+        assert_eq!(member.shared.renew_at_once(7, member.host.now), ttl);
+    }
+}
+
+#[test]
+fn a_follower_that_has_lost_acknowledged_entries_stops() {
+    let [mut leader, mut follower] = pair();
+    leader.campaign();
+    leader.submit(&Caller::Anonymous, put());
+    leader.exchange(&mut follower);
+    let [_, mut empty] = pair();
+    leader.pass(Duration::from_millis(200));
+    leader.host.out.messages.drain(..).for_each(|message| empty.receive(message));
+    let result = empty.settle();
+    assert!(matches!(result, Err(Fatal::OldCopy(_) | Fatal::Consensus(_))), "{result:?}");
+}
+
+#[test]
+fn a_member_registers_new_urls_only_once_a_peer_has_dialled_them() {
+    let peer_urls = vec!["http://new:2380".to_owned()];
+    let config = Config { peer_urls: peer_urls.clone(), ..config() };
+    let [_, mut follower] = pair();
+    let mut leader = Process::start(&Sim::new(1), settings(1, 2), config);
+    leader.campaign();
+    // In the first 3 s, a peer may still dial the registered URLs.
+    leader.host.dialled_urls.clone_from(&peer_urls);
+    for is_registered in [false, true] {
+        for _ in 0..20 {
+            leader.pass(Duration::from_millis(100));
+            follower.pass(Duration::from_millis(100));
+            leader.exchange(&mut follower);
+        }
+        assert_eq!(leader.machine.members().get(1).unwrap().peer_urls == peer_urls, is_registered);
+    }
+}
+
+#[test]
+fn an_imported_member_does_not_vote_in_a_term_before_its_log() {
+    let (disk, settings) = (Sim::new(1), settings(1, 2));
+    let new = NewMember::begin(Arc::new(disk.clone()), Path::new(DIR), settings.identity).unwrap();
+    let (applied, members) =
+        (Position { index: Index(5), term: Term(9) }, settings.founders.clone());
+    let log = new.log(Beginning { applied, members, ..Beginning::default() }).unwrap();
+    log.finish(HardState::default()).unwrap();
+    assert_eq!(Process::start(&disk, settings, config()).consensus.status().term, Term(9));
+}
+
+#[test]
+fn the_backoff_for_snapshots_ends_with_the_term() {
+    let [mut one, mut two, mut lagging] = [1, 2, 3].map(|id| {
+        let mut settings = settings(id, 3);
+        settings.retention.entries = 1;
+        Process::start(&Sim::new(id), settings, config())
+    });
+    one.campaign();
+    for _ in 0..5 {
+        one.submit(&Caller::Anonymous, put());
+        one.settle().unwrap();
+        one.exchange(&mut two);
+        one.checkpoint().unwrap();
+    }
+    one.consensus.give_up_spare().unwrap();
+    one.host.out.messages.clear();
+    for term in 0..2 {
+        let mut attempts = 0;
+        for _ in 0..50 {
+            one.pass(Duration::from_millis(100));
+            one.exchange(&mut two);
+            one.exchange(&mut lagging);
+            if one.host.out.snapshots.pop().is_some() {
+                attempts += 1;
+                one.notify(PeerEvent::SnapshotSent {
+                    to: NodeId(3),
+                    outcome: SnapshotOutcome::Failed,
+                });
+            }
+        }
+        assert!((4..=5).contains(&attempts), "{attempts} attempts in round {term}");
+        let transfer = |from: &mut Process, to: &mut Process| {
+            from.transfer(to.consensus.status().id);
+            from.settle().unwrap();
+            from.exchange(to);
+        };
+        transfer(&mut one, &mut two);
+        transfer(&mut two, &mut one);
+    }
 }

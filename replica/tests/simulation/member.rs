@@ -181,7 +181,8 @@ impl Member {
         let process = self.process_mut();
         let tree = process.machine.store().stats().tree;
         let tree_capacity = free.saturating_add(tree.file_bytes - tree.hole_bytes);
-        process.host.volumes = Volumes { tree_free: free, wal_free: free, tree_capacity };
+        process.host.volumes =
+            Volumes { tree_free: free, wal_free: free, tree_capacity, uses_reserve: false };
     }
 
     pub(crate) fn repair_disk(&mut self) {

@@ -145,7 +145,9 @@ impl Process {
         self.host
             .prefetch
             .take()
-            .map(|job| self.inbox.push(Request::Prefetched(job.run())))
+            .map(|job| {
+                self.inbox.push(Request::Prefetched(revd_replica::internal::run_prefetch(job)))
+            })
             .is_some()
     }
 

@@ -82,11 +82,7 @@ impl Plan {
     }
 
     fn newest(point: &RestorePoint, deployment: u16) -> Result<Option<Self>, Error> {
-        let mut all = timelines(&point.location)?;
-        // A name starts with the second in which its timeline began, which two may share.
-        all.sort_by_key(|it| {
-            (it.name().split('-').next().map(str::to_owned), it.highest_revision())
-        });
+        let all = timelines(&point.location)?;
         if all.is_empty() {
             let is_foreign = |path: &Path| {
                 !path.file_name().and_then(|name| name.to_str()).is_some_and(Timeline::is_name)
@@ -190,10 +186,13 @@ fn open(location: &Location) -> Result<Archive, Error> {
 }
 
 fn timelines(location: &Location) -> Result<Vec<Timeline>, Error> {
-    match open(location)?.timelines() {
-        Err(Error::Empty(_)) => Ok(Vec::new()),
-        all => all,
-    }
+    let mut all = match open(location)?.timelines() {
+        Err(Error::Empty(_)) => Vec::new(),
+        all => all?,
+    };
+    // A name starts with the second in which its timeline began, which two may share.
+    all.sort_by_key(|it| (it.name().split('-').next().map(str::to_owned), it.highest_revision()));
+    Ok(all)
 }
 
 /// Warns if a `cluster` is founded at a revision that its archive has passed. The store may hang,

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use revd_disk::{Access, Disk, Open};
 use revd_member::peer::{INCARNATIONS_FILE, Origin};
+use revd_replica::internal::RESTORE_OR_SALVAGE;
 
 use super::layout::{Contents, ETCD_ASIDE, ETCD_BLOCKER, Layout, is_etcd_wal};
 
@@ -77,6 +78,10 @@ fn is_ignored(name: &str) -> bool {
 pub(crate) const FORCE_REQUEST: &str = "force-new-cluster";
 pub(crate) const FORCE_RESPONSE: &str = "force-new-cluster.response";
 
+/// A member that has lost its vote might vote twice in a term, so it needs a new id.
+pub(crate) const WITHOUT_VOTE: &str = "If the member has peers, remove it and add it again with an \
+    empty data directory. Otherwise";
+
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -114,8 +119,9 @@ pub enum DirectoryError {
     InUse(PathBuf),
     /// `--wal-dir` contains other files, or another member's WAL.
     #[error(
-        "--wal-dir {} is not empty ({name}); the WAL needs its own directory. If these files \
-         belong to a member that was removed or replaced, remove them too",
+        "--wal-dir {} is not empty ({name}); the WAL needs its own directory. If it is this \
+         member's, check --data-dir and whether its disk is mounted. If these files belong to a \
+         member that was removed or replaced, remove them too",
         path.display()
     )]
     LogNotEmpty {
@@ -259,6 +265,13 @@ pub enum DirectoryError {
         /// The member's WAL.
         found: PathBuf,
     },
+    /// A member that has run before lacks its vote file.
+    #[error(
+        "{} is missing; nothing was changed. If the directory was copied, complete the copy. \
+         {WITHOUT_VOTE}, {RESTORE_OR_SALVAGE}",
+        .0.display()
+    )]
+    NoVote(PathBuf),
 }
 
 /// The remedy for the two causes that are common under a service manager.

@@ -14,6 +14,7 @@ use revd_net::task::spawn_blocking;
 use revd_net::tls::Dialler;
 use revd_replica::{Identity, Member};
 
+use crate::config::ClusterState;
 use crate::config::{ClusterError, Config, InitialCluster, Url, Urls};
 
 /// Timeout of a member list request to one peer, as in etcd.
@@ -27,10 +28,6 @@ const STALE_LIST_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of a member list request while bootstrapping a new cluster, as in etcd. It is short
 /// because most peers are not running yet.
 const BOOTSTRAP_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How often, and at what interval, peers that may still be starting are queried.
-const ATTEMPTS_MAX: u32 = 30;
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why this member cannot take part in the cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -148,6 +145,15 @@ pub enum JoinError {
         /// The setting that names the others.
         flag: &'static str,
     },
+    /// These flags have founded the running cluster, which no longer has this member.
+    #[error(
+        "member {id:x} has been permanently removed from the cluster: add it again, and start it \
+         with --initial-cluster-state=existing"
+    )]
+    Removed {
+        /// The id that follows from the flags.
+        id: u64,
+    },
 }
 
 /// Fetches the cluster id and the member list from the peers in `--initial-cluster`, and finds this
@@ -189,7 +195,7 @@ async fn try_join(
 ) -> Result<Bootstrap, JoinError> {
     let own_urls = listed.own_urls(config)?;
     let MemberList { cluster, generation, members } =
-        fetch_member_list(listed, &config.name, dialler).await?;
+        fetch_member_list(&other_urls(listed, &config.name), dialler).await?;
     let found = members.len();
     if found != listed.iter().count() {
         return Err(JoinError::Count { listed: listed.iter().count(), found });
@@ -256,10 +262,15 @@ pub(crate) async fn check_first_start(
                 false => JoinError::RestoredAlone { id },
             });
         }
+        let is_same_cluster =
+            list.cluster == bootstrap.identity.cluster && !list.members.is_empty();
         // Two empty members would form a quorum without the one that has the data, also if that was
         // restored alone.
         if is_empty && (own.is_some() || list.members.len() == 1) {
             check_origin(&url, Some(origin), peer_origin)?;
+        }
+        if is_empty && own.is_none() && is_same_cluster {
+            return Err(JoinError::Removed { id });
         }
     }
     Ok(())
@@ -272,6 +283,8 @@ pub(crate) fn check_restored_members(config: &Config, members: &[Member]) -> Res
     let listed = InitialCluster::parse(&config.initial_cluster).map_or(0, |it| it.iter().count());
     let flag = match config.discovery {
         _ if !is_unused || config.force_new_cluster => return Ok(()),
+        // These flags found no cluster. kubeadm leaves them on a node that has joined.
+        _ if config.initial_cluster_state == ClusterState::Existing => return Ok(()),
         Some(_) if restored == 1 => "discovery",
         _ if listed >= 2 * restored => "--initial-cluster",
         _ => return Ok(()),
@@ -293,57 +306,23 @@ pub(crate) fn check_origin(
     }
 }
 
-/// Checks that this member can recover from the peers in `--initial-cluster`: it belongs to their
-/// cluster, and the other voters form a quorum without it. The peers may still be starting, so they
-/// are retried for about 30 s.
-///
-/// # Errors
-/// [`JoinError`] if either condition does not hold, or no peer responds.
-pub async fn check_spare(
-    config: &Config,
-    identity: Identity,
-    dialler: &Dialler,
-) -> Result<(), JoinError> {
-    let listed = match &config.self_managed {
-        Some(settings) => InitialCluster::parse(&settings.as_initial_cluster())?,
-        None => InitialCluster::parse(&config.initial_cluster)?,
-    };
-    let is_single_member = listed.iter().all(|(name, _)| name == config.name);
-    let mut attempts_left = if is_single_member { 1 } else { ATTEMPTS_MAX };
-    let list = loop {
-        attempts_left -= 1;
-        match fetch_member_list(&listed, &config.name, dialler).await {
-            Err(JoinError::Unreachable(_)) if attempts_left > 0 => {
-                tokio::time::sleep(RETRY_INTERVAL).await
-            }
-            response => break response?,
-        }
-    };
-    let is_own = |member: &&Member| member.id == identity.member;
-    let voters = list.members.iter().filter(|member| !member.is_learner);
-    let (all, others) = (voters.clone().count(), voters.filter(|voter| !is_own(voter)).count());
-    if list.cluster != identity.cluster || !list.members.iter().any(|member| is_own(&member)) {
-        Err(JoinError::Stranger)
-    } else if 2 * others <= all {
-        Err(JoinError::Needed)
-    } else {
-        Ok(())
-    }
+/// The URLs of the other members.
+pub(super) fn other_urls(listed: &InitialCluster, own_name: &str) -> Vec<String> {
+    let others = listed.iter().filter(|(name, _)| *name != own_name);
+    others.flat_map(|(_, urls)| urls.iter()).map(|url| url.as_str().to_owned()).collect()
 }
 
 /// Returns the member list of the first peer that responds.
-async fn fetch_member_list(
-    listed: &InitialCluster,
-    own_name: &str,
+pub(super) async fn fetch_member_list(
+    urls: &[String],
     dialler: &Dialler,
 ) -> Result<MemberList, JoinError> {
-    let others = listed.iter().filter(|(name, _)| *name != own_name);
     let mut failures = Vec::new();
     let mut etcd = None;
-    for url in others.flat_map(|(_, urls)| urls.iter()) {
+    for url in urls {
         match identify(dialler, url.as_str(), MEMBER_LIST_TIMEOUT).await {
             Ok(PeerServer::Revd(list, _)) => return Ok(list),
-            Ok(_) => etcd = Some(JoinError::Etcd { url: url.to_string() }),
+            Ok(_) => etcd = Some(JoinError::Etcd { url: url.clone() }),
             Err(error) => failures.push(format!("{url}: {error}")),
         }
     }

@@ -13,17 +13,21 @@ mod identity;
 mod join;
 mod layout;
 mod names;
+mod spare;
 
+pub(crate) use directory::WITHOUT_VOTE;
 pub use directory::{DataDir, DirectoryError};
 pub(crate) use directory::{FORCE_REQUEST, FORCE_RESPONSE, lock_layout};
 pub use discovery::{DiscoveryError, discover};
 pub(crate) use downgrade::downgrade;
 pub use downgrade::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
 pub use identity::{added_member_id, cluster_id, member_id};
-pub use join::{JoinError, check_spare, check_unknown, join};
+pub use join::{JoinError, check_unknown, join};
 pub(crate) use join::{check_first_start, check_origin, check_restored_members, identify};
 pub(crate) use layout::{Contents, Layout, SetAside};
 pub(crate) use names::{with_listed_urls, with_listed_urls_blocking};
+pub use spare::check_spare;
+pub(crate) use spare::wait_until_spare;
 
 use revd_member::Bootstrap;
 use revd_replica::{Identity, Member};

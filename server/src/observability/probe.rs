@@ -46,17 +46,11 @@ pub(super) async fn respond(
     }
     // `exclude` does not apply to the path of a single check.
     let chosen = if name.is_none() { query.without_excluded(&chosen) } else { chosen };
-    let (mut lines, mut is_healthy) = run(member, kind, &chosen).await;
+    let (mut lines, mut is_healthy) = run(member, kind, &chosen, name.is_some()).await;
     if let (Kind::Readyz, None, Some(reason)) = (kind, name, member.waits_for()) {
         is_healthy &= !(reason.is_outnumbered || reason.delays_readiness);
         let (sign, outcome) = if is_healthy { ('+', "ok") } else { ('-', "failed") };
         lines += &format!("[{sign}]membership {outcome}: {reason}\n");
-    }
-    if let Some(damage) = member.damage().filter(|_| chosen.contains(&Check::DataCorruption)) {
-        // A member that stays despite damage is needed, so only the check's own path fails.
-        is_healthy &= name.is_none();
-        lines =
-            lines.replace("[+]data_corruption ok", &format!("[-]data_corruption failed: {damage}"));
     }
     if !is_healthy {
         if member.is_starting() {
@@ -80,19 +74,24 @@ fn split(path: &str) -> Option<(Kind, Option<&str>)> {
 }
 
 /// Runs the checks in order. Returns a line for each, and whether all passed.
-async fn run(member: &impl Member, kind: Kind, checks: &[Check]) -> (String, bool) {
+async fn run(
+    member: &impl Member,
+    kind: Kind,
+    checks: &[Check],
+    is_own_path: bool,
+) -> (String, bool) {
     let (mut lines, mut is_healthy) = (String::new(), true);
     for check in checks {
         let outcome = perform(member, *check).await;
-        member.verdicts().of(kind, *check).count(outcome.is_ok());
-        let name = check.name();
-        match outcome {
-            Ok(()) => lines += &format!("[+]{name} ok\n"),
-            Err(reason) => {
-                lines += &format!("[-]{name} failed: {reason}\n");
-                is_healthy = false;
-            }
-        }
+        let damage = (*check == Check::DataCorruption).then(|| member.damage()).flatten();
+        // A member that stays despite damage is needed, so only the check's own path fails.
+        is_healthy &= outcome.is_ok() && !(is_own_path && damage.is_some());
+        let (name, failure) = (check.name(), outcome.err().or(damage));
+        member.verdicts().of(kind, *check).count(failure.is_none());
+        lines += &match failure {
+            None => format!("[+]{name} ok\n"),
+            Some(reason) => format!("[-]{name} failed: {reason}\n"),
+        };
     }
     (lines, is_healthy)
 }

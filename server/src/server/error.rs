@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use revd_member::driver::DriverError;
 use revd_net::tls::TlsError;
 use revd_replica::OpenError;
+use revd_replica::internal::RESTORE_OR_SALVAGE;
 
 use crate::bootstrap::{DirectoryError, DiscoveryError, JoinError};
 use crate::config::setting_names::{self, FlagError};
@@ -93,6 +94,9 @@ impl FlagError for StartError {
             Self::Discovery(error) => error.to_string(),
             Self::Tls(error) => error.to_string(),
             Self::Listen(error) => error.to_string(),
+            Self::Driver(DriverError::Open(error @ OpenError::Corrupt { .. })) => {
+                format!("{error}. {}, {RESTORE_OR_SALVAGE}", crate::bootstrap::WITHOUT_VOTE)
+            }
             Self::Driver(error) => error.to_string(),
             Self::Etcd { path, error } => {
                 format!("cannot import the data of the etcd member in {}: {error}", path.display())
@@ -119,11 +123,15 @@ impl FlagError for StartError {
             Self::Removed => "the member has been permanently removed from the cluster".into(),
             Self::Lost => "the member has lost data and has to be started again".into(),
             Self::LostTooOften => "the member has lost data repeatedly; check its disk".into(),
+            Self::Damaged { damage, why: why @ JoinError::Needed } => format!(
+                "{damage}; nothing was changed. This member cannot recover from its peers: {why}. \
+                 Restart an intact peer with --force-new-cluster, and add this member again with \
+                 an empty data directory. Without one, {RESTORE_OR_SALVAGE}"
+            ),
             Self::Damaged { damage, why } => format!(
                 "{damage}; nothing was changed. This member cannot recover from its peers: {why}. \
                  If it has intact peers, start them and list them in --initial-cluster. Otherwise \
-                 restore the data directory from a backup, or copy what is intact with \
-                 `revctl salvage DATA-DIR NEW-DIR`"
+                 {RESTORE_OR_SALVAGE}"
             ),
             Self::Publish(why) => {
                 format!("cannot publish the member's attributes to the cluster: {why}")

@@ -34,6 +34,7 @@ use revd_member::driver::{Bootstrap, CallError, Driver, DriverError, Ended, Hand
 use revd_member::peer::{Deployment, Origin};
 use revd_net::task::boxed;
 use revd_net::tls::Dialler;
+use revd_replica::health::Cause;
 use revd_replica::raft_log::vote::VoteFile;
 use revd_replica::recovery::from_peers;
 use revd_replica::{Lost, OpenError, Report};
@@ -360,7 +361,12 @@ impl Startup<'_> {
         tracing::error!(error = %damage, "the database is corrupt; trying to recover from peers");
         let disk = &**self.disk;
         let identity = VoteFile::open(disk, files).map_err(DriverError::from)?.identity();
-        if let Err(why) = bootstrap::check_spare(self.config, identity, self.dialler).await {
+        self.ports
+            .set_startup_step("its database is damaged; waiting for a quorum to recover from");
+        let stored = revd_replica::internal::salvaged_members(disk, files, identity);
+        if let Err(why) =
+            bootstrap::wait_until_spare(self.config, identity, &stored, self.dialler).await
+        {
             return Err(StartError::Damaged { damage, why });
         }
         from_peers::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
@@ -386,17 +392,25 @@ impl Startup<'_> {
     }
 }
 
-/// Admits clients if there is no leader for [`LEADER_WAIT_ELECTIONS`] election timeouts.
+/// Admits clients if there is no leader for [`LEADER_WAIT_ELECTIONS`] election timeouts, or if the
+/// member cannot apply its entries.
 async fn serve_without_leader(member: &Handle, ports: &Ports) -> Infallible {
     let election = Duration::from_millis(u64::from(member.member_config().election_timeout));
     loop {
         tokio::time::sleep(LEADER_WAIT_ELECTIONS * election).await;
         if member.status().leader == 0 {
             report::no_leader(member);
-            ports.admit_clients();
-            return std::future::pending().await;
+            break;
+        }
+        // With a full disk, it cannot apply its own publication.
+        if member.fault().is_some_and(|it| it.cause == Cause::DiskFull)
+            || member.damage(false).is_some()
+        {
+            break;
         }
     }
+    ports.admit_clients();
+    std::future::pending().await
 }
 
 /// Resolves when shutdown should stop draining calls: the request timeout has passed, or the quorum

@@ -263,7 +263,10 @@ fn file_kind(path: &Path) -> Work<Kind> {
 fn directory_kind(root: &Path, wal_dir: Option<&Path>) -> Work<Kind> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let (state, etcd) = (root.join("member/revd"), Directory::new(root, wal_dir));
-    let has_state = state.join("vote").try_exists()?;
+    // `salvage` needs no vote file.
+    let has_run =
+        ["tree", revd_replica::identity::FILE_NAME].iter().all(|it| state.join(it).exists());
+    let has_state = state.join("vote").try_exists()? || has_run;
     // Versions 0.1.0 and 0.1.1 keep the member's files at the top.
     let is_flat =
         root.join("vote").try_exists()? && !starts_with(&root.join("vote"), VOTE_PLACEHOLDER)?;

@@ -51,6 +51,7 @@ impl Salvage {
         let copied =
             with_spinner("Copying", in_background(move || copy(&state, &wal, &dir))).await?;
         let salvaged = copied.map_err(|why| failed(&why))?;
+        // Only the replay of the WAL shows who the members are.
         if salvaged.removed > 0 && !force_new_cluster {
             return Err(failed(
                 &"the member has peers. If one of them is intact, use its data. Otherwise stop all \
@@ -77,7 +78,7 @@ fn copy(state: &Path, wal: &Path, to: &Path) -> Work<Salvaged> {
     if from_peers::is_under_way(&*disk, state)? {
         return Err("the member is recovering lost data from its peers; use another member".into());
     }
-    let vote = fs::read(state.join(vote::FILE_NAME))?;
+    let vote = fs::read(state.join(vote::FILE_NAME)).unwrap_or_default();
     revd_disk::replace_file(&*disk, &to.join(vote::FILE_NAME), &vote)?;
     Ok(salvage(&disk, &state.join(TREE_FILE), wal, to)?)
 }

@@ -187,6 +187,9 @@ impl Layout {
             Ok(Contents::Imported)
         } else if has_etcd {
             Ok(Contents::Etcd)
+        } else if has(STATE, TREE_FILE)? && has(STATE, revd_replica::identity::FILE_NAME)? {
+            // An interrupted first start has not written the second file.
+            Err(DirectoryError::NoVote(self.state().join(VOTE)))
         } else if self.has_etcd_aside()? {
             Err(DirectoryError::StateMissing(self.root.join(MEMBER)))
         } else if self.disk.exists(&self.member(IMPORT))? {

@@ -9,7 +9,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use revd_disk::{Disk, Error};
+use revd_disk::Disk;
 use revd_wal::Part;
 
 use super::{Layout, files};
@@ -24,42 +24,35 @@ impl Layout {
     /// # Errors
     /// If the member would use a WAL that is not its own. Nothing is changed then.
     pub(in crate::bootstrap) fn update_wal_link(&self) -> Result<(), DirectoryError> {
-        self.try_update_wal_link().map_err(|source| self.unwritable(source))?.map_or(Ok(()), Err)
-    }
-
-    fn try_update_wal_link(&self) -> Result<Option<DirectoryError>, Error> {
-        let disk = &*self.disk;
-        let dir = if self.is_converted()? { self.state() } else { self.root.clone() };
-        if !disk.exists(&dir.join(VOTE))? {
-            return Ok(None);
+        let (disk, failed) = (&*self.disk, |source| self.unwritable(source));
+        let dir =
+            if self.is_converted().map_err(failed)? { self.state() } else { self.root.clone() };
+        if !disk.exists(&dir.join(VOTE)).map_err(failed)? {
+            return Ok(());
         }
-        let link = disk.absolute(&dir.join(WAL))?;
-        let linked = disk.link_target(&link)?.unwrap_or(link.clone());
+        let link = disk.absolute(&dir.join(WAL)).map_err(failed)?;
+        let linked = disk.link_target(&link).map_err(failed)?.unwrap_or(link.clone());
         let has_log = |dir: &PathBuf| revd_wal::exists(disk, dir).unwrap_or(false);
         let named = self.wal_dir.iter().flat_map(|dir| [dir.join(WAL), dir.clone()]).find(has_log);
-        let wal = disk.absolute(named.as_ref().unwrap_or(&linked))?;
+        let wal = disk.absolute(named.as_ref().unwrap_or(&linked)).map_err(failed)?;
         if let Some(owner) = other_owner(&wal, &dir) {
-            return Ok(Some(DirectoryError::LogOfOther { wal, owner }));
+            return Err(DirectoryError::LogOfOther { wal, owner });
         }
         if wal == linked || is_same(&wal, &linked) {
-            return Ok(None);
+            return Ok(());
         }
         // The original of a copy may have continued.
         if let Some((id, end)) =
             other_owner(&linked, &dir).map_or_else(|| end_of(disk, &linked), |_| None)
             && end_of(disk, &wal).is_none_or(|named| named.0 != id || named.1 < end)
         {
-            return Ok(Some(DirectoryError::LogOutdated { named: wal, found: linked }));
+            return Err(DirectoryError::LogOutdated { named: wal, found: linked });
         }
         // Without the link, a start with the same flag repeats this.
-        if linked == link {
-            files::free_name(disk, &link)?
-        } else {
-            files::remove(disk, &link)?
-        }
-        disk.link_dir(&link, &wal)?;
+        let free = if linked == link { files::free_name } else { files::remove };
+        free(disk, &link).and_then(|()| disk.link_dir(&link, &wal)).map_err(failed)?;
         tracing::info!(from = %linked.display(), to = %wal.display(), "the WAL has moved");
-        Ok(None)
+        Ok(())
     }
 
     /// Records that the member in `dir` has opened its WAL.
