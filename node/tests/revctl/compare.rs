@@ -88,7 +88,8 @@ fn run(plan: &Plan, lines: &[&str], ports: [u16; 4], tool: fn(&str) -> PathBuf) 
     let mut shell = cluster.command("timeout");
     shell.args([
         "--foreground",
-        &TIMEOUT.as_secs().to_string(),
+        // Each line starts processes, which takes long while other tests run.
+        &(TIMEOUT.as_secs() + 2 * lines.len() as u64).to_string(),
         "bash",
         "-c",
         &(script + EPILOGUE),

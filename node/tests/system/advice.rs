@@ -172,3 +172,125 @@ async fn a_member_with_writes_that_its_leader_lacks_stops_and_either_state_can_b
     cluster.start_member_with(0, &["--force-new-cluster"]);
     assert_eq!(get(&mut cluster.kv(0).await, "only", false).await.as_deref(), Some("m0"));
 }
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_start_with_an_incomplete_or_a_wrong_directory_destroys_nothing() {
+    let mut cluster = Cluster::configure(1, "http", &[]);
+    use_directories(&mut cluster, "data", Some("wal"));
+    let mut cluster = with_data(cluster).await;
+    let (dir, vote) = (cluster.members[0].dir.clone(), "data/member/revd/vote");
+    for (mistake, data, advice, remedy) in [
+        (format!("mv {vote} ."), "data", "complete the copy", format!("mv vote {vote}")),
+        (":".into(), "typo", "check --data-dir", ":".into()),
+        ("mkdir app; touch app/tree app/x".into(), "app", "set --data-dir", ":".into()),
+        (
+            format!("cp {vote} flat; mv data/vote notice; mv flat data/vote"),
+            "data",
+            "Move one of them",
+            "rm data/vote".into(),
+        ),
+        (
+            "cd data/member; rm -f snap wal; mkdir snap wal; touch snap/db wal/0-0.wal".into(),
+            "data",
+            "to use revd's state, move",
+            "cd data/member; mv snap wal ../../app; touch snap".into(),
+        ),
+    ] {
+        shell(&dir, &mistake);
+        use_directories(&mut cluster, data, Some("wal"));
+        refusal(&mut cluster, 0, advice).await;
+        shell(&dir, &remedy);
+        use_directories(&mut cluster, "data", Some("wal"));
+        starts_with_data(&mut cluster, 0).await;
+        cluster.kill(0);
+    }
+}
+
+/// As with kubeadm, the flags of the first member list only itself. That member is stopped.
+pub async fn grown_to(members: usize, mut cluster: Cluster) -> Cluster {
+    cluster.start_member(0);
+    for _ in 1..members {
+        let (n, _) = cluster.add_with_retry(0).await;
+        cluster.start_member(n);
+        put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
+    }
+    cluster.members[0].server.take().unwrap().terminate();
+    cluster
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn an_emptied_first_member_serves_no_empty_store_beside_its_cluster() {
+    let flags = ["--strict-reconfig-check=false"];
+    let mut cluster = grown_to(3, Cluster::configure(1, "http", &flags)).await;
+    let original = cluster.members[0].data_dir.clone();
+    cluster.members[0].data_dir.set_file_name("empty");
+    refusal(&mut cluster, 0, "Start it on the right --data-dir").await;
+    cluster.members[0].data_dir = original;
+    starts_with_data(&mut cluster, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_snapshot_starts_alone_with_the_flags_of_a_member_that_has_joined() {
+    let mut cluster = with_data(Cluster::configure(3, "http", &[])).await;
+    let peer = cluster.members[1].client_url();
+    let restore = "snapshot save db; rm -r data; revctl snapshot restore db --data-dir data";
+    shell(&cluster.members[0].dir, &format!("revctl --endpoints {peer} {restore}"));
+    (1..3).for_each(|n| cluster.kill(n));
+    refusal(&mut cluster, 0, "names further members").await;
+    cluster.members[0].flags.push("--initial-cluster-state=existing".into());
+    starts_with_data(&mut cluster, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_new_member_joins_once_its_flags_match_the_member_list() {
+    let mut cluster = with_data(Cluster::configure(1, "http", &[])).await;
+    cluster.start_member(0);
+    let (n, _) = cluster.add_with_retry(0).await;
+    let flags = cluster.members[n].identity_flags().join("=");
+    let list = flags.split("--initial-cluster=").nth(1).unwrap().split("=--").next().unwrap();
+    let other = format!("http://127.0.0.1:{}", free_port());
+    let own = list.split(',').find(|it| it.starts_with("m1=")).unwrap();
+    for (list, advice) in [
+        (format!("{list},x={other}"), "member count is unequal"),
+        (format!("{list},m0={other}"), "unmatched member"),
+        (format!("m0={other},{own}"), "cannot fetch cluster info"),
+    ] {
+        cluster.members[n].flags.push(format!("--initial-cluster={list}"));
+        refusal(&mut cluster, n, advice).await;
+        cluster.members[n].flags.pop();
+    }
+    starts_with_data(&mut cluster, n).await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_member_recovers_a_lost_database_but_does_not_found_its_cluster_again() {
+    let flags = ["--strict-reconfig-check=false"];
+    let mut cluster = with_data(Cluster::configure(3, "http", &flags)).await;
+    for mistake in [": >", "rm"] {
+        shell(&cluster.members[0].data_dir, &format!("{mistake} member/revd/tree"));
+        starts_with_data(&mut cluster, 0).await;
+        cluster.kill(0);
+    }
+    replace(&mut cluster, 0).await;
+    shell(&cluster.members[0].dir, "rm -r data");
+    refusal(&mut cluster, 0, "add it again, and start it with --initial-cluster-state").await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_single_member_without_its_vote_is_salvaged() {
+    for mistake in ["rm", ": >"] {
+        let mut cluster = with_data(Cluster::configure(1, "http", &[])).await;
+        let dir = cluster.members[0].dir.clone();
+        shell(&dir, &format!("{mistake} data/member/revd/vote"));
+        let advice = refusal(&mut cluster, 0, "salvage").await;
+        shell(&dir, &command_in(&advice).replace("DATA-DIR NEW-DIR", "data new"));
+        use_directories(&mut cluster, "new", None);
+        starts_with_data(&mut cluster, 0).await;
+    }
+}

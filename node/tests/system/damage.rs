@@ -1,10 +1,11 @@
-//! A member without peers whose database is damaged: what it serves, what it reports, and the cure.
+//! A member whose database is damaged: what it serves, what it reports, and the cure.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 
 use revd_api::etcdserverpb as pb;
 
-use crate::advice::{command_in, refusal, shell};
+use crate::advice::{command_in, grown_to, refusal, shell};
 use crate::support::cluster::{Cluster, eventually, get, put_with_retry};
 use crate::support::http::{Client, Request};
 
@@ -17,7 +18,11 @@ fn value(key: &str, len: usize) -> String {
 
 /// A stopped member with the keys `k0` to `k9`, in whose file `bytes` of the value of `k3` differ.
 async fn damaged(len: usize, bytes: usize) -> Cluster {
-    let mut cluster = Cluster::configure(1, "http", &[]);
+    damage(filled(len).await, bytes)
+}
+
+async fn filled(len: usize) -> Cluster {
+    let mut cluster = Cluster::configure(1, "http", &["--strict-reconfig-check=false"]);
     // The WAL would make up for damage in the last checkpoint.
     for keys in [0..8, 8..9, 9..10] {
         cluster.start_member(0);
@@ -26,14 +31,18 @@ async fn damaged(len: usize, bytes: usize) -> Cluster {
         }
         cluster.members[0].server.take().unwrap().terminate();
     }
+    cluster
+}
+
+fn damage(cluster: Cluster, bytes: usize) -> Cluster {
     let path = cluster.members[0].data_dir.join("member/revd/tree");
-    let mut file = fs::read(&path).unwrap();
+    let (file, writer) =
+        (fs::read(&path).unwrap(), fs::File::options().write(true).open(path).unwrap());
     for at in 0..file.len() {
         if file[at] == b'<' && file[at..].starts_with(b"<k3>") {
-            file[at + 10..][..bytes].fill(b'x');
+            writer.write_all_at(&vec![b'x'; bytes], at as u64 + 10).unwrap();
         }
     }
-    fs::write(path, file).unwrap();
     cluster
 }
 
@@ -85,6 +94,7 @@ async fn a_damaged_value_is_reported_until_the_remedy_has_removed_it() {
         .range(pb::RangeRequest { key: "k3".into(), ..Default::default() })
         .await;
     assert_eq!(read.unwrap_err().code(), tonic::Code::DataLoss);
+    assert!(revctl(&cluster, "put k3 --ignore-value 2>&1 || true").contains("checksum mismatch"));
 
     revctl(&cluster, "compact --physical 11");
     revctl(&cluster, "put k3 new");
@@ -123,4 +133,49 @@ async fn a_damaged_leaf_costs_only_its_own_revisions() {
     assert!(shell(&dir, "! revctl salvage new other 2>&1").contains("the member has peers"));
     let report = shell(&dir, "revctl salvage new other --force-new-cluster");
     assert!(report.contains("Nothing is lost.\nSalvaged 9 keys"), "{report}");
+}
+
+#[tokio::test]
+async fn a_running_member_drops_a_damaged_leaf_once_its_keys_are_replaced() {
+    let mut cluster = filled(7_500).await;
+    cluster.start_member(0);
+    put_with_retry(&mut cluster.kv(0).await, "k2", "new").await;
+    let mut cluster = damage(cluster, 512);
+    // Unlike a read, a sweep does not trust the page cache.
+    revctl(&cluster, "compact 12");
+    revctl(&cluster, "defrag --command-timeout 1s 2>&1 || true");
+    shows(&cluster, "/health", 200, "reads of 1 key;").await;
+    revctl(&cluster, "del k3");
+    revctl(&cluster, "compact 13");
+    shows(&cluster, "/metrics", 200, "\nrevd_data_damaged 0").await;
+    cluster.members[0].server.take().unwrap().terminate();
+    cluster.start_member(0);
+    for (key, expected) in
+        [("k2", Some("new".into())), ("k3", None), ("k4", Some(value("k4", 7_500)))]
+    {
+        assert_eq!(get(&mut cluster.kv(0).await, key, false).await, expected);
+    }
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_member_that_cannot_start_keeps_its_files_until_the_others_have_a_quorum() {
+    let mut cluster = damage(grown_to(3, filled(7_500).await).await, 512);
+    cluster.kill(2);
+    cluster.start_member(0);
+    cluster.server(0).logs("waiting to recover until a quorum").await;
+    assert!(!cluster.members[0].data_dir.join("member/revd/damaged").exists());
+    cluster.start_member(2);
+    assert_eq!(get(&mut cluster.kv(0).await, "k3", false).await, Some(value("k3", 7_500)));
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn the_advice_for_one_damaged_member_of_two_loses_nothing() {
+    let mut cluster = damage(grown_to(2, filled(7_500).await).await, 512);
+    refusal(&mut cluster, 0, "Restart an intact peer with --force-new-cluster").await;
+    cluster.start_member_with(1, &["--force-new-cluster"]);
+    let (n, _) = cluster.add_with_retry(1).await;
+    cluster.start_member(n);
+    assert_eq!(get(&mut cluster.kv(n).await, "k3", false).await, Some(value("k3", 7_500)));
 }

@@ -9,6 +9,8 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_requires::requires;
 use tonic::transport::Channel;
 
+use crate::advice::shell;
+use crate::support::cluster::{Cluster, get, put, put_with_retry};
 use crate::support::disk::{Kind, SmallDisk};
 use crate::support::system::has_own_mounts;
 use crate::support::{Server, scratch};
@@ -92,11 +94,6 @@ async fn exercise(kind: Kind) {
     let delete = pb::DeleteRangeRequest { key: "k00000".into(), ..Default::default() };
     assert_eq!(client.kv.delete_range(delete).await.unwrap().into_inner().deleted, 1);
     server.kill();
-    // XFS needs some free space even for writes to preallocated blocks, so a start would wait.
-    let needs_space = kind == Kind::Xfs;
-    if needs_space {
-        disk.empty();
-    }
     let mut server = Server::start(disk.path());
     let mut client = Client::of(&mut server, client.written).await;
     let rest = pb::RangeRequest {
@@ -107,9 +104,7 @@ async fn exercise(kind: Kind) {
     };
     assert_eq!(client.kv.range(rest).await.unwrap().into_inner().count as u64, client.written - 1);
 
-    if !needs_space {
-        disk.empty();
-    }
+    disk.empty();
     let emptied = Instant::now();
     while let Err(rejection) = client.put(300_000).await {
         assert!(emptied.elapsed() < LIMIT, "no space is freed: {rejection}");
@@ -159,4 +154,82 @@ async fn a_member_works_on_tmpfs() {
 #[ignore = "long tier: cargo xtask long file-systems"]
 async fn a_member_works_on_overlayfs() {
     exercise(Kind::Overlay).await;
+}
+
+/// Copies the data directories, and fills the first `full` disks for good.
+async fn recovers_from_full_disks(kind: Kind, members: usize, full: usize) {
+    let mut cluster = Cluster::configure(members, "http", &[]);
+    let disks = Vec::from_iter(cluster.members.iter_mut().map(|member| {
+        let disk = SmallDisk::of(kind, &member.dir, MEGABYTES + 80);
+        member.data_dir = disk.data();
+        disk
+    }));
+    let (last, value) = (members - 1, "v".repeat(200_000));
+    cluster.start_rest().unwrap();
+    put_with_retry(&mut cluster.kv(last).await, "stays", "v").await;
+    for (n, disk) in disks.iter().enumerate() {
+        cluster.kill(n);
+        shell(disk.path(), "mv data original; cp -a original data");
+    }
+    cluster.start_rest().unwrap();
+    let mut kv = cluster.kv(last).await;
+    for n in 0..200 {
+        put_with_retry(&mut kv, &format!("k{n}"), &value).await;
+    }
+    disks[..full].iter().for_each(SmallDisk::fill);
+    let needs_alarm = 2 * full > members;
+    for n in 200..400 {
+        match put(&mut kv, &format!("k{n}"), &value).await {
+            Err(error) if error.message().ends_with("database space exceeded") => break,
+            _ => assert!(n < 399 || !needs_alarm, "no write is rejected"),
+        }
+    }
+    assert!((0..members).all(|n| cluster.server(n).is_alive()));
+    (0..members).for_each(|n| cluster.start_member(n));
+    for n in 0..members {
+        assert!(get(&mut cluster.kv(n).await, "stays", !needs_alarm).await.is_some());
+    }
+    let mut kv = cluster.kv(last).await;
+    assert!(get(&mut kv, "k199", false).await.is_some());
+    let all = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let revision = kv.delete_range(all).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    let start = Instant::now();
+    while let Err(error) = put(&mut kv, "later", &value).await {
+        // A member clears its alarm after a minute with space.
+        assert!(start.elapsed() < 4 * LIMIT, "{kind:?}, {full} of {members}: {error}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert!((0..members).all(|n| cluster.server(n).is_alive()));
+}
+
+async fn recovers_from_any_full_disks(kind: Kind) {
+    if has_own_mounts() {
+        for (members, full) in [(1, 1), (3, 1), (3, 2), (3, 3)] {
+            let run =
+                tokio::time::timeout(10 * LIMIT, recovers_from_full_disks(kind, members, full));
+            assert!(run.await.is_ok(), "{kind:?} hangs with {full} of {members} disks full");
+        }
+    }
+}
+
+#[requires(ext4, loop_devices)]
+#[tokio::test]
+#[ignore = "long tier: cargo xtask long file-systems"]
+async fn deleting_and_compacting_ends_the_alarm_after_a_copy_on_ext4() {
+    recovers_from_any_full_disks(Kind::Ext4).await;
+}
+
+#[requires(xfs, loop_devices)]
+#[tokio::test]
+#[ignore = "long tier: cargo xtask long file-systems"]
+async fn deleting_and_compacting_ends_the_alarm_after_a_copy_on_xfs() {
+    recovers_from_any_full_disks(Kind::Xfs).await;
+}
+
+#[requires(btrfs, loop_devices)]
+#[tokio::test]
+#[ignore = "long tier: cargo xtask long file-systems"]
+async fn deleting_and_compacting_ends_the_alarm_after_a_copy_on_btrfs() {
+    recovers_from_any_full_disks(Kind::Btrfs).await;
 }

@@ -170,6 +170,12 @@ impl Deployment {
             self.update(n).await?;
         }
         self.start(n, &[])?;
+        if self.confirms_moves && self.may_be_copy(n) && self.voters().count() == 2 {
+            // The log's advice if the others have no quorum.
+            self.stop(n).await;
+            self.list(n, Listed::All);
+            self.start(n, &[])?;
+        }
         if update == Update::After || (self.confirms_moves && self.may_be_copy(n)) {
             self.update(n).await?;
         }
