@@ -119,8 +119,10 @@ impl CacheMap {
     }
 
     /// Makes the next read query these blocks, because they are being loaded in the background.
-    pub(crate) fn expire(&self, run: Run) {
-        masks(run).for_each(|(index, _)| self.group(index).queried_at.store(0, Relaxed));
+    pub(crate) fn expire(&self, run: Run, mapping: &Mapping) {
+        let expired = mapping.cache_clock().saturating_sub(REUSE_MILLISECONDS + 1);
+        masks(run)
+            .for_each(|(index, _)| _ = self.group(index).queried_at.fetch_min(expired, Relaxed));
     }
 
     pub(crate) fn set_verified(&self, run: Run) {

@@ -225,7 +225,7 @@ impl Pages {
                 run.blocks += next.blocks;
             }
             self.request(run, scope);
-            self.cache.expire(run);
+            self.cache.expire(run, self.mapping_of(run, scope));
         }
     }
 

@@ -67,6 +67,10 @@ fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
     if !is_learner && started < quorum(voters + 1) && (voters, started) != (1, 1) {
         return Err(CallError::NotEnoughStarted);
     }
+    // The quorum would need the new voter, to which this member can send no snapshot.
+    if voters == 1 && !is_learner && handle.damage(false).is_some() {
+        return Err(CallError::Unhealthy);
+    }
     if voters > 1 && handle.settled_voters() < quorum(voters + usize::from(!is_learner)) {
         return Err(CallError::Unhealthy);
     }

@@ -233,14 +233,14 @@ async fn an_emptied_first_member_serves_no_empty_store_beside_its_cluster() {
 
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
-async fn a_snapshot_starts_alone_with_the_flags_of_a_member_that_has_joined() {
+async fn a_snapshot_starts_alone_once_the_flags_name_no_further_members() {
     let mut cluster = with_data(Cluster::configure(3, "http", &[])).await;
     let peer = cluster.members[1].client_url();
     let restore = "snapshot save db; rm -r data; revctl snapshot restore db --data-dir data";
     shell(&cluster.members[0].dir, &format!("revctl --endpoints {peer} {restore}"));
     (1..3).for_each(|n| cluster.kill(n));
     refusal(&mut cluster, 0, "names further members").await;
-    cluster.members[0].flags.push("--initial-cluster-state=existing".into());
+    cluster.members[0].initial_cluster = format!("m0={}", cluster.members[0].peer_url());
     starts_with_data(&mut cluster, 0).await;
 }
 

@@ -78,7 +78,7 @@ async fn a_wrong_byte_in_a_leaf_is_repaired_and_counted() {
 #[tokio::test]
 async fn a_damaged_value_is_reported_until_the_remedy_has_removed_it() {
     let mut cluster = damaged(LARGE, 1).await;
-    cluster.start_member(0);
+    cluster.start_member_with(0, &["--strict-reconfig-check=true"]);
     assert_eq!(get(&mut cluster.kv(0).await, "k4", false).await, Some(value("k4", LARGE)));
     assert!(revctl(&cluster, "snapshot save db 2>&1 || true").contains("checksum mismatch"));
     shows(&cluster, "/readyz/data_corruption", 503, "reads of 1 key;").await;
@@ -94,6 +94,7 @@ async fn a_damaged_value_is_reported_until_the_remedy_has_removed_it() {
         .range(pb::RangeRequest { key: "k3".into(), ..Default::default() })
         .await;
     assert_eq!(read.unwrap_err().code(), tonic::Code::DataLoss);
+    assert_eq!(cluster.add(0, false).await.unwrap_err().message(), "etcdserver: unhealthy cluster");
     assert!(revctl(&cluster, "put k3 --ignore-value 2>&1 || true").contains("checksum mismatch"));
 
     revctl(&cluster, "compact --physical 11");

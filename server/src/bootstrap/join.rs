@@ -14,7 +14,6 @@ use revd_net::task::spawn_blocking;
 use revd_net::tls::Dialler;
 use revd_replica::{Identity, Member};
 
-use crate::config::ClusterState;
 use crate::config::{ClusterError, Config, InitialCluster, Url, Urls};
 
 /// Timeout of a member list request to one peer, as in etcd.
@@ -283,8 +282,6 @@ pub(crate) fn check_restored_members(config: &Config, members: &[Member]) -> Res
     let listed = InitialCluster::parse(&config.initial_cluster).map_or(0, |it| it.iter().count());
     let flag = match config.discovery {
         _ if !is_unused || config.force_new_cluster => return Ok(()),
-        // These flags found no cluster. kubeadm leaves them on a node that has joined.
-        _ if config.initial_cluster_state == ClusterState::Existing => return Ok(()),
         Some(_) if restored == 1 => "discovery",
         _ if listed >= 2 * restored => "--initial-cluster",
         _ => return Ok(()),

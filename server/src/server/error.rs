@@ -97,6 +97,9 @@ impl FlagError for StartError {
             Self::Driver(DriverError::Open(error @ OpenError::Corrupt { .. })) => {
                 format!("{error}. {}, {RESTORE_OR_SALVAGE}", crate::bootstrap::WITHOUT_VOTE)
             }
+            Self::Driver(DriverError::Open(error)) if error.lost().is_some() => {
+                format!("{error}; use an intact member, or {RESTORE_OR_SALVAGE}")
+            }
             Self::Driver(error) => error.to_string(),
             Self::Etcd { path, error } => {
                 format!("cannot import the data of the etcd member in {}: {error}", path.display())
