@@ -144,6 +144,12 @@ pub trait Disk: Debug + Send + Sync {
     fn remove_dir(&self, path: &Path) -> Result<(), Error> {
         Err(Error::new(Operation::Remove, path, Kind::Unsupported))
     }
+
+    /// The free space on the file system of `path`. `None` if it is unknown or unlimited.
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        let _ = path;
+        None
+    }
 }
 
 /// How to open a file.

@@ -221,6 +221,13 @@ impl Error {
             && (self.kind() == Kind::UnexpectedEnd || number == Some(libc::EIO))
     }
 
+    /// True if the process or the system has too many open files. The call has changed nothing.
+    #[must_use]
+    pub fn is_out_of_descriptors(&self) -> bool {
+        let number = self.0.source.as_ref().and_then(io::Error::raw_os_error);
+        matches!(number, Some(libc::EMFILE | libc::ENFILE))
+    }
+
     /// True if another holder has the lock.
     #[must_use]
     pub fn is_locked(&self) -> bool {

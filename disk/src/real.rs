@@ -129,6 +129,10 @@ impl Real {
 }
 
 impl Disk for Real {
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        system::free_bytes(path)
+    }
+
     fn absolute(&self, path: &Path) -> Result<PathBuf, Error> {
         std::path::absolute(or_current_dir(path))
             .map_err(|source| Error::from_io(Operation::Absolute, path, source))

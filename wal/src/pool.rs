@@ -162,9 +162,10 @@ impl Pool {
         let Spare { file, filled, .. } = spare;
         // Closing the file first keeps the number of open files within the process's limit.
         drop(file);
-        self.directory.disk.sync_dir(&self.directory.dir)?;
+        with_descriptor(|| self.directory.disk.sync_dir(&self.directory.dir))?;
         // The new handle names the new path in error messages.
-        let file = self.directory.disk.open(&path, Open::existing(Access::Direct))?;
+        let file =
+            with_descriptor(|| self.directory.disk.open(&path, Open::existing(Access::Direct)))?;
         Ok(Arc::new(Segment::new(path, file, header, filled)))
     }
 
@@ -409,6 +410,18 @@ impl Pool {
 /// True if an error that comes before the rename to a segment leaves the log as it was.
 fn leaves_log_usable(error: &DiskError) -> bool {
     error.is_full() || error.operation() == Operation::Open
+}
+
+/// Waits if another thread has taken the descriptor, because a failure would poison the log.
+fn with_descriptor<T>(operation: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
+    loop {
+        match operation() {
+            Err(error) if error.is_out_of_descriptors() => {
+                std::thread::sleep(std::time::Duration::from_millis(10))
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Whether a file can still be used after an error. A write that fails on a full disk has changed

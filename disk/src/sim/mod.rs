@@ -260,6 +260,11 @@ impl Sim {
 }
 
 impl Disk for Sim {
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        let state = self.state.lock();
+        (state.capacity < u64::MAX).then(|| state.capacity.saturating_sub(state.allocated()))
+    }
+
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>, Error> {
         let mut state = self.state.lock();
         let inode = state.open(Operation::Open, path, how)?;

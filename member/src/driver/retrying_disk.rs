@@ -3,7 +3,6 @@
 //! An operation waits for a descriptor. To the rest of the member that is a slow disk: it reports
 //! the stall, and gives up leadership. Space comes from a [`ReserveFile`], but not to preallocate.
 
-use std::error::Error as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Error, File, Lock, Mapping, Open};
 use revd_replica::recovery::recover::TREE_FILE;
-use rustix::io::Errno;
 
 use super::reserve_file::ReserveFile;
 
@@ -23,15 +21,10 @@ pub(super) struct RetryingDisk {
     pub(super) reserves: Vec<Arc<ReserveFile>>,
 }
 
-fn is_shortage(error: &Error) -> bool {
-    let number = error.source().and_then(|cause| Errno::from_io_error(cause.downcast_ref()?));
-    matches!(number, Some(Errno::MFILE | Errno::NFILE))
-}
-
 fn retry<T>(operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     loop {
         match operation() {
-            Err(error) if is_shortage(&error) => {
+            Err(error) if error.is_out_of_descriptors() => {
                 super::logging::no_descriptor(&error, Instant::now())
             }
             result => return result,

@@ -106,6 +106,10 @@ impl fmt::Debug for HookedDisk {
 
 #[deny(clippy::missing_trait_methods, reason = "a default method would bypass the wrapped disk")]
 impl Disk for HookedDisk {
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        self.disk.free_bytes(path)
+    }
+
     fn absolute(&self, path: &Path) -> Result<PathBuf, Error> {
         self.run(Call::new(Operation::Absolute, path), || self.disk.absolute(path))
     }
