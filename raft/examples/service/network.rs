@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use revd_raft::NodeId;
 
-/// A snapshot is one message, so this also limits the state.
-const MESSAGE_BYTES_MAX: u64 = 1 << 30;
+const MESSAGE_BYTES_MAX: u64 = 128 << 20;
 const QUEUE_LEN: usize = 1024;
 
 pub(crate) enum Event {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::{FormatError, NodeId, RaftError, StartError};
+use crate::{FormatError, Index, NodeId, RaftError, StartError};
 
 /// Why a member cannot start or continue, or rejects a message.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +53,25 @@ pub enum Error {
     /// [`StateMachine::restore`](super::StateMachine::restore) has failed.
     #[error("cannot restore the state machine from its snapshot: {0}")]
     Restore(Box<dyn std::error::Error + Send + Sync>),
+    /// A [`State`](super::State) has failed.
+    #[error("the state machine has failed: {0}")]
+    State(std::io::Error),
+    /// A durable [`State`](super::State) is older than the log's start, or newer than its end.
+    #[error(
+        "the state machine is at index {applied}, but the log in {} continues only {first} to \
+         {last}; open both from the same copy, or replace this member by one with another ID",
+        path.display()
+    )]
+    OtherState {
+        /// The directory.
+        path: PathBuf,
+        /// What the state has reported.
+        applied: Index,
+        /// The index of the last snapshot.
+        first: Index,
+        /// The end of the log.
+        last: Index,
+    },
 }
 
 impl Error {
@@ -62,6 +81,7 @@ impl Error {
         match self {
             Self::Disk(error) | Self::Open(revd_wal::OpenError::Disk(error)) => error.is_full(),
             Self::Log(error) => error.is_full(),
+            Self::State(error) => error.kind() == std::io::ErrorKind::StorageFull,
             _ => false,
         }
     }

@@ -7,6 +7,7 @@
 //! The snapshot is replaced first, and the log is shortened to match. Opening repeats that second
 //! step, so a crash between the two does no harm.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +15,8 @@ use bytes::Buf;
 use revd_wal::Wal;
 use revd_wal::disk::Disk;
 
+use super::addresses;
+use super::snapshot::{Head, NewFile, StoredState, next_chunk};
 use super::{Error, Snapshot};
 use crate::{
     Config, Configuration, Entry, Fetch, Fetched, HardState, Index, InitialState, NodeId, Persist,
@@ -22,6 +25,8 @@ use crate::{
 
 const WAL: &str = "wal";
 const SNAPSHOT: &str = "snapshot";
+const OWN_SNAPSHOT: &str = "snapshot.new";
+const INCOMING_SNAPSHOT: &str = "snapshot.incoming";
 
 /// Keeps other users of `revd-wal` from opening the log.
 const STORE_ID: [u8; 16] = *b"revd-raft log\0\0\0";
@@ -37,8 +42,8 @@ const STORE_ID: [u8; 16] = *b"revd-raft log\0\0\0";
 #[derive(Debug)]
 pub struct Storage {
     disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    wal: Wal,
+    pub(super) dir: PathBuf,
+    pub(super) wal: Wal,
     id: NodeId,
     /// A hash of the initial configuration. A member that joins has 0 until its first message, and
     /// stores the ID with the term of that message.
@@ -64,8 +69,23 @@ impl Storage {
         config: &Config,
         initial: Configuration,
     ) -> Result<(Self, InitialState, Snapshot), Error> {
+        let initial = Head::new(Position::default(), initial, [].into());
+        let (storage, state, head, stored) =
+            Self::open_streamed(disk, dir.as_ref(), config, initial)?;
+        if !head.has_state {
+            return Err(storage.corrupt(SNAPSHOT, "belongs to a durable state machine"));
+        }
+        Ok((storage, state, Snapshot::new(head.position, head.configuration, stored.into_bytes()?)))
+    }
+
+    pub(super) fn open_streamed(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        config: &Config,
+        initial: Head,
+    ) -> Result<(Self, InitialState, Head, StoredState), Error> {
         config.validate().map_err(crate::StartError::from)?;
-        let dir = disk.absolute(dir.as_ref())?;
+        let dir = disk.absolute(dir)?;
         let (wal_dir, path) = (dir.join(WAL), dir.join(SNAPSHOT));
         if disk.exists(&path)? && !revd_wal::exists(&*disk, &wal_dir)? {
             return Err(Error::Corrupt { path: wal_dir, what: "is missing" });
@@ -80,17 +100,17 @@ impl Storage {
             [] if storage.wal.bounds() == (1, 0) => storage.create(initial)?,
             metadata => storage.read_metadata(metadata)?,
         }
-        let snapshot = match Snapshot::read(&*storage.disk, &path) {
-            Err(Error::Disk(error)) if error.is_not_found() => {
-                return Err(Error::Corrupt { path, what: "is missing" });
+        for leftover in [OWN_SNAPSHOT, INCOMING_SNAPSHOT].map(|name| storage.dir.join(name)) {
+            if storage.disk.exists(&leftover)? {
+                storage.disk.remove(&leftover)?;
             }
-            read => read?,
-        };
+        }
+        let (snapshot, stored) = storage.read_snapshot()?;
         storage.saved = snapshot.position;
         let state = storage.recover(config, &snapshot)?;
         storage.starts += 1;
         storage.store(storage.hard_state)?;
-        Ok((storage, state, snapshot))
+        Ok((storage, state, snapshot, stored))
     }
 
     /// How often this member has been opened. It tells the requests of its processes apart.
@@ -151,7 +171,7 @@ impl Storage {
             (self.saved.index.0..=self.wal.bounds().1).contains(&index.0),
             "the snapshot at {index} is older than the stored one, or ahead of the durable log"
         );
-        self.write_snapshot(snapshot)?;
+        self.write_snapshot(snapshot.head(), &mut &snapshot.data[..])?;
         self.wal.remove_prefix(index.0.saturating_sub(retained) + 1)?;
         Ok(Index(self.wal.bounds().0 - 1))
     }
@@ -162,31 +182,56 @@ impl Storage {
     /// The snapshot may have taken effect, so do not report `InstallFailed`. After
     /// [`Error::is_full`], repeat the call before any other change to the log.
     pub fn install(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
-        self.write_snapshot(snapshot)?;
+        self.write_snapshot(snapshot.head(), &mut &snapshot.data[..])?;
         Ok(self.wal.reset(snapshot.position.index.0 + 1)?)
     }
 
-    fn write_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
-        let written = snapshot.write(&*self.disk, &self.dir.join(SNAPSHOT));
-        if written.is_err() {
-            // It would take the space that the log needs. The first error explains the failure.
-            let _ = self.disk.remove(&self.dir.join(format!("{SNAPSHOT}.new")));
-        }
-        Ok(written.map(|()| self.saved = snapshot.position)?)
+    pub(super) fn read_snapshot(&self) -> Result<(Head, StoredState), Error> {
+        StoredState::open(&*self.disk, &self.dir.join(SNAPSHOT))
     }
 
-    fn create(&mut self, initial: Configuration) -> Result<(), Error> {
+    pub(super) fn write_snapshot(&mut self, head: Head, state: &mut dyn Read) -> Result<(), Error> {
+        let mut file = NewFile::create(Arc::clone(&self.disk), self.dir.join(OWN_SNAPSHOT), head)?;
+        while let chunk @ [_, ..] = &next_chunk(state).map_err(Error::State)?[..] {
+            file.append(chunk)?;
+        }
+        self.replace_snapshot(&mut file)
+    }
+
+    /// There can be only one at a time.
+    pub(super) fn begin_incoming(&self, head: Head) -> Result<NewFile, Error> {
+        Ok(NewFile::create(Arc::clone(&self.disk), self.dir.join(INCOMING_SNAPSHOT), head)?)
+    }
+
+    pub(super) fn replace_snapshot(&mut self, file: &mut NewFile) -> Result<(), Error> {
+        Ok(file.finish(&self.dir.join(SNAPSHOT)).map(|()| self.saved = file.head.position)?)
+    }
+
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.disk.free_bytes(&self.dir).unwrap_or(u64::MAX)
+    }
+
+    /// Gives this member a cluster ID that its former peers reject.
+    pub(super) fn leave_cluster(&mut self) -> Result<(), Error> {
+        let numbers = [self.cluster, self.id.0, self.starts].map(u64::to_le_bytes).concat();
+        self.cluster = 1 + u64::from(crc32fast::hash(&numbers));
+        self.store(self.hard_state)
+    }
+
+    fn create(&mut self, head: Head) -> Result<(), Error> {
+        let initial = &head.configuration;
         if !initial.voters().is_empty() && !initial.contains(self.id) {
             return Err(Error::NotInitialMember(self.id));
         }
         if !initial.voters().is_empty() {
-            self.cluster = 1 + u64::from(crc32fast::hash(&initial.encode()));
+            let members = [initial.encode(), addresses::encode(&head.addresses)].concat();
+            self.cluster = 1 + u64::from(crc32fast::hash(&members));
         }
-        self.write_snapshot(&Snapshot::new(Position::default(), initial, ""))
+        self.write_snapshot(head, &mut std::io::empty())
     }
 
     /// Makes the log continue the snapshot, and loads it.
-    fn recover(&self, config: &Config, snapshot: &Snapshot) -> Result<InitialState, Error> {
+    pub(super) fn recover(&self, config: &Config, snapshot: &Head) -> Result<InitialState, Error> {
         let (Position { index, term }, (first, last)) = (snapshot.position, self.wal.bounds());
         if first > index.0 + 1 {
             return Err(self.corrupt(SNAPSHOT, "is older than the log"));
@@ -235,7 +280,7 @@ impl Storage {
         Ok(())
     }
 
-    fn decode(&self, index: u64, record: Vec<u8>) -> Result<Entry, Error> {
+    pub(super) fn decode(&self, index: u64, record: Vec<u8>) -> Result<Entry, Error> {
         let entry = Entry::decode(Index(index), record.into());
         entry.map_err(|_| self.corrupt(WAL, "has a record that is no entry"))
     }

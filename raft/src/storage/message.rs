@@ -1,18 +1,109 @@
-//! What drivers send each other: the cluster's ID, a Raft message, and the data if it announces a
-//! snapshot.
+//! What members send each other: the cluster's ID, a Raft message, and a trailer.
+//!
+//! Release 0.1.3 has the whole state as the trailer of a snapshot, and ignores any other trailer.
+//! So a [`Notice`] follows a Raft message that has no effect.
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
-use crate::{FormatError, RaftMessage};
+use super::addresses;
+use crate::{FormatError, Index, NodeId, Position, RaftMessage, Rpc, Term};
 
-pub(super) fn encode(cluster: u64, message: &RaftMessage, data: &[u8]) -> Vec<u8> {
-    let message = message.encode();
-    [&cluster.to_le_bytes(), &(message.len() as u64).to_le_bytes(), &message[..], data].concat()
+/// The sender's term, and a number that ascends within it.
+pub(super) type TransferId = (Term, u64);
+
+/// A part of a snapshot's file. The first one is its head, and the last one is empty.
+#[derive(Clone, Debug)]
+pub(super) struct Chunk {
+    pub(super) id: TransferId,
+    pub(super) offset: u64,
+    /// The CRC-32 of all parts so far.
+    pub(super) checksum: u32,
+    pub(super) data: Bytes,
 }
 
-pub(super) fn decode(mut bytes: Bytes) -> Result<(u64, RaftMessage, Bytes), FormatError> {
+/// A message that is not for the core.
+#[derive(Clone, Debug)]
+pub(super) enum Notice {
+    /// The sender hears from no leader.
+    Leaderless,
+    /// The recipient is not in the configuration at this index.
+    Removed(Index),
+    Chunk(Chunk),
+    /// The chunk at this offset is stored.
+    Stored(TransferId, u64),
+    /// The sender cannot continue this transfer.
+    Cancelled(TransferId),
+}
+
+pub(super) struct Envelope {
+    pub(super) cluster: u64,
+    pub(super) message: RaftMessage,
+    /// The sender's address, which may be empty. `None` from release 0.1.3.
+    pub(super) sender: Option<String>,
+    pub(super) notice: Option<Notice>,
+    /// The state of a snapshot from release 0.1.3.
+    pub(super) state: Bytes,
+}
+
+/// A rejected pre-vote in the first term, which the core ignores.
+pub(super) fn without_effect(from: NodeId, to: NodeId) -> RaftMessage {
+    let body =
+        Rpc::PreVoteResponse { campaign: Term(0), granted: false, committed: Position::default() };
+    RaftMessage { from, to, term: Term(1), body }
+}
+
+pub(super) fn trailer(sender: &str, notice: Option<&Notice>) -> Vec<u8> {
+    let (tag, numbers, data): (u8, &[u64], &[u8]) = match notice {
+        None => (0, &[], &[]),
+        Some(Notice::Leaderless) => (1, &[], &[]),
+        Some(Notice::Removed(index)) => (2, &[index.0], &[]),
+        Some(Notice::Chunk(it)) => {
+            (3, &[it.id.0.0, it.id.1, it.offset, it.checksum.into()], &it.data)
+        }
+        Some(Notice::Stored(id, offset)) => (4, &[id.0.0, id.1, *offset], &[]),
+        Some(Notice::Cancelled(id)) => (5, &[id.0.0, id.1], &[]),
+    };
+    let mut out = Vec::new();
+    addresses::put(sender, &mut out);
+    out.put_u8(tag);
+    numbers.iter().for_each(|number| out.put_u64_le(*number));
+    out.put(data);
+    out
+}
+
+pub(super) fn encode(cluster: u64, message: &RaftMessage, trailer: &[u8]) -> Vec<u8> {
+    let message = message.encode();
+    [&cluster.to_le_bytes(), &(message.len() as u64).to_le_bytes(), &message[..], trailer].concat()
+}
+
+pub(super) fn decode(mut bytes: Bytes) -> Result<Envelope, FormatError> {
     let cluster = bytes.try_get_u64_le().map_err(|_| FormatError::Short("cluster ID"))?;
     let len = bytes.try_get_u64_le().ok().filter(|len| *len <= bytes.len() as u64);
-    let message = bytes.split_to(len.ok_or(FormatError::Short("length"))? as usize);
-    Ok((cluster, RaftMessage::decode(message)?, bytes))
+    let message =
+        RaftMessage::decode(bytes.split_to(len.ok_or(FormatError::Short("length"))? as usize))?;
+    if bytes.is_empty() || matches!(message.body, Rpc::Snapshot { .. }) {
+        return Ok(Envelope { cluster, message, sender: None, notice: None, state: bytes });
+    }
+    let (sender, notice) = decode_trailer(&bytes).ok_or(FormatError::Short("trailer"))?;
+    Ok(Envelope { cluster, message, sender: Some(sender), notice, state: Bytes::new() })
+}
+
+fn decode_trailer(bytes: &Bytes) -> Option<(String, Option<Notice>)> {
+    let mut rest = &bytes[..];
+    let (sender, tag) = (addresses::take(&mut rest)?.to_owned(), rest.try_get_u8().ok()?);
+    let mut number = || rest.try_get_u64_le().ok();
+    let notice = match tag {
+        1 => Notice::Leaderless,
+        2 => Notice::Removed(Index(number()?)),
+        3 => {
+            let (id, offset, checksum) =
+                ((Term(number()?), number()?), number()?, number()? as u32);
+            Notice::Chunk(Chunk { id, offset, checksum, data: bytes.slice_ref(rest) })
+        }
+        4 => Notice::Stored((Term(number()?), number()?), number()?),
+        5 => Notice::Cancelled((Term(number()?), number()?)),
+        // A later release may add tags.
+        _ => return Some((sender, None)),
+    };
+    Some((sender, Some(notice)))
 }

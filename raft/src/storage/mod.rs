@@ -1,20 +1,29 @@
 //! Crash-safe storage for a member, and a driver on top of it. Needs the feature `storage`.
 //!
-//! - [`Driver`] runs a member with your [`StateMachine`]. You give it ticks, messages and requests,
-//!   and send the messages that it returns. It handles the log, snapshots and membership changes.
-//! - [`Storage`] is only its files, for a driver of your own.
+//! - [`Member`] runs one member with your [`State`]. You give it ticks, messages and requests, and
+//!   send the messages that it returns. It handles the log, snapshots and membership changes.
+//! - [`Driver`] is the same for a small [`StateMachine`] in memory.
+//! - [`Storage`] is only the files, for a driver of your own.
 //!
-//! Both block on the disk. Neither has a thread, a clock or a socket.
+//! All block on the disk. None has a thread, a clock or a socket.
 
+mod addresses;
 mod driver;
 mod error;
 mod files;
+mod member;
 mod message;
+mod requests;
 mod snapshot;
+mod state;
+mod transfer;
 
-pub use driver::{Completion, Driver, Outcome, RequestId, StateMachine};
+pub use driver::{Driver, InMemory, StateMachine};
 pub use error::Error;
 pub use files::Storage;
+pub use member::{Member, Recipient};
+pub use requests::{Completion, Outcome, RequestId};
 /// The disks that a member can be on.
 pub use revd_wal::disk;
 pub use snapshot::Snapshot;
+pub use state::{SnapshotStream, State};

@@ -1,14 +1,24 @@
 //! A snapshot of a state machine, and its file. `FORMAT.md` has the layout.
 
-use std::path::Path;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
-use revd_wal::disk::{self, Disk, Open};
+use bytes::{Buf, BufMut, Bytes};
+use revd_wal::disk::{self, Access, Disk, File, Open};
 
 use super::Error;
+use super::addresses::{self, Addresses};
 use crate::{Configuration, Index, Position, Term};
 
 const MAGIC: &[u8; 8] = b"revdrsn1";
+/// Only for a head that release 0.1.3 cannot express.
+const EXTENDED_MAGIC: &[u8; 8] = b"revdrsn2";
+
+const CHECKSUM_BYTES: u64 = 4;
+
+/// The unit in which snapshots are read, written and sent. No head is longer.
+pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The state of a state machine after one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,36 +39,166 @@ impl Snapshot {
         Self { position, configuration, data: data.into() }
     }
 
-    /// Replaces the file, atomically and durably.
-    pub(super) fn write(&self, disk: &dyn Disk, path: &Path) -> Result<(), disk::Error> {
-        let (Position { index, term }, members) = (self.position, self.configuration.encode());
-        let numbers = [index.0, term.0, members.len() as u64].map(u64::to_le_bytes).concat();
-        let head = [&MAGIC[..], &numbers, &members].concat();
-        let mut checksum = crc32fast::Hasher::new();
-        [&head[..], &self.data].iter().for_each(|part| checksum.update(part));
-        let head = [&checksum.finalize().to_le_bytes(), &head[..]].concat();
-        disk::replace_file_with(disk, path, |file| {
-            file.write_at(&head, 0)?;
-            file.write_at(&self.data, head.len() as u64)
+    pub(super) fn head(&self) -> Head {
+        Head::new(self.position, self.configuration.clone(), Addresses::new())
+    }
+}
+
+/// All of a snapshot but its state.
+#[derive(Clone, Debug)]
+pub(super) struct Head {
+    pub(super) position: Position,
+    pub(super) configuration: Configuration,
+    pub(super) addresses: Addresses,
+    /// False if the state machine stores the state itself.
+    pub(super) has_state: bool,
+}
+
+impl Head {
+    pub(super) const fn new(
+        position: Position,
+        configuration: Configuration,
+        addresses: Addresses,
+    ) -> Self {
+        Self { position, configuration, addresses, has_state: true }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let is_extended = !(self.has_state && self.addresses.is_empty());
+        let mut out = if is_extended { EXTENDED_MAGIC } else { MAGIC }.to_vec();
+        out.put_u64_le(self.position.index.0);
+        out.put_u64_le(self.position.term.0);
+        let extension = [vec![self.has_state.into()], addresses::encode(&self.addresses)].concat();
+        for field in
+            [self.configuration.encode()].into_iter().chain(is_extended.then_some(extension))
+        {
+            out.put_u64_le(field.len() as u64);
+            out.extend(field);
+        }
+        out
+    }
+
+    pub(super) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let magic =
+            rest.split_off(..MAGIC.len()).filter(|it| it == MAGIC || it == EXTENDED_MAGIC)?;
+        let position =
+            Position::new(Index(rest.try_get_u64_le().ok()?), Term(rest.try_get_u64_le().ok()?));
+        let mut field = || {
+            let len = usize::try_from(rest.try_get_u64_le().ok()?).ok()?;
+            rest.split_off(..len)
+        };
+        let configuration = Configuration::decode(field()?).ok()?;
+        let (has_state, listed) = if magic == MAGIC { &[1] } else { field()? }.split_first()?;
+        Some(Self {
+            position,
+            configuration,
+            addresses: addresses::decode(listed)?,
+            has_state: *has_state == 1,
         })
     }
+}
 
-    pub(super) fn read(disk: &dyn Disk, path: &Path) -> Result<Self, Error> {
-        let file = disk.open(path, Open::read())?;
-        let mut bytes = vec![0; file.len()? as usize];
-        file.read_exact_at(&mut bytes, 0)?;
-        let corrupt = || Error::Corrupt { path: path.to_owned(), what: "is corrupt" };
-        Self::decode(bytes.into()).ok_or_else(corrupt)
+/// Empty at the end.
+pub(super) fn next_chunk(stream: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut chunk = Vec::new();
+    stream.take(CHUNK_BYTES).read_to_end(&mut chunk).map(|_| chunk)
+}
+
+/// A snapshot's file under a temporary name. Dropping it frees its space.
+#[derive(Debug)]
+pub(super) struct NewFile {
+    disk: Arc<dyn Disk>,
+    /// `None` once it is renamed.
+    path: Option<PathBuf>,
+    file: Arc<dyn File>,
+    pub(super) head: Head,
+    pub(super) len: u64,
+    pub(super) checksum: u32,
+}
+
+impl NewFile {
+    pub(super) fn create(
+        disk: Arc<dyn Disk>,
+        path: PathBuf,
+        head: Head,
+    ) -> Result<Self, disk::Error> {
+        let (file, bytes) = (disk.open(&path, Open::either(Access::Buffered))?, head.encode());
+        let mut new = Self { disk, path: Some(path), file, head, len: 0, checksum: 0 };
+        new.file.truncate(0)?;
+        new.append(&bytes).map(|()| new)
     }
 
-    fn decode(mut bytes: Bytes) -> Option<Self> {
-        let checksum = bytes.try_get_u32_le().ok()?;
-        (checksum == crc32fast::hash(&bytes) && bytes.starts_with(MAGIC)).then_some(())?;
-        bytes.advance(MAGIC.len());
-        let mut number = || bytes.try_get_u64_le().ok();
-        let position = Position::new(Index(number()?), Term(number()?));
-        let len = usize::try_from(number()?).ok()?;
-        let configuration = Configuration::decode(bytes.get(..len)?).ok()?;
-        Some(Self { position, configuration, data: bytes.split_off(len) })
+    pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), disk::Error> {
+        self.file.write_at(bytes, CHECKSUM_BYTES + self.len)?;
+        (self.len, self.checksum) = (self.len + bytes.len() as u64, checksum(self.checksum, bytes));
+        Ok(())
+    }
+
+    /// Replaces the file `to`, atomically and durably. It can be repeated.
+    pub(super) fn finish(&mut self, to: &Path) -> Result<(), disk::Error> {
+        if let Some(path) = &self.path {
+            self.file.write_at(&self.checksum.to_le_bytes(), 0)?;
+            self.file.sync_data()?;
+            self.disk.rename(path, to)?;
+            self.path = None;
+        }
+        self.disk.sync_dir(to.parent().expect("the path is absolute"))
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        // The next start removes it otherwise.
+        drop(self.path.as_ref().map(|path| self.disk.remove(path)));
+    }
+}
+
+pub(super) fn checksum(before: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(before);
+    hasher.update(bytes);
+    hasher.finalize()
+}
+
+/// The state in a snapshot's file.
+pub(super) struct StoredState {
+    file: Arc<dyn File>,
+    offset: u64,
+}
+
+impl StoredState {
+    /// Verifies the whole file.
+    pub(super) fn open(disk: &dyn Disk, path: &Path) -> Result<(Head, Self), Error> {
+        let corrupt = |what| Error::Corrupt { path: path.to_owned(), what };
+        let file = match disk.open(path, Open::read()) {
+            Err(error) if error.is_not_found() => return Err(corrupt("is missing")),
+            file => file?,
+        };
+        let (len, mut expected, mut found, mut head) = (file.len()?, [0; 4], 0, None);
+        file.read_at(&mut expected, 0)?;
+        for offset in (CHECKSUM_BYTES..len).step_by(CHUNK_BYTES as usize) {
+            let mut chunk = vec![0; CHUNK_BYTES.min(len - offset) as usize];
+            file.read_exact_at(&mut chunk, offset)?;
+            found = checksum(found, &chunk);
+            head.get_or_insert_with(|| Head::decode(&mut &chunk[..]));
+        }
+        let head = head
+            .flatten()
+            .filter(|_| found.to_le_bytes() == expected)
+            .ok_or_else(|| corrupt("is corrupt"))?;
+        let offset = CHECKSUM_BYTES + head.encode().len() as u64;
+        Ok((head, Self { file, offset }))
+    }
+
+    pub(super) fn into_bytes(self) -> Result<Vec<u8>, disk::Error> {
+        let mut bytes = vec![0; (self.file.len()? - self.offset) as usize];
+        self.file.read_exact_at(&mut bytes, self.offset).map(|()| bytes)
+    }
+}
+
+impl Read for StoredState {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.file.read_at(buffer, self.offset).map_err(io::Error::other)?;
+        self.offset += len as u64;
+        Ok(len)
     }
 }

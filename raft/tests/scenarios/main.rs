@@ -8,6 +8,7 @@ mod deferral;
 mod driver;
 mod format;
 mod leader_lost;
+mod member;
 mod models;
 mod paper;
 mod resignation;

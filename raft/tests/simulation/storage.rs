@@ -1,53 +1,109 @@
-//! Runs a cluster of `storage::Driver`s in which one member's disk loses its power, or becomes
+//! Runs a cluster of `storage::Member`s in which one member's disk loses its power, or becomes
 //! full, in each of its operations; and opens a member after any damage to its files.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
-use revd_disk::{Disk, Sim};
-use revd_raft::storage::{Driver, Error, Outcome, RequestId, StateMachine};
-use revd_raft::{ChangeStep, Config, Configuration, HardState, NodeId, Role};
+use revd_disk::{Disk, Open, Sim};
+use revd_raft::storage::{self, Error, Outcome, Recipient, RequestId, SnapshotStream, State};
+use revd_raft::{ChangeStep, Config, Configuration, HardState, Index, NodeId, Role};
 use revd_sim::Chance;
 use revd_sim::files::{Failure, each_damage};
 use revd_sim::runs::{self, Seeds};
 
 /// The first 8 bytes of each command, in the order in which they were applied.
-#[derive(Debug, Default)]
-struct List(Vec<u64>);
+#[derive(Debug)]
+struct List {
+    commands: Vec<u64>,
+    applied: Index,
+    /// Set if the list is durable.
+    disk: Option<Arc<dyn Disk>>,
+}
 
-impl StateMachine for List {
+type Driver = storage::Member<List>;
+
+fn encode(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
+}
+
+fn decode(bytes: &[u8]) -> Vec<u64> {
+    bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()
+}
+
+impl List {
+    fn open(disk: Option<Arc<dyn Disk>>) -> Result<Self, revd_disk::Error> {
+        let mut bytes = Vec::new();
+        if let Some(disk) = &disk
+            && disk.exists(Path::new("/list"))?
+        {
+            let file = disk.open(Path::new("/list"), Open::read())?;
+            bytes.resize(file.len()? as usize, 0);
+            file.read_exact_at(&mut bytes, 0)?;
+        }
+        let mut commands = decode(&bytes);
+        Ok(Self { applied: Index(commands.pop().unwrap_or(0)), commands, disk })
+    }
+}
+
+impl State for List {
     /// The command's place in the list.
     type Response = usize;
 
-    fn apply(&mut self, command: &[u8]) -> usize {
-        self.0.push(u64::from_le_bytes(*command.first_chunk().unwrap()));
-        self.0.len() - 1
+    fn apply(&mut self, index: Index, command: &[u8]) -> io::Result<usize> {
+        if index.0.is_multiple_of(5) {
+            self.save(self.applied)?;
+        }
+        self.applied = index;
+        self.commands.push(u64::from_le_bytes(*command.first_chunk().unwrap()));
+        Ok(self.commands.len() - 1)
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.iter().flat_map(|number| number.to_le_bytes()).collect()
+    fn applied(&self) -> Option<Index> {
+        self.disk.as_ref().map(|_| self.applied)
     }
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        self.0 = snapshot.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+    fn save(&mut self, index: Index) -> io::Result<()> {
+        let Some(disk) = &self.disk else { return Ok(()) };
+        let bytes = [encode(&self.commands), encode(&[index.0])].concat();
+        self.applied = index;
+        revd_disk::replace_file(&**disk, Path::new("/list"), &bytes).map_err(|error| {
+            match error.is_full() {
+                true => io::ErrorKind::StorageFull.into(),
+                false => io::Error::other(error),
+            }
+        })
+    }
+
+    fn snapshot(&mut self) -> io::Result<SnapshotStream> {
+        Ok(Box::new(io::Cursor::new(encode(&self.commands))))
+    }
+
+    fn restore(&mut self, index: Index, snapshot: &mut dyn Read) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        snapshot.read_to_end(&mut bytes)?;
+        (self.commands, self.applied) = (decode(&bytes), index);
         Ok(())
     }
 }
 
-/// Members 1 to 3 found the cluster, and member 4 joins it.
-fn open(disk: impl Disk + 'static, id: u64) -> Result<Driver<List>, Error> {
-    let mut config = Config::new(NodeId(id));
+/// Members 1 to 3 found the cluster, and member 4 joins it. Members 2 and 4 have a durable state.
+fn open(disk: impl Disk + 'static, id: u64) -> Result<Driver, Error> {
+    let (mut config, disk) = (Config::new(NodeId(id)), Arc::new(disk) as Arc<dyn Disk>);
     (config.election_ticks, config.heartbeat_ticks, config.tail_bytes) = (6, 1, 1);
-    let initial = Configuration::new((1..=3).filter(|_| id < 4).map(NodeId), []).unwrap();
-    let mut driver = Driver::open_with(Arc::new(disk), "/raft", config, initial, List::default())?;
+    let founders = (1..=3).filter(|_| id < 4).map(NodeId);
+    let initial = Configuration::new(founders.clone(), []).unwrap();
+    let list = List::open(id.is_multiple_of(2).then(|| Arc::clone(&disk)))?;
+    let addresses = founders.map(|id| (id, id.to_string()));
+    let mut driver = Driver::open_with(disk, "/raft", config, initial, addresses, list)?;
     driver.set_snapshot_entries(8);
     Ok(driver)
 }
 
 struct Member {
     disk: Sim,
-    driver: Option<Driver<List>>,
+    driver: Option<Driver>,
     /// What its peers may rely on.
     promised: HardState,
     /// The command of each write. A read has the number of writes that it must see.
@@ -95,7 +151,7 @@ impl Cluster {
         Self { members, rng, wires, isolated, model, acknowledged: 0, failed, commands: 0, totals }
     }
 
-    fn drivers(&mut self) -> impl Iterator<Item = &mut Driver<List>> {
+    fn drivers(&mut self) -> impl Iterator<Item = &mut Driver> {
         self.members.iter_mut().filter_map(|member| member.driver.as_mut())
     }
 
@@ -117,8 +173,11 @@ impl Cluster {
 
     fn run_member(&mut self, at: usize) {
         let member = &mut self.members[at];
-        let send =
-            |to, message| self.wires.extend((self.isolated != Some(at)).then_some((to, message)));
+        let send = |to: Recipient<'_>, message: Vec<u8>| {
+            let copies =
+                if self.isolated == Some(at) { 0 } else { 1 + usize::from(self.rng.permille(30)) };
+            self.wires.extend(vec![(NodeId(to.address.parse().unwrap()), message); copies]);
+        };
         let completions = match member.driver.as_mut().map(|driver| driver.run(send)) {
             Some(Ok(completions)) => completions,
             Some(Err(error)) if error.is_full() => return self.totals.stalls += 1,
@@ -134,7 +193,7 @@ impl Cluster {
         if completions.is_empty() {
             member.promised = driver.raft().hard_state();
         }
-        let list = &driver.state().0;
+        let list = &driver.state().commands;
         self.model.extend(list.iter().skip(self.model.len()));
         assert!(self.model.starts_with(list), "member {} has diverged", at + 1);
         for (id, outcome) in completions {
@@ -181,11 +240,11 @@ impl Cluster {
             self.isolated =
                 [None, Some(0), Some(1), Some(2), None].get(tick / 26).copied().flatten();
             for driver in self.drivers().filter(|_| tick > 30) {
-                let step = match driver.raft().configuration().contains(NodeId(4)) {
-                    true => ChangeStep::AddVoter(NodeId(4)),
-                    false => ChangeStep::AddLearner(NodeId(4)),
-                };
-                let _only_the_leader_accepts_it = driver.change(step);
+                let _only_the_leader_accepts_it =
+                    match driver.raft().configuration().contains(NodeId(4)) {
+                        true => driver.change(ChangeStep::AddVoter(NodeId(4))),
+                        false => driver.add_learner(NodeId(4), "4"),
+                    };
             }
             self.tick(true);
         }
@@ -198,11 +257,16 @@ impl Cluster {
             let (len, listed) =
                 (self.model.len(), self.drivers().next().unwrap().raft().configuration().clone());
             self.drivers().any(|driver| driver.raft().status().role == Role::Leader)
-                && self
-                    .drivers()
-                    .all(|it| it.state().0.len() == len || !listed.contains(it.raft().status().id))
+                && self.drivers().all(|it| {
+                    it.state().commands.len() == len || !listed.contains(it.raft().status().id)
+                })
         });
         assert!(is_settled && self.acknowledged > 10, "{} writes", self.acknowledged);
+        assert_eq!(
+            BTreeSet::from_iter(&self.model).len(),
+            self.model.len(),
+            "a command has been applied twice"
+        );
         assert!(self.failed.iter().all(|command| !self.model.contains(command)));
         self
     }
@@ -240,8 +304,8 @@ fn a_member_waits_out_a_full_disk_from_any_operation_on() {
 fn any_damage_to_a_stopped_member_is_harmless_or_an_error_that_names_the_file() {
     let Member { disk, driver, .. } = Cluster::new(1, None).run().members.remove(0);
     drop(driver);
-    let read = |driver: Driver<List>| {
-        (driver.raft().hard_state(), driver.raft().status().last, driver.state().0.clone())
+    let read = |driver: Driver| {
+        (driver.raft().hard_state(), driver.raft().status().last, driver.state().commands.clone())
     };
     let expected = read(open(disk.fork(), 1).unwrap());
     let counts = each_damage(&disk, Path::new("/raft"), |disk| {

@@ -1,0 +1,136 @@
+//! Handles the messages of peers.
+
+use bytes::Bytes;
+
+use super::Member;
+use crate::storage::message::{self, Chunk, Envelope, Notice};
+use crate::storage::snapshot::{Head, NewFile};
+use crate::storage::{Error, State, transfer};
+use crate::{NodeId, RaftInput, RaftMessage, Role, Rpc, Term};
+
+/// The most senders outside the configuration whose addresses are kept.
+const UNLISTED_MAX: usize = 64;
+
+impl<S: State> Member<S> {
+    /// Handles a message that another member's [`Member::run`] has sent.
+    ///
+    /// # Errors
+    /// [`Error::Message`]; [`Error::OtherCluster`]. The member can continue.
+    pub fn receive(&mut self, message: impl Into<Bytes>) -> Result<(), Error> {
+        let Envelope { cluster, message, sender, notice, state } = message::decode(message.into())?;
+        let from = message.from;
+        if ![0, cluster].contains(&self.storage.cluster) {
+            return Err(Error::OtherCluster(from));
+        }
+        // Another member may have had this address.
+        if message.to != self.config.id || self.is_waiting_for_space() {
+            return Ok(());
+        }
+        self.storage.cluster = cluster;
+        self.record_sender(from, sender);
+        let handled = match notice {
+            Some(notice) => self.on_notice(from, notice),
+            None => self.on_message(message, &state),
+        };
+        // After a full disk, the sender tries again.
+        self.disk_failure = self.disk_failure.take().or(handled.err().filter(|it| !it.is_full()));
+        Ok(())
+    }
+
+    fn record_sender(&mut self, from: NodeId, address: Option<String>) {
+        let members = self.raft.configuration();
+        if self.senders.len() >= UNLISTED_MAX && !self.senders.contains_key(&from) {
+            self.senders.retain(|id, _| members.contains(*id));
+        }
+        match address {
+            Some(address) => self.senders.insert(from, address),
+            None => self.senders.remove(&from),
+        };
+    }
+
+    fn on_message(&mut self, message: RaftMessage, state: &[u8]) -> Result<(), Error> {
+        let (RaftMessage { from, term, .. }, status) = (&message, self.raft.status());
+        match &message.body {
+            Rpc::Snapshot { position, configuration } if position.index > status.commit => {
+                if self.received.is_none() {
+                    self.incoming = None;
+                    let head = Head::new(*position, configuration.clone(), self.addresses.clone());
+                    let mut file = self.storage.begin_incoming(head)?;
+                    file.append(state)?;
+                    self.offer(*from, *term, file);
+                }
+                return Ok(());
+            }
+            Rpc::Propose { proposals }
+                if *term == status.term
+                    && !proposals
+                        .first()
+                        .is_some_and(|it| self.forwarded.is_new(*term, it.data())) =>
+            {
+                return Ok(());
+            }
+            Rpc::Heartbeat { .. } => self.leader_heard = self.ticks,
+            _ => {}
+        }
+        self.handle(RaftInput::Message(message));
+        Ok(())
+    }
+
+    fn on_notice(&mut self, from: NodeId, notice: Notice) -> Result<(), Error> {
+        match notice {
+            // Until the seal, the others may need its vote.
+            Notice::Leaderless if self.raft.status().sealed => {
+                let members = self.raft.configuration();
+                if !members.voters().is_empty() && !members.contains(from) {
+                    self.notices.insert(from, Notice::Removed(self.applied.index));
+                }
+            }
+            Notice::Removed(index) => self.removed_at = self.removed_at.max(Some(index)),
+            Notice::Chunk(chunk) => return self.on_chunk(from, &chunk),
+            _ => self.outgoing.get_mut(&from).into_iter().for_each(|it| it.acknowledge(&notice)),
+        }
+        Ok(())
+    }
+
+    fn on_chunk(&mut self, from: NodeId, chunk: &Chunk) -> Result<(), Error> {
+        if chunk.id.0 < self.raft.status().term || self.received.is_some() {
+            return Ok(());
+        }
+        let stored = transfer::store(&mut self.incoming, from, chunk, &self.storage, self.ticks);
+        let is_stored = matches!(stored, Ok(true));
+        let notice = if is_stored {
+            Notice::Stored(chunk.id, chunk.offset)
+        } else {
+            Notice::Cancelled(chunk.id)
+        };
+        // The response to a late duplicate must not replace that to the current chunk.
+        match self.notices.get(&from) {
+            Some(&Notice::Stored(id, offset)) if (id, offset) >= (chunk.id, chunk.offset) => {}
+            _ => drop(self.notices.insert(from, notice)),
+        }
+        if let Some(done) = self.incoming.take_if(|_| is_stored && chunk.data.is_empty()) {
+            self.offer(done.from, done.id.0, done.file);
+        }
+        stored.map(drop)
+    }
+
+    /// Lets the core decide whether to install a complete snapshot.
+    fn offer(&mut self, from: NodeId, term: Term, file: NewFile) {
+        let (position, to) = (file.head.position, self.config.id);
+        let body = Rpc::Snapshot { position, configuration: file.head.configuration.clone() };
+        self.handle(RaftInput::Message(RaftMessage { from, to, term, body }));
+        self.received = (self.raft.status().installing == Some(position)).then_some(file);
+    }
+
+    /// A leader sends nothing to a member that it has removed, and a learner never campaigns.
+    pub(super) fn ask_if_leaderless(&mut self) {
+        if self.ticks >= self.leader_heard + self.election_ticks()
+            && self.raft.status().role != Role::Leader
+        {
+            self.leader_heard = self.ticks;
+            let others =
+                self.raft.configuration().members().into_iter().filter(|id| *id != self.config.id);
+            others.for_each(|id| _ = self.notices.entry(id).or_insert(Notice::Leaderless));
+        }
+    }
+}

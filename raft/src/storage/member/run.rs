@@ -1,0 +1,171 @@
+//! Performs the core's outputs.
+
+use super::{Member, Recipient, propose_change};
+use crate::storage::message::{self, Notice};
+use crate::storage::requests::{Awaited, decode_entry};
+use crate::storage::{Completion, Error, Outcome, RequestId, State, addresses};
+use crate::{ChangeStep, ConfChange, Entry, EntryKind, NodeId, RaftInput, RaftMessage, Role};
+
+pub(super) type Transport<'a> = &'a mut dyn FnMut(Recipient<'_>, Vec<u8>);
+
+impl<S: State> Member<S> {
+    /// Does all pending work, and returns the requests that have ended. `send` gets each message
+    /// for another member. It must not block for long: if it cannot send a message, it drops it.
+    ///
+    /// # Errors
+    /// After [`Error::is_full`], keep calling: the member continues once there is space. Until then
+    /// it drops messages, and new requests fail. After any other error, drop the member.
+    pub fn run(
+        &mut self,
+        mut send: impl FnMut(Recipient<'_>, Vec<u8>),
+    ) -> Result<Vec<Completion<S::Response>>, Error> {
+        let mut performed = self.perform_outputs(&mut send);
+        if performed.as_ref().is_err_and(Error::is_full) && self.ticks >= self.make_room_at {
+            performed = self.make_room().and_then(|()| self.perform_outputs(&mut send));
+            self.make_room_at =
+                if performed.is_ok() { 0 } else { self.ticks + self.election_ticks() };
+        }
+        match performed {
+            // Requests must end on a full disk, too. The next run reports it.
+            Err(error) if error.is_full() && !self.requests.completions.is_empty() => {}
+            performed => performed?,
+        }
+        Ok(std::mem::take(&mut self.requests.completions))
+    }
+
+    fn perform_outputs(&mut self, send: Transport<'_>) -> Result<(), Error> {
+        self.disk_failure.take().map_or(Ok(()), Err)?;
+        for (to, notice) in std::mem::take(&mut self.notices) {
+            self.send_notice(to, &notice, send);
+        }
+        loop {
+            self.failure.clone().map_or(Ok(()), Err)?;
+            if self.output.is_empty() {
+                self.continue_transfers(send)?;
+                self.complete_changes();
+                self.raft.take_output_into(&mut self.output);
+            }
+            if self.output.is_empty() {
+                break;
+            }
+            // Followers write their copies while this member writes its own.
+            let trailer = message::trailer(self.address(self.config.id).unwrap_or(""), None);
+            std::mem::take(&mut self.output.messages)
+                .iter()
+                .for_each(|it| self.send(it, &trailer, send));
+            self.write_output()?;
+            self.finish_output(send)?;
+        }
+        self.received.take_if(|_| self.raft.status().installing.is_none());
+        let applied = self.applied.index;
+        let is_readable = |it: &Awaited| matches!(it, Awaited::Applied(index) if *index <= applied);
+        self.requests.complete_all(is_readable, || Outcome::Readable);
+        self.compact_if_due()
+    }
+
+    pub(super) fn send(&self, message: &RaftMessage, trailer: &[u8], send: Transport<'_>) {
+        let to = Recipient { id: message.to, address: self.address(message.to).unwrap_or("") };
+        send(to, message::encode(self.storage.cluster, message, trailer));
+    }
+
+    pub(super) fn send_notice(&self, to: NodeId, notice: &Notice, send: Transport<'_>) {
+        let trailer = message::trailer(self.address(self.config.id).unwrap_or(""), Some(notice));
+        self.send(&message::without_effect(self.config.id, to), &trailer, send);
+    }
+
+    /// Performs the parts of the output that need disk space. It can be repeated after an error.
+    fn write_output(&mut self) -> Result<(), Error> {
+        if let Some(persist) = &self.output.persist {
+            self.storage.persist(persist)?;
+            self.raft.handle(RaftInput::Persisted(persist.number))?;
+            self.output.persist = None;
+        }
+        if self.output.install.is_some() {
+            self.install()?;
+            self.output.install = None;
+        }
+        let mut committed = std::mem::take(&mut self.output.committed);
+        let applied = committed.iter().try_for_each(|entry| self.apply(entry));
+        committed.retain(|entry| entry.index > self.applied.index);
+        self.output.committed = committed;
+        applied
+    }
+
+    fn finish_output(&mut self, send: Transport<'_>) -> Result<(), Error> {
+        let output = std::mem::take(&mut self.output);
+        for fetch in &output.fetches {
+            self.raft.handle(RaftInput::Fetched(self.storage.fetch(fetch)?))?;
+        }
+        for read in output.reads {
+            self.requests.set(RequestId(read.id.0), Awaited::Applied(read.index));
+        }
+        for id in output.reads_failed {
+            self.requests.complete(RequestId(id.0), Outcome::Failed);
+        }
+        output.snapshots.iter().try_for_each(|request| self.start_transfer(request, send))
+    }
+
+    fn apply(&mut self, entry: &Entry) -> Result<(), Error> {
+        if entry.term > self.applied.term {
+            // Only the leader of a proposal's term accepts it.
+            let is_lost = |it: &Awaited| matches!(it, Awaited::Entry(term) if *term < entry.term);
+            self.requests.complete_all(is_lost, || Outcome::Failed);
+        }
+        let decoded = decode_entry(&entry.data);
+        let outcome = if entry.kind == EntryKind::Configuration {
+            let data = entry.data.slice_ref(decoded.map_or(&[], |it| it.2));
+            Some(if self.apply_change(&Entry { data, ..*entry })? {
+                Outcome::Changed
+            } else {
+                Outcome::Failed
+            })
+        } else {
+            let response = self.apply_command(entry)?;
+            self.raft.handle(RaftInput::Applied(entry.index))?;
+            response.map(Outcome::Applied)
+        };
+        self.applied = entry.position();
+        self.unsaved = (self.unsaved.0 + 1, self.unsaved.1 + entry.bytes() as u64);
+        match decoded.filter(|it| it.0 == self.config.id).map(|it| it.1).zip(outcome) {
+            Some((id, Outcome::Changed)) => self.requests.set(id, Awaited::Seal),
+            Some((id, outcome)) => self.requests.complete(id, outcome),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// `None` if the entry has no command, or the state has it already.
+    pub(super) fn apply_command(&mut self, entry: &Entry) -> Result<Option<S::Response>, Error> {
+        let is_new =
+            entry.kind != EntryKind::Configuration && self.state.applied() < Some(entry.index);
+        let command = decode_entry(&entry.data).filter(|_| is_new);
+        command.map(|it| self.state.apply(entry.index, it.2).map_err(Error::State)).transpose()
+    }
+
+    /// Returns whether the change was valid.
+    fn apply_change(&mut self, entry: &Entry) -> Result<bool, Error> {
+        let (is_valid, added) =
+            (self.raft.apply_change(entry)?, addresses::decode_change(&entry.data));
+        let is_valid = is_valid || added.is_some();
+        self.addresses
+            .retain(|id, _| *id == self.config.id || self.raft.configuration().contains(*id));
+        self.addresses.extend(added.unwrap_or_default());
+        Ok(is_valid)
+    }
+
+    /// Completes the applied changes once the next one can start, or starts their second part.
+    fn complete_changes(&mut self) {
+        if self.raft.status().role == Role::Leader && self.raft.pending_change().is_some() {
+            return;
+        }
+        let sealed = self.requests.open.iter_mut().filter(|(_, it)| it.awaits == Awaited::Seal);
+        for (id, learner) in Vec::from_iter(sealed.map(|(id, it)| (*id, it.learner.take()))) {
+            let change = learner.map(|id| ConfChange::from(ChangeStep::AddLearner(id)));
+            match change.map(|it| propose_change(&mut self.raft, id, &it, &it.encode())) {
+                None => self.requests.complete(id, Outcome::Changed),
+                Some(Ok(awaits)) => self.requests.set(id, awaits),
+                Some(Err(_)) => self.requests.complete(id, Outcome::Failed),
+            }
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Takes, sends and installs snapshots, and shortens the log.
+
+use std::io::{self, BufReader};
+
+use super::run::Transport;
+use super::{Member, start};
+use crate::storage::message::Notice;
+use crate::storage::requests::{Awaited, decode_entry};
+use crate::storage::snapshot::{Head, StoredState};
+use crate::storage::transfer::{Outgoing, Step, TIMEOUTS_MAX};
+use crate::storage::{Error, Outcome, State, addresses};
+use crate::{
+    Configuration, EntryKind, Index, ProgressState, RaftInput, RaftMessage, RaftOutput, Rpc,
+    SnapshotOutcome, SnapshotRequest,
+};
+
+/// A snapshot is due after this many bytes of entries, whatever their number. On a small disk, it
+/// is due after half of the free space, but not before the minimum.
+const UNSAVED_BYTES_MAX: u64 = 64 << 20;
+const UNSAVED_BYTES_MIN: u64 = 4 << 20;
+
+/// The most of the log that is kept only for followers.
+const RETAINED_BYTES_MAX: u64 = 1 << 30;
+
+/// The election timeouts that a follower gets to restore its snapshot, and to catch up.
+const CATCH_UP_TIMEOUTS: u64 = 600;
+
+const TRANSFERS_MAX: usize = 2;
+
+impl<S: State> Member<S> {
+    /// Makes this member the only one of a new cluster, with all commands in its log. **Writes that
+    /// only the others had are lost.** Their messages are rejected from then on, but if they still
+    /// have a quorum, both clusters accept writes. So stop them for good, and choose the member
+    /// with the highest term, and then index, in [`Status::last`](crate::Status::last).
+    ///
+    /// # Errors
+    /// If the member has never received any state. After any error or a crash, open the member and
+    /// call this again.
+    pub fn force_new_cluster(&mut self) -> Result<(), Error> {
+        let id = self.config.id;
+        if self.raft.configuration().voters().is_empty() {
+            let what = "has not received its cluster's state, and cannot continue it";
+            return Err(Error::Corrupt { path: self.storage.dir.clone(), what });
+        }
+        // Uncommitted commands must never reach the former cluster through a durable state.
+        self.storage.leave_cluster()?;
+        for record in self.storage.wal.replay(self.applied.index.0 + 1)? {
+            let entry =
+                record.map_err(Error::from).and_then(|it| self.storage.decode(it.0, it.1))?;
+            self.apply_command(&entry)?;
+            let change =
+                decode_entry(&entry.data).filter(|_| entry.kind == EntryKind::Configuration);
+            self.addresses
+                .extend(change.and_then(|it| addresses::decode_change(it.2)).unwrap_or_default());
+            self.applied = entry.position();
+        }
+        self.addresses.retain(|member, _| *member == id);
+        let head = Head { configuration: Configuration::single_voter(id), ..self.head() };
+        self.save(head.clone())?;
+        self.storage.wal.reset(self.applied.index.0 + 1)?;
+        self.raft = start(&self.config, self.storage.recover(&self.config, &head)?, &self.storage)?;
+        (self.output, self.removed_at, self.failure) = (RaftOutput::default(), None, None);
+        self.requests.complete_all(|_| true, || Outcome::Unknown);
+        Ok(())
+    }
+
+    fn head(&self) -> Head {
+        Head::new(self.applied, self.raft.configuration().clone(), self.addresses.clone())
+    }
+
+    /// Whether the state is exactly that after the last applied entry.
+    fn can_snapshot(&self) -> bool {
+        self.state.applied() <= Some(self.applied.index) && self.output.install.is_none()
+    }
+
+    /// Brings the state up to the stored snapshot.
+    pub(super) fn restore(&mut self, head: Head, stored: StoredState) -> Result<(), Error> {
+        let (first, last) = (head.position.index, Index(self.storage.wal.bounds().1));
+        let applied = self.state.applied().unwrap_or_default();
+        if applied > last || (applied < first && !head.has_state) {
+            return Err(Error::OtherState { path: self.storage.dir.clone(), applied, first, last });
+        }
+        if applied < first {
+            self.state.restore(first, &mut BufReader::new(stored)).map_err(|error| match error
+                .kind()
+            {
+                io::ErrorKind::StorageFull => Error::State(error),
+                _ if error.get_ref().is_none() => Error::Restore(error.into()),
+                _ => Error::Restore(error.into_inner().expect("it has a cause")),
+            })?;
+        }
+        (self.applied, self.addresses, self.unsaved) =
+            (head.position, head.addresses.clone(), (0, 0));
+        // A durable state needs no second copy.
+        let is_copy = head.has_state && first > Index(0) && self.state.applied() == Some(first);
+        if is_copy { unless_full(self.save(head)) } else { Ok(()) }
+    }
+
+    /// It can be repeated after an error.
+    pub(super) fn install(&mut self) -> Result<(), Error> {
+        let file = self.received.as_mut().expect("the core installs what it has received");
+        let position = file.head.position;
+        if self.storage.snapshot_position() == position && self.ticks < self.make_room_at {
+            // Each attempt reads the whole snapshot.
+            return Err(Error::State(io::ErrorKind::StorageFull.into()));
+        }
+        self.storage.replace_snapshot(file)?;
+        self.storage.wal.reset(position.index.0 + 1)?;
+        let (head, stored) = self.storage.read_snapshot()?;
+        self.restore(head, stored)?;
+        self.received = None;
+        self.requests.complete_all(|it| matches!(it, Awaited::Entry(_)), || Outcome::Unknown);
+        Ok(self.raft.handle(RaftInput::Installed(position))?)
+    }
+
+    fn save(&mut self, head: Head) -> Result<(), Error> {
+        if self.state.applied().is_none() {
+            let mut stream = self.state.snapshot().map_err(Error::State)?;
+            return self.storage.write_snapshot(head, &mut stream);
+        }
+        self.state.save(head.position.index).map_err(Error::State)?;
+        self.storage.write_snapshot(Head { has_state: false, ..head }, &mut io::empty())
+    }
+
+    pub(super) fn compact_if_due(&mut self) -> Result<(), Error> {
+        let (entries, bytes) = self.unsaved;
+        let is_long = bytes >= UNSAVED_BYTES_MIN
+            && bytes >= UNSAVED_BYTES_MAX.min(self.storage.free_bytes() / 2);
+        if entries < self.snapshot_entries && !is_long {
+            return Ok(());
+        }
+        self.save_applied()?;
+        let needed = self.raft.peers().filter_map(|peer| {
+            let sent = self.outgoing.get(&peer.id).map(|it| it.position.index);
+            let is_catching_up = self.catching_up.get(&peer.id).filter(|it| self.ticks < it.1);
+            sent.or(is_catching_up.map(|it| it.0.max(peer.matched)))
+        });
+        let retained = self.applied.index.0.saturating_sub(self.snapshot_entries / 2);
+        let wal = &self.storage.wal;
+        let bytes_max = RETAINED_BYTES_MAX
+            .min(self.storage.free_bytes().saturating_add(wal.capacity_bytes()) / 2);
+        let first =
+            needed.fold(retained + 1, |first, it| first.min(it.0)).max(wal.first_within(bytes_max));
+        self.remove_before(first)
+    }
+
+    /// Gives up all that is kept for followers, and the log that a snapshot can replace.
+    pub(super) fn make_room(&mut self) -> Result<(), Error> {
+        self.incoming = None;
+        if self.output.install.is_none() {
+            self.remove_before(u64::MAX)?;
+            self.save_applied()?;
+            self.remove_before(u64::MAX)?;
+        }
+        Ok(self.storage.wal.trim_spares()?)
+    }
+
+    fn save_applied(&mut self) -> Result<(), Error> {
+        let unsaved = self.storage.snapshot_position().index.next()..=self.raft.status().persisted;
+        if !(self.can_snapshot() && unsaved.contains(&self.applied.index)) {
+            return Ok(());
+        }
+        self.unsaved = (0, 0);
+        unless_full(self.save(self.head()))
+    }
+
+    /// Removes entries, as far as the stored snapshot covers them.
+    fn remove_before(&mut self, first: u64) -> Result<(), Error> {
+        let first = first.min(self.storage.snapshot_position().index.0 + 1);
+        unless_full(self.storage.wal.remove_prefix(first).map_err(Error::from))?;
+        Ok(self.raft.handle(RaftInput::Checkpointed(Index(self.storage.wal.bounds().0 - 1)))?)
+    }
+
+    pub(super) fn start_transfer(
+        &mut self,
+        request: &SnapshotRequest,
+        send: Transport<'_>,
+    ) -> Result<(), Error> {
+        let (SnapshotRequest { to, term, .. }, head) = (*request, self.head());
+        let can_start = self.outgoing.len() < TRANSFERS_MAX && self.can_snapshot();
+        let mut stream = match can_start.then(|| self.state.snapshot().map_err(Error::State)) {
+            Some(Ok(stream)) => Some(stream),
+            // The core asks again after the next heartbeat.
+            failed => {
+                self.handle(RaftInput::SnapshotReport { to, outcome: SnapshotOutcome::Failed });
+                return unless_full(failed.transpose().map(drop));
+            }
+        };
+        if let Some(mut whole) = stream.take_if(|_| !self.senders.contains_key(&to)) {
+            let (mut state, Head { position, configuration, .. }) = (Vec::new(), head.clone());
+            whole.read_to_end(&mut state).map_err(Error::State)?;
+            let body = Rpc::Snapshot { position, configuration };
+            self.send(&RaftMessage { from: self.config.id, to, term, body }, &state, send);
+        }
+        let id = (term, self.requests.next_id().0);
+        self.outgoing
+            .insert(to, Outgoing::new(id, &head, stream, self.ticks, self.election_ticks()));
+        Ok(())
+    }
+
+    pub(super) fn continue_transfers(&mut self, send: Transport<'_>) -> Result<(), Error> {
+        let (now, timeout) = (self.ticks, self.election_ticks());
+        self.incoming.take_if(|it| now > it.last_heard + 2 * TIMEOUTS_MAX * timeout);
+        for (to, mut transfer) in std::mem::take(&mut self.outgoing) {
+            let is_needed =
+                self.raft.peers().any(|it| it.id == to && it.state == ProgressState::Snapshot);
+            let step = if is_needed { transfer.step(now, timeout) } else { Ok(Step::Failed) };
+            let outcome = match step.map_err(Error::State) {
+                Ok(Step::Wait) => None,
+                Ok(Step::Send(chunk)) => {
+                    self.send_notice(to, &Notice::Chunk(chunk), send);
+                    None
+                }
+                Ok(Step::Delivered) => {
+                    self.catching_up.retain(|_, it| now < it.1);
+                    self.catching_up
+                        .insert(to, (transfer.position.index, now + CATCH_UP_TIMEOUTS * timeout));
+                    Some(SnapshotOutcome::Delivered(transfer.position))
+                }
+                failed => unless_full(failed.map(drop)).map(|()| Some(SnapshotOutcome::Failed))?,
+            };
+            match outcome {
+                Some(outcome) => self.handle(RaftInput::SnapshotReport { to, outcome }),
+                None => drop(self.outgoing.insert(to, transfer)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// For work that only saves space.
+fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
+    result.or_else(|error| if error.is_full() { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,50 @@
+//! What a [`Member`](super::Member) replicates.
+
+use std::io::{self, Read};
+
+use crate::Index;
+
+/// The encoding of a whole state, which later commands do not change.
+pub type SnapshotStream = Box<dyn Read + Send + Sync>;
+
+/// A state machine, which may be durable and larger than memory.
+///
+/// A call that fails with [`io::ErrorKind::StorageFull`] must have changed nothing, and is repeated
+/// later. Any other error stops the member.
+pub trait State {
+    /// The result of a command, for the client that has proposed it.
+    type Response;
+
+    /// Applies a committed command. The effect must depend only on the state and the arguments,
+    /// also if the command is malformed. Indexes ascend, with gaps.
+    ///
+    /// # Errors
+    /// Only if storage fails. Reject a command in the response.
+    fn apply(&mut self, index: Index, command: &[u8]) -> io::Result<Self::Response>;
+
+    /// For a durable state, the last index that it got in `apply`, `save` or `restore`, or 0. Store
+    /// it atomically with the data: after a restart, only later commands are applied.
+    ///
+    /// With `None`, the member keeps a snapshot in its own directory, and restores that at startup.
+    fn applied(&self) -> Option<Index>;
+
+    /// Makes a durable state durable up to `index`, before the log loses those entries. It may also
+    /// save itself at any other time. A state in memory does nothing.
+    ///
+    /// # Errors
+    /// If storage fails.
+    fn save(&mut self, index: Index) -> io::Result<()>;
+
+    /// Starts a snapshot of the current state. The member reads it bit by bit, between commands.
+    ///
+    /// # Errors
+    /// If storage fails.
+    fn snapshot(&mut self) -> io::Result<SnapshotStream>;
+
+    /// Replaces the whole state by a snapshot that was taken at `index`. If a crash interrupts
+    /// this, it is repeated at startup, unless [`State::applied`] has reached `index`.
+    ///
+    /// # Errors
+    /// If storage fails, or the snapshot cannot be decoded.
+    fn restore(&mut self, index: Index, snapshot: &mut dyn Read) -> io::Result<()>;
+}

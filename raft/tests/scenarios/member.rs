@@ -1,0 +1,202 @@
+//! The bounds of a `storage::Member` under faults, its removal, and the way out of a lost quorum.
+
+use std::sync::Arc;
+
+use revd_disk::Sim;
+use revd_raft::storage::{Driver, Error, StateMachine};
+use revd_raft::{ChangeStep, Config, Configuration, NodeId, RaftMessage, Role, Rpc};
+
+const STATE_BYTES: usize = 3 << 20;
+
+/// The number of commands.
+struct Count(u64);
+
+impl StateMachine for Count {
+    type Response = ();
+
+    fn apply(&mut self, _: &[u8]) {
+        self.0 += 1;
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.to_le_bytes().repeat(STATE_BYTES / 8)
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        self.0 = u64::from_le_bytes(*snapshot.last_chunk().unwrap());
+        Ok(())
+    }
+}
+
+/// The member at index n has the ID n + 1. The first one is the only founder, and stays the leader.
+#[derive(Default)]
+struct Cluster {
+    members: Vec<(Driver<Count>, Sim)>,
+    down: Option<usize>,
+    now: u64,
+    network: Vec<(u64, usize, Vec<u8>)>,
+    /// The ticks that a large message takes, and the bytes of all such messages.
+    delay: u64,
+    large_bytes: usize,
+    /// Removes from each message what release 0.1.3 neither sends nor reads.
+    is_earlier_release: bool,
+    rejected: u64,
+}
+
+fn open(disk: &Sim, id: u64) -> Driver<Count> {
+    let mut config = Config::new(NodeId(id));
+    config.tail_bytes = 1;
+    let initial = Configuration::new((id == 1).then_some(NodeId(1)), []).unwrap();
+    Driver::open_with(Arc::new(disk.clone()), "/raft", config, initial, Count(0)).unwrap()
+}
+
+impl Cluster {
+    fn new(size: u64) -> Self {
+        let members =
+            (1..=size).map(|id| (id, Sim::new(id))).map(|(id, disk)| (open(&disk, id), disk));
+        let mut cluster = Self { members: members.collect(), ..Self::default() };
+        cluster.pass(1);
+        for id in 2..=size {
+            cluster.at(0).add_learner(NodeId(id), &format!("host{id}")).unwrap();
+            cluster.pass(100);
+        }
+        Self { large_bytes: 0, ..cluster }
+    }
+
+    fn at(&mut self, n: usize) -> &mut Driver<Count> {
+        &mut self.members[n].0
+    }
+
+    fn change(&mut self, step: fn(NodeId) -> ChangeStep, id: u64) {
+        self.at(0).change(step(NodeId(id))).unwrap();
+        self.pass(300);
+    }
+
+    fn write(&mut self, count: u64, bytes: usize) {
+        for _ in 0..count {
+            self.at(0).propose(vec![0; bytes]).unwrap();
+            self.pass(1);
+        }
+    }
+
+    fn pass(&mut self, ticks: u64) {
+        for _ in 0..ticks {
+            self.now += 1;
+            for (_, (member, _)) in
+                self.members.iter_mut().enumerate().filter(|it| Some(it.0) != self.down)
+            {
+                member.tick();
+                let result = member.run(|to, mut message| {
+                    let end = 16 + u64::from_le_bytes(message[8..16].try_into().unwrap()) as usize;
+                    let body =
+                        || RaftMessage::decode(message[16..end].to_vec().into()).unwrap().body;
+                    if self.is_earlier_release && !matches!(body(), Rpc::Snapshot { .. }) {
+                        message.truncate(end);
+                    }
+                    let is_large = message.len() >= 1 << 20;
+                    self.large_bytes += if is_large { message.len() } else { 0 };
+                    self.network.push((
+                        self.now + u64::from(is_large) * self.delay,
+                        to.0 as usize - 1,
+                        message,
+                    ));
+                });
+                assert!(result.as_ref().err().is_none_or(Error::is_full), "{result:?}");
+            }
+            for (_, to, message) in self
+                .network
+                .extract_if(.., |it| it.0 <= self.now)
+                .filter(|it| Some(it.1) != self.down)
+            {
+                self.rejected += u64::from(self.members[to].0.receive(message).is_err());
+            }
+        }
+    }
+}
+
+#[test]
+fn a_slow_follower_gets_one_snapshot_although_the_leader_takes_many() {
+    for is_earlier_release in [false, true] {
+        let mut cluster =
+            Cluster { down: Some(1), delay: 300, is_earlier_release, ..Cluster::new(2) };
+        cluster.at(0).set_snapshot_entries(100);
+        cluster.pass(61_000);
+        cluster.write(300, 1);
+        cluster.down = None;
+        cluster.write(1_500, 1);
+        cluster.pass(20);
+        assert_eq!((cluster.at(1).state().0, cluster.rejected), (1_800, 0));
+        assert!(
+            (STATE_BYTES..2 * STATE_BYTES).contains(&cluster.large_bytes),
+            "{}",
+            cluster.large_bytes
+        );
+    }
+}
+
+#[test]
+fn the_log_keeps_its_entries_for_followers_unless_the_disk_is_small() {
+    for capacity in [u64::MAX, 64 << 20] {
+        let mut cluster = Cluster::new(1);
+        cluster.members[0].1.set_capacity(capacity);
+        cluster.write(1_100, 64 << 10);
+        assert_eq!(cluster.at(0).state().0, 1_100);
+        assert_eq!(cluster.at(0).raft().status().first.0 == 1, capacity == u64::MAX);
+    }
+}
+
+#[test]
+fn a_member_with_a_full_disk_accumulates_nothing_and_catches_up_later() {
+    let mut cluster = Cluster::new(2);
+    cluster.members[1].1.set_capacity(0);
+    cluster.write(300, 100_000);
+    let stalled = cluster.at(1).raft().status();
+    cluster.write(1_000, 1);
+    assert!(stalled.applied.0 < 300 && cluster.at(1).raft().status() == stalled);
+    cluster.members[1].1.heal();
+    let mut sent = 0;
+    cluster.at(1).run(|_, _| sent += 1).unwrap();
+    assert!(sent < 5, "{sent} messages have queued up");
+    cluster.pass(300);
+    assert_eq!(cluster.at(1).state().0, 1_300);
+}
+
+#[test]
+fn a_member_that_was_removed_while_it_was_down_learns_of_it() {
+    for is_voter in [false, true] {
+        let mut cluster = Cluster::new(3);
+        (2..3 + u64::from(is_voter)).for_each(|id| cluster.change(ChangeStep::AddVoter, id));
+        cluster.down = Some(2);
+        cluster.change(ChangeStep::Remove, 3);
+        cluster.pass(3_000);
+        cluster.down = None;
+        assert!(!cluster.at(2).is_removed());
+        cluster.pass(110);
+        assert_eq!([0, 1, 2].map(|n| cluster.at(n).is_removed()), [false, false, true]);
+    }
+}
+
+#[test]
+fn a_forced_cluster_keeps_the_whole_log_and_rejects_its_former_peers() {
+    let mut cluster = Cluster::new(2);
+    cluster.change(ChangeStep::AddVoter, 2);
+    cluster.at(0).set_address(NodeId(2), "moved").unwrap();
+    cluster.write(5, 1);
+    cluster.down = Some(0);
+    cluster.pass(500);
+    cluster.at(1).force_new_cluster().unwrap();
+    let disk = cluster.members[1].1.clone();
+    disk.crash(1);
+    (*cluster.at(1), cluster.down) = (open(&disk, 2), None);
+    let disk = Sim::new(3);
+    cluster.members.push((open(&disk, 3), disk));
+    cluster.pass(10);
+    cluster.at(1).add_learner(NodeId(3), "new").unwrap();
+    cluster.pass(300);
+    assert!(cluster.rejected > 0 && cluster.at(1).raft().status().role == Role::Leader);
+    let joined = cluster.at(2);
+    assert_eq!(
+        (joined.state().0, [1, 2].map(|id| joined.address(NodeId(id)))),
+        (5, [None, Some("moved")])
+    );
+}
