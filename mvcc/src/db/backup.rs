@@ -17,8 +17,10 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 pub(super) fn write(shared: &Shared, to: &Path) -> Result<i64> {
     let disk = &shared.options.disk;
-    let (export, progress) =
-        shared.between_writes(|writer| Ok((writer.store.export(b""), writer.progress)))?;
+    shared.wait_for_earlier()?;
+    let backups = shared.between_writes(|writer| Ok(Arc::clone(&writer.backups)))?;
+    let (_running, export, progress) = shared
+        .between_writes(|writer| Ok((backups.read(), writer.store.export(b""), writer.progress)))?;
     let export = export.map_err(|error| export_error(error, shared))?;
     let revision = export.revision().0;
     let progress = Progress { last_lease: progress.last_lease, ..Progress::of_new_store() };

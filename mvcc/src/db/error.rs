@@ -1,7 +1,7 @@
 //! The one error type of a [`Db`](super::Db).
 
 use std::error::Error as StdError;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::{Fatal, ImportError, LeaseId, OpenError};
@@ -16,7 +16,8 @@ pub type BoxError = Box<dyn StdError + Send + Sync>;
 ///
 /// After [`Error::Corrupt`] or [`Error::Io`] from a write, that write may or may not have taken
 /// effect, and all further writes fail until the store is opened again. After any other error,
-/// no key was changed, though a write that did not fit may have shortened the history.
+/// nothing was changed. Only [`Error::DiskFull`] may follow a compaction, if a snapshot or another
+/// program has kept its space.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -73,11 +74,16 @@ pub enum Error {
     #[error("{0}; share one `Db` by cloning it, or use `Db::open_read_only`")]
     Locked(String),
     /// Durable data is damaged or missing. The text names the file.
-    #[error("{0}; restore a backup; `Db::repair` helps only for a file in wal/")]
+    #[error(
+        "{0}; restore a backup, or use `Db::salvage`; `Db::repair` helps only for a file in wal/"
+    )]
     Corrupt(String),
     /// The operating system has reported another error. The text names the file.
     #[error("{0}")]
     Io(String),
+    /// There is no store, and [`Options::create`](super::Options::create) is off.
+    #[error("{} has no `Db`; check the path, and whether its disk is mounted", .0.display())]
+    NotFound(PathBuf),
 }
 
 impl Error {
@@ -110,22 +116,20 @@ impl Error {
 
     pub(super) fn of_import(error: ImportError, path: &Path) -> Self {
         let text = format!("cannot write the copy {}: {error}", path.display());
-        match error {
-            ImportError::Write(revd_btree::Error::Full { .. }) => Self::DiskFull(text),
-            ImportError::Disk(error)
-            | ImportError::Write(revd_btree::Error::Disk(error))
-            | ImportError::Create(OpenError::Tree(revd_btree::OpenError::Disk(error)))
-                if error.is_full() =>
-            {
-                Self::DiskFull(text)
-            }
-            _ => Self::Io(text),
-        }
+        if error.is_disk_full() { Self::DiskFull(text) } else { Self::Io(text) }
     }
 
     /// Converts the error of a transaction's body, which may be one of the store's.
     pub(super) fn of_body(error: BoxError) -> Self {
         error.downcast().map_or_else(|other| Self::Aborted(other.into()), |own| *own)
+    }
+
+    pub(super) fn of_panic(panic: &(dyn std::any::Any + Send)) -> Self {
+        let text =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        Self::of_body(
+            format!("the transaction has panicked: {}", text.unwrap_or("no message")).into(),
+        )
     }
 
     pub(super) fn missing(path: &Path) -> Self {

@@ -9,6 +9,9 @@ use crate::{Change, KeyValue, LeaseId, ReplicatedBatch};
 
 const VERSION: u64 = 1;
 
+/// Only an entry that has deadlines gets this version, so that 0.1.3 can read the others.
+const WITH_DEADLINES: u64 = 2;
+
 /// What a checkpoint stores besides the key space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Progress {
@@ -62,11 +65,16 @@ pub(super) struct Group {
     pub(super) granted: Vec<(LeaseId, i64)>,
     pub(super) revoked: Vec<LeaseId>,
     pub(super) compacted: Option<i64>,
+    /// When leases expire, in milliseconds since 1970.
+    pub(super) deadlines: Vec<(LeaseId, u64)>,
 }
 
 impl Group {
     pub(super) const fn is_empty(&self) -> bool {
-        self.granted.is_empty() && self.revoked.is_empty() && self.compacted.is_none()
+        self.granted.is_empty()
+            && self.revoked.is_empty()
+            && self.compacted.is_none()
+            && self.deadlines.is_empty()
     }
 
     pub(super) fn with<'a>(&'a self, changes: &'a [Change]) -> ReplicatedBatch<'a> {
@@ -77,7 +85,8 @@ impl Group {
     /// Appends the WAL entry of the group with this number to `out`.
     pub(super) fn encode(&self, number: u64, changes: &[Change], out: &mut Vec<u8>) {
         let counts = [self.granted.len(), self.revoked.len(), changes.len()].map(|n| n as u64);
-        put_all(&[VERSION, number, self.compacted.unwrap_or(0) as u64], out);
+        let version = if self.deadlines.is_empty() { VERSION } else { WITH_DEADLINES };
+        put_all(&[version, number, self.compacted.unwrap_or(0) as u64], out);
         put_all(&counts, out);
         self.granted.iter().for_each(|(id, ttl)| put_all(&[id.0 as u64, *ttl as u64], out));
         self.revoked.iter().for_each(|id| put_varint(id.0 as u64, out));
@@ -88,6 +97,7 @@ impl Group {
             out.extend_from_slice(&kv.key);
             out.extend_from_slice(&kv.value);
         }
+        self.deadlines.iter().for_each(|(id, at)| put_all(&[id.0 as u64, *at], out));
     }
 
     /// Returns the number of the group, the group and its changes.
@@ -99,9 +109,17 @@ impl Group {
         let revoked = (0..revoked).map(|_| take_varint(rest).map(|id| LeaseId(id as i64)));
         let revoked = revoked.collect::<Option<_>>()?;
         let changes = (0..changes).map(|_| take_change(rest)).collect::<Option<_>>()?;
-        let group =
-            Self { granted, revoked, compacted: (compacted > 0).then_some(compacted as i64) };
-        (version == VERSION && rest.is_empty()).then_some((number, group, changes))
+        let mut deadlines = Vec::new();
+        while !rest.is_empty() {
+            deadlines.push(take_all(rest).map(|[id, at]| (LeaseId(id as i64), at))?);
+        }
+        let expected = if deadlines.is_empty() { VERSION } else { WITH_DEADLINES };
+        let compacted = (compacted > 0).then_some(compacted as i64);
+        (version == expected).then_some((
+            number,
+            Self { granted, revoked, compacted, deadlines },
+            changes,
+        ))
     }
 }
 
@@ -135,11 +153,16 @@ mod tests {
         let changes = vec![Change { is_put: true, sub: 6, kv }];
         let (granted, revoked) = (vec![(LeaseId(5), 60)], vec![LeaseId(4)]);
         let mut entry = Vec::new();
-        Group { granted, revoked, compacted: Some(2) }.encode(9, &changes, &mut entry);
+        Group { granted, revoked, compacted: Some(2), deadlines: Vec::new() }
+            .encode(9, &changes, &mut entry);
         assert_eq!(entry, [1, 9, 2, 1, 1, 1, 5, 60, 4, 3, 2, 4, 5, 6, 1, 1, b'k', b'v']);
         let (number, group, decoded) = Group::decode(&entry).unwrap();
         assert_eq!((number, group.compacted, decoded), (9, Some(2), changes));
         assert!((0..entry.len()).all(|len| Group::decode(&entry[..len]).is_none()));
+
+        entry.clear();
+        Group { deadlines: vec![(LeaseId(5), 7)], ..Group::default() }.encode(9, &[], &mut entry);
+        assert_eq!(entry, [2, 9, 0, 0, 0, 0, 5, 7]);
 
         let progress = Progress { id: 9, groups: 2, next_index: 3, last_lease: 4 };
         assert_eq!(progress.encode(), [1, 9, 2, 3, 4]);

@@ -1,7 +1,9 @@
 //! The writes for which no thread blocks: asynchronous ones, and the revocation of expired leases.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::task::Waker;
+use std::thread::{self, JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -10,7 +12,7 @@ use super::error::{Error, Result};
 use super::pending::Pending;
 use super::shared::Shared;
 use super::writer::Writer;
-use crate::{Lease, LeaseId};
+use crate::LeaseId;
 
 const QUEUE_WRITES_MAX: usize = 1 << 16;
 const QUEUE_BYTES_MAX: usize = 256 << 20;
@@ -26,9 +28,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 type Job = Box<dyn FnOnce(&mut Writer) -> Completion + Send>;
 type Completion = Box<dyn FnOnce(Result<()>) -> Option<Waker>>;
 
+#[derive(Default)]
 pub(super) struct Inbox {
     state: Mutex<State>,
     changed: Condvar,
+    taken: Condvar,
 }
 
 #[derive(Default)]
@@ -39,16 +43,23 @@ struct State {
     /// The TTL and the deadline of each lease that has not expired.
     leases: BTreeMap<LeaseId, (Duration, Instant)>,
     deadlines: BTreeSet<(Instant, LeaseId)>,
+    /// The number of writes that have ever left `jobs`.
+    taken: u64,
+    thread: Option<ThreadId>,
     is_closed: bool,
+    /// The other threads, if this one has dropped the last handle, and so must wait for them.
+    others: Option<Vec<JoinHandle<()>>>,
 }
 
 impl Inbox {
-    pub(super) fn new(leases: impl Iterator<Item = (LeaseId, Lease)>) -> Self {
-        let inbox = Self { state: Mutex::default(), changed: Condvar::new() };
-        for (id, lease) in leases {
-            inbox.start_lease(id, Duration::from_secs(lease.ttl.unsigned_abs()));
-        }
-        inbox
+    /// Waits until the writer's lock was taken for all writes that are queued now.
+    pub(super) fn wait_for_earlier(&self) {
+        let mut state = self.state.lock();
+        let end = state.taken + state.jobs.len() as u64;
+        // A waker may make a blocking call on the inbox's own thread.
+        self.taken.wait_while(&mut state, |it| {
+            it.taken < end && it.thread != Some(thread::current().id())
+        });
     }
 
     /// Queues a write of about `bytes`.
@@ -73,24 +84,30 @@ impl Inbox {
         pending
     }
 
-    pub(super) fn start_lease(&self, id: LeaseId, ttl: Duration) {
-        self.state.lock().schedule(id, ttl);
+    pub(super) fn start_lease(&self, id: LeaseId, ttl: Duration, left: Duration) {
+        self.state.lock().schedule(id, ttl, left);
         self.changed.notify_one();
     }
 
     pub(super) fn renew_lease(&self, id: LeaseId) -> Result<()> {
         let mut state = self.state.lock();
         let ttl = state.unschedule(id).ok_or(Error::LeaseNotFound(id))?;
-        state.schedule(id, ttl);
+        state.schedule(id, ttl, ttl);
         Ok(())
+    }
+
+    pub(super) fn time_left(&self, id: LeaseId) -> Result<Duration> {
+        let (_, deadline) = *self.state.lock().leases.get(&id).ok_or(Error::LeaseNotFound(id))?;
+        Ok(deadline - Instant::now())
     }
 
     pub(super) fn end_lease(&self, id: LeaseId) {
         self.state.lock().unschedule(id);
     }
 
-    pub(super) fn close(&self) {
-        self.state.lock().is_closed = true;
+    pub(super) fn close(&self, others: Option<Vec<JoinHandle<()>>>) {
+        let mut state = self.state.lock();
+        (state.is_closed, state.others) = (true, others);
         self.changed.notify_one();
     }
 
@@ -113,8 +130,8 @@ impl Inbox {
 }
 
 impl State {
-    fn schedule(&mut self, id: LeaseId, ttl: Duration) {
-        let deadline = Instant::now() + ttl;
+    fn schedule(&mut self, id: LeaseId, ttl: Duration, left: Duration) {
+        let deadline = Instant::now() + left;
         self.leases.insert(id, (ttl, deadline));
         self.deadlines.insert((deadline, id));
     }
@@ -135,6 +152,7 @@ impl State {
         {
             (self.bytes, *bytes_left) = (self.bytes - bytes, bytes_left.saturating_sub(bytes));
             jobs.push(job);
+            self.taken += 1;
         }
         jobs
     }
@@ -154,10 +172,12 @@ impl State {
 }
 
 /// The thread that runs these writes.
-pub(super) fn run(shared: &Shared) {
+pub(super) fn run(shared: Arc<Shared>) {
+    shared.inbox.state.lock().thread = Some(thread::current().id());
+    let mut last_groups = Vec::new();
     while let Some(mut expired) = shared.inbox.wait() {
         let (mut completions, mut bytes_left) = (Vec::new(), GROUP_BYTES_MAX);
-        let committed = shared.write(|writer| {
+        let committed = shared.write_now(|writer| {
             expired.retain(|id| matches!(writer.revoke(*id), Err(Error::DiskFull(_))));
             // Writes that arrive meanwhile share the sync.
             loop {
@@ -166,13 +186,28 @@ pub(super) fn run(shared: &Shared) {
                 if jobs.is_empty() {
                     return Ok(());
                 }
+                shared.inbox.taken.notify_all();
                 completions.extend(jobs.into_iter().map(|job| job(writer)));
             }
         });
-        // A caller with many writes is woken once, and then finds all their results.
-        let wakers = completions.into_iter().filter_map(|complete| complete(committed.clone()));
-        Vec::from_iter(wakers).into_iter().for_each(Waker::wake);
-        let retries = expired.into_iter().map(|id| (Instant::now() + RETRY_DELAY, id));
-        shared.inbox.state.lock().deadlines.extend(retries);
+        let mut state = shared.inbox.state.lock();
+        state.deadlines.extend(expired.into_iter().map(|id| (Instant::now() + RETRY_DELAY, id)));
+        if state.others.is_some() {
+            last_groups.push((completions, committed));
+        } else {
+            drop(state);
+            complete(completions, &committed);
+        }
     }
+    // The caller of the write that had the last handle may open the store again at once.
+    let others = shared.inbox.state.lock().others.take();
+    others.into_iter().flatten().for_each(|thread| drop(thread.join()));
+    drop(shared);
+    last_groups.into_iter().for_each(|(completions, committed)| complete(completions, &committed));
+}
+
+/// A caller with many writes is woken once, and then finds all their results.
+fn complete(completions: Vec<Completion>, committed: &Result<()>) {
+    let wakers = completions.into_iter().filter_map(|complete| complete(committed.clone()));
+    Vec::from_iter(wakers).into_iter().for_each(Waker::wake);
 }

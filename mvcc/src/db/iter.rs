@@ -1,18 +1,17 @@
 //! A lazy iterator over a range of keys, from both ends.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::iter::FusedIterator;
-use std::ops::Bound;
-use std::path::Path;
-use std::sync::Arc;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
 
 use super::error::{Error, Result};
+use super::overlay::Overlay;
 use super::snapshot::Snapshot;
-use super::transaction::{Writes, next_version};
-use crate::{Interval, KeyValue, KeyValueRef, Store};
+use crate::index::{Entries, Map, RecordPos};
+use crate::{Interval, KeyValue, KeyValueRef};
 
 /// An iterator reads one key first, and then this multiple each time, up to the limits.
 const CHUNK_GROWTH: usize = 10;
@@ -28,7 +27,11 @@ const CHUNK_BYTES_MAX: usize = 32 << 10;
 /// Copy them if you keep only a few for long.
 #[must_use = "an iterator reads nothing until it is consumed"]
 pub struct Iter<'a> {
-    source: Source<'a>,
+    base: Snapshot,
+    /// A transaction's own writes.
+    overlay: Option<Overlay>,
+    transaction: PhantomData<&'a ()>,
+    has_values: bool,
     /// The keys that were not read yet: from the first bound on, and below the second one.
     unread: Option<(Bytes, Option<Bytes>)>,
     /// What was read at each end, in the order in which that end returns it.
@@ -36,17 +39,36 @@ pub struct Iter<'a> {
     chunk_keys: usize,
 }
 
-pub(super) enum Source<'a> {
-    Snapshot(Snapshot),
-    /// The latest state, and a transaction's own writes.
-    Transaction(&'a Store, &'a Path, Arc<Writes>),
-}
+/// The keys of an [`Iter`] without their values. They are in memory, so it cannot fail. At the
+/// latest revision, `count` takes logarithmic time.
+#[derive(Debug)]
+#[must_use = "an iterator reads nothing until it is consumed"]
+pub struct Keys<'a>(Iter<'a>);
 
 impl<'a> Iter<'a> {
-    pub(super) fn new(source: Source<'a>, keys: &Interval) -> Self {
+    pub(super) fn new(base: Snapshot, overlay: Option<Overlay>, keys: &Interval) -> Self {
         let end = if keys.is_single() { Some(after(keys.start())) } else { keys.end().cloned() };
         let unread = (!keys.is_empty()).then(|| (keys.start().clone(), end));
-        Self { source, unread, read: Default::default(), chunk_keys: 1 }
+        Self {
+            base,
+            overlay,
+            transaction: PhantomData,
+            has_values: true,
+            unread,
+            read: Default::default(),
+            chunk_keys: 1,
+        }
+    }
+
+    /// Returns only the keys, and reads nothing from the disk.
+    pub fn keys(self) -> Keys<'a> {
+        Keys(Self { has_values: false, ..self })
+    }
+
+    /// The keys, and the revision at which to read them.
+    fn index(&self) -> (&Map<Entries>, u64) {
+        let at = self.base.revision() as u64;
+        self.overlay.as_ref().map_or((&self.base.state.keys, at), |it| (&it.keys, at + 1))
     }
 
     fn step(&mut self, is_reverse: bool) -> Option<Result<KeyValue>> {
@@ -63,32 +85,36 @@ impl<'a> Iter<'a> {
     }
 
     fn read_chunk(&mut self, start: Bytes, end: Option<Bytes>, is_reverse: bool) -> Result<()> {
-        let (context, at, path) = match &self.source {
-            Source::Snapshot(it) => (it.context(), it.revision(), it.path()),
-            Source::Transaction(store, path, _) => {
-                (store.read_context(), store.revision().0, *path)
-            }
-        };
-        let (bounds, mut wanted) =
-            ((&start[..], end.as_deref()), Vec::with_capacity(self.chunk_keys));
-        let has_all = context.keys.visit(bounds, is_reverse, at as u64, &mut |key, entry| {
-            wanted.extend(entry.visible_at(at as u64).map(|version| (key, version.pos)));
+        let mut chunk = std::mem::take(&mut self.read[usize::from(is_reverse)]);
+        let ((keys, at), mut wanted) = (self.index(), Vec::with_capacity(self.chunk_keys));
+        let has_all = keys.visit((&start, end.as_deref()), is_reverse, at, &mut |key, entry| {
+            wanted.extend(entry.visible_at(at).map(|version| (key, version.pos)));
             wanted.len() < self.chunk_keys
         });
-        let loaded = context.records.load_all(&wanted, CHUNK_BYTES_MAX);
-        let loaded = loaded.map_err(|fatal| Error::of_store(fatal, path))?;
-        let is_complete = has_all && loaded.len() == wanted.len();
-        self.chunk_keys = (CHUNK_GROWTH * loaded.len()).clamp(1, CHUNK_KEYS_MAX);
-        let chunk = &mut self.read[usize::from(is_reverse)];
-        chunk.extend(to_owned(&loaded));
-        let covered;
-        (covered, self.unread) = match chunk.back().filter(|_| !is_complete).map(|kv| &kv.key) {
-            None => ((start, end), None),
-            Some(last) if is_reverse => ((last.clone(), end), Some((start, Some(last.clone())))),
-            Some(last) => ((start, Some(after(last))), Some((after(last), end))),
-        };
-        if let Source::Transaction(store, _, writes) = &self.source {
-            overlay(chunk, store, writes, covered, is_reverse);
+        self.load(&wanted, &mut chunk)?;
+        let is_complete = has_all && chunk.len() == wanted.len();
+        self.chunk_keys = (CHUNK_GROWTH * chunk.len()).clamp(1, CHUNK_KEYS_MAX);
+        self.unread = chunk.back().filter(|_| !is_complete).map(|last| match is_reverse {
+            true => (start, Some(last.key.clone())),
+            false => (after(&last.key), end),
+        });
+        self.read[usize::from(is_reverse)] = chunk;
+        Ok(())
+    }
+
+    /// Loads some of the first records, and at least one.
+    fn load(&self, wanted: &[(&[u8], RecordPos)], chunk: &mut VecDeque<KeyValue>) -> Result<()> {
+        let is_stored = |it: &&(_, RecordPos)| it.1.main <= self.base.revision() as u64;
+        let stored = &wanted[..wanted.iter().take_while(is_stored).count()];
+        if !self.has_values {
+            let keys = wanted.iter().map(|(key, _)| KeyValueRef { key, ..KeyValueRef::default() });
+            chunk.extend(to_owned(&Vec::from_iter(keys)));
+        } else if let (Some(overlay), []) = (&self.overlay, stored) {
+            chunk.extend(wanted.iter().take_while(|it| !is_stored(it)).map(|it| overlay.get(it.1)));
+        } else {
+            let context = self.base.context();
+            let loaded = context.records.load_all(stored, CHUNK_BYTES_MAX);
+            chunk.extend(to_owned(&loaded.map_err(|it| Error::of_store(it, self.base.path()))?));
         }
         Ok(())
     }
@@ -107,23 +133,6 @@ fn to_owned(loaded: &[KeyValueRef<'_>]) -> impl Iterator<Item = KeyValue> {
         let (key, value) = (keys.split_to(key.len()), values.split_to(value.len()));
         KeyValue { key, create_revision, mod_revision, version, value, lease }
     })
-}
-
-/// Applies the writes in the range that `chunk` covers.
-fn overlay(
-    chunk: &mut VecDeque<KeyValue>,
-    store: &Store,
-    writes: &Writes,
-    (start, end): (Bytes, Option<Bytes>),
-    is_reverse: bool,
-) {
-    let range = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
-    let mut merged: BTreeMap<_, _> = chunk.drain(..).map(|kv| (kv.key.clone(), Some(kv))).collect();
-    for (key, put) in writes.range(range) {
-        merged.insert(key.clone(), put.as_ref().map(|put| next_version(store, key, put)));
-    }
-    let merged = merged.into_values().flatten();
-    if is_reverse { chunk.extend(merged.rev()) } else { chunk.extend(merged) }
 }
 
 /// The first key after `key`.
@@ -156,3 +165,33 @@ impl fmt::Debug for Iter<'_> {
         f.debug_struct("Iter").field("unread", &self.unread).finish_non_exhaustive()
     }
 }
+
+impl Iterator for Keys<'_> {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        Some(self.0.next()?.expect("keys need no I/O").key)
+    }
+
+    fn last(mut self) -> Option<Bytes> {
+        self.next_back()
+    }
+
+    fn count(self) -> usize {
+        let ((keys, at), Iter { base, unread, read, .. }) = (self.0.index(), &self.0);
+        if base.revision() < base.state.revision {
+            return self.fold(0, |count, _| count + 1);
+        }
+        let unread =
+            unread.as_ref().map_or(0, |(start, end)| keys.count((start, end.as_deref()), at));
+        unread as usize + read[0].len() + read[1].len()
+    }
+}
+
+impl DoubleEndedIterator for Keys<'_> {
+    fn next_back(&mut self) -> Option<Bytes> {
+        Some(self.0.next_back()?.expect("keys need no I/O").key)
+    }
+}
+
+impl FusedIterator for Keys<'_> {}

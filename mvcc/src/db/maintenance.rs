@@ -16,8 +16,8 @@ use super::options::Retention;
 use super::shared::Shared;
 use super::space::CHECKPOINTS_TO_FREE;
 use super::writer::Writer;
-use crate::Fatal;
 use crate::store::PINNED_BYTES_MIN;
+use crate::{Fatal, Store};
 
 /// The pause after each round.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -28,6 +28,9 @@ const CHECKPOINT_WAL_BYTES: u64 = 16 << 20;
 
 /// How often an idle store looks whether snapshots still keep space.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The history may take as much of the disk as is still free, and at least this.
+const SHARED_DISK_BYTES_MIN: u64 = 16 << 20;
 
 const SWEEPS_PER_ROUND: usize = 32;
 
@@ -117,7 +120,7 @@ fn on_idle(shared: &Shared) -> Result<Option<Instant>> {
 
 /// Runs rounds on this thread until nothing is left, or until writes have added new work.
 pub(super) fn catch_up(shared: &Shared) -> Result<()> {
-    shared.check_unlocked()?;
+    shared.wait_for_earlier()?;
     let (mut schedule, revision) = (shared.maintenance.schedule.lock(), shared.view.revision().0);
     while schedule.round(shared, Duration::ZERO, 0)? && shared.view.compacted() <= revision {}
     Ok(())
@@ -127,9 +130,11 @@ impl Schedule {
     /// Returns whether it has made progress that another round can continue.
     /// `now` and `spare_max` are for [`Store::keep_spare`](crate::Store::keep_spare).
     fn round(&mut self, shared: &Shared, now: Duration, spare_max: u64) -> Result<bool> {
+        let free = shared.options.disk.free_bytes(&shared.tree_path).unwrap_or(u64::MAX);
+        let share = free.max(SHARED_DISK_BYTES_MIN);
         let (wal, has_compacted, is_compacting, has_surplus) = shared.between_writes(|writer| {
-            self.idle_at = writer.store.keep_spare(now, spare_max);
-            let (has_compacted, store) = (self.compact(writer)?, &mut writer.store);
+            self.idle_at = writer.store.keep_spare(now, spare_max.min(share));
+            let (has_compacted, store) = (self.compact(writer, share)?, &mut writer.store);
             Ok((Arc::clone(&writer.wal), has_compacted, store.is_compacting(), store.has_surplus()))
         })?;
         // This only makes appends faster, and they report a failure of their file.
@@ -155,8 +160,9 @@ impl Schedule {
         Ok(has_compacted || sweeps > 0 || is_wanted)
     }
 
-    /// Applies the retention policy. Returns whether there are now records to remove.
-    fn compact(&mut self, writer: &mut Writer) -> Result<bool> {
+    /// Applies the retention policy, and limits the history to its `share` of the disk. Returns
+    /// whether there are now records to remove.
+    fn compact(&mut self, writer: &mut Writer, share: u64) -> Result<bool> {
         let (oldest, latest) = (writer.store.compacted().max(1), writer.store.revision().0);
         let wanted = match writer.retention {
             Retention::Revisions(kept) => {
@@ -164,9 +170,16 @@ impl Schedule {
                 if latest - oldest > kept + kept / 4 { latest - kept } else { oldest }
             }
             Retention::Period(period) => self.expired(period, oldest, latest),
+            Retention::Bytes(bytes) => floor_for(&mut writer.store, bytes),
             Retention::Manual => oldest,
         };
-        match writer.discard_history(wanted) {
+        let needed = if writer.retention == Retention::Manual {
+            0
+        } else {
+            floor_for(&mut writer.store, share)
+        };
+        match writer.discard_history(wanted.max(needed)) {
+            Ok(()) if needed > oldest => return Ok(writer.store.remove_compacted()),
             Err(Error::DiskFull(_)) => _ = writer.store.remove_compacted(),
             done => done?,
         }
@@ -201,6 +214,13 @@ impl Schedule {
         let expired = self.samples.iter().rev().find(|(at, _)| now - *at >= period);
         expired.map_or(oldest, |(_, revision)| *revision)
     }
+}
+
+/// The floor that leaves `bytes` of history, if there is a quarter more; otherwise 0.
+fn floor_for(store: &mut Store, bytes: u64) -> i64 {
+    let most = bytes.saturating_add(bytes / 4);
+    let is_due = store.bytes_in_use() > most && store.floor_for(most) > store.compacted();
+    if is_due { store.floor_for(bytes) } else { 0 }
 }
 
 /// Runs a round's steps of compaction, and returns their number.

@@ -14,15 +14,18 @@
 
 // Read `writer` and `shared` first, and then `open` and `maintenance`.
 
+mod asynchronous;
 mod backup;
 mod batch;
 mod error;
 mod format;
 mod inbox;
 mod iter;
+mod leases;
 mod maintenance;
 mod open;
 mod options;
+mod overlay;
 mod pending;
 mod salvage;
 mod shared;
@@ -41,7 +44,7 @@ use std::time::Duration;
 pub use batch::WriteBatch;
 use bytes::Bytes;
 pub use error::{BoxError, Error, Result};
-pub use iter::Iter;
+pub use iter::{Iter, Keys};
 pub use open::RepairReport;
 pub use options::{Options, Retention};
 pub use pending::Pending;
@@ -51,6 +54,7 @@ pub use watcher::Watcher;
 
 use crate::{DeleteRange, Interval, KeyValue, LeaseId, Put};
 use shared::{Shared, Threads};
+use writer::Writer;
 
 /// A durable key-value store with revisions, transactions, watches and leases.
 ///
@@ -80,10 +84,10 @@ use shared::{Shared, Threads};
 pub struct Db {
     // The order matters: the last clone drops this first, and then waits for the threads.
     shared: Arc<Shared>,
-    _threads: Arc<Threads>,
+    threads: Arc<Threads>,
 }
 
-/// Opening.
+/// Opening and closing.
 impl Db {
     /// Opens the store in the directory `dir`, or creates both. After a crash, it recovers every
     /// write that had returned.
@@ -101,7 +105,22 @@ impl Db {
     /// As [`Db::open`].
     pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<Self> {
         let shared = Arc::new(open::open(dir.as_ref(), options)?);
-        Ok(Self { _threads: Arc::new(Threads::start(&shared)?), shared })
+        shared.between_writes(Writer::resume_leases)?;
+        Ok(Self { threads: Arc::new(Threads::start(&shared)?), shared })
+    }
+
+    /// Finishes the queued writes, and closes the store. So does dropping the last clone, but that
+    /// cannot report an error.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if another clone keeps it open. Otherwise it is closed, and the error is
+    /// that which had stopped its writes, or that of its last checkpoint.
+    pub fn close(self) -> Result<()> {
+        // Queued transactions may own clones.
+        let finished = self.shared.write(|_| Ok(()));
+        let text = "the store stays open, because it has other clones; drop them first";
+        drop(Arc::into_inner(self.threads).ok_or_else(|| Error::Invalid(text.to_owned()))?);
+        finished.and(self.shared.between_writes(Writer::save))
     }
 
     /// Reads the current state of the store in `dir`, without changing or locking any file. On
@@ -140,6 +159,9 @@ impl Db {
     /// # Errors
     /// If the file cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        if let Some(base) = self.transaction_base() {
+            return base.get(key);
+        }
         let path = &self.shared.tree_path;
         self.shared.view.value(key.as_ref()).map_err(|fatal| Error::of_store(fatal, path))
     }
@@ -165,7 +187,8 @@ impl Db {
     /// The current state, which later writes and compactions do not change.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot::of(&self.shared.view, &self.shared.tree_path)
+        self.transaction_base()
+            .unwrap_or_else(|| Snapshot::of(&self.shared.view, &self.shared.tree_path))
     }
 
     /// The state at a revision.
@@ -179,25 +202,38 @@ impl Db {
     /// The revision of the latest write.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        self.shared.view.revision().0
+        self.transaction_base().map_or_else(|| self.shared.view.revision().0, |it| it.revision())
     }
 
     /// The oldest revision that can be read or watched.
     #[must_use]
     pub fn oldest_revision(&self) -> i64 {
-        self.shared.view.compacted().max(1)
+        self.transaction_base()
+            .map_or_else(|| self.shared.view.compacted(), |it| it.state.compacted)
+            .max(1)
     }
 
     /// The number of keys.
     #[must_use]
     pub fn key_count(&self) -> u64 {
-        self.shared.view.key_count().unsigned_abs()
+        self.transaction_base()
+            .map_or_else(|| self.shared.view.key_count().unsigned_abs(), |it| it.state.key_count)
     }
 
     /// The size of the keys, their values and their history, which the quota limits.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
         self.shared.bytes_in_use.load(Relaxed)
+    }
+
+    /// The quota that is in effect, in bytes.
+    #[must_use]
+    pub fn quota(&self) -> u64 {
+        self.shared.options.effective_quota().bytes()
+    }
+
+    fn transaction_base(&self) -> Option<Snapshot> {
+        transaction::base(&self.shared.tree_path)
     }
 }
 
@@ -209,6 +245,8 @@ impl Db {
     /// # Errors
     /// [`Error::Compacted`] if `from` is too old.
     pub fn watch_range(&self, keys: impl Into<Interval>, from: i64) -> Result<Watcher> {
+        let base = self.transaction_base().filter(|_| from == 0);
+        let from = base.map_or(from, |base| base.revision() + 1);
         Watcher::new(&self.shared, keys.into(), from)
     }
 
@@ -291,6 +329,7 @@ impl Db {
     /// atomically, at one revision. If it fails or panics, none does.
     ///
     /// Transactions never conflict, because other writes wait while `body` runs. So keep it short.
+    /// On its thread, reads of the `Db` see all earlier writes, but not yet the transaction's own.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -314,56 +353,32 @@ impl Db {
         &self,
         body: impl FnOnce(&mut Transaction<'_>) -> Result<T, BoxError>,
     ) -> Result<T> {
-        let outcome = self.shared.write(|writer| transaction::run(writer, body))?;
-        Ok(outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    }
-}
-
-/// Writing without blocking, on any async runtime or none. Each call queues the write at once, and
-/// the writes take effect in the order of the calls. Up to 65,536 writes with 256 MiB can wait;
-/// further ones fail with [`Error::QueueFull`].
-impl Db {
-    /// Like [`Db::put`].
-    pub fn put_async(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Pending<i64> {
-        let put = Put::new(copy(key), copy(value));
-        self.shared.inbox.submit(put.key.len() + put.value.len(), move |writer| writer.put(put))
+        self.try_transact(|txn| body(txn).map_err(Error::of_body))
     }
 
-    /// Like [`Db::delete`].
-    pub fn delete_async(&self, key: impl AsRef<[u8]>) -> Pending<bool> {
-        let delete = DeleteRange::new(copy(key));
-        self.shared.inbox.submit(delete.key.len(), move |writer| Ok(writer.delete(&delete)? > 0))
-    }
-
-    /// Like [`Db::write`].
-    pub fn write_async(&self, batch: WriteBatch) -> Pending<i64> {
-        let (bytes, writes) = (batch.bytes(), batch.into_writes());
-        self.shared.inbox.submit(bytes, move |writer| writer.write_batch(writes?))
-    }
-
-    /// Like [`Db::transact`], but `body` runs on the store's thread. A panic in it is
-    /// [`Error::Aborted`].
-    pub fn transact_async<T: Send + 'static>(
+    /// Like [`Db::transact`], with an error type of your own.
+    ///
+    /// # Errors
+    /// That of `body`, unchanged, or that of the store.
+    pub fn try_transact<T, E: From<Error>>(
         &self,
-        body: impl FnOnce(&mut Transaction<'_>) -> Result<T, BoxError> + Send + 'static,
-    ) -> Pending<T> {
-        let aborted = |_| Error::of_body("the transaction has panicked".into());
-        self.shared.inbox.submit(0, move |writer| transaction::run(writer, body)?.map_err(aborted))
+        body: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let outcome = self.shared.write(|writer| transaction::run(writer, body))?;
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
 /// Leases. When a lease expires or is revoked, its keys are deleted at one revision. Opening the
-/// store restarts each lease at its full time to live (TTL).
+/// store restarts each lease at its full time to live (TTL), unless
+/// [`Options::leases_expire_while_closed`] is set.
 impl Db {
     /// Creates a lease. The TTL is rounded up to whole seconds. IDs are never reused.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a TTL above [`LEASE_TTL_MAX`](crate::LEASE_TTL_MAX) seconds.
     pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
-        let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)).max(1);
-        let lease = self.shared.write(|writer| writer.grant(seconds))?;
-        self.shared.inbox.start_lease(lease, Duration::from_secs(seconds));
-        Ok(lease)
+        self.shared.write(|writer| writer.grant(ttl))
     }
 
     /// Like [`Db::put`], and attaches the key to a lease.
@@ -380,12 +395,24 @@ impl Db {
         self.shared.write_queued(move |writer| writer.put(put))
     }
 
-    /// Restarts a lease at its full TTL. This writes nothing, and does not block.
+    /// Restarts a lease at its full TTL. By default this writes nothing, and does not block.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
     pub fn keep_alive(&self, lease: LeaseId) -> Result<()> {
-        self.shared.inbox.renew_lease(lease)
+        self.shared.inbox.renew_lease(lease)?;
+        match self.shared.options.stores_deadlines {
+            true => self.shared.write(|writer| writer.store_deadline(lease)),
+            false => Ok(()),
+        }
+    }
+
+    /// The time until a lease expires.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`].
+    pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
+        self.shared.inbox.time_left(lease)
     }
 
     /// Removes a lease, and deletes its keys.
@@ -393,9 +420,7 @@ impl Db {
     /// # Errors
     /// [`Error::LeaseNotFound`].
     pub fn revoke_lease(&self, lease: LeaseId) -> Result<()> {
-        self.shared.write(|writer| writer.revoke(lease))?;
-        self.shared.inbox.end_lease(lease);
-        Ok(())
+        self.shared.write(|writer| writer.revoke(lease))
     }
 }
 
@@ -417,6 +442,19 @@ impl Db {
     /// If the disk fails.
     pub fn maintain(&self) -> Result<()> {
         maintenance::catch_up(&self.shared)
+    }
+
+    /// Reads all stored data, and checks its checksums and its structure. Writes wait meanwhile.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] for the first damage.
+    pub fn verify(&self) -> Result<()> {
+        self.shared.wait_for_earlier()?;
+        self.shared.between_writes(|writer| {
+            writer.finish_checkpoint();
+            writer.store.verify().map_err(|fatal| Error::of_store(fatal, &writer.path))?;
+            writer.wal.verify().map(drop).map_err(Error::of_wal)
+        })
     }
 
     /// Copies the store with its history to the directory `to`, which must be empty or absent,

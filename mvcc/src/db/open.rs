@@ -46,6 +46,12 @@ pub struct RepairReport {
 }
 
 pub(super) fn open(dir: &Path, options: Options) -> Result<Shared> {
+    if !options.creates
+        && !options.disk.exists(&dir.join(TREE))?
+        && !options.disk.exists(&dir.join(WAL))?
+    {
+        return Err(Error::NotFound(dir.to_owned()));
+    }
     let (mut store, wal, path) = open_files(&options.disk, dir)?;
     let mut progress = read_progress(store.checkpoint_metadata(), &path)?;
     let entries = wal.replay(progress.next_index).map_err(|error| match error {
@@ -142,6 +148,7 @@ fn replay_into(
     replay(entries, progress, path, |group, changes| {
         let applied = store.apply_logged(&group.with(&changes));
         applied.map_err(|fatal| Error::of_store(fatal, path))?.map_err(|_| mismatch(path))?;
+        super::leases::replay_deadlines(store, group).map_err(|it| Error::of_store(it, path))?;
         store.publish();
         Ok(())
     })
@@ -164,7 +171,7 @@ pub(super) fn read_only(dir: &Path, options: &Options) -> Result<Snapshot> {
     let pin = tree.reader().pin_owned();
     let state = crate::store::read_state(&tree, &changes, compacted);
     let state = state.map_err(|fatal| Error::of_store(fatal, &path))?;
-    Ok(Snapshot::new(Arc::new(state), pin, changes.into(), path))
+    Ok(Snapshot::new(Arc::new(state), pin, Some(changes.into()), path))
 }
 
 pub(super) fn check_exists(disk: &dyn Disk, dir: &Path) -> Result<()> {

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use revd_disk::{Disk, Real};
 
+use super::error::{Error, Result};
 use crate::Quota;
 
 /// The store ID in the tree and in the WAL, which keeps other users of these crates from opening
 /// them.
 const STORE_ID: [u8; 16] = *b"revd-mvcc Db\0\0\0\0";
+
+/// Half of what the file can have, which leaves room for snapshots and checkpoints.
+const QUOTA_MAX: u64 = 32 << 30;
 
 /// The settings of a [`Db`](super::Db).
 ///
@@ -21,7 +25,9 @@ const STORE_ID: [u8; 16] = *b"revd-mvcc Db\0\0\0\0";
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Options {
-    pub(super) quota: Quota,
+    quota: u64,
+    pub(super) creates: bool,
+    pub(super) stores_deadlines: bool,
     pub(super) retention: Retention,
     pub(super) maintains_in_background: bool,
     pub(super) disk: Arc<dyn Disk>,
@@ -31,8 +37,9 @@ pub struct Options {
 /// in steps, so up to a quarter more is kept. The space of older history is freed once that may be
 /// a third of the bytes in use, or by [`Db::compact`](super::Db::compact).
 ///
-/// Current data comes first: if less than 10% of the quota is free, or a write does not fit, the
-/// store keeps less history, unless the retention is [`Retention::Manual`].
+/// Current data comes first: the store keeps less history if less than 10% of the quota is free,
+/// if that makes a write fit, or if the history exceeds both 16 MiB and the free disk space. Only
+/// [`Retention::Manual`] prevents that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
@@ -42,12 +49,16 @@ pub enum Retention {
     Period(Duration),
     /// Everything, until you call [`Db::compact`](super::Db::compact).
     Manual,
+    /// Overwritten and deleted versions of this total size. If sizes vary much, it keeps less.
+    Bytes(u64),
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
-            quota: Quota::DEFAULT,
+            quota: Quota::DEFAULT.bytes(),
+            creates: true,
+            stores_deadlines: false,
             retention: Retention::Revisions(100_000),
             maintains_in_background: true,
             disk: Arc::new(Real::new()),
@@ -58,14 +69,49 @@ impl Default for Options {
 impl Options {
     /// Limits the size of the keys, their values and their history, in bytes. At the limit, puts
     /// fail until there is space again; reads, deletions and compaction still work. The files take
-    /// more space than this. Default: 2 GiB. The most is 32 GiB.
+    /// more space than this. Default: 2 GiB. The most is 32 GiB; see [`Options::check`].
     pub fn quota(self, bytes: u64) -> Self {
-        Self { quota: Quota::new(bytes.min(32 << 30)), ..self }
+        Self { quota: bytes, ..self }
     }
 
     /// Sets how much history is kept. Default: 100,000 revisions.
     pub fn retention(self, retention: Retention) -> Self {
         Self { retention, ..self }
+    }
+
+    /// With `false`, opening fails with [`Error::NotFound`] if there is no store. Default: `true`.
+    pub fn create(self, creates: bool) -> Self {
+        Self { creates, ..self }
+    }
+
+    /// With `true`, a lease's time also passes while the store is closed, by the system's clock.
+    /// Each renewal is then a write. Default: `false`, which restarts each lease at its full TTL.
+    pub fn leases_expire_while_closed(self, stores_deadlines: bool) -> Self {
+        Self { stores_deadlines, ..self }
+    }
+
+    /// Returns these options if all are within their limits. Opening accepts others too, and uses
+    /// the limit instead, which [`Db::quota`](super::Db::quota) shows.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`], which names the option and its limit.
+    pub fn check(self) -> Result<Self> {
+        let invalid = |name, bytes, limit| {
+            Err(Error::Invalid(format!(
+                "a {name} of {bytes} bytes is too large; set at most {limit}"
+            )))
+        };
+        match self.retention {
+            _ if self.quota > QUOTA_MAX => invalid("quota", self.quota, QUOTA_MAX),
+            Retention::Bytes(bytes) if bytes > self.quota => {
+                invalid("retention", bytes, self.quota)
+            }
+            _ => Ok(self),
+        }
+    }
+
+    pub(super) fn effective_quota(&self) -> Quota {
+        Quota::new(self.quota.min(QUOTA_MAX))
     }
 
     /// With `false`, maintenance happens only in [`Db::maintain`](super::Db::maintain), so that a

@@ -39,7 +39,7 @@ pub(super) struct Shared {
     holder: AtomicUsize,
     pub(super) view: View,
     pub(super) hub: Hub,
-    pub(super) inbox: Inbox,
+    pub(super) inbox: Arc<Inbox>,
     pub(super) maintenance: Maintenance,
     pub(super) bytes_in_use: AtomicU64,
     pub(super) failure: Arc<OnceLock<Error>>,
@@ -67,19 +67,29 @@ impl Shared {
             holder: AtomicUsize::new(0),
             view: writer.store.view(),
             hub: writer.store.hub(),
-            inbox: Inbox::new(writer.store.leases()),
+            inbox: Arc::clone(&writer.inbox),
             maintenance: Maintenance::default(),
             bytes_in_use: AtomicU64::new(writer.store.bytes_in_use()),
             failure: Arc::clone(&writer.failure),
-            tree_path: writer.path().into(),
+            tree_path: Arc::clone(&writer.path),
             options,
             writer: Mutex::new((writer, None)),
         }
     }
 
+    /// Orders a blocking call after the asynchronous ones that were made before it.
+    pub(super) fn wait_for_earlier(&self) -> Result<()> {
+        self.check_unlocked().map(|()| self.inbox.wait_for_earlier())
+    }
+
+    pub(super) fn write<T>(&self, apply: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
+        self.wait_for_earlier()?;
+        self.write_now(apply)
+    }
+
     /// Applies a write, and waits for its commit. So does a write that has failed or changed
     /// nothing, because its result may depend on earlier writes of its group.
-    pub(super) fn write<T>(&self, apply: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
+    pub(super) fn write_now<T>(&self, apply: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
         let mut locked = self.lock()?;
         let (writer, followers) = &mut *locked.guard;
         let result = apply(writer);
@@ -101,17 +111,17 @@ impl Shared {
         &self,
         apply: impl FnOnce(&mut Writer) -> Result<i64> + Send + 'static,
     ) -> Result<i64> {
-        self.check_unlocked()?;
+        self.wait_for_earlier()?;
         let (apply, mut queue) = (Box::new(apply), self.queue.lock());
         if queue.writes.len() == GROUP_WRITES_MAX {
             drop(queue);
-            return self.write(apply);
+            return self.write_now(apply);
         }
         let (position, results) = (queue.writes.len(), Arc::clone(&queue.results));
         queue.writes.push(apply);
         drop(queue);
         if position == 0 {
-            let all = self.write(|writer| {
+            let all = self.write_now(|writer| {
                 let Queue { writes, .. } = std::mem::take(&mut *self.queue.lock());
                 Ok(writes.into_iter().map(|apply| apply(writer)).collect())
             });
@@ -145,7 +155,7 @@ impl Shared {
     }
 
     /// Fails in the body of a transaction, where waiting for the writer would be a deadlock.
-    pub(super) fn check_unlocked(&self) -> Result<()> {
+    fn check_unlocked(&self) -> Result<()> {
         if self.holder.load(Relaxed) != this_thread() {
             return Ok(());
         }
@@ -193,14 +203,14 @@ impl Threads {
         let mut threads = Self { shared: Arc::clone(shared), threads: Vec::new() };
         threads.spawn("revd-db-writes", inbox::run)?;
         if shared.options.maintains_in_background {
-            threads.spawn("revd-db-maint", maintenance::run)?;
+            threads.spawn("revd-db-maint", |shared| maintenance::run(&shared))?;
         }
         Ok(threads)
     }
 
-    fn spawn(&mut self, name: &str, run: fn(&Shared)) -> Result<()> {
+    fn spawn(&mut self, name: &str, run: fn(Arc<Shared>)) -> Result<()> {
         let shared = Arc::clone(&self.shared);
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run(&shared));
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run(shared));
         let failed = |error| Error::Io(format!("cannot start the thread {name}: {error}"));
         self.threads.push(thread.map_err(failed)?);
         Ok(())
@@ -209,12 +219,11 @@ impl Threads {
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.shared.inbox.close();
         self.shared.maintenance.close();
         // The body of an asynchronous transaction may own the last handle.
         let current = thread::current().id();
-        if self.threads.iter().all(|it| it.thread().id() != current) {
-            self.threads.drain(..).for_each(|thread| drop(thread.join()));
-        }
+        let own = self.threads.extract_if(.., |it| it.thread().id() == current).next();
+        self.shared.inbox.close(own.map(|_| std::mem::take(&mut self.threads)));
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }

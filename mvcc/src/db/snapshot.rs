@@ -8,7 +8,7 @@ use bytes::Bytes;
 use revd_btree::Pin;
 
 use super::error::{Error, Result};
-use super::iter::{Iter, Source};
+use super::iter::Iter;
 use crate::record::Records;
 use crate::view::{self, ReadContext};
 use crate::{Change, Interval, KeyValue, KeyValueRef, View};
@@ -19,10 +19,10 @@ use crate::{Change, Interval, KeyValue, KeyValueRef, View};
 /// It keeps the disk space and the memory of its own state, and nothing that is written later.
 #[derive(Clone)]
 pub struct Snapshot {
-    state: Arc<view::Snapshot>,
+    pub(super) state: Arc<view::Snapshot>,
     pin: Pin<'static>,
-    /// The changes that are only in the WAL, if the store was opened read-only.
-    logged: Arc<[Change]>,
+    /// The changes that the tree lacks, in a transaction or in a store that was opened read-only.
+    logged: Option<Arc<Vec<Change>>>,
     revision: i64,
     path: Arc<Path>,
 }
@@ -31,7 +31,7 @@ impl Snapshot {
     pub(super) fn new(
         state: Arc<view::Snapshot>,
         pin: Pin<'static>,
-        logged: Arc<[Change]>,
+        logged: Option<Arc<Vec<Change>>>,
         path: Arc<Path>,
     ) -> Self {
         Self { revision: state.revision, state, pin, logged, path }
@@ -39,7 +39,7 @@ impl Snapshot {
 
     pub(super) fn of(view: &View, path: &Arc<Path>) -> Self {
         let (state, pin) = view.pinned();
-        Self::new(state, pin, Arc::default(), Arc::clone(path))
+        Self::new(state, pin, None, Arc::clone(path))
     }
 
     /// Its revision.
@@ -80,7 +80,7 @@ impl Snapshot {
 
     /// As [`Db::range`](super::Db::range).
     pub fn range(&self, keys: impl Into<Interval>) -> Iter<'static> {
-        Iter::new(Source::Snapshot(self.clone()), &keys.into())
+        Iter::new(self.clone(), None, &keys.into())
     }
 
     /// As [`Db::prefix`](super::Db::prefix).
@@ -95,7 +95,10 @@ impl Snapshot {
     }
 
     pub(super) fn context(&self) -> ReadContext<'_> {
-        self.state.read_context(Records::new(self.pin.clone(), &self.logged))
+        self.state.read_context(Records::new(
+            self.pin.clone(),
+            self.logged.as_deref().map_or(&[], Vec::as_slice),
+        ))
     }
 
     pub(super) fn path(&self) -> &Path {

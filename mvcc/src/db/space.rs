@@ -13,7 +13,7 @@ pub(super) const CHECKPOINTS_TO_FREE: u32 = 3;
 impl Writer {
     /// Checks that a write fits in the quota and on the disk.
     pub(super) fn admit(&mut self, estimate: SpaceEstimate) -> Result<()> {
-        let mut checkpoints = 0;
+        let (mut checkpoints, mut has_compacted) = (0, false);
         while let Some(shortage) = self.shortage(estimate)? {
             if !self.quota.admits(0, estimate.bytes) {
                 return Err(shortage);
@@ -25,11 +25,38 @@ impl Writer {
                 // It writes nothing if there is nothing to free.
                 self.save()?;
                 checkpoints += 1;
-            } else if !self.shrink_history()? {
+            } else if self.store.remove_compacted() {
+                continue;
+            } else if matches!(shortage, Error::DiskFull(_)) && self.backups.is_locked() {
+                // A backup keeps the blocks of its state.
+                drop(self.backups.write());
+                checkpoints = 0;
+            } else if (has_compacted || self.fits_without_history(estimate)?)
+                && self.shrink_history()?
+            {
+                has_compacted = true;
+            } else if has_compacted && self.run(|store| store.has_space(estimate))? {
+                // Only the unused ends of pages exceed the quota.
+                break;
+            } else {
                 return Err(shortage);
             }
         }
         Ok(())
+    }
+
+    /// A write that will be rejected must not cost the history.
+    fn fits_without_history(&mut self, estimate: SpaceEstimate) -> Result<bool> {
+        let (quota, is_manual) = (self.quota, self.retention == Retention::Manual);
+        Ok(!is_manual
+            && self.run(|store| {
+                let used = store.bytes_in_use();
+                let history =
+                    store.history_bytes(estimate.bytes + used.saturating_sub(quota.bytes()) + 1)?;
+                let bytes = estimate.bytes.saturating_sub(history);
+                Ok(quota.admits(used.saturating_sub(history), estimate.bytes)
+                    && (bytes == 0 || store.has_space(SpaceEstimate { bytes, ..estimate })?))
+            })?)
     }
 
     fn shortage(&mut self, estimate: SpaceEstimate) -> Result<Option<Error>> {
@@ -38,8 +65,7 @@ impl Writer {
             return Ok(Some(Error::QuotaExceeded { added, used, quota: self.quota.bytes() }));
         }
         let fits = self.run(|store| store.has_space(estimate))?;
-        Ok((!fits)
-            .then(|| Error::DiskFull(format!("the disk of {} is full", self.path().display()))))
+        Ok((!fits).then(|| Error::DiskFull(format!("the disk of {} is full", self.path.display()))))
     }
 
     /// Starts to remove what is compacted, or else compacts the older half of the history. Returns

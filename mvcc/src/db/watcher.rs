@@ -99,6 +99,25 @@ impl Watcher {
         Poll::Ready(event.map(Ok))
     }
 
+    /// The changes as a `Stream`. Needs the feature `stream`.
+    #[cfg(feature = "stream")]
+    pub fn into_stream(self) -> impl futures_core::Stream<Item = Result<Event>> + Send + Unpin {
+        // On the watcher itself, the methods of `StreamExt` would clash with those of `Iterator`.
+        struct Changes(Watcher);
+
+        impl futures_core::Stream for Changes {
+            type Item = Result<Event>;
+
+            fn poll_next(
+                self: std::pin::Pin<&mut Self>,
+                context: &mut Context<'_>,
+            ) -> Poll<Option<Self::Item>> {
+                self.get_mut().0.poll_next(context)
+            }
+        }
+        Changes(self)
+    }
+
     fn block(&mut self, deadline: Option<Instant>) -> Poll<Option<Result<Event>>> {
         let thread = Arc::new(ThreadWaker::default());
         let waker = Waker::from(Arc::clone(&thread));

@@ -8,18 +8,20 @@
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use revd_wal::Wal;
 
 use super::error::{Error, Result};
 use super::format::{Group, Progress};
+use super::inbox::Inbox;
+use super::leases::seconds;
 use super::options::{Options, Retention};
 use crate::record::check_len;
 use crate::request::check_key;
 use crate::store::{KeyWrite, KeyWrites, put_space};
 use crate::{
-    CheckpointResult, DeleteRange, Fatal, Invalid, LeaseId, Put, Quota, Rejected, SpaceEstimate,
-    Store, SweepJobResult,
+    CheckpointResult, DeleteRange, Fatal, Invalid, LeaseId, Put, Quota, Rejected, Store,
+    SweepJobResult,
 };
 
 /// A larger group is not logged, because its checkpoint is due anyway.
@@ -36,21 +38,20 @@ pub(super) fn check(key: &[u8], value: &[u8]) -> Result<()> {
     checked.map(drop).map_err(|invalid| Error::Invalid(invalid.to_string()))
 }
 
-pub(super) fn check_put(store: &Store, put: &Put) -> Result<()> {
-    check(&put.key, &put.value)?;
-    store.check_put(put).map_err(|_| Error::LeaseNotFound(LeaseId(put.lease)))
-}
-
 /// The store and its WAL.
 pub(super) struct Writer {
     pub(super) store: Store,
     pub(super) wal: Arc<Wal>,
-    path: Arc<Path>,
+    pub(super) path: Arc<Path>,
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) stores_deadlines: bool,
+    /// Each running backup has a read lock. Taken after the writer's lock.
+    pub(super) backups: Arc<RwLock<()>>,
     pub(super) quota: Quota,
     pub(super) retention: Retention,
     /// As of the last commit, except for `last_lease`.
     pub(super) progress: Progress,
-    group: Group,
+    pub(super) group: Group,
     entry: Vec<u8>,
     /// Locked while a checkpoint is written in the background, and then holds its result. Taken
     /// after the writer's lock.
@@ -73,7 +74,10 @@ impl Writer {
             store,
             wal: Arc::new(wal),
             path,
-            quota: options.quota,
+            inbox: Arc::default(),
+            stores_deadlines: options.stores_deadlines,
+            backups: Arc::default(),
+            quota: options.effective_quota(),
             retention: options.retention,
             progress,
             group: Group::default(),
@@ -84,12 +88,9 @@ impl Writer {
         }
     }
 
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-
     pub(super) fn put(&mut self, put: Put) -> Result<i64> {
-        check_put(&self.store, &put)?;
+        check(&put.key, &put.value)?;
+        self.store.check_put(&put).map_err(|_| Error::LeaseNotFound(LeaseId(put.lease)))?;
         self.write_all([(put.key, Some((put.value, LeaseId(put.lease))))])
     }
 
@@ -109,21 +110,6 @@ impl Writer {
             self.admit(space)?;
         }
         self.run(|store| store.write_all(writes, space).map(|()| store.revision().0))
-    }
-
-    pub(super) fn grant(&mut self, seconds: u64) -> Result<LeaseId> {
-        let (lease, ttl) = (LeaseId(self.progress.last_lease + 1), seconds.min(i64::MAX as u64));
-        self.admit(SpaceEstimate { records: 1, ..SpaceEstimate::default() })?;
-        self.apply(lease, |store| store.grant(lease, ttl as i64))?;
-        self.progress.last_lease = lease.0;
-        self.group.granted.push((lease, ttl as i64));
-        Ok(lease)
-    }
-
-    pub(super) fn revoke(&mut self, lease: LeaseId) -> Result<()> {
-        self.apply(lease, |store| store.revoke(lease))?;
-        self.group.revoked.push(lease);
-        Ok(())
     }
 
     /// Compacts, and starts to free the space.
@@ -146,7 +132,7 @@ impl Writer {
     }
 
     /// `lease` is the lease that the write needs, if any.
-    fn apply<T>(
+    pub(super) fn apply<T>(
         &mut self,
         lease: LeaseId,
         write: impl FnOnce(&mut Store) -> Result<Result<T, Rejected>, Fatal>,
@@ -196,7 +182,11 @@ impl Writer {
         self.progress.groups += 1;
         let durable = self.log().and_then(|is_logged| if is_logged { Ok(()) } else { self.save() });
         durable.map_err(|error| self.fail(error))?;
-        self.group = Group::default();
+        let Group { granted, revoked, .. } = std::mem::take(&mut self.group);
+        for (id, ttl) in granted {
+            self.inbox.start_lease(id, seconds(ttl), seconds(ttl));
+        }
+        revoked.into_iter().for_each(|id| self.inbox.end_lease(id));
         self.store.publish();
         Ok(())
     }
@@ -215,6 +205,8 @@ impl Writer {
         match appended {
             Ok(()) => self.progress.next_index += 1,
             Err(error) if error.is_full() => return Ok(false),
+            // The tree needs no further descriptor.
+            Err(revd_wal::Error::Disk(error)) if error.is_out_of_descriptors() => return Ok(false),
             Err(error) => return Err(Error::of_wal(error)),
         }
         Ok(true)

@@ -153,3 +153,15 @@ pub enum ImportError {
         cells: u64,
     },
 }
+
+impl ImportError {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        match self {
+            Self::Write(revd_btree::Error::Full { .. }) => true,
+            Self::Disk(error)
+            | Self::Write(revd_btree::Error::Disk(error))
+            | Self::Create(OpenError::Tree(revd_btree::OpenError::Disk(error))) => error.is_full(),
+            _ => false,
+        }
+    }
+}

@@ -18,6 +18,7 @@ mod chunk;
 mod error;
 mod export;
 mod import;
+mod io;
 mod pins;
 mod position;
 pub(crate) mod salvage;

@@ -1,5 +1,7 @@
 //! What [`Db`](crate::Db) needs from a store beyond its public interface.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use revd_btree::{Key, ReadOnly, Reserve, SpaceEstimate};
 
@@ -87,6 +89,50 @@ impl Store {
         let (weight, spans) = (self.keys.lock().weight(), &self.compaction.spans);
         weight.historical >= weight.live
             || spans.garbage_bytes(self.compacted()) >= self.bytes_in_use() / 3
+    }
+
+    /// The lowest floor that leaves at most `bytes` of history. It may be below the current one.
+    pub(crate) fn floor_for(&mut self, bytes: u64) -> i64 {
+        self.compaction.spans.floor_for(bytes)
+    }
+
+    /// The size of the records that a compaction could remove. Stops counting at `enough`.
+    pub(crate) fn history_bytes(&self, enough: u64) -> Result<u64, Fatal> {
+        let (pin, latest, mut sum) = (self.view.pin(), self.revision as u64, Ok(0));
+        self.keys().visit_historical(b"", &mut |_, entry| {
+            let mut old = entry.since(0).filter(|pos| Some(*pos) != entry.survivor(latest));
+            sum = old.try_fold(*sum.as_ref().unwrap_or(&0), |sum, pos| {
+                let stored = pin.record(record::tree_key(pos))?;
+                Ok(sum + stored.map_or(0, |it| record_space(it.head.len(), it.value_len()).bytes))
+            });
+            sum.as_ref().is_ok_and(|sum| *sum < enough)
+        });
+        sum
+    }
+
+    /// Runs `read` with the state after all writes, and with the changes that its tree lacks.
+    /// Meanwhile, the store itself cannot read those.
+    pub(crate) fn with_unpublished<T>(
+        &mut self,
+        read: impl FnOnce(&Self, Snapshot, Arc<Vec<Change>>) -> T,
+    ) -> T {
+        let (keys, changes) = (self.keys(), Arc::new(std::mem::take(&mut self.pending)));
+        let state = Snapshot {
+            key_count: keys.weight().live,
+            keys,
+            recent: self.recent.clone(),
+            leases: self.leases.clone(),
+            revision: self.revision,
+            compacted: self.compacted(),
+            hashes: Arc::clone(&self.hashes),
+        };
+        let output = read(self, state, Arc::clone(&changes));
+        self.pending = Arc::unwrap_or_clone(changes);
+        output
+    }
+
+    pub(crate) fn lease(&self, id: LeaseId) -> Option<crate::Lease> {
+        self.leases.get(id)
     }
 
     /// The create revision and the version of a key, if it exists.

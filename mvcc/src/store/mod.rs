@@ -40,6 +40,7 @@ pub(crate) use compact::PINNED_BYTES_MIN;
 #[cfg(feature = "db")]
 pub(crate) use for_db::{KeyWrite, KeyWrites, put_space, read_state};
 pub(crate) use lease::{is_lease_row, row as lease_row};
+pub(crate) use open::FILE_NAME;
 pub use open::OpenReport;
 pub use replace::ReplacedStore;
 pub use replicate::{LeaseChange, ReplicatedBatch};

@@ -39,7 +39,7 @@ pub struct OpenReport {
 }
 
 /// The file name that [`Store::open_dir`] uses.
-const NAME: &str = "store";
+pub(crate) const FILE_NAME: &str = "store";
 
 impl Store {
     /// Opens the store in the directory `dir` at its last checkpoint, creating the directory and
@@ -65,7 +65,7 @@ impl Store {
     pub fn open_dir(dir: impl AsRef<Path>) -> Result<Self, OpenError> {
         let (disk, dir) = (Arc::new(Real::new()), dir.as_ref());
         disk.create_dir(dir).map_err(revd_btree::OpenError::from)?;
-        let path = dir.join(NAME);
+        let path = dir.join(FILE_NAME);
         match Self::create(disk.clone(), &path, Options::default(), b"") {
             Err(OpenError::Tree(error)) if error.is_existing_file() => {
                 Ok(Self::open(disk, &path, Options::default())?.0)
@@ -287,7 +287,7 @@ mod tests {
             open_progress_bytes: 4_000,
             ..Options::default()
         };
-        let (disk, path) = (Arc::new(revd_disk::Sim::new(1)), Path::new(NAME));
+        let (disk, path) = (Arc::new(revd_disk::Sim::new(1)), Path::new(FILE_NAME));
         let mut store = Store::create(disk.clone(), path, options.clone(), b"").unwrap();
         for _ in 0..10 {
             store.put(&Put::new("key", vec![0; 1_000])).unwrap().unwrap();

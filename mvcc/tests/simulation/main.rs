@@ -6,6 +6,8 @@
 mod ageing;
 #[cfg(feature = "db")]
 mod db;
+#[cfg(feature = "db")]
+mod db_threads;
 mod growth;
 mod index;
 mod model;

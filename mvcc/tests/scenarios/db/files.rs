@@ -189,8 +189,26 @@ fn a_backup_does_not_copy_corruption_that_reads_have_missed() {
     drop(db);
     let db = open(&store);
     db.get("key").unwrap();
+    db.verify().unwrap();
     let bytes = std::fs::read(&tree).unwrap();
     let at = bytes.windows(11).position(|found| found == b"balance=100").unwrap();
     std::fs::File::options().write(true).open(tree).unwrap().write_at(b"XX", at as u64).unwrap();
+    assert!(matches!(db.verify(), Err(Error::Corrupt(_))));
     assert!(matches!(db.backup(dir.path().join("copy")), Err(Error::Corrupt(_))));
+}
+
+#[test]
+fn opening_need_not_create_and_closing_reports_errors() {
+    let disk = revd_disk::Sim::new(1);
+    let open =
+        |creates| Db::open_with("/db", Options::default().disk(disk.clone()).create(creates));
+    assert!(matches!(open(false), Err(Error::NotFound(_))) && disk.allocated() == 0);
+    let db = open(true).unwrap();
+    assert!(matches!(db.clone().close(), Err(Error::Invalid(_))));
+    drop(db.put_async("key", ""));
+    db.close().unwrap();
+    let db = open(false).unwrap();
+    assert_eq!(db.put("key", "").unwrap(), 3);
+    disk.crash(1);
+    assert!(matches!(db.close(), Err(Error::Io(_))));
 }

@@ -1,9 +1,11 @@
 //! Tests of `Db`. Its simulation is in `tests/simulation/db.rs`.
 
 mod files;
+mod leases;
 mod reads;
 mod salvage;
 mod space;
+mod transactions;
 mod writes;
 
 use std::time::{Duration, Instant};

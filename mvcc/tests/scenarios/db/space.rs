@@ -179,3 +179,48 @@ fn a_full_disk_allows_deletions_although_a_snapshot_keeps_what_compaction_rewrit
     drop(snapshot);
     db.put("key", vec![0; 4 << 20]).unwrap();
 }
+
+#[test]
+fn a_rejected_write_leaves_the_history_alone() {
+    for (quota, capacity) in [(16 << 20, u64::MAX), (u64::MAX, 40 << 20)] {
+        let disk = Sim::new(1);
+        disk.set_capacity(capacity);
+        let db = open(&disk, Options::default().quota(quota).background_maintenance(false));
+        db.put("large", vec![7; 9 << 20]).unwrap();
+        (0..50).for_each(|_| _ = db.put("key", VALUE).unwrap());
+        db.put("more", vec![7; quota.min(capacity) as usize - (4 << 20)]).unwrap_err();
+        assert_eq!(db.oldest_revision(), 1);
+    }
+}
+
+#[test]
+fn the_history_is_limited_in_bytes_and_leaves_half_of_a_shared_disk() {
+    for (retention, capacity, kept) in [
+        (Retention::Bytes(10 << 20), u64::MAX, 9..14),
+        (Retention::Revisions(100_000), 160 << 20, 30..80),
+    ] {
+        let disk = Sim::new(1);
+        disk.set_capacity(capacity);
+        let db = open(&disk, Options::default().retention(retention).background_maintenance(false));
+        for _ in 0..170 {
+            db.put("key", vec![7; 1 << 20]).unwrap();
+            db.maintain().unwrap();
+            assert!(
+                db.bytes_in_use() >> 20 < 3 * kept.end / 2
+                    && disk.allocated() < capacity - (25 << 20)
+            );
+        }
+        let revisions = (db.revision() - db.oldest_revision()) as u64;
+        assert!(kept.contains(&revisions), "{revisions}");
+    }
+}
+
+#[test]
+fn an_option_beyond_its_limit_is_reported() {
+    let options = Options::default().quota(u64::MAX);
+    assert!(options.clone().check().unwrap_err().to_string().contains("at most 34359738368"));
+    assert_eq!(open(&Sim::new(1), options).quota(), 32 << 30);
+    assert!(
+        Options::default().check().unwrap().retention(Retention::Bytes(3 << 30)).check().is_err()
+    );
+}

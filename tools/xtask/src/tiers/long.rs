@@ -85,6 +85,11 @@ const PARTS: [Part; 27] = [
         command: "cargo test --workspace --test system -- --ignored file_systems::",
     },
     Part {
+        name: "large-replica",
+        what: "a member of the example `replicated` joins with 500 MB of data",
+        command: "cargo test --workspace -- --ignored a_member_joins_with_500_mb",
+    },
+    Part {
         name: "object-stores",
         what: "the archive in MinIO and SeaweedFS, with Object Lock; restores by release 0.1.2",
         command: "cargo test --workspace --test scenarios -- --ignored servers:: release_0_1_2",

@@ -1,0 +1,117 @@
+//! The example's inputs and its transport: a clock, and one TCP port for peers and clients. It
+//! authenticates no one, and has a thread for each connection.
+
+use std::collections::HashMap;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use crate::Result;
+
+const LINE_BYTES_MAX: u64 = 2 << 20;
+const MESSAGE_BYTES_MAX: u64 = 128 << 20;
+const QUEUE_LEN: usize = 256;
+
+pub(crate) enum Event {
+    Tick,
+    Message(Vec<u8>),
+    /// A client's line, and where its response goes.
+    Request(String, SyncSender<String>),
+}
+
+pub(crate) struct Client {
+    pub(crate) stream: TcpStream,
+    events: SyncSender<Event>,
+}
+
+impl Client {
+    pub(crate) fn request(&self, line: &str) -> Result<String> {
+        let (sender, response) = sync_channel(1);
+        self.events.send(Event::Request(line.to_owned(), sender))?;
+        Ok(response.recv()?)
+    }
+}
+
+pub(crate) struct Network {
+    events: Receiver<Event>,
+    /// Each address has a queue and a thread, so that a slow peer delays no other.
+    peers: HashMap<String, SyncSender<Vec<u8>>>,
+}
+
+impl Network {
+    pub(crate) fn start(
+        address: &str,
+        serve: impl Fn(&mut Client, &str) -> Result<String> + Clone + Send + 'static,
+    ) -> Result<Self> {
+        let listener =
+            TcpListener::bind(address).map_err(|it| format!("cannot listen on {address}: {it}"))?;
+        let (sender, events) = sync_channel(QUEUE_LEN);
+        let ticks = sender.clone();
+        thread::spawn(move || {
+            while ticks.send(Event::Tick).is_ok() {
+                thread::sleep(Duration::from_millis(10));
+            }
+        });
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let (client, serve) = (Client { stream, events: sender.clone() }, serve.clone());
+                thread::spawn(move || drop(receive(client, serve)));
+            }
+        });
+        Ok(Self { events, peers: HashMap::new() })
+    }
+
+    /// Waits for an event, and returns all that are ready. They then share one sync.
+    pub(crate) fn next_events(&self) -> Vec<Event> {
+        self.events.iter().take(1).chain(self.events.try_iter().take(QUEUE_LEN)).collect()
+    }
+
+    /// Drops the message if the peer's queue is full.
+    pub(crate) fn send(&mut self, address: &str, message: Vec<u8>) {
+        let queue = self.peers.entry(address.to_owned()).or_insert_with(|| {
+            let ((sender, queue), to) = (sync_channel::<Vec<u8>>(QUEUE_LEN), address.to_owned());
+            thread::spawn(move || {
+                queue.iter().fold(None, |stream, it| write(stream, &to, &it).ok())
+            });
+            sender
+        });
+        let _ = queue.try_send(message);
+    }
+}
+
+/// After an error the message is lost, and the next one opens a new connection.
+fn write(stream: Option<TcpStream>, to: &str, message: &[u8]) -> io::Result<TcpStream> {
+    let mut stream = stream.map_or_else(|| TcpStream::connect(to), Ok)?;
+    stream.set_nodelay(true)?;
+    stream.set_write_timeout(Some(Duration::from_secs(5)))?;
+    stream.write_all(&[&(message.len() as u64).to_be_bytes(), message].concat())?;
+    Ok(stream)
+}
+
+/// A peer's message starts with its length, and so with a zero byte. Anything else is a line.
+fn receive(mut client: Client, serve: impl Fn(&mut Client, &str) -> Result<String>) -> Result<()> {
+    let mut input = BufReader::new(client.stream.try_clone()?);
+    while let Some(first) = input.fill_buf()?.first() {
+        if *first == 0 {
+            let mut len = [0; 8];
+            input.read_exact(&mut len)?;
+            let len = Some(u64::from_be_bytes(len)).filter(|len| *len <= MESSAGE_BYTES_MAX);
+            let mut message = vec![0; len.ok_or("the message is too long")? as usize];
+            input.read_exact(&mut message)?;
+            client.events.send(Event::Message(message))?;
+            continue;
+        }
+        let mut line = String::new();
+        if input.by_ref().take(LINE_BYTES_MAX).read_line(&mut line).is_err()
+            || !line.ends_with('\n')
+        {
+            return Ok(client.stream.write_all(b"error: send lines of UTF-8, up to 2 MiB\n")?);
+        }
+        let response = serve(&mut client, line.trim_end_matches(['\r', '\n']));
+        let response = response.unwrap_or_else(|error| format!("error: {error}")) + "\n";
+        client.stream.write_all(response.as_bytes())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! The writes of a [`Db`] that do not block.
+
+use std::time::Duration;
+
+use super::{BoxError, Db, Error, Pending, Result, Transaction, WriteBatch, copy, transaction};
+use crate::{DeleteRange, Interval, LeaseId, Put};
+
+/// Writing without blocking, on any async runtime or none. Each call queues the write at once, and
+/// it takes effect before that of any later call, blocking or not. Reads see it once it is durable.
+/// Up to 65,536 writes with 256 MiB can wait; further ones fail with [`Error::QueueFull`].
+impl Db {
+    /// Like [`Db::put`].
+    pub fn put_async(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Pending<i64> {
+        self.put_with_lease_async(key, value, LeaseId(0))
+    }
+
+    /// Like [`Db::put_with_lease`].
+    pub fn put_with_lease_async(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> Pending<i64> {
+        let put = Put { lease: lease.0, ..Put::new(copy(key), copy(value)) };
+        self.shared.inbox.submit(put.key.len() + put.value.len(), move |writer| writer.put(put))
+    }
+
+    /// Like [`Db::delete`].
+    pub fn delete_async(&self, key: impl AsRef<[u8]>) -> Pending<bool> {
+        let delete = DeleteRange::new(copy(key));
+        self.shared.inbox.submit(delete.key.len(), move |writer| Ok(writer.delete(&delete)? > 0))
+    }
+
+    /// Like [`Db::delete_range`].
+    pub fn delete_range_async(&self, keys: impl Into<Interval>) -> Pending<u64> {
+        let delete = DeleteRange::new(keys);
+        let bytes = delete.key.len() + delete.range_end.len();
+        self.shared.inbox.submit(bytes, move |writer| writer.delete(&delete).map(i64::unsigned_abs))
+    }
+
+    /// Like [`Db::delete_prefix`].
+    pub fn delete_prefix_async(&self, prefix: impl AsRef<[u8]>) -> Pending<u64> {
+        self.delete_range_async(Interval::prefix(copy(prefix)))
+    }
+
+    /// Like [`Db::write`].
+    pub fn write_async(&self, batch: WriteBatch) -> Pending<i64> {
+        let (bytes, writes) = (batch.bytes(), batch.into_writes());
+        self.shared.inbox.submit(bytes, move |writer| writer.write_batch(writes?))
+    }
+
+    /// Like [`Db::transact`], but `body` runs on the store's thread. A panic in it is
+    /// [`Error::Aborted`].
+    pub fn transact_async<T: Send + 'static>(
+        &self,
+        body: impl FnOnce(&mut Transaction<'_>) -> Result<T, BoxError> + Send + 'static,
+    ) -> Pending<T> {
+        self.shared.inbox.submit(0, move |writer| {
+            transaction::run(writer, body)?
+                .map_err(|it| Error::of_panic(&*it))?
+                .map_err(Error::of_body)
+        })
+    }
+
+    /// Like [`Db::transact_async`], but the inner result is that of `body`, unchanged.
+    pub fn try_transact_async<T: Send + 'static, E: Send + 'static>(
+        &self,
+        body: impl FnOnce(&mut Transaction<'_>) -> Result<T, E> + Send + 'static,
+    ) -> Pending<Result<T, E>> {
+        self.shared.inbox.submit(0, move |writer| {
+            transaction::run(writer, body)?.map_err(|it| Error::of_panic(&*it))
+        })
+    }
+
+    /// Like [`Db::grant_lease`].
+    pub fn grant_lease_async(&self, ttl: Duration) -> Pending<LeaseId> {
+        self.shared.inbox.submit(0, move |writer| writer.grant(ttl))
+    }
+
+    /// Like [`Db::keep_alive`].
+    pub fn keep_alive_async(&self, lease: LeaseId) -> Pending<()> {
+        // The lease must not expire in the queue.
+        let renewed = self.shared.inbox.renew_lease(lease);
+        self.shared
+            .inbox
+            .submit(0, move |writer| renewed.and_then(|()| writer.store_deadline(lease)))
+    }
+
+    /// Like [`Db::revoke_lease`].
+    pub fn revoke_lease_async(&self, lease: LeaseId) -> Pending<()> {
+        self.shared.inbox.submit(0, move |writer| writer.revoke(lease))
+    }
+}
