@@ -9,6 +9,7 @@ use crate::format::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BatchHeader, BatchKind, ENTRY_BYTES_MAX, FOOTER_BYTES,
     FRAME_HEADER_BYTES, Footer, FrameHeader, chained, padded,
 };
+use crate::pool::Renamed;
 use crate::scanner::BatchBoundary;
 use crate::segment::Segment;
 
@@ -53,6 +54,8 @@ pub(crate) struct Writer {
     pub(crate) group: GroupBuffer,
     /// True after a failed write: it is unknown what is on the disk.
     pub(crate) poisoned: bool,
+    /// The next segment, if there was no descriptor to open it.
+    pub(crate) renamed: Option<Renamed>,
 }
 
 impl Writer {
@@ -64,6 +67,7 @@ impl Writer {
             short_batches: 0,
             group: GroupBuffer::default(),
             poisoned: false,
+            renamed: None,
         }
     }
 

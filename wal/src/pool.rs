@@ -81,6 +81,14 @@ pub(crate) struct BeginError {
     pub(crate) is_log_usable: bool,
 }
 
+/// A segment whose name may or may not survive a crash. No batch may be written until it is open.
+#[derive(Debug)]
+pub(crate) struct Renamed {
+    path: PathBuf,
+    header: SegmentHeader,
+    filled: u64,
+}
+
 impl Pool {
     pub(crate) fn new(
         directory: Arc<Directory>,
@@ -133,6 +141,18 @@ impl Pool {
         predecessor: Predecessor,
         bytes: u64,
     ) -> Result<Arc<Segment>, BeginError> {
+        let renamed = self.rename_spare(sequence, boundary, predecessor, bytes)?;
+        self.open_renamed(&renamed).map_err(|error| BeginError { error, is_log_usable: false })
+    }
+
+    /// The first half of [`Pool::create_segment`].
+    pub(crate) fn rename_spare(
+        &mut self,
+        sequence: u64,
+        boundary: BatchBoundary,
+        predecessor: Predecessor,
+        bytes: u64,
+    ) -> Result<Renamed, BeginError> {
         // A reset uses a spare if there is one, because that also works on a full disk.
         let capacity = if predecessor == Predecessor::None && self.spares.is_empty() {
             self.options.origin_bytes()
@@ -148,25 +168,17 @@ impl Pool {
             self.put_back(spare);
             return Err(BeginError { is_log_usable, error });
         }
-        // Until the rest has succeeded, it is unknown whether the name would survive a crash.
-        self.open_renamed(path, header, spare)
-            .map_err(|error| BeginError { error, is_log_usable: false })
+        // Closing the file first keeps the number of open files within the process's limit.
+        Ok(Renamed { path, header, filled: spare.filled })
     }
 
-    fn open_renamed(
-        &self,
-        path: PathBuf,
-        header: SegmentHeader,
-        spare: Spare,
-    ) -> Result<Arc<Segment>, DiskError> {
-        let Spare { file, filled, .. } = spare;
-        // Closing the file first keeps the number of open files within the process's limit.
-        drop(file);
-        with_descriptor(|| self.directory.disk.sync_dir(&self.directory.dir))?;
+    /// The second half. It can be repeated after a lack of descriptors.
+    pub(crate) fn open_renamed(&self, renamed: &Renamed) -> Result<Arc<Segment>, DiskError> {
+        let Renamed { path, header, filled } = renamed;
+        self.directory.disk.sync_dir(&self.directory.dir)?;
         // The new handle names the new path in error messages.
-        let file =
-            with_descriptor(|| self.directory.disk.open(&path, Open::existing(Access::Direct)))?;
-        Ok(Arc::new(Segment::new(path, file, header, filled)))
+        let file = self.directory.disk.open(path, Open::existing(Access::Direct))?;
+        Ok(Arc::new(Segment::new(path.clone(), file, *header, *filled)))
     }
 
     /// Writes the header of a new segment into a spare file.
@@ -410,18 +422,6 @@ impl Pool {
 /// True if an error that comes before the rename to a segment leaves the log as it was.
 fn leaves_log_usable(error: &DiskError) -> bool {
     error.is_full() || error.operation() == Operation::Open
-}
-
-/// Waits if another thread has taken the descriptor, because a failure would poison the log.
-fn with_descriptor<T>(operation: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
-    loop {
-        match operation() {
-            Err(error) if error.is_out_of_descriptors() => {
-                std::thread::sleep(std::time::Duration::from_millis(10))
-            }
-            result => return result,
-        }
-    }
 }
 
 /// Whether a file can still be used after an error. A write that fails on a full disk has changed

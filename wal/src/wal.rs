@@ -317,6 +317,7 @@ impl Wal {
         if next == 0 || next > NUMBER_MAX {
             return Err(Error::OutOfOrder { expected: next.clamp(1, NUMBER_MAX), found: next });
         }
+        self.finish_roll(&mut writer)?;
         let boundary = BatchBoundary { offset: 0, chain: 0, next, ..writer.boundary };
         let mut pool = self.pool.lock();
         let sequence = writer.segment.sequence() + 1;
@@ -532,6 +533,7 @@ impl Wal {
     /// Makes sure that a batch of `bytes` fits after the end of the log, and that maintenance
     /// writes no zeros there.
     fn ensure_space(&self, writer: &mut Writer, kind: BatchKind, bytes: u64) -> Result<(), Error> {
+        self.finish_roll(writer)?;
         let capacity = writer.segment.capacity();
         let reserved = match kind {
             BatchKind::Entries => truncation_reserve(capacity),
@@ -582,9 +584,17 @@ impl Wal {
         } else {
             Predecessor::Entries
         };
-        let begun =
-            pool.create_segment(writer.segment.sequence() + 1, writer.boundary, before, bytes);
-        let segment = begun.map_err(|failure| begin_error(writer, failure))?;
+        let renamed = match writer.renamed.take() {
+            Some(renamed) => renamed,
+            None => pool
+                .rename_spare(writer.segment.sequence() + 1, writer.boundary, before, bytes)
+                .map_err(|failure| begin_error(writer, failure))?,
+        };
+        let segment = pool.open_renamed(&renamed).map_err(|error| {
+            let is_log_usable = error.is_out_of_descriptors();
+            writer.renamed = Some(renamed);
+            begin_error(writer, BeginError { error, is_log_usable })
+        })?;
         writer.switch_to(&segment);
         let mut index = self.index.lock();
         let log_bytes = index.capacity_bytes();
@@ -592,6 +602,10 @@ impl Wal {
         drop(index);
         pool.grow(log_bytes, padded(bytes));
         self.record_end(writer).map_err(|error| poison(writer, error))
+    }
+
+    fn finish_roll(&self, writer: &mut Writer) -> Result<(), Error> {
+        if writer.renamed.is_some() { self.roll(writer, 0) } else { Ok(()) }
     }
 
     fn publish(&self, writer: &Writer, header: &BatchHeader, offset: u64, writes: u64) {
