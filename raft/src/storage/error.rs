@@ -42,7 +42,10 @@ pub enum Error {
     #[error("invalid message: {0}")]
     Message(#[from] FormatError),
     /// The sender of a message was founded with other initial members. The member can continue.
-    #[error("member {0} belongs to another cluster; a member that joins has no initial members")]
+    #[error(
+        "member {0} belongs to another cluster; a member that joins has no initial members, and \
+         starts with an empty directory"
+    )]
     OtherCluster(NodeId),
     /// The settings or the stored state are invalid.
     #[error(transparent)]
@@ -75,12 +78,15 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the disk is full. The same call may then succeed later.
+    /// Whether the disk or the table of open files is full. The same call may then succeed later.
     #[must_use]
     pub fn is_full(&self) -> bool {
         match self {
-            Self::Disk(error) | Self::Open(revd_wal::OpenError::Disk(error)) => error.is_full(),
-            Self::Log(error) => error.is_full(),
+            Self::Disk(error)
+            | Self::Open(revd_wal::OpenError::Disk(error))
+            | Self::Log(revd_wal::Error::Disk(error)) => {
+                error.is_full() || error.is_out_of_descriptors()
+            }
             Self::State(error) => error.kind() == std::io::ErrorKind::StorageFull,
             _ => false,
         }

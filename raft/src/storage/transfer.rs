@@ -1,12 +1,15 @@
 //! Sends a snapshot in chunks, each after the acknowledgement of the one before. So a transfer
 //! takes the memory of one chunk at either end and in between, however slow the peer is.
+//!
+//! After a timeout, the sender repeats only the small first chunk. The current one counts as lost
+//! once that has overtaken it, because copies would queue up on a slow link.
 
 use std::{fmt, io};
 
 use super::message::{Chunk, Notice, TransferId};
 use super::snapshot::{Head, NewFile, checksum, next_chunk};
 use super::{Error, SnapshotStream, Storage};
-use crate::{NodeId, Position};
+use crate::{Index, NodeId, Position};
 
 /// The wait for an acknowledgement doubles up to this many election timeouts. Then the transfer
 /// has failed.
@@ -17,12 +20,21 @@ pub(super) struct Outgoing {
     pub(super) position: Position,
     /// `None` if the whole state was sent at once, to release 0.1.3, which acknowledges no chunks.
     stream: Option<SnapshotStream>,
+    first: Chunk,
     chunk: Chunk,
+    stage: Stage,
     first_sent: u64,
     due: u64,
     wait: u64,
-    is_stored: bool,
-    is_cancelled: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Unsent,
+    Sent,
+    Overdue,
+    Stored,
+    Cancelled,
 }
 
 pub(super) enum Step {
@@ -42,35 +54,22 @@ impl Outgoing {
     ) -> Self {
         let data = head.encode();
         let chunk = Chunk { id, offset: 0, checksum: checksum(0, &data), data: data.into() };
-        let (position, is_stored, is_cancelled) = (head.position, false, false);
-        Self {
-            position,
-            stream,
-            chunk,
-            first_sent: now,
-            due: now,
-            wait: timeout,
-            is_stored,
-            is_cancelled,
-        }
-    }
-
-    pub(super) const fn id(&self) -> TransferId {
-        self.chunk.id
+        let (position, first, stage) = (head.position, chunk.clone(), Stage::Unsent);
+        Self { position, stream, first, chunk, stage, first_sent: now, due: now, wait: timeout }
     }
 
     pub(super) fn acknowledge(&mut self, notice: &Notice) {
-        match *notice {
-            Notice::Stored(id, offset) => {
-                self.is_stored |= (id, offset) == (self.id(), self.chunk.offset)
-            }
-            Notice::Cancelled(id) => self.is_cancelled |= id == self.id(),
-            _ => {}
-        }
+        self.stage = match *notice {
+            Notice::Stored(id, _) | Notice::Cancelled(id) if id != self.chunk.id => return,
+            Notice::Stored(_, offset) if offset == self.chunk.offset => Stage::Stored,
+            Notice::Stored(_, 0) if self.stage == Stage::Overdue => Stage::Unsent,
+            Notice::Cancelled(_) => Stage::Cancelled,
+            _ => return,
+        };
     }
 
     pub(super) fn step(&mut self, now: u64, timeout: u64) -> io::Result<Step> {
-        if std::mem::take(&mut self.is_stored) {
+        if self.stage == Stage::Stored {
             let Some(stream) = self.stream.as_mut().filter(|_| !self.chunk.data.is_empty()) else {
                 return Ok(Step::Delivered);
             };
@@ -79,17 +78,20 @@ impl Outgoing {
                 (before.offset + before.data.len() as u64, checksum(before.checksum, &data));
             self.chunk = Chunk { id: before.id, offset, checksum, data: data.into() };
             self.wait = (2 * (now - self.first_sent)).clamp(timeout, TIMEOUTS_MAX / 4 * timeout);
-            (self.first_sent, self.due) = (now, now);
+            (self.first_sent, self.stage) = (now, Stage::Unsent);
         }
-        // After a cancellation, this is the backoff.
-        if now < self.due {
-            return Ok(Step::Wait);
-        }
-        if self.is_cancelled || self.wait > TIMEOUTS_MAX * timeout {
-            return Ok(Step::Failed);
-        }
-        (self.due, self.wait) = (now + self.wait, 2 * self.wait);
-        Ok(if self.stream.is_some() { Step::Send(self.chunk.clone()) } else { Step::Wait })
+        let (chunk, stage) = match self.stage {
+            Stage::Cancelled => return Ok(Step::Failed),
+            Stage::Unsent => (&self.chunk, Stage::Sent),
+            _ if now < self.due => return Ok(Step::Wait),
+            _ if self.wait >= TIMEOUTS_MAX * timeout => return Ok(Step::Failed),
+            _ => {
+                self.wait *= 2;
+                (&self.first, Stage::Overdue)
+            }
+        };
+        (self.stage, self.due) = (stage, now + self.wait);
+        Ok(if self.stream.is_some() { Step::Send(chunk.clone()) } else { Step::Wait })
     }
 }
 
@@ -136,4 +138,15 @@ pub(super) fn store(
     let is_valid = is_repeated || current.file.checksum == chunk.checksum;
     *incoming = is_valid.then_some(Incoming { last_heard: now, ..current });
     Ok(is_valid)
+}
+
+/// What a leader remembers of a follower's last transfer. Times are in ticks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CatchUp {
+    /// The log keeps the entries after this snapshot, until that time.
+    pub(super) index: Index,
+    pub(super) until: u64,
+    /// Without a backoff, followers that cannot store a snapshot would take all turns.
+    pub(super) failures: u32,
+    pub(super) retry_at: u64,
 }

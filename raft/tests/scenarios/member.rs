@@ -1,10 +1,12 @@
 //! The bounds of a `storage::Member` under faults, its removal, and the way out of a lost quorum.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use revd_disk::Sim;
+use revd_disk::{Operation, Sim};
 use revd_raft::storage::{Driver, Error, StateMachine};
 use revd_raft::{ChangeStep, Config, Configuration, NodeId, RaftMessage, Role, Rpc};
+use revd_sim::disk::HookedDisk;
 
 const STATE_BYTES: usize = 3 << 20;
 
@@ -199,4 +201,50 @@ fn a_forced_cluster_keeps_the_whole_log_and_rejects_its_former_peers() {
         (joined.state().0, [1, 2].map(|id| joined.address(NodeId(id)))),
         (5, [None, Some("moved")])
     );
+}
+
+#[test]
+fn followers_without_space_for_a_snapshot_leave_turns_to_the_others() {
+    let mut cluster = Cluster { delay: 20, ..Cluster::new(1) };
+    cluster.at(0).set_snapshot_entries(1);
+    cluster.write(1, 1);
+    for id in 2..=4 {
+        let disk = Sim::new(id);
+        cluster.members.push((open(&disk, id), disk.clone()));
+        disk.set_capacity(if id < 4 { disk.allocated() + (1 << 19) } else { u64::MAX });
+        cluster.at(0).add_learner(NodeId(id), "").unwrap();
+        cluster.pass(500);
+    }
+    assert_eq!([1, 2, 3].map(|n| cluster.at(n).state().0), [0, 0, 1]);
+    assert!(cluster.large_bytes < 10 * STATE_BYTES, "{}", cluster.large_bytes);
+}
+
+#[test]
+fn a_member_waits_for_descriptors() {
+    const EMFILE: i32 = 24;
+    let (disk, is_short) = (Sim::new(1), Arc::new(AtomicBool::new(false)));
+    let shortage = Arc::clone(&is_short);
+    let limited = HookedDisk::before(disk.clone(), move |call| {
+        if !shortage.load(Relaxed)
+            || !matches!(call.operation, Operation::Open | Operation::SyncDir)
+        {
+            return Ok(());
+        }
+        Err(revd_disk::Error::from_io(
+            call.operation,
+            call.path,
+            std::io::Error::from_raw_os_error(EMFILE),
+        ))
+    });
+    let (config, initial) = (Config::new(NodeId(1)), Configuration::single_voter(NodeId(1)));
+    let member = Driver::open_with(Arc::new(limited), "/raft", config, initial, Count(0)).unwrap();
+    let mut cluster = Cluster { members: vec![(member, disk)], ..Cluster::default() };
+    cluster.pass(1);
+    is_short.store(true, Relaxed);
+    cluster.write(1, 20 << 20);
+    assert_eq!(cluster.at(0).state().0, 0);
+    is_short.store(false, Relaxed);
+    cluster.pass(1);
+    cluster.write(1, 1);
+    assert_eq!(cluster.at(0).state().0, 2);
 }

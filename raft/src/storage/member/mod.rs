@@ -15,7 +15,7 @@ use super::addresses::{self, Addresses};
 use super::message::Notice;
 use super::requests::{Awaited, Forwarded, Requests, encode_entry};
 use super::snapshot::{Head, NewFile};
-use super::transfer::{Incoming, Outgoing};
+use super::transfer::{CatchUp, Incoming, Outgoing};
 use super::{Error, Outcome, RequestId, State, Storage};
 use crate::{
     ChangeError, ChangeStep, ConfChange, Config, Configuration, Index, InitialState, NodeId,
@@ -64,8 +64,7 @@ pub struct Member<S: State> {
     /// The latest one for each peer.
     notices: BTreeMap<NodeId, Notice>,
     outgoing: BTreeMap<NodeId, Outgoing>,
-    /// The index of the snapshot that a follower has got, and until when the log waits for it.
-    catching_up: BTreeMap<NodeId, (Index, u64)>,
+    catching_up: BTreeMap<NodeId, CatchUp>,
     incoming: Option<Incoming>,
     /// The snapshot that the core is going to install.
     received: Option<NewFile>,
@@ -73,7 +72,7 @@ pub struct Member<S: State> {
     forwarded: Forwarded,
     /// A fatal error, for the next run to return.
     failure: Option<RaftError>,
-    /// The same, if it was the disk's.
+    /// The same for storing a received snapshot, which may only have found the disk full.
     disk_failure: Option<Error>,
     ticks: u64,
     leader_heard: u64,
@@ -183,7 +182,8 @@ impl<S: State> Member<S> {
     }
 
     /// Whether this member was removed from its cluster, and can be stopped. If it was down then,
-    /// it learns that from any member that it can still reach.
+    /// it asks the members that it knows. The leader tells it; a follower that has restarted may be
+    /// unable to.
     pub fn is_removed(&self) -> bool {
         let members = self.raft.configuration();
         let is_unlisted =

@@ -32,8 +32,7 @@ impl<S: State> Member<S> {
             Some(notice) => self.on_notice(from, notice),
             None => self.on_message(message, &state),
         };
-        // After a full disk, the sender tries again.
-        self.disk_failure = self.disk_failure.take().or(handled.err().filter(|it| !it.is_full()));
+        self.disk_failure = self.disk_failure.take().or(handled.err());
         Ok(())
     }
 

@@ -19,13 +19,16 @@ impl<S: State> Member<S> {
         &mut self,
         mut send: impl FnMut(Recipient<'_>, Vec<u8>),
     ) -> Result<Vec<Completion<S::Response>>, Error> {
+        let received = self.disk_failure.take().map_or(Ok(()), Err);
         let mut performed = self.perform_outputs(&mut send);
-        if performed.as_ref().is_err_and(Error::is_full) && self.ticks >= self.make_room_at {
+        let is_full =
+            [&received, &performed].iter().any(|it| it.as_ref().is_err_and(Error::is_full));
+        if is_full && self.ticks >= self.make_room_at {
             performed = self.make_room().and_then(|()| self.perform_outputs(&mut send));
             self.make_room_at =
                 if performed.is_ok() { 0 } else { self.ticks + self.election_ticks() };
         }
-        match performed {
+        match performed.and(received) {
             // Requests must end on a full disk, too. The next run reports it.
             Err(error) if error.is_full() && !self.requests.completions.is_empty() => {}
             performed => performed?,
@@ -34,7 +37,6 @@ impl<S: State> Member<S> {
     }
 
     fn perform_outputs(&mut self, send: Transport<'_>) -> Result<(), Error> {
-        self.disk_failure.take().map_or(Ok(()), Err)?;
         for (to, notice) in std::mem::take(&mut self.notices) {
             self.send_notice(to, &notice, send);
         }
@@ -73,7 +75,7 @@ impl<S: State> Member<S> {
         self.send(&message::without_effect(self.config.id, to), &trailer, send);
     }
 
-    /// Performs the parts of the output that need disk space. It can be repeated after an error.
+    /// Performs the parts of the output that need the disk. It can be repeated after an error.
     fn write_output(&mut self) -> Result<(), Error> {
         if let Some(persist) = &self.output.persist {
             self.storage.persist(persist)?;
@@ -88,14 +90,16 @@ impl<S: State> Member<S> {
         let applied = committed.iter().try_for_each(|entry| self.apply(entry));
         committed.retain(|entry| entry.index > self.applied.index);
         self.output.committed = committed;
-        applied
+        applied?;
+        while let Some(fetch) = self.output.fetches.first() {
+            self.raft.handle(RaftInput::Fetched(self.storage.fetch(fetch)?))?;
+            self.output.fetches.remove(0);
+        }
+        Ok(())
     }
 
     fn finish_output(&mut self, send: Transport<'_>) -> Result<(), Error> {
         let output = std::mem::take(&mut self.output);
-        for fetch in &output.fetches {
-            self.raft.handle(RaftInput::Fetched(self.storage.fetch(fetch)?))?;
-        }
         for read in output.reads {
             self.requests.set(RequestId(read.id.0), Awaited::Applied(read.index));
         }

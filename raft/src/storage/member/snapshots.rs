@@ -105,7 +105,12 @@ impl<S: State> Member<S> {
             return Err(Error::State(io::ErrorKind::StorageFull.into()));
         }
         self.storage.replace_snapshot(file)?;
-        self.storage.wal.reset(position.index.0 + 1)?;
+        let (wal, Index(last)) = (&self.storage.wal, position.index);
+        if wal.bounds() != (last + 1, last) {
+            wal.reset(last + 1)?;
+            // The state may need the space of the old files.
+            unless_full(wal.release_segments_before(last).map_err(Error::from))?;
+        }
         let (head, stored) = self.storage.read_snapshot()?;
         self.restore(head, stored)?;
         self.received = None;
@@ -130,11 +135,10 @@ impl<S: State> Member<S> {
             return Ok(());
         }
         self.save_applied()?;
-        let needed = self.raft.peers().filter_map(|peer| {
-            let sent = self.outgoing.get(&peer.id).map(|it| it.position.index);
-            let is_catching_up = self.catching_up.get(&peer.id).filter(|it| self.ticks < it.1);
-            sent.or(is_catching_up.map(|it| it.0.max(peer.matched)))
-        });
+        let needed = self
+            .raft
+            .peers()
+            .filter_map(|it| Some(self.catching_up.get(&it.id)?.index.max(it.matched)));
         let retained = self.applied.index.0.saturating_sub(self.snapshot_entries / 2);
         let wal = &self.storage.wal;
         let bytes_max = RETAINED_BYTES_MAX
@@ -177,7 +181,8 @@ impl<S: State> Member<S> {
         send: Transport<'_>,
     ) -> Result<(), Error> {
         let (SnapshotRequest { to, term, .. }, head) = (*request, self.head());
-        let can_start = self.outgoing.len() < TRANSFERS_MAX && self.can_snapshot();
+        let is_due = self.catching_up.get(&to).is_none_or(|it| it.retry_at <= self.ticks);
+        let can_start = is_due && self.outgoing.len() < TRANSFERS_MAX && self.can_snapshot();
         let mut stream = match can_start.then(|| self.state.snapshot().map_err(Error::State)) {
             Some(Ok(stream)) => Some(stream),
             // The core asks again after the next heartbeat.
@@ -201,6 +206,7 @@ impl<S: State> Member<S> {
     pub(super) fn continue_transfers(&mut self, send: Transport<'_>) -> Result<(), Error> {
         let (now, timeout) = (self.ticks, self.election_ticks());
         self.incoming.take_if(|it| now > it.last_heard + 2 * TIMEOUTS_MAX * timeout);
+        self.catching_up.retain(|_, it| now < it.until);
         for (to, mut transfer) in std::mem::take(&mut self.outgoing) {
             let is_needed =
                 self.raft.peers().any(|it| it.id == to && it.state == ProgressState::Snapshot);
@@ -211,14 +217,19 @@ impl<S: State> Member<S> {
                     self.send_notice(to, &Notice::Chunk(chunk), send);
                     None
                 }
-                Ok(Step::Delivered) => {
-                    self.catching_up.retain(|_, it| now < it.1);
-                    self.catching_up
-                        .insert(to, (transfer.position.index, now + CATCH_UP_TIMEOUTS * timeout));
-                    Some(SnapshotOutcome::Delivered(transfer.position))
-                }
+                Ok(Step::Delivered) => Some(SnapshotOutcome::Delivered(transfer.position)),
                 failed => unless_full(failed.map(drop)).map(|()| Some(SnapshotOutcome::Failed))?,
             };
+            let last = self.catching_up.entry(to).or_default();
+            (last.index, last.until) = (transfer.position.index, now + CATCH_UP_TIMEOUTS * timeout);
+            match outcome {
+                Some(SnapshotOutcome::Failed) if is_needed => {
+                    last.retry_at = now + (timeout << last.failures);
+                    last.failures = (last.failures + 1).min(TIMEOUTS_MAX.ilog2());
+                }
+                Some(_) => last.failures = 0,
+                None => {}
+            }
             match outcome {
                 Some(outcome) => self.handle(RaftInput::SnapshotReport { to, outcome }),
                 None => drop(self.outgoing.insert(to, transfer)),
