@@ -326,7 +326,8 @@ impl OpenError {
 /// Whether the store's file is missing, truncated or on unreadable sectors.
 #[must_use]
 pub fn is_file_lost(error: &OpenError) -> bool {
-    matches!(error, OpenError::Tree(revd_btree::OpenError::Disk(it)) if it.is_unreadable() || it.is_not_found())
+    let OpenError::Tree(revd_btree::OpenError::Disk(error)) = error else { return false };
+    error.is_unreadable() || error.is_not_found()
 }
 
 impl From<revd_btree::Error> for OpenError {

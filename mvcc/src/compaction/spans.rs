@@ -145,19 +145,6 @@ impl Spans {
         passed.map(|span| u64::from(span.replaced_bytes)).sum()
     }
 
-    /// The lowest floor above which [`Spans::count_replaced`] has counted at most `bytes`.
-    #[cfg(feature = "db")]
-    pub(crate) fn floor_for(&mut self, bytes: u64) -> i64 {
-        self.count_now();
-        let (all, mut sum) =
-            (self.list[..self.gap.start].iter().chain(&self.list[self.gap.end..]), 0);
-        let beyond = all.rev().find(|span| {
-            sum += u64::from(span.replaced_bytes);
-            sum > bytes
-        });
-        beyond.map_or(0, |span| span.last.main as i64)
-    }
-
     fn of_record(&mut self, pos: RecordPos) -> Option<&mut Span> {
         let is_scanned = self.list[..self.gap.start].last().is_some_and(|span| pos <= span.last);
         let part = if is_scanned { 0..self.gap.start } else { self.gap.end..self.list.len() };

@@ -81,9 +81,7 @@ impl Db {
     pub fn keep_alive_async(&self, lease: LeaseId) -> Pending<()> {
         // The lease must not expire in the queue.
         let renewed = self.shared.inbox.renew_lease(lease);
-        self.shared
-            .inbox
-            .submit(0, move |writer| renewed.and_then(|()| writer.store_deadline(lease)))
+        self.shared.inbox.submit(0, move |writer| renewed.and_then(|()| writer.renew(lease)))
     }
 
     /// Like [`Db::revoke_lease`].

@@ -52,7 +52,8 @@ pub enum Error {
         /// The quota.
         quota: u64,
     },
-    /// The disk has no space for the write. The text names the file.
+    /// The disk has no space for the write. The text names the file. Unless retention is manual,
+    /// the store may have compacted its history in an attempt to make room.
     #[error("{0}; free disk space or delete keys, and retry")]
     DiskFull(String),
     /// The lease has expired, was revoked, or has never existed.

@@ -17,7 +17,9 @@ const DEADLINES: Table = Table(FIRST_APPLICATION_TABLE);
 pub(super) fn whole_seconds(ttl: Duration) -> Result<i64> {
     let seconds = i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000).max(1)).ok();
     let seconds = seconds.filter(|it| *it <= LEASE_TTL_MAX);
-    seconds.ok_or_else(|| Error::Invalid(Rejected::LeaseTtlTooLarge.to_string()))
+    seconds.ok_or_else(|| {
+        Error::Invalid(format!("{}; the most is {LEASE_TTL_MAX} s", Rejected::LeaseTtlTooLarge))
+    })
 }
 
 pub(super) const fn seconds(ttl: i64) -> Duration {
@@ -75,8 +77,13 @@ impl Writer {
         self.run(|store| store.delete_row(DEADLINES, row(lease))).map(drop)
     }
 
+    /// The second part of a renewal, which may have waited for other writes.
+    pub(super) fn renew(&mut self, lease: LeaseId) -> Result<()> {
+        self.inbox.renew_lease(lease).and_then(|()| self.store_deadline(lease))
+    }
+
     /// Records that the lease's TTL starts now.
-    pub(super) fn store_deadline(&mut self, lease: LeaseId) -> Result<()> {
+    fn store_deadline(&mut self, lease: LeaseId) -> Result<()> {
         let ttl = self.store.lease(lease).ok_or(Error::LeaseNotFound(lease))?.ttl;
         if self.stores_deadlines {
             let deadline = (now() + seconds(ttl)).as_millis() as u64;

@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::error::{Error, Result};
+use super::history::HistorySize;
 use super::options::Retention;
 use super::shared::Shared;
 use super::space::CHECKPOINTS_TO_FREE;
 use super::writer::Writer;
+use crate::Fatal;
 use crate::store::PINNED_BYTES_MIN;
-use crate::{Fatal, Store};
 
 /// The pause after each round.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -49,6 +50,7 @@ pub(super) struct Maintenance {
 
 #[derive(Default)]
 struct Schedule {
+    history: HistorySize,
     /// The latest revision at earlier times, oldest first, for [`Retention::Period`].
     samples: VecDeque<(Instant, i64)>,
     /// The bytes that the WAL had written at the last checkpoint.
@@ -131,10 +133,14 @@ impl Schedule {
     /// `now` and `spare_max` are for [`Store::keep_spare`](crate::Store::keep_spare).
     fn round(&mut self, shared: &Shared, now: Duration, spare_max: u64) -> Result<bool> {
         let free = shared.options.disk.free_bytes(&shared.tree_path).unwrap_or(u64::MAX);
-        let share = free.max(SHARED_DISK_BYTES_MIN);
+        // A backup that fills the disk fails, and returns its space.
+        let is_copying = free < shared.bytes_in_use.load(SeqCst)
+            && shared.between_writes(|writer| Ok(writer.backups.is_locked()))?;
+        let share = if is_copying { u64::MAX } else { free.max(SHARED_DISK_BYTES_MIN) };
+        let floor = self.floor_by_bytes(shared, share);
         let (wal, has_compacted, is_compacting, has_surplus) = shared.between_writes(|writer| {
             self.idle_at = writer.store.keep_spare(now, spare_max.min(share));
-            let (has_compacted, store) = (self.compact(writer, share)?, &mut writer.store);
+            let (has_compacted, store) = (self.compact(writer, floor, share)?, &mut writer.store);
             Ok((Arc::clone(&writer.wal), has_compacted, store.is_compacting(), store.has_surplus()))
         })?;
         // This only makes appends faster, and they report a failure of their file.
@@ -160,9 +166,22 @@ impl Schedule {
         Ok(has_compacted || sweeps > 0 || is_wanted)
     }
 
-    /// Applies the retention policy, and limits the history to its `share` of the disk. Returns
-    /// whether there are now records to remove.
-    fn compact(&mut self, writer: &mut Writer, share: u64) -> Result<bool> {
+    /// The floor that the retention or the history's `share` of the disk requires, or 0.
+    fn floor_by_bytes(&mut self, shared: &Shared, share: u64) -> i64 {
+        let limit = match shared.options.retention {
+            Retention::Manual => u64::MAX,
+            Retention::Bytes(bytes) => bytes.min(share),
+            _ => share,
+        };
+        if shared.bytes_in_use.load(SeqCst) <= limit {
+            return 0;
+        }
+        // Reads report damage. Here it must not keep a checkpoint from being written.
+        self.history.floor_for(&shared.view, limit).unwrap_or(0)
+    }
+
+    /// Applies `floor` and the retention policy. Returns whether there are now records to remove.
+    fn compact(&mut self, writer: &mut Writer, floor: i64, share: u64) -> Result<bool> {
         let (oldest, latest) = (writer.store.compacted().max(1), writer.store.revision().0);
         let wanted = match writer.retention {
             Retention::Revisions(kept) => {
@@ -170,16 +189,11 @@ impl Schedule {
                 if latest - oldest > kept + kept / 4 { latest - kept } else { oldest }
             }
             Retention::Period(period) => self.expired(period, oldest, latest),
-            Retention::Bytes(bytes) => floor_for(&mut writer.store, bytes),
-            Retention::Manual => oldest,
+            Retention::Bytes(_) | Retention::Manual => oldest,
         };
-        let needed = if writer.retention == Retention::Manual {
-            0
-        } else {
-            floor_for(&mut writer.store, share)
-        };
-        match writer.discard_history(wanted.max(needed)) {
-            Ok(()) if needed > oldest => return Ok(writer.store.remove_compacted()),
+        let is_urgent = floor > oldest && writer.store.bytes_in_use() > share;
+        match writer.discard_history(wanted.max(floor)) {
+            Ok(()) if is_urgent => return Ok(writer.store.remove_compacted()),
             Err(Error::DiskFull(_)) => _ = writer.store.remove_compacted(),
             done => done?,
         }
@@ -214,13 +228,6 @@ impl Schedule {
         let expired = self.samples.iter().rev().find(|(at, _)| now - *at >= period);
         expired.map_or(oldest, |(_, revision)| *revision)
     }
-}
-
-/// The floor that leaves `bytes` of history, if there is a quarter more; otherwise 0.
-fn floor_for(store: &mut Store, bytes: u64) -> i64 {
-    let most = bytes.saturating_add(bytes / 4);
-    let is_due = store.bytes_in_use() > most && store.floor_for(most) > store.compacted();
-    if is_due { store.floor_for(bytes) } else { 0 }
 }
 
 /// Runs a round's steps of compaction, and returns their number.

@@ -19,6 +19,7 @@ mod backup;
 mod batch;
 mod error;
 mod format;
+mod history;
 mod inbox;
 mod iter;
 mod leases;
@@ -402,7 +403,7 @@ impl Db {
     pub fn keep_alive(&self, lease: LeaseId) -> Result<()> {
         self.shared.inbox.renew_lease(lease)?;
         match self.shared.options.stores_deadlines {
-            true => self.shared.write(|writer| writer.store_deadline(lease)),
+            true => self.shared.write(|writer| writer.renew(lease)),
             false => Ok(()),
         }
     }

@@ -91,11 +91,6 @@ impl Store {
             || spans.garbage_bytes(self.compacted()) >= self.bytes_in_use() / 3
     }
 
-    /// The lowest floor that leaves at most `bytes` of history. It may be below the current one.
-    pub(crate) fn floor_for(&mut self, bytes: u64) -> i64 {
-        self.compaction.spans.floor_for(bytes)
-    }
-
     /// The size of the records that a compaction could remove. Stops counting at `enough`.
     pub(crate) fn history_bytes(&self, enough: u64) -> Result<u64, Fatal> {
         let (pin, latest, mut sum) = (self.view.pin(), self.revision as u64, Ok(0));

@@ -224,3 +224,13 @@ fn an_option_beyond_its_limit_is_reported() {
         Options::default().check().unwrap().retention(Retention::Bytes(3 << 30)).check().is_err()
     );
 }
+
+#[test]
+fn current_values_do_not_count_as_history() {
+    let db = open(&Sim::new(1), Options::default().retention(Retention::Bytes(50_000)));
+    for n in 0..200 {
+        db.transact(|txn| Ok(txn.put([n], VALUE).and(txn.put("count", [n]))?)).unwrap();
+    }
+    db.maintain().unwrap();
+    assert_eq!(db.oldest_revision(), 1);
+}
