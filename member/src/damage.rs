@@ -18,7 +18,7 @@ impl Handle {
     }
 }
 
-/// The prefix and the separator are part of the protocol: `revctl doctor` of any release reads them.
+/// The prefix and the separator must stay, because `revctl doctor` of any release reads them.
 pub(crate) fn describe(report: &DamageReport, members: usize, detailed: bool) -> String {
     let mut text = format!(
         "revd: damaged data: snapshots fail, and so do reads of {}",

@@ -1,8 +1,7 @@
-//! The example's inputs and its transport: a clock, and one TCP port for peers and clients. It
-//! authenticates no one, and has a thread for each connection.
+//! The example's inputs: a clock, and one TCP port for peers and clients. It authenticates no one,
+//! and has a thread for each connection.
 
-use std::collections::HashMap;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
@@ -36,8 +35,6 @@ impl Client {
 
 pub(crate) struct Network {
     events: Receiver<Event>,
-    /// Each address has a queue and a thread, so that a slow peer delays no other.
-    peers: HashMap<String, SyncSender<Vec<u8>>>,
 }
 
 impl Network {
@@ -60,34 +57,13 @@ impl Network {
                 thread::spawn(move || drop(receive(client, serve)));
             }
         });
-        Ok(Self { events, peers: HashMap::new() })
+        Ok(Self { events })
     }
 
     /// Waits for an event, and returns all that are ready. They then share one sync.
     pub(crate) fn next_events(&self) -> Vec<Event> {
         self.events.iter().take(1).chain(self.events.try_iter().take(QUEUE_LEN)).collect()
     }
-
-    /// Drops the message if the peer's queue is full.
-    pub(crate) fn send(&mut self, address: &str, message: Vec<u8>) {
-        let queue = self.peers.entry(address.to_owned()).or_insert_with(|| {
-            let ((sender, queue), to) = (sync_channel::<Vec<u8>>(QUEUE_LEN), address.to_owned());
-            thread::spawn(move || {
-                queue.iter().fold(None, |stream, it| write(stream, &to, &it).ok())
-            });
-            sender
-        });
-        let _ = queue.try_send(message);
-    }
-}
-
-/// After an error the message is lost, and the next one opens a new connection.
-fn write(stream: Option<TcpStream>, to: &str, message: &[u8]) -> io::Result<TcpStream> {
-    let mut stream = stream.map_or_else(|| TcpStream::connect(to), Ok)?;
-    stream.set_nodelay(true)?;
-    stream.set_write_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(&[&(message.len() as u64).to_be_bytes(), message].concat())?;
-    Ok(stream)
 }
 
 /// A peer's message starts with its length, and so with a zero byte. Anything else is a line.

@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 27] = [
+const PARTS: [Part; 28] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
