@@ -49,7 +49,7 @@ pub enum Retention {
     Period(Duration),
     /// Everything, until you call [`Db::compact`](super::Db::compact).
     Manual,
-    /// Overwritten and deleted versions of this total size. A burst of writes may exceed it briefly.
+    /// Overwritten and deleted versions of this total size. A burst may exceed it briefly.
     Bytes(u64),
 }
 
