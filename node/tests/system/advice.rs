@@ -191,7 +191,7 @@ async fn a_start_with_an_incomplete_or_a_wrong_directory_destroys_nothing() {
             "rm data/vote".into(),
         ),
         (
-            "cd data/member; rm -f snap wal; mkdir snap wal; touch snap/db wal/0-0.wal".into(),
+            "cd data/member; rm -r snap wal; mkdir snap wal; touch snap/db wal/0-0.wal".into(),
             "data",
             "to use revd's state, move",
             "cd data/member; mv snap wal ../../app; touch snap".into(),
