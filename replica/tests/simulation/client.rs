@@ -446,14 +446,13 @@ impl World {
 
     /// A call times out.
     pub(crate) fn time_out(&mut self, id: CallId) -> Checked {
-        let Some(mut call) = self.clients.calls.remove(&id) else { return Ok(()) };
-        let has_new_leader =
-            std::mem::replace(&mut call.leaders, self.totals.leaders) != self.totals.leaders;
+        let Some(call) = self.clients.calls.remove(&id) else { return Ok(()) };
+        let has_new_leader = call.leaders != self.totals.leaders;
         // The server sends such a change to the new leader itself, which then responds.
         let is_forwarded = has_new_leader
             && matches!(call.what, What::Write { command: RaftCommand::Membership(_), .. });
-        // On a slow network, the timeout does not cover a leadership transfer and the call.
-        if call.must_respond && has_new_leader && !is_forwarded {
+        // On a slow network, one timeout does not cover a leadership transfer and the call. Two do.
+        if call.must_respond && has_new_leader && !is_forwarded && self.time <= call.deadline {
             self.clients.calls.insert(id, call);
             self.queue.push(self.time + self.plan.call_timeout, Event::Timeout(id));
             return Ok(());
