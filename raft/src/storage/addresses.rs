@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 
-use crate::{NodeId, RaftError};
+use super::requests::decode_entry;
+use crate::{Entry, EntryKind, Index, NodeId, RaftError};
 
 pub(super) type Addresses = BTreeMap<NodeId, String>;
 
@@ -50,4 +51,31 @@ pub(super) fn encode_change(id: NodeId, address: &str) -> Vec<u8> {
 
 pub(super) fn decode_change(payload: &[u8]) -> Option<Addresses> {
     decode(payload.strip_prefix(&[TAG])?)
+}
+
+pub(super) fn set_by(entry: &Entry) -> Addresses {
+    let change = (entry.kind == EntryKind::Configuration).then(|| decode_entry(&entry.data));
+    change.flatten().and_then(|it| decode_change(it.2)).unwrap_or_default()
+}
+
+/// The addresses in the entries that are not applied yet. A member may be at one of them already,
+/// and without a leader, as after a restart, its peers cannot learn that the entry is committed.
+#[derive(Debug, Default)]
+pub(super) struct Unapplied(Vec<(Index, NodeId, String)>);
+
+impl Unapplied {
+    /// The entry replaces all from its index on.
+    pub(super) fn append(&mut self, entry: &Entry) {
+        self.0.retain(|it| it.0 < entry.index);
+        self.0.extend(set_by(entry).into_iter().map(|(id, address)| (entry.index, id, address)));
+    }
+
+    pub(super) fn remove_through(&mut self, applied: Index) {
+        self.0.retain(|it| it.0 > applied);
+    }
+
+    /// Newest first. Only the last change can be uncommitted, so two are enough.
+    pub(super) fn of(&self, id: NodeId) -> impl Iterator<Item = &str> {
+        self.0.iter().rev().filter(move |it| it.1 == id).map(|it| it.2.as_str()).take(2)
+    }
 }

@@ -71,18 +71,20 @@ impl Storage {
     ) -> Result<(Self, InitialState, Snapshot), Error> {
         let initial = Head::new(Position::default(), initial, [].into());
         let (storage, state, head, stored) =
-            Self::open_streamed(disk, dir.as_ref(), config, initial)?;
+            Self::open_streamed(disk, dir.as_ref(), config, initial, &mut |_| {})?;
         if !head.has_state {
             return Err(storage.corrupt(SNAPSHOT, "belongs to a durable state machine"));
         }
         Ok((storage, state, Snapshot::new(head.position, head.configuration, stored.into_bytes()?)))
     }
 
+    /// Passes each entry of the log to `visit`.
     pub(super) fn open_streamed(
         disk: Arc<dyn Disk>,
         dir: &Path,
         config: &Config,
         initial: Head,
+        visit: &mut dyn FnMut(&Entry),
     ) -> Result<(Self, InitialState, Head, StoredState), Error> {
         config.validate().map_err(crate::StartError::from)?;
         let dir = disk.absolute(dir)?;
@@ -107,7 +109,7 @@ impl Storage {
         }
         let (snapshot, stored) = storage.read_snapshot()?;
         storage.saved = snapshot.position;
-        let state = storage.recover(config, &snapshot)?;
+        let state = storage.recover(config, &snapshot, visit)?;
         storage.starts += 1;
         storage.store(storage.hard_state)?;
         Ok((storage, state, snapshot, stored))
@@ -231,7 +233,12 @@ impl Storage {
     }
 
     /// Makes the log continue the snapshot, and loads it.
-    pub(super) fn recover(&self, config: &Config, snapshot: &Head) -> Result<InitialState, Error> {
+    pub(super) fn recover(
+        &self,
+        config: &Config,
+        snapshot: &Head,
+        visit: &mut dyn FnMut(&Entry),
+    ) -> Result<InitialState, Error> {
         let (Position { index, term }, (first, last)) = (snapshot.position, self.wal.bounds());
         if first > index.0 + 1 {
             return Err(self.corrupt(SNAPSHOT, "is older than the log"));
@@ -255,7 +262,9 @@ impl Storage {
             InitialState::new(config, self.hard_state, snapshot.position, configuration);
         for record in self.wal.replay(self.wal.bounds().0)? {
             let (index, record) = record?;
-            state.push(self.decode(index, record)?)?;
+            let entry = self.decode(index, record)?;
+            visit(&entry);
+            state.push(entry)?;
         }
         Ok(state)
     }

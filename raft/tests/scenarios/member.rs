@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use revd_disk::{Operation, Sim};
-use revd_raft::storage::{Driver, Error, StateMachine};
+use revd_raft::storage::{Driver, Error, Member, StateMachine};
 use revd_raft::{ChangeStep, Config, Configuration, NodeId, RaftMessage, Role, Rpc};
 use revd_sim::disk::HookedDisk;
 
@@ -247,4 +247,37 @@ fn a_member_waits_for_descriptors() {
     cluster.pass(1);
     cluster.write(1, 1);
     assert_eq!(cluster.at(0).state().0, 2);
+}
+
+/// Runs these members, each at its address, and returns which of them leads at the end.
+fn run_at(members: &mut [(&str, &mut Driver<Count>)]) -> Option<usize> {
+    for _ in 0..1_000 {
+        let mut network = Vec::new();
+        for (_, member) in members.iter_mut() {
+            member.tick();
+            Member::run(member, |to, bytes| network.push((to.address.to_owned(), bytes))).unwrap();
+        }
+        for (to, bytes) in network {
+            let recipient = members.iter_mut().find(|it| it.0 == to);
+            recipient.into_iter().for_each(|it| it.1.receive(bytes.clone()).unwrap());
+        }
+    }
+    members.iter().position(|it| it.1.raft().status().role == Role::Leader)
+}
+
+#[test]
+fn a_majority_with_a_moved_member_elects_a_leader_after_a_restart() {
+    // One member misses the move: the one that has moved, or the other one of that majority.
+    for absent in [None, Some(1), Some(2)] {
+        let mut cluster = Cluster::new(3);
+        (2..=3).for_each(|id| cluster.change(ChangeStep::AddVoter, id));
+        cluster.down = absent;
+        cluster.at(0).set_address(NodeId(2), "moved").unwrap();
+        cluster.pass(100);
+        let disks = Vec::from_iter(cluster.members.into_iter().map(|it| it.1));
+        let [mut moved, mut other] = [2, 3].map(|id| open(&disks[id - 1], id as u64));
+        let leader = run_at(&mut [("moved", &mut moved), ("host3", &mut other)]);
+        assert!(leader.is_some(), "{absent:?}");
+        assert_eq!([&moved, &other].map(|it| it.address(NodeId(2))), [Some("moved"); 2]);
+    }
 }

@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use revd_wal::disk::{Disk, Real};
 
-use super::addresses::{self, Addresses};
+use super::addresses::{self, Addresses, Unapplied};
 use super::message::Notice;
 use super::requests::{Awaited, Forwarded, Requests, encode_entry};
 use super::snapshot::{Head, NewFile};
 use super::transfer::{CatchUp, Incoming, Outgoing};
 use super::{Error, Outcome, RequestId, State, Storage};
 use crate::{
-    ChangeError, ChangeStep, ConfChange, Config, Configuration, Index, InitialState, NodeId,
+    ChangeError, ChangeStep, ConfChange, Config, Configuration, Entry, Index, InitialState, NodeId,
     Position, Raft, RaftError, RaftInput, RaftOutput, ReadId, Role,
 };
 
@@ -34,7 +34,7 @@ const REQUEST_TIMEOUTS: u64 = 5;
 pub struct Recipient<'a> {
     /// Its ID.
     pub id: NodeId,
-    /// Its address; empty if it has none.
+    /// Its address; empty if it has none. During a move, a message goes to each possible one.
     pub address: &'a str,
 }
 
@@ -55,6 +55,7 @@ pub struct Member<S: State> {
     /// A durable state may be ahead of this after a restart.
     applied: Position,
     addresses: Addresses,
+    unapplied: Unapplied,
     /// What recent senders have given as their address. Release 0.1.3 gives none.
     senders: Addresses,
     /// An index at which a peer's configuration lacks this member.
@@ -119,8 +120,10 @@ impl<S: State> Member<S> {
     ) -> Result<Self, Error> {
         let initial = Head::new(Position::default(), initial, addresses.into_iter().collect());
         initial.addresses.values().try_for_each(|address| addresses::check(address))?;
+        let mut unapplied = Unapplied::default();
+        let visit = &mut |entry: &Entry| unapplied.append(entry);
         let (storage, initial, head, stored) =
-            Storage::open_streamed(disk, dir.as_ref(), &config, initial)?;
+            Storage::open_streamed(disk, dir.as_ref(), &config, initial, visit)?;
         let mut member = Self {
             raft: start(&config, initial, &storage)?,
             requests: Requests::new(storage.starts()),
@@ -129,6 +132,7 @@ impl<S: State> Member<S> {
             state,
             applied: head.position,
             addresses: Addresses::new(),
+            unapplied,
             senders: Addresses::new(),
             removed_at: None,
             output: RaftOutput::default(),

@@ -1,5 +1,7 @@
 //! Performs the core's outputs.
 
+use std::collections::BTreeSet;
+
 use super::{Member, Recipient, propose_change};
 use crate::storage::message::{self, Notice};
 use crate::storage::requests::{Awaited, decode_entry};
@@ -51,7 +53,7 @@ impl<S: State> Member<S> {
                 break;
             }
             // Followers write their copies while this member writes its own.
-            let trailer = message::trailer(self.address(self.config.id).unwrap_or(""), None);
+            let trailer = self.trailer(None);
             std::mem::take(&mut self.output.messages)
                 .iter()
                 .for_each(|it| self.send(it, &trailer, send));
@@ -66,12 +68,25 @@ impl<S: State> Member<S> {
     }
 
     pub(super) fn send(&self, message: &RaftMessage, trailer: &[u8], send: Transport<'_>) {
-        let to = Recipient { id: message.to, address: self.address(message.to).unwrap_or("") };
-        send(to, message::encode(self.storage.cluster, message, trailer));
+        let (id, bytes) = (message.to, message::encode(self.storage.cluster, message, trailer));
+        let address = self.address(id).unwrap_or("");
+        // Any member but the leader may have missed the entry that has moved the recipient.
+        let given = self.senders.get(&id).filter(|_| self.raft.status().role != Role::Leader);
+        let stored = self.addresses.get(&id).into_iter().chain(given).map(String::as_str);
+        let others = stored.chain(self.unapplied.of(id)).filter(|it| !["", address].contains(it));
+        for address in BTreeSet::from_iter(others) {
+            send(Recipient { id, address }, bytes.clone());
+        }
+        send(Recipient { id, address }, bytes);
+    }
+
+    fn trailer(&self, notice: Option<&Notice>) -> Vec<u8> {
+        let id = self.config.id;
+        message::trailer(self.unapplied.of(id).next().or(self.address(id)).unwrap_or(""), notice)
     }
 
     pub(super) fn send_notice(&self, to: NodeId, notice: &Notice, send: Transport<'_>) {
-        let trailer = message::trailer(self.address(self.config.id).unwrap_or(""), Some(notice));
+        let trailer = self.trailer(Some(notice));
         self.send(&message::without_effect(self.config.id, to), &trailer, send);
     }
 
@@ -79,6 +94,7 @@ impl<S: State> Member<S> {
     fn write_output(&mut self) -> Result<(), Error> {
         if let Some(persist) = &self.output.persist {
             self.storage.persist(persist)?;
+            persist.entries.iter().for_each(|entry| self.unapplied.append(entry));
             self.raft.handle(RaftInput::Persisted(persist.number))?;
             self.output.persist = None;
         }
@@ -154,6 +170,7 @@ impl<S: State> Member<S> {
         self.addresses
             .retain(|id, _| *id == self.config.id || self.raft.configuration().contains(*id));
         self.addresses.extend(added.unwrap_or_default());
+        self.unapplied.remove_through(entry.index);
         Ok(is_valid)
     }
 

@@ -5,13 +5,13 @@ use std::io::{self, BufReader};
 use super::run::Transport;
 use super::{Member, start};
 use crate::storage::message::Notice;
-use crate::storage::requests::{Awaited, decode_entry};
+use crate::storage::requests::Awaited;
 use crate::storage::snapshot::{Head, StoredState};
 use crate::storage::transfer::{Outgoing, Step, TIMEOUTS_MAX};
 use crate::storage::{Error, Outcome, State, addresses};
 use crate::{
-    Configuration, EntryKind, Index, ProgressState, RaftInput, RaftMessage, RaftOutput, Rpc,
-    SnapshotOutcome, SnapshotRequest,
+    Configuration, Index, ProgressState, RaftInput, RaftMessage, RaftOutput, Rpc, SnapshotOutcome,
+    SnapshotRequest,
 };
 
 /// A snapshot is due after this many bytes of entries, whatever their number. On a small disk, it
@@ -48,17 +48,16 @@ impl<S: State> Member<S> {
             let entry =
                 record.map_err(Error::from).and_then(|it| self.storage.decode(it.0, it.1))?;
             self.apply_command(&entry)?;
-            let change =
-                decode_entry(&entry.data).filter(|_| entry.kind == EntryKind::Configuration);
-            self.addresses
-                .extend(change.and_then(|it| addresses::decode_change(it.2)).unwrap_or_default());
+            self.addresses.extend(addresses::set_by(&entry));
             self.applied = entry.position();
         }
         self.addresses.retain(|member, _| *member == id);
         let head = Head { configuration: Configuration::single_voter(id), ..self.head() };
         self.save(head.clone())?;
         self.storage.wal.reset(self.applied.index.0 + 1)?;
-        self.raft = start(&self.config, self.storage.recover(&self.config, &head)?, &self.storage)?;
+        self.unapplied.remove_through(self.applied.index);
+        let initial = self.storage.recover(&self.config, &head, &mut |_| {})?;
+        self.raft = start(&self.config, initial, &self.storage)?;
         (self.output, self.removed_at, self.failure) = (RaftOutput::default(), None, None);
         self.requests.complete_all(|_| true, || Outcome::Unknown);
         Ok(())
@@ -91,6 +90,7 @@ impl<S: State> Member<S> {
         }
         (self.applied, self.addresses, self.unsaved) =
             (head.position, head.addresses.clone(), (0, 0));
+        self.unapplied.remove_through(first);
         // A durable state needs no second copy.
         let is_copy = head.has_state && first > Index(0) && self.state.applied() == Some(first);
         if is_copy { unless_full(self.save(head)) } else { Ok(()) }
