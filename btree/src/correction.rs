@@ -26,6 +26,13 @@ pub(crate) fn add_hash(blocks: &mut [u8], len: usize) {
 
 /// Returns whether `blocks` now have the checksum `crc`. If not, they are unchanged.
 pub(crate) fn correct(blocks: &mut [u8], crc: u32) -> bool {
+    correct_if(blocks, crc, |it| {
+        it.split_last_chunk().is_some_and(|(node, end)| hash(node) == *end)
+    })
+}
+
+/// As [`correct`], for blocks without a hash, whose contents must confirm the correction.
+pub(crate) fn correct_if(blocks: &mut [u8], crc: u32, is_valid: impl Fn(&[u8]) -> bool) -> bool {
     let mut difference = checksum(blocks) ^ crc;
     if difference == 0 {
         return true;
@@ -38,7 +45,7 @@ pub(crate) fn correct(blocks: &mut [u8], crc: u32) -> bool {
         }
         if let Ok(bits) = u8::try_from(difference) {
             blocks[at] ^= bits;
-            if blocks.split_last_chunk().is_some_and(|(content, end)| hash(content) == *end) {
+            if is_valid(blocks) {
                 return true;
             }
             blocks[at] ^= bits;

@@ -53,7 +53,7 @@ pub(crate) const MAP_PAGE_BLOCKS: u32 = BLOCK_BYTES as u32 * 8;
 
 const HEADER_MAGIC: [u8; 8] = *b"revdtree";
 const SLOT_MAGIC: [u8; 8] = *b"revdroot";
-const COMMIT_MAGIC: [u8; 8] = *b"revdcomm";
+pub(crate) const COMMIT_MAGIC: [u8; 8] = *b"revdcomm";
 
 pub(crate) const HEADER_BYTES: usize = 36;
 pub(crate) const SLOT_BYTES: usize = 32;

@@ -6,14 +6,18 @@ use std::path::Path;
 
 use revd_disk::{Disk, Open};
 
+use crate::correction::correct_if;
 use crate::damage::{Damage, Place};
-use crate::format::{Commit, Pointer};
+use crate::format::{COMMIT_MAGIC, Commit, FIRST_FREE_BLOCK, Pointer, Run, SLOT_BLOCKS, Slot};
 use crate::inner::{DiskInner, InnerView};
 use crate::leaf::{LeafView, Value};
-use crate::open::{check_header, read_commit, read_slots, recover};
+use crate::open::{check_header, read_slots, recover};
 use crate::pages::Pages;
 use crate::rows::RowsView;
 use crate::{Error, Key, OpenError, Options, Table, Tree};
+
+/// Bounds the search for the end of a commit record whose root slot is lost.
+const COMMIT_BLOCKS_MAX: usize = 1 << 14;
 
 /// What [`Salvage::visit`] finds. Exhaustive, because a caller that skips a case loses data.
 #[derive(Debug)]
@@ -60,8 +64,9 @@ impl Salvage {
             Ok(found) => found.root.commit,
             Err(error) => {
                 let slots = read_slots(&pages)?.slots.into_iter();
-                let mut commits = slots.filter_map(|slot| read_commit(&pages, slot).ok());
-                commits.find(|commit| commit.store_id == options.owner).ok_or(error)?
+                let mut commits = slots.filter_map(|slot| corrected_commit(&pages, slot));
+                let found = commits.find(|commit| commit.store_id == options.owner);
+                found.or_else(|| commit_without_slot(&pages, options.owner)).ok_or(error)?
             }
         };
         Ok(Self { pages, commit })
@@ -190,6 +195,36 @@ impl Salvage {
             }
         }
     }
+}
+
+fn read_run(pages: &Pages, run: Run) -> Option<Vec<u8>> {
+    let is_in_file = u64::from(run.block) + u64::from(run.blocks) <= u64::from(pages.blocks());
+    let mut bytes = is_in_file.then(|| vec![0; run.bytes() as usize])?;
+    pages.file.read_exact_at(&mut bytes, run.offset()).ok().map(|()| bytes)
+}
+
+/// The commit record of a slot, if at most one of its bytes is wrong.
+fn corrected_commit(pages: &Pages, slot: Slot) -> Option<Commit> {
+    let decode = |bytes: &[u8]| Commit::decode(bytes).filter(|it| it.sequence == slot.sequence);
+    let mut bytes = read_run(pages, slot.commit)?;
+    correct_if(&mut bytes, slot.crc, |it| decode(it).is_some()).then(|| decode(&bytes))?
+}
+
+/// Searches the file for the commit record of a lost root slot. The vacant slot has its number.
+fn commit_without_slot(pages: &Pages, owner: [u8; 16]) -> Option<Commit> {
+    let read = |block, blocks| read_run(pages, Run { block, blocks });
+    let slots = SLOT_BLOCKS.into_iter().filter_map(|block| Slot::decode(&read(block, 1)?));
+    let [vacant] =
+        Vec::from_iter(slots).try_into().ok().filter(|it: &[Slot; 1]| it[0].is_vacant())?;
+    let start = [&COMMIT_MAGIC[..], &vacant.sequence.to_le_bytes(), &owner].concat();
+    let is_start = |block: &u32| read(*block, 1).is_some_and(|it| it.starts_with(&start));
+    let first = (FIRST_FREE_BLOCK..pages.blocks()).find(is_start)?;
+    // Only the slot had the length. A record that is too short is rejected at its first fields.
+    let mut bytes = Vec::new();
+    (first..pages.blocks()).take(COMMIT_BLOCKS_MAX).map_while(|it| read(it, 1)).find_map(|block| {
+        bytes.extend(block);
+        Commit::decode(&bytes)
+    })
 }
 
 fn lost(place: Place, error: Error) -> Result<Salvaged<'static>, Error> {

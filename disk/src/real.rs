@@ -261,6 +261,10 @@ fn open_to_lock(path: &Path) -> io::Result<fs::File> {
         .open(or_current_dir(path))
     {
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => open_dir(path),
+        // A failing disk is often mounted read-only, and its files are then salvaged.
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
+            fs::File::open(or_current_dir(path)).or(Err(error))
+        }
         opened => opened,
     }
 }

@@ -31,7 +31,10 @@ fn exactly_the_reported_keys_are_lost() {
         let losses = match salvaged {
             Err(Error::Corrupt(_)) => {
                 counts[3] += 1;
-                continue;
+                damaged.clone_from(&intact);
+                damaged[at + 40] ^= 1;
+                fs::write(&tree, &damaged).unwrap();
+                Db::salvage(&from, &to).expect("one wrong byte is corrected")
             }
             salvaged => salvaged.unwrap(),
         };
@@ -52,8 +55,8 @@ fn exactly_the_reported_keys_are_lost() {
         drop(copy);
         fs::remove_dir_all(&to).unwrap();
     }
-    // Only the root slot and the commit record are indispensable.
-    assert!(matches!(counts, [(2..), (12..), 4, 2]), "{counts:?}");
+    // Only the commit record is indispensable.
+    assert!(matches!(counts, [(4..), (12..), 4, 1]), "{counts:?}");
 
     fs::write(&tree, &intact).unwrap();
     fs::remove_dir_all(from.join("wal")).unwrap();
