@@ -101,7 +101,9 @@ fn acknowledged_writes_survive_kills_and_reach_every_watcher_at_their_revision()
     let last = written.iter().max().unwrap().0;
     for n in 0..4 {
         let events = eventually("a connection", || cluster.send(n, "watch k 1").ok());
-        let events = Vec::from_iter(events.take(last - 1).map(Result::unwrap));
+        let start = Instant::now();
+        let events = events.map(Result::unwrap).inspect(|_| assert!(start.elapsed() < LIMIT));
+        let events = Vec::from_iter(events.filter(|it| !it.is_empty()).take(last - 1));
         written
             .iter()
             .for_each(|(at, command)| assert_eq!(events[at - 2], format!("{at} {command}")));

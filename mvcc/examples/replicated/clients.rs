@@ -44,14 +44,21 @@ pub(crate) fn serve(client: &mut Client, line: &str, view: &View, hub: &Hub) -> 
         let start_revision = if from.is_empty() { 0 } else { from.parse()? };
         let watch =
             hub.watch(Watch { start_revision, ..Watch::new(Interval::prefix(prefix.to_owned())) });
-        while let Some(response) = watch.next_blocking(Duration::MAX)?.filter(|it| !it.canceled) {
+        loop {
+            let Some(response) = watch.next_blocking(Duration::from_secs(10))? else {
+                // Only a write shows that the client is gone.
+                writeln!(client.stream)?;
+                continue;
+            };
+            if response.canceled {
+                return Err("that revision has been compacted".into());
+            }
             for revd_mvcc::Event { is_put, kv, .. } in response.changes() {
                 let [key, value] = [&kv.key, &kv.value].map(|it| String::from_utf8_lossy(it));
                 let verb = if is_put { "put" } else { "del" };
                 writeln!(client.stream, "{} {verb} {key} {value}", kv.mod_revision)?;
             }
         }
-        return Err("that revision has been compacted".into());
     }
     Ok(match (words(line), client.request(line)?) {
         // Raft has confirmed that the store has all completed writes.
