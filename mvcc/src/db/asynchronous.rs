@@ -79,9 +79,8 @@ impl Db {
 
     /// Like [`Db::keep_alive`].
     pub fn keep_alive_async(&self, lease: LeaseId) -> Pending<()> {
-        // The lease must not expire in the queue.
-        let renewed = self.shared.inbox.renew_lease(lease);
-        self.shared.inbox.submit(0, move |writer| renewed.and_then(|()| writer.renew(lease)))
+        let renewal = self.shared.inbox.begin_renewal(lease);
+        self.shared.inbox.submit(0, move |writer| writer.renew(renewal?))
     }
 
     /// Like [`Db::revoke_lease`].

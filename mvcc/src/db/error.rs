@@ -16,8 +16,8 @@ pub type BoxError = Box<dyn StdError + Send + Sync>;
 ///
 /// After [`Error::Corrupt`] or [`Error::Io`] from a write, that write may or may not have taken
 /// effect, and all further writes fail until the store is opened again. After any other error,
-/// nothing was changed. Only [`Error::DiskFull`] may follow a compaction, if a snapshot or another
-/// program has kept its space.
+/// nothing was changed. Only [`Error::DiskFull`] may follow a compaction, if the freed space is too
+/// fragmented, or a snapshot or another program has kept it.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -131,6 +131,12 @@ impl Error {
         Self::of_body(
             format!("the transaction has panicked: {}", text.unwrap_or("no message")).into(),
         )
+    }
+
+    pub(super) fn in_transaction() -> Self {
+        let text = "this call of a `Db` would wait for the transaction that it is made in; write \
+                    through the `Transaction`, or make the call afterwards";
+        Self::Invalid(text.to_owned())
     }
 
     pub(super) fn missing(path: &Path) -> Self {

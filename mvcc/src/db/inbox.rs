@@ -1,6 +1,7 @@
 //! The writes for which no thread blocks: asynchronous ones, and the revocation of expired leases.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::Waker;
 use std::thread::{self, JoinHandle, ThreadId};
@@ -89,6 +90,19 @@ impl Inbox {
         self.changed.notify_one();
     }
 
+    /// Makes a lease known whose grant is not committed yet. Its timer starts with the commit.
+    pub(super) fn add_lease(&self, id: LeaseId, ttl: Duration) {
+        self.state.lock().suspend(id, ttl);
+    }
+
+    /// Keeps a lease from expiring while its renewal waits for other writes.
+    pub(super) fn begin_renewal(self: &Arc<Self>, id: LeaseId) -> Result<Renewal> {
+        let mut state = self.state.lock();
+        let ttl = state.unschedule(id).ok_or(Error::LeaseNotFound(id))?;
+        state.suspend(id, ttl);
+        Ok(Renewal { inbox: Arc::clone(self), id })
+    }
+
     pub(super) fn renew_lease(&self, id: LeaseId) -> Result<()> {
         let mut state = self.state.lock();
         let ttl = state.unschedule(id).ok_or(Error::LeaseNotFound(id))?;
@@ -129,8 +143,28 @@ impl Inbox {
     }
 }
 
+/// Dropping it restarts the lease at its full TTL.
+pub(super) struct Renewal {
+    inbox: Arc<Inbox>,
+    pub(super) id: LeaseId,
+}
+
+impl Drop for Renewal {
+    fn drop(&mut self) {
+        // The lease may have been revoked meanwhile.
+        let _ = self.inbox.renew_lease(self.id);
+        self.inbox.changed.notify_one();
+    }
+}
+
 impl State {
+    /// Records a lease without a timer.
+    fn suspend(&mut self, id: LeaseId, ttl: Duration) {
+        self.leases.insert(id, (ttl, Instant::now() + ttl));
+    }
+
     fn schedule(&mut self, id: LeaseId, ttl: Duration, left: Duration) {
+        self.unschedule(id);
         let deadline = Instant::now() + left;
         self.leases.insert(id, (ttl, deadline));
         self.deadlines.insert((deadline, id));
@@ -208,6 +242,14 @@ pub(super) fn run(shared: Arc<Shared>) {
 
 /// A caller with many writes is woken once, and then finds all their results.
 fn complete(completions: Vec<Completion>, committed: &Result<()>) {
-    let wakers = completions.into_iter().filter_map(|complete| complete(committed.clone()));
-    Vec::from_iter(wakers).into_iter().for_each(Waker::wake);
+    let fill = |complete: Completion| contain_panic(|| complete(committed.clone()))?;
+    for waker in Vec::from_iter(completions.into_iter().filter_map(fill)) {
+        contain_panic(|| waker.wake());
+    }
+}
+
+/// A waker and the destructor of a result are the application's code. They must not end the thread
+/// on which all later writes depend.
+fn contain_panic<T>(call: impl FnOnce() -> T) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(call)).ok()
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::error::{Error, Result};
 use super::format::Group;
+use super::inbox::Renewal;
 use super::writer::Writer;
 use crate::store::{KeyWrite, put_space};
 use crate::{
@@ -68,18 +69,19 @@ impl Writer {
         self.apply(lease, |store| store.grant(lease, ttl))?;
         self.progress.last_lease = lease.0;
         self.group.granted.push((lease, ttl));
+        self.inbox.add_lease(lease, seconds(ttl));
         self.store_deadline(lease)
     }
 
     pub(super) fn revoke(&mut self, lease: LeaseId) -> Result<()> {
         self.apply(lease, |store| store.revoke(lease))?;
         self.group.revoked.push(lease);
+        self.inbox.end_lease(lease);
         self.run(|store| store.delete_row(DEADLINES, row(lease))).map(drop)
     }
 
-    /// The second part of a renewal, which may have waited for other writes.
-    pub(super) fn renew(&mut self, lease: LeaseId) -> Result<()> {
-        self.inbox.renew_lease(lease).and_then(|()| self.store_deadline(lease))
+    pub(super) fn renew(&mut self, renewal: Renewal) -> Result<()> {
+        self.inbox.renew_lease(renewal.id).and_then(|()| self.store_deadline(renewal.id))
     }
 
     /// Records that the lease's TTL starts now.

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -33,6 +33,9 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The history may take as much of the disk as is still free, and at least this.
 const SHARED_DISK_BYTES_MIN: u64 = 16 << 20;
 
+/// Between two rounds, writes may take an eighth of the free space, and at least this.
+const GROWTH_BYTES_MIN: u64 = 1 << 20;
+
 const SWEEPS_PER_ROUND: usize = 32;
 
 /// Concurrent appends can keep adding to the WAL's maintenance, which must not delay a checkpoint.
@@ -44,6 +47,8 @@ pub(super) struct Maintenance {
     schedule: Mutex<Schedule>,
     /// Whether there was a write since the last round began.
     is_due: AtomicBool,
+    /// The size of the store beyond which a writer waits for the next round.
+    bytes_max: AtomicU64,
     is_closed: Mutex<bool>,
     woken: Condvar,
 }
@@ -110,6 +115,19 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
+/// Wakes the thread. On a small disk, a fast writer could take all space before that thread has
+/// compacted, so it then runs a round itself.
+pub(super) fn after_write(shared: &Shared) {
+    let maintenance = &shared.maintenance;
+    maintenance.wake();
+    let is_behind = || shared.bytes_in_use.load(SeqCst) > maintenance.bytes_max.load(SeqCst);
+    if shared.options.maintains_in_background && is_behind() {
+        let mut schedule = maintenance.schedule.lock();
+        // The write has succeeded, and the next one reports a failure.
+        let _ = is_behind().then(|| schedule.round(shared, Duration::ZERO, 0));
+    }
+}
+
 /// Returns freed memory to the system. Returns when to look for dropped snapshots.
 fn on_idle(shared: &Shared) -> Result<Option<Instant>> {
     let (has_freed, stats) = shared
@@ -133,9 +151,11 @@ impl Schedule {
     /// `now` and `spare_max` are for [`Store::keep_spare`](crate::Store::keep_spare).
     fn round(&mut self, shared: &Shared, now: Duration, spare_max: u64) -> Result<bool> {
         let free = shared.options.disk.free_bytes(&shared.tree_path).unwrap_or(u64::MAX);
+        let used = shared.bytes_in_use.load(SeqCst);
+        shared.maintenance.bytes_max.store(used + GROWTH_BYTES_MIN.max(free / 8), SeqCst);
         // A backup that fills the disk fails, and returns its space.
-        let is_copying = free < shared.bytes_in_use.load(SeqCst)
-            && shared.between_writes(|writer| Ok(writer.backups.is_locked()))?;
+        let is_copying =
+            free < used && shared.between_writes(|writer| Ok(writer.backups.is_locked()))?;
         let share = if is_copying { u64::MAX } else { free.max(SHARED_DISK_BYTES_MIN) };
         let floor = self.floor_by_bytes(shared, share);
         let (wal, has_compacted, is_compacting, has_surplus) = shared.between_writes(|writer| {

@@ -401,11 +401,11 @@ impl Db {
     /// # Errors
     /// [`Error::LeaseNotFound`].
     pub fn keep_alive(&self, lease: LeaseId) -> Result<()> {
-        self.shared.inbox.renew_lease(lease)?;
-        match self.shared.options.stores_deadlines {
-            true => self.shared.write(|writer| writer.renew(lease)),
-            false => Ok(()),
+        if !self.shared.options.stores_deadlines {
+            return self.shared.inbox.renew_lease(lease);
         }
+        let renewal = self.shared.inbox.begin_renewal(lease)?;
+        self.shared.write(|writer| writer.renew(renewal))
     }
 
     /// The time until a lease expires.

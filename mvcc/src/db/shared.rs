@@ -101,7 +101,7 @@ impl Shared {
         } else {
             self.commit(&mut locked)?;
             drop(locked);
-            self.maintenance.wake();
+            maintenance::after_write(self);
         }
         result
     }
@@ -156,12 +156,8 @@ impl Shared {
 
     /// Fails in the body of a transaction, where waiting for the writer would be a deadlock.
     fn check_unlocked(&self) -> Result<()> {
-        if self.holder.load(Relaxed) != this_thread() {
-            return Ok(());
-        }
-        let text = "this call of a `Db` would wait for the transaction that it is made in; write \
-                    through the `Transaction`, or make the call afterwards";
-        Err(Error::Invalid(text.to_owned()))
+        let is_in_body = self.holder.load(Relaxed) == this_thread();
+        if is_in_body { Err(Error::in_transaction()) } else { Ok(()) }
     }
 
     fn lock(&self) -> Result<Locked<'_>> {

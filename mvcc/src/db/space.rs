@@ -50,12 +50,12 @@ impl Writer {
         let (quota, is_manual) = (self.quota, self.retention == Retention::Manual);
         Ok(!is_manual
             && self.run(|store| {
-                let used = store.bytes_in_use();
-                let history =
-                    store.history_bytes(estimate.bytes + used.saturating_sub(quota.bytes()) + 1)?;
-                let bytes = estimate.bytes.saturating_sub(history);
-                Ok(quota.admits(used.saturating_sub(history), estimate.bytes)
-                    && (bytes == 0 || store.has_space(SpaceEstimate { bytes, ..estimate })?))
+                let (used, missing) = (store.bytes_in_use(), store.missing_bytes(estimate)?);
+                let excess = (used + estimate.bytes).saturating_sub(quota.bytes());
+                // The tree reports one shortage at a time. A further one may have the write's size.
+                let needed = missing.map_or(0, |missing| missing + estimate.bytes);
+                let history = store.history_bytes(excess.max(needed) + 1)?;
+                Ok(quota.admits(used.saturating_sub(history), estimate.bytes) && needed <= history)
             })?)
     }
 

@@ -135,9 +135,13 @@ impl Iterator for Watcher {
     type Item = Result<Event>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        // No write is published before the body of a transaction returns.
+        let deadline = super::transaction::base(&self.path).map(|_| Instant::now());
         loop {
-            if let Poll::Ready(next) = self.block(None) {
-                return next;
+            match self.block(deadline) {
+                Poll::Ready(next) => return next,
+                Poll::Pending if deadline.is_some() => return Some(Err(Error::in_transaction())),
+                Poll::Pending => {}
             }
         }
     }

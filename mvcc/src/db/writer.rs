@@ -182,11 +182,10 @@ impl Writer {
         self.progress.groups += 1;
         let durable = self.log().and_then(|is_logged| if is_logged { Ok(()) } else { self.save() });
         durable.map_err(|error| self.fail(error))?;
-        let Group { granted, revoked, .. } = std::mem::take(&mut self.group);
-        for (id, ttl) in granted {
+        let granted = std::mem::take(&mut self.group).granted.into_iter();
+        for (id, ttl) in granted.filter(|(id, _)| self.store.lease(*id).is_some()) {
             self.inbox.start_lease(id, seconds(ttl), seconds(ttl));
         }
-        revoked.into_iter().for_each(|id| self.inbox.end_lease(id));
         self.store.publish();
         Ok(())
     }

@@ -100,12 +100,19 @@ impl Store {
     /// # Errors
     /// [`Fatal`] if the file system fails for another reason. The store must no longer be used.
     pub fn has_space(&mut self, estimate: SpaceEstimate) -> Result<bool, Fatal> {
+        Ok(self.missing_bytes(estimate)?.is_none())
+    }
+
+    /// The least that the disk lacks for a write. `None` if the write fits.
+    pub(crate) fn missing_bytes(&mut self, estimate: SpaceEstimate) -> Result<Option<u64>, Fatal> {
         // The estimate may be a sum of many writes. Each checks its own longest value later.
         let mean = estimate.bytes / estimate.long.max(1);
         match self.poison_on_error(|store| store.admit_with_longest(estimate, mean, Reserve::Whole))
         {
-            Ok(()) => Ok(true),
-            Err(Fatal::Full { .. }) => Ok(false),
+            Ok(()) => Ok(None),
+            Err(Fatal::Full { needed_bytes, free_bytes }) => {
+                Ok(Some(needed_bytes.saturating_sub(free_bytes)))
+            }
             Err(fatal) => Err(fatal),
         }
     }

@@ -1,6 +1,7 @@
 //! Leases in transactions, in async code and across restarts.
 
 use std::pin::Pin;
+use std::sync::mpsc::channel;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -81,4 +82,35 @@ fn a_stream_has_the_deletion_that_a_revocation_causes() {
     assert!(matches!(poll(), Poll::Ready(Some(Ok(event))) if !event.is_put));
     db.close().unwrap();
     assert!(matches!(poll(), Poll::Ready(None)));
+}
+
+#[test]
+fn a_body_sees_the_grants_and_revocations_of_its_group() {
+    let (db, (open_gate, gate)) = (new_db(), channel::<()>());
+    let (old, inner) = (db.grant_lease(HOUR).unwrap(), db.clone());
+    drop(db.transact_async(move |txn| {
+        gate.recv()?;
+        Ok(txn.revoke_lease(old).and(txn.grant_lease(HOUR))?)
+    }));
+    let seen =
+        db.transact_async(move |_| Ok([old, LeaseId(2)].map(|it| inner.time_to_live(it).is_ok())));
+    open_gate.send(()).unwrap();
+    assert_eq!(seen.wait().unwrap(), [false, true]);
+}
+
+#[test]
+fn a_lease_does_not_expire_while_its_renewal_waits_for_a_slow_write() {
+    let db = open(&Sim::new(1), Options::default().leases_expire_while_closed(true));
+    let ((open_gate, gate), ttl) = (channel::<()>(), Duration::from_secs(2));
+    let [renewed, other] = [ttl; 2].map(|ttl| db.grant_lease(ttl).unwrap());
+    drop(db.transact_async(move |_| Ok(gate.recv()?)));
+    // A full group lets the thread look for expired leases before it gets to the renewal.
+    (0..1024).for_each(|_| drop(db.put_async("key", "")));
+    let renewal = db.keep_alive_async(renewed);
+    let is_due = |lease| db.time_to_live(lease).unwrap_or_default().is_zero();
+    eventually("both deadlines", || is_due(renewed) && is_due(other));
+    open_gate.send(()).unwrap();
+    renewal.wait().unwrap();
+    assert!(db.time_to_live(other).is_err());
+    eventually("the renewed lease's expiry", || db.time_to_live(renewed).is_err());
 }

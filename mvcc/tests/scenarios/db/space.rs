@@ -5,6 +5,7 @@ use std::time::Duration;
 use revd_disk::{Disk, Open, Sim};
 use revd_mvcc::Db;
 use revd_mvcc::db::{Error, Options, Retention};
+use revd_sim::Chance;
 
 use super::{eventually, open};
 
@@ -233,4 +234,34 @@ fn current_values_do_not_count_as_history() {
     }
     db.maintain().unwrap();
     assert_eq!(db.oldest_revision(), 1);
+}
+
+#[test]
+fn a_writer_that_never_pauses_leaves_space_on_a_shared_disk() {
+    let (disk, capacity) = (Sim::new(1), 160 << 20);
+    disk.set_capacity(capacity);
+    let db = open(&disk, Options::default());
+    for _ in 0..600 {
+        db.transact(|txn| Ok((0..=255).try_for_each(|key| txn.put([key], [7; 2_000]))?)).unwrap();
+        assert!(disk.allocated() < capacity - (1 << 20), "{}", disk.allocated());
+    }
+}
+
+#[test]
+fn writes_of_all_sizes_that_a_full_disk_rejects_leave_the_history_alone() {
+    let (mut rejected, mut lost) = (0, 0);
+    for seed in 0..4 {
+        let (disk, mut rng) = (Sim::new(seed), Chance::new(seed));
+        let db = open(&disk, Options::default().background_maintenance(false));
+        db.put("key", "").unwrap();
+        disk.set_capacity(disk.allocated() + (10 << 20));
+        for _ in 0..250 {
+            let (oldest, limit) = (db.oldest_revision(), rng.pick(&[100, 20_000, 2_000_000]));
+            if db.put([rng.below(60) as u8], vec![7; rng.below(limit) as usize]).is_err() {
+                rejected += 1;
+                lost += u32::from(db.oldest_revision() != oldest);
+            }
+        }
+    }
+    assert!(rejected > 100 && lost == 0, "{lost} of {rejected}");
 }

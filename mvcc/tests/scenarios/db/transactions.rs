@@ -7,7 +7,7 @@ use revd_disk::Sim;
 use revd_mvcc::db::{Error, Options, Transaction};
 use revd_sim::Chance;
 
-use super::{list, new_db, open};
+use super::{eventually, list, new_db, open};
 
 #[test]
 fn reads_of_the_db_in_a_body_see_the_earlier_writes_of_its_group() {
@@ -134,4 +134,30 @@ fn the_store_can_be_opened_again_once_a_body_with_the_last_clone_has_ended() {
         open_gate.send(()).unwrap();
         assert_eq!(pending.wait().unwrap(), revision);
     }
+}
+
+#[test]
+fn a_body_that_would_wait_for_a_change_gets_an_error() {
+    let db = new_db();
+    let mut watcher = db.watch("key", 0).unwrap();
+    db.put("key", "").unwrap();
+    let [ready, later] = db.transact(|_| Ok([(); 2].map(|()| watcher.next().unwrap()))).unwrap();
+    assert!(ready.is_ok() && matches!(later, Err(Error::Invalid(_))));
+}
+
+#[test]
+fn a_result_that_panics_in_its_destructor_stops_no_later_write() {
+    struct Unwanted;
+    impl Drop for Unwanted {
+        fn drop(&mut self) {
+            panic!("in a destructor");
+        }
+    }
+    let (db, (open_gate, gate)) = (new_db(), channel::<()>());
+    drop(db.transact_async(move |_| Ok(gate.recv().map(|()| Unwanted)?)));
+    drop(db.put_async("key", ""));
+    open_gate.send(()).unwrap();
+    eventually("the first put", || db.revision() == 2);
+    drop(db.put_async("key", ""));
+    eventually("the second put", || db.revision() == 3);
 }
