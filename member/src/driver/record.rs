@@ -55,7 +55,8 @@ impl RecordFile {
         }
         self.deployment.update(|admission| admission.open(status.id.0, record, stored));
         if self.deployment.admission().has_just_moved() && !consensus.is_lone() {
-            report_move(status.id.0, &placement);
+            let is_only_voter = consensus.configuration().voters() == [status.id];
+            report_move(status.id.0, &placement, is_only_voter);
         }
         self.maintain(consensus, machine, Instant::now());
         Ok(self)
@@ -85,9 +86,13 @@ fn share_address(listed: &[String], own: &[String]) -> bool {
     own.iter().any(|url| listed.has_endpoint(url) == Ok(true))
 }
 
-fn report_move(member: u64, placement: &Placement) {
+fn report_move(member: u64, placement: &Placement, is_only_voter: bool) {
     let remedy = match placement.is_self_managed {
         true => "keep one of the former addresses in --cluster-peers".to_owned(),
+        // It elects itself at once, so it cannot return to its former incarnation.
+        false if is_only_voter => {
+            "remove each learner, and add it again with an empty data directory".to_owned()
+        }
         false => format!(
             "run `revctl member update {member:x} --peer-urls={}` against the others. If they \
              have no quorum, restart it with their current URLs in --initial-cluster",

@@ -3,7 +3,8 @@
 //!
 //! There is one exception. If neither the member list nor its flags connect a member at a new
 //! address with its peers, revd waits for `member update`. It may be a copy, whose votes would let
-//! the original's cluster lose acknowledged writes.
+//! the original's cluster lose acknowledged writes. The only voter continues instead, but without
+//! its learner, whose log a copy would replace with its own writes.
 
 mod deployment;
 mod steps;
@@ -111,4 +112,16 @@ async fn host_names_and_stale_lists_eject_no_member() {
 #[ignore = "full tier: cargo xtask full"]
 async fn both_directories_can_be_moved_and_copied() {
     survives(true, &Tool::ALL.map(|tool| Step::Relocate(0, tool))).await;
+}
+
+#[tokio::test]
+async fn the_only_voter_moves_with_stale_flags_and_gets_its_learner_back_as_advised() {
+    let mut revd = revd(false);
+    revd.confirms_moves = true;
+    let (add, stale) = (Step::Add { is_learner: true }, Some(Listed::Others));
+    for step in [Step::RestartAll, Step::Force(0), add, Step::Move(0, Update::Never, stale)] {
+        revd.run(step).await.unwrap_or_else(|why| panic!("{step:?}: {why}"));
+    }
+    let log = revd.nodes[0].process.as_ref().unwrap().read_log();
+    assert!(log.contains("remove each learner, and add it again"), "{log}");
 }

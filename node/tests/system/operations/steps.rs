@@ -176,8 +176,14 @@ impl Deployment {
             self.list(n, Listed::All);
             self.start(n, &[])?;
         }
-        if update == Update::After || (self.confirms_moves && self.may_be_copy(n)) {
+        let is_copy = self.confirms_moves && self.may_be_copy(n);
+        if update == Update::After || is_copy {
             self.update(n).await?;
+        }
+        if is_copy && n == 0 && self.nodes.get(1).is_some_and(|it| it.is_learner) {
+            // The log's advice for the only voter.
+            self.remove(1).await?;
+            self.add(true).await?;
         }
         Ok(())
     }
