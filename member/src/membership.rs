@@ -60,6 +60,7 @@ fn count_voters_except(handle: &Handle, id: u64) -> (usize, usize) {
 /// any member if too few voters are connected. A single-member cluster may always grow. Unlike in
 /// etcd, a learner does not count towards the new quorum, so it can replace a voter that is down.
 fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
+    check_no_foreign_url(handle)?;
     if !handle.member_config().strict_reconfig_check {
         return Ok(());
     }
@@ -75,6 +76,24 @@ fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
         return Err(CallError::Unhealthy);
     }
     Ok(())
+}
+
+/// The members of a copy do not dial the original's URLs in their member list. A new member knows
+/// nothing of the copy, and would dial them: as a leader, it could replace the original's log.
+fn check_no_foreign_url(handle: &Handle) -> Result<(), CallError> {
+    let (members, own) = (handle.members(), handle.status().member_id);
+    let admission = handle.shared.routes.deployment.admission();
+    let is_foreign = |url: &String| admission.is_foreign(url, false);
+    let left = members.iter().find(|it| it.id != own && it.peer_urls.iter().any(is_foreign));
+    // Self-managed members prove their deployment with its secret.
+    let Some(left) = left.filter(|_| !admission.placement().is_self_managed) else { return Ok(()) };
+    drop(admission);
+    tracing::warn!(
+        "rejecting a new member, because member {id:x} still has its URL from before this cluster \
+         was moved or copied; start it at its new URL, or run `revctl member remove {id:x}`",
+        id = left.id
+    );
+    Err(CallError::Unhealthy)
 }
 
 /// Rejects the removal of a voter if too few of the remaining voters have started, or if the voter
