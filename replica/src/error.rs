@@ -54,7 +54,10 @@ pub enum OpenError {
     Removed(u64),
     /// A new cluster cannot be forced from this member, because it is still recovering from its
     /// peers.
-    #[error("cannot force a new cluster: this member is recovering lost data; use another member")]
+    #[error(
+        "cannot force a new cluster: this member is recovering lost data; use another member. \
+         Without one, run `revctl salvage --force-new-cluster DATA-DIR NEW-DIR`"
+    )]
     Refilled,
     /// The initial members are not a valid configuration: an id occurs twice.
     #[error("the initial members are not a valid configuration: {0}")]

@@ -135,7 +135,9 @@ pub use self::{
 pub mod internal {
     pub use crate::error::RESTORE_OR_SALVAGE;
     pub use crate::event_loop::*;
-    pub use crate::recovery::salvage::{Salvaged, salvage, salvaged_members, table_contents};
+    pub use crate::recovery::salvage::{
+        Salvaged, quarantined_files, salvage, salvaged_members, table_contents,
+    };
     pub use crate::state::prefetch::run_prefetch;
 }
 

@@ -47,7 +47,8 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
     if report.is_refilled {
         tracing::warn!(
             "this member is recovering from its peers; until it has caught up, it does not vote, \
-             acknowledge entries or serve clients"
+             acknowledge entries or serve clients. If its intact peers are no quorum, restart one \
+             of them with --force-new-cluster"
         );
     }
     quota(config);

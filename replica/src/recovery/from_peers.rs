@@ -48,7 +48,7 @@ const MARKER_FILE: &str = "refill";
 /// The name of the quarantine directory for corrupt files.
 pub const DAMAGED: &str = "damaged";
 /// The suffix of a corrupt file that is quarantined in place.
-const QUARANTINE_SUFFIX: &str = ".damaged";
+pub(super) const QUARANTINE_SUFFIX: &str = ".damaged";
 
 /// The part of its data that a member has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Makes a single-member cluster from all that is intact in the files of a stopped member.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use prost::Message;
@@ -10,6 +10,7 @@ use revd_mvcc::{Losses, Store, Table};
 use revd_raft::{HardState, Index};
 
 use super::force_new_cluster::{apply_through, remove_others};
+use super::from_peers::{DAMAGED, QUARANTINE_SUFFIX};
 use super::recover::{self, TREE_FILE};
 use crate::Identity;
 use crate::error::OpenError;
@@ -90,6 +91,24 @@ pub fn salvage(
     let forced = Opening { is_forced: true, ..Opening::default() };
     Record::open(None, &Placement::default(), &forced).store(&**disk, to)?;
     Ok(Salvaged { losses, revision, keys, replayed_after, removed })
+}
+
+/// The former name and the path of each file that the member in `dir` has set aside.
+///
+/// # Errors
+/// If a directory cannot be listed.
+pub fn quarantined_files(
+    disk: &dyn Disk,
+    dir: &Path,
+    wal: &Path,
+) -> Result<Vec<(String, PathBuf)>, revd_disk::Error> {
+    let mut files = Vec::new();
+    for (dir, suffix) in [(&*dir.join(DAMAGED), ""), (wal, QUARANTINE_SUFFIX)] {
+        let names = if disk.exists(dir)? { disk.list(dir)? } else { Vec::new() };
+        let former = |name: &String| Some((name.strip_suffix(suffix)?.to_owned(), dir.join(name)));
+        files.extend(names.iter().filter_map(former));
+    }
+    Ok(files)
 }
 
 fn owner_of(disk: &dyn Disk, wal: &Path) -> Option<Identity> {

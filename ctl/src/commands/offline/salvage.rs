@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_disk::{Disk, Real};
-use revd_replica::internal::{Salvaged, salvage, table_contents};
+use revd_replica::internal::{Salvaged, quarantined_files, salvage, table_contents};
 use revd_replica::raft_log::{store, vote};
 use revd_replica::recover::TREE_FILE;
 use revd_replica::recovery::from_peers;
@@ -75,12 +75,22 @@ fn staging_in(to: &Path) -> Work<tempfile::TempDir> {
 
 fn copy(state: &Path, wal: &Path, to: &Path) -> Work<Salvaged> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
-    if from_peers::is_under_way(&*disk, state)? {
-        return Err("the member is recovering lost data from its peers; use another member".into());
-    }
     let vote = fs::read(state.join(vote::FILE_NAME)).unwrap_or_default();
     revd_disk::replace_file(&*disk, &to.join(vote::FILE_NAME), &vote)?;
-    Ok(salvage(&disk, &state.join(TREE_FILE), wal, to)?)
+    if !from_peers::is_under_way(&*disk, state)? {
+        return Ok(salvage(&disk, &state.join(TREE_FILE), wal, to)?);
+    }
+    // Its peers may be lost too, so use the files that it has set aside to recover from them.
+    let former = to.join("former");
+    fs::create_dir(&former)?;
+    for (name, path) in quarantined_files(&*disk, state, wal)? {
+        std::os::unix::fs::symlink(disk.absolute(&path)?, former.join(name))?;
+    }
+    let trees = [former.join(TREE_FILE), state.join(TREE_FILE)];
+    let tree = trees.iter().find(|it| it.exists()).unwrap_or(&trees[1]);
+    let mut salvaged = salvage(&disk, tree, &former, to)?;
+    salvaged.losses.after_revision = Some(salvaged.revision);
+    Ok(salvaged)
 }
 
 /// The vote file comes last, because it marks a member as complete.
