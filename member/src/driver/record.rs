@@ -50,7 +50,8 @@ impl RecordFile {
         if let Some(own) =
             members.get(status.id.0).filter(|_| seems_moved(&record) && !placement.is_self_managed)
         {
-            opening.is_at_listed_address = share_address(&own.peer_urls, &placement.own_urls);
+            let urls = [&placement.own_urls, &placement.listen_urls];
+            opening.is_at_listed_address = urls.iter().any(|it| share_address(&own.peer_urls, it));
             record = Record::open(stored.clone(), &placement, &opening);
         }
         self.deployment.update(|admission| admission.open(status.id.0, record, stored));

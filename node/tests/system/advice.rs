@@ -294,3 +294,83 @@ async fn a_single_member_without_its_vote_is_salvaged() {
         starts_with_data(&mut cluster, 0).await;
     }
 }
+
+/// The flags of members at new peer URLs, of which `--initial-cluster` lists those in `listed`.
+fn at_urls(urls: &[String], n: usize, listed: std::ops::Range<usize>) -> [String; 3] {
+    let listed = Vec::from_iter(listed.map(|n| format!("m{n}={}", urls[n]))).join(",");
+    [
+        format!("--listen-peer-urls={}", urls[n]),
+        format!("--initial-advertise-peer-urls={}", urls[n]),
+        format!("--initial-cluster={listed}"),
+    ]
+}
+
+fn new_urls() -> [String; 3] {
+    [(); 3].map(|()| format!("http://127.0.0.1:{}", free_port()))
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_copy_accepts_a_new_member_only_once_it_lists_no_url_of_the_original() {
+    let cluster = Cluster::configure(3, "http", &["--strict-reconfig-check=false"]);
+    let (mut cluster, urls) = (with_data(cluster).await, new_urls());
+    let left = cluster.id(2).await;
+    (1..3).for_each(|n| cluster.kill(n));
+    for n in 0..2 {
+        cluster.start_member_with(n, &at_urls(&urls, n, 0..3).each_ref().map(String::as_str));
+    }
+    eventually(async || {
+        let members = cluster.list(0).await;
+        let moved = members.iter().filter(|it| urls.contains(&it.peer_urls[0])).count();
+        (moved == 2).then_some(()).ok_or(format!("{members:?}"))
+    })
+    .await;
+    let error = cluster.add(0, true).await.unwrap_err();
+    assert!(error.message().contains("unhealthy cluster"), "{error}");
+    cluster.remove_with_retry(0, left).await;
+    let (n, _) = cluster.add_with_retry(0).await;
+    starts_with_data(&mut cluster, n).await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn members_that_still_listen_on_their_registered_urls_have_not_moved() {
+    let (mut cluster, urls) = (with_data(Cluster::configure(3, "http", &[])).await, new_urls());
+    (1..3).for_each(|n| cluster.kill(n));
+    for n in 0..3 {
+        let [_, advertised, listed] = at_urls(&urls, n, n..n + 1);
+        cluster.start_member_with(n, &[&advertised, &listed]);
+    }
+    put_with_retry(&mut cluster.kv(0).await, "later", "v").await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_restored_directory_does_not_adopt_the_wal_of_its_predecessor() {
+    let mut cluster = Cluster::configure(1, "http", &[]);
+    use_directories(&mut cluster, "data", Some("a"));
+    let (mut cluster, restore) = (with_data(cluster).await, "revctl snapshot restore s.db");
+    let dir = cluster.members[0].dir.clone();
+    shell(&dir, &format!("revctl snapshot save --data-dir data s.db; {restore} --data-dir new"));
+    use_directories(&mut cluster, "new", Some("a"));
+    shell(&dir, command_in(&refusal(&mut cluster, 0, "as after a restore").await));
+    starts_with_data(&mut cluster, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn the_last_member_is_salvaged_although_it_has_begun_to_recover_from_its_peers() {
+    let mut cluster = with_data(Cluster::configure(3, "http", &[])).await;
+    (1..3).for_each(|n| cluster.kill(n));
+    let dir = cluster.members[0].dir.clone();
+    // The marker that a member with a damaged WAL writes before it sets the files aside.
+    shell(&dir, "mkdir data/member/revd/damaged; printf log > data/member/revd/refill");
+    cluster.start_member(0);
+    cluster.server(0).logs("this member is recovering from its peers").await;
+    cluster.kill(0);
+    cluster.members[0].flags = vec!["--force-new-cluster".into()];
+    let advice = refusal(&mut cluster, 0, "Without one, run").await;
+    shell(&dir, &command_in(&advice).replace("DATA-DIR NEW-DIR", "data new"));
+    use_directories(&mut cluster, "new", None);
+    starts_with_data(&mut cluster, 0).await;
+}

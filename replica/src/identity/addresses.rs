@@ -76,6 +76,8 @@ pub struct Placement {
     pub own_urls: Vec<String>,
     /// Changes with the cluster secret, and is too short to reveal it.
     pub secret_check: u16,
+    /// The peer URLs on which this process listens, if they are known.
+    pub listen_urls: Vec<String>,
 }
 
 impl Placement {
@@ -86,7 +88,7 @@ impl Placement {
         cluster_urls: Vec<String>,
         own_urls: Vec<String>,
     ) -> Self {
-        Self { is_self_managed, cluster_urls, own_urls, secret_check: 0 }
+        Self { is_self_managed, cluster_urls, own_urls, secret_check: 0, listen_urls: Vec::new() }
     }
 
     /// Marks the timelines that this deployment starts in an archive.

@@ -74,7 +74,7 @@ pub struct Opening {
     pub generation: u64,
     /// The addresses in the member list.
     pub listed: Addresses,
-    /// Whether the member advertises an address of its entry in that list, under whatever name.
+    /// Whether the member advertises or listens on an address of its entry, under whatever name.
     pub is_at_listed_address: bool,
     /// Whether the directory was created from a snapshot, or from etcd's files.
     pub is_restored: bool,

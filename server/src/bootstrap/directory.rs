@@ -272,6 +272,19 @@ pub enum DirectoryError {
         .0.display()
     )]
     NoVote(PathBuf),
+    /// The data directory has a WAL of its own, and `--wal-dir` has that of another one.
+    #[error(
+        "the WAL in {named} is another data directory's, and this one has its own, as after a \
+         restore; nothing was changed. Remove --wal-dir. Or, if this directory replaces the other \
+         one, run `mv {named} {named}.old && mv {found} {named}`",
+        named = named.display(), found = found.display()
+    )]
+    LogOfFormer {
+        /// The WAL that the flag names.
+        named: PathBuf,
+        /// The member's WAL.
+        found: PathBuf,
+    },
 }
 
 /// The remedy for the two causes that are common under a service manager.

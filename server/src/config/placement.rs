@@ -15,6 +15,8 @@ impl Config {
         let listed =
             listed.iter().filter(|it| self.is_initial_cluster_set || it.iter().count() > 1);
         let urls = listed.flat_map(InitialCluster::iter).flat_map(|(_, urls)| urls.to_strings());
-        Placement::new(false, urls.collect(), own)
+        let mut placement = Placement::new(false, urls.collect(), own);
+        placement.listen_urls = self.listen_peer_urls.to_strings();
+        placement
     }
 }

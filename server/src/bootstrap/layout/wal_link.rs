@@ -35,6 +35,10 @@ impl Layout {
         let has_log = |dir: &PathBuf| revd_wal::exists(disk, dir).unwrap_or(false);
         let named = self.wal_dir.iter().flat_map(|dir| [dir.join(WAL), dir.clone()]).find(has_log);
         let wal = disk.absolute(named.as_ref().unwrap_or(&linked)).map_err(failed)?;
+        // Only a WAL that was behind a link names an owner. This one is no copy of the directory's.
+        if linked == link && has_log(&link) && owner(&link).is_none() && owner(&wal).is_some() {
+            return Err(DirectoryError::LogOfFormer { named: wal, found: link });
+        }
         if let Some(owner) = other_owner(&wal, &dir) {
             return Err(DirectoryError::LogOfOther { wal, owner });
         }
