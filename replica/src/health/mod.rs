@@ -249,9 +249,15 @@ impl Monitor {
     pub(crate) fn may_leave(&self, now: Now) -> bool {
         // By then each current report was made after this member began to report its damage. So of
         // two damaged members, at least one knows of the other.
-        let is_announced = |since| now.since(since) >= 2 * self.options.election_timeout;
-        let is_intact = |it: &Report| !it.is_damaged && it.is_healthy();
-        self.damaged_since.is_some_and(is_announced) && self.peers.others_are_quorum(now, is_intact)
+        let is_announced = |timeouts| {
+            self.damaged_since
+                .is_some_and(|at| now.since(at) >= timeouts * self.options.election_timeout)
+        };
+        // A member that cannot apply an entry does not learn of new voters, so it asks its leader.
+        // That report rests on earlier ones, so it counts later.
+        let leader = self.role.leader.and_then(|id| self.peers.current(id, now));
+        (is_announced(2) && self.peers.others_are_quorum(now, Report::is_intact))
+            || (is_announced(6) && leader.is_some_and(|it| it.is_intact() && it.has_intact_quorum))
     }
 
     /// How to ask the peers for their reports now, if at all. Call it at least four times per
@@ -312,6 +318,11 @@ impl Monitor {
             has_bad_links: self.links.are_bad(now),
             is_catching_up: self.is_catching_up,
             is_damaged: self.damaged_since.is_some(),
+            has_intact_quorum: self.role.role == Role::Leader
+                && self.peers.is_quorum(|id| {
+                    id == self.peers.me
+                        || self.peers.current(id, now).is_some_and(Report::is_intact)
+                }),
             is_receiving: now < self.receiving_until,
             is_receiving_snapshot: now < self.receiving_snapshot_until,
             has_ample_quota: self.space.has_ample_quota,

@@ -22,6 +22,10 @@ impl Report {
         self.is_healthier_than(STALLED)
     }
 
+    pub(super) fn is_intact(&self) -> bool {
+        !self.is_damaged && self.is_healthy()
+    }
+
     /// Whether only its link to the leader keeps the member from serving.
     pub(super) fn is_stranded(&self) -> bool {
         self.is_cut_off && self.is_healthy()

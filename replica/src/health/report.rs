@@ -83,6 +83,8 @@ pub struct Report {
     pub is_catching_up: bool,
     /// It cannot read all of its data, and so can send no snapshot.
     pub is_damaged: bool,
+    /// It leads, and it and the other intact voters are a quorum.
+    pub has_intact_quorum: bool,
     /// It is in the middle of receiving a large message.
     pub is_receiving: bool,
     /// A part of a snapshot has recently arrived there.

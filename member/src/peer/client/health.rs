@@ -37,6 +37,7 @@ pub(crate) fn encode(member: u64, report: &Report) -> Value {
         "bad_links": report.has_bad_links,
         "catching_up": report.is_catching_up,
         "damaged": report.is_damaged,
+        "intact_quorum": report.has_intact_quorum,
         "receiving": report.is_receiving,
         "receiving_snapshot": report.is_receiving_snapshot,
         "ample_quota": report.has_ample_quota,
@@ -62,6 +63,7 @@ fn decode(response: &Value) -> Report {
     report.has_bad_links = response["bad_links"] == true;
     report.is_catching_up = response["catching_up"] == true;
     report.is_damaged = response["damaged"] == true;
+    report.has_intact_quorum = response["intact_quorum"] == true;
     report.is_receiving = response["receiving"] == true;
     report.is_receiving_snapshot = response["receiving_snapshot"] == true;
     report.has_ample_quota = response["ample_quota"] == true;
