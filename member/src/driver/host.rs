@@ -11,6 +11,7 @@ use revd_replica::v2::Moment;
 use revd_replica::{Incoming, Job, Now, Outgoing, PrefetchJob, RequestId, TreeFile};
 
 use super::commit_writer::CommitWriter;
+use super::damage_marker::DamageMarker;
 use super::jobs::{self, Jobs};
 use super::record::RecordFile;
 use super::threads::NextWrite;
@@ -28,6 +29,7 @@ pub(super) struct ServerHost {
     pub(super) next_write: NextWrite,
     pub(super) commit_writer: CommitWriter,
     pub(super) record: RecordFile,
+    pub(super) damage_marker: DamageMarker,
 
     // For logs and traces.
     pub(super) tree_dir: PathBuf,

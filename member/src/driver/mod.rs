@@ -12,6 +12,7 @@
 //! thread, against the latest state that the core thread has made visible.
 
 mod commit_writer;
+mod damage_marker;
 mod event_log;
 mod host;
 mod jobs;
@@ -53,6 +54,7 @@ pub use crate::metric::{BOUNDS, Counter, Held, Histogram, Meters};
 pub use revd_replica::internal::Ended;
 
 use self::commit_writer::CommitWriter;
+use self::damage_marker::DamageMarker;
 use self::host::ServerHost;
 use self::traces::ProposalTraces;
 use crate::clock::Clock;
@@ -153,7 +155,9 @@ impl Driver {
             logging::surviving_revision(machine.store().revision());
         }
         logging::starting(identity, &config.version, machine.members().version());
-        let (clock, loop_config) = (Clock::new(Instant::now()), config.event_loop());
+        let (clock, damage_marker) = (Clock::new(Instant::now()), DamageMarker::new(&root));
+        let loop_config =
+            internal::Config { was_damaged: damage_marker.is_set(), ..config.event_loop() };
         let health = Health::new(&loop_config, &consensus, clock);
         let fast_paths = Arc::new(internal::Shared::new(&loop_config, leases));
         let first_request = first_request_id(identity.member, unix_milliseconds());
@@ -173,6 +177,7 @@ impl Driver {
             tree_dir: dir.to_owned(),
             wal_dir: disk.link_target(&dir.join(FOLDER)).ok().flatten().unwrap_or(dir.join(FOLDER)),
             commit_writer: CommitWriter::start(CommitFile::new(disk, &root, identity), &shared)?,
+            damage_marker,
             leaderless: None,
             compaction: None,
             traces: ProposalTraces::default(),

@@ -28,7 +28,14 @@ impl ServerHost {
                 }
             }
             Event::Met { id, urls } => self.peers.meet(id.0, urls, machine.members()),
-            Event::Damage(report) => self.shared.cluster.write().damage = report.cloned(),
+            Event::Damage(report) => {
+                self.damage_marker.set(report.is_some());
+                self.shared.cluster.write().damage = report.cloned();
+            }
+            Event::Scrubbed { is_complete: true, .. } => {
+                let is_damaged = self.shared.cluster.read().damage.is_some();
+                self.damage_marker.set(is_damaged);
+            }
             Event::Committed(position) => self.commit_writer.update(position),
             Event::Ticked => {
                 self.peers.close_if_locked_out();

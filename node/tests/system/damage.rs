@@ -180,3 +180,38 @@ async fn the_advice_for_one_damaged_member_of_two_loses_nothing() {
     cluster.start_member(n);
     assert_eq!(get(&mut cluster.kv(n).await, "k3", false).await, Some(value("k3", 7_500)));
 }
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_restarted_member_finds_its_known_damage_without_a_read() {
+    let mut cluster = damaged(LARGE, 8).await;
+    cluster.start_member(0);
+    let range = pb::RangeRequest { key: "k3".into(), ..Default::default() };
+    cluster.kv(0).await.range(range).await.unwrap_err();
+    shows(&cluster, "/readyz/data_corruption", 503, "damaged data").await;
+    cluster.start_member(0);
+    cluster.connect(0).await;
+    shows(&cluster, "/readyz/data_corruption", 503, "damaged data").await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_member_that_cannot_apply_an_entry_recovers_once_a_lost_peer_is_replaced() {
+    let mut cluster = damage(grown_to(3, filled(LARGE).await).await, 8);
+    let lost = cluster.id(2).await;
+    cluster.kill(2);
+    cluster.start_member(0);
+    put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
+    if cluster.leader().await == 0 {
+        let intact = cluster.id(1).await;
+        revctl(&cluster, &format!("move-leader {intact:x}"));
+    }
+    let (peer, txn) = (&cluster.members[1], r#"value("k3") = "x"\n\nput a b\n\nput a c\n\n"#);
+    shell(&peer.dir, &format!("printf '{txn}' | revctl --endpoints {} txn", peer.client_url()));
+    shows(&cluster, "/readyz/data_corruption", 503, "damaged data").await;
+    cluster.remove_with_retry(1, lost).await;
+    let (n, _) = cluster.add_with_retry(1).await;
+    cluster.start_member(n);
+    shows(&cluster, "/readyz/data_corruption", 200, "").await;
+    assert_eq!(get(&mut cluster.kv(0).await, "k3", false).await, Some(value("k3", LARGE)));
+}

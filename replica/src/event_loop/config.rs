@@ -43,6 +43,8 @@ pub struct Config {
     pub batched_rates: RangeInclusive<f64>,
     /// The time before the first scrub.
     pub scrub_delay: Duration,
+    /// Whether the previous run has found damage. The first scrub then runs without delays.
+    pub was_damaged: bool,
     /// The time between the end of one scrub and the start of the next.
     pub scrub_interval: Duration,
     /// When Raft defers work.
@@ -86,6 +88,7 @@ impl Config {
             tick: TICK,
             batched_rates: 400.0..=4_000.0,
             scrub_delay: Duration::from_secs(600),
+            was_damaged: false,
             scrub_interval: Duration::from_secs(86_400),
             deferral: deferral::Options::default(),
             failover: failover::Options::new(nanoseconds(election_timeout)),

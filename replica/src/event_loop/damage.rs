@@ -152,7 +152,7 @@ impl Damage {
         }
     }
 
-    fn scrub_now(&mut self, now: Now) {
+    pub(super) fn scrub_now(&mut self, now: Now) {
         // The current pass may be past the damage.
         let is_in_pass = self.position != ScrubPosition::default() || self.job.is_some();
         (self.urgent_passes, self.step_at) = (1 + u8::from(is_in_pass), now);

@@ -28,9 +28,13 @@ pub(super) struct Maintenance<C: Calls> {
 
 impl<C: Calls> Maintenance<C> {
     pub(super) fn new(config: &Config, now: Now) -> Self {
+        let mut damage = Damage::new(now + config.scrub_delay);
+        if config.was_damaged {
+            damage.scrub_now(now);
+        }
         Self {
             sweeps: Sweeps::new(),
-            damage: Damage::new(now + config.scrub_delay),
+            damage,
             sizes_at: None,
             journal_at: config.journal.then_some(now),
             spare_at: Some(now),
