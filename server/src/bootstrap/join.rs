@@ -165,13 +165,15 @@ pub async fn join(config: &Config, dialler: &Dialler) -> Result<Bootstrap, JoinE
     let listed = InitialCluster::parse(&config.initial_cluster)?;
     let has_names = listed.iter().flat_map(|(_, urls)| urls).any(Url::has_dns_name);
     let mut retry = Retry::new(config.dns_wait);
-    let started = Instant::now();
+    let (started, mut urls) = (Instant::now(), other_urls(&listed, &config.name));
     loop {
-        let result = try_join(config, &listed, dialler).await;
+        let result = try_join(config, &listed, &urls, dialler).await;
         let error = match &result {
             Err(JoinError::Count { .. } | JoinError::Unmatched { .. })
                 if started.elapsed() < STALE_LIST_WAIT =>
             {
+                // A peer that cannot apply entries keeps its list, so ask the next one first.
+                urls.rotate_left(1);
                 tokio::time::sleep(STALE_LIST_RETRY_INTERVAL).await;
                 continue;
             }
@@ -190,11 +192,11 @@ pub async fn join(config: &Config, dialler: &Dialler) -> Result<Bootstrap, JoinE
 async fn try_join(
     config: &Config,
     listed: &InitialCluster,
+    peer_urls: &[String],
     dialler: &Dialler,
 ) -> Result<Bootstrap, JoinError> {
     let own_urls = listed.own_urls(config)?;
-    let MemberList { cluster, generation, members } =
-        fetch_member_list(&other_urls(listed, &config.name), dialler).await?;
+    let MemberList { cluster, generation, members } = fetch_member_list(peer_urls, dialler).await?;
     let found = members.len();
     if found != listed.iter().count() {
         return Err(JoinError::Count { listed: listed.iter().count(), found });
