@@ -212,6 +212,6 @@ async fn a_member_that_cannot_apply_an_entry_recovers_once_a_lost_peer_is_replac
     cluster.remove_with_retry(1, lost).await;
     let (n, _) = cluster.add_with_retry(1).await;
     cluster.start_member(n);
-    shows(&cluster, "/readyz/data_corruption", 200, "").await;
+    cluster.server(0).logs("this member is recovering from its peers").await;
     assert_eq!(get(&mut cluster.kv(0).await, "k3", false).await, Some(value("k3", LARGE)));
 }
