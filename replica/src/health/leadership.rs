@@ -367,8 +367,11 @@ impl Monitor {
         }
         let reached = self.peers.voters(now).count() as u32;
         let is_able = |it: &Report| is_fit(it) && it.reached >= reached;
+        // With a small MTU, the leader gets the reports of voters to which it cannot replicate.
+        let served = self.peers.voters(now).filter(|it| !it.is_stranded()).count() as u32;
+        let serves_more = |it: &Report| is_able(it) || (is_fit(it) && it.reached > served);
         let connects = |it: &Report| {
-            (is_able(it) && it.stranded > 0 && self.is_leader_established(now))
+            (serves_more(it) && it.stranded > 0 && self.is_leader_established(now))
                 || (it.reached > reached && self.reaches_more(it, now))
         };
         if let Some(to) =
