@@ -366,12 +366,14 @@ impl Monitor {
             return None;
         }
         let reached = self.peers.voters(now).count() as u32;
-        let is_able = |it: &Report| is_fit(it) && it.reached >= reached;
         // With a small MTU, the leader gets the reports of voters to which it cannot replicate.
         let served = self.peers.voters(now).filter(|it| !it.is_stranded()).count() as u32;
-        let serves_more = |it: &Report| is_able(it) || (is_fit(it) && it.reached > served);
+        let needed = reached.min(served + 1);
         let connects = |it: &Report| {
-            (serves_more(it) && it.stranded > 0 && self.is_leader_established(now))
+            (is_fit(it)
+                && it.reached >= needed
+                && it.stranded > 0
+                && self.is_leader_established(now))
                 || (it.reached > reached && self.reaches_more(it, now))
         };
         if let Some(to) =
@@ -379,8 +381,9 @@ impl Monitor {
         {
             return Some(Transfer { to, reason: Reason::Connectivity });
         }
-        let to = self
-            .best(consensus, now, |it| is_able(it) && it.is_served && self.is_preferred(it, now))?;
+        let is_better =
+            |it: &Report| it.reached >= reached && it.is_served && self.is_preferred(it, now);
+        let to = self.best(consensus, now, is_better)?;
         Some(Transfer { to, reason: Reason::Priority })
     }
 

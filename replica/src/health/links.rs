@@ -13,6 +13,9 @@ const MEMORY_TIMEOUTS: u64 = 600;
 /// fault instead, so it must get a third one eventually.
 const BACKOFF_TIMEOUTS: u64 = 60;
 
+/// A leader that stays for this many election timeouts was not replaced for this member's sake.
+const REPLACEMENT_TIMEOUTS: u64 = 10;
+
 #[derive(Debug)]
 pub(super) struct Links {
     timeout: u64,
@@ -29,7 +32,11 @@ impl Links {
     }
 
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>, now: Now) {
-        self.leader = leader.map(|id| (id, now)).or(self.leader);
+        let Some(leader) = leader else { return };
+        let previous = self.leader.replace((leader, now)).map(|(id, _)| id);
+        // A fault that has ended by itself says nothing about the links to the next leader.
+        let time = REPLACEMENT_TIMEOUTS * self.timeout;
+        self.failed.take_if(|(id, at)| Some(*id) == previous && now.since(*at) > time);
     }
 
     /// The time since this member last learned of a leader.

@@ -247,12 +247,10 @@ impl Monitor {
 
     /// Whether this damaged member may discard its files, because intact peers form a quorum.
     pub(crate) fn may_leave(&self, now: Now) -> bool {
+        let Some(since) = self.damaged_since else { return false };
         // By then each current report was made after this member began to report its damage. So of
         // two damaged members, at least one knows of the other.
-        let is_announced = |timeouts| {
-            self.damaged_since
-                .is_some_and(|at| now.since(at) >= timeouts * self.options.election_timeout)
-        };
+        let is_announced = |timeouts| now.since(since) >= timeouts * self.options.election_timeout;
         // A member that cannot apply an entry does not learn of new voters, so it asks its leader.
         // That report rests on earlier ones, so it counts later.
         let leader = self.role.leader.and_then(|id| self.peers.current(id, now));
@@ -305,10 +303,12 @@ impl Monitor {
     #[must_use]
     pub fn report(&self, now: Now) -> Report {
         let half_timeout = self.options.election_timeout / 2;
-        let count =
-            |test: fn(&Report) -> bool| self.peers.voters(now).filter(|it| test(it)).count();
         // Otherwise the leader would blame its links for the time that this member's WAL has taken.
         let last_write = if self.is_cut_off(now) { self.work.previous_wal_write(now) } else { 0 };
+        // A leader with bad links explains why others are cut off, even if theirs count as bad.
+        let leader = self.role.leader.and_then(|id| self.peers.current(id, now));
+        let blames_leader = leader.is_some_and(|it| it.has_bad_links);
+        let counts = |it: &&Report| it.is_stranded() && (blames_leader || !it.has_bad_links);
         Report {
             priority: self.options.priority,
             delay: self.work.reported(now).max(self.own_delay(now).delay).max(last_write),
@@ -329,8 +329,8 @@ impl Monitor {
             is_backing_off: self.leadership.is_backing_off(now),
             is_settled: self.leadership.is_settled(now) && self.check.passed().is_some(),
             suspends_priorities: self.leadership.suspends_priorities(now),
-            reached: count(|_| true) as u32,
-            stranded: count(|it| it.is_stranded() && !it.has_bad_links) as u32,
+            reached: self.peers.voters(now).count() as u32,
+            stranded: self.peers.voters(now).filter(counts).count() as u32,
         }
     }
 

@@ -99,7 +99,7 @@ pub struct Report {
     pub suspends_priorities: bool,
     /// The number of other voters whose reports it receives.
     pub reached: u32,
-    /// How many of those are cut off, although their own work is on time and their links are not
-    /// known to be bad.
+    /// How many of those are cut off, although their own work is on time. Those with bad links
+    /// count only if the leader has bad links too.
     pub stranded: u32,
 }

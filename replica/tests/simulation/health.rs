@@ -4,7 +4,7 @@ use revd_replica::{Bug, RaftCommand, with_bug};
 use revd_sim::{Chance, Checked, Time};
 
 use crate::event::{Event, MS, SECOND};
-use crate::lasting::Lasting;
+use crate::lasting::{Connection, Lasting};
 use crate::member::id;
 use crate::plan::Plan;
 use crate::world::World;
@@ -155,6 +155,93 @@ fn priority_does_not_move_leadership_to_a_member_that_reaches_fewer_voters() {
         world.begin_lasting(1, Lasting::CutFrom(0));
         world.pass(40 * SECOND).unwrap();
         assert_eq!((world.leader(), world.totals.leaders), (Some(2), 1), "seed {seed}");
+    }
+}
+
+/// Blocks the entries and reads that `from` sends to `to`, as a packet above the MTU does. Surveys
+/// and heartbeats still pass.
+fn block_appends(world: &mut World, from: usize, to: usize) {
+    world.members[to].lasting = Some(Lasting::SmallMtu);
+    world.streams.insert(((from, to), Connection::Appends), Time::MAX);
+}
+
+/// Members without clients, whose messages are all small.
+fn quiet_world(seed: u64, voters: usize) -> World {
+    let mut world = world(seed, &vec![0; voters]);
+    world.clients.quiet = true;
+    world.pass(2 * SECOND).unwrap();
+    world
+}
+
+fn transfer(world: &mut World, to: usize) {
+    let leader = world.leader().unwrap();
+    world.members[leader].process_mut().transfer(id(to));
+    world.until("the transfer ends", SECOND, |world| world.leader() == Some(to)).unwrap();
+    world.pass(2 * SECOND).unwrap();
+}
+
+/// Blocks a follower's connection to the leader, and requires a new leader.
+fn assert_leader_gives_way(world: &mut World, follower: usize, case: &str) {
+    let leader = world.leader().unwrap();
+    block_appends(world, follower, leader);
+    let is_replaced = |world: &World| world.leader().is_some_and(|it| it != leader);
+    world.until(case, 5 * SECOND, is_replaced).unwrap();
+}
+
+/// Gives a follower a fault for which no other leader would help.
+fn cut_off_for_a_while(world: &mut World, follower: usize) {
+    let leader = world.leader().unwrap();
+    world.begin_lasting(follower, Lasting::SmallMtu);
+    world.streams.insert(((follower, leader), Connection::Appends), Time::MAX);
+    // The only other voter cannot take over meanwhile.
+    let other = 3 - leader - follower;
+    world.begin_lasting(other, Lasting::CutFrom(follower));
+    world.until("it is cut off", 5 * SECOND, |world| is_unavailable(world, follower)).unwrap();
+    world.end_faults();
+    world.streams.clear();
+    world.until("it serves", 5 * SECOND, |world| !is_unavailable(world, follower)).unwrap();
+    assert_eq!(world.leader(), Some(leader));
+}
+
+#[test]
+fn a_fault_that_has_ended_does_not_count_against_a_follower_under_the_next_leader() {
+    for seed in seeds() {
+        let mut world = quiet_world(seed, 3);
+        let [follower, next] = [1, 2].map(|offset| (world.leader().unwrap() + offset) % 3);
+        cut_off_for_a_while(&mut world, follower);
+        world.pass(20 * SECOND).unwrap();
+        transfer(&mut world, next);
+        assert_leader_gives_way(&mut world, follower, &format!("seed {seed}: a new leader"));
+    }
+}
+
+#[test]
+fn a_leader_with_bad_links_gives_way_for_a_follower_with_bad_links() {
+    for seed in seeds() {
+        let mut world = quiet_world(seed, 3);
+        let [a, b, c] = [0, 1, 2].map(|offset| (world.leader().unwrap() + offset) % 3);
+        // Each of `b` and `c` is cut off from two leaders in a row.
+        for (follower, next) in [(b, c), (b, a), (c, b), (c, a)] {
+            cut_off_for_a_while(&mut world, follower);
+            transfer(&mut world, next);
+        }
+        let has_bad_links = |idx: usize| {
+            world.members[idx].process().host.monitor(|it, now| it.report(now).has_bad_links)
+        };
+        assert_eq!([a, b, c].map(has_bad_links), [false, true, true], "seed {seed}");
+        transfer(&mut world, b);
+        assert_leader_gives_way(&mut world, c, &format!("seed {seed}: a new leader"));
+    }
+}
+
+#[test]
+fn a_leader_gives_way_to_a_voter_that_reaches_fewer_voters_but_would_serve_more() {
+    for seed in seeds() {
+        let mut world = quiet_world(seed, 5);
+        let [leader, a, b, c, d] = [0, 1, 2, 3, 4].map(|it| (world.leader().unwrap() + it) % 5);
+        world.begin_lasting(c, Lasting::CutFrom(d));
+        block_appends(&mut world, a, leader);
+        assert_leader_gives_way(&mut world, b, &format!("seed {seed}: a new leader"));
     }
 }
 
