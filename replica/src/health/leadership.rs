@@ -275,7 +275,9 @@ impl Monitor {
         if is_unable && self.fault.is_some() {
             self.resign(consensus, transfer.to, now);
         } else if consensus.handle(RaftInput::Transfer(transfer.to)).is_ok() {
-            self.leadership.attempt = Some((transfer, now.plus(timeout / 2)));
+            // A leader that accepts entries again while its successor campaigns cannot vote for it.
+            let deadline = now.plus(timeout / 2 + self.check.allowance());
+            self.leadership.attempt = Some((transfer, deadline));
         }
     }
 

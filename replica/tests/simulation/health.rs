@@ -129,6 +129,24 @@ fn leadership_stays_if_all_members_are_far_apart() {
 }
 
 #[test]
+fn a_transfer_between_distant_members_that_are_just_a_quorum_takes_one_election() {
+    for seed in seeds() {
+        let mut world = world_with(seed, &[0, 5, 0], 170 * MS);
+        world.begin_lasting(1, Lasting::Down);
+        let has_other_leader = |world: &World| world.leader().is_some_and(|it| it != 1);
+        world.until("another member leads", 30 * SECOND, has_other_leader).unwrap();
+        world.end_faults();
+        world.pass(3 * SECOND).unwrap();
+        let (before, other) = (term(&world), 2 - world.leader().unwrap());
+        world.begin_lasting(other, Lasting::Down);
+        world
+            .until("the highest priority leads", 30 * SECOND, |it| it.leader() == Some(1))
+            .unwrap();
+        assert_eq!(term(&world), before + 1, "seed {seed}");
+    }
+}
+
+#[test]
 fn leadership_follows_priority_among_the_healthy_members() {
     for seed in seeds() {
         let mut world = world(seed, &[-1, 5, 0]);
