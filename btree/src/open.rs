@@ -212,6 +212,8 @@ fn write_first_checkpoint(tree: &mut Tree, metadata: &[u8]) -> Result<(), Error>
 /// The valid slots that are not vacant, newest first.
 pub(crate) struct Slots {
     pub(crate) slots: Vec<Slot>,
+    /// The number in the vacant slot, if there is one.
+    pub(crate) vacant: Option<u64>,
     /// The first corruption found in either slot.
     corruption: Option<Corruption>,
 }
@@ -246,7 +248,8 @@ pub(crate) fn read_slots(pages: &Pages) -> Result<Slots, Error> {
         }
     }
     let newest = slots.iter().filter(|slot| !slot.is_vacant()).map(|slot| slot.sequence).max();
-    if let Some(vacant) = slots.iter().find(|slot| slot.is_vacant())
+    let vacant = slots.iter().copied().find(|slot| slot.is_vacant());
+    if let Some(vacant) = vacant
         && Some(vacant.sequence) != newest
     {
         let (block, found) = (SLOT_BLOCKS[vacant.index()], newest.unwrap_or(0));
@@ -255,12 +258,12 @@ pub(crate) fn read_slots(pages: &Pages) -> Result<Slots, Error> {
     }
     slots.retain(|slot| !slot.is_vacant());
     slots.sort_by_key(|slot| std::cmp::Reverse(slot.sequence));
-    Ok(Slots { slots, corruption })
+    Ok(Slots { slots, vacant: vacant.map(|it| it.sequence), corruption })
 }
 
 /// Finds the newest intact checkpoint.
 pub(crate) fn recover(pages: &Pages, slots: Slots, store_id: [u8; 16]) -> Result<Recovered, Error> {
-    let Slots { slots, mut corruption } = slots;
+    let Slots { slots, mut corruption, .. } = slots;
     let mut roots = Vec::new();
     for slot in slots {
         // Only the newest checkpoint can be torn. Its predecessor was durable before it began.
@@ -480,16 +483,22 @@ fn check_map_end(pages: &Pages, map: &[MapPage]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads the commit record of a slot.
-pub(crate) fn read_commit(pages: &Pages, slot: Slot) -> Result<Commit, Error> {
-    let Run { block, blocks } = slot.commit;
+/// Reads the blocks of a commit record without checking them.
+pub(crate) fn read_run(pages: &Pages, run: Run) -> Result<Vec<u8>, Error> {
+    let Run { block, blocks } = run;
     let end = u64::from(block) + u64::from(blocks);
     if end > u64::from(pages.blocks()) {
         let what = "a root slot points to a commit record past the end of the file";
         return Err(pages.corrupt(block, what, u64::from(pages.blocks()), end));
     }
-    let mut bytes = vec![0; slot.commit.bytes() as usize];
-    pages.file.read_exact_at(&mut bytes, slot.commit.offset())?;
+    let mut bytes = vec![0; run.bytes() as usize];
+    pages.file.read_exact_at(&mut bytes, run.offset())?;
+    Ok(bytes)
+}
+
+/// Reads the commit record of a slot.
+pub(crate) fn read_commit(pages: &Pages, slot: Slot) -> Result<Commit, Error> {
+    let (block, bytes) = (slot.commit.block, read_run(pages, slot.commit)?);
     let found = checksum(&bytes);
     if found != slot.crc {
         let what = "checksum mismatch in a commit record";

@@ -8,16 +8,16 @@ use revd_disk::{Disk, Open};
 
 use crate::correction::correct_if;
 use crate::damage::{Damage, Place};
-use crate::format::{COMMIT_MAGIC, Commit, FIRST_FREE_BLOCK, Pointer, Run, SLOT_BLOCKS, Slot};
+use crate::format::{COMMIT_MAGIC, Commit, FIRST_FREE_BLOCK, Pointer, Run};
 use crate::inner::{DiskInner, InnerView};
 use crate::leaf::{LeafView, Value};
-use crate::open::{check_header, read_slots, recover};
+use crate::open::{Slots, check_header, read_run, read_slots, recover};
 use crate::pages::Pages;
 use crate::rows::RowsView;
 use crate::{Error, Key, OpenError, Options, Table, Tree};
 
 /// Bounds the search for the end of a commit record whose root slot is lost.
-const COMMIT_BLOCKS_MAX: usize = 1 << 14;
+const COMMIT_BYTES_MAX: usize = 64 << 20;
 
 /// What [`Salvage::visit`] finds. Exhaustive, because a caller that skips a case loses data.
 #[derive(Debug)]
@@ -62,12 +62,7 @@ impl Salvage {
         }
         let commit = match recover(&pages, read_slots(&pages)?, options.owner) {
             Ok(found) => found.root.commit,
-            Err(error) => {
-                let slots = read_slots(&pages)?.slots.into_iter();
-                let mut commits = slots.filter_map(|slot| corrected_commit(&pages, slot));
-                let found = commits.find(|commit| commit.store_id == options.owner);
-                found.or_else(|| commit_without_slot(&pages, options.owner)).ok_or(error)?
-            }
+            Err(error) => damaged_commit(&pages, options.owner)?.ok_or(error)?,
         };
         Ok(Self { pages, commit })
     }
@@ -197,34 +192,48 @@ impl Salvage {
     }
 }
 
-fn read_run(pages: &Pages, run: Run) -> Option<Vec<u8>> {
-    let is_in_file = u64::from(run.block) + u64::from(run.blocks) <= u64::from(pages.blocks());
-    let mut bytes = is_in_file.then(|| vec![0; run.bytes() as usize])?;
-    pages.file.read_exact_at(&mut bytes, run.offset()).ok().map(|()| bytes)
+/// `None` if the blocks are damaged. Other errors of the disk must not cost a checkpoint.
+fn readable(pages: &Pages, run: Run) -> Result<Option<Vec<u8>>, Error> {
+    match read_run(pages, run) {
+        Err(error) if error.is_unreadable() => Ok(None),
+        bytes => bytes.map(Some),
+    }
 }
 
-/// The commit record of a slot, if at most one of its bytes is wrong.
-fn corrected_commit(pages: &Pages, slot: Slot) -> Option<Commit> {
-    let decode = |bytes: &[u8]| Commit::decode(bytes).filter(|it| it.sequence == slot.sequence);
-    let mut bytes = read_run(pages, slot.commit)?;
-    correct_if(&mut bytes, slot.crc, |it| decode(it).is_some()).then(|| decode(&bytes))?
+/// Finds a commit record that [`recover`] has not accepted.
+fn damaged_commit(pages: &Pages, owner: [u8; 16]) -> Result<Option<Commit>, Error> {
+    let Slots { slots, vacant, .. } = read_slots(pages)?;
+    for slot in &slots {
+        // One wrong byte can be corrected.
+        let Some(mut bytes) = readable(pages, slot.commit)? else { continue };
+        let is_expected = |it: &Commit| it.sequence == slot.sequence && it.store_id == owner;
+        let decode = |bytes: &[u8]| Commit::decode(bytes).filter(is_expected);
+        if correct_if(&mut bytes, slot.crc, |it| decode(it).is_some())
+            && let Some(commit) = decode(&bytes)
+        {
+            return Ok(Some(commit));
+        }
+    }
+    // The vacant slot has the number of the checkpoint whose slot is lost.
+    vacant.filter(|_| slots.is_empty()).map_or(Ok(None), |it| search_commit(pages, it, owner))
 }
 
-/// Searches the file for the commit record of a lost root slot. The vacant slot has its number.
-fn commit_without_slot(pages: &Pages, owner: [u8; 16]) -> Option<Commit> {
-    let read = |block, blocks| read_run(pages, Run { block, blocks });
-    let slots = SLOT_BLOCKS.into_iter().filter_map(|block| Slot::decode(&read(block, 1)?));
-    let [vacant] =
-        Vec::from_iter(slots).try_into().ok().filter(|it: &[Slot; 1]| it[0].is_vacant())?;
-    let start = [&COMMIT_MAGIC[..], &vacant.sequence.to_le_bytes(), &owner].concat();
-    let is_start = |block: &u32| read(*block, 1).is_some_and(|it| it.starts_with(&start));
-    let first = (FIRST_FREE_BLOCK..pages.blocks()).find(is_start)?;
-    // Only the slot had the length. A record that is too short is rejected at its first fields.
-    let mut bytes = Vec::new();
-    (first..pages.blocks()).take(COMMIT_BLOCKS_MAX).map_while(|it| read(it, 1)).find_map(|block| {
-        bytes.extend(block);
-        Commit::decode(&bytes)
-    })
+fn search_commit(pages: &Pages, sequence: u64, owner: [u8; 16]) -> Result<Option<Commit>, Error> {
+    let start = [&COMMIT_MAGIC[..], &sequence.to_le_bytes(), &owner].concat();
+    let mut record = Vec::new();
+    for block in FIRST_FREE_BLOCK..pages.blocks() {
+        let bytes = readable(pages, Run { block, blocks: 1 })?.unwrap_or_default();
+        if record.is_empty() && !bytes.starts_with(&start) {
+            continue;
+        }
+        // Only the slot had the length. A record that is too short is rejected at its first fields.
+        record.extend(bytes);
+        let commit = Commit::decode(&record);
+        if commit.is_some() || record.len() >= COMMIT_BYTES_MAX {
+            return Ok(commit);
+        }
+    }
+    Ok(None)
 }
 
 fn lost(place: Place, error: Error) -> Result<Salvaged<'static>, Error> {
