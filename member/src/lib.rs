@@ -65,6 +65,7 @@ mod health;
 mod outage;
 mod poller;
 mod progress;
+mod waiting;
 
 pub use config::{DEFAULT_QUOTA, MemberConfig};
 #[doc(inline)]

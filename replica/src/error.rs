@@ -107,6 +107,24 @@ pub enum OpenError {
         /// The last index applied to the tree.
         applied: u64,
     },
+    /// The WAL's last write is incomplete, although it had been acknowledged.
+    #[error(
+        "the last write in the WAL is damaged: the intact entries end at {last}, but entry \
+         {committed} was committed"
+    )]
+    LastWrite {
+        /// The last intact index in the WAL.
+        last: u64,
+        /// An index that was committed.
+        committed: u64,
+    },
+    /// The vote file is older than the WAL.
+    #[error(
+        "the data directory is older than its WAL ({0}); start the member on copies of both from \
+         the same time. Without those, remove it from its cluster and add it again with empty \
+         directories, or if it has no peers, run `revctl salvage DATA-DIR NEW-DIR`"
+    )]
+    OlderThanLog(revd_raft::StartError),
     /// The WAL starts after the next entry that the tree needs.
     #[error("the WAL starts at entry {first}, but the database needs entry {needed} next")]
     LogTooLate {
@@ -135,6 +153,7 @@ impl OpenError {
             Self::Log(revd_wal::OpenError::Corrupt(_))
             | Self::LogUse(revd_wal::Error::Corrupt(_))
             | Self::NoEntry { .. }
+            | Self::LastWrite { .. }
             | Self::LogTooShort { .. }
             | Self::LogTooLate { .. } => Some(Lost::Log),
             _ => None,

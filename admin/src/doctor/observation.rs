@@ -63,6 +63,8 @@ pub struct Member {
     pub version: Observed<Value>,
     /// The command line, with secrets redacted.
     pub arguments: Observed<Vec<String>>,
+    /// Its own explanation of why it takes no part in the cluster, if it gives one.
+    pub waits: Option<String>,
     /// Whether automatic compaction is known to be configured.
     pub compacts_automatically: bool,
     /// The offset of its clock.
@@ -140,6 +142,7 @@ impl Cluster {
     /// Whether the member runs, or nothing suggests otherwise.
     pub(super) fn may_run(&self, member: &Member) -> bool {
         matches!(member.contact, Contact::Responds | Contact::NoAddress(_))
+            || member.waits.is_some()
             || self.is_connected(member) == Some(true)
     }
 
@@ -192,6 +195,7 @@ impl Member {
             certificate_expiry: Err(why.to_owned()),
             hash: Err(why.to_owned()),
             public_urls: Vec::new(),
+            waits: None,
             compacts_automatically: false,
             listed: None,
             contact,

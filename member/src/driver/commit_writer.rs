@@ -20,22 +20,29 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest time for which a write stays unsynced.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
+#[derive(Clone, Copy, Default)]
+struct Latest {
+    position: Position,
+    needs_sync: bool,
+}
+
 /// Dropping this stops and joins the thread.
 pub(super) struct CommitWriter {
-    latest: Arc<Mutex<Position>>,
+    latest: Arc<Mutex<Latest>>,
     thread: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl CommitWriter {
     pub(super) fn start(mut file: CommitFile, shared: &Arc<Shared>) -> std::io::Result<Self> {
-        let ((sender, changes), latest) = (bounded(1), Arc::<Mutex<Position>>::default());
+        let ((sender, changes), latest) = (bounded(1), Arc::<Mutex<Latest>>::default());
         let (position, shared) = (Arc::clone(&latest), Arc::clone(shared));
         let thread = std::thread::Builder::new().name("revd-commit".into()).spawn(move || {
             let mut was_failing = false;
             while changes.recv().is_ok() {
                 let result = write_and_sync(&mut file, &position, &changes);
                 match &result {
-                    Ok(()) => shared.storage_meters.commit_index.add(revd_disk::BLOCK as u64),
+                    Ok(false) => {}
+                    Ok(true) => shared.storage_meters.commit_index.add(revd_disk::BLOCK as u64),
                     Err(_) if was_failing => {}
                     Err(error) => tracing::warn!(
                         %error,
@@ -49,27 +56,32 @@ impl CommitWriter {
         Ok(Self { latest, thread: Some((sender, thread)) })
     }
 
-    pub(super) fn update(&self, committed: Position) {
-        *self.latest.lock() = committed;
+    /// The only member of a cluster commits its whole log when it starts, and uses the file just to
+    /// detect damage. That is not worth a sync per second, so the kernel chooses the time.
+    pub(super) fn update(&self, position: Position, is_lone: bool) {
+        *self.latest.lock() = Latest { position, needs_sync: !is_lone };
         // If the channel is full, the thread has yet to read the position.
         let _ = self.thread.as_ref().map(|(sender, _)| sender.try_send(()));
     }
 }
 
-/// Writes the changes of one [`SYNC_DELAY`].
+/// Writes the changes of one [`SYNC_DELAY`]. Returns whether it has synced them.
 fn write_and_sync(
     file: &mut CommitFile,
-    latest: &Mutex<Position>,
+    latest: &Mutex<Latest>,
     changes: &Receiver<()>,
-) -> Result<(), revd_disk::Error> {
+) -> Result<bool, revd_disk::Error> {
     let sync_at = Instant::now() + SYNC_DELAY;
     loop {
-        let position = *latest.lock();
+        let Latest { position, needs_sync } = *latest.lock();
         let written = file.write(position);
         std::thread::sleep(WRITE_INTERVAL);
         written?;
+        if !needs_sync {
+            return Ok(false);
+        }
         if Instant::now() >= sync_at || changes.recv_deadline(sync_at).is_err() {
-            return file.sync();
+            return file.sync().map(|()| true);
         }
     }
 }

@@ -147,4 +147,8 @@ impl Host for ServerHost {
     fn has_just_moved(&self) -> bool {
         self.shared.routes.deployment.admission().has_just_moved()
     }
+
+    fn has_leader(&self, peer: NodeId) -> bool {
+        !self.shared.routes.is_peer_leaderless(peer.0)
+    }
 }

@@ -45,11 +45,7 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
         );
     }
     if report.is_refilled {
-        tracing::warn!(
-            "this member is recovering from its peers; until it has caught up, it does not vote, \
-             acknowledge entries or serve clients. If its intact peers are no quorum, restart one \
-             of them with --force-new-cluster"
-        );
+        tracing::warn!("{}", crate::waiting::RECOVERING);
     }
     quota(config);
     let Identity { cluster, member } = report.identity;

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Error};
 use revd_net::url::Urls;
-use revd_replica::identity::{Addresses, Opening, Placement, Record};
+use revd_replica::identity::{Addresses, Opening, Record};
 use revd_replica::{Consensus, Machine, Report};
 
 use crate::peer::{Deployment, Origin, random};
+use crate::waiting;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -57,7 +58,7 @@ impl RecordFile {
         self.deployment.update(|admission| admission.open(status.id.0, record, stored));
         if self.deployment.admission().has_just_moved() && !consensus.is_lone() {
             let is_only_voter = consensus.configuration().voters() == [status.id];
-            report_move(status.id.0, &placement, is_only_voter);
+            tracing::warn!("{}", waiting::after_move(status.id.0, &placement, is_only_voter));
         }
         self.maintain(consensus, machine, Instant::now());
         Ok(self)
@@ -85,23 +86,4 @@ impl RecordFile {
 fn share_address(listed: &[String], own: &[String]) -> bool {
     let [listed, own] = [listed, own].map(|urls| Urls::parse(&urls.join(",")).unwrap_or_default());
     own.iter().any(|url| listed.has_endpoint(url) == Ok(true))
-}
-
-fn report_move(member: u64, placement: &Placement, is_only_voter: bool) {
-    let remedy = match placement.is_self_managed {
-        true => "keep one of the former addresses in --cluster-peers".to_owned(),
-        // It elects itself at once, so it cannot return to its former incarnation.
-        false if is_only_voter => {
-            "remove each learner, and add it again with an empty data directory".to_owned()
-        }
-        false => format!(
-            "run `revctl member update {member:x} --peer-urls={}` against the others. If they \
-             have no quorum, restart it with their current URLs in --initial-cluster",
-            placement.own_urls.join(",")
-        ),
-    };
-    tracing::warn!(
-        "the data directory was moved or copied from other addresses; this member waits for \
-         members that have the new ones too. If only this member has moved, {remedy}"
-    );
 }

@@ -1,6 +1,7 @@
 //! Passes the events of the event loop on to handles, traces, the peer transport and side files.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use revd_replica::Machine;
@@ -36,7 +37,7 @@ impl ServerHost {
                 let is_damaged = self.shared.cluster.read().damage.is_some();
                 self.damage_marker.set(is_damaged);
             }
-            Event::Committed(position) => self.commit_writer.update(position),
+            Event::Committed(position) => self.commit_writer.update(position, consensus.is_lone()),
             Event::Ticked => {
                 self.peers.close_if_locked_out();
                 self.record.maintain(consensus, machine, Instant::now());
@@ -75,7 +76,9 @@ impl ServerHost {
         };
         cluster.has_own_data = machine.has_own_data();
         cluster.set_leader(raft.leader);
+        self.shared.routes.has_leader.store(raft.leader.is_some(), Relaxed);
         cluster.last = raft.last;
+        cluster.is_recovering = raft.recovering;
         cluster.is_log_unused = raft.last.term.0 <= 1 && !raft.recovering;
     }
 

@@ -84,6 +84,7 @@ pub(crate) struct ClusterState {
     /// Whether a live migration has been cut over.
     pub(crate) has_followed: bool,
     pub(crate) has_own_data: bool,
+    pub(crate) is_recovering: bool,
     pub(crate) leaderless_since: Option<Instant>,
     /// See [`Handle::is_log_unused`](super::Handle::is_log_unused).
     pub(crate) is_log_unused: bool,

@@ -21,6 +21,7 @@
 //! | `x-revd-urls` | the sender's peer URLs, as registered in the member list |
 //! | `x-revd-named-urls` | its configured peer URLs, which differ if it has moved |
 //! | `x-revd-dialled` | the URL that it dialled, which tells the receiver that this URL works |
+//! | `x-revd-leaderless` | present if it knows no leader; earlier releases never send it |
 //!
 //! Both sides also send the headers of [`deployment`](super::deployment).
 //!
@@ -72,6 +73,7 @@ const STREAM: &str = "x-revd-stream";
 const URLS: &str = "x-revd-urls";
 const CONFIGURED_URLS: &str = "x-revd-named-urls";
 const DIALLED: &str = "x-revd-dialled";
+pub(super) const LEADERLESS: &str = "x-revd-leaderless";
 /// The header with the cluster's generation: how many times `--force-new-cluster` has reduced it to
 /// one member. The response to `GET /members` also has it.
 pub const GENERATION: &str = "x-revd-generation";

@@ -192,6 +192,8 @@ pub fn accept(
     if admitted.is_err() {
         return response;
     }
+    let is_leaderless = request.headers().contains_key(super::handshake::LEADERLESS);
+    arrivals.routes.set_peer_leaderless(handshake.from, is_leaderless);
     let met = PeerEvent::Met { id: NodeId(handshake.from), urls: handshake.urls.clone() };
     (arrivals.listener)(met);
     let at = dialled(request.headers());

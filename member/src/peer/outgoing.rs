@@ -26,7 +26,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, mpsc};
 
 use super::deployment::rejection_in;
-use super::handshake::{Handshake, StreamKind, write_dialled};
+use super::handshake::{Handshake, LEADERLESS, StreamKind, write_dialled};
 use super::routes::{ATTEMPT_DELAY, Routes};
 use super::timeouts::{Timeouts, WRITE_TIMEOUT};
 use super::traffic::PeerStats;
@@ -232,7 +232,7 @@ async fn run(target: Target, mut queue: Queue, listener: EventHandler) {
             _ => None,
         };
         if kind == StreamKind::Rest {
-            target.routes.set_rejected(to, rejection.is_some());
+            target.routes.set_rejected(to, rejection);
             target.routes.deployment.set_rejected_by(to, rejection == Some(Rejection::Duplicate));
         }
         let (error, may_be_restart) =
@@ -321,6 +321,9 @@ async fn send_handshake(
     Origin::write_header(routes.origin(), request.headers_mut());
     routes.deployment.write_request(request.headers_mut());
     write_dialled(request.headers_mut(), route);
+    if !routes.has_leader.load(Acquire) {
+        request.headers_mut().insert(LEADERLESS, http::HeaderValue::from(1));
+    }
     let response = sender.send_request(request).await?;
     if let Some(why) = rejection_in(response.status(), response.headers()) {
         return Err(why.into());

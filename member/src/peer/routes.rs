@@ -17,12 +17,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use revd_net::backoff::Backoff;
 use revd_net::connection::Connection;
 use revd_net::tls::Dialler;
+use revd_replica::identity::Rejection;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -55,6 +57,8 @@ pub(crate) struct Routes {
     own: Arc<Mutex<Vec<String>>>,
     /// This member's origin, which it sends in every handshake.
     origin: Arc<Mutex<Option<Origin>>>,
+    /// Whether this member knows a leader, which every handshake says too.
+    pub(crate) has_leader: Arc<AtomicBool>,
     pub(crate) deployment: Deployment,
     dialler: Dialler,
     pub(super) timeouts: Timeouts,
@@ -70,8 +74,10 @@ struct PeerRoutes {
     reverse: Vec<Connection>,
     /// The route of the outgoing stream, while it is established.
     stream: Option<String>,
-    /// Whether the last handshake has failed for the identity of either side.
-    is_rejected: bool,
+    /// Why the last handshake has failed, if it was for the identity of either side.
+    rejection: Option<Rejection>,
+    /// Whether the peer's last handshake said that it has no leader.
+    is_leaderless: bool,
     /// The URL at which the peer last dialled this member, possibly without a scheme.
     dialled: Option<String>,
     /// Notified when a stream from or to the peer is established.
@@ -135,6 +141,14 @@ impl Routes {
         });
     }
 
+    pub(super) fn set_peer_leaderless(&self, id: u64, is_leaderless: bool) {
+        self.update(id, |peer| peer.is_leaderless = is_leaderless);
+    }
+
+    pub(crate) fn is_peer_leaderless(&self, id: u64) -> bool {
+        self.peers.lock().get(&id).is_some_and(|peer| peer.is_leaderless)
+    }
+
     /// Records that a stream from a peer was established.
     pub(super) fn on_incoming_stream(&self, id: u64) {
         self.update(id, |peer| peer.notify_stream());
@@ -149,8 +163,13 @@ impl Routes {
     }
 
     /// Records whether a handshake with a peer has failed for the identity of either side.
-    pub(super) fn set_rejected(&self, id: u64, is_rejected: bool) {
-        self.peers.lock().entry(id).and_modify(|peer| peer.is_rejected = is_rejected);
+    pub(super) fn set_rejected(&self, id: u64, rejection: Option<Rejection>) {
+        self.peers.lock().entry(id).and_modify(|peer| peer.rejection = rejection);
+    }
+
+    /// A peer whose last handshake has failed for the identity of either side, and why.
+    pub(crate) fn rejection(&self) -> Option<(u64, Rejection)> {
+        self.peers.lock().iter().find_map(|(id, peer)| Some((*id, peer.rejection?)))
     }
 
     /// Records that the stream to a peer has closed.
@@ -212,7 +231,7 @@ impl Routes {
     /// first, because it is known to work. Empty if the peer is unknown, or if a process that is
     /// not that member has its URL: its health reports, for one, would move the leadership.
     pub(crate) fn to(&self, id: u64) -> Vec<String> {
-        if self.peers.lock().get(&id).is_none_or(|peer| peer.is_rejected) {
+        if self.peers.lock().get(&id).is_none_or(|peer| peer.rejection.is_some()) {
             return Vec::new();
         }
         let mut routes = self.urls(id);
@@ -400,7 +419,7 @@ mod tests {
         routes.on_outgoing_stream(PEER, new.clone());
         assert_eq!(routes.to(PEER), [new, old, "lent://ab".to_owned()]);
         assert!(routes.to(7).is_empty(), "not known");
-        routes.set_rejected(PEER, true);
+        routes.set_rejected(PEER, Some(Rejection::Duplicate));
         assert!(routes.to(PEER).is_empty(), "a copy's health reports would move the leadership");
     }
 

@@ -28,6 +28,18 @@ pub async fn refusal(cluster: &mut Cluster, n: usize, advice: &str) -> String {
     cluster.server(n).logs(advice).await
 }
 
+/// Waits until doctor, given the URL of the member `n`, prints `text` and blames no network.
+async fn doctor_reports(cluster: &Cluster, n: usize, text: &str) {
+    let member = &cluster.members[n];
+    let timeouts = "--dial-timeout 1s --command-timeout 1s";
+    let doctor = format!("revctl --endpoints {} {timeouts} doctor || :", member.client_url());
+    eventually(async || {
+        let report = Vec::from_iter(shell(&member.dir, &doctor).split_whitespace()).join(" ");
+        (report.contains(text) && !report.contains("check the network")).then_some(()).ok_or(report)
+    })
+    .await;
+}
+
 async fn with_data(mut cluster: Cluster) -> Cluster {
     cluster.start_rest().unwrap();
     for n in 0..cluster.members.len() {
@@ -105,6 +117,7 @@ async fn a_member_that_may_be_a_copy_joins_after_a_revert_or_after_the_command()
 
     cluster.start_member_with(0, &flags);
     put_with_retry(&mut cluster.kv(1).await, "k", "w").await;
+    doctor_reports(&cluster, 1, command_in(&advice)).await;
     let peer = &cluster.members[1];
     shell(&peer.dir, &format!("{} --endpoints {}", command_in(&advice), peer.client_url()));
     assert_eq!(get(&mut cluster.kv(0).await, "k", false).await.as_deref(), Some("w"));
@@ -367,10 +380,84 @@ async fn the_last_member_is_salvaged_although_it_has_begun_to_recover_from_its_p
     shell(&dir, "mkdir data/member/revd/damaged; printf log > data/member/revd/refill");
     cluster.start_member(0);
     cluster.server(0).logs("this member is recovering from its peers").await;
+    doctor_reports(&cluster, 0, "this member is recovering from its peers").await;
     cluster.kill(0);
     cluster.members[0].flags = vec!["--force-new-cluster".into()];
     let advice = refusal(&mut cluster, 0, "Without one, run").await;
     shell(&dir, &command_in(&advice).replace("DATA-DIR NEW-DIR", "data new"));
     use_directories(&mut cluster, "new", None);
     starts_with_data(&mut cluster, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_recovering_member_is_salvaged_with_what_it_has_received_since() {
+    let mut cluster = with_data(Cluster::configure(1, "http", &[])).await;
+    let dir = cluster.members[0].dir.clone();
+    shell(&dir, "cp -a data old");
+    starts_with_data(&mut cluster, 0).await;
+    cluster.kill(0);
+    let set_aside = "mkdir damaged; mv $old/tree $old/wal/* damaged; : > refill";
+    shell(&dir, &format!("old=$PWD/old/member/revd; cd data/member/revd; {set_aside}"));
+    assert!(shell(&dir, "revctl salvage data new").contains("Salvaged 2 keys"));
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_directory_that_is_older_than_its_wal_is_salvaged() {
+    let mut cluster = with_data(Cluster::configure(1, "http", &[])).await;
+    let dir = cluster.members[0].dir.clone();
+    shell(&dir, "cp -a data old");
+    starts_with_data(&mut cluster, 0).await;
+    cluster.kill(0);
+    shell(&dir, "cp old/member/revd/vote old/member/revd/tree data/member/revd");
+    let advice = refusal(&mut cluster, 0, "is older than its WAL").await;
+    let report = shell(&dir, &command_in(&advice).replace("DATA-DIR NEW-DIR", "data new"));
+    assert!(report.contains("Salvaged 2 keys"), "{report}");
+    use_directories(&mut cluster, "new", None);
+    starts_with_data(&mut cluster, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_restored_first_member_serves_unless_its_former_peers_have_a_leader() {
+    let flags = ["--strict-reconfig-check=false"];
+    let mut cluster = grown_to(4, Cluster::configure(1, "http", &flags)).await;
+    let own = &cluster.members[0];
+    let restore = format!("revd restore db --data-dir data {}", own.identity_flags().join(" "));
+    shell(&own.dir, &format!("revctl snapshot save --data-dir data db; rm -r data; {restore}"));
+    refusal(&mut cluster, 0, "To keep it alone, stop them").await;
+
+    (1..4).for_each(|n| cluster.kill(n));
+    shell(&cluster.members[0].dir, &format!("rm -r data; {restore}"));
+    std::fs::write(&cluster.members[0].log, "").unwrap();
+    starts_with_data(&mut cluster, 0).await;
+    for n in [1, 2] {
+        std::fs::write(&cluster.members[n].log, "").unwrap();
+        cluster.start_member(n);
+    }
+    let has_met_both = |log: String| log.matches("stream-reader-type").count() >= 4;
+    let log = &cluster.members[0].log;
+    eventually(async || {
+        has_met_both(std::fs::read_to_string(log).unwrap()).then_some(()).ok_or("no peers connect")
+    })
+    .await;
+    put_with_retry(&mut cluster.kv(0).await, "last", "v").await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_member_that_a_moved_majority_has_left_is_told_to_be_replaced() {
+    let cluster = Cluster::configure(3, "http", &["--strict-reconfig-check=false"]);
+    let (mut cluster, urls) = (with_data(cluster).await, new_urls());
+    for n in [1, 2] {
+        cluster.start_member_with(n, &at_urls(&urls, n, 1..3).each_ref().map(String::as_str));
+    }
+    put_with_retry(&mut cluster.kv(1).await, "moved", "v").await;
+    (1..3).for_each(|n| cluster.start_member(n));
+    cluster.start_member(0);
+    doctor_reports(&cluster, 1, "replace one of the two by a new member").await;
+    cluster.kill(0);
+    let n = replace(&mut cluster, 0).await;
+    assert_eq!(get(&mut cluster.kv(n).await, "moved", false).await.as_deref(), Some("v"));
 }

@@ -215,3 +215,40 @@ async fn a_member_that_cannot_apply_an_entry_recovers_once_a_lost_peer_is_replac
     cluster.server(0).logs("this member is recovering from its peers").await;
     assert_eq!(get(&mut cluster.kv(0).await, "k3", false).await, Some(value("k3", LARGE)));
 }
+
+/// Kills a member once it has recorded its last write as committed, and flips a bit in that write.
+async fn damage_last_write(cluster: &mut Cluster) {
+    put_with_retry(&mut cluster.kv(0).await, "k3", &value("k3", 100)).await;
+    let applied = cluster.status(0).await.raft_applied_index;
+    let wal = cluster.members[0].data_dir.join("member/revd/wal");
+    let stored = || Some(u64::from_le_bytes(*fs::read(wal.join("commit")).ok()?.first_chunk()?));
+    eventually(async || (stored() >= Some(applied)).then_some(()).ok_or("no commit file")).await;
+    cluster.kill(0);
+    let path = wal.join("0000000000000001.wal");
+    let at = fs::read(&path).unwrap().windows(4).position(|it| it == b"<k3>").unwrap();
+    fs::File::options().write(true).open(path).unwrap().write_all_at(b"/", at as u64 + 10).unwrap();
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_single_member_tells_a_damaged_last_write_from_a_torn_one() {
+    let mut cluster = Cluster::start(1);
+    let dir = cluster.members[0].dir.clone();
+    put_with_retry(&mut cluster.kv(0).await, "k0", "v").await;
+    damage_last_write(&mut cluster).await;
+    for _ in 0..2 {
+        refusal(&mut cluster, 0, "the last write in the WAL is damaged").await;
+    }
+    let advice = refusal(&mut cluster, 0, "salvage").await;
+    let report = shell(&dir, &command_in(&advice).replace("DATA-DIR NEW-DIR", "data new"));
+    assert!(report.contains("after revision 2") && report.contains("1 keys"), "{report}");
+
+    // A crash during the write would have left the same WAL, but no record of a commit.
+    for (data, change) in [("new", ":"), ("data", "rm data/member/revd/wal/commit")] {
+        shell(&dir, change);
+        cluster.members[0].data_dir = dir.join(data);
+        cluster.start_member(0);
+        assert_eq!(get(&mut cluster.kv(0).await, "k0", false).await.as_deref(), Some("v"));
+        assert_eq!(get(&mut cluster.kv(0).await, "k3", false).await, None);
+    }
+}

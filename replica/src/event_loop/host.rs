@@ -62,6 +62,8 @@ pub trait Host {
     fn is_any_configured(&self, urls: &[String]) -> bool;
     /// Whether the data directory has come from other addresses at this start.
     fn has_just_moved(&self) -> bool;
+    /// Whether a peer may have had a leader at its last handshake.
+    fn has_leader(&self, peer: NodeId) -> bool;
 }
 
 /// The space of the file systems, in bytes.

@@ -363,11 +363,10 @@ impl<H: Host> EventLoop<H> {
     fn finish(&mut self) -> Stage {
         let (cx, stored) = (&mut self.cx, &mut self.iteration.stored_commit);
         let applied = cx.machine.applied();
-        // The only member of a cluster commits its whole log when it starts. Others ignore a
-        // position if the WAL has no entry of its term.
+        // A start ignores a position if the WAL has no entry of its term.
         let is_usable =
             applied.term == stored.term || applied.index <= cx.consensus.status().persisted;
-        if applied != *stored && is_usable && !cx.consensus.is_lone() {
+        if applied != *stored && is_usable {
             *stored = applied;
             cx.emit(Event::Committed(applied));
         }

@@ -111,7 +111,8 @@ impl<C: Calls> MembershipChanges<C> {
     }
 
     /// With an empty directory, the flags of a cluster's first member found that cluster again. Its
-    /// clients would find no keys, while two other members may have a quorum.
+    /// clients would find no keys, while two other members may have a quorum. A member with data
+    /// may have been restored because they have none, so it stops only if they have a leader.
     pub(super) fn on_met(&mut self, peer: NodeId, cx: &Context<impl Host>) -> Result<(), Fatal> {
         let is_alone = cx.consensus.is_lone() && cx.machine.applied() == cx.consensus.status().last;
         let members = cx.machine.members();
@@ -119,6 +120,7 @@ impl<C: Calls> MembershipChanges<C> {
         // Self-managed members compare their clusters themselves.
         let is_second = is_alone
             && is_unknown
+            && (!cx.machine.has_own_data() || cx.host.has_leader(peer))
             && !cx.config.recover_lost_entries
             && self.unknown_peer.replace(peer).is_some_and(|first| first != peer);
         if is_second { Err(Fatal::Emptied) } else { Ok(()) }

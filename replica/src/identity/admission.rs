@@ -185,6 +185,12 @@ impl Admission {
         self.member.record.has_just_moved()
     }
 
+    /// Whether the data directory has just moved, and no election has taken place since.
+    #[must_use]
+    pub const fn awaits_moved_majority(&self) -> bool {
+        self.has_just_moved() && !self.member.record.has_effect(self.member.term)
+    }
+
     /// An index from which on no copy of the data directory, nor its original, has the same log.
     /// Call it once this process has applied an entry of its own, at or before `applied`.
     pub fn history_start(&mut self, generation: u64, applied: u64) -> u64 {

@@ -137,6 +137,9 @@ impl Record {
         }
         if has_moved || (is_unregistered && is_unlisted && placement.is_self_managed) {
             record.current.foreign = opening.listed.without(&configured);
+        } else if has_stayed {
+            // It is back before the member list had its URLs from elsewhere.
+            record.current.foreign = record.current.foreign.without(&configured);
         }
         if !configured.is_empty() || record.current.deployment.is_none() {
             record.current.deployment = Some((placement.is_self_managed, configured));

@@ -1,7 +1,8 @@
 //! The commit file, which lets a restarted member apply its log before it hears from a leader.
 //!
 //! Raft does not need it, so a missing, old or corrupt file only makes serializable reads staler
-//! until there is a quorum. It is in the WAL's directory, so that every release removes or
+//! until there is a quorum. For the only voter, it also tells a damaged last write in the WAL from
+//! one that a crash has interrupted. It is in the WAL's directory, so that every release removes or
 //! quarantines it together with the entries.
 //!
 //! `FORMAT.md` has the layout.
@@ -28,7 +29,11 @@ const FILE_NAME: &str = "commit";
 impl CommitFile {
     /// Refers to the file of the member in `dir`.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, identity: Identity) -> Self {
-        Self { disk, dir: dir.join(super::store::FOLDER), identity, file: None }
+        Self::beside_wal(disk, &dir.join(super::store::FOLDER), identity)
+    }
+
+    pub(crate) fn beside_wal(disk: Arc<dyn Disk>, wal: &Path, identity: Identity) -> Self {
+        Self { disk, dir: wal.to_owned(), identity, file: None }
     }
 
     pub(crate) fn read(&self) -> Option<Position> {

@@ -39,7 +39,7 @@ use revd_disk::Disk;
 use revd_mvcc::Store;
 use revd_raft::{
     Config, Configuration, Entry, EntryKind, HardState, Index, InitialState, NodeId, Position,
-    Raft, Term,
+    Raft, StartError, Term,
 };
 
 use crate::command::entry::Author;
@@ -175,6 +175,9 @@ fn open_once(
     };
     let commit = CommitFile::new(Arc::clone(disk), dir, identity).read();
     let started = log.and_then(|(log, recovery)| {
+        if matches!(recovery.end, revd_wal::End::Torn { .. }) {
+            check_torn_write(&log, &meta, settings.raft.id, commit.unwrap_or_default())?;
+        }
         let consensus = start_consensus(log, &settings, &meta, &mut machine, commit, peer_recovery);
         Ok((consensus?, recovery))
     });
@@ -217,6 +220,33 @@ fn require_peer_quorum(error: OpenError, settings: &Settings, meta: &CheckpointM
         return error;
     }
     OpenError::Alone { source: Box::new(error) }
+}
+
+/// Fails if the incomplete write at the end of the WAL had been committed, and so is damaged.
+///
+/// Only a member that is the only voter can tell: it commits nothing before its own write is
+/// durable, whereas others may learn of a commit first.
+fn check_torn_write(
+    log: &LogStore,
+    meta: &CheckpointMeta,
+    id: NodeId,
+    commit: Position,
+) -> Result<(), OpenError> {
+    let last = log.wal().bounds().1;
+    // A forced cluster has a later term than the position from its former cluster.
+    let is_lost = commit.index.0 > last && commit.term >= meta.applied.term;
+    if !is_lost || meta.configuration.voters() != [id] {
+        return Ok(());
+    }
+    for record in log.wal().replay(meta.applied.index.0 + 1)? {
+        let (index, record) = record?;
+        let entry = store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
+        // The first entry has added this member. A later one may have added another voter.
+        if entry.kind == EntryKind::Configuration && index > BOOTSTRAP_POSITION.index.0 {
+            return Ok(());
+        }
+    }
+    Err(OpenError::LastWrite { last, committed: commit.index.0 })
 }
 
 /// Starts Raft from the entries after the last applied one.
@@ -262,7 +292,10 @@ fn start_consensus(
     if peer_recovery.is_some() && !planted(Bug::ForgetRefill) {
         restart.recovering_until_confirmed();
     }
-    let raft = Raft::new(config, restart, settings.seed)?;
+    let raft = Raft::new(config, restart, settings.seed).map_err(|error| match error {
+        StartError::AheadOfTerm { .. } => OpenError::OlderThanLog(error),
+        error => error.into(),
+    })?;
     Ok(Consensus::new(raft, Arc::new(log), settings.retention, peer_recovery))
 }
 

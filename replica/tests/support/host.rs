@@ -244,4 +244,8 @@ impl Host for TestHost {
     fn has_just_moved(&self) -> bool {
         self.has_just_moved
     }
+
+    fn has_leader(&self, _: NodeId) -> bool {
+        true
+    }
 }

@@ -37,6 +37,11 @@ pub trait Member: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Why the member has no leader, if it knows of a cause other than the network.
+    fn waits(&self) -> Option<String> {
+        None
+    }
+
     /// What self-managed membership waits for, if anything.
     fn waits_for(&self) -> Option<Reason> {
         None

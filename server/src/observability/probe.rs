@@ -52,6 +52,10 @@ pub(super) async fn respond(
         let (sign, outcome) = if is_healthy { ('+', "ok") } else { ('-', "failed") };
         lines += &format!("[{sign}]membership {outcome}: {reason}\n");
     }
+    // `revctl doctor` of any release reads this line. It needs no gRPC and no quorum.
+    if let Some(why) = member.waits().filter(|_| name.is_none()) {
+        lines += &format!("the member waits: {why}\n");
+    }
     if !is_healthy {
         if member.is_starting() {
             tracing::info!(path, reason = lines, "status-code" = 503, "Health check error");

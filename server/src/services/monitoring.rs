@@ -47,6 +47,10 @@ impl Member for ServerContext {
         self.member.damage(false)
     }
 
+    fn waits(&self) -> Option<String> {
+        self.member.waits()
+    }
+
     fn facts(&self) -> MemberFacts {
         let (status, alarms) = (self.member.status(), self.member.alarms());
         let alarm = |active: &Alarm| (active.member, i32::from(active.alarm.number()));

@@ -16,6 +16,11 @@ pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
                 "it runs with `--force-new-cluster`".to_owned(),
                 "remove the flag from its service or script, and only then restart it".to_owned(),
             ),
+            (Contact::Responds | Contact::Unreachable(_), _) if member.waits.is_some() => (
+                format!("{name} runs, but takes no part in the cluster"),
+                format!("{url}/livez?verbose gives the reason"),
+                member.waits.clone().unwrap_or_default(),
+            ),
             (Contact::Responds, _) => continue,
             (Contact::NoAddress(why), _) => {
                 verdict.skip(Some(member), why);
@@ -90,6 +95,7 @@ fn unreachable(cluster: &Cluster, member: &Member, why: &str) -> (String, String
 pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
     let known = verdict.gather(cluster, Member::progress);
     let leaderless = known.iter().filter(|(_, progress)| !progress.has_leader);
+    let is_explained = leaderless.clone().all(|(member, _)| member.waits.is_some());
     let leaderless: Vec<_> = leaderless.map(|(member, _)| member.name()).collect();
     let evidence = format!(
         "no leader for at least {:?} on {}",
@@ -99,10 +105,11 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
     if leaderless.len() < known.len() {
         // One member with a leader shows that there is a quorum.
         verdict.skips.clear();
-        if !leaderless.is_empty() {
+        if !is_explained {
             let problem = format!("the leader has no contact with {}", leaderless.join(", "));
             let remedy = format!(
-                "check the network and the TLS settings between the peer URLs that {} shows",
+                "check the network and the TLS settings between the peer URLs that {} shows. If \
+                 the others have all moved to new addresses without a member, replace it",
                 cluster.revctl("member list --consistency s")
             );
             verdict.report(Warning, problem, evidence, remedy);

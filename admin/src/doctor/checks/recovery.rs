@@ -44,6 +44,11 @@ pub(super) fn without_quorum(cluster: &Cluster) -> String {
             cluster.revctl("doctor")
         );
     }
+    let waiting = cluster.members.iter().filter(|member| member.waits.is_some());
+    let waiting = list(waiting.map(Member::name));
+    if !waiting.is_empty() {
+        return format!("follow the findings of the check `members` for {waiting}");
+    }
     let members = cluster.members.iter().filter(|member| member.listed.is_some());
     let (running, absent): (Vec<_>, Vec<_>) = members.partition(|it| cluster.may_run(it));
     let voters = |members: &[&Member]| members.iter().filter(|it| !it.is_learner()).count();

@@ -205,6 +205,23 @@ impl Collector {
 
     /// Reads everything that does not depend on the other members.
     async fn visit(&self, url: &str) -> Visit {
+        let ((mut member, list), waits) = tokio::join!(self.query(url), self.waits(url));
+        member.waits = waits;
+        (member, list)
+    }
+
+    /// A member responds to this probe even while it serves no gRPC.
+    async fn waits(&self, url: &str) -> Option<String> {
+        let page = self.page(url, "/livez?verbose").await.ok()?;
+        let text = String::from_utf8_lossy(page.body());
+        text.lines().find_map(|line| match line.split_once(": ")? {
+            ("the member waits", why) => Some(why.to_owned()),
+            ("the member is starting", _) => Some(format!("{line}; wait, and read its log")),
+            _ => None,
+        })
+    }
+
+    async fn query(&self, url: &str) -> Visit {
         let unreachable = |why: String| {
             let member = Member::new(url.to_owned(), Contact::Unreachable(why));
             (member, Err("no endpoint responds".to_owned()))
@@ -377,6 +394,7 @@ impl Collector {
         };
         // The checks report a member that is still behind.
         let _ = timeout(self.request_timeout, poll).await;
+        member.waits.take_if(|_| member.status.as_ref().is_ok_and(|it| it.leader != 0));
     }
 
     async fn inspect(&self, member: &mut Member, has_peers: bool, revision: i64) {

@@ -50,7 +50,7 @@ impl Salvage {
         let dir = staging.path().to_owned();
         let copied =
             with_spinner("Copying", in_background(move || copy(&state, &wal, &dir))).await?;
-        let salvaged = copied.map_err(|why| failed(&why))?;
+        let (salvaged, copy) = copied.map_err(|why| failed(&why))?;
         // Only the replay of the WAL shows who the members are.
         if salvaged.removed > 0 && !force_new_cluster {
             return Err(failed(
@@ -58,7 +58,7 @@ impl Salvage {
                   of them, and add --force-new-cluster",
             ));
         }
-        install(staging.path(), &to).map_err(|why| failed(&why))?;
+        install(&copy, &to).map_err(|why| failed(&why))?;
         print(out, &salvaged, &to)
     }
 }
@@ -73,24 +73,33 @@ fn staging_in(to: &Path) -> Work<tempfile::TempDir> {
     }
 }
 
-fn copy(state: &Path, wal: &Path, to: &Path) -> Work<Salvaged> {
+/// Returns the subdirectory of `staging` that has the copy.
+fn copy(state: &Path, wal: &Path, staging: &Path) -> Work<(Salvaged, PathBuf)> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let vote = fs::read(state.join(vote::FILE_NAME)).unwrap_or_default();
-    revd_disk::replace_file(&*disk, &to.join(vote::FILE_NAME), &vote)?;
+    let copy = |tree: &Path, wal: &Path, name: &str| -> Work<(Salvaged, PathBuf)> {
+        let to = staging.join(name);
+        disk.create_dir(&to)?;
+        revd_disk::replace_file(&*disk, &to.join(vote::FILE_NAME), &vote)?;
+        Ok((salvage(&disk, tree, wal, &to)?, to))
+    };
+    let current = copy(&state.join(TREE_FILE), wal, "current");
     if !from_peers::is_under_way(&*disk, state)? {
-        return Ok(salvage(&disk, &state.join(TREE_FILE), wal, to)?);
+        return current;
     }
-    // Its peers may be lost too, so use the files that it has set aside to recover from them.
-    let former = to.join("former");
-    fs::create_dir(&former)?;
+    // The files that it has set aside may have more than it has received from its peers since.
+    let aside = staging.join("aside");
+    fs::create_dir(&aside)?;
     for (name, path) in quarantined_files(&*disk, state, wal)? {
-        std::os::unix::fs::symlink(disk.absolute(&path)?, former.join(name))?;
+        std::os::unix::fs::symlink(disk.absolute(&path)?, aside.join(name))?;
     }
-    let trees = [former.join(TREE_FILE), state.join(TREE_FILE)];
-    let tree = trees.iter().find(|it| it.exists()).unwrap_or(&trees[1]);
-    let mut salvaged = salvage(&disk, tree, &former, to)?;
+    let trees = [aside.join(TREE_FILE), state.join(TREE_FILE)];
+    let former = copy(trees.iter().find(|it| it.exists()).unwrap_or(&trees[1]), &aside, "former");
+    let revision = former.as_ref().map_or(0, |it| it.0.revision);
+    let has_more = |it: &(Salvaged, PathBuf)| it.0.revision >= revision && it.0.keys > 0;
+    let (mut salvaged, dir) = current.ok().filter(has_more).map_or(former, Ok)?;
     salvaged.losses.after_revision = Some(salvaged.revision);
-    Ok(salvaged)
+    Ok((salvaged, dir))
 }
 
 /// The vote file comes last, because it marks a member as complete.
@@ -117,8 +126,8 @@ fn print(out: &mut Output, salvaged: &Salvaged, to: &Path) -> Outcome {
         ))?;
     }
     out.line(format_args!(
-        "Salvaged {keys} keys at revision {revision}. Start the member with --data-dir {}, and \
-         restart the clients that cache keys.",
+        "Salvaged {keys} keys at revision {revision}. Start the member with --data-dir {} and \
+         no --wal-dir, and restart the clients that cache keys.",
         to.display()
     ))
 }
