@@ -227,7 +227,7 @@ impl Tree {
     /// - [`Error::Full`]: even the reserve is too small.
     /// - [`Error::Poisoned`].
     /// - [`Error::Corrupt`] or [`Error::Disk`]: a node that must change cannot be read, or a
-    ///   dropped checkpoint cannot be written. The tree is then poisoned.
+    ///   dropped checkpoint cannot be written. The tree may then be poisoned.
     ///
     /// After the first three errors the tree can still be used.
     pub fn checkpoint(&mut self, metadata: &[u8]) -> Result<Option<Checkpoint>, Error> {
@@ -349,12 +349,10 @@ impl Tree {
             scope: self.epoch.scope(),
             changes: &mut self.changes,
         };
-        for recent in self.recent.iter(self.recent.len()) {
+        for (n, recent) in self.recent.iter(self.recent.len()).enumerate() {
             let pushed = edit.push(&mut self.base, recent.first, recent.link.clone());
-            if pushed.is_err() {
-                // Some leaves are now both in the list and in the inner nodes.
-                self.pages.poison();
-            }
+            // So an unreadable node leaves no leaf both in the list and in the inner nodes.
+            assert!(pushed.is_ok() || n == 0, "the first push loads all that the others need");
             pushed?;
         }
         self.recent = Arc::new(RecentLeaves::new());

@@ -106,3 +106,25 @@ fn bit_rot_in_a_large_value_of_the_open_leaf_is_found() {
     let (tree, _) = Tree::open(shared, Path::new(PATH), Options::new([7; 16])).unwrap();
     assert_eq!(count_detected(&disk, &tree), 7);
 }
+
+#[test]
+fn a_sweep_that_cannot_read_the_inner_nodes_leaves_the_tree_writable() {
+    let (disk, path) = (Sim::new(1), Path::new(PATH));
+    let blocks = tree(&disk).stats().file_bytes / 4_096;
+    let (mut tree, _) = Tree::open(Arc::new(disk.clone()), path, Options::new([7; 16])).unwrap();
+    // One wrong byte would be repaired. Flipping the bits again restores the file.
+    let flip = || {
+        let offsets = (3..blocks).flat_map(|block| [100, 101].map(|at| block * 4_096 + at));
+        offsets.for_each(|at| drop(disk.damage(path, at, 4)));
+    };
+    let all = Key::MIN..Key::MAX;
+    let all = std::slice::from_ref(&all);
+    flip();
+    assert!(matches!(tree.plan_sweeps(all, 1 << 20), Err(Error::Corrupt(_))));
+    tree.append(Key::new(10_000, 0, 0), b"head", b"value").unwrap();
+    flip();
+    assert!(!tree.plan_sweeps(all, 1 << 20).unwrap().is_empty());
+    let written = tree.checkpoint(b"note").unwrap().unwrap().write().unwrap();
+    tree.finish_checkpoint(written);
+    tree.verify().unwrap();
+}
