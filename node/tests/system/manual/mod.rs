@@ -123,16 +123,10 @@ fn discovery() {
     run("guides/discovery.md");
 }
 
-#[requires(newest_etcd)]
+#[requires(newest_etcd, curl)]
 #[test]
 fn migration() {
     run_with_etcd("guides/migration.md");
-}
-
-#[requires(newest_etcd, curl)]
-#[test]
-fn live_migration() {
-    run_with_etcd("guides/live-migration.md");
 }
 
 #[requires(newest_etcd)]
@@ -161,14 +155,8 @@ fn proxies() {
 
 #[requires(newest_etcd)]
 #[test]
-fn snapshots() {
-    run_with_etcd("operations/snapshots.md");
-}
-
-#[requires(bash)]
-#[test]
 fn backup() {
-    run("operations/backup.md");
+    run_with_etcd("operations/backup.md");
 }
 
 #[requires(bash)]
