@@ -403,6 +403,15 @@ async fn a_recovering_member_is_salvaged_with_what_it_has_received_since() {
 }
 
 #[tokio::test]
+async fn a_shared_member_directory_is_in_use_from_the_first_start() {
+    let mut cluster = Cluster::start(1);
+    cluster.leader().await;
+    let inspect = "mkdir other; ln -s ../data/member other; ! revctl inspect other 2>&1";
+    let report = shell(&cluster.members[0].dir, inspect);
+    assert!(report.contains("it is in use"), "{report}");
+}
+
+#[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
 async fn a_directory_that_is_older_than_its_wal_is_salvaged() {
     let mut cluster = with_data(Cluster::configure(1, "http", &[])).await;

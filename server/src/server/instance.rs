@@ -242,6 +242,10 @@ impl Startup<'_> {
         let Self { config, directory, ports, participant, root_password, .. } = *self;
         let OpenMember { member, mut driver, files, origin, has_data } =
             self.locate_and_open(restart).await?;
+        // A first start has only now created `member`. The database has a lock of its own.
+        if let Err(error) = directory.layout().lock_member() {
+            tracing::warn!(%error, "cannot lock the directory `member`");
+        }
         background.spawn(boxed(set_aside::limit(directory.layout().set_aside_data())));
         let migration = Migration::new(&member, config, ports.source_tls(), &files);
         let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };

@@ -39,7 +39,7 @@ mod wal_link;
 pub(crate) use set_aside::SetAside;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use revd_disk::{Disk, Error, Lock};
 use revd_member::peer::Origin;
@@ -91,7 +91,7 @@ pub(crate) struct Layout {
     root: PathBuf,
     /// `--wal-dir`
     wal_dir: Option<PathBuf>,
-    locks: Arc<(Lock, Option<Lock>)>,
+    locks: Arc<(Lock, OnceLock<Lock>)>,
 }
 
 impl Layout {
@@ -106,15 +106,22 @@ impl Layout {
             false => DirectoryError::Unwritable { path: root.to_owned(), source },
         };
         let outer = disk.lock(&root.join(LOCK)).map_err(failed)?;
-        let inner = match disk.lock(&root.join(MEMBER).join(LOCK)) {
-            Err(error) if error.is_not_found() || error.is_full() => None,
-            lock => Some(lock.map_err(failed)?),
-        };
-        let (disk, locks) = (Arc::clone(disk), Arc::new((outer, inner)));
+        let (disk, locks) = (Arc::clone(disk), Arc::new((outer, OnceLock::new())));
         let wal_dir = wal_dir.map(Path::to_owned);
         let layout = Self { disk, root: root.to_owned(), wal_dir, locks };
-        layout.sync_names().map_err(failed)?;
+        layout.lock_member().and_then(|()| layout.sync_names()).map_err(failed)?;
         Ok(layout)
+    }
+
+    /// Also locks `member` if it exists, because another data directory may have the same volume.
+    pub(crate) fn lock_member(&self) -> Result<(), Error> {
+        if self.locks.1.get().is_none() {
+            match self.disk.lock(&self.member(LOCK)) {
+                Err(error) if error.is_not_found() || error.is_full() => {}
+                lock => drop(self.locks.1.set(lock?)),
+            }
+        }
+        Ok(())
     }
 
     /// A process that was killed may have left a step visible but not durable. This one would skip
