@@ -38,7 +38,9 @@ fn loads_on_one_member_report_their_figures() {
 #[ignore = "full tier: cargo xtask full"]
 fn loads_on_a_cluster_report_their_figures() {
     compares("clusters --rounds 1 --seconds 1 --rows 10×100 --failovers 1 --keys 0", "frozen");
-    compares("everyday --rounds 1 --seconds 1 kube --nodes 50", "writes: p50");
+    let sustained = "--rounds 1 --seconds 1 --rows 10×100 --compact-every 1 --failovers 0 --keys 0";
+    compares(&format!("clusters {sustained}"), "database in use");
+    compares("everyday --rounds 1 --seconds 1 --separate-http kube --nodes 50", "writes: p50");
     compares("everyday --rounds 1 --seconds 1 puts --rate 50 --settle 100ms", "puts: p50");
     compares("everyday --tls failover --times 1 --calm 1s", "from SIGSTOP");
 }

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use revd_loadtest::client::Connection;
 use revd_loadtest::interrupt::block_on;
-use revd_loadtest::servers::cluster::{Cluster, Setup, status};
+use revd_loadtest::servers::cluster::{
+    Cluster, SEPARATE_HTTP, Setup, compact_periodically, status,
+};
 use revd_loadtest::servers::degraded::{Busy, SlowDisks};
 use revd_loadtest::workloads::keys::{Load, Operation, PacedPuts};
 use revd_loadtest::workloads::{fill, keys};
@@ -48,6 +50,10 @@ pub(crate) struct Arguments {
     /// Seconds for each row in each round.
     #[arg(long, default_value_t = 4, value_parser = super::positive::<u64>())]
     seconds: u64,
+    /// Compact at this interval in seconds, and first put for two intervals, so that the history
+    /// no longer grows. 0 means no compaction.
+    #[arg(long, default_value_t = 0)]
+    compact_every: u64,
     /// Measure only rows of puts and gets whose name contains this text.
     #[arg(long, default_value = "")]
     rows: String,
@@ -97,11 +103,13 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let Arguments { sides, members, rounds, failovers, keys, .. } = arguments;
-    let http =
-        arguments.separate_http.then(|| "--listen-client-http-urls=http://127.0.0.1:0".to_owned());
+    let http = arguments.separate_http.then(|| SEPARATE_HTTP.to_owned());
     let setup = Setup { has_tls: arguments.tls, flags: http.as_slice() };
     let start = |program: &Path| Cluster::start_with(program, &sides.dir, *members, setup);
-    sides.compare(*rounds, |program| measure_rows(&start(program)?, arguments))?;
+    sides.compare(*rounds, |program| {
+        let (cluster, interval) = (start(program)?, Duration::from_secs(arguments.compact_every));
+        beside_compactions(cluster.addresses()[0], interval, || measure_rows(&cluster, arguments))
+    })?;
     for (name, signal) in [("leader killed", Signal::KILL), ("leader frozen", Signal::STOP)] {
         // A smaller cluster has no quorum without its leader.
         sides.compare((*failovers > 0 && *members >= 3).into(), |program| {
@@ -135,6 +143,10 @@ fn measure_rows(cluster: &Cluster, arguments: &Arguments) -> Result<Vec<Figure>,
             fill::records(&connections, key_space, key_space, value_bytes).await
         })?;
     }
+    if arguments.compact_every > 0 {
+        let load = Load::new(100, 1_000, Duration::from_secs(2 * arguments.compact_every));
+        keys::run(&cluster.addresses(), Operation::Put, load)?;
+    }
     let _busy = Busy::start(arguments.busy)?;
     let limited = if arguments.writes > 0 { &processes[..] } else { &[] };
     let _slow = SlowDisks::new(&arguments.sides.dir, arguments.writes, limited)?;
@@ -144,10 +156,36 @@ fn measure_rows(cluster: &Cluster, arguments: &Arguments) -> Result<Vec<Figure>,
             (cluster.addresses(), Load::new(writers, writers, WARM_UP + load.duration));
         let measure = || of_steady_load(name, &processes, &addresses, operation, load);
         figures.extend(beside_puts(&addresses, puts, measure)?);
+        if arguments.compact_every > 0 && operation == Operation::Put {
+            // A server whose compaction falls behind owes its rate to a growing database.
+            let bytes = block_on(status(addresses[0]))?.db_size_in_use;
+            figures.push(Figure::median("database in use, MB", bytes as f64 / 1e6).of(name));
+        }
     }
     let bytes = cluster.anonymous_memory()?.into_iter().max().unwrap_or_default();
     figures.push(Figure::median("RssAnon of the largest member, MB", bytes as f64 / 1e6));
     Ok(figures)
+}
+
+/// Measures while another thread compacts, unless `interval` is zero.
+fn beside_compactions(
+    address: &str,
+    interval: Duration,
+    measure: impl FnOnce() -> Result<Vec<Figure>, String>,
+) -> Result<Vec<Figure>, String> {
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let compact = async move {
+        tokio::select! {
+            error = compact_periodically(address, interval), if !interval.is_zero() => Err(error),
+            _ = stopped => Ok(()),
+        }
+    };
+    std::thread::scope(|scope| {
+        let compactions = scope.spawn(|| block_on(compact));
+        let figures = measure();
+        drop(stop);
+        compactions.join().map_err(|_| "the thread of the compactions panicked")?.and(figures)
+    })
 }
 
 /// Measures while the clients of another thread put.

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use revd_api::etcdserverpb::{
-    MemberAddRequest, MemberAddResponse, PutRequest, StatusRequest, StatusResponse,
+    CompactionRequest, CompactionResponse, MemberAddRequest, MemberAddResponse, PutRequest,
+    StatusRequest, StatusResponse,
 };
 use revd_launcher::{Member, Process, initial_cluster};
 use rustix::process::Signal;
@@ -24,6 +25,9 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval between write attempts during a failover.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Serves HTTP on a port of its own, which makes etcd's gRPC over TLS faster.
+pub const SEPARATE_HTTP: &str = "--listen-client-http-urls=http://127.0.0.1:0";
 
 /// How the members of a cluster are configured.
 #[derive(Clone, Copy, Debug, Default)]
@@ -191,6 +195,27 @@ fn configure(
 /// If the member does not respond.
 pub async fn status(address: &str) -> Result<StatusResponse, String> {
     call(address, "/etcdserverpb.Maintenance/Status", &StatusRequest {}).await
+}
+
+/// Compacts every `interval` until a call fails, and keeps the history of one interval.
+pub async fn compact_periodically(address: &str, interval: Duration) -> String {
+    let compact = async |previous: i64| {
+        let revision = status(address).await?.header.map_or(0, |header| header.revision);
+        // Without a write since, the next compaction would repeat the revision and be rejected.
+        if (1..revision).contains(&previous) {
+            let request = CompactionRequest { revision: previous, physical: false };
+            call::<CompactionResponse>(address, "/etcdserverpb.KV/Compact", &request).await?;
+        }
+        Ok(revision)
+    };
+    let (mut ticks, mut previous) = (tokio::time::interval(interval), 0);
+    loop {
+        ticks.tick().await;
+        match compact(previous).await {
+            Ok(revision) => previous = revision,
+            Err(error) => return error,
+        }
+    }
 }
 
 fn member_id(status: &StatusResponse) -> u64 {

@@ -21,7 +21,7 @@ pub(crate) struct Kube {
     /// The number of Kubernetes nodes. 1,000 nodes cause 145 writes per second.
     #[arg(long, default_value_t = 5_000, value_parser = positive::<u32>())]
     nodes: u32,
-    /// The number of pods of 4 KiB that are created for each node before the measurement.
+    /// The number of pods of 4 to 12 KiB that are created for each node before the measurement.
     #[arg(long, default_value_t = 5)]
     pods_per_node: u8,
     /// The interval between lists of all pods.

@@ -12,7 +12,7 @@ mod loads;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use revd_loadtest::servers::cluster::{Cluster, Setup};
+use revd_loadtest::servers::cluster::{Cluster, SEPARATE_HTTP, Setup};
 
 use crate::commands::figures::milliseconds;
 use crate::commands::positive;
@@ -36,6 +36,9 @@ pub(crate) struct Arguments {
     /// Use mutual TLS for clients and peers (kube, puts, idle, failover).
     #[arg(long)]
     tls: bool,
+    /// Serve HTTP on a port of its own, which makes etcd's gRPC over TLS faster (as for --tls).
+    #[arg(long)]
+    separate_http: bool,
     /// Also print wakeups, CPU time and disk writes for each thread name (kube, puts, idle).
     #[arg(long)]
     threads: bool,
@@ -72,11 +75,13 @@ impl Arguments {
     }
 
     fn start(&self, side: usize, members: usize) -> Result<Cluster, String> {
+        let mut flags = self.flags(side).to_vec();
+        flags.extend(self.separate_http.then(|| SEPARATE_HTTP.to_owned()));
         Cluster::start_with(
             self.sides.programs()?[side],
             &self.sides.dir,
             members,
-            Setup { has_tls: self.tls, flags: self.flags(side) },
+            Setup { has_tls: self.tls, flags: &flags },
         )
     }
 

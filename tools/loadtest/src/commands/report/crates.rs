@@ -5,9 +5,19 @@ use super::markdown;
 /// How `rivals` marks an engine that is better than revd's.
 const BETTER: &str = " >";
 
-/// Joins the tables of `output`, whose columns may differ.
-pub(super) fn table(output: &str) -> Result<String, String> {
-    let (rows, mut header) = (markdown::rows(output), Vec::new());
+/// Joins the tables of `output`, whose columns may differ. If there are `figures`, selects and
+/// labels those rows.
+pub(super) fn table(output: &str, figures: &[(&str, &'static str)]) -> Result<String, String> {
+    let (mut rows, mut header) = (markdown::rows(output), Vec::new());
+    if !figures.is_empty() {
+        let select = |&(name, label): &(&str, &'static str)| {
+            let row = rows.iter().find(|row| row[0].1 == name).cloned();
+            let mut row = row.ok_or_else(|| format!("`rivals` has not compared `{name}`"))?;
+            row[0].1 = label;
+            Ok(row)
+        };
+        rows = figures.iter().map(select).collect::<Result<_, String>>()?;
+    }
     for (title, cell) in rows.iter().flatten() {
         if *cell == "failed" {
             return Err(format!("the engine {title} has failed"));
@@ -51,9 +61,11 @@ mod tests {
 
     #[test]
     fn tables_with_different_engines_are_joined_and_their_losses_found() {
-        let text = table(OUTPUT).unwrap();
+        let text = table(OUTPUT, &[]).unwrap();
         assert!(text.ends_with("| a | 0.8x (0.7–0.9) | **5k** |  |\n| b | 2.0 |  | 2.1 |\n"));
         assert_eq!(Vec::from_iter(losses(OUTPUT)), [["a", "0.8x", "redb 1x"]]);
-        assert!(table(&OUTPUT.replace("2.1 =", "failed")).unwrap_err().contains("lmdb"));
+        assert!(table(&OUTPUT.replace("2.1 =", "failed"), &[]).unwrap_err().contains("lmdb"));
+        assert!(table(OUTPUT, &[("b", "label")]).unwrap().ends_with(":|\n| label | 2.0 | 2.1 |\n"));
+        assert!(table(OUTPUT, &[("c", "label")]).is_err());
     }
 }

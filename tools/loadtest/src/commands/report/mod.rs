@@ -92,8 +92,9 @@ impl Report {
         let outputs = outputs.collect::<Result<Vec<_>, _>>()?;
         if table.is_of_crates() {
             let output = outputs.join("\n");
-            let text = crates::table(&output)?;
-            self.crate_losses.extend(crates::losses(&output));
+            let figures = Vec::from_iter(table.commands.iter().flat_map(|it| it.figures.clone()));
+            let text = crates::table(&output, &figures)?;
+            self.crate_losses.extend(crates::losses(&output).filter(|_| figures.is_empty()));
             return Ok(text);
         }
         let mut rows = Vec::new();

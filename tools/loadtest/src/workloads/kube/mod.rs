@@ -4,7 +4,7 @@
 //! | activity | rate |
 //! | --- | --- |
 //! | a node renews its Lease object | every 10 s for each node |
-//! | a pod is created, updated four times and deleted | 1/s for every 200 nodes |
+//! | a pod of 4 to 12 KiB is created, updated four times and deleted | 1/s for every 200 nodes |
 //! | an Event object is created, with a shared lease | three for each such pod |
 //! | a watch progress request | 10/s |
 //! | the objects of a resource are counted | every 2 s |
@@ -23,7 +23,7 @@ use bytes::Bytes;
 use revd_measure::statistics::Latencies;
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
-use self::objects::{EVENT_BYTES, NODE_LEASE_BYTES, POD_BYTES, RESOURCES, Values};
+use self::objects::{EVENT_BYTES, NODE_LEASE_BYTES, RESOURCES, Values, pod_bytes};
 use self::storage::{Storage, WRITE_TIMEOUT, Write, WriteResult};
 use crate::client::{Connection, Requests};
 use crate::generator::open_loop;
@@ -160,7 +160,8 @@ impl ControlPlane {
             Rc::clone(&self).renew_node_lease(node, Instant::now()).await;
         }
         for pod in (first..self.workload.pods).step_by(PRELOAD_WRITES) {
-            self.write(pod, self.put(objects::pod_key(pod), 0, POD_BYTES), Instant::now()).await;
+            let put = self.put(objects::pod_key(pod), 0, pod_bytes(pod));
+            self.write(pod, put, Instant::now()).await;
         }
     }
 
@@ -208,10 +209,10 @@ impl ControlPlane {
     }
 
     async fn run_pod(self: Rc<Self>, n: usize, due: Instant) {
-        let key = objects::pod_key(self.workload.pods + n);
-        let mut revision = self.write(n, self.put(key.clone(), 0, POD_BYTES), due).await;
+        let (key, bytes) = (objects::pod_key(self.workload.pods + n), pod_bytes(n));
+        let mut revision = self.write(n, self.put(key.clone(), 0, bytes), due).await;
         for _ in 0..4 {
-            let update = self.put(key.clone(), revision, POD_BYTES);
+            let update = self.put(key.clone(), revision, bytes);
             revision = self.write(n, update, Instant::now()).await;
         }
         self.write(n, Write { key, revision, value: None, lease: 0 }, Instant::now()).await;

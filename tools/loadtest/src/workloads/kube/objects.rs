@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 pub(super) const NODE_LEASE_BYTES: usize = 480;
-pub(super) const POD_BYTES: usize = 4096;
+const POD_BYTES_MIN: usize = 4 << 10;
+const POD_BYTES_MAX: usize = 12 << 10;
 pub(super) const EVENT_BYTES: usize = 700;
 
 /// The resources that the load writes.
@@ -22,6 +23,11 @@ pub(super) fn pod_key(pod: usize) -> Bytes {
     // Generated pod names are unordered. An odd factor permutes the numbers without collisions.
     let suffix = (pod as u32).wrapping_mul(0x9e37_79b1);
     format!("/registry/pods/team-{:03}/web-{suffix:08x}", pod % NAMESPACES).into()
+}
+
+/// The sizes of pods are spread evenly, and do not follow the order of their keys.
+pub(super) fn pod_bytes(pod: usize) -> usize {
+    POD_BYTES_MIN + pod * 5_063 % (POD_BYTES_MAX - POD_BYTES_MIN + 1)
 }
 
 pub(super) fn event_key(event: usize) -> Bytes {
@@ -45,7 +51,8 @@ impl Values {
     pub(super) fn new() -> Self {
         let letters =
             crate::workloads::keys::incompressible(182).into_iter().map(|byte| b'a' + byte % 26);
-        let template = letters.collect::<Vec<u8>>().into_iter().cycle().take(POD_BYTES).collect();
+        let template =
+            letters.collect::<Vec<u8>>().into_iter().cycle().take(POD_BYTES_MAX).collect();
         Self { template, rng: Cell::new(0x1319_8a2e_0370_7344), epoch: Instant::now() }
     }
 
@@ -77,11 +84,18 @@ mod tests {
     #[test]
     fn values_differ_in_a_quarter_of_their_bytes_and_have_an_age() {
         let (values, start) = (Values::new(), Instant::now());
-        let (first, second) = (values.generate(POD_BYTES), values.generate(POD_BYTES));
+        let (first, second) = (values.generate(4_096), values.generate(4_096));
         let different = first.iter().zip(&second).filter(|(a, b)| a != b).count();
-        assert!((990..=POD_BYTES / 4).contains(&different), "{different}");
+        assert!((990..=1_024).contains(&different), "{different}");
         assert!(values.age(&first).is_some_and(|age| age <= start.elapsed()));
         assert_eq!(values.age(&[]), None);
+    }
+
+    #[test]
+    fn pods_have_all_sizes_from_4_to_12_kib() {
+        let mut counts = [0; 8];
+        (0..800).for_each(|pod| counts[(pod_bytes(pod) - POD_BYTES_MIN).min(8_191) >> 10] += 1);
+        assert!(counts.iter().all(|count| (90..=110).contains(count)), "{counts:?}");
     }
 
     #[test]
