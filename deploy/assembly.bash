@@ -30,6 +30,17 @@ copy_documents() {
   cp --recursive --no-preserve=mode "$@"
 }
 
+# remove_missing_links DIRECTORY: keeps only the text of each link to a file that is not packaged.
+remove_missing_links() {
+  local page target
+  find "$1" -name '*.md' | while read -r page; do
+    { grep -oP '\]\(\K[^)#:]+(?=[)#])' "$page" || true; } | sort -u | while read -r target; do
+      [[ -e ${page%/*}/$target ]] ||
+        sed -i -zE "s|\[([^][]*)\]\(${target//./\\.}(#[^)]*)?\)|\1|g" "$page"
+    done
+  done
+}
+
 # install_revd ROOT UNIT_DIRECTORY: the files of the package revd, in Debian and RPM alike.
 install_revd() {
   mkdir -p "$1/usr"
