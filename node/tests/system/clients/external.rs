@@ -43,6 +43,13 @@ impl ClientDirs {
         Self { source, target: target.join(language) }
     }
 
+    /// Those of the manual's example of service discovery.
+    fn of_example(language: &str) -> Self {
+        let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples");
+        let source = examples.join("service-discovery").join(language);
+        Self { source, ..Self::of(&format!("discovery-{language}")) }
+    }
+
     /// Fetches the packages that a file lists.
     fn fetch(&self, list: &str, command: &mut Command) {
         let wanted = std::fs::read(self.source.join(list)).unwrap();
@@ -123,6 +130,28 @@ pub fn python_etcd3() -> &'static Program {
 pub fn python_etcd3gw() -> &'static Program {
     static MADE: OnceLock<Program> = OnceLock::new();
     MADE.get_or_init(|| python_with(&ClientDirs::of("python-etcd3gw"), "session.py"))
+}
+
+/// The example of service discovery with clientv3.
+pub fn discovery_in_go() -> Program {
+    let place = ClientDirs::of_example("go");
+    let (mut build, path) = (Command::new("go"), place.target.join("discovery"));
+    place.build(build.env("CGO_ENABLED", "0").args(["build", "-buildvcs=false", "-o"]).arg(&path));
+    Program::new(path, &[])
+}
+
+/// The same with etcd3 for Python.
+pub fn discovery_in_python() -> Program {
+    python_with(&ClientDirs::of_example("python"), "discovery.py")
+}
+
+/// The same with etcd-client for Rust. It is outside the workspace, so it is linted here.
+pub fn discovery_in_rust() -> Program {
+    let place = ClientDirs::of_example("rust");
+    for arguments in [&["clippy", "--locked", "--", "-D", "warnings"][..], &["build", "--locked"]] {
+        place.build(Command::new("cargo").env("CARGO_TARGET_DIR", &place.target).args(arguments));
+    }
+    Program::new(place.target.join("debug/discovery"), &[])
 }
 
 /// Builds both executables, `session` and `secure`, in one directory.

@@ -25,6 +25,7 @@ mod external;
 mod patroni;
 mod rust;
 mod secure;
+mod service_discovery;
 
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};

@@ -81,6 +81,12 @@ fn every_guide_and_every_runnable_operations_page_has_a_test() {
     }
 }
 
+#[requires(bash)]
+#[test]
+fn tutorial() {
+    run("guides/tutorial.md");
+}
+
 #[requires(curl)]
 #[test]
 fn console() {

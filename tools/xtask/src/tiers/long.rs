@@ -76,7 +76,7 @@ const PARTS: [Part; 28] = [
     },
     Part {
         name: "clients",
-        what: "clients in Java, JavaScript and Python, nginx, HAProxy and Patroni",
+        what: "clients in Java, JavaScript, Python and Rust, nginx, HAProxy and Patroni",
         command: "cargo test --workspace --test system -- --ignored clients:: --skip ::clients::",
     },
     Part {

@@ -130,6 +130,7 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "apt-get install chromium, and run npm ci in console/",
     ),
     tool("python", &[Program("python3"), Program("pip3")], "apt-get install python3-pip"),
+    tool("protoc", &[Program("protoc")], "apt-get install protobuf-compiler"),
     tool("nginx", &[Program("nginx")], "apt-get install nginx"),
     tool("haproxy", &[Program("haproxy")], "apt-get install haproxy"),
     tool("promtool", &[Program("promtool")], "apt-get install prometheus"),

@@ -8,7 +8,7 @@ use super::case::{Case, FAULTS, Fault, ROLES, transient_faults};
 use super::interruption::CAP;
 use super::runner::{CaseResult, Suite, results_directory};
 
-const PAGE: &str = "docs/operations/degraded-members.md";
+const PAGE: &str = "docs/reference/benchmarks.md";
 const CHART: &str = "docs/images/fault-matrix.svg";
 
 /// Each table's first line, by which it is found in the page.
