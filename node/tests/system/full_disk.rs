@@ -170,3 +170,31 @@ async fn a_member_that_restarts_on_its_full_disk_clears_the_alarm_without_the_wa
     })
     .await;
 }
+
+/// The WALs still have space for small writes, so no member's disk seems full by itself.
+#[requires(ext4, loop_devices)]
+#[tokio::test]
+async fn a_write_that_fits_on_no_member_is_rejected_and_does_not_time_out() {
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    let disks = Vec::from_iter(cluster.members.iter().map(|it| SmallDisk::new(&it.dir, 128)));
+    for (member, disk) in cluster.members.iter_mut().zip(&disks) {
+        member.data_dir = disk.path().join("data");
+    }
+    cluster.start_rest().unwrap();
+    cluster.leader().await;
+    let fill = "fallocate -l $(($(df -m --output=avail . | tail -n 1) - 15))M filler";
+    disks.iter().for_each(|disk| drop(crate::advice::shell(disk.path(), fill)));
+    let mut n = 0;
+    for key in 0..30 {
+        match put(&mut cluster.kv(n % 3).await, format!("k{key}"), 900_000).await {
+            Ok(()) => {}
+            // The member leaves the write to its peers.
+            Err(status) if status.message() == "etcdserver: no leader" => n += 1,
+            Err(status) => {
+                assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+                return (0..3).for_each(|n| cluster.kill(n));
+            }
+        }
+    }
+    panic!("no write is rejected for its size");
+}

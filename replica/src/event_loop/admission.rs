@@ -25,6 +25,10 @@ use crate::{Alarm, AlarmAction, AlarmType, Demand, Fatal, Now, RaftCommand, Spac
 /// The retry interval for work that found the disk full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// For how long a write that did not fit keeps the shortage from ending. Its client tries the
+/// peers meanwhile, which raise the alarm if they lack the space too.
+const REJECTION_MEMORY: Duration = Duration::from_secs(5);
+
 /// Why there is no space. Clients get the same error for each, but the remedies differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Shortage {
@@ -60,6 +64,8 @@ pub(super) struct Admission {
     shortage: Shortage,
     /// The total demand of the writes that were admitted but are not yet applied.
     admitted: Demand,
+    /// The last write that did not fit, and when.
+    rejected: Option<(Demand, Now)>,
     pub(super) margin: Margin,
     alarm: SpaceAlarm,
     /// When to retry the work that found the disk full. `None` if nothing is stalled.
@@ -76,13 +82,27 @@ impl Admission {
         if demand.cost == 0 {
             return Ok(true);
         }
+        let Some(shortage) = self.shortage_for(demand, cx)? else {
+            self.admitted.add(demand);
+            return Ok(true);
+        };
+        self.rejected = Some((demand, cx.now));
+        self.record(shortage, cx);
+        Ok(false)
+    }
+
+    fn shortage_for(
+        &self,
+        demand: Demand,
+        cx: &mut Context<impl Host>,
+    ) -> Result<Option<Shortage>, Fatal> {
         let mut sum = self.admitted;
         sum.add(demand);
         let cost = if planted(Bug::AdmitBeyondQuota) { demand.cost } else { sum.cost };
         // Each peer may have admitted as much as this member.
         let peers = cx.machine.members().iter().count().saturating_sub(1) as u64;
         let expected = sum.growth.bytes + peers * self.admitted.growth.bytes;
-        let shortage = if self.retry_at.is_some() {
+        Ok(Some(if self.retry_at.is_some() {
             self.shortage
         } else if !cx.shared.quota.admits(cx.quota_bytes(), cost) {
             Shortage::of_quota(cx)
@@ -91,11 +111,16 @@ impl Admission {
         } else if !self.margin.remains_after(expected, cx) || !make_space(sum, cx)? {
             Shortage::of_tree(cx)
         } else {
-            self.admitted = sum;
-            return Ok(true);
-        };
-        self.record(shortage, cx);
-        Ok(false)
+            return Ok(None);
+        }))
+    }
+
+    /// Whether the disk still lacks the space for a recent write. There may be ample space for
+    /// smaller ones, but a shortage that ends and starts again never leads to the alarm.
+    fn lacks_space_for_rejected(&mut self, cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
+        self.rejected.take_if(|(_, at)| cx.now >= *at + REJECTION_MEMORY);
+        let Some((demand, _)) = self.rejected else { return Ok(false) };
+        Ok(matches!(self.shortage_for(demand, cx)?, Some(Shortage::WalDisk | Shortage::TreeDisk)))
     }
 
     /// Releases the reservation of an admitted write that was applied or dropped.
@@ -254,7 +279,7 @@ impl Admission {
                 }
                 cx.consensus.shrink_log()?;
                 cancel_slow_readers(cx);
-                self.has_ample_space(None, cx)?
+                self.has_ample_space(None, cx)? && !self.lacks_space_for_rejected(cx)?
             }
         };
         if has_ended {
