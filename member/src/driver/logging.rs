@@ -111,6 +111,11 @@ fn quota(config: &MemberConfig) {
         }
         n => tracing::info!("quota-name" = name, "quota-size-bytes" = n, "enabled backend quota"),
     }
+    if config.quota_backend_bytes > 64 << 30 {
+        tracing::warn!(
+            "the database cannot exceed 64 GiB, although --quota-backend-bytes is higher"
+        );
+    }
 }
 
 /// The member's threads are about to start.

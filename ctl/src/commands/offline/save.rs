@@ -85,7 +85,10 @@ impl Save {
         limit: Option<Duration>,
     ) -> Outcome<String> {
         if target.endpoints.len() != 1 {
-            return Err(Failure::error("a snapshot is of one member; set --endpoints to one URL"));
+            return Err(Failure::error(
+                "a snapshot is of one member; set --endpoints to one URL, or ETCDCTL_ENDPOINTS if \
+                 you use that",
+            ));
         }
         let interrupted = cleanup_interruption(path)?;
         let download = async {

@@ -19,19 +19,26 @@ const prefix = "/services/web/"
 
 func main() {
 	if len(os.Args) != 4 {
-		log.Fatal("usage: discovery ENDPOINT NAME ADDRESS")
+		log.Fatal("usage: discovery ENDPOINTS NAME ADDRESS")
 	}
 	log.Fatal(run(os.Args[1], os.Args[2], os.Args[3]))
 }
 
-func run(endpoint, name, address string) error {
-	config := clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second}
+func run(endpoints, name, address string) error {
+	config := clientv3.Config{Endpoints: strings.Split(endpoints, ",")}
 	client, err := clientv3.New(config)
 	if err != nil {
 		return err
 	}
+	// Without a deadline, a call waits until the client has connected.
+	first, cancelFirst := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancelFirst()
+	lease, err := client.Grant(first, 5)
+	if err != nil {
+		return fmt.Errorf("cannot get a lease from %s: %w", endpoints, err)
+	}
 	// A session renews its lease, so the key disappears at most 5 s after this process ends.
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(5))
+	session, err := concurrency.NewSession(client, concurrency.WithLease(lease.ID))
 	if err != nil {
 		return err
 	}

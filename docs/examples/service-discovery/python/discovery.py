@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 
 import etcd3
+import grpc
 
 PREFIX = "/services/web/"
 TTL_SECONDS = 5
@@ -48,4 +49,7 @@ def main(endpoint: str, name: str, address: str) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 4:
         sys.exit("usage: discovery.py ENDPOINT NAME ADDRESS")
-    main(*sys.argv[1:])
+    try:
+        main(*sys.argv[1:])
+    except (etcd3.exceptions.Etcd3Exception, grpc.RpcError) as error:
+        sys.exit(f"a call to {sys.argv[1]} has failed: {error}")

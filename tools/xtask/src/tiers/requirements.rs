@@ -130,7 +130,11 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "apt-get install chromium, and run npm ci in console/",
     ),
     tool("python", &[Program("python3"), Program("pip3")], "apt-get install python3-pip"),
-    tool("protoc", &[Program("protoc")], "apt-get install protobuf-compiler"),
+    tool(
+        "protoc",
+        &[Program("protoc"), File("/usr/include/google/protobuf/descriptor.proto")],
+        "apt-get install protobuf-compiler libprotobuf-dev",
+    ),
     tool("nginx", &[Program("nginx")], "apt-get install nginx"),
     tool("haproxy", &[Program("haproxy")], "apt-get install haproxy"),
     tool("promtool", &[Program("promtool")], "apt-get install prometheus"),
