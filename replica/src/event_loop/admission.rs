@@ -29,6 +29,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// peers meanwhile, which raise the alarm if they lack the space too.
 const REJECTION_MEMORY: Duration = Duration::from_secs(5);
 
+/// More than the largest request by default. A peer may have no space for just such a write.
+const LARGE_WRITE_BYTES: u64 = 2 << 20;
+
 /// Why there is no space. Clients get the same error for each, but the remedies differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Shortage {
@@ -173,7 +176,12 @@ impl Admission {
 
     /// Reports a shortage that no write to this member has revealed yet.
     pub(super) fn check_own_disk(&mut self, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
-        if !cx.host.volumes().is_ample() && !self.has_ample_tree_space(None, cx)? {
+        if cx.host.volumes().is_ample() {
+            return Ok(());
+        }
+        if !cx.consensus.has_space(LARGE_WRITE_BYTES) {
+            self.record(Shortage::WalDisk, cx);
+        } else if !self.has_ample_tree_space(None, cx)? {
             self.record(Shortage::of_tree(cx), cx);
         }
         Ok(())
