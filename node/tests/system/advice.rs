@@ -406,8 +406,10 @@ async fn a_recovering_member_is_salvaged_with_what_it_has_received_since() {
 async fn a_shared_member_directory_is_in_use_from_the_first_start() {
     let mut cluster = Cluster::start(1);
     cluster.leader().await;
-    let inspect = "mkdir other; ln -s ../data/member other; ! revctl inspect other 2>&1";
-    let report = shell(&cluster.members[0].dir, inspect);
+    let dir = &cluster.members[0].dir;
+    std::fs::create_dir(dir.join("other")).unwrap();
+    std::os::unix::fs::symlink("../data/member", dir.join("other/member")).unwrap();
+    let report = shell(dir, "! revctl inspect other 2>&1");
     assert!(report.contains("it is in use"), "{report}");
 }
 
