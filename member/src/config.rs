@@ -170,6 +170,7 @@ impl MemberConfig {
             initial_election_tick_advance: self.initial_election_tick_advance,
             recover_lost_entries: self.recover_lost_entries,
             journal: self.journal,
+            max_request_bytes: self.max_request_bytes,
             write_batch_interval: self.write_batch_interval.min(Self::WRITE_BATCH_INTERVAL_MAX),
             ..base
         }

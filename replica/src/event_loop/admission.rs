@@ -25,12 +25,8 @@ use crate::{Alarm, AlarmAction, AlarmType, Demand, Fatal, Now, RaftCommand, Spac
 /// The retry interval for work that found the disk full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// For how long a write that did not fit keeps the shortage from ending. Its client tries the
-/// peers meanwhile, which raise the alarm if they lack the space too.
-const REJECTION_MEMORY: Duration = Duration::from_secs(5);
-
-/// More than the largest request by default. A peer may have no space for just such a write.
-const LARGE_WRITE_BYTES: u64 = 2 << 20;
+/// By how much the cost of a write may exceed the size of its request.
+const WRITE_OVERHEAD_BYTES: u64 = 512 << 10;
 
 /// Why there is no space. Clients get the same error for each, but the remedies differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,8 +63,6 @@ pub(super) struct Admission {
     shortage: Shortage,
     /// The total demand of the writes that were admitted but are not yet applied.
     admitted: Demand,
-    /// The last write that did not fit, and when.
-    rejected: Option<(Demand, Now)>,
     pub(super) margin: Margin,
     alarm: SpaceAlarm,
     /// When to retry the work that found the disk full. `None` if nothing is stalled.
@@ -85,27 +79,13 @@ impl Admission {
         if demand.cost == 0 {
             return Ok(true);
         }
-        let Some(shortage) = self.shortage_for(demand, cx)? else {
-            self.admitted.add(demand);
-            return Ok(true);
-        };
-        self.rejected = Some((demand, cx.now));
-        self.record(shortage, cx);
-        Ok(false)
-    }
-
-    fn shortage_for(
-        &self,
-        demand: Demand,
-        cx: &mut Context<impl Host>,
-    ) -> Result<Option<Shortage>, Fatal> {
         let mut sum = self.admitted;
         sum.add(demand);
         let cost = if planted(Bug::AdmitBeyondQuota) { demand.cost } else { sum.cost };
         // Each peer may have admitted as much as this member.
         let peers = cx.machine.members().iter().count().saturating_sub(1) as u64;
         let expected = sum.growth.bytes + peers * self.admitted.growth.bytes;
-        Ok(Some(if self.retry_at.is_some() {
+        let shortage = if self.retry_at.is_some() {
             self.shortage
         } else if !cx.shared.quota.admits(cx.quota_bytes(), cost) {
             Shortage::of_quota(cx)
@@ -114,16 +94,11 @@ impl Admission {
         } else if !self.margin.remains_after(expected, cx) || !make_space(sum, cx)? {
             Shortage::of_tree(cx)
         } else {
-            return Ok(None);
-        }))
-    }
-
-    /// Whether the disk still lacks the space for a recent write. There may be ample space for
-    /// smaller ones, but a shortage that ends and starts again never leads to the alarm.
-    fn lacks_space_for_rejected(&mut self, cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
-        self.rejected.take_if(|(_, at)| cx.now >= *at + REJECTION_MEMORY);
-        let Some((demand, _)) = self.rejected else { return Ok(false) };
-        Ok(matches!(self.shortage_for(demand, cx)?, Some(Shortage::WalDisk | Shortage::TreeDisk)))
+            self.admitted = sum;
+            return Ok(true);
+        };
+        self.record(shortage, cx);
+        Ok(false)
     }
 
     /// Releases the reservation of an admitted write that was applied or dropped.
@@ -179,7 +154,7 @@ impl Admission {
         if cx.host.volumes().is_ample() {
             return Ok(());
         }
-        if !cx.consensus.has_space(LARGE_WRITE_BYTES) {
+        if !has_ample_wal_space(cx) {
             self.record(Shortage::WalDisk, cx);
         } else if !self.has_ample_tree_space(None, cx)? {
             self.record(Shortage::of_tree(cx), cx);
@@ -287,7 +262,7 @@ impl Admission {
                 }
                 cx.consensus.shrink_log()?;
                 cancel_slow_readers(cx);
-                self.has_ample_space(None, cx)? && !self.lacks_space_for_rejected(cx)?
+                self.has_ample_space(None, cx)?
             }
         };
         if has_ended {
@@ -307,7 +282,7 @@ impl Admission {
         cx: &mut Context<impl Host>,
     ) -> Result<bool, Fatal> {
         cx.consensus.prepare();
-        let has_wal_space = self.retry_at.is_none() && cx.consensus.has_space(0);
+        let has_wal_space = self.retry_at.is_none() && has_ample_wal_space(cx);
         Ok(has_wal_space && self.has_ample_tree_space(quota, cx)?)
     }
 
@@ -319,6 +294,12 @@ impl Admission {
         let reserve = cx.machine.store().stats().tree.reserve_bytes;
         Ok(self.margin.remains_after(reserve, cx) && cx.machine.has_ample_space(quota)?)
     }
+}
+
+/// Whether the largest write fits, with its overhead. If only smaller ones did, the shortage would
+/// end at each check, and that write would wait until its timeout without an alarm.
+fn has_ample_wal_space(cx: &Context<impl Host>) -> bool {
+    cx.consensus.has_space(u64::from(cx.config.max_request_bytes) + WRITE_OVERHEAD_BYTES)
 }
 
 /// Whether the database file has space for `demand`, if necessary at the cost of slow readers.
