@@ -26,6 +26,12 @@ pub struct CommitFile {
 
 const FILE_NAME: &str = "commit";
 
+/// Whether a log that ends at `last` lacks the entry that the commit file names. The terms come
+/// first, because a forced cluster may have a shorter log than its former cluster.
+pub(crate) fn is_missing(commit: Position, last: Position) -> bool {
+    (commit.term, commit.index) > (last.term, last.index)
+}
+
 impl CommitFile {
     /// Refers to the file of the member in `dir`.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, identity: Identity) -> Self {

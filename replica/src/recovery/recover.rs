@@ -48,7 +48,7 @@ use crate::consensus::{Committed, Consensus, Retention};
 use crate::error::OpenError;
 use crate::job::{JobDone, TreeDone};
 use crate::planted::{Bug, planted};
-use crate::raft_log::commit::CommitFile;
+use crate::raft_log::commit::{self, CommitFile};
 use crate::raft_log::store::{self, LogStore, Record};
 use crate::raft_log::vote::{self, Identity, VoteFile};
 use crate::recovery::from_peers::{self, Lost, PeerRecovery};
@@ -175,11 +175,10 @@ fn open_once(
     };
     let commit = CommitFile::new(Arc::clone(disk), dir, identity).read();
     let started = log.and_then(|(log, recovery)| {
-        if matches!(recovery.end, revd_wal::End::Torn { .. }) {
-            check_torn_write(&log, &meta, settings.raft.id, commit.unwrap_or_default())?;
-        }
-        let consensus = start_consensus(log, &settings, &meta, &mut machine, commit, peer_recovery);
-        Ok((consensus?, recovery))
+        let is_torn = matches!(recovery.end, revd_wal::End::Torn { .. });
+        let consensus =
+            start_consensus(log, is_torn, &settings, &meta, &mut machine, commit, peer_recovery)?;
+        Ok((consensus, recovery))
     });
     let (consensus, log) = started.map_err(|error| require_peer_quorum(error, &settings, &meta))?;
     let report = Report {
@@ -222,36 +221,10 @@ fn require_peer_quorum(error: OpenError, settings: &Settings, meta: &CheckpointM
     OpenError::Alone { source: Box::new(error) }
 }
 
-/// Fails if the incomplete write at the end of the WAL had been committed, and so is damaged.
-///
-/// Only a member that is the only voter can tell: it commits nothing before its own write is
-/// durable, whereas others may learn of a commit first.
-fn check_torn_write(
-    log: &LogStore,
-    meta: &CheckpointMeta,
-    id: NodeId,
-    commit: Position,
-) -> Result<(), OpenError> {
-    let last = log.wal().bounds().1;
-    // A forced cluster has a later term than the position from its former cluster.
-    let is_lost = commit.index.0 > last && commit.term >= meta.applied.term;
-    if !is_lost || meta.configuration.voters() != [id] {
-        return Ok(());
-    }
-    for record in log.wal().replay(meta.applied.index.0 + 1)? {
-        let (index, record) = record?;
-        let entry = store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
-        // The first entry has added this member. A later one may have added another voter.
-        if entry.kind == EntryKind::Configuration && index > BOOTSTRAP_POSITION.index.0 {
-            return Ok(());
-        }
-    }
-    Err(OpenError::LastWrite { last, committed: commit.index.0 })
-}
-
 /// Starts Raft from the entries after the last applied one.
 fn start_consensus(
     log: LogStore,
+    is_torn: bool,
     settings: &Settings,
     meta: &CheckpointMeta,
     machine: &mut Machine,
@@ -279,14 +252,22 @@ fn start_consensus(
     }
     let (config, applied) = (settings.raft.clone(), machine.applied());
     let configuration = machine.configuration().clone();
+    let (mut last, mut is_only_voter) = (applied, configuration.voters() == [config.id]);
     let mut restart = InitialState::new(&config, log.hard_state(), applied, configuration);
     restart.set_first_index(Index(log.wal().bounds().0));
     for record in log.wal().replay(applied.index.0 + 1)? {
         let (index, record) = record?;
         let entry = store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
+        last = Position::new(entry.index, entry.term);
+        is_only_voter &= entry.kind != EntryKind::Configuration;
         restart.push(entry)?;
     }
     if let Some(commit) = commit {
+        // The only voter commits nothing before its own write is durable, so that write was
+        // complete and is damaged. Other members may learn of a commit first.
+        if is_torn && is_only_voter && commit::is_missing(commit, last) {
+            return Err(OpenError::LastWrite { last: last.index.0, committed: commit.index.0 });
+        }
         restart.committed(commit);
     }
     if peer_recovery.is_some() && !planted(Bug::ForgetRefill) {

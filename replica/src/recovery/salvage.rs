@@ -15,7 +15,7 @@ use super::recover::{self, TREE_FILE};
 use crate::Identity;
 use crate::error::OpenError;
 use crate::identity::{Opening, Placement, Record};
-use crate::raft_log::commit::CommitFile;
+use crate::raft_log::commit::{self, CommitFile};
 use crate::raft_log::store::{FOLDER, LogStore, wal_options};
 use crate::raft_log::vote::VoteFile;
 use crate::snapshot::TreeFile;
@@ -75,9 +75,7 @@ pub fn salvage(
     }
     let (revision, keys) = (machine.store().revision().0, machine.view().key_count());
     let commit = CommitFile::beside_wal(Arc::clone(disk), wal, identity).read();
-    let applied = machine.applied();
-    let has_committed =
-        commit.is_none_or(|it| (it.term, it.index) <= (applied.term, applied.index));
+    let has_committed = !commit.is_some_and(|it| commit::is_missing(it, machine.applied()));
     losses.after_revision = (!(is_intact && continues && has_committed)).then_some(revision);
 
     // Older entries may be damaged, and would give a new member another state.
