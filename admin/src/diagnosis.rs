@@ -8,7 +8,7 @@ use revd_client::{EndpointFailure, FailureKind as Kind, Status, StatusKind};
 const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
 /// Remedies for errors without a [`Kind`].
-const REMEDIES: [(StatusKind, &str); 7] = [
+const REMEDIES: [(StatusKind, &str); 12] = [
     (StatusKind::AboveClientLimit, "raise --max-request-bytes"),
     (StatusKind::ResponseTooLarge, "raise --max-recv-bytes"),
     (StatusKind::RequestTooLarge, "send less, or raise the servers' --max-request-bytes"),
@@ -16,6 +16,18 @@ const REMEDIES: [(StatusKind, &str); 7] = [
     (StatusKind::NoSpace, "`revctl du` shows what fills it, and `revctl doctor` how to free it"),
     (StatusKind::Compacted, "use a later revision"),
     (StatusKind::FutureRevision, "use an earlier revision"),
+    (StatusKind::MemberNotFound, "use the ID in the first column of `revctl member list`"),
+    (
+        StatusKind::PeerUrlExists,
+        "`revctl member list` shows the member that has the URL; start it, or remove it first",
+    ),
+    (
+        StatusKind::Unhealthy,
+        "retry once the voters have been connected for 5 s; if `revctl doctor` shows one that is \
+         down, start or remove it first",
+    ),
+    (StatusKind::TooFewStarted, "start or remove the members that were added but never started"),
+    (StatusKind::LearnerNotReady, "start the learner, and retry when it has caught up"),
 ];
 
 pub(crate) fn describe(status: &Status) -> String {
@@ -70,7 +82,9 @@ fn endpoint_cause(failure: &EndpointFailure) -> String {
 
 fn remedy(kind: Kind, has_tls: bool) -> Option<&'static str> {
     Some(match kind {
-        Kind::Unreachable => "check that the member is running and that --endpoints is its URL",
+        Kind::Unreachable => {
+            "check that the member is running and that --endpoints or ETCDCTL_ENDPOINTS is its URL"
+        }
         Kind::Timeout => "check the members, or raise --command-timeout and --dial-timeout",
         Kind::ConnectionLost => "check the member's log, and list more members in --endpoints",
         Kind::WrongScheme if has_tls => "use http:// in --endpoints",
@@ -108,6 +122,9 @@ mod tests {
             (Status::unavailable("etcdserver: request timed out"), "quorum"),
             (Status::unavailable("etcdserver: rpc not supported for learner"), "voting member"),
             (Status::unauthenticated("etcdserver: invalid auth token"), "--auth-jwt-token"),
+            (Status::unavailable("etcdserver: unhealthy cluster"), "remove it first"),
+            (Status::not_found("etcdserver: member not found"), "first column"),
+            (Status::failed_precondition("etcdserver: Peer URLs already exists"), "member list"),
             (Status::deadline_exceeded(DEADLINE_EXCEEDED), "--command-timeout"),
         ] {
             let text = describe(&status);

@@ -98,6 +98,10 @@ pub enum StatusKind {
     NotServing,
     /// The server has executed the request, but cannot send the response.
     ResponseNotSent,
+    /// No member has this ID.
+    MemberNotFound,
+    /// Another member has one of these peer URLs.
+    PeerUrlExists,
 }
 
 impl StatusKind {
@@ -131,6 +135,8 @@ impl StatusKind {
             "etcdserver: server stopped" => Self::Stopped,
             "raft: stopped" => Self::RaftStopped,
             "etcdserver: unhealthy cluster" => Self::Unhealthy,
+            "etcdserver: member not found" => Self::MemberNotFound,
+            "etcdserver: Peer URLs already exists" => Self::PeerUrlExists,
             TOO_FEW_STARTED => Self::TooFewStarted,
             "bcrypt: password length exceeds 72 bytes" => Self::PasswordTooLong,
             "raft proposal dropped" | "etcdserver: leader changed" => Self::LeaderChanging,

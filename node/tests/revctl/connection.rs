@@ -143,7 +143,7 @@ fn errors_of_unavailable_members_name_the_cause_and_the_remedy() {
 
     cluster.kill_member(1);
     let line = format!("ENDPOINTS={} put a 1", cluster.endpoints[1]);
-    fails(&cluster, &line, 1, "…is unreachable (…refused…); check…that --endpoints is its URL");
+    fails(&cluster, &line, 1, "…is unreachable (…refused…); check…ETCDCTL_ENDPOINTS is its URL");
     let line = format!("ENDPOINTS={} --command-timeout=1s put a 1", cluster.endpoints[0]);
     wait_until("the member has no leader", || run(&cluster, &line).2.contains("no leader"));
     fails(&cluster, &line, 1, "etcdserver: no leader; the member is degraded or has no quorum…");

@@ -146,8 +146,8 @@ pub enum JoinError {
     },
     /// These flags have founded the running cluster, which no longer has this member.
     #[error(
-        "member {id:x} has been permanently removed from the cluster: add it again, and start it \
-         with --initial-cluster-state=existing"
+        "member {id:x} has been permanently removed from the cluster: add it again if you have \
+         not done so, and start it with --initial-cluster-state=existing"
     )]
     Removed {
         /// The id that follows from the flags.
