@@ -47,7 +47,7 @@ fn markdown(help: &str) -> String {
         let end = word.trim_end_matches(['.', ',', ';', ':', ')', '\'']).len().max(start);
         let core = &word[start..end];
         let is_code = core.starts_with('-') || core.contains(['_', '<', '*', '/', '=', '[', '\\']);
-        match is_code && !help.contains('`') {
+        match is_code && word != "[default:" && !help.contains('`') {
             true => format!("{}{}{}", &word[..start], code(core), &word[end..]),
             false => word.to_owned(),
         }

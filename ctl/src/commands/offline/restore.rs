@@ -19,8 +19,8 @@ use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::{Unit, note, progress};
 
 /// The names in a data directory that remain after an interrupted restore, or after `member` was
-/// deleted.
-const OWN_NAMES: [&str; 3] = ["lock", "vote", "member"];
+/// deleted, and the one that a new file system has.
+const HARMLESS_NAMES: [&str; 4] = ["lock", "vote", "member", "lost+found"];
 
 /// An unfinished restore's link to `--wal-dir`.
 const WAL_LINK: &str = "member/revd.import/wal";
@@ -174,7 +174,7 @@ async fn run_with_progress(server: ServerCommands, arguments: Vec<OsString>) -> 
 /// root owns them, the server cannot start.
 fn check_unused(data_dir: &Path, wal_dir: Option<&Path>) -> Outcome {
     let is_foreign = |name: OsString| {
-        !OWN_NAMES.iter().any(|own| name == *own) && !name.as_encoded_bytes().starts_with(b".")
+        !HARMLESS_NAMES.iter().any(|it| name == *it) && !name.as_encoded_bytes().starts_with(b".")
     };
     let mut entries = data_dir.read_dir().into_iter().flatten().flatten();
     let message = match wal_dir {
@@ -257,6 +257,13 @@ mod tests {
         lock.unlock().unwrap();
         remove_created(&data_dir, &created, &[]);
         assert!(!data_dir.exists());
+    }
+
+    #[test]
+    fn the_root_of_a_new_file_system_is_unused() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("lost+found")).unwrap();
+        check_unused(dir.path(), None).unwrap();
     }
 
     #[test]
