@@ -48,6 +48,7 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
         tracing::warn!("{}", crate::waiting::RECOVERING);
     }
     quota(config);
+    settings_above_limits(config, report.identity);
     let Identity { cluster, member } = report.identity;
     let message = if report.is_new { "starting local member" } else { "restarting local member" };
     tracing::info!(
@@ -111,10 +112,17 @@ fn quota(config: &MemberConfig) {
         }
         n => tracing::info!("quota-name" = name, "quota-size-bytes" = n, "enabled backend quota"),
     }
-    if config.quota_backend_bytes > 64 << 30 {
-        tracing::warn!(
-            "the database cannot exceed 64 GiB, although --quota-backend-bytes is higher"
-        );
+}
+
+fn settings_above_limits(config: &MemberConfig, identity: Identity) {
+    let database_bytes_max = revd_mvcc::Options::new(identity.owner()).map_bytes;
+    if config.quota_backend_bytes > database_bytes_max.cast_signed() {
+        let gib = database_bytes_max >> 30;
+        tracing::warn!("the database cannot exceed {gib} GiB; lower --quota-backend-bytes");
+    }
+    if config.max_request_bytes as usize > revd_wal::ENTRY_BYTES_MAX {
+        let mib = revd_wal::ENTRY_BYTES_MAX >> 20;
+        tracing::warn!("a write cannot exceed {mib} MiB; lower --max-request-bytes");
     }
 }
 

@@ -297,11 +297,12 @@ impl Notice {
 fn log_default_data_dir(path: &str) {
     tracing::warn!("data-dir" = %path, "'data-dir' was empty; using default");
     let of_etcd = std::path::Path::new(path).with_extension("etcd");
-    if of_etcd.join("member").exists() && !std::path::Path::new(path).exists() {
+    // `snapshot restore` writes to that directory by default too.
+    if of_etcd.join("member").exists() && of_etcd != std::path::Path::new(path) {
         tracing::warn!(
             "etcd-data-dir" = %of_etcd.display(),
-            "starting without the data in etcd's default data directory; to import \
-             it, set --data-dir to that directory"
+            "starting without the data in etcd's default data directory; to use it, set \
+             --data-dir to that directory"
         );
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::support::cluster::{Cluster, eventually, get, put_with_retry};
-use crate::support::{command, free_port};
+use crate::support::{Server, command, free_port, revd, scratch};
 
 /// Runs a script in `dir`, with this build's programs on the path.
 pub fn shell(dir: &Path, script: &str) -> String {
@@ -291,7 +291,7 @@ async fn a_member_recovers_a_lost_database_but_does_not_found_its_cluster_again(
     }
     replace(&mut cluster, 0).await;
     shell(&cluster.members[0].dir, "rm -r data");
-    refusal(&mut cluster, 0, "add it again, and start it with --initial-cluster-state").await;
+    refusal(&mut cluster, 0, "and start it with --initial-cluster-state").await;
 }
 
 #[tokio::test]
@@ -471,4 +471,21 @@ async fn a_member_that_a_moved_majority_has_left_is_told_to_be_replaced() {
     cluster.kill(0);
     let n = replace(&mut cluster, 0).await;
     assert_eq!(get(&mut cluster.kv(n).await, "moved", false).await.as_deref(), Some("v"));
+}
+
+#[tokio::test]
+async fn a_member_warns_of_settings_that_cannot_take_effect() {
+    let dir = scratch();
+    // The first was left by an earlier run, and the second by `snapshot restore`.
+    for name in ["m0.revd", "m0.etcd/member"] {
+        std::fs::create_dir_all(dir.path().join(name)).unwrap();
+    }
+    let mut command = revd();
+    command.current_dir(&dir);
+    let flags =
+        ["--data-dir=", "--quota-backend-bytes=70000000000", "--max-request-bytes=70000000"];
+    let mut server = Server::start_with(command, dir.path(), &flags);
+    server.logs("starting without the data in etcd's default data directory").await;
+    server.logs("the database cannot exceed 64 GiB").await;
+    server.logs("a write cannot exceed 64 MiB").await;
 }

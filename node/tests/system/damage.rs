@@ -219,12 +219,9 @@ async fn a_member_that_cannot_apply_an_entry_recovers_once_a_lost_peer_is_replac
 /// Kills a member once it has recorded its last write as committed, and flips a bit in that write.
 async fn damage_last_write(cluster: &mut Cluster) {
     put_with_retry(&mut cluster.kv(0).await, "k3", &value("k3", 100)).await;
-    let applied = cluster.status(0).await.raft_applied_index;
-    let wal = cluster.members[0].data_dir.join("member/revd/wal");
-    let stored = || Some(u64::from_le_bytes(*fs::read(wal.join("commit")).ok()?.first_chunk()?));
-    eventually(async || (stored() >= Some(applied)).then_some(()).ok_or("no commit file")).await;
+    cluster.wait_for_commit_file(0).await;
     cluster.kill(0);
-    let path = wal.join("0000000000000001.wal");
+    let path = cluster.members[0].data_dir.join("member/revd/wal/0000000000000001.wal");
     let at = fs::read(&path).unwrap().windows(4).position(|it| it == b"<k3>").unwrap();
     fs::File::options().write(true).open(path).unwrap().write_all_at(b"/", at as u64 + 10).unwrap();
 }

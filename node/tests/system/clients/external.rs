@@ -135,8 +135,8 @@ pub fn python_etcd3gw() -> &'static Program {
 /// The example of service discovery with clientv3.
 pub fn discovery_in_go() -> Program {
     let place = ClientDirs::of_example("go");
-    let (mut build, path) = (Command::new("go"), place.target.join("discovery"));
-    place.build(build.env("CGO_ENABLED", "0").args(["build", "-buildvcs=false", "-o"]).arg(&path));
+    let path = place.target.join("discovery");
+    place.build(&mut go_build(&path));
     Program::new(path, &[])
 }
 
@@ -158,11 +158,15 @@ pub fn discovery_in_rust() -> Program {
 fn make_go() -> Program {
     let place = ClientDirs::of("go");
     place.fetch("go.sum", Command::new("go").args(["mod", "download"]));
-    // Use the settings of the newest etcd's build, to share its build cache.
-    let mut build = Command::new("go");
-    build.env("CGO_ENABLED", "0").args(["build", "-buildvcs=false", "-o"]).arg(&place.target);
-    place.build(build.args([".", "./secure"]));
+    place.build(go_build(&place.target).args([".", "./secure"]));
     Program::new(place.target.join("session"), &[])
+}
+
+/// Has the settings of the newest etcd's build, to share its build cache.
+fn go_build(output: &Path) -> Command {
+    let mut build = Command::new("go");
+    build.env("CGO_ENABLED", "0").args(["build", "-buildvcs=false", "-o"]).arg(output);
+    build
 }
 
 /// Compiles the Java sessions, and returns their class path.

@@ -21,10 +21,7 @@ async fn a_killed_member_without_a_quorum_serves_its_last_write() {
     // Of two members, both must have the entry in their WAL.
     cluster.kill(2);
     put_with_retry(&mut cluster.kv(0).await, "key", "last").await;
-    let applied = cluster.status(0).await.raft_applied_index;
-    let file = cluster.members[0].dir.join("data/member/revd/wal/commit");
-    let stored = || Some(u64::from_le_bytes(*std::fs::read(&file).ok()?.first_chunk()?));
-    until("the commit file", async || stored() >= Some(applied)).await;
+    cluster.wait_for_commit_file(0).await;
     (0..2).for_each(|n| cluster.kill(n));
     cluster.start_member(0);
     assert_eq!(get(&mut cluster.kv(0).await, "key", true).await.as_deref(), Some("last"));

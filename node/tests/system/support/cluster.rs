@@ -113,6 +113,14 @@ impl Cluster {
         client.status(pb::StatusRequest {}).await.expect("a status").into_inner()
     }
 
+    /// Waits until a member has recorded as committed all that it has applied.
+    pub async fn wait_for_commit_file(&mut self, n: usize) {
+        let applied = self.status(n).await.raft_applied_index;
+        let file = self.members[n].data_dir.join("member/revd/wal/commit");
+        let stored = || Some(u64::from_le_bytes(*std::fs::read(&file).ok()?.first_chunk()?));
+        eventually(async || (stored() >= Some(applied)).then_some(()).ok_or("no commit")).await;
+    }
+
     /// The id of a running member.
     pub async fn id(&mut self, n: usize) -> u64 {
         self.status(n).await.header.expect("a header").member_id
