@@ -173,10 +173,13 @@ fn beside_compactions(
     interval: Duration,
     measure: impl FnOnce() -> Result<Vec<Figure>, String>,
 ) -> Result<Vec<Figure>, String> {
+    if interval.is_zero() {
+        return measure();
+    }
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let compact = async move {
         tokio::select! {
-            error = compact_periodically(address, interval), if !interval.is_zero() => Err(error),
+            error = compact_periodically(address, interval) => Err(error),
             _ = stopped => Ok(()),
         }
     };
