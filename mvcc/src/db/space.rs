@@ -54,6 +54,8 @@ impl Writer {
                 let excess = (used + estimate.bytes).saturating_sub(quota.bytes());
                 // The tree reports one shortage at a time. A further one may have the write's size.
                 let needed = missing.map_or(0, |missing| missing + estimate.bytes);
+                // With more than that, the store would end up no larger than its history is now.
+                let needed = needed.min((used + estimate.bytes).div_ceil(2));
                 let history = store.history_bytes(excess.max(needed) + 1)?;
                 Ok(quota.admits(used.saturating_sub(history), estimate.bytes) && needed <= history)
             })?)

@@ -58,6 +58,19 @@ fn a_full_disk_allows_deleting_everything_and_gets_its_space_back() {
 }
 
 #[test]
+fn deleting_the_few_large_values_that_fill_a_disk_makes_room_for_another() {
+    for (disk_bytes, value_bytes) in [(10 << 20, 2_000_000), (30 << 20, 10_000_000)] {
+        let (disk, value) = (Sim::new(1), vec![7; value_bytes]);
+        disk.set_capacity(disk_bytes);
+        let db = open(&disk, Options::default().background_maintenance(false));
+        let error = (0..).find_map(|n| db.put(format!("k{n}"), &value).err());
+        assert!(matches!(error, Some(Error::DiskFull(_))) && db.key_count() > 0, "{error:?}");
+        db.delete_prefix("k").unwrap();
+        db.put("k", &value).unwrap();
+    }
+}
+
+#[test]
 fn the_history_follows_the_retention() {
     let db = open(&Sim::new(1), Options::default().retention(Retention::Revisions(100)));
     (0..1000).for_each(|_| _ = db.put("key", VALUE).unwrap());
