@@ -29,6 +29,9 @@ const ENTRIES: &str = "/revd/entries";
 /// The newest entry kind of the releases that predate this RPC.
 const NEWEST_KIND_DEFAULT: u64 = Tag::ForceNewCluster as u64;
 
+/// The newest entry kind of release 0.1.1, the oldest to which a cluster can be rolled back.
+const NEWEST_KIND_OF_ROLLBACK: u8 = Tag::Migration as u8;
+
 /// Why an entry kind cannot be used yet.
 #[derive(Debug, thiserror::Error)]
 pub enum Unready {
@@ -53,7 +56,8 @@ pub enum Unready {
     },
 }
 
-/// Checks that all members can decode an entry kind.
+/// Checks that all members can decode an entry kind. For a kind that only release 0.1.0 lacks, a
+/// member that is down does not count, so that it cannot delay a cluster's first user.
 ///
 /// # Errors
 /// [`Unready`] names a member that cannot, or that did not respond.
@@ -62,7 +66,8 @@ pub async fn check_tag(handle: &Handle, tag: Tag) -> Result<(), Unready> {
 }
 
 pub(crate) async fn check_tag_number(handle: &Handle, tag: u8) -> Result<(), Unready> {
-    check_all(handle, move |support| {
+    let asks_absent = tag > NEWEST_KIND_OF_ROLLBACK;
+    check_all(handle, asks_absent, move |support| {
         support["newest"].as_u64().unwrap_or(NEWEST_KIND_DEFAULT) >= u64::from(tag)
     })
     .await
@@ -73,7 +78,7 @@ pub(crate) async fn check_tag_number(handle: &Handle, tag: u8) -> Result<(), Unr
 /// # Errors
 /// The same as [`check_tag`].
 pub async fn check_token_keys(handle: &Handle) -> Result<(), Unready> {
-    check_all(handle, |support| support["token_keys"] == true).await
+    check_all(handle, true, |support| support["token_keys"] == true).await
 }
 
 /// Checks that all members apply a [`revd_replica::MigrationState`].
@@ -81,20 +86,22 @@ pub async fn check_token_keys(handle: &Handle) -> Result<(), Unready> {
 /// # Errors
 /// The same as [`check_tag`].
 pub async fn check_migration_state(handle: &Handle) -> Result<(), Unready> {
-    check_all(handle, |support| support["migration_state"] == true).await
+    check_all(handle, true, |support| support["migration_state"] == true).await
 }
 
-/// Queries all peers, and tests each response with `is_supported`. The response is null for a
-/// release that predates the RPC.
+/// Queries the peers, and tests each response with `is_supported`. The response is null for a
+/// release that predates the RPC. Without `asks_absent`, it skips those that are not connected.
 async fn check_all(
     handle: &Handle,
+    asks_absent: bool,
     is_supported: impl Fn(&Value) -> bool + Copy + Send + 'static,
 ) -> Result<(), Unready> {
     let (me, mut requests) = (handle.status().member_id, JoinSet::new());
     if !is_supported(&support(handle)) {
         return Err(Unready::Earlier(me));
     }
-    for member in handle.members().iter().filter(|member| member.id != me) {
+    let is_asked = |id| id != me && (asks_absent || handle.is_connected(id));
+    for member in handle.members().iter().filter(|member| is_asked(member.id)) {
         let (calls, urls, id) =
             (handle.peer_client().clone(), handle.routes().to(member.id), member.id);
         let limit = handle.request_timeout();
@@ -117,7 +124,7 @@ async fn check_all(
 /// What this member supports.
 fn support(handle: &Handle) -> Value {
     match handle.downgrade_target() {
-        Some(_) => json!({ "newest": Tag::Migration as u8 }),
+        Some(_) => json!({ "newest": NEWEST_KIND_OF_ROLLBACK }),
         None => {
             json!({ "newest": Tag::NEWEST as u8, "token_keys": true, "migration_state": true })
         }

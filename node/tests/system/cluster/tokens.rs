@@ -241,3 +241,14 @@ async fn a_survivor_forms_a_new_cluster_while_authentication_is_on() {
     assert!(accepts(cluster.server(survivor), &token).await);
     assert!(!accepts(cluster.server(survivor), "invalid").await, "authentication stays on");
 }
+
+#[tokio::test]
+async fn authentication_can_be_enabled_while_a_member_is_down() {
+    let mut cluster = Cluster::configure(3, "http", &[CHEAP]);
+    (0..2).for_each(|n| cluster.start_member(n));
+    enable(cluster.server(0)).await;
+    let token = log_in(cluster.server(0)).await;
+    cluster.start_member(2);
+    assert!(accepts(cluster.server(2), &token).await);
+    log_in_with_key(cluster.server(0)).await;
+}
