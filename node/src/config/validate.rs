@@ -148,12 +148,16 @@ fn data_dir(values: &OptionValues, name: &str, notices: &mut Vec<Notice>) -> Pat
     match values.text("data-dir").filter(|path| !path.is_empty()) {
         Some(path) => PathBuf::from(path),
         None => {
-            let mut path = format!("{name}.revd");
+            let [own, of_etcd] = ["revd", "etcd"].map(|suffix| format!("{name}.{suffix}"));
             // In place of etcd, as in the container image, revd must find etcd's data.
             let program = std::env::args_os().next().map(PathBuf::from);
-            if program.is_some_and(|name| name.ends_with("etcd")) && !Path::new(&path).exists() {
-                path = format!("{name}.etcd");
-            }
+            let is_etcd = program.is_some_and(|name| name.ends_with("etcd"));
+            // `snapshot restore` writes there by default, as etcdutl does.
+            let is_restored = Path::new(&of_etcd).join("member/revd").exists();
+            let path = match (is_etcd || is_restored) && !Path::new(&own).exists() {
+                true => of_etcd,
+                false => own,
+            };
             notices.push(Notice::DefaultDataDir(path.clone()));
             PathBuf::from(path)
         }

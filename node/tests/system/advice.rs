@@ -489,3 +489,17 @@ async fn a_member_warns_of_settings_that_cannot_take_effect() {
     server.logs("the database cannot exceed 64 GiB").await;
     server.logs("a write cannot exceed 64 MiB").await;
 }
+
+#[tokio::test]
+async fn a_member_finds_what_was_restored_without_a_data_directory() {
+    let mut cluster = Cluster::start(1);
+    put_with_retry(&mut cluster.kv(0).await, "key", "saved").await;
+    let member = &mut cluster.members[0];
+    let (url, flags) = (member.client_url(), member.identity_flags().join(" "));
+    shell(&member.dir, &format!("revctl --endpoints {url} snapshot save a.db"));
+    shell(&member.dir, &format!("revctl snapshot restore a.db {flags}"));
+    let mut command = revd();
+    command.current_dir(&member.dir);
+    member.start(command, &["--data-dir="]).unwrap();
+    assert_eq!(get(&mut cluster.kv(0).await, "key", false).await.as_deref(), Some("saved"));
+}

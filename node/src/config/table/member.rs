@@ -17,8 +17,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "data-dir",
         Field::Custom(Kind::Text),
         "<name>.revd",
-        "Directory in which the member stores its data. Under the program name etcd, the default \
-         is <name>.etcd, unless <name>.revd exists.",
+        "Directory in which the member stores its data. Under the program name etcd, or after a \
+         restore into it, the default is <name>.etcd, unless <name>.revd exists.",
     ),
     option(
         MEMBER,
