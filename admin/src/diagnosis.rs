@@ -9,7 +9,7 @@ const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
 /// Remedies for errors without a [`Kind`].
 const REMEDIES: [(StatusKind, &str); 12] = [
-    (StatusKind::AboveClientLimit, "raise --max-request-bytes"),
+    (StatusKind::AboveClientLimit, "raise --max-request-bytes of this command"),
     (StatusKind::ResponseTooLarge, "raise --max-recv-bytes"),
     (StatusKind::RequestTooLarge, "send less, or raise the servers' --max-request-bytes"),
     (StatusKind::Timeout, "check that a quorum of the members is running"),

@@ -127,7 +127,7 @@ fn authentication_errors_start_with_the_text_of_the_server() {
 #[test]
 fn errors_of_unavailable_members_name_the_cause_and_the_remedy() {
     let mut cluster = Plan::new(Kind::Revd, 2).start();
-    fails(&cluster, "--max-request-bytes=5 put a 123", 1, "…raise --max-request-bytes");
+    fails(&cluster, "--max-request-bytes=5 put a 123", 1, "…raise --max-request-bytes of …");
     let pattern = "…raise --max-recv-bytes; the request to put \"a\" may have been applied";
     fails(&cluster, "--max-recv-bytes=5 put a 1", 1, pattern);
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::super::address;
 use super::super::observation::{Cluster, Member, Observed};
 use super::Grade::{Critical, Warning};
-use super::{Verdict, list};
+use super::{Verdict, list, recovery};
 
 /// A disk is slow if this percentage of the WAL syncs took longer than this many seconds. The times
 /// are bounds of the histogram's buckets.
@@ -56,10 +56,27 @@ pub(super) fn disk(cluster: &Cluster, verdict: &mut Verdict) {
         let Ok(free @ ..FREE_BYTES_MIN) = member.metric("revd_disk_free_bytes") else { continue };
         let problem = format!("the disk of {} is full, or nearly so", member.name());
         let evidence = format!("{} free", crate::text::size(free.unsigned_abs()));
-        let remedy = "check the file systems of --data-dir and --wal-dir with `df -h`, and remove \
-                      other files from them or enlarge them";
-        verdict.report(Warning, problem, evidence, remedy.to_owned());
+        let mut remedy = "check the file systems of --data-dir and --wal-dir with `df -h`, and \
+                          remove other files from them or enlarge them"
+            .to_owned();
+        if misses_a_shrinking(cluster, member)
+            && let Some(steps) = recovery::replacement(cluster, member)
+        {
+            remedy += &format!(
+                ". It needs space for earlier writes before it can apply the deletions that have \
+                 made the others smaller. If you can give it none, stop it, {steps}"
+            );
+        }
+        verdict.report(Warning, problem, evidence, remedy);
     }
+}
+
+/// Whether another member has applied more entries, and has a smaller database.
+fn misses_a_shrinking(cluster: &Cluster, member: &Member) -> bool {
+    let state = |it: &Member| Some((it.progress().ok()?.applied, it.space().ok()?.in_use));
+    let Some((applied, in_use)) = state(member) else { return false };
+    let is_behind = applied < cluster.goal.committed;
+    is_behind && cluster.members.iter().filter_map(state).any(|it| it.0 > applied && it.1 < in_use)
 }
 
 pub(super) fn clocks(cluster: &Cluster, verdict: &mut Verdict) {

@@ -203,6 +203,30 @@ mod tests {
     }
 
     #[test]
+    fn a_learner_is_promoted_before_another_member_is_added() {
+        let mut cluster = cluster([(); 3].map(|()| responding(1, "")));
+        cluster.members[2].listed.iter_mut().for_each(|it| it.is_learner = true);
+        assert!(advice(&cluster).contains("`revctl member promote 3"), "{}", advice(&cluster));
+    }
+
+    #[test]
+    fn a_full_member_is_replaced_only_if_the_others_have_become_smaller() {
+        for (applied, in_use, is_replaced) in [(60, 9, true), (60, 4, false), (68, 9, false)] {
+            let members = [(68, 5, ""), (68, 5, ""), (applied, in_use, "revd_disk_free_bytes 0")];
+            let mut cluster = cluster(members.map(|(applied, in_use, page)| {
+                let mut member = responding(1, page);
+                let status = member.status.as_mut().expect("a status");
+                (status.raft_applied_index, status.db_size_in_use) = (applied, in_use);
+                status.db_size_quota = 100;
+                member
+            }));
+            cluster.goal = Progress::highest(&cluster.members);
+            let advice = advice(&cluster);
+            assert_eq!(advice.contains("member remove 3"), is_replaced, "{advice}");
+        }
+    }
+
+    #[test]
     fn a_replacement_fits_the_cluster_and_the_shell() {
         let mut lost = cluster([responding(1, ""), responding(1, ""), silent()]);
         let urls = "'http://[::1]:1,http://[::1]:1'";
