@@ -236,7 +236,8 @@ fn after_a_failed_sync(seed: u64, checked: &mut u64) {
     for moment in watched.take() {
         check_survivors(&moment.disk, &states.each_ref(), seed, checked);
     }
-    let mut run = Run::resume(tree, found, seed);
+    // The same seed could repeat the metadata by which the checks identify `found`.
+    let mut run = Run::resume(tree, found, run.rng.next());
     for _ in 0..60 {
         let before = run.durable.clone();
         run.step().unwrap();

@@ -251,6 +251,7 @@ impl Run {
         // The metadata is unique, so that it identifies the checkpoint that was found.
         self.live.metadata =
             [&self.rng.next().to_le_bytes(), &*random_bytes(&mut self.rng, len)].concat();
+        assert_ne!(self.live.metadata, self.durable.metadata, "the workload has repeated itself");
         // A checkpoint that has found the disk full is written before the next one.
         let unwritten = self.in_flight.clone();
         self.frozen = self.tree.checkpoint(&self.live.metadata)?;
