@@ -234,7 +234,7 @@ impl Cluster {
     }
 
     /// Isolates each founder in turn, so that it needs a truncation or a snapshot, while member 4
-    /// joins. Then heals everything, restarts all members, and checks that they agree.
+    /// joins. Then restarts all members, heals everything, and checks that they agree.
     fn run(mut self) -> Self {
         for tick in 0..130 {
             self.isolated =
@@ -249,8 +249,9 @@ impl Cluster {
             self.tick(true);
         }
         for at in 0..4 {
-            self.members[at].disk.heal();
             self.restart(at);
+            // Afterwards, because the disk may fail while the restart drops the old driver.
+            self.members[at].disk.heal();
         }
         let is_settled = (0..200).any(|_| {
             self.tick(false);
