@@ -32,6 +32,10 @@ struct Observed {
     is_allocated: Vec<bool>,
     /// The calls that allocate or punch.
     space_calls: u64,
+    /// The blocks that have been allocated since the last pause or restart.
+    was_requested: Vec<bool>,
+    /// The calls that have allocated any other block.
+    first_calls: u64,
     writes: u64,
 }
 
@@ -43,7 +47,12 @@ impl Observed {
             self.is_allocated.resize((LIMIT / BLOCK) as usize, false);
             let blocks =
                 (call.offset / BLOCK) as usize..((call.offset + call.len) / BLOCK) as usize;
-            self.is_allocated[blocks].fill(call.operation == Operation::Allocate);
+            self.is_allocated[blocks.clone()].fill(call.operation == Operation::Allocate);
+            if call.operation == Operation::Allocate {
+                self.was_requested.resize(self.is_allocated.len(), false);
+                self.first_calls += u64::from(self.was_requested[blocks.clone()].contains(&false));
+                self.was_requested[blocks].fill(true);
+            }
         }
     }
 
@@ -212,8 +221,11 @@ fn age(seed: u64) -> u64 {
         let most = highest.entry(name).or_insert(0);
         *most = (100 * found / bound).max(*most);
     };
-    let mut busy_periods = 0;
+    let (mut has_paused, mut calls_after_pause) = (true, 0);
     for period in 1..=100 {
+        if has_paused {
+            run.observed.lock().unwrap().was_requested.clear();
+        }
         let before = run.observed.lock().unwrap().clone();
         run.period();
         let len = run.sim.open(Path::new(TREE), Open::read()).unwrap().len().unwrap();
@@ -223,10 +235,17 @@ fn age(seed: u64) -> u64 {
         check("the number of extents", after.extents(), 500);
         // On average, a write has at least the two blocks of the smallest extent.
         check("the number of writes", after.writes - before.writes, LIMIT / (2 * BLOCK));
-        // After a pause or a restart, each free run is preallocated once.
-        let calls_max = if busy_periods > 0 { 100 } else { 1_000 };
-        check("the number of calls for space", after.space_calls - before.space_calls, calls_max);
-        busy_periods += 1;
+        // After a pause or a restart, each free run is preallocated once. A short run waits for a
+        // value that fits, which may come in a later period.
+        let (calls, first_calls) =
+            (after.space_calls - before.space_calls, after.first_calls - before.first_calls);
+        if std::mem::take(&mut has_paused) {
+            calls_after_pause = calls;
+        } else {
+            calls_after_pause += first_calls;
+            check("the number of repeated calls for space", calls - first_calls, 20);
+        }
+        check("the number of calls for space after a pause", calls_after_pause, 1_000);
         if run.rng.permille(200) {
             let has_reader = run.rng.permille(500);
             run.change_reader(has_reader);
@@ -234,7 +253,7 @@ fn age(seed: u64) -> u64 {
         if run.rng.permille(100) || period == 100 {
             (0..20).for_each(|_| run.save(false));
             check("the idle disk space", run.sim.allocated(), run.needed() * 3 / 2 + 5 * MIB);
-            busy_periods = 0;
+            has_paused = true;
         }
         if run.rng.permille(20) || period == 100 {
             let heap;
@@ -242,7 +261,7 @@ fn age(seed: u64) -> u64 {
             let keys = run.keys.iter().map(|keys| keys.sizes.len() as u64).sum();
             assert_eq!(run.store.stats().keys, keys, "SEED={seed}");
             check("the heap", heap, 128 * keys + 6 * MIB);
-            busy_periods = 0;
+            has_paused = true;
         }
     }
     println!("SEED={seed}: in percent of the bounds: {highest:?}");
