@@ -78,3 +78,12 @@ fn timed_out() -> io::Error {
 fn unix_time(time: rustls::pki_types::UnixTime) -> i64 {
     i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_first_handshake_does_not_wait_for_cpu_jitter() {
+        let uses_jitter = aws_lc_rs::try_fips_cpu_jitter_entropy().is_ok();
+        assert!(!uses_jitter, "build with the variables of .cargo/config.toml");
+    }
+}

@@ -27,7 +27,7 @@ pub(crate) mod fuzzing {
 }
 
 /// Returns cryptographically secure random bytes. They come from the kernel, because the first use
-/// of aws-lc's generator takes longer than the rest of the startup.
+/// of aws-lc's generator can take longer than the rest of the startup.
 pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the operating system provides random numbers");
