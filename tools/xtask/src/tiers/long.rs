@@ -110,11 +110,6 @@ const PARTS: [Part; 28] = [
         command: "bash .ci/from-git",
     },
     Part {
-        name: "released-programs",
-        what: "the tests and examples of earlier releases compile against the current crates",
-        command: "bash .ci/released-programs",
-    },
-    Part {
         name: "rivals",
         what: "the benchmarks against other engines compile, without lint warnings",
         command: "cargo clippy --manifest-path tools/rivals/Cargo.toml --all-targets --locked \
@@ -167,6 +162,12 @@ const PARTS: [Part; 28] = [
         name: "soak",
         what: "all simulations with new seeds, for ten minutes",
         command: "cargo xtask soak --minutes 10",
+    },
+    // Last, because its build replaces the test binaries that the other parts run.
+    Part {
+        name: "released-programs",
+        what: "the tests and examples of earlier releases compile against the current crates",
+        command: "bash .ci/released-programs",
     },
 ];
 
