@@ -75,11 +75,26 @@ fn no_fault_of_one_member_interrupts_the_others_for_long() {
             assert!(world.oracle.model.alarms.is_empty() && elections <= 2, "{line}");
             // Any election can end without a winner, and the next one then waits for a timeout.
             let failed_elections = term(&world) - first_term - elections;
-            let limit = 2 * ELECTION_TIMEOUT * (1 + failed_elections);
+            // TCP doubles its delay with each loss. The next test limits how often that counts.
+            let retransmits = offset == 0 && matches!(fault, Lasting::PacketLoss(_));
+            let limit = 2 * ELECTION_TIMEOUT * (1 + failed_elections.max(retransmits.into()));
             too_long.extend((longest > limit).then_some(line));
         }
     }
     assert!(too_long.is_empty(), "{too_long:#?}");
+}
+
+#[test]
+fn packet_loss_at_the_leader_rarely_interrupts_the_others_for_two_election_timeouts() {
+    let interruption = |seed| {
+        let mut world = world(seed, &[0; 3]);
+        world.begin_lasting(world.leader().unwrap(), Lasting::PacketLoss(200));
+        world.longest_interruption(10 * SECOND).unwrap()
+    };
+    let mut times = Vec::from_iter((0..200 / revd_sim::sample(10)).map(interruption));
+    times.sort_unstable();
+    assert!(times[times.len() * 4 / 5] <= 2 * ELECTION_TIMEOUT, "{times:?}");
+    assert!(times[times.len() - 1] <= 4 * ELECTION_TIMEOUT, "{times:?}");
 }
 
 #[test]
@@ -215,9 +230,13 @@ fn cut_off_for_a_while(world: &mut World, follower: usize) {
     let other = 3 - leader - follower;
     world.begin_lasting(other, Lasting::CutFrom(follower));
     world.until("it is cut off", 5 * SECOND, |world| is_unavailable(world, follower)).unwrap();
-    world.end_faults();
+    world.members[follower].lasting = None;
     world.streams.clear();
     world.until("it serves", 5 * SECOND, |world| !is_unavailable(world, follower)).unwrap();
+    // Nor afterwards, because of an old report that the follower is cut off.
+    world.pass(SECOND).unwrap();
+    world.end_faults();
+    world.pass(2 * SECOND).unwrap();
     assert_eq!(world.leader(), Some(leader));
 }
 
