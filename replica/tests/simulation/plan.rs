@@ -222,7 +222,7 @@ fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> internal::Co
     let scrub = ms(rng.pick(&[1_000, 10_000]));
     internal::Config {
         request_timeout: rng.pick(&[base.request_timeout, 2 * ns(election)]),
-        quota: rng.permille(150).then(|| rng.between(100 << 10, 600 << 10)),
+        quota: rng.permille(150).then(|| rng.between(100 << 10, 200 << 10)),
         auto_compaction: rng.permille(150).then_some(Retain::Period(5 * SECOND)),
         checkpoint_entries: rng.pick(&[2, 8, 8, 100]),
         promote_learners: rng.permille(150),

@@ -93,7 +93,7 @@ impl runs::World for World {
         plan.has_users = seed.is_multiple_of(SEEDS_WITH_USERS);
         plan.has_v2 = seed % SEEDS_WITH_V2 == 1;
         plan.has_migration = [3, 5].contains(&(seed % SEEDS_WITH_MIGRATION));
-        // This bug does harm only at a quota, which few plans have and fewer reach.
+        // This bug does harm only at a quota, which few plans have.
         if bug == Some(Bug::Replica(revd_replica::Bug::AdmitBeyondQuota)) {
             plan.config.quota = Some(rng.between(100 << 10, 200 << 10));
         }
