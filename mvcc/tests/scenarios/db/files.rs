@@ -177,12 +177,11 @@ fn the_log_of_another_store_is_rejected() {
     assert!(matches!(Db::open(""), Err(Error::Invalid(_))));
 }
 
-#[test]
-fn a_backup_does_not_copy_corruption_that_reads_have_missed() {
+/// An open store in `dir`, in whose file `wrong` replaces the start of a value that was verified.
+fn with_damage_that_reads_have_missed(dir: &Path, wrong: &[u8]) -> Db {
     use std::os::unix::fs::FileExt;
 
-    let dir = tempfile::tempdir().unwrap();
-    let (store, tree) = (dir.path().join("store"), dir.path().join("store/tree"));
+    let (store, tree) = (dir.join("store"), dir.join("store/tree"));
     let db = open(&store);
     db.put("key", "balance=100").unwrap();
     (0..10).for_each(|key| _ = db.put([key], [0; 4000]).unwrap());
@@ -192,9 +191,24 @@ fn a_backup_does_not_copy_corruption_that_reads_have_missed() {
     db.verify().unwrap();
     let bytes = std::fs::read(&tree).unwrap();
     let at = bytes.windows(11).position(|found| found == b"balance=100").unwrap();
-    std::fs::File::options().write(true).open(tree).unwrap().write_at(b"XX", at as u64).unwrap();
+    std::fs::File::options().write(true).open(tree).unwrap().write_at(wrong, at as u64).unwrap();
+    db
+}
+
+#[test]
+fn a_backup_does_not_copy_corruption_that_reads_have_missed() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = with_damage_that_reads_have_missed(dir.path(), b"XX");
     assert!(matches!(db.verify(), Err(Error::Corrupt(_))));
     assert!(matches!(db.backup(dir.path().join("copy")), Err(Error::Corrupt(_))));
+}
+
+#[test]
+fn a_backup_has_the_repaired_value_after_one_wrong_byte() {
+    let dir = tempfile::tempdir().unwrap();
+    let copy = dir.path().join("copy");
+    with_damage_that_reads_have_missed(dir.path(), b"X").backup(&copy).unwrap();
+    assert_eq!(open(&copy).get("key").unwrap().unwrap(), "balance=100");
 }
 
 #[test]
