@@ -233,7 +233,7 @@ fn cut_off_for_a_while(world: &mut World, follower: usize) {
     world.members[follower].lasting = None;
     world.streams.clear();
     world.until("it serves", 5 * SECOND, |world| !is_unavailable(world, follower)).unwrap();
-    // Nor afterwards, because of an old report that the follower is cut off.
+    // The link stays cut until the reports that the follower is cut off have expired.
     world.pass(SECOND).unwrap();
     world.end_faults();
     world.pass(2 * SECOND).unwrap();

@@ -215,6 +215,11 @@ fn raft(rng: &mut Chance, is_far: bool) -> Config {
     config
 }
 
+/// A quota in bytes that is small enough for runs to reach it.
+pub(crate) fn quota(rng: &mut Chance) -> u64 {
+    rng.between(100 << 10, 200 << 10)
+}
+
 fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> internal::Config {
     let (ms, ns) = (Duration::from_millis, Duration::from_nanos);
     let mut base = internal::Config::new(ns(heartbeat), ns(election));
@@ -222,7 +227,7 @@ fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> internal::Co
     let scrub = ms(rng.pick(&[1_000, 10_000]));
     internal::Config {
         request_timeout: rng.pick(&[base.request_timeout, 2 * ns(election)]),
-        quota: rng.permille(150).then(|| rng.between(100 << 10, 200 << 10)),
+        quota: rng.permille(150).then(|| quota(rng)),
         auto_compaction: rng.permille(150).then_some(Retain::Period(5 * SECOND)),
         checkpoint_entries: rng.pick(&[2, 8, 8, 100]),
         promote_learners: rng.permille(150),

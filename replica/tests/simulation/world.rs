@@ -95,7 +95,7 @@ impl runs::World for World {
         plan.has_migration = [3, 5].contains(&(seed % SEEDS_WITH_MIGRATION));
         // This bug does harm only at a quota, which few plans have.
         if bug == Some(Bug::Replica(revd_replica::Bug::AdmitBeyondQuota)) {
-            plan.config.quota = Some(rng.between(100 << 10, 200 << 10));
+            plan.config.quota = Some(crate::plan::quota(&mut rng));
         }
         World::planned(plan, rng, bug)
     }
