@@ -5,6 +5,7 @@
 //! cannot fail. The `*_len` functions compute the size in advance.
 
 use crate::key_value::KeyValueRef;
+use crate::work;
 
 const VARINT: u8 = 0;
 const LENGTH_DELIMITED: u8 = 2;
@@ -90,6 +91,7 @@ pub(crate) fn key_value_len_of(kv: KeyValueRef<'_>, key: usize, value: usize) ->
 
 /// Appends `kv` as an `mvccpb.KeyValue` message.
 pub fn encode_key_value(kv: KeyValueRef<'_>, out: &mut Vec<u8>) {
+    work::add((kv.key.len() + kv.value.len()) / work::UNIT_BYTES);
     encode_before_value(kv, out);
     put_bytes(5, kv.value, out);
     put_int(6, kv.lease, out);

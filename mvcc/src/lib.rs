@@ -65,6 +65,7 @@ mod planted;
 mod quota;
 mod request;
 mod response;
+mod work;
 
 // Keys and their versions.
 mod decode;
@@ -138,6 +139,11 @@ pub mod internal {
     pub use crate::damage::{DamageReport, KnownDamage};
     pub use crate::error::is_file_lost;
     pub use crate::snapshot::salvage::{salvage, salvaged_rows};
+
+    /// Counts and limits the work of a thread.
+    pub mod work {
+        pub use crate::work::*;
+    }
 }
 
 /// Compiles the examples of the README and of `STORE.md`.

@@ -328,6 +328,7 @@ impl<'a> Records<'a> {
         match self.pending(pos) {
             Some(change) => Some(change.kv.as_ref()),
             None => {
+                crate::work::add(1);
                 key_value(&self.pin.cached_record(tree_key(pos))?).ok().filter(|kv| kv.key == key)
             }
         }
@@ -344,6 +345,7 @@ impl<'a> Records<'a> {
     }
 
     fn record(&self, key: &[u8], pos: RecordPos) -> Result<Record<'_>, Fatal> {
+        crate::work::add(1);
         self.pin.record(tree_key(pos))?.ok_or_else(|| Fatal::MissingRecord {
             key: Bytes::copy_from_slice(key),
             main: pos.main,

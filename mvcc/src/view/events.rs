@@ -139,6 +139,7 @@ fn scan(
         }
         last_main = main;
         progress.records += 1;
+        crate::work::add(1);
         let pos = record::pos(stored.key)?;
         let key = record::user_key(&stored)?;
         if wanted(key, main as i64) && survives(snapshot, key, pos) {

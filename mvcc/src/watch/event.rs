@@ -105,6 +105,7 @@ impl RevisionEvents {
         history: Option<&dyn History>,
         memory: ReserveFn<'_>,
     ) -> Result<Vec<Bytes>, Fatal> {
+        crate::work::add(event_indexes.len());
         let events = event_indexes.iter().map(|index| &self.events[*index as usize]);
         let Some(history) = history else { return Ok(events.map(Event::plain).collect()) };
         let (mut encoded, mut bytes) = (Vec::with_capacity(event_indexes.len()), 0);

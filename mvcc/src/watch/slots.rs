@@ -38,6 +38,7 @@ impl<T: Serial> Slots<T> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+        crate::work::add(self.slots.len());
         self.slots.iter().flatten()
     }
 

@@ -113,7 +113,7 @@ impl WatcherSet {
 
     /// All active watchers, synced or not, in ascending id order.
     pub(super) fn handles(&self) -> impl Iterator<Item = WatcherHandle> {
-        self.ids.values().filter_map(|state| match state {
+        self.ids.values().inspect(|_| crate::work::add(1)).filter_map(|state| match state {
             IdState::Watching(handle) => Some(*handle),
             IdState::Reserved => None,
         })

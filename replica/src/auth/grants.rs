@@ -5,6 +5,7 @@ use std::ops::Bound::{Included, Unbounded};
 use bytes::Bytes;
 use revd_api::authpb::Permission;
 use revd_api::authpb::permission::Type;
+use revd_mvcc::internal::work;
 
 use super::Map;
 
@@ -39,6 +40,7 @@ impl Grants {
 impl Intervals {
     /// The last interval that starts at or before `key`.
     fn at_or_before(&self, key: &[u8]) -> Option<(&Bytes, &Option<Bytes>)> {
+        work::add(1);
         self.0.range::<[u8], _>((Unbounded, Included(key))).next_back()
     }
 

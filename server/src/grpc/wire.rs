@@ -8,6 +8,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::read::MultiGzDecoder;
 use prost::Message;
 use revd_http2::grpc::{Prefix, encode_prefix};
+use revd_mvcc::internal::work;
 
 use super::request_head::Compression;
 use crate::status::{Code, Status};
@@ -164,6 +165,7 @@ pub(crate) fn begin(
             format!("grpc: trying to send message larger than max ({length} vs. {SENT_BYTES_MAX})");
         return Err(Status::new(Code::ResourceExhausted, text));
     }
+    work::add(1 + inline_bytes / work::UNIT_BYTES);
     bytes.reserve(PREFIX + inline_bytes);
     bytes.put_slice(&encode_prefix(length));
     Ok(())

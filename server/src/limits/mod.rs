@@ -47,6 +47,7 @@ mod free_space;
 mod memory;
 mod reservation;
 mod text;
+pub(crate) mod turn;
 mod watch_queue;
 
 use std::sync::OnceLock;

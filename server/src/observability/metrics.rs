@@ -23,6 +23,7 @@ use super::Member;
 use super::health_results::{Check, HealthResults, Kind};
 use super::member::MemberFacts;
 use crate::ETCD_VERSION;
+use crate::limits::turn;
 use crate::transport::reply::{self, Reply};
 use revd_member::peer_rpc::version::REVD_VERSION;
 
@@ -48,6 +49,7 @@ pub(crate) fn render(member: &impl Member, has_traffic: bool) -> String {
     if has_traffic {
         traffic::render(&mut page, member.traffic());
     }
+    work(&mut page);
     process::render(&mut page);
     page.0
 }
@@ -82,6 +84,15 @@ fn server(page: &mut Page, facts: &MemberFacts) {
         facts.auth_revision,
     );
     alarms(page, facts);
+}
+
+fn work(page: &mut Page) {
+    let help = "Work of this process: keys, records, events, watchers and permissions visited, and \
+                KiB copied.";
+    page.counter("revd_work_units_total", help, revd_mvcc::internal::work::total());
+    let help =
+        "Most work that one turn of a connection has taken; other connections wait meanwhile.";
+    page.gauge("revd_longest_turn_work_units", help, turn::longest());
 }
 
 fn alarms(page: &mut Page, facts: &MemberFacts) {

@@ -19,7 +19,7 @@ use super::http1;
 use super::listen::Listener;
 use super::shutdown::Stopping;
 use super::workers::Workers;
-use crate::limits::{Account, Budget};
+use crate::limits::{Account, Budget, turn};
 
 pub use revd_http2::Keepalive;
 
@@ -46,6 +46,7 @@ pub enum Place {
 
 impl Place {
     fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
+        let connection = turn::take_turns(connection);
         match self {
             Place::Here => drop(tokio::spawn(connection)),
             Place::Workers(workers) => workers.spawn(connection),

@@ -129,6 +129,7 @@ impl<C: Column> Map<C> {
 
     /// The entry of `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<EntryRef<'_, C>> {
+        crate::work::add(1);
         let mut node = &*self.root;
         loop {
             match node {

@@ -5,6 +5,10 @@ use std::ops::Range;
 use super::super::column::{Column, EntryRef, Weight};
 use super::{Inner, Leaf, Map, Node};
 use crate::planted::{Bug, planted};
+use crate::work;
+
+/// A look at the revisions of this many entries or children counts as one unit of work.
+const UNIT_ENTRIES: usize = 16;
 
 /// The keys from the first bound on, and below the second one if there is one.
 pub(crate) type Bounds<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -62,6 +66,7 @@ impl<C: Column> Node<C> {
 
     fn count(&self, bounds: Bounds<'_>, revision: u64) -> u64 {
         let all = self.within(bounds);
+        work::add(1 + all.len() / UNIT_ENTRIES);
         let each = |at| match self {
             Self::Leaf(leaf) => u64::from(leaf.entries.was_live(at, revision)),
             Self::Inner(inner) => match (&inner.children[at], of_child(bounds, &all, at)) {
@@ -81,7 +86,10 @@ impl<C: Column> Node<C> {
     ) -> bool {
         let all = self.within(bounds);
         let each = |at| match self {
-            Self::Leaf(leaf) => visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at }),
+            Self::Leaf(leaf) => {
+                work::add(1);
+                visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at })
+            }
             Self::Inner(inner) => {
                 let (child, bounds) = (&inner.children[at], of_child(bounds, &all, at));
                 !is_wanted(child.weight) || child.node.visit(bounds, is_reverse, is_wanted, visit)
@@ -160,6 +168,7 @@ impl<'a, C: Column> Iterator for Cursor<'a, C> {
                     return None;
                 }
                 self.leaf = Some((leaf, at + 1));
+                work::add(1);
                 return Some((key, EntryRef { column: &leaf.entries, at }));
             }
             self.leaf = self.next_leaf().map(|leaf| (leaf, 0));
