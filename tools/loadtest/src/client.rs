@@ -111,6 +111,7 @@ async fn handshake(
 pub struct Connection {
     sender: SendRequest<Bytes>,
     base: String,
+    token: Option<HeaderValue>,
 }
 
 impl Connection {
@@ -156,7 +157,16 @@ impl Connection {
         } else {
             handshake(stream, window).await?
         };
-        Ok(Self { sender, base: format!("http://{host}") })
+        Ok(Self { sender, base: format!("http://{host}"), token: None })
+    }
+
+    /// The same connection, whose calls carry this authentication token.
+    ///
+    /// # Errors
+    /// If the token is not valid in a header.
+    pub fn with_token(&self, token: &str) -> Result<Self, String> {
+        let token = token.parse().map_err(|e| format!("cannot send the token: {e}"))?;
+        Ok(Self { token: Some(token), ..self.clone() })
     }
 
     /// Prepares a method that is called many times.
@@ -165,7 +175,7 @@ impl Connection {
     /// If the path is not valid in a URL.
     pub fn method(&self, path: &str) -> MethodCall {
         let uri = format!("{}{path}", self.base).parse().expect("a valid path");
-        MethodCall { sender: self.sender.clone(), uri }
+        MethodCall { sender: self.sender.clone(), uri, token: self.token.clone() }
     }
 }
 
@@ -174,6 +184,7 @@ impl Connection {
 pub struct MethodCall {
     sender: SendRequest<Bytes>,
     uri: Uri,
+    token: Option<HeaderValue>,
 }
 
 impl MethodCall {
@@ -219,6 +230,9 @@ impl MethodCall {
         let headers = request.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
+        if let Some(token) = &self.token {
+            headers.insert("token", token.clone());
+        }
         let mut sender = self.sender.clone().ready().await?;
         Ok(sender.send_request(request, false)?)
     }

@@ -22,6 +22,20 @@ pub(crate) fn messages(mut message: &[u8], number: u64) -> impl Iterator<Item = 
     })
 }
 
+/// The value of the numeric field `number` in a message, or 0 if it is absent.
+pub(crate) fn integer(mut message: &[u8], number: u64) -> u64 {
+    while !message.is_empty() {
+        let (tag, value) = (varint(&mut message), varint(&mut message));
+        if tag == number << 3 {
+            return value;
+        }
+        if tag & 7 != 0 {
+            message = message.get(value as usize..).unwrap_or_default();
+        }
+    }
+    0
+}
+
 fn varint(bytes: &mut &[u8]) -> u64 {
     let mut number = 0;
     for shift in (0..64).step_by(7) {

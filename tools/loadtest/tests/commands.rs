@@ -36,6 +36,16 @@ fn loads_on_one_member_report_their_figures() {
 
 #[test]
 #[ignore = "full tier: cargo xtask full"]
+fn herds_report_their_figures() {
+    let herds = "resume large-resume kubernetes proxy deletion expiry stalled scans revocation";
+    for herd in herds.split(' ') {
+        compares(&format!("herds --scale 0.01 --only {herd}"), &format!("{herd}: slowest renewal"));
+    }
+    compares("herds --only headers", "events received");
+}
+
+#[test]
+#[ignore = "full tier: cargo xtask full"]
 fn loads_on_a_cluster_report_their_figures() {
     compares("clusters --rounds 1 --seconds 1 --rows 10×100 --failovers 1 --keys 0", "frozen");
     let sustained = "--rounds 1 --seconds 1 --rows 10×100 --compact-every 1 --failovers 0 --keys 0";

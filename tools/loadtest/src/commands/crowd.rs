@@ -15,9 +15,8 @@ use revd_api::etcdserverpb::{
 };
 use revd_loadtest::client::{CallError, Connection};
 use revd_loadtest::interrupt::block_on;
-use revd_loadtest::servers::process::Server;
+use revd_loadtest::servers::process::{Server, allow_open_files};
 use revd_measure::comparison::Figure;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
 use super::figures::milliseconds;
@@ -61,13 +60,8 @@ struct Crowd {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
-    // A client may reconnect before its old socket is closed. The servers inherit the limit.
-    let (needed, limit) = (arguments.clients as u64 * 2 + 200, getrlimit(Resource::Nofile));
-    if limit.current.is_some_and(|current| current < needed) {
-        setrlimit(Resource::Nofile, Rlimit { current: Some(needed), ..limit }).map_err(
-            |error| format!("cannot allow {needed} open files: {error}; use fewer --clients"),
-        )?;
-    }
+    // A client may reconnect before its old socket is closed.
+    allow_open_files(arguments.clients as u64 * 2 + 200, "use fewer --clients")?;
     arguments.sides.compare(arguments.rounds, |program| block_on(measure(program, arguments)))
 }
 

@@ -7,6 +7,7 @@ mod ctl;
 mod degraded;
 mod everyday;
 mod fairness;
+mod herds;
 #[cfg(target_os = "linux")]
 mod large;
 mod leases;
@@ -40,6 +41,7 @@ pub(crate) enum Command {
     Restart(restart::Arguments),
     Scale(scale::Arguments),
     Watches(watches::Arguments),
+    Herds(herds::Arguments),
     Leases(leases::Arguments),
     Compaction(compaction::Arguments),
     #[cfg(target_os = "linux")]
@@ -69,6 +71,7 @@ impl Command {
             Self::Restart(arguments) => restart::run(arguments),
             Self::Scale(arguments) => scale::run(arguments),
             Self::Watches(arguments) => watches::run(arguments),
+            Self::Herds(arguments) => herds::run(arguments),
             Self::Leases(arguments) => leases::run(arguments),
             Self::Compaction(arguments) => compaction::run(arguments),
             #[cfg(target_os = "linux")]

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use revd_launcher::{Member, Process, command};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
 /// The timeout for a server to start listening.
@@ -132,6 +133,19 @@ impl Server {
     pub fn anonymous_memory(&self) -> Result<u64, String> {
         anonymous_memory(self.id())
     }
+}
+
+/// Raises the limit on open files of this process, which the servers inherit.
+///
+/// # Errors
+/// If the hard limit is lower. The message ends with `remedy`.
+pub fn allow_open_files(needed: u64, remedy: &str) -> Result<(), String> {
+    let limit = getrlimit(Resource::Nofile);
+    if limit.current.is_none_or(|current| current >= needed) {
+        return Ok(());
+    }
+    setrlimit(Resource::Nofile, Rlimit { current: Some(needed), ..limit })
+        .map_err(|error| format!("cannot allow {needed} open files: {error}; {remedy}"))
 }
 
 /// The CPU time of a process so far.
