@@ -2,6 +2,7 @@
 
 mod chart;
 mod crates;
+mod grid;
 mod markdown;
 mod runner;
 mod servers;
@@ -97,9 +98,12 @@ impl Report {
             self.crate_losses.extend(crates::losses(&output).filter(|_| figures.is_empty()));
             return Ok(text);
         }
-        let mut rows = Vec::new();
+        let (mut rows, mut grids) = (Vec::new(), Vec::new());
         for (command, output) in table.commands.iter().zip(&outputs) {
-            rows.extend(servers::selected(command, output)?);
+            match table.is_grid {
+                true => grids.push(grid::table(command, output)?),
+                false => rows.extend(servers::selected(command, output)?),
+            }
             for loss in servers::losses(table.title, command, output) {
                 if !self.server_losses.iter().any(|known| known.source == loss.source) {
                     self.server_losses.push(loss);
@@ -107,7 +111,7 @@ impl Report {
             }
         }
         self.charts.extend(table.has_chart.then(|| (table.name, chart::svg(table.title, &rows))));
-        Ok(servers::table(&rows))
+        Ok(if table.is_grid { grids.join("\n") } else { servers::table(&rows) })
     }
 
     fn publish(mut self) -> Result<(), String> {

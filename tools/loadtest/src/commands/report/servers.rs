@@ -27,7 +27,9 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) fn is_higher_better(&self) -> bool {
-        ["calls/s", "events/s", "puts/s"].iter().any(|unit| self.source.1.contains(unit))
+        ["calls/s", "events/s", "puts/s", "events received"]
+            .iter()
+            .any(|unit| self.source.1.contains(unit))
     }
 
     fn is_loss(&self) -> bool {
@@ -38,7 +40,7 @@ impl Row {
     }
 }
 
-fn all(command: &Command, output: &str) -> impl Iterator<Item = Row> {
+pub(super) fn all(command: &Command, output: &str) -> impl Iterator<Item = Row> {
     markdown::rows(output).into_iter().filter_map(|cells| {
         let cells = Vec::from_iter(cells.iter().map(|(_, cell)| (*cell).to_owned()));
         let [name, revd, etcd, ratio, revd_range, etcd_range] = cells.try_into().ok()?;

@@ -5,6 +5,7 @@ pub(super) struct Table {
     pub(super) name: &'static str,
     pub(super) title: &'static str,
     pub(super) has_chart: bool,
+    pub(super) is_grid: bool,
     pub(super) commands: Vec<Command>,
 }
 
@@ -33,7 +34,7 @@ impl Table {
             Some(Command { line, figures })
         });
         let commands = commands.collect::<Option<_>>()?;
-        Some(Self { name, title, has_chart: kind == "chart", commands })
+        Some(Self { name, title, has_chart: kind == "chart", is_grid: kind == "grid", commands })
     }
 
     pub(super) fn is_of_crates(&self) -> bool {
