@@ -152,6 +152,10 @@ pub enum Fatal {
         /// The memory that was denied.
         bytes: usize,
     },
+    /// A read has stopped at the limit that revd's server sets for the reads of a thread.
+    #[doc(hidden)]
+    #[error("the read takes more work than this thread allows; repeat it without the limit")]
+    WorkLimit,
     /// A B+tree operation failed.
     #[error("the store's B-tree failed: {0}")]
     Tree(#[from] revd_btree::Error),
@@ -205,6 +209,7 @@ impl Fatal {
             Self::Full { .. }
                 | Self::TooLarge { .. }
                 | Self::EventsTooLarge { .. }
+                | Self::WorkLimit
                 | Self::CheckpointPending
                 | Self::Tree(revd_btree::Error::NotCached)
         )
@@ -236,6 +241,7 @@ impl Fatal {
             Self::Full { .. }
             | Self::TooLarge { .. }
             | Self::EventsTooLarge { .. }
+            | Self::WorkLimit
             | Self::CheckpointPending
             | Self::Closed
             | Self::Poisoned => false,

@@ -18,6 +18,8 @@ use shuttle::scheduler::{PctScheduler, RandomScheduler};
 use shuttle::{Config, Runner, future, thread};
 
 use crate::lock::exploring;
+use crate::planted::{Bug, with_bug};
+use crate::watch::LiveLimits;
 use crate::{
     Export, ExportError, Import, Op, Options, Put, Range, ReadError, Rejected, Store, Txn, View,
     Watch, WatchOptions, WatchResponse, WatchStream,
@@ -201,6 +203,34 @@ fn a_watcher_gets_each_revision_once_and_is_woken() {
         watchers.into_iter().for_each(|watcher| watcher.join().unwrap());
         assert_eq!(store.hub().stats().watchers, 0, "a dropped stream has left its watcher");
     });
+}
+
+/// Creates watchers while the writer skips each revision, one change at a time.
+fn watch_skipped_revisions() {
+    explore(|| {
+        let mut store = store();
+        let limits = LiveLimits { hits: 1, skipped_changes: 1, ..LiveLimits::default() };
+        store.hub().set_limits(limits);
+        // Without a synced watcher, the writer would not visit the changes.
+        let _other = store.hub().watch(Watch::new("other"));
+        let watchers = [0, 2].map(|start| {
+            let stream = store.hub().stream(narrow());
+            thread::spawn(move || watch(&stream, start, 4))
+        });
+        (2..=4).for_each(|number| put_both(&mut store, number));
+        watchers.into_iter().for_each(|watcher| watcher.join().unwrap());
+    });
+}
+
+#[test]
+fn a_watcher_misses_no_revision_that_the_writer_skips() {
+    watch_skipped_revisions();
+}
+
+#[test]
+#[should_panic]
+fn planted_sync_before_a_skipped_revision_is_detected() {
+    with_bug(Bug::SyncBeforeSkippedRevision, watch_skipped_revisions);
 }
 
 #[test]

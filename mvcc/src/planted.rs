@@ -35,6 +35,20 @@ pub enum Bug {
     SkipLaterDeletions,
     /// A sweep removes a tombstone although that of the key's put was postponed.
     TombstoneBeforePostponed,
+    /// A response from the history has the store's revision, although earlier events follow.
+    HeaderRunsAhead,
+    /// A walk of the index skips the subtrees whose newest change is the first wanted revision.
+    SkipFirstChanges,
+    /// A walk of the index resumes after the key at which it stopped.
+    ResumeAfterKey,
+    /// A listing that drops its last revision still claims to have it.
+    ListDroppedRevision,
+    /// A watcher uses another's listing, which starts after the revision that it needs.
+    ShareLaterListing,
+    /// A history read that stops within a revision returns a part of it.
+    ReturnPartOfRevision,
+    /// A watcher becomes synced while the hub leaves the next revision to the history.
+    SyncBeforeSkippedRevision,
 }
 
 #[cfg(any(test, feature = "planted-bugs"))]

@@ -25,6 +25,7 @@ use crate::error::Fatal;
 use crate::events::Change;
 use crate::index::RecordPos;
 use crate::key_value::KeyValueRef;
+use crate::work;
 
 /// The kind of a put's record.
 pub(crate) const PUT: u8 = 0;
@@ -256,6 +257,7 @@ impl<'a> Records<'a> {
         let record = self.record(key, pos)?;
         let kv = key_value(&record)?;
         check_key(pos, kv.key == key)?;
+        work::add(kv.value.len() / work::UNIT_BYTES);
         Ok(kv)
     }
 
@@ -328,8 +330,9 @@ impl<'a> Records<'a> {
         match self.pending(pos) {
             Some(change) => Some(change.kv.as_ref()),
             None => {
-                crate::work::add(1);
-                key_value(&self.pin.cached_record(tree_key(pos))?).ok().filter(|kv| kv.key == key)
+                let kv = key_value(&self.pin.cached_record(tree_key(pos))?).ok()?;
+                work::add(1 + kv.value.len() / work::UNIT_BYTES);
+                (kv.key == key).then_some(kv)
             }
         }
     }
@@ -345,13 +348,14 @@ impl<'a> Records<'a> {
     }
 
     fn record(&self, key: &[u8], pos: RecordPos) -> Result<Record<'_>, Fatal> {
-        crate::work::add(1);
-        self.pin.record(tree_key(pos))?.ok_or_else(|| Fatal::MissingRecord {
-            key: Bytes::copy_from_slice(key),
-            main: pos.main,
-            sub: pos.sub(),
-        })
+        work::add(1);
+        self.pin.record(tree_key(pos))?.ok_or_else(|| missing(key, pos))
     }
+}
+
+/// The error for a record that the index lists under `key`, but that the tree lacks.
+pub(crate) fn missing(key: &[u8], pos: RecordPos) -> Fatal {
+    Fatal::MissingRecord { key: Bytes::copy_from_slice(key), main: pos.main, sub: pos.sub() }
 }
 
 /// The contents of a head, without the key.

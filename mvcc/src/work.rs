@@ -3,6 +3,9 @@
 //! One *unit* is a visit to one key, record, event, watcher or permission, or a copy of
 //! [`UNIT_BYTES`]. It takes between 10 and 500 ns. Unlike time, the count is the same on every
 //! machine and under any load, so tests can assert on it. No stored state depends on it.
+//!
+//! A read that cannot be interrupted and resumed runs [`limited`]. If it reaches the limit, it
+//! stops, and its caller repeats it on a thread where it delays no one.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,6 +20,8 @@ static TOTAL: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static DONE: Cell<u64> = const { Cell::new(0) };
+    /// The value of `DONE` that [`allows`] does not let work exceed; 0 once it has denied some.
+    static END: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
 /// Counts work that this thread has done.
@@ -42,4 +47,57 @@ pub fn done() -> u64 {
 #[must_use]
 pub fn total() -> u64 {
     TOTAL.load(Relaxed)
+}
+
+/// Runs `reads` with a limit of `units`, or with less if an enclosing limit is nearer.
+///
+/// The reads of a [`View`](crate::View) then fail with [`Fatal::WorkLimit`](crate::Fatal) at the
+/// first key beyond it. The poll of a watch stream fails in the same way, unless it can return a
+/// shorter response, and loses no event. Never write to a store within a limit.
+pub fn limited<T>(units: usize, reads: impl FnOnce() -> T) -> T {
+    /// Restores the enclosing limit, even after a panic.
+    struct Restore(u64);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            END.set(self.0);
+        }
+    }
+    let enclosing = Restore(END.get());
+    END.set(enclosing.0.min(done().saturating_add(units as u64)));
+    reads()
+}
+
+/// Whether `units` more fit within the limit. After a denial, nothing fits any more, so a caller
+/// that knows its cost in advance can stop a whole read before it starts.
+#[inline]
+#[must_use]
+pub fn allows(units: usize) -> bool {
+    let end = END.get();
+    let fits = end > 0 && done().saturating_add(units as u64) <= end;
+    if !fits {
+        END.set(0);
+    }
+    fits
+}
+
+/// Whether [`allows`] has denied work within the current limit.
+#[must_use]
+pub fn was_denied() -> bool {
+    END.get() == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_lasts_until_the_end_of_its_limit() {
+        limited(10, || {
+            add(4);
+            assert!(allows(6) && !was_denied());
+            limited(100, || assert!(!allows(7) && !allows(0) && was_denied()));
+            assert!(allows(6));
+        });
+        assert!(allows(usize::MAX));
+    }
 }

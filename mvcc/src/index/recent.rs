@@ -100,6 +100,7 @@ impl RecentChanges {
             return None;
         }
         let after = self.blocks.partition_point(|block| block.last <= revision);
+        crate::work::add(self.blocks.len() - after);
         let blocks = self.blocks[after..].iter().map(|block| block.growth(revision, start, end));
         Some(blocks.sum::<i64>() + self.tail.growth(revision, start, end))
     }

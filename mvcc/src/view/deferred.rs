@@ -20,6 +20,7 @@ use crate::key_value::Revision;
 use crate::record::Records;
 use crate::request::{Op, Range, Txn};
 use crate::response::{OpResponse, RangeResponse, TxnResponse};
+use crate::work;
 
 /// A pin on a tree state that has all records of a request. Set when the request is published.
 pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
@@ -194,14 +195,18 @@ impl DeferredReads {
         let is_stopped = Cell::new(false);
         let proceed = |cost| {
             is_stopped.set(is_stopped.get() || !proceed(cost));
-            !is_stopped.get()
+            !is_stopped.get() && (cost != ReadCost::Visit || work::allows(1))
+        };
+        let stopped = || match is_stopped.get() {
+            true => ReadError::Abandoned,
+            false => Fatal::WorkLimit.into(),
         };
         if !proceed(ReadCost::Visit) {
-            return Err(ReadError::Abandoned);
+            return Err(stopped());
         }
         let (response, cursor) = self.reads[at].measure(Records::new(pin, &[]), &proceed)?;
-        if is_stopped.get() {
-            return Err(ReadError::Abandoned);
+        if is_stopped.get() || work::was_denied() {
+            return Err(stopped());
         }
         Ok(Some((response, RemainingRecords::new(self.pin(), cursor))))
     }

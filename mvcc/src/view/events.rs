@@ -1,17 +1,20 @@
 //! Reads past changes from the store as watch events, for watchers that have to catch up (etcd's
 //! unsynced watchers).
 
-use std::cell::Cell;
 use std::sync::Arc;
 
-use revd_btree::{Key, Pin};
+use revd_btree::{Key, Record};
 
 use super::{Snapshot, View};
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::index::RecordPos;
 use crate::key_value::{KeyValue, KeyValueRef};
-use crate::record::{self, Records};
-use crate::watch::{History, HistoryProgress, PastEvent, ReadLimits};
+use crate::record::{self, Records, tree_key};
+use crate::watch::{History, PastEvent, Positions, RecordSink, Selection};
+use crate::work;
+
+/// How many listed records are loaded together after a page cache miss.
+const PREFETCH_RECORDS_MAX: usize = 256;
 
 /// A historical event, read from one pinned state.
 struct StoredEvent<'p> {
@@ -19,8 +22,6 @@ struct StoredEvent<'p> {
     kv: KeyValueRef<'p>,
     snapshot: &'p Snapshot,
     records: &'p Records<'p>,
-    /// The bytes of the previous version, if it was read.
-    previous_bytes: Cell<usize>,
 }
 
 impl PastEvent for StoredEvent<'_> {
@@ -36,9 +37,7 @@ impl PastEvent for StoredEvent<'_> {
         if self.kv.create_revision == self.kv.mod_revision {
             return Ok(None);
         }
-        let previous = visible(self.snapshot, self.records, self.kv.key, self.kv.mod_revision - 1)?;
-        self.previous_bytes.set(previous.map_or(0, |kv| kv.key.len() + kv.value.len()));
-        Ok(previous)
+        visible(self.snapshot, self.records, self.kv.key, self.kv.mod_revision - 1)
     }
 }
 
@@ -56,26 +55,14 @@ fn visible<'r>(
     version.map(|version| records.load(key, version.pos)).transpose()
 }
 
-/// What a scan has found so far, to be compared with its limits.
-#[derive(Default)]
-struct Progress {
-    revisions: usize,
-    bytes: usize,
-    records: usize,
-    last_found: u64,
-}
-
-impl Progress {
-    fn is_at(&self, bound: &ReadLimits) -> bool {
-        self.revisions >= bound.revisions
-            || self.bytes >= bound.bytes
-            || self.records >= bound.records
-    }
-
-    fn found(&mut self, kv: KeyValueRef<'_>) {
-        self.bytes += kv.key.len() + kv.value.len();
-        self.revisions += usize::from(kv.mod_revision as u64 != self.last_found);
-        self.last_found = kv.mod_revision as u64;
+impl View {
+    /// The published state, if it has the history from revision `from` on.
+    fn history_from(&self, from: i64) -> Result<(Arc<Snapshot>, Records<'static>), Rejected> {
+        let (snapshot, pin) = self.pinned();
+        if from < snapshot.compacted {
+            return Err(Rejected::Compacted);
+        }
+        Ok((snapshot, Records::new(pin, &[])))
     }
 }
 
@@ -92,19 +79,56 @@ impl History for View {
         View::compacted(self)
     }
 
-    fn events(
+    fn scan(&self, from: i64, sink: &mut dyn RecordSink) -> Result<i64, ReadError> {
+        let (snapshot, records) = self.history_from(from)?;
+        for stored in records.pin().history(Key { main: from.max(1) as u64, sub: 0, kind: 0 }) {
+            let stored = stored?;
+            if stored.key.main as i64 > snapshot.revision
+                || !offer(&snapshot, &records, &stored, sink)?
+            {
+                break;
+            }
+        }
+        Ok(snapshot.revision)
+    }
+
+    fn load(
         &self,
         from: i64,
-        bound: ReadLimits,
-        wanted: &mut dyn FnMut(&[u8], i64) -> bool,
-        each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-    ) -> Result<HistoryProgress, ReadError> {
-        let (snapshot, pin) = self.pinned();
-        if from < snapshot.compacted {
-            return Err(Rejected::Compacted.into());
+        positions: &[RecordPos],
+        sink: &mut dyn RecordSink,
+    ) -> Result<(), ReadError> {
+        let (snapshot, records) = self.history_from(from)?;
+        let pin = records.pin();
+        for (at, pos) in positions.iter().enumerate() {
+            let stored = match pin.cached_record(tree_key(*pos)) {
+                Some(stored) => Some(stored),
+                None => {
+                    let next = positions[at..].iter().take(PREFETCH_RECORDS_MAX);
+                    pin.prefetch(next.copied().map(tree_key));
+                    pin.record(tree_key(*pos))?
+                }
+            };
+            match stored {
+                Some(stored) if !offer(&snapshot, &records, &stored, sink)? => break,
+                Some(_) => {}
+                // A sweep removes the records of the floor revision that it has overwritten itself.
+                None if pos.main as i64 == snapshot.compacted => {}
+                None => return Err(record::missing(b"", *pos).into()),
+            }
         }
-        let records = Records::new(pin, &[]);
-        scan(&snapshot, &records, from, bound, wanted, each)
+        Ok(())
+    }
+
+    fn changed_keys(
+        &self,
+        bounds: (&[u8], Option<&[u8]>),
+        from: i64,
+        each: &mut dyn FnMut(&[u8], Positions<'_>) -> bool,
+    ) {
+        self.snapshot().keys.visit_changed(bounds, from.max(1) as u64, &mut |key, entry| {
+            each(key, &|from, each| _ = entry.since(from).all(each))
+        });
     }
 
     fn record_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Fatal> {
@@ -114,43 +138,20 @@ impl History for View {
     }
 }
 
-fn scan(
+/// Offers a record to `sink`, and returns whether that wants later ones.
+fn offer(
     snapshot: &Snapshot,
     records: &Records<'_>,
-    from: i64,
-    bound: ReadLimits,
-    wanted: &mut dyn FnMut(&[u8], i64) -> bool,
-    each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-) -> Result<HistoryProgress, ReadError> {
-    let newest = snapshot.revision;
-    let from = from.max(1);
-    let done = HistoryProgress { next: from.max(newest.saturating_add(1)), revision: newest };
-    let pin: &Pin<'_> = records.pin();
-    let mut progress = Progress::default();
-    let mut last_main = 0;
-    for stored in pin.history(Key { main: from as u64, sub: 0, kind: 0 }) {
-        let stored = stored?;
-        let main = stored.key.main;
-        if main as i64 > newest {
-            break;
-        }
-        if main != last_main && progress.is_at(&bound) {
-            return Ok(HistoryProgress { next: main as i64, revision: newest });
-        }
-        last_main = main;
-        progress.records += 1;
-        crate::work::add(1);
-        let pos = record::pos(stored.key)?;
-        let key = record::user_key(&stored)?;
-        if wanted(key, main as i64) && survives(snapshot, key, pos) {
-            let kv = record::key_value(&stored)?;
-            progress.found(kv);
-            let past = StoredEvent { pos, kv, snapshot, records, previous_bytes: Cell::new(0) };
-            each(&past)?;
-            progress.bytes += past.previous_bytes.get();
-        }
+    stored: &Record<'_>,
+    sink: &mut dyn RecordSink,
+) -> Result<bool, Fatal> {
+    work::add(1);
+    let (pos, key) = (record::pos(stored.key)?, record::user_key(stored)?);
+    let selection = sink.select(key, pos);
+    if selection == Selection::Take && survives(snapshot, key, pos) {
+        sink.take(&StoredEvent { pos, kv: record::key_value(stored)?, snapshot, records })?;
     }
-    Ok(done)
+    Ok(selection != Selection::Stop)
 }
 
 /// Whether a record is part of the history. At the floor revision itself, only the records that

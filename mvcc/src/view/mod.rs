@@ -26,6 +26,7 @@ use bytes::Bytes;
 use revd_btree::{ColdReads, Pin, Reader};
 
 pub(crate) use compare::holds;
+use cursor::Proceed;
 pub use cursor::ReadCost;
 pub(crate) use cursor::Scope;
 pub use deferred::DeferredReads;
@@ -48,6 +49,7 @@ use crate::planted::{Bug, planted};
 use crate::record::Records;
 use crate::request::{Range, Txn};
 use crate::response::{RangeResponse, TxnResponse};
+use crate::work;
 
 /// A handle to read the published state. Cheap to clone; see the [crate] for an example.
 #[derive(Clone, Debug)]
@@ -235,13 +237,16 @@ impl View {
 
     fn read_context<'a>(&'a self, snapshot: &'a Snapshot, pin: Pin<'a>) -> ReadContext<'a> {
         let context = snapshot.read_context(Records::new(pin, &[]));
-        ReadContext { cancelled: self.cancelled.as_deref(), ..context }
+        let proceed: Proceed<'_> = &|_| work::allows(1);
+        ReadContext { cancelled: self.cancelled.as_deref(), proceed: Some(proceed), ..context }
     }
 
-    /// A cancelled read may have stopped anywhere, so its result is replaced with an error.
+    /// A read that was cancelled, or has reached its limit of work, may have stopped anywhere. So
+    /// its result is replaced with an error.
     fn unless_cancelled<T>(&self, done: Result<T, ReadError>) -> Result<T, ReadError> {
         match &self.cancelled {
             Some(cancelled) if cancelled.load(Ordering::Relaxed) => Err(ReadError::Abandoned),
+            _ if work::was_denied() => Err(Fatal::WorkLimit.into()),
             _ => done,
         }
     }

@@ -6,8 +6,9 @@
 //! the create revision and version of an older record. A value is read only if the query returns
 //! values or sorts by value.
 //!
-//! At the newest revision and at recent ones, keys can be counted without visiting them. The cost
-//! of a range then depends only on the records that it returns, and on the index entries between
+//! At the newest revision and at recent ones, keys can be counted without visiting them; at older
+//! ones, a count visits the leaves of the range that have changed since. The cost of a range
+//! otherwise depends only on the records that it returns, and on the index entries between
 //! them that it must skip: keys that were deleted, or not yet created, at the requested revision. A
 //! range with a limit that is not sorted by key visits all keys, but holds at most twice as many
 //! records as the limit.
@@ -26,6 +27,7 @@ use crate::key_value::{KeyValueRef, Revision};
 use crate::record::{Records, tree_key};
 use crate::request::{Range, SortOrder, SortTarget};
 use crate::response::RangeResponse;
+use crate::work;
 
 /// A sorted range does not drop excess records until it has found at least this many.
 const TRIM_LEN_MIN: usize = 1024;
@@ -182,8 +184,8 @@ impl<'a> ReadContext<'a> {
         self.proceed.is_none_or(|proceed| proceed(cost))
     }
 
-    /// The number of keys in the range, if it can be computed without visiting them: the current
-    /// count minus the growth since `at`.
+    /// The number of keys in the range, if it can be computed without visiting each: at a recent
+    /// revision, the current count minus the growth since `at`.
     pub(super) fn count(&self, range: &Range, at: u64) -> Option<i64> {
         let interval = range.interval();
         if interval.is_single() || self.sub_end.is_some() {
@@ -194,8 +196,16 @@ impl<'a> ReadContext<'a> {
         }
         let end = interval.end().map(|end| &end[..]);
         let newest = at.max(self.revision as u64);
-        let growth = if at == newest { 0 } else { self.recent.growth(at, &range.key, end)? };
-        Some(self.keys.count((&range.key, end), newest) as i64 - growth)
+        let growth = if at == newest { Some(0) } else { self.recent.growth(at, &range.key, end) };
+        let count = match growth {
+            Some(growth) => self.keys.count((&range.key, end), newest) as i64 - growth,
+            None => self.keys.count((&range.key, end), at) as i64,
+        };
+        if !range.count_only {
+            // If the visits and loads cannot fit within the limit, this stops the read before them.
+            let _ = work::allows(candidates_max(range).min(count as usize).saturating_mul(2));
+        }
+        Some(count)
     }
 
     pub(super) fn count_keys(&self, range: &Range, at: u64) -> Result<i64, Fatal> {

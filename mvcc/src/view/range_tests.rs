@@ -83,7 +83,7 @@ fn a_range_with_a_limit_costs_the_same_now_and_at_older_revisions() {
 }
 
 #[test]
-fn keys_at_very_old_revisions_are_counted_by_visiting_them() {
+fn keys_are_counted_at_revisions_from_before_the_store_was_opened() {
     let disk = Sim::new(1);
     let mut store = new_store(&disk);
     for number in 0..100 {

@@ -1,140 +1,209 @@
-//! Catch-up for a stream's unsynced watchers, which are behind the store's revision (etcd's
-//! `syncWatchers`). Their missing events are read from the stored history, a bounded amount at a
-//! time.
+//! Catch-up for unsynced watchers, which are behind the store's revision (etcd's `syncWatchers`).
 //!
-//! Catch-up runs on the thread that polls the stream, so a slow client bears its own cost. One read
-//! serves up to [`CHUNK_WATCHERS`] watchers. It starts at the revision that the longest-waiting
-//! watcher needs, and includes other watchers that need the same or a later revision. The read
-//! advances all of them to the same revision, so watchers that fell behind together stay together.
-//! Each event is encoded once for all of them.
+//! It runs in bounded steps on the thread that polls the stream, so a slow client bears its own
+//! cost. That cost follows the watcher's events, and not the length of the history, because there
+//! are two ways to find them:
+//!
+//! | source | cost | used if |
+//! | --- | --- | --- |
+//! | a [`listing`](super::listing) from the key index | the changes of the watched keys | it takes one step, or scanning is sparse |
+//! | a scan of the history | all records | at least a ninth of them are wanted |
+//!
+//! A listing has a limited size. After one that was too small, the watcher scans until it has
+//! wasted as much work as the walk took, so it never does much worse than the better source.
 
-use bytes::Bytes;
+use std::sync::Arc;
 
-use super::event::{EventEncodings, ReserveFn, reserve};
-use super::history::{History, HistoryProgress, PastEvent, ReadLimits};
-use super::key_index::{KeyIndex, Span};
+use super::chunk::{Chunk, ChunkBuilder, Stop};
+use super::event::ReserveFn;
+use super::history::History;
+use super::listing::{Listing, Listings, SharedListing};
 use super::request::WatchOptions;
-use super::watchers::{Filter, Watcher, WatcherHandle};
+use super::topic::Topic;
+use super::watchers::{Watcher, WatcherHandle};
 use crate::error::{Fatal, ReadError, Rejected};
+use crate::index::RecordPos;
+use crate::work;
 
-/// The maximum number of watchers that one read serves. This bounds its memory to this number times
-/// `chunk_revisions` references to shared events, or 2 MiB with the default options.
-pub(super) const CHUNK_WATCHERS: usize = 64;
+/// The maximum number of watchers in a group, which bounds the work of one step.
+const GROUP_WATCHERS_MAX: usize = 64;
 
-/// An unsynced watcher that takes part in a read, and the events collected for it.
+/// Unsynced watchers of one stream that need the same events. Each is read and encoded once.
 #[derive(Debug)]
-pub(super) struct UnsyncedWatcher {
-    pub(super) handle: WatcherHandle,
-    pub(super) next: i64,
-    span: Span,
-    filter: Filter,
+pub(super) struct Group {
+    pub(super) handles: Vec<WatcherHandle>,
+    topic: Topic,
     prev_kv: bool,
-    /// The events in ascending order of (main, sub), none of them below `next`.
-    pub(super) events: Vec<Bytes>,
-    /// The memory used by the events. A shared event is charged to the first watcher that receives
-    /// it.
-    pub(super) bytes: usize,
+    /// The first revision that the watchers need.
+    pub(super) next: i64,
+    source: Source,
 }
 
-impl UnsyncedWatcher {
-    pub(super) fn new(handle: WatcherHandle, watcher: &Watcher) -> UnsyncedWatcher {
-        UnsyncedWatcher {
-            handle,
-            next: watcher.next,
-            span: watcher.span.clone(),
-            filter: watcher.filter,
-            prev_kv: watcher.prev_kv,
-            events: Vec::new(),
-            bytes: 0,
-        }
-    }
-}
-
-/// The outcome of a read.
+/// Where a group finds its next events.
 #[derive(Debug)]
-pub(super) enum Chunk {
-    /// All events below `next` have been read.
-    Read(HistoryProgress),
-    /// The next revision of the first watcher is compacted, and nothing was read.
-    Compacted,
+enum Source {
+    Undecided,
+    Scan {
+        /// The work that it may waste before the group returns to the key index.
+        waste_left: usize,
+        /// A revision that has too many events for a listing.
+        unlisted: Option<i64>,
+    },
+    Listing(Arc<SharedListing>),
 }
 
-/// Reads one chunk, starting at the first watcher's next revision. No other watcher may need an
-/// earlier revision.
-pub(super) fn read_chunk(
-    history: &dyn History,
-    unsynced: &mut [UnsyncedWatcher],
-    options: &WatchOptions,
-    memory: ReserveFn<'_>,
-) -> Result<Chunk, Fatal> {
-    let from = unsynced[0].next;
-    let mut index = KeyIndex::new();
-    for (slot, entry) in unsynced.iter().enumerate() {
-        assert!(
-            entry.next >= from,
-            "a watcher needs revision {}, but the history read starts at {from}",
-            entry.next
-        );
-        index.insert(&entry.span, (slot, entry.next));
-    }
-    let bound = ReadLimits {
-        revisions: options.chunk_revisions,
-        bytes: options.chunk_bytes,
-        records: options.chunk_records,
-    };
-    let mut wanted = |key: &[u8], main: i64| {
-        let mut is_wanted = false;
-        index.visit(key, &mut |(_, next)| is_wanted |= *next <= main);
-        is_wanted
-    };
-    let mut each = |event: &dyn PastEvent| {
-        let mut slots = Vec::new();
-        index.visit(event.kv().key, &mut |(slot, _)| slots.push(*slot));
-        dispatch(event, &slots, unsynced)?;
-        let bytes = unsynced.iter().map(|entry| entry.bytes).sum();
-        Ok(reserve(memory, event.kv().mod_revision, bytes)?)
-    };
-    match history.events(from, bound, &mut wanted, &mut each) {
-        Ok(scanned) => {
-            assert!(
-                scanned.next >= from,
-                "a history read from revision {from} ended at the earlier revision {}",
-                scanned.next
-            );
-            Ok(Chunk::Read(scanned))
-        }
-        Err(ReadError::Rejected(Rejected::Compacted)) => {
-            unsynced.iter_mut().for_each(|entry| entry.events.clear());
-            Ok(Chunk::Compacted)
-        }
-        Err(ReadError::Fatal(fatal)) => Err(fatal),
-        Err(other) => unreachable!("reading events from revision {from} was rejected: {other}"),
-    }
+/// What a step reads, and its limits.
+pub(super) struct Context<'a> {
+    pub(super) history: &'a dyn History,
+    pub(super) listings: &'a Listings,
+    pub(super) options: &'a WatchOptions,
+    pub(super) memory: ReserveFn<'a>,
 }
 
-/// Adds an event to those of the watchers at `slots` that want it.
-fn dispatch(
-    event: &dyn PastEvent,
-    slots: &[usize],
-    unsynced: &mut [UnsyncedWatcher],
-) -> Result<(), Fatal> {
-    let main = event.kv().mod_revision;
-    let wants = |entry: &UnsyncedWatcher| entry.next <= main && entry.filter.admits(event.is_put());
-    let recipients = || slots.iter().filter(|slot| wants(&unsynced[**slot]));
-    if recipients().next().is_none() {
-        return Ok(());
+impl Group {
+    pub(super) fn new(handle: WatcherHandle, watcher: &Watcher) -> Self {
+        let (topic, prev_kv, next) = (watcher.topic.clone(), watcher.prev_kv, watcher.next());
+        Self { handles: vec![handle], topic, prev_kv, next, source: Source::Undecided }
     }
-    let prev_kv = recipients().any(|slot| unsynced[*slot].prev_kv);
-    let encodings = EventEncodings::new(event, prev_kv)?;
-    let mut unshared =
-        encodings.plain.len() + if prev_kv { encodings.with_previous.len() } else { 0 };
-    for slot in slots {
-        let entry = &mut unsynced[*slot];
-        if wants(entry) {
-            let encoded = if entry.prev_kv { &encodings.with_previous } else { &encodings.plain };
-            entry.events.push(encoded.clone());
-            entry.bytes += std::mem::take(&mut unshared) + 2 * size_of::<Bytes>();
+
+    /// Adds a watcher, if it needs the same events.
+    pub(super) fn join(&mut self, handle: WatcherHandle, watcher: &Watcher) -> bool {
+        let joins = self.handles.len() < GROUP_WATCHERS_MAX
+            && (self.next, self.prev_kv, &self.topic)
+                == (watcher.next(), watcher.prev_kv, &watcher.topic);
+        self.handles.extend(joins.then_some(handle));
+        joins
+    }
+
+    /// Takes one step, and advances `next`. The chunk has the events before it, if any.
+    ///
+    /// # Errors
+    /// [`Rejected::Compacted`], or [`Fatal`]. `next` is then unchanged.
+    pub(super) fn step(&mut self, context: &mut Context<'_>) -> Result<Chunk, ReadError> {
+        let Context { history, listings, options, .. } = *context;
+        if self.next < history.compacted() {
+            return Err(Rejected::Compacted.into());
+        }
+        if matches!(&self.source, Source::Listing(shared) if !listings.owns(shared)) {
+            self.source = Source::Undecided;
+        }
+        match &self.source {
+            Source::Undecided => self.start(context),
+            Source::Scan { waste_left, unlisted } => self.scan(*waste_left, *unlisted, context),
+            Source::Listing(shared) => {
+                let len_max = options.chunk_bytes / size_of::<RecordPos>();
+                match listings.advance(shared, history, options.chunk_records, len_max) {
+                    true => self.load_shared(&Arc::clone(shared), context),
+                    false => Ok(Chunk::default()),
+                }
+            }
         }
     }
-    Ok(())
+
+    /// Most watchers are behind by few events, which one step finds. That listing is not kept.
+    fn start(&mut self, context: &mut Context<'_>) -> Result<Chunk, ReadError> {
+        let mut listing = Listing::new(&self.topic, self.next, context.history);
+        listing.walk(&self.topic, context.history, context.options.chunk_records, usize::MAX);
+        if listing.is_complete() {
+            let (positions, end) = self.next_positions(&listing, context.options)?;
+            return self.load(&positions, end, context);
+        }
+        match context.listings.find(&self.topic, self.next) {
+            Some(shared) => {
+                self.source = Source::Listing(shared);
+                Ok(Chunk::default())
+            }
+            None => self.scan(0, None, context),
+        }
+    }
+
+    fn scan(
+        &mut self,
+        waste_left: usize,
+        unlisted: Option<i64>,
+        context: &mut Context<'_>,
+    ) -> Result<Chunk, ReadError> {
+        let Context { history, listings, options, .. } = *context;
+        let mut builder =
+            ChunkBuilder::new(&self.topic, self.prev_kv, options, context.memory, unlisted);
+        let revision = history.scan(self.next, &mut builder)?;
+        let chunk = builder.finish();
+        self.advance(&chunk, revision + 1)?;
+        let is_stuck = chunk.stop == Some(Stop::Sparse(self.next));
+        self.source = match waste_left.checked_sub(chunk.wasted).filter(|_| !is_stuck) {
+            _ if chunk.stop.is_none() => Source::Undecided,
+            Some(waste_left) => Source::Scan { waste_left, unlisted: None },
+            None => Source::Listing(listings.find_or_start(&self.topic, self.next, history)),
+        };
+        Ok(chunk)
+    }
+
+    fn load_shared(
+        &mut self,
+        shared: &SharedListing,
+        context: &mut Context<'_>,
+    ) -> Result<Chunk, ReadError> {
+        let listing = shared.listing.lock();
+        let (positions, end) = self.next_positions(&listing, context.options)?;
+        let (first, last, cost) = (listing.first(), listing.last(), listing.truncated_cost());
+        drop(listing);
+        let chunk = self.load(&positions, end, context)?;
+        if self.next > last {
+            let unlisted = (first > last).then_some(first);
+            self.source =
+                cost.map_or(Source::Undecided, |waste_left| Source::Scan { waste_left, unlisted });
+        }
+        Ok(chunk)
+    }
+
+    /// The positions for one read, and the first revision that they do not cover.
+    fn next_positions(
+        &self,
+        listing: &Listing,
+        options: &WatchOptions,
+    ) -> Result<(Vec<RecordPos>, i64), Fatal> {
+        let mut positions: Vec<RecordPos> = Vec::new();
+        for pos in listing.positions(self.next) {
+            if positions.len() >= options.chunk_records {
+                if positions[positions.len() - 1].main != pos.main {
+                    return Ok((positions, pos.main as i64));
+                }
+                // Only a large revision gets here. The positions before it are read first.
+                if positions[0].main != pos.main {
+                    positions.retain(|earlier| earlier.main != pos.main);
+                    return Ok((positions, pos.main as i64));
+                }
+                if !work::allows(positions.len()) {
+                    return Err(Fatal::WorkLimit);
+                }
+            }
+            positions.push(pos);
+        }
+        Ok((positions, listing.last() + 1))
+    }
+
+    /// Reads `positions`, which are those of all events before revision `end`.
+    fn load(
+        &mut self,
+        positions: &[RecordPos],
+        end: i64,
+        context: &mut Context<'_>,
+    ) -> Result<Chunk, ReadError> {
+        let mut builder =
+            ChunkBuilder::new(&self.topic, self.prev_kv, context.options, context.memory, None);
+        // Even without positions, this detects a compaction that has overtaken the walk.
+        context.history.load(self.next, positions, &mut builder)?;
+        let chunk = builder.finish();
+        self.advance(&chunk, end)?;
+        Ok(chunk)
+    }
+
+    /// Continues after `chunk`, or at revision `end` if its read has seen all records.
+    fn advance(&mut self, chunk: &Chunk, end: i64) -> Result<(), Fatal> {
+        if chunk.stop == Some(Stop::WorkLimit(self.next)) {
+            return Err(Fatal::WorkLimit);
+        }
+        self.next = self.next.max(chunk.stop.map_or(end, Stop::revision));
+        Ok(())
+    }
 }

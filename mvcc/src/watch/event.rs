@@ -4,11 +4,12 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 
-use super::history::{History, PastEvent};
+use super::history::History;
 use crate::encode::{encode_event, encode_key_value, key_value_len, put_varint};
 use crate::error::Fatal;
 use crate::events::Change;
 use crate::key_value::KeyValueRef;
+use crate::work;
 
 /// The tag of `prev_kv`. It is the last field of an event, so it can be appended to an already
 /// encoded one.
@@ -105,39 +106,23 @@ impl RevisionEvents {
         history: Option<&dyn History>,
         memory: ReserveFn<'_>,
     ) -> Result<Vec<Bytes>, Fatal> {
-        crate::work::add(event_indexes.len());
+        if !work::allows(event_indexes.len()) {
+            return Err(Fatal::WorkLimit);
+        }
+        work::add(event_indexes.len());
         let events = event_indexes.iter().map(|index| &self.events[*index as usize]);
         let Some(history) = history else { return Ok(events.map(Event::plain).collect()) };
         let (mut encoded, mut bytes) = (Vec::with_capacity(event_indexes.len()), 0);
         for event in events {
+            if !work::allows(1) {
+                return Err(Fatal::WorkLimit);
+            }
             let event = event.with_previous(self.main, history)?;
             bytes += event.len();
             reserve(memory, self.main, bytes)?;
             encoded.push(event);
         }
         Ok(encoded)
-    }
-}
-
-/// A change from the history, in the encoded forms that a chunk needs.
-pub(super) struct EventEncodings {
-    pub(super) plain: Bytes,
-    pub(super) with_previous: Bytes,
-}
-
-impl EventEncodings {
-    /// Encodes a change from the history. Without `prev_kv`, the previous version is not read, and
-    /// both forms are equal.
-    pub(super) fn new(event: &dyn PastEvent, prev_kv: bool) -> Result<EventEncodings, Fatal> {
-        let mut plain = Vec::new();
-        encode_event(event.is_put(), event.kv(), None, &mut plain);
-        let plain = Bytes::from(plain);
-        let previous = if prev_kv { event.previous()? } else { None };
-        let with_previous = match previous {
-            Some(previous) => append_previous(&plain, previous),
-            None => plain.clone(),
-        };
-        Ok(EventEncodings { plain, with_previous })
     }
 }
 

@@ -5,29 +5,25 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::error::{Fatal, ReadError};
+use crate::index::RecordPos;
 use crate::key_value::{KeyValue, KeyValueRef};
 
-/// The limits of one history read. A revision is always read completely, even if it exceeds a
-/// limit.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ReadLimits {
-    /// The number of revisions with a wanted event.
-    pub(crate) revisions: usize,
-    /// The bytes of the wanted events.
-    pub(crate) bytes: usize,
-    /// The number of visited records, wanted or not.
-    pub(crate) records: usize,
+/// Receives records of the history, in ascending order of (main, sub).
+pub(crate) trait RecordSink {
+    /// Decides about the next record, before its value is read.
+    fn select(&mut self, key: &[u8], pos: RecordPos) -> Selection;
+
+    /// Takes the selected record.
+    fn take(&mut self, event: &dyn PastEvent) -> Result<(), Fatal>;
 }
 
-/// How far a history read got.
+/// What a [`RecordSink`] wants done with a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct HistoryProgress {
-    /// All wanted events below this revision were read. It is at least the first requested
-    /// revision.
-    pub(crate) next: i64,
-    /// The store's revision in the state that was read. If `next` is above it, nothing was left to
-    /// read.
-    pub(crate) revision: i64,
+pub(crate) enum Selection {
+    Take,
+    Skip,
+    /// Neither this record nor a later one is wanted.
+    Stop,
 }
 
 /// A change in the history.
@@ -40,6 +36,9 @@ pub(crate) trait PastEvent {
     /// version is compacted.
     fn previous(&self) -> Result<Option<KeyValueRef<'_>>, Fatal>;
 }
+
+/// Yields the positions of one key's records from a revision on, in ascending order.
+pub(crate) type Positions<'a> = &'a dyn Fn(u64, &mut dyn FnMut(RecordPos) -> bool);
 
 /// The published history of a store.
 ///
@@ -55,16 +54,28 @@ pub(crate) trait History: fmt::Debug + Send + Sync {
     /// The compaction floor; -1 if the store was never compacted.
     fn compacted(&self) -> i64;
 
-    /// Calls `each` with the events from revision `from` on for which `wanted` is true, in
-    /// ascending order of (main, sub). If `from` is above the store's revision, there are no events
-    /// and no error. If it is below the floor, the error is [`crate::Rejected::Compacted`].
-    fn events(
+    /// Passes all records from revision `from` on to `sink`, and returns the store's revision. If
+    /// `from` is below the floor, the error is [`crate::Rejected::Compacted`].
+    fn scan(&self, from: i64, sink: &mut dyn RecordSink) -> Result<i64, ReadError>;
+
+    /// Like [`History::scan`], but only for the records at `positions`, which the key index has
+    /// listed. None is before revision `from`.
+    fn load(
         &self,
         from: i64,
-        bound: ReadLimits,
-        wanted: &mut dyn FnMut(&[u8], i64) -> bool,
-        each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-    ) -> Result<HistoryProgress, ReadError>;
+        positions: &[RecordPos],
+        sink: &mut dyn RecordSink,
+    ) -> Result<(), ReadError>;
+
+    /// Calls `each` with the keys from `start` on, and below `end`, that have a record from
+    /// revision `from` on, in ascending order, until it returns false. Reads only the key index,
+    /// and only its parts that have changed. The positions may include unpublished ones.
+    fn changed_keys(
+        &self,
+        bounds: (&[u8], Option<&[u8]>),
+        from: i64,
+        each: &mut dyn FnMut(&[u8], Positions<'_>) -> bool,
+    );
 
     /// The version of `key` at `revision`; `None` if there was none or it is compacted.
     fn record_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Fatal>;

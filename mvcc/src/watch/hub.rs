@@ -6,30 +6,43 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::Waker;
 
-use bytes::Bytes;
 use parking_lot::MutexGuard;
 
 use super::event::{Event, RevisionEvents};
 use super::history::History;
-use super::key_index::{KeyIndex, Span};
+use super::listing::Listings;
 use super::mailbox::{Hit, Mailbox};
 use super::request::{Watch, WatchOptions};
-use super::slots::Serial;
 use super::stream::WatchStream;
-use super::watchers::{Filter, WatcherHandle};
+use super::subscribers::{Subscriber, Subscribers};
+use super::watchers::{Watcher, WatcherHandle, WatcherSet};
 use crate::events::{Batch, Change};
 use crate::lock::Mutex;
+use crate::planted::{Bug, planted};
 use crate::view::View;
+use crate::work;
 
-/// The maximum bytes of events that the writer encodes for one revision. Watchers read a larger
-/// revision from the history, on their own threads.
-const LIVE_REVISION_BYTES_MAX: usize = 16 << 20;
+/// What the writer distributes itself. It *skips* a revision beyond these limits: the watchers that
+/// want it become unsynced, and each reads its part from the history, on its own thread.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LiveLimits {
+    /// The bytes of the wanted events of one revision.
+    pub(crate) revision_bytes: usize,
+    /// The changes of one revision, and the (watcher, event) pairs of one batch. The pairs are a
+    /// product of two sizes, as when many leases expire under many watchers.
+    pub(crate) hits: usize,
+    /// Further pairs for each synced watcher, so that a few revisions can reach all of them.
+    pub(crate) hits_per_watcher: usize,
+    /// The changes of a skipped revision that the writer visits before it releases the hub's lock.
+    pub(crate) skipped_changes: usize,
+}
 
-/// The maximum number of (watcher, event) pairs that the writer distributes for one revision, plus
-/// [`LIVE_HITS_PER_WATCHER`] per watcher. Deleting many keys that have many watchers yields the
-/// product of both.
-const LIVE_HITS_MAX: usize = 1 << 18;
-const LIVE_HITS_PER_WATCHER: usize = 4;
+impl Default for LiveLimits {
+    /// The writer then holds the lock for at most about 10 ms.
+    fn default() -> Self {
+        Self { revision_bytes: 16 << 20, hits: 1 << 15, hits_per_watcher: 4, skipped_changes: 2048 }
+    }
+}
 
 /// Distributes published changes to watchers.
 ///
@@ -40,21 +53,24 @@ pub struct Hub {
     shared: Arc<Mutex<HubState>>,
 }
 
-/// The state under the hub's lock. The writer holds the lock while it distributes a batch. Streams
-/// hold it while they add or remove a watcher, request progress, or mark a watcher as synced. A
-/// mailbox lock may be taken while this one is held, but not the other way round.
+/// The state under the hub's lock. The writer holds the lock while it distributes a revision.
+/// Streams hold it while they add or remove a watcher, request progress, or mark a watcher as
+/// synced. A mailbox lock may be taken while this one is held, but not the other way round.
 #[derive(Debug)]
 pub(super) struct HubState {
-    /// The history of the store; replaced only by [`Hub::reset`].
-    pub(super) history: Arc<dyn History>,
-    /// The same history, with reads that fail instead of waiting for the disk.
-    pub(super) cached_only_history: Arc<dyn History>,
+    /// Replaced only by [`Hub::reset`].
+    past: Arc<Past>,
+    limits: LiveLimits,
     /// The last distributed revision. Every synced watcher was offered everything up to it.
     pub(super) published: i64,
-    /// All watchers by key, both synced and unsynced.
-    watchers: KeyIndex<Subscriber>,
+    /// The last skipped revision. It is above `published` while the writer visits its changes.
+    skipped: i64,
+    /// The synced watchers. The others cost the writer nothing.
+    subscribers: Subscribers,
+    /// The number of all watchers.
+    watchers: usize,
     streams: BTreeMap<u64, Arc<Mailbox>>,
-    /// The last serial number of a stream or a watcher.
+    /// The last serial number of a stream, a watcher or a subscriber.
     serial: u64,
     /// The number of live events that were put into queues.
     events: u64,
@@ -62,17 +78,23 @@ pub(super) struct HubState {
     is_closed: bool,
 }
 
-/// A watcher from the writer's point of view.
+/// What streams need to read a store's history.
 #[derive(Debug)]
-struct Subscriber {
-    mailbox: Arc<Mailbox>,
-    handle: WatcherHandle,
-    filter: Filter,
+pub(super) struct Past {
+    history: Arc<dyn History>,
+    /// The same history, with reads that fail instead of waiting for the disk.
+    cached_only: Arc<dyn History>,
+    pub(super) listings: Listings,
 }
 
-impl Serial for Subscriber {
-    fn serial(&self) -> u64 {
-        self.handle.serial
+impl Past {
+    fn new(history: Arc<dyn History>) -> Arc<Self> {
+        let cached_only = Arc::clone(&history).cached_only();
+        Arc::new(Self { history, cached_only, listings: Listings::default() })
+    }
+
+    pub(super) fn history(&self, may_wait: bool) -> &dyn History {
+        if may_wait { &*self.history } else { &*self.cached_only }
     }
 }
 
@@ -100,9 +122,11 @@ impl Hub {
     pub(super) fn with_history(history: Arc<dyn History>) -> Hub {
         let hub = HubState {
             published: history.revision(),
-            cached_only_history: Arc::clone(&history).cached_only(),
-            history,
-            watchers: KeyIndex::new(),
+            skipped: 0,
+            past: Past::new(history),
+            limits: LiveLimits::default(),
+            subscribers: Subscribers::new(),
+            watchers: 0,
             streams: BTreeMap::new(),
             serial: 0,
             events: 0,
@@ -139,51 +163,57 @@ impl Hub {
         stream
     }
 
-    /// Counts streams and watchers. Visits every watcher, but locks one stream at a time, so that
-    /// the writer waits for at most one.
+    /// Counts streams and watchers. Visits every stream, but locks one at a time, so that the
+    /// writer waits for at most one.
     #[must_use]
     pub fn stats(&self) -> HubStats {
         let hub = self.lock();
         let mailboxes: Vec<Arc<Mailbox>> = hub.streams.values().cloned().collect();
-        let mut stats = HubStats {
-            streams: mailboxes.len(),
-            watchers: hub.watchers.len(),
-            behind: 0,
-            events: hub.events,
-            waiting: 0,
-        };
+        let (watchers, behind, events) =
+            (hub.watchers, hub.watchers - hub.subscribers.len(), hub.events);
         drop(hub);
-        for mailbox in mailboxes {
-            let state = mailbox.lock();
-            stats.waiting += state.waiting();
-            let watchers = state.watchers.handles().filter_map(|handle| state.watchers.get(handle));
-            stats.behind += watchers.filter(|watcher| watcher.is_unsynced).count();
-        }
-        stats
+        work::add(mailboxes.len());
+        let waiting = mailboxes.iter().map(|mailbox| mailbox.lock().waiting()).sum();
+        HubStats { streams: mailboxes.len(), watchers, behind, events, waiting }
     }
 
     /// Distributes a batch that the store has published. The writer calls this once for each
     /// publish, in order, after readers can see the batch.
     pub(crate) fn publish(&self, batch: &Batch) {
         let mut wakers = Vec::new();
-        {
-            let mut hub = self.lock();
-            assert!(
-                batch.revision >= hub.published,
-                "revisions must reach watchers in order, but got {} after {}",
-                batch.revision,
-                hub.published
-            );
-            hub.published = batch.revision;
-            if hub.watchers.len() > 0 {
-                let of_one_revision =
-                    |a: &Change, b: &Change| a.kv.mod_revision == b.kv.mod_revision;
-                for changes in batch.changes.chunk_by(of_one_revision) {
-                    hub.distribute(changes, &mut wakers);
+        let mut hub = self.lock();
+        assert!(
+            batch.revision >= hub.published,
+            "revisions must reach watchers in order, but got {} after {}",
+            batch.revision,
+            hub.published
+        );
+        let limits = hub.limits;
+        let mut hits_left = limits.hits + limits.hits_per_watcher * hub.subscribers.len();
+        for changes in batch.changes.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
+            if hub.subscribers.len() == 0 {
+                break;
+            }
+            let revision = changes[0].kv.mod_revision;
+            if !hub.distribute(changes, &mut hits_left, &mut wakers) {
+                hub.skipped = revision;
+                for changes in changes.chunks(limits.skipped_changes) {
+                    hub.skip(changes, &mut wakers);
+                    hub = self.relock(hub);
                 }
             }
+            hub.published = revision;
+            hub = self.relock(hub);
         }
+        hub.published = batch.revision;
+        drop(hub);
         wake(wakers);
+    }
+
+    /// Lets a stream that waits for the lock go first, because other clients wait for its thread.
+    fn relock<'a>(&'a self, hub: MutexGuard<'a, HubState>) -> MutexGuard<'a, HubState> {
+        drop(hub);
+        self.lock()
     }
 
     /// Closes all current and future streams, once they have returned their remaining responses.
@@ -210,23 +240,28 @@ impl Hub {
         {
             let mut hub = self.lock();
             let before = hub.published;
-            hub.published = history.revision();
-            hub.cached_only_history = Arc::clone(&history).cached_only();
-            hub.history = history;
+            (hub.published, hub.skipped) = (history.revision(), 0);
+            (hub.past, hub.subscribers) = (Past::new(history), Subscribers::new());
             for mailbox in hub.streams.values() {
                 let mut state = mailbox.lock();
-                let handles: Vec<WatcherHandle> = state.watchers.handles().collect();
+                let handles: Vec<WatcherHandle> = state.watchers.handles(i64::MIN).collect();
                 for handle in handles {
-                    let Some(watcher) = state.watchers.get_mut(handle) else { continue };
-                    if !watcher.is_unsynced {
-                        watcher.is_unsynced = true;
-                        watcher.next = watcher.next.max(before + 1);
-                        wakers.extend(state.push_unsynced(handle));
+                    if state.unsync(handle, before + 1).is_some() {
+                        wakers.extend(state.take_reader());
                     }
                 }
             }
         }
         wake(wakers);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_limits(&self, limits: LiveLimits) {
+        self.lock().limits = limits;
+    }
+
+    pub(super) fn past(&self) -> Arc<Past> {
+        Arc::clone(&self.lock().past)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, HubState> {
@@ -241,91 +276,108 @@ impl fmt::Debug for Hub {
 }
 
 impl HubState {
-    pub(super) fn next_serial(&mut self) -> u64 {
+    fn next_serial(&mut self) -> u64 {
         self.serial += 1;
         self.serial
     }
 
-    pub(super) fn subscribe(
-        &mut self,
-        mailbox: &Arc<Mailbox>,
-        handle: WatcherHandle,
-        span: &Span,
-        filter: Filter,
-    ) {
-        let subscriber = Subscriber { mailbox: Arc::clone(mailbox), handle, filter };
-        self.watchers.insert(span, subscriber);
+    /// Counts a new watcher, and returns its serial number.
+    pub(super) fn add_watcher(&mut self) -> u64 {
+        self.watchers += 1;
+        self.next_serial()
     }
 
-    pub(super) fn unsubscribe(&mut self, handle: WatcherHandle, span: &Span) {
-        self.watchers.remove(span, handle.serial);
+    pub(super) fn remove_watcher(&mut self, watcher: &Watcher) {
+        self.watchers -= 1;
+        if let Some(serial) = watcher.subscription() {
+            self.subscribers.remove(&watcher.topic, serial);
+        }
     }
 
     pub(super) fn remove_stream(&mut self, mailbox: &Mailbox) {
         self.streams.remove(&mailbox.serial);
     }
 
-    /// Offers the changes of one revision to every stream with a watcher for them.
-    fn distribute(&mut self, changes: &[Change], wakers: &mut Vec<Waker>) {
-        let mut events = Vec::new();
+    /// Whether a watcher that subscribes now is offered every revision from `next` on.
+    pub(super) fn offers(&self, next: i64) -> bool {
+        next > self.published && (next > self.skipped || planted(Bug::SyncBeforeSkippedRevision))
+    }
+
+    /// Makes an unsynced watcher synced. It needs the revisions from `next` on.
+    pub(super) fn subscribe(
+        &mut self,
+        mailbox: &Arc<Mailbox>,
+        watchers: &mut WatcherSet,
+        handle: WatcherHandle,
+        next: i64,
+    ) {
+        let Some(watcher) = watchers.get(handle) else { return };
+        assert!(watcher.subscription().is_none(), "watcher {} is synced already", watcher.id);
+        // A new number puts the subscriber at the end of its list, which shifts no other.
+        let serial = self.next_serial();
+        let subscriber = Subscriber { mailbox: Arc::clone(mailbox), handle, serial };
+        self.subscribers.insert(&watcher.topic, subscriber);
+        watchers.set_state(handle, next, Some(serial));
+    }
+
+    /// Offers the changes of one revision to every stream with a watcher for them. Returns false,
+    /// without offering any, if they exceed the limits.
+    fn distribute(
+        &mut self,
+        changes: &[Change],
+        hits_left: &mut usize,
+        wakers: &mut Vec<Waker>,
+    ) -> bool {
+        if changes.len() > self.limits.hits {
+            return false;
+        }
+        let (mut events, mut bytes) = (Vec::new(), 0);
         let mut hits: Vec<(&Arc<Mailbox>, Hit)> = Vec::new();
-        let (mut bytes, hits_max) =
-            (0, LIVE_HITS_MAX + LIVE_HITS_PER_WATCHER * self.watchers.len());
         for change in changes {
             let before = hits.len();
             let event =
                 u32::try_from(events.len()).expect("a revision has fewer than 2^32 changes");
-            self.watchers.visit(&change.kv.key, &mut |subscriber| {
-                if subscriber.filter.admits(change.is_put) {
-                    hits.push((&subscriber.mailbox, Hit { handle: subscriber.handle, event }));
-                }
+            self.subscribers.visit(change, &mut |subscriber| {
+                hits.push((&subscriber.mailbox, Hit { handle: subscriber.handle, event }));
             });
             if hits.len() > before {
                 bytes += Event::memory(change);
-                if bytes > LIVE_REVISION_BYTES_MAX || hits.len() > hits_max {
-                    drop((events, hits));
-                    return self.mark_unsynced(changes, wakers);
+                if bytes > self.limits.revision_bytes || hits.len() > *hits_left {
+                    *hits_left = hits_left.saturating_sub(hits.len());
+                    return false;
                 }
                 events.push(Event::new(change));
             }
         }
         if hits.is_empty() {
-            return;
+            return true;
         }
+        *hits_left -= hits.len();
         self.events += hits.len() as u64;
         let published = Arc::new(RevisionEvents::new(changes[0].kv.mod_revision, events));
         // This sort is stable, so the events of a watcher keep their order.
         hits.sort_by_key(|(mailbox, hit)| (mailbox.serial, hit.handle.serial));
+        let (mut of_stream, mut ended) = (Vec::new(), Vec::new());
         for hits in hits.chunk_by(|(a, _), (b, _)| a.serial == b.serial) {
-            let mailbox = hits[0].0;
-            let hits: Vec<Hit> = hits.iter().map(|(_, hit)| *hit).collect();
-            wakers.extend(mailbox.lock().offer(&published, &hits));
+            of_stream.clear();
+            of_stream.extend(hits.iter().map(|(_, hit)| *hit));
+            wakers.extend(hits[0].0.lock().offer(&published, &of_stream, &mut ended));
         }
+        ended.iter().for_each(|(topic, serial)| self.subscribers.remove(topic, *serial));
+        true
     }
 
-    /// Marks every synced watcher that wants one of these changes as unsynced, so that it reads the
-    /// revision from the history.
-    fn mark_unsynced(&self, changes: &[Change], wakers: &mut Vec<Waker>) {
-        let main = changes[0].kv.mod_revision;
-        let sorted = [false, true].map(|is_put| {
-            let of_kind = changes.iter().filter(|change| change.is_put == is_put);
-            let mut keys: Vec<&Bytes> = of_kind.map(|change| &change.kv.key).collect();
-            keys.sort_unstable();
-            (is_put, keys)
-        });
-        for mailbox in self.streams.values() {
-            let mut state = mailbox.lock();
-            let handles: Vec<WatcherHandle> = state.watchers.handles().collect();
-            for handle in handles {
-                let Some(watcher) = state.watchers.get_mut(handle) else { continue };
-                let wants = |(is_put, keys): &(bool, Vec<&Bytes>)| {
-                    watcher.filter.admits(*is_put) && watcher.span.contains_any(keys)
-                };
-                if !watcher.is_unsynced && main >= watcher.next && sorted.iter().any(wants) {
-                    (watcher.is_unsynced, watcher.next) = (true, main);
-                    wakers.extend(state.push_unsynced(handle));
-                }
-            }
+    /// Makes the watchers that want one of these changes unsynced. Each is visited only once,
+    /// because it leaves the index.
+    fn skip(&mut self, changes: &[Change], wakers: &mut Vec<Waker>) {
+        let mut ended = Vec::new();
+        for change in changes {
+            self.subscribers.visit(change, &mut |subscriber| {
+                let mut state = subscriber.mailbox.lock();
+                ended.extend(state.unsync(subscriber.handle, change.kv.mod_revision));
+                wakers.extend(state.take_reader());
+            });
+            ended.drain(..).for_each(|(topic, serial)| self.subscribers.remove(&topic, serial));
         }
     }
 }

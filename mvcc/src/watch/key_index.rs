@@ -7,46 +7,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::interval_tree::{End, IntervalTree};
+use super::interval_tree::IntervalTree;
 use super::slots::{Serial, Slots};
-use crate::interval::Interval;
-
-/// The keys that a watcher watches.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Span {
-    /// One key.
-    Key(Bytes),
-    /// All keys from the start (inclusive) to the end (exclusive).
-    Range(Bytes, End),
-}
-
-impl Span {
-    /// Parses a request's `key` and `range_end`. `None` if the range is empty.
-    ///
-    /// An empty key means the one-byte key `\0`. The end has the same meaning as in other requests.
-    pub(super) fn new(key: Bytes, range_end: &Bytes) -> Option<Span> {
-        let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };
-        let interval = Interval::new(&key, range_end);
-        if interval.is_empty() {
-            None
-        } else if interval.is_single() {
-            Some(Span::Key(key))
-        } else {
-            let end = interval.end().map_or(End::Unbounded, |end| End::Before(end.clone()));
-            Some(Span::Range(key, end))
-        }
-    }
-
-    /// Whether one of the keys, which are in ascending order, is in this span.
-    pub(super) fn contains_any(&self, sorted: &[&Bytes]) -> bool {
-        let (Span::Key(start) | Span::Range(start, _)) = self;
-        sorted.get(sorted.partition_point(|key| *key < start)).is_some_and(|first| match self {
-            Span::Key(key) => *first == key,
-            Span::Range(_, End::Before(end)) => *first < end,
-            Span::Range(_, End::Unbounded) => true,
-        })
-    }
-}
+use super::topic::Span;
 
 /// A collection of values, each registered for a span of keys.
 #[derive(Debug)]

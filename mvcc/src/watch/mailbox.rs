@@ -10,8 +10,8 @@
 //! allows it. The revision is queued for all of the stream's watchers that want it, so the queue
 //! exceeds its limit by at most one response per watcher.
 //!
-//! If a revision is not queued, the watchers that want it become *unsynced*, and the writer moves
-//! on. Each remembers the revision from which it must continue. A marker in the queue, after
+//! If a revision is not queued, the watchers that want it become *unsynced*, and leave the hub's
+//! index. Each remembers the revision from which it must continue. A marker in the queue, after
 //! everything queued earlier, tells the task that reads the stream to fetch those watchers' events
 //! from the store's history.
 //!
@@ -46,9 +46,16 @@ use parking_lot::MutexGuard;
 use super::budget::QueueBudget;
 use super::event::RevisionEvents;
 use super::request::{WatchOptions, WatchResponse};
+use super::topic::Topic;
 use super::watchers::{WatcherHandle, WatcherSet};
 use crate::lock::Mutex;
 use crate::planted::{Bug, planted};
+
+/// The number of watchers that one step of a round of periodic progress notifications visits.
+const PROGRESS_WATCHERS_MAX: usize = 1024;
+
+/// The entry in the hub's index of a watcher that has become unsynced: its topic and serial number.
+pub(super) type Ended = (Topic, u64);
 
 /// A watcher that wants an event of a [`RevisionEvents`].
 #[derive(Debug, Clone, Copy)]
@@ -75,6 +82,7 @@ impl Mailbox {
             live_bytes: 0,
             budget: None,
             replies: 0,
+            has_progress_round: false,
             reader: None,
             requester: None,
             is_closed: false,
@@ -96,10 +104,21 @@ enum Item {
     Reply(WatchResponse),
     /// A periodic progress notification.
     Progress(WatchResponse),
+    /// The rest of a round of them.
+    MoreProgress(ProgressRound),
     /// The events of a revision, for the watchers of this stream that want them.
     Live(Live),
     /// From here on, this watcher's events come from the history.
     Unsynced(WatcherHandle),
+}
+
+/// An unfinished round of periodic progress notifications.
+#[derive(Debug)]
+pub(super) struct ProgressRound {
+    /// The watchers from this id on are left.
+    next_id: i64,
+    /// The queue was full at the start, so the round only ends the watchers' intervals.
+    is_skipped: bool,
 }
 
 #[derive(Debug)]
@@ -185,6 +204,8 @@ pub(super) enum Dequeued {
     Delivery(Delivery),
     /// The watcher must read the history from now on.
     Unsynced(WatcherHandle),
+    /// The reader must call [`State::continue_progress`].
+    MoreProgress(ProgressRound),
     /// The queue is empty.
     Nothing,
     /// The queue is empty, and nothing more will come.
@@ -205,6 +226,8 @@ pub(super) struct State {
     pub(super) budget: Option<Box<dyn QueueBudget>>,
     /// The number of `Reply` items in the queue.
     replies: usize,
+    /// Whether a round of progress notifications is unfinished.
+    has_progress_round: bool,
     /// Wakes the task that reads responses.
     reader: Option<Waker>,
     /// Wakes the task that makes requests.
@@ -222,34 +245,47 @@ impl State {
         self.reader.take()
     }
 
-    /// Queues a progress notification for every watcher that requested them, has had no event since
-    /// the last interval, and was offered everything up to `published`. If the queue is full, this
-    /// interval is skipped.
+    /// Starts a round of progress notifications, for the watchers that are due one. If the queue is
+    /// full, or the last round is unfinished, this interval is skipped.
     #[must_use]
     pub(super) fn push_progress(&mut self, published: i64) -> Option<Waker> {
-        let is_full = self.queue.len() >= self.options.queue_responses;
-        let handles: Vec<WatcherHandle> = self.watchers.handles().collect();
-        let mut is_changed = false;
-        for handle in handles {
-            let Some(watcher) = self.watchers.get_mut(handle) else { continue };
-            let was_quiet = std::mem::replace(&mut watcher.is_quiet, true);
-            if watcher.progress_notify && was_quiet && !is_full && watcher.has_seen(published) {
-                let response = WatchResponse::empty(watcher.id, published);
-                self.queue.push_back(Item::Progress(response));
-                is_changed = true;
-            }
+        let before = self.queue.len();
+        if !self.has_progress_round {
+            let is_skipped = before >= self.options.queue_responses;
+            self.continue_progress(ProgressRound { next_id: i64::MIN, is_skipped }, published);
         }
-        if is_changed { self.reader.take() } else { None }
+        if self.queue.len() > before { self.reader.take() } else { None }
     }
 
-    /// True if there are watchers, and all of them were offered everything up to `published`.
-    pub(super) fn have_all_seen(&self, published: i64) -> bool {
-        let mut watchers = self.watchers.handles().filter_map(|handle| self.watchers.get(handle));
-        let mut is_any = false;
-        watchers.all(|watcher| {
-            is_any = true;
-            watcher.has_seen(published) || planted(Bug::ProgressWhileBehind)
-        }) && is_any
+    /// Queues the notifications of a round's next watchers, followed by the rest of the round.
+    pub(super) fn continue_progress(&mut self, round: ProgressRound, published: i64) {
+        let handles = self.watchers.handles(round.next_id).take(PROGRESS_WATCHERS_MAX + 1);
+        let mut handles: Vec<WatcherHandle> = handles.collect();
+        let rest = handles.split_off(handles.len().min(PROGRESS_WATCHERS_MAX));
+        for handle in handles {
+            let due = self.watchers.end_interval(handle, published).filter(|_| !round.is_skipped);
+            self.queue.extend(due.map(|id| Item::Progress(WatchResponse::empty(id, published))));
+        }
+        let next = rest.first().and_then(|handle| self.watchers.get(*handle));
+        self.has_progress_round = next.is_some();
+        let rest = next.map(|watcher| ProgressRound { next_id: watcher.id, ..round });
+        self.queue.extend(rest.map(Item::MoreProgress));
+    }
+
+    /// Makes a synced watcher unsynced from revision `next` on. The caller must remove it from the
+    /// hub's index, and call [`State::take_reader`].
+    pub(super) fn unsync(&mut self, handle: WatcherHandle, next: i64) -> Option<Ended> {
+        let watcher = self.watchers.get(handle)?;
+        let ended = (watcher.topic.clone(), watcher.subscription()?);
+        self.watchers.set_state(handle, next, None);
+        self.queue.push_back(Item::Unsynced(handle));
+        Some(ended)
+    }
+
+    /// The waker to call after releasing the locks, because the queue has a new item.
+    #[must_use]
+    pub(super) fn take_reader(&mut self) -> Option<Waker> {
+        self.reader.take()
     }
 
     /// Queues the marker from which an unsynced watcher reads the history.
@@ -260,9 +296,14 @@ impl State {
     }
 
     /// Queues one revision for this stream's watchers that want it, or marks them unsynced if the
-    /// queue is full. `hits` are sorted by watcher, then by event.
+    /// queue is full, and adds them to `ended`. `hits` are sorted by watcher, then by event.
     #[must_use]
-    pub(super) fn offer(&mut self, published: &Arc<RevisionEvents>, hits: &[Hit]) -> Option<Waker> {
+    pub(super) fn offer(
+        &mut self,
+        published: &Arc<RevisionEvents>,
+        hits: &[Hit],
+        ended: &mut Vec<Ended>,
+    ) -> Option<Waker> {
         let has_capacity = self.live < self.options.queue_responses
             && (self.live == 0 || self.live_bytes + published.bytes <= self.options.queue_bytes)
             && self.reserve(self.live_bytes + published.bytes);
@@ -270,8 +311,8 @@ impl State {
         let mut is_changed = false;
         for hits in hits.chunk_by(|a, b| a.handle == b.handle) {
             let handle = hits[0].handle;
-            let Some(watcher) = self.watchers.get_mut(handle) else { continue };
-            if watcher.is_unsynced || published.main < watcher.next {
+            let Some(watcher) = self.watchers.get(handle) else { continue };
+            if published.main < watcher.next() {
                 continue;
             }
             is_changed = true;
@@ -284,9 +325,7 @@ impl State {
                     event_indexes: EventIndexes::new(hits),
                 });
             } else if !planted(Bug::DropWhenQueueIsFull) {
-                watcher.is_unsynced = true;
-                watcher.next = published.main;
-                self.queue.push_back(Item::Unsynced(handle));
+                ended.extend(self.unsync(handle, published.main));
             }
         }
         if !deliveries.is_empty() {
@@ -305,24 +344,22 @@ impl State {
     }
 
     /// Dequeues up to `count_max` further deliveries that differ from `first`, which was just
-    /// dequeued, only in their watcher. Appends their watch ids to `ids`, and returns their number.
+    /// dequeued, only in their watcher. Appends their watch ids to `ids`.
     pub(super) fn take_coalesced(
         &mut self,
         first: &Delivery,
         count_max: usize,
         ids: &mut Vec<i64>,
-    ) -> usize {
-        let Some(Item::Live(live)) = self.queue.front_mut() else { return 0 };
+    ) {
+        let Some(Item::Live(live)) = self.queue.front_mut() else { return };
         if !Arc::ptr_eq(&live.published, &first.published) {
-            return 0;
+            return;
         }
         let has_same_payload = |next: &&Recipient| next.has_same_payload(&first.recipient);
         let count = live.deliveries.iter().take(count_max).take_while(has_same_payload).count();
         for recipient in live.deliveries.drain(..count) {
             ids.push(recipient.id);
-            if let Some(watcher) = self.watchers.get_mut(recipient.handle) {
-                watcher.is_quiet = false;
-            }
+            self.watchers.note_event(recipient.handle);
         }
         self.live -= count;
         if live.deliveries.is_empty() {
@@ -330,7 +367,6 @@ impl State {
             self.queue.pop_front();
             self.reserve(self.live_bytes);
         }
-        count
     }
 
     /// Dequeues the first item. If the queue is empty, registers `reader` to be woken. Also returns
@@ -341,6 +377,7 @@ impl State {
         }
         match self.queue.pop_front() {
             Some(Item::Unsynced(handle)) => (Dequeued::Unsynced(handle), None),
+            Some(Item::MoreProgress(round)) => (Dequeued::MoreProgress(round), None),
             Some(Item::Progress(response)) => (Dequeued::Response(response), None),
             Some(Item::Reply(response)) => {
                 self.replies -= 1;
@@ -393,9 +430,7 @@ impl State {
             self.queue.pop_front();
             self.reserve(self.live_bytes);
         }
-        if let Some(watcher) = self.watchers.get_mut(recipient.handle) {
-            watcher.is_quiet = false;
-        }
+        self.watchers.note_event(recipient.handle);
         Some(Delivery { published, recipient })
     }
 }

@@ -14,40 +14,50 @@
 //! history of the store ──bounded chunks, on the reader's thread (catch_up)──────────┘
 //! ```
 //!
-//! The design has three principles:
-//! - **Backpressure never reaches the writer.** The writer skips a stream whose queue is full. That
-//!   stream's watchers become unsynced, and read the history later, on their own thread.
-//! - **Each event is encoded once.** All watchers share its bytes, in one encoding with `prev_kv`
+//! The design has four principles:
+//! - **Backpressure never reaches the writer.** If a stream's queue is full, or a batch is too
+//!   large, the watchers become unsynced and leave the writer's index. They read the history later,
+//!   on their own thread.
+//! - **Catching up costs a watcher's events**, and not the length of the history (`catch_up`).
+//! - **A live event is encoded once.** All watchers share its bytes, in one encoding with `prev_kv`
 //!   and one without. Watch coalescing ([`WatchStream::poll_coalesced`]) also merges identical
 //!   responses for watchers on the same stream.
-//! - **Everything is bounded:** each stream's queue, in responses and bytes; and each history read,
-//!   in revisions, bytes and records.
+//! - **Everything is bounded:** each stream's queue, in responses and bytes; the writer's work for
+//!   a batch; and each poll, in revisions, bytes and records.
 //!
 //! The module has no clock, transport or authorization. The caller decides when to report progress,
 //! checks permissions, and waits with a [`std::task::Waker`], a future or a blocked thread.
 //!
 //! **Lock order:** first a stream's *reader* lock (held for one poll), then the *hub* lock (held
-//! for one batch), then a stream's *mailbox* lock (held while a few responses are queued). The
+//! for one revision), then a stream's *mailbox* lock (held while a few responses are queued). The
 //! writer takes the last two locks. Tasks are woken only when neither of those two is held.
+//! The locks of listings are taken with the reader lock only.
 
 mod budget;
 mod catch_up;
+mod chunk;
 mod event;
 mod history;
 mod hub;
 mod interval_tree;
 mod key_index;
+mod listing;
 mod mailbox;
+mod reader;
 mod request;
 mod slots;
 mod stream;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 mod thread_waker;
+mod topic;
 mod watchers;
 
 pub use budget::QueueBudget;
-pub(crate) use history::{History, HistoryProgress, PastEvent, ReadLimits};
+pub(crate) use history::{History, PastEvent, Positions, RecordSink, Selection};
+#[cfg(test)]
+pub(crate) use hub::LiveLimits;
 pub use hub::{Hub, HubStats};
 pub use request::{NO_WATCHER, Watch, WatchOptions, WatchOptionsError, WatchResponse};
 pub use stream::WatchStream;

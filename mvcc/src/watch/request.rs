@@ -60,9 +60,9 @@ impl Watch {
 pub struct WatchResponse {
     /// The id of the watcher, or [`NO_WATCHER`].
     pub watch_id: i64,
-    /// The header revision: that of the events if they are live, otherwise the store's revision; 0
-    /// if the watcher was cancelled by compaction. It indicates progress only in a response without
-    /// events and flags.
+    /// The header revision. With events, or in a progress notification, the watcher has every event
+    /// up to it, unless `fragment` is set. In a reply it is the store's revision, and 0 if the
+    /// watcher was cancelled by compaction.
     pub revision: i64,
     /// This is the response to a create request.
     pub created: bool,
@@ -154,11 +154,13 @@ pub struct WatchOptions {
     pub pending_requests: usize,
     /// The maximum number of revisions in one response from the history. Default: 1000, as in etcd.
     pub chunk_revisions: usize,
-    /// The maximum bytes of events in one history read. The last revision is always read
-    /// completely. Default: 2 MiB.
+    /// The maximum bytes of events in one history read, whose last revision is always read
+    /// completely. It also limits the list of events that a watcher takes from the key index at a
+    /// time. Default: 2 MiB.
     pub chunk_bytes: usize,
-    /// The maximum number of records that one history read visits, matching or not. Other streams
-    /// on the same thread wait meanwhile. Default: 2048, which takes a few hundred microseconds.
+    /// The maximum number of records or keys that one step of a history read visits, matching or
+    /// not. Other streams on the same thread wait meanwhile.
+    /// Default: 2048, which takes a few hundred microseconds.
     pub chunk_records: usize,
     /// The size at which a response is split, if its watcher requested fragments. Default: 2 MiB,
     /// which is etcd's maximum request size of 1.5 MiB plus 512 KiB.

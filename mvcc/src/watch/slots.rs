@@ -6,13 +6,6 @@ pub(super) trait Serial {
     fn serial(&self) -> u64;
 }
 
-/// A value with its index in a list.
-impl<T> Serial for (usize, T) {
-    fn serial(&self) -> u64 {
-        self.0 as u64
-    }
-}
-
 /// Values in ascending order of their serial numbers.
 #[derive(Debug)]
 pub(super) struct Slots<T> {

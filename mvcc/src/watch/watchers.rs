@@ -1,54 +1,62 @@
 //! The set of watchers on one stream, addressable by watch id and by internal handle.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::key_index::Span;
+use super::request::Watch;
+use super::topic::Topic;
+use crate::planted::{Bug, planted};
 
 /// Some clients never cancel a watcher that compaction has ended, so older ids are released.
 const RESERVED_IDS_MAX: usize = 1024;
-
-/// The kinds of changes that a watcher does not want.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Filter {
-    pub(super) no_put: bool,
-    pub(super) no_delete: bool,
-}
-
-impl Filter {
-    pub(super) fn admits(self, is_put: bool) -> bool {
-        if is_put { !self.no_put } else { !self.no_delete }
-    }
-}
 
 /// One watcher. Only its last three fields change.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) id: i64,
-    pub(super) span: Span,
-    pub(super) filter: Filter,
+    pub(super) topic: Topic,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
-    pub(super) progress_notify: bool,
+    progress_notify: bool,
     /// The requested start; 0 means "from now on". No progress is reported below it.
-    pub(super) start_revision: i64,
-    /// The watcher needs no event below this revision. This is exact while the watcher is unsynced.
-    /// While it is synced this is a lower bound, because later events may already be queued.
-    pub(super) next: i64,
-    /// The watcher gets no live events, but reads the history from `next` on.
-    pub(super) is_unsynced: bool,
+    start_revision: i64,
+    /// The watcher needs no event below this revision. Later ones may be queued already, or have
+    /// been read by its group.
+    next: i64,
+    /// Its serial number in the hub's index. `None` while it is unsynced, and reads the history.
+    subscription: Option<u64>,
     /// The watcher has had no event since the last progress interval.
-    pub(super) is_quiet: bool,
+    is_quiet: bool,
 }
 
 impl Watcher {
-    /// Whether the watcher was offered every event up to `published`, the hub's revision, and that
-    /// is not before its start revision.
-    pub(super) fn has_seen(&self, published: i64) -> bool {
-        let has_started = published >= self.start_revision;
-        // The watcher may have read the history past the hub's revision, which would then be stale
-        // progress.
-        let is_current = published >= self.next - 1;
-        !self.is_unsynced && has_started && is_current
+    /// An unsynced watcher.
+    pub(super) fn new(id: i64, topic: Topic, watch: &Watch, next: i64) -> Self {
+        let Watch { prev_kv, fragment, progress_notify, start_revision, .. } = *watch;
+        Self {
+            id,
+            topic,
+            prev_kv,
+            fragment,
+            progress_notify,
+            start_revision,
+            next,
+            subscription: None,
+            is_quiet: true,
+        }
+    }
+
+    pub(super) fn next(&self) -> i64 {
+        self.next
+    }
+
+    pub(super) fn subscription(&self) -> Option<u64> {
+        self.subscription
+    }
+
+    /// The lowest revision of the hub that can be reported as this watcher's progress. A synced
+    /// watcher may have read the history past the hub's revision, which would be stale progress.
+    fn progress_min(&self) -> i64 {
+        self.subscription.map_or(i64::MAX, |_| self.start_revision.max(self.next - 1))
     }
 }
 
@@ -72,7 +80,7 @@ enum IdState {
 #[derive(Debug)]
 pub(super) enum Removed {
     /// An active watcher.
-    Watcher(WatcherHandle, Watcher),
+    Watcher(Watcher),
     /// Only the id, because compaction had already cancelled the watcher.
     Reservation,
 }
@@ -86,6 +94,9 @@ pub(super) struct WatcherSet {
     ids: BTreeMap<i64, IdState>,
     slots: Vec<Option<(u64, Watcher)>>,
     free: Vec<u32>,
+    /// [`Watcher::progress_min`] and the slot of each watcher, so that a progress request visits
+    /// none.
+    progress_minima: BTreeSet<(i64, u32)>,
     /// The ids that were most recently reserved, oldest first.
     reserved: VecDeque<i64>,
     /// The next id to try when the stream assigns one. It never decreases.
@@ -93,6 +104,10 @@ pub(super) struct WatcherSet {
 }
 
 impl WatcherSet {
+    pub(super) fn len(&self) -> usize {
+        self.progress_minima.len()
+    }
+
     pub(super) fn is_in_use(&self, id: i64) -> bool {
         self.ids.contains_key(&id)
     }
@@ -104,18 +119,61 @@ impl WatcherSet {
         }
     }
 
-    pub(super) fn get_mut(&mut self, handle: WatcherHandle) -> Option<&mut Watcher> {
+    fn get_mut(&mut self, handle: WatcherHandle) -> Option<&mut Watcher> {
         match self.slots.get_mut(handle.slot as usize) {
             Some(Some((serial, watcher))) if *serial == handle.serial => Some(watcher),
             _ => None,
         }
     }
 
-    /// All active watchers, synced or not, in ascending id order.
-    pub(super) fn handles(&self) -> impl Iterator<Item = WatcherHandle> {
-        self.ids.values().inspect(|_| crate::work::add(1)).filter_map(|state| match state {
-            IdState::Watching(handle) => Some(*handle),
-            IdState::Reserved => None,
+    /// The active watchers with an id of at least `from`, synced or not, in ascending id order.
+    pub(super) fn handles(&self, from: i64) -> impl Iterator<Item = WatcherHandle> {
+        self.ids.range(from..).filter_map(|(_, state)| {
+            crate::work::add(1);
+            match state {
+                IdState::Watching(handle) => Some(*handle),
+                IdState::Reserved => None,
+            }
+        })
+    }
+
+    /// Makes a watcher synced or, without a `subscription`, unsynced. It needs no event below
+    /// `next`.
+    pub(super) fn set_state(
+        &mut self,
+        handle: WatcherHandle,
+        next: i64,
+        subscription: Option<u64>,
+    ) {
+        let Some(watcher) = self.get_mut(handle) else { return };
+        let before = watcher.progress_min();
+        (watcher.next, watcher.subscription) = (watcher.next.max(next), subscription);
+        let after = watcher.progress_min();
+        self.progress_minima.remove(&(before, handle.slot));
+        self.progress_minima.insert((after, handle.slot));
+    }
+
+    /// Records that a watcher is sent events.
+    pub(super) fn note_event(&mut self, handle: WatcherHandle) {
+        if let Some(watcher) = self.get_mut(handle) {
+            watcher.is_quiet = false;
+        }
+    }
+
+    /// Starts a watcher's next progress interval. Returns its id if it is due a notification for
+    /// `published`, the hub's revision: it requested them, has had no event in the last interval,
+    /// and was offered everything up to that revision.
+    pub(super) fn end_interval(&mut self, handle: WatcherHandle, published: i64) -> Option<i64> {
+        let watcher = self.get_mut(handle)?;
+        let was_quiet = std::mem::replace(&mut watcher.is_quiet, true);
+        let is_due = watcher.progress_notify && was_quiet && watcher.progress_min() <= published;
+        is_due.then_some(watcher.id)
+    }
+
+    /// True if there are watchers, and all of them were offered everything up to `published`.
+    pub(super) fn have_all_seen(&self, published: i64) -> bool {
+        self.progress_minima.last().is_some_and(|(revision, _)| {
+            *revision <= published || planted(Bug::ProgressWhileBehind)
         })
     }
 
@@ -135,6 +193,7 @@ impl WatcherSet {
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 watchers fit in memory")
         });
         let handle = WatcherHandle { slot, serial };
+        self.progress_minima.insert((watcher.progress_min(), slot));
         self.slots[slot as usize] = Some((serial, watcher));
         let before = self.ids.insert(id, IdState::Watching(handle));
         assert!(before.is_none(), "watch id {id} was already in use: {before:?}");
@@ -144,7 +203,7 @@ impl WatcherSet {
     /// Removes an id because the client has cancelled it; `None` if it was not in use.
     pub(super) fn remove(&mut self, id: i64) -> Option<Removed> {
         match self.ids.remove(&id)? {
-            IdState::Watching(handle) => Some(Removed::Watcher(handle, self.vacate(handle)?)),
+            IdState::Watching(handle) => Some(Removed::Watcher(self.vacate(handle)?)),
             IdState::Reserved => Some(Removed::Reservation),
         }
     }
@@ -168,6 +227,7 @@ impl WatcherSet {
         self.get(handle)?;
         self.free.push(handle.slot);
         let (_, watcher) = self.slots[handle.slot as usize].take()?;
+        self.progress_minima.remove(&(watcher.progress_min(), handle.slot));
         Some(watcher)
     }
 }

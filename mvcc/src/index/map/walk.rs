@@ -47,6 +47,17 @@ impl<C: Column> Map<C> {
         let revision = if planted(Bug::SkipLaterDeletions) { u64::MAX } else { revision };
         self.root.visit(bounds, is_reverse, &|it| it.live > 0 || it.newest > revision, visit)
     }
+
+    /// Visits the entries that have a record from `revision` on, in ascending order, and returns
+    /// whether it has reached the end. Skips subtrees that have not changed since.
+    pub(crate) fn visit_changed<'a>(
+        &'a self,
+        bounds: Bounds<'_>,
+        revision: u64,
+        visit: Visitor<'_, 'a, C>,
+    ) -> bool {
+        self.root.visit_changed(bounds, revision, visit)
+    }
 }
 
 impl<C: Column> Node<C> {
@@ -67,6 +78,10 @@ impl<C: Column> Node<C> {
     fn count(&self, bounds: Bounds<'_>, revision: u64) -> u64 {
         let all = self.within(bounds);
         work::add(1 + all.len() / UNIT_ENTRIES);
+        if !work::allows(0) {
+            // The caller discards the count.
+            return 0;
+        }
         let each = |at| match self {
             Self::Leaf(leaf) => u64::from(leaf.entries.was_live(at, revision)),
             Self::Inner(inner) => match (&inner.children[at], of_child(bounds, &all, at)) {
@@ -77,6 +92,27 @@ impl<C: Column> Node<C> {
         all.clone().map(each).sum()
     }
 
+    fn visit_changed<'a>(
+        &'a self,
+        bounds: Bounds<'_>,
+        revision: u64,
+        visit: Visitor<'_, 'a, C>,
+    ) -> bool {
+        let all = self.within(bounds);
+        work::add(1 + all.len() / UNIT_ENTRIES);
+        all.clone().all(|at| match self {
+            Self::Leaf(leaf) => {
+                leaf.entries.weight(at).newest < revision
+                    || visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at })
+            }
+            Self::Inner(inner) => {
+                let (child, bounds) = (&inner.children[at], of_child(bounds, &all, at));
+                child.weight.newest < revision + u64::from(planted(Bug::SkipFirstChanges))
+                    || child.node.visit_changed(bounds, revision, visit)
+            }
+        })
+    }
+
     fn visit<'a>(
         &'a self,
         bounds: Bounds<'_>,
@@ -85,6 +121,7 @@ impl<C: Column> Node<C> {
         visit: Visitor<'_, 'a, C>,
     ) -> bool {
         let all = self.within(bounds);
+        work::add(1);
         let each = |at| match self {
             Self::Leaf(leaf) => {
                 work::add(1);

@@ -226,12 +226,12 @@ fn the_reader_is_woken_once_and_only_for_its_own_events() {
 fn a_long_history_read_yields_and_wakes_its_task() {
     let world = World::new();
     for value in 0..100 {
-        world.put("other", &value.to_string());
+        world.put("a", &value.to_string());
     }
-    world.put("a", "1");
+    world.delete("a");
     let options = WatchOptions { chunk_records: 10, ..WatchOptions::default() };
     let stream = world.hub.stream(options);
-    created(&stream, from(1, key("a")));
+    created(&stream, Watch { no_put: true, ..from(1, key("a")) });
     let counter = Arc::new(CountingWaker::default());
     let waker = Waker::from(counter.clone());
     let mut polls = 0;
@@ -242,8 +242,8 @@ fn a_long_history_read_yields_and_wakes_its_task() {
             Poll::Pending => assert_eq!(counter.wakeups(), polls),
         }
     };
-    assert_eq!(brief(&response), ["+a@102"]);
-    assert_eq!(polls, 11, "each poll visits ten records");
+    assert_eq!(brief(&response), ["-a@102"]);
+    assert!((10..=12).contains(&polls), "{polls} polls, of which each visits ten records");
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn rule_5_23_live_headers_carry_their_own_revision() {
 }
 
 #[test]
-fn rule_5_23_history_comes_in_batches_of_1000_with_the_current_revision() {
+fn rule_5_23_history_comes_in_batches_of_1000_whose_headers_cover_no_later_event() {
     let world = World::new();
     for number in 0..14 {
         world.put("other", &number.to_string());
@@ -71,16 +71,18 @@ fn rule_5_23_history_comes_in_batches_of_1000_with_the_current_revision() {
     for number in 0..2500 {
         world.put("a", &number.to_string());
     }
+    world.put("other", "");
     let stream = world.stream();
     created(&stream, from(1, key("a")));
     let responses = drain(&stream);
     let sizes: Vec<usize> = responses.iter().map(|r| r.events.len()).collect();
     assert_eq!(sizes, [1000, 1000, 500]);
-    assert!(responses.iter().all(|r| r.revision == 2515));
+    // etcd sends the store's revision in all three.
+    assert_eq!(Vec::from_iter(responses.iter().map(|r| r.revision)), [1015, 2015, 2516]);
 }
 
 #[test]
-fn rule_5_24_only_bare_responses_mark_progress() {
+fn rule_5_24_progress_is_not_reported_beyond_the_events_that_were_sent() {
     let world = World::new();
     let options = WatchOptions { chunk_revisions: 1, ..WatchOptions::default() };
     let stream = world.hub.stream(options);
@@ -89,7 +91,7 @@ fn rule_5_24_only_bare_responses_mark_progress() {
     created(&stream, from(2, key("a")));
     stream.request_progress();
     let first = next(&stream);
-    assert_eq!((first.revision, brief(&first)), (3, vec!["+a@2".to_owned()]));
+    assert_eq!((first.revision, brief(&first)), (2, vec!["+a@2".to_owned()]));
     assert_eq!(brief(&next(&stream)), ["+a@3"]);
     assert_silent(&stream);
     stream.request_progress();

@@ -11,9 +11,11 @@ use super::{WatchOptions, WatchStream};
 use crate::encode::take_varint;
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::events::{Batch, Change};
+use crate::index::RecordPos;
 use crate::key_value::{KeyValue, KeyValueRef};
 use crate::watch::Hub;
-use crate::watch::history::{History, HistoryProgress, PastEvent, ReadLimits};
+use crate::watch::history::{History, PastEvent, Positions, RecordSink, Selection};
+use crate::work;
 
 /// A writer, its history and the hub.
 #[derive(Debug, Clone)]
@@ -193,26 +195,18 @@ impl StoredEvent<'_> {
     }
 }
 
-impl History for Memory {
-    fn cached_only(self: Arc<Self>) -> Arc<dyn History> {
-        self
-    }
+fn position(change: &Change) -> RecordPos {
+    RecordPos::new(change.kv.mod_revision as u64, change.sub, !change.is_put)
+}
 
-    fn revision(&self) -> i64 {
-        self.state.lock().revision
-    }
-
-    fn compacted(&self) -> i64 {
-        self.state.lock().compacted
-    }
-
-    fn events(
+impl Memory {
+    /// Offers the changes from revision `from` on that are `listed`, and returns the revision.
+    fn read(
         &self,
         from: i64,
-        bound: ReadLimits,
-        wanted: &mut dyn FnMut(&[u8], i64) -> bool,
-        each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-    ) -> Result<HistoryProgress, ReadError> {
+        is_listed: impl Fn(RecordPos) -> bool,
+        sink: &mut dyn RecordSink,
+    ) -> Result<i64, ReadError> {
         let versions = {
             let mut state = self.state.lock();
             state.reads += 1;
@@ -230,24 +224,64 @@ impl History for Memory {
         if from < versions.compacted {
             return Err(Rejected::Compacted.into());
         }
-        let (mut revisions, mut bytes, mut records, mut last) = (0, 0, 0, 0);
         let begin = versions.changes.partition_point(|change| change.kv.mod_revision < from);
-        for change in &versions.changes[begin..] {
-            let main = change.kv.mod_revision;
-            let is_full =
-                revisions >= bound.revisions || bytes >= bound.bytes || records >= bound.records;
-            if main != last && is_full {
-                return Ok(HistoryProgress { next: main, revision: versions.revision });
+        for change in versions.changes[begin..].iter().filter(|it| is_listed(position(it))) {
+            work::add(1);
+            match sink.select(&change.kv.key, position(change)) {
+                Selection::Take => sink.take(&StoredEvent::new(&versions, change))?,
+                Selection::Skip => {}
+                Selection::Stop => break,
             }
-            records += 1;
-            if wanted(&change.kv.key, main) {
-                each(&StoredEvent::new(&versions, change))?;
-                bytes += change.kv.key.len() + change.kv.value.len();
-                revisions += usize::from(main != last);
-            }
-            last = main;
         }
-        Ok(HistoryProgress { next: from.max(versions.revision + 1), revision: versions.revision })
+        Ok(versions.revision)
+    }
+}
+
+impl History for Memory {
+    fn cached_only(self: Arc<Self>) -> Arc<dyn History> {
+        self
+    }
+
+    fn revision(&self) -> i64 {
+        self.state.lock().revision
+    }
+
+    fn compacted(&self) -> i64 {
+        self.state.lock().compacted
+    }
+
+    fn scan(&self, from: i64, sink: &mut dyn RecordSink) -> Result<i64, ReadError> {
+        self.read(from, |_| true, sink)
+    }
+
+    fn load(
+        &self,
+        from: i64,
+        positions: &[RecordPos],
+        sink: &mut dyn RecordSink,
+    ) -> Result<(), ReadError> {
+        self.read(from, |pos| positions.binary_search(&pos).is_ok(), sink).map(drop)
+    }
+
+    fn changed_keys(
+        &self,
+        (start, end): (&[u8], Option<&[u8]>),
+        from: i64,
+        each: &mut dyn FnMut(&[u8], Positions<'_>) -> bool,
+    ) {
+        let changes = self.state.lock().changes.clone();
+        let mut index = BTreeMap::<&[u8], Vec<RecordPos>>::new();
+        for change in changes.iter().filter(|change| change.kv.mod_revision >= from) {
+            let key = &change.kv.key[..];
+            if key >= start && end.is_none_or(|end| key < end) {
+                index.entry(key).or_default().push(position(change));
+            }
+        }
+        index.into_iter().all(|(key, positions)| {
+            each(key, &|from, each| {
+                positions.iter().copied().filter(|pos| pos.main >= from).all(each);
+            })
+        });
     }
 
     fn record_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Fatal> {

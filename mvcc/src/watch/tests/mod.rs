@@ -2,6 +2,7 @@
 //! watch semantics, limits, and a stress test.
 
 mod bounds;
+mod costs;
 mod creation;
 mod events;
 mod memory;
@@ -9,6 +10,7 @@ mod progress;
 mod stress;
 
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -38,12 +40,7 @@ fn next(stream: &WatchStream) -> WatchResponse {
 
 /// The next response, if there is one. Polls again if the stream merely yields.
 fn try_next(stream: &WatchStream) -> Option<WatchResponse> {
-    for _ in 0..100 {
-        if let Poll::Ready(response) = stream.poll_next(Waker::noop()) {
-            return Some(response.unwrap());
-        }
-    }
-    None
+    stream.next_blocking(Duration::ZERO).unwrap()
 }
 
 /// All available responses.

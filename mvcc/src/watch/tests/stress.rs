@@ -10,8 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::memory::Op;
 use super::*;
+use crate::error::Fatal;
 use crate::events::Change;
 use crate::key_value::KeyValue;
+use crate::planted::{Bug, with_bug};
+use crate::watch::LiveLimits;
+use crate::work;
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
@@ -143,7 +147,15 @@ impl Client {
         assert!(bytes <= self.options.queue_bytes.max(4 * 300), "{bytes} bytes queued");
         for _ in 0..count {
             let (bytes, mut others) = (self.rng.below(3) as usize * 500, Vec::new());
-            let polled = self.stream.poll_coalesced(Waker::noop(), bytes, &mut others);
+            // A server first polls with a limit of work, and without it if that fails.
+            let mut poll = || self.stream.poll_coalesced(Waker::noop(), bytes, &mut others);
+            let polled = match work::limited(self.rng.below(60) as usize, &mut poll) {
+                Poll::Ready(Err(Fatal::WorkLimit)) => {
+                    *self.counts.entry("postponed").or_default() += 1;
+                    poll()
+                }
+                polled => polled,
+            };
             let Poll::Ready(response) = polled else { return };
             let response = response.unwrap();
             for watch_id in others {
@@ -242,7 +254,12 @@ impl Tracked {
         self.events.extend(events);
         self.is_split = response.fragment;
         if !response.fragment {
-            assert_eq!(self.events.len(), self.expected(world, last).len(), "a gap before {last}");
+            let header = response.revision;
+            assert_eq!(
+                self.events.len(),
+                self.expected(world, header).len(),
+                "a gap up to {header}"
+            );
         }
     }
 
@@ -322,6 +339,17 @@ fn compact(world: &World, rng: &mut Rng) {
     }
 }
 
+/// Every second world has a writer that skips many revisions.
+fn random_world(seed: u64) -> World {
+    let hits = 2 + seed as usize % 20;
+    let small = LiveLimits { revision_bytes: 600, hits, hits_per_watcher: 1, skipped_changes: 1 };
+    let world = World::new();
+    if seed.is_multiple_of(2) {
+        world.hub.set_limits(small);
+    }
+    world
+}
+
 fn seeds(default: u64) -> Vec<u64> {
     match std::env::var("SEED") {
         Ok(seed) => vec![seed.parse().expect("SEED is a number")],
@@ -330,7 +358,8 @@ fn seeds(default: u64) -> Vec<u64> {
 }
 
 fn assert_all_seen(counts: &BTreeMap<&'static str, usize>) {
-    for kind in ["created", "canceled", "compacted", "progress", "fragment", "events"] {
+    for kind in ["created", "canceled", "compacted", "progress", "fragment", "events", "postponed"]
+    {
         assert!(counts.get(kind).is_some_and(|count| *count > 50), "{kind} in {counts:?}");
     }
     println!("{counts:?}");
@@ -356,13 +385,29 @@ fn watchers_get_their_exact_history_in_any_order_of_steps() {
 #[should_panic(expected = "came too early")]
 fn planted_early_progress_is_detected() {
     let steps = || (1..50).for_each(|seed| take_steps(seed, &mut BTreeMap::new()));
-    crate::planted::with_bug(crate::planted::Bug::ProgressWhileBehind, steps);
+    with_bug(Bug::ProgressWhileBehind, steps);
+}
+
+#[test]
+fn planted_bugs_of_the_catch_up_are_detected() {
+    for bug in [
+        Bug::SkipRevisionAtCatchUp,
+        Bug::HeaderRunsAhead,
+        Bug::ResumeAfterKey,
+        Bug::ListDroppedRevision,
+        Bug::ShareLaterListing,
+        Bug::ReturnPartOfRevision,
+    ] {
+        let steps = |seed| with_bug(bug, || take_steps(seed, &mut BTreeMap::new()));
+        let seed = (1..=150).find(|seed| std::panic::catch_unwind(|| steps(*seed)).is_err());
+        println!("{bug:?}: seed {}", seed.unwrap_or_else(|| panic!("{bug:?} was not detected")));
+    }
 }
 
 /// Takes random steps on one thread, and adds up the responses of each kind.
 fn take_steps(seed: u64, total: &mut BTreeMap<&'static str, usize>) {
     println!("SEED={seed}");
-    let world = World::new();
+    let world = random_world(seed);
     let mut rng = Rng(seed);
     let mut clients: Vec<Client> = (0..4).map(|n| Client::new(&world, seed * 10 + n)).collect();
     let mut unpublished = None;
@@ -384,6 +429,7 @@ fn take_steps(seed: u64, total: &mut BTreeMap<&'static str, usize>) {
         world.hub.publish(&batch);
     }
     clients.into_iter().for_each(|client| add(total, client.finish(&world)));
+    assert!(world.hub.past().listings.is_accounted_for());
     assert_eq!((world.hub.stats().streams, world.hub.stats().watchers), (0, 0));
 }
 
@@ -392,7 +438,7 @@ fn watchers_get_their_exact_history_with_several_threads() {
     let mut total = BTreeMap::new();
     for seed in seeds(6) {
         println!("SEED={seed} (the order of steps is the scheduler's)");
-        let world = World::new();
+        let world = random_world(seed);
         let is_over = AtomicBool::new(false);
         let counts = std::thread::scope(|scope| {
             let reading = |n: u64| {

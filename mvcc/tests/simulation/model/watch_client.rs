@@ -228,8 +228,9 @@ impl Watcher {
         self.is_split = response.fragment;
         assert!(!self.is_split || self.watch.fragment, "{response:?}");
         if !self.is_split {
-            // The rest of this revision must be in the same response.
-            self.check_seen(model, now, self.last);
+            // A client may resume after the header's revision, which no later event repeats.
+            self.check_seen(model, now, response.revision);
+            self.last = response.revision;
         }
     }
 
