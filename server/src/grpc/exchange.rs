@@ -30,6 +30,7 @@ use crate::auth::CallerIdentity;
 use crate::auth::IdentitySource;
 use crate::errors::{self, EtcdError};
 use crate::limits::Account;
+use crate::limits::turn::{self, Ticket};
 use crate::status::{Code, Status};
 
 /// The next output of a call.
@@ -144,6 +145,7 @@ pub struct Exchange {
     memory: Option<CallMemory>,
     /// The flow-control bytes that queued messages held when the call failed.
     unreleased: usize,
+    ticket: Ticket,
 }
 
 enum Stage {
@@ -200,6 +202,7 @@ impl Exchange {
             ready: 0,
             memory: Some(CallMemory::new(account, method.cost)),
             unreleased: 0,
+            ticket: Ticket::default(),
         };
         match &request_head.timeout {
             Err(why) => {
@@ -252,6 +255,7 @@ impl Exchange {
             ready: 0,
             memory: None,
             unreleased: 0,
+            ticket: Ticket::default(),
         }
     }
 
@@ -419,6 +423,35 @@ impl Exchange {
 
     /// Polls for the next step. Must not be called after [`Step::Done`] or [`Step::Failed`].
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+        if !self.needs_ticket() {
+            return self.step(cx);
+        }
+        let mut ticket = std::mem::take(&mut self.ticket);
+        let polled = ticket.poll(cx, |cx| self.step(cx));
+        self.ticket = ticket;
+        polled
+    }
+
+    /// Whether the last poll has left the call in its thread's queue, without running the handler.
+    pub(crate) const fn is_queued(&self) -> bool {
+        self.ticket.is_waiting()
+    }
+
+    /// A stream can have any backlog. A unary call takes a short step, but a connection may have
+    /// thousands of them. The chunks of a large response are read on other threads.
+    fn needs_ticket(&self) -> bool {
+        let (Stage::Running(work) | Stage::Bidirectional(work, _)) = &self.stage else {
+            return false;
+        };
+        let needs_ticket = match work {
+            Work::Failed(_) | Work::Done => false,
+            Work::StreamPending(_) | Work::Many(_) => true,
+            Work::One(_) | Work::Records(_) => self.is_queued() || !turn::is_free(),
+        };
+        needs_ticket && !self.has_priority()
+    }
+
+    fn step(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         match self.memory.as_ref().and_then(CallMemory::request) {
             Some(request) => request.sync_scope(|| self.poll_work(cx)),
             None => self.poll_work(cx),

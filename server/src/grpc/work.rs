@@ -3,10 +3,12 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
+use revd_mvcc::internal::work;
+use revd_net::task::{BoxFuture, boxed, spawn_blocking};
 use tokio_stream::{Stream, StreamExt};
 
 use super::call::{Call, LargeResponse, Messages};
@@ -14,7 +16,7 @@ use super::exchange::{CallInput, EncodedResponse, Messages as EncodedMessages, W
 use super::wire;
 use crate::auth::AccessLevel;
 use crate::errors;
-use crate::limits::Account;
+use crate::limits::{Account, Charge, ReadClass, turn};
 use crate::status::Status;
 
 /// Decodes a single request. If the call is sampled, the request is recorded in its span.
@@ -106,16 +108,24 @@ where
 /// Ready responses are batched up to this size, which is about one HTTP/2 frame.
 pub(crate) const BATCH_BYTES: usize = 16 << 10;
 
+/// A batch also ends after this much work, because a small response can take long to find.
+const BATCH_UNITS: u64 = 1024;
+
 /// An item of a response stream.
-pub(crate) trait Streamed {
+pub(crate) trait Streamed: Send + 'static {
     /// About how many bytes [`Streamed::append`] adds.
     fn size(&self) -> usize;
+
+    /// The number of events that [`Streamed::append`] visits.
+    fn events(&self) -> usize {
+        0
+    }
 
     /// Appends one or more framed messages to a batch.
     fn append(self, batch: &mut BytesMut) -> Result<(), Status>;
 }
 
-impl<A: Message> Streamed for A {
+impl<A: Message + 'static> Streamed for A {
     fn size(&self) -> usize {
         self.encoded_len()
     }
@@ -127,53 +137,78 @@ impl<A: Message> Streamed for A {
 
 /// Encodes a response stream. Responses that are ready at the same time are batched, which is
 /// cheaper for both sides than handling each small message separately.
-pub(crate) fn encoded<A: Streamed + 'static>(
+pub(crate) fn encoded<A: Streamed>(
     responses: impl Stream<Item = Result<A, Status>> + Send + 'static,
     account: Account,
 ) -> EncodedMessages {
-    Box::pin(Batched { responses: Box::pin(responses.fuse()), account, failed: None })
+    Box::pin(Batched { responses: Box::pin(responses.fuse()), account, next: None })
 }
 
-/// Encodes a response, unless it is large and the connection has no memory for it.
-fn append(response: impl Streamed, account: &Account, batch: &mut BytesMut) -> Result<(), Status> {
-    let size = response.size();
-    let charge = (size > BATCH_BYTES).then(|| account.charge(size));
-    let _charge = charge.transpose().map_err(errors::exhausted)?;
-    response.append(batch)
+/// Charges a large response of `size` bytes while it is encoded.
+fn charge(size: usize, account: &Account) -> Result<Option<Charge>, Status> {
+    (size > BATCH_BYTES).then(|| account.charge(size)).transpose().map_err(errors::exhausted)
+}
+
+/// Encodes a response that is too large for a step, such as all events of a large revision.
+async fn encode_on_thread(response: impl Streamed, account: Account) -> Result<Bytes, Status> {
+    // The response is in memory already, so it must not wait for reads that produce further ones.
+    let permit = account.read_permit(ReadClass::MediumCached).await;
+    let encode = move || {
+        let (_permit, _charge) = (permit, charge(response.size(), &account)?);
+        let mut message = BytesMut::new();
+        response.append(&mut message).map(|()| message.freeze())
+    };
+    let failed =
+        |error| Status::internal(format!("the task that encodes a response failed: {error}"));
+    spawn_blocking(encode).await.map_err(failed)?
 }
 
 struct Batched<S> {
     responses: Pin<Box<S>>,
     account: Account,
-    /// An error that is returned after the batch that precedes it.
-    failed: Option<Status>,
+    /// An error or a large response, which is returned after the batch that precedes it.
+    next: Option<BoxFuture<'static, Result<Bytes, Status>>>,
+}
+
+impl<S> Batched<S> {
+    /// Appends a response to `batch`, or makes it the next item.
+    fn append(&mut self, response: impl Streamed, batch: &mut BytesMut) -> Result<(), Status> {
+        let size = (response.events() <= turn::STEP_UNITS / 2).then(|| response.size());
+        let Some(size) = size.filter(|size| size / work::UNIT_BYTES <= turn::STEP_UNITS / 2) else {
+            self.next = Some(boxed(encode_on_thread(response, self.account.clone())));
+            return Ok(());
+        };
+        let _charge = charge(size, &self.account)?;
+        work::add(response.events() / 4);
+        response.append(batch)
+    }
 }
 
 impl<A: Streamed, S: Stream<Item = Result<A, Status>>> Stream for Batched<S> {
     type Item = Result<Bytes, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(status) = self.failed.take() {
-            return Poll::Ready(Some(Err(status)));
-        }
-        let mut batch = BytesMut::new();
-        while batch.len() < BATCH_BYTES {
+        let (mut batch, began) = (BytesMut::new(), work::done());
+        while self.next.is_none() && batch.len() < BATCH_BYTES && work::done() - began < BATCH_UNITS
+        {
             let response = match self.responses.as_mut().poll_next(cx) {
                 Poll::Pending if batch.is_empty() => return Poll::Pending,
                 Poll::Ready(None) if batch.is_empty() => return Poll::Ready(None),
                 Poll::Pending | Poll::Ready(None) => break,
                 Poll::Ready(Some(response)) => response,
             };
-            match response.and_then(|response| append(response, &self.account, &mut batch)) {
-                Ok(()) => {}
-                Err(status) if batch.is_empty() => return Poll::Ready(Some(Err(status))),
-                Err(status) => {
-                    self.failed = Some(status);
-                    break;
-                }
+            if let Err(status) = response.and_then(|response| self.append(response, &mut batch)) {
+                self.next = Some(boxed(std::future::ready(Err(status))));
             }
         }
-        Poll::Ready(Some(Ok(batch.freeze())))
+        match &mut self.next {
+            Some(next) if batch.is_empty() => {
+                let item = ready!(next.as_mut().poll(cx));
+                self.next = None;
+                Poll::Ready(Some(item))
+            }
+            _ => Poll::Ready(Some(Ok(batch.freeze()))),
+        }
     }
 }
 
@@ -197,6 +232,16 @@ mod tests {
         let lengths: Vec<usize> = wire::messages(&first).map(<[u8]>::len).collect();
         assert_eq!(lengths, [5 + 3, 5 + 4]);
         assert_eq!(responses.next().await.unwrap().unwrap_err().message(), error().message());
+    }
+
+    #[tokio::test]
+    async fn a_large_response_is_encoded_on_another_thread_and_keeps_its_place() {
+        let sizes = [1, turn::STEP_UNITS * work::UNIT_BYTES, 2];
+        let responses = encoded(iter(sizes.map(|size| Ok(message(size)))), Account::unlimited());
+        let began = work::done();
+        let batches: Vec<Bytes> = responses.map(Result::unwrap).collect().await;
+        assert!(work::done() - began < 10);
+        assert!(batches == sizes.map(|size| wire::encode(&message(size), 0).unwrap()));
     }
 
     #[tokio::test]

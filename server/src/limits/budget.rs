@@ -20,28 +20,10 @@ use revd_replica::Caller;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::fairness::{Admission, Capacity, ClientId, FairSemaphore, Permit};
-use super::long_reads_max;
+use super::read_class::ReadClass;
 
 /// The fixed charge for the buffers and state of one connection.
 const CONNECTION_BYTES: i64 = 32 * 1024;
-
-/// The maximum number of short reads of one connection that wait for the disk at a time. That is
-/// enough to keep an SSD busy.
-const SHORT_COLD_READS_MAX: usize = 32;
-
-/// A kind of read on a blocking thread. Each has its own permits, so that a read that waits for
-/// the disk delays no cached one, and a long read no short one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadClass {
-    LongCached,
-    LongCold,
-    ShortCold,
-}
-
-/// The maximum number of concurrent reads of one connection, indexed by [`ReadClass`].
-fn reads_max() -> [usize; 3] {
-    [long_reads_max(), long_reads_max(), SHORT_COLD_READS_MAX]
-}
 
 /// The connection has used up its share of the memory budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,7 +51,7 @@ pub struct Budget(Arc<Pool>);
 struct Pool {
     limit: i64,
     held: AtomicI64,
-    reads: [FairSemaphore; 3],
+    reads: [FairSemaphore; ReadClass::ALL.len()],
 }
 
 impl Budget {
@@ -78,7 +60,8 @@ impl Budget {
     pub fn new(bytes: u64) -> Self {
         // Capped, so that adding two amounts cannot overflow.
         let limit = i64::try_from(bytes).unwrap_or(i64::MAX).min(i64::MAX / 4);
-        let reads = reads_max().map(|reads| FairSemaphore::new(Capacity::fixed(2 * reads as u64)));
+        let reads = ReadClass::ALL
+            .map(|class| FairSemaphore::new(Capacity::fixed(2 * class.reads_max() as u64)));
         Self(Arc::new(Pool { limit, held: AtomicI64::new(0), reads }))
     }
 
@@ -102,7 +85,7 @@ impl Budget {
         let state = Arc::new(AccountState {
             budget: self.clone(),
             held: AtomicI64::new(0),
-            reads: reads_max().map(|reads| Arc::new(Semaphore::new(reads))),
+            reads: ReadClass::ALL.map(|class| Arc::new(Semaphore::new(class.reads_max()))),
         });
         let client = ClientId(Arc::as_ptr(&state).addr() as u64);
         let account = Account(state, client);
@@ -119,7 +102,7 @@ pub struct Account(Arc<AccountState>, ClientId);
 struct AccountState {
     budget: Budget,
     held: AtomicI64,
-    reads: [Arc<Semaphore>; 3],
+    reads: [Arc<Semaphore>; ReadClass::ALL.len()],
 }
 
 /// A permit for one long read. Dropping it lets the next read start.
@@ -271,6 +254,7 @@ fn signed(bytes: usize) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::long_reads_max;
 
     const MIB: usize = 1 << 20;
 
@@ -361,10 +345,10 @@ mod tests {
     async fn cold_reads_at_their_limit_delay_only_their_own_class() {
         let account = Account::unlimited();
         let mut running = Vec::new();
-        for _ in 0..SHORT_COLD_READS_MAX {
+        for _ in 0..ReadClass::ShortCold.reads_max() {
             running.push(account.read_permit(ReadClass::ShortCold).await);
         }
-        for class in [ReadClass::LongCold, ReadClass::LongCached] {
+        for class in ReadClass::ALL.into_iter().filter(|class| *class != ReadClass::ShortCold) {
             tokio::select! {
                 biased;
                 _ = account.read_permit(ReadClass::ShortCold) => panic!("the limit was exceeded"),

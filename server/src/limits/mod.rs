@@ -9,7 +9,7 @@
 //! | events queued for watch streams | half of the connection's memory | the watchers catch up from the stored history instead |
 //! | error texts, metric labels, keys in log lines | 2 KiB, 64 bytes, 256 bytes | truncated |
 //! | a waiting `Lock` or `Campaign` call | charged 33 KiB of the connection's memory | RESOURCE_EXHAUSTED |
-//! | concurrent long reads | two per CPU in total, one per CPU for each connection | further reads wait, in a queue that is fair to clients |
+//! | concurrent medium or long reads, of each [`ReadClass`] | two per CPU in total, one per CPU for each connection | further reads wait, in a queue that is fair to clients |
 //! | writes in flight | a window that adapts to the clients (`fairness`) | further writes wait, in a queue that is fair to clients |
 //! | responses that the client does not read | 256 KiB beyond the connection's memory | the connection is closed |
 //! | open calls per connection | `--max-concurrent-streams`, if set | REFUSED_STREAM |
@@ -23,6 +23,7 @@
 //! | time to send a large response | [`LARGE_RESPONSE_TIMEOUT`] | INTERNAL |
 //! | time to send a backup | [`LARGE_RESPONSE_TIMEOUT`], plus 1 s per [`BACKUP_RATE`] bytes | DEADLINE_EXCEEDED |
 //! | request bytes not yet consumed | [`STREAM_WINDOW`], [`CONNECTION_WINDOW`] | flow control |
+//! | work of one turn of a connection | see [`turn`] | its further steps wait in a fair queue |
 //! | size of one socket read | [`READ_BYTES_MAX`] | the task yields to other connections |
 //! | unsent PING and SETTINGS acknowledgements, and resets | [`OWED_FRAMES`] | reading pauses |
 //! | client pings sooner than `--grpc-keepalive-min-time` | 2 | GOAWAY |
@@ -45,6 +46,7 @@ mod budget;
 mod fairness;
 mod free_space;
 mod memory;
+mod read_class;
 mod reservation;
 mod text;
 pub(crate) mod turn;
@@ -53,11 +55,11 @@ mod watch_queue;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-pub(crate) use budget::ReadClass;
 pub use budget::{Account, Budget, Charge, Exhausted, ReadPermit};
 pub(crate) use fairness::{Admission, Capacity, FairSemaphore, Permit, Waiter};
 pub(crate) use free_space::FreeSpace;
 pub use memory::machine_memory;
+pub(crate) use read_class::ReadClass;
 pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};
 pub(crate) use watch_queue::WatchQueueBudget;

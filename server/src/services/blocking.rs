@@ -1,58 +1,108 @@
-//! Runs reads on blocking threads, so that they do not delay the other calls of an I/O thread.
+//! Runs each read where its cost delays no other call.
 //!
-//! A read first runs on the cached pages only: a short one on the connection's task, a long one on
-//! a blocking thread. If it misses the page cache, it is repeated on a thread that may wait.
+//! A read cannot yield, and its request does not show its cost. So it starts on the connection's
+//! task, with a small limit of [`work`] and only the cached pages. If it reaches the limit or misses
+//! the page cache, it is repeated on a blocking thread, in the next [`ReadClass`]. Little work is
+//! repeated, because the limits are far apart, and a range stops at once if it has too many keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use revd_mvcc::{ReadError, View};
+use revd_mvcc::internal::work;
+use revd_mvcc::{Fatal, ReadError, View};
 use revd_net::task::spawn_blocking;
 
 use crate::limits::{Account, ReadClass};
 use crate::status::Status;
 
-/// One run of a read on a blocking thread.
+/// One run of a read.
 pub(super) struct Attempt {
-    /// Set when the call is dropped.
-    pub(super) canceled: Arc<AtomicBool>,
-    pub(super) class: ReadClass,
+    /// Set when the call is dropped; `None` on the connection's task.
+    canceled: Option<Arc<AtomicBool>>,
+    may_wait: bool,
 }
 
 impl Attempt {
-    pub(super) fn may_wait(&self) -> bool {
-        self.class != ReadClass::LongCached
+    pub(super) const fn may_wait(&self) -> bool {
+        self.may_wait
+    }
+
+    pub(super) fn is_canceled(&self) -> bool {
+        self.canceled.as_ref().is_some_and(|canceled| canceled.load(Ordering::Relaxed))
     }
 
     pub(super) fn view(&self, view: &View) -> View {
-        let view = view.cancellable(Arc::clone(&self.canceled));
-        if self.may_wait() { view } else { view.cached_only() }
+        let Some(canceled) = &self.canceled else { return view.cached_only() };
+        let view = view.cancellable(Arc::clone(canceled));
+        if self.may_wait { view } else { view.cached_only() }
     }
 }
 
-/// Returns `None` for a read that has missed the page cache and may not wait.
-pub(super) fn if_cached<T>(read: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
+/// Whether a read has stopped only because it needs another class.
+pub(super) fn needs_other_class(why: &Fatal) -> bool {
+    why.is_not_cached() || matches!(why, Fatal::WorkLimit)
+}
+
+/// Returns `None` for a read that needs another class.
+pub(super) fn if_done<T>(read: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
     match read {
-        Err(ReadError::Fatal(why)) if why.is_not_cached() => Ok(None),
+        Err(ReadError::Fatal(why)) if needs_other_class(&why) => Ok(None),
         read => read.map(Some),
     }
 }
 
-/// Runs `read` in `class`. If it returns `None`, because it has missed the page cache or is not
-/// short after all, runs it again as a long cold read.
-pub(super) async fn read<T: Send + 'static>(
-    account: &Account,
-    class: ReadClass,
-    read: impl Fn(&Attempt) -> Result<Option<T>, Status> + Send + 'static,
-) -> Result<T, Status> {
-    let done = match once(account, class, move |attempt| (read(attempt), read)).await? {
-        (Ok(None), read) => once(account, ReadClass::LongCold, read).await?,
-        (done, _) => done,
-    };
-    Ok(done?.expect("a long cold read is not restricted"))
+/// The result of a read, or the class in which it must be repeated.
+pub(super) type Tried<T> = Result<Result<T, Status>, ReadClass>;
+
+/// Runs `read` on the connection's task. It returns `None` if it needs another class.
+pub(super) fn inline<T>(read: impl FnOnce(&Attempt) -> Result<Option<T>, Status>) -> Tried<T> {
+    inline_within(ReadClass::SHORT_UNITS, read)
 }
 
-/// Runs `read` once, with a view whose reads stop when the call is dropped.
+/// Like [`inline`], with another limit.
+pub(super) fn inline_within<T>(
+    units: usize,
+    read: impl FnOnce(&Attempt) -> Result<Option<T>, Status>,
+) -> Tried<T> {
+    work::limited(units, || {
+        let done = read(&Attempt { canceled: None, may_wait: false });
+        let class = if work::was_denied() { ReadClass::MediumCached } else { ReadClass::ShortCold };
+        done.transpose().ok_or(class)
+    })
+}
+
+/// Runs `read` [`inline`], and then [`on_threads`] if necessary.
+pub(super) async fn read<T: Send + 'static>(
+    account: &Account,
+    read: impl Fn(&Attempt) -> Result<Option<T>, Status> + Send + 'static,
+) -> Result<T, Status> {
+    match inline(&read) {
+        Ok(done) => done,
+        Err(class) => on_threads(account, class, read).await,
+    }
+}
+
+/// Runs `read` in `class`, and again in a further class for as long as it returns `None`.
+pub(super) async fn on_threads<T: Send + 'static>(
+    account: &Account,
+    mut class: ReadClass,
+    mut read: impl Fn(&Attempt) -> Result<Option<T>, Status> + Send + 'static,
+) -> Result<T, Status> {
+    loop {
+        let limited = move |attempt: &Attempt| {
+            work::limited(class.units_max(), || (read(attempt), work::was_denied(), read))
+        };
+        let (done, was_denied);
+        (done, was_denied, read) = once(account, class, limited).await?;
+        if let Some(done) = done? {
+            return Ok(done);
+        }
+        assert!(class != ReadClass::LongCold, "a long cold read is not restricted");
+        class = class.next(was_denied);
+    }
+}
+
+/// Runs `read` once and without a limit, with a view whose reads stop when the call is dropped.
 pub(super) async fn with_view<T: Send + 'static>(
     account: &Account,
     class: ReadClass,
@@ -64,14 +114,14 @@ pub(super) async fn with_view<T: Send + 'static>(
 }
 
 /// Waits for a permit, which bounds the number of threads, and runs `read`.
-pub(super) async fn once<T: Send + 'static>(
+async fn once<T: Send + 'static>(
     account: &Account,
     class: ReadClass,
     read: impl FnOnce(&Attempt) -> T + Send + 'static,
 ) -> Result<T, Status> {
     let permit = account.read_permit(class).await;
     let guard = CancelOnDrop(Arc::default());
-    let attempt = Attempt { canceled: Arc::clone(&guard.0), class };
+    let attempt = Attempt { canceled: Some(Arc::clone(&guard.0)), may_wait: class.may_wait() };
     // The thread holds the permit, because a canceled read may still be waiting for the disk.
     match spawn_blocking(move || (read(&attempt), permit)).await {
         Ok((result, _permit)) => Ok(result),

@@ -228,7 +228,7 @@ impl ServiceContext {
         Err(deny(caller, method, Refused::OldRevision).into())
     }
 
-    /// As [`ServiceContext::read`], but returns `None` if `read` has missed the page cache.
+    /// As [`ServiceContext::read`], but returns `None` if `read` needs another class.
     pub(super) fn try_read<T>(
         &self,
         caller: &CallerIdentity,
@@ -237,7 +237,7 @@ impl ServiceContext {
         read: impl Fn() -> Result<(T, i64), ReadError>,
     ) -> Result<Option<T>, Status> {
         self.read(caller, method, request, || {
-            let (done, revision) = super::blocking::if_cached(read())?.unzip();
+            let (done, revision) = super::blocking::if_done(read())?.unzip();
             Ok((done, revision.unwrap_or_else(|| self.member.view().revision().0)))
         })
     }

@@ -22,7 +22,7 @@ use super::read_limit::{LimitError, ReadLimit};
 use super::responses;
 use crate::errors;
 use crate::grpc::call::LargeResponse;
-use crate::limits::{Account, Charge, ReadClass};
+use crate::limits::{Account, Charge};
 use crate::status::{Code, Status};
 
 /// `kvs` of a `RangeResponse`, and `prev_kv` of a `PutResponse`.
@@ -102,19 +102,9 @@ pub(super) async fn respond<A>(
         OpResponse::Txn(_) => " (its conditions did not hold)",
         _ => "",
     };
-    let inline = outline.prepare(account, None);
-    let class = match inline {
-        Err(PrepareError::Stopped(LimitError::NotInline)) => ReadClass::LongCached,
-        _ => ReadClass::ShortCold,
-    };
-    let prepared = match if_final(inline) {
-        Some(prepared) => prepared,
-        None => {
-            let owned = account.clone();
-            let prepare = move |attempt: &_| Ok(if_final(outline.prepare(&owned, Some(attempt))));
-            blocking::read(account, class, prepare).await?
-        }
-    };
+    let owned = account.clone();
+    let prepare = move |attempt: &_| Ok(if_final(outline.prepare(&owned, attempt)));
+    let prepared = blocking::read(account, prepare).await?;
     let (code, why) = match prepared {
         Ok(prepared) => return Ok(prepared.send(member)),
         Err(PrepareError::Stopped(why)) => (Code::ResourceExhausted, why.to_string()),
@@ -134,8 +124,7 @@ pub(super) async fn respond<A>(
 /// Returns `None` if the response needs an attempt that may take longer or wait for the disk.
 pub(super) fn if_final<T>(prepared: Result<T, PrepareError>) -> Option<Result<T, PrepareError>> {
     match prepared {
-        Err(PrepareError::Stopped(LimitError::NotInline)) => None,
-        Err(PrepareError::Read(ReadError::Fatal(why))) if why.is_not_cached() => None,
+        Err(PrepareError::Read(ReadError::Fatal(why))) if blocking::needs_other_class(&why) => None,
         prepared => Some(prepared),
     }
 }
@@ -160,11 +149,11 @@ impl From<LimitError> for PrepareError {
 }
 
 impl ResponseOutline {
-    /// Measures the response and copies its first chunk. For `attempt`, see [`ReadLimit::new`].
+    /// Measures the response and copies its first chunk.
     pub(super) fn prepare(
         &self,
         account: &Account,
-        attempt: Option<&Attempt>,
+        attempt: &Attempt,
     ) -> Result<PreparedResponse, PrepareError> {
         let mut planner = Planner {
             reads: &self.reads,

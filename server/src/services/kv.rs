@@ -6,7 +6,7 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_member::memory::MemoryGuard;
 use revd_member::metric::RequestType;
-use revd_member::{CallError, Interruption};
+use revd_member::{CallError, Handle, Interruption};
 use revd_mvcc::{
     Op, OpResponse, Range, RangeResponse, ReadError, RemainingRecords, SortOrder, SortTarget, View,
 };
@@ -14,7 +14,7 @@ use revd_replica::command::convert;
 use revd_replica::{CommandResponse, RaftCommand};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::blocking;
+use super::blocking::{self, Attempt};
 use super::checks::ServiceContext;
 use super::deferred::{self, PrepareError, Reply, ResponseOutline};
 use super::read_limit::ReadLimit;
@@ -26,10 +26,6 @@ use crate::errors;
 use crate::grpc::call::{Call, LargeResponse};
 use crate::limits::{Account, ReadClass};
 use crate::status::Status;
-
-/// A range of at most this many records is read on the connection's task. Longer reads can take
-/// milliseconds and run on a blocking thread, so that they do not delay other calls.
-const INLINE_RECORDS_MAX: i64 = 128;
 
 /// The memory that each transaction operation needs at apply time, for its response and its
 /// deferred read.
@@ -46,14 +42,12 @@ const TXN: &str = "Txn";
 pub(crate) struct KvService {
     context: ServiceContext,
     max_txn_ops: usize,
-    /// For reads on the connection's task.
-    cached: View,
 }
 
 impl KvService {
     pub(super) fn new(context: ServiceContext) -> Self {
         let max_txn_ops = context.config.max_txn_ops as usize;
-        Self { cached: context.member.view().cached_only(), context, max_txn_ops }
+        Self { context, max_txn_ops }
     }
 
     /// Checks disk space, the request and the permissions, in that order: a member that is out of
@@ -90,16 +84,18 @@ impl KvService {
     ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
         let is_read = matches!(command, RaftCommand::Txn(txn) if txn.is_read_only());
         let prefetch = command.prefetch().filter(|_| !is_read)?;
-        let class = match prefetch.has_range() {
-            true => ReadClass::LongCached,
-            false if self.cached.prefetch(&prefetch).is_ok() => return None,
-            false => ReadClass::ShortCold,
+        let load = move |member: &Handle, attempt: &Attempt| {
+            let loaded = attempt.view(member.view()).prefetch(&prefetch).map(drop);
+            blocking::if_done(loaded).map_err(|why| errors::read_failed(member, why))
+        };
+        // An error, such as a damaged record, is reported by a read that may wait.
+        let class = match blocking::inline(|attempt| load(&self.context.member, attempt)) {
+            Ok(Ok(())) => return None,
+            Ok(Err(_)) => ReadClass::ShortCold,
+            Err(class) => class,
         };
         let member = self.context.member.clone();
-        Some(Box::pin(blocking::read(account, class, move |attempt| {
-            let loaded = attempt.view(member.view()).prefetch(&prefetch).map(drop);
-            blocking::if_cached(loaded).map_err(|why| errors::read_failed(&member, why))
-        })))
+        Some(Box::pin(blocking::on_threads(account, class, move |attempt| load(&member, attempt))))
     }
 
     /// Charges the memory needed to apply a command, beyond the size of its request.
@@ -138,37 +134,19 @@ impl KvService {
         query: &(CallerIdentity, Range),
         account: &Account,
     ) -> Result<(RangeResponse, Option<RemainingRecords>), Status> {
-        let (caller, range) = query;
         let started = Instant::now();
-        let done = 'done: {
-            if is_short(range) {
-                let read = || read_range(&self.cached, range, None);
-                if let Some(done) = self.context.try_read(caller, RANGE, range, read).transpose() {
-                    break 'done done;
+        let done =
+            match blocking::inline(|attempt| try_range(&self.context, query, account, attempt)) {
+                Ok(done) => done,
+                Err(class) => {
+                    let (context, query, owned) =
+                        (self.context.clone(), query.clone(), account.clone());
+                    let read = move |attempt: &_| try_range(&context, &query, &owned, attempt);
+                    Box::pin(blocking::on_threads(account, class, read)).await
                 }
-            }
-            Box::pin(self.read(caller.clone(), range.clone(), account)).await
-        };
+            };
         self.context.member.durations().ranged(done.is_ok(), started.elapsed());
         done
-    }
-
-    async fn read(
-        &self,
-        caller: CallerIdentity,
-        range: Range,
-        account: &Account,
-    ) -> Result<(RangeResponse, Option<RemainingRecords>), Status> {
-        let (context, owned_account) = (self.context.clone(), account.clone());
-        let class = if is_short(&range) { ReadClass::ShortCold } else { ReadClass::LongCached };
-        blocking::read(account, class, move |attempt| {
-            let view = attempt.view(context.member.view());
-            let limit = ReadLimit::new(&owned_account, Some(attempt));
-            let done = context
-                .try_read(&caller, RANGE, &range, || read_range(&view, &range, Some(&limit)));
-            limit.stopped().map_or(done, |why| Err(PrepareError::from(why).status(&context.member)))
-        })
-        .await
     }
 
     /// Serves a read-only transaction, which bypasses the Raft log.
@@ -184,7 +162,7 @@ impl KvService {
                 self.ensure_linearizable().await?;
             }
             let (context, owned_account) = (self.context.clone(), account.clone());
-            blocking::read(&account, ReadClass::LongCached, move |attempt| {
+            blocking::read(&account, move |attempt| {
                 let view = attempt.view(context.member.view());
                 let read = context.try_read(&caller, TXN, &txn, || {
                     let done = view.txn_deferred(&txn)?;
@@ -194,7 +172,7 @@ impl KvService {
                 let Some((done, reads)) = read else { return Ok(None) };
                 let header = context.header.at(done.revision.0, context.member.status().term);
                 let outline = ResponseOutline { header, done: OpResponse::Txn(done), reads };
-                let prepared = deferred::if_final(outline.prepare(&owned_account, Some(attempt)));
+                let prepared = deferred::if_final(outline.prepare(&owned_account, attempt));
                 prepared.transpose().map_err(|why| why.status(&context.member))
             })
             .await
@@ -208,34 +186,30 @@ impl KvService {
     }
 }
 
-fn is_short(range: &Range) -> bool {
-    // A short range in another order is copied whole, outside of the memory budget.
-    let limit_max = if is_in_key_order(range) { INLINE_RECORDS_MAX } else { 1 };
-    let is_bounded = (1..=limit_max).contains(&range.limit);
-    let visits_all = range.sort_target != SortTarget::Key || range.has_filters();
-    range.range_end.is_empty() || range.count_only || (is_bounded && !visits_all)
-}
-
 fn is_in_key_order(range: &Range) -> bool {
     range.sort_target == SortTarget::Key && range.sort_order != SortOrder::Descend
 }
 
-/// Reads the start of a range, and returns it with the store's revision. A short range needs no
-/// `limit`.
-fn read_range(
-    view: &View,
-    range: &Range,
-    limit: Option<&ReadLimit<'_>>,
-) -> Result<((RangeResponse, Option<RemainingRecords>), i64), ReadError> {
-    let done = match limit {
-        _ if range.range_end.is_empty() => (view.range(range)?, None),
-        Some(limit) if !is_in_key_order(range) && !is_short(range) => {
-            sorted_range(view, range, limit)?
-        }
-        _ => view.range_streamed(range, large_response::FIRST_CHUNK_BYTES)?,
-    };
-    let revision = done.0.revision.0;
-    Ok((done, revision))
+/// Authorizes a range and reads its start. `None` if it needs another class.
+fn try_range(
+    context: &ServiceContext,
+    (caller, range): &(CallerIdentity, Range),
+    account: &Account,
+    attempt: &Attempt,
+) -> Result<Option<(RangeResponse, Option<RemainingRecords>)>, Status> {
+    let (view, limit) = (attempt.view(context.member.view()), ReadLimit::new(account, attempt));
+    let done = context.try_read(caller, RANGE, range, || {
+        let done = if range.range_end.is_empty() {
+            (view.range(range)?, None)
+        } else if range.count_only || is_in_key_order(range) {
+            view.range_streamed(range, large_response::FIRST_CHUNK_BYTES)?
+        } else {
+            sorted_range(&view, range, &limit)?
+        };
+        let revision = done.0.revision.0;
+        Ok((done, revision))
+    });
+    limit.stopped().map_or(done, |why| Err(PrepareError::from(why).status(&context.member)))
 }
 
 /// Sorts a range within `limit`, and copies its first records.

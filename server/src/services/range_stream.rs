@@ -10,7 +10,7 @@
 
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
-use revd_mvcc::{Range, RangeResponse, SortOrder, SortTarget, View};
+use revd_mvcc::{Range, RangeResponse, SortOrder, SortTarget};
 use revd_net::task::boxed;
 use revd_replica::auth::Pass;
 use tokio::sync::mpsc;
@@ -20,7 +20,7 @@ use super::blocking;
 use super::checks::{LeaderLoss, ServiceContext};
 use super::header::Header;
 use crate::errors::{self, EtcdError};
-use crate::limits::{Account, ReadClass};
+use crate::limits::Account;
 use crate::status::Status;
 
 /// The number of keys in the first chunk, as in etcd.
@@ -111,14 +111,13 @@ impl Reader {
     }
 
     async fn read(&self, is_first: bool) -> Result<RangeResponse, Status> {
-        let (view, range, bytes) = (self.handle.view(), self.range.clone(), self.size.bytes_max());
-        let read = move |view: View| view.range_chunk(&range, bytes, is_first);
-        let failed = errors::of_read(&self.handle);
-        if let Some(done) = blocking::if_cached(read(view.cached_only())).transpose() {
-            return done.map_err(failed);
-        }
-        let read = move |view| read(view).map_err(failed);
-        blocking::with_view(&self.account, ReadClass::LongCold, view, read).await
+        let (member, range) = (self.handle.clone(), self.range.clone());
+        let bytes = self.size.bytes_max();
+        blocking::read(&self.account, move |attempt| {
+            let read = attempt.view(member.view()).range_chunk(&range, bytes, is_first);
+            blocking::if_done(read).map_err(|why| errors::read_failed(&member, why))
+        })
+        .await
     }
 
     async fn next(&mut self) -> Result<(pb::RangeStreamResponse, bool), Status> {

@@ -1,23 +1,15 @@
-//! Limits the work and memory that one response may take, and charges that memory to the
+//! Limits the size and the memory that one response may take, and charges that memory to the
 //! connection's share of the client memory budget.
 
 use std::cell::{Cell, RefCell};
-use std::sync::atomic::Ordering::Relaxed;
 
 use revd_mvcc::{DeferredReads, RangeResponse, ReadCost, ReadError, RemainingRecords};
 
 use super::blocking::Attempt;
-use crate::limits::{Account, Charge, Exhausted, ReadClass};
+use crate::limits::{Account, Charge, Exhausted};
 
 /// The largest message that gRPC can carry.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
-
-/// The maximum number of keys that a read visits on the connection's task. This keeps the delay for
-/// other calls on that thread to about 1 ms or less.
-const INLINE_VISITS_MAX: usize = 512;
-
-/// The maximum size of the records that a read measures on the connection's task.
-const INLINE_BYTES_MAX: usize = 2 << 20;
 
 /// Memory up to this size is not charged. It is freed, or charged as connection output, before the
 /// thread serves another call.
@@ -26,8 +18,6 @@ const UNCHARGED_BYTES_MAX: usize = 8 << 10;
 /// Why a [`ReadLimit`] has stopped a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LimitError {
-    #[error("the read is too large to run on the connection's task")]
-    NotInline,
     #[error("the call was canceled")]
     Canceled,
     #[error("the response is larger than {RESPONSE_BYTES_MAX} bytes, the limit of a gRPC message")]
@@ -42,9 +32,7 @@ pub(super) enum LimitError {
 /// The limits for the reads of one response.
 pub(super) struct ReadLimit<'a> {
     account: &'a Account,
-    /// `None` for a read on the connection's task.
-    attempt: Option<&'a Attempt>,
-    visits: Cell<usize>,
+    attempt: &'a Attempt,
     response_bytes: Cell<usize>,
     /// The memory that stays allocated until the response is sent.
     kept_bytes: Cell<usize>,
@@ -53,12 +41,10 @@ pub(super) struct ReadLimit<'a> {
 }
 
 impl<'a> ReadLimit<'a> {
-    /// Pass `attempt` for a read on a blocking thread. With `None`, the inline limits apply.
-    pub(super) fn new(account: &'a Account, attempt: Option<&'a Attempt>) -> Self {
+    pub(super) fn new(account: &'a Account, attempt: &'a Attempt) -> Self {
         Self {
             account,
             attempt,
-            visits: Cell::new(0),
             response_bytes: Cell::new(0),
             kept_bytes: Cell::new(0),
             charge: RefCell::new(None),
@@ -72,7 +58,7 @@ impl<'a> ReadLimit<'a> {
         reads: &DeferredReads,
         operation: usize,
     ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
-        match self.attempt.is_some_and(Attempt::may_wait) {
+        match self.attempt.may_wait() {
             true => reads.measure(operation, &|cost| self.allows(cost)),
             false => reads.measure_cached(operation, &|cost| self.allows(cost)),
         }
@@ -89,18 +75,12 @@ impl<'a> ReadLimit<'a> {
         match cost {
             ReadCost::SortMemory(bytes) => self.reserve(bytes)?,
             ReadCost::Record(bytes) => self.response_bytes.update(|sum| sum + bytes),
-            _ => self.visits.update(|visits| visits + 1),
+            _ => {}
         }
-        let (visits, bytes) = (self.visits.get(), self.response_bytes.get());
-        let is_short = self.attempt.is_none_or(|attempt| attempt.class == ReadClass::ShortCold);
-        match self.attempt {
-            _ if is_short && (visits > INLINE_VISITS_MAX || bytes > INLINE_BYTES_MAX) => {
-                Err(LimitError::NotInline)
-            }
-            Some(attempt) if attempt.canceled.load(Relaxed) => Err(LimitError::Canceled),
-            _ if bytes > RESPONSE_BYTES_MAX => Err(LimitError::TooLarge),
-            _ => Ok(()),
+        if self.attempt.is_canceled() {
+            return Err(LimitError::Canceled);
         }
+        Self::check_length(self.response_bytes.get())
     }
 
     /// Why a read was stopped, if it was.

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_stream::StreamExt;
 
 use super::body::{BodyAborted, ResponseBody, response_exhausted, trimmed};
+use crate::limits::turn::WriteTicket;
 use crate::limits::{self, Account, Exhausted, Reservation, UNCHARGED_BYTES};
 
 /// The memory for each byte of a long request: the read buffer, which grows by doubling, and the
@@ -28,6 +29,7 @@ const SMALL_REQUEST_BYTES: usize = 4 << 10;
 /// A connection that is charged for the read buffer that its longest request has needed.
 pub(crate) struct MeteredConnection {
     stream: Connection,
+    write_ticket: WriteTicket,
     reservation: Reservation,
     /// The bytes read since the last write, and the peak of that count.
     request_bytes: usize,
@@ -38,7 +40,13 @@ impl MeteredConnection {
     pub(crate) fn new(stream: Connection, account: &Account) -> Result<Self, Exhausted> {
         let mut reservation = Reservation::new(account);
         reservation.resize(BASE_BYTES)?;
-        Ok(Self { stream, reservation, request_bytes: 0, request_bytes_max: SMALL_REQUEST_BYTES })
+        Ok(Self {
+            stream,
+            write_ticket: WriteTicket::default(),
+            reservation,
+            request_bytes: 0,
+            request_bytes_max: SMALL_REQUEST_BYTES,
+        })
     }
 }
 
@@ -71,12 +79,13 @@ impl AsyncWrite for MeteredConnection {
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.request_bytes = 0;
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+        let this = self.get_mut();
+        this.request_bytes = 0;
+        this.write_ticket.poll_write(cx, &mut this.stream, parts)
     }
 
     /// hyper then queues the bodies themselves, with their charges, and does not copy them.

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::wake_queue::WakeQueue;
+use crate::limits::turn;
 
 /// A fixed pool of I/O threads. Dropping it stops them and closes their connections.
 #[derive(Debug)]
@@ -73,12 +74,16 @@ impl Worker {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .on_thread_park(move || before.before_sleep())
-            .on_thread_unpark(move || after.after_sleep())
+            .on_thread_unpark(move || {
+                after.after_sleep();
+                turn::restart_slice();
+            })
             .build()?;
         let handle = runtime.handle().clone();
         let (end, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
             wake_queue.own();
+            runtime.spawn(boxed(turn::serve_queue(move || wake_queue.drain())));
             // An error means that the sender was dropped, which is the signal to stop.
             let _ = runtime.block_on(ended);
             // Do not wait for blocking reads that are still running: their results are not needed.

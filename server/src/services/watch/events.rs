@@ -1,4 +1,5 @@
-//! Polls a watch stream for events, on a blocking thread if they are not in the page cache.
+//! Polls a watch stream for events, on a blocking thread if they are not in the page cache, or if
+//! one revision has too many of them for a step.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,8 +8,8 @@ use std::task::{Context, Poll, Waker, ready};
 use revd_mvcc::{Fatal, WatchResponse, WatchStream};
 
 use crate::grpc::BATCH_BYTES;
-use crate::limits::{Account, ReadClass, Reservation};
-use crate::services::blocking;
+use crate::limits::{Account, Reservation, turn};
+use crate::services::blocking::{self, Attempt};
 use crate::status::Status;
 
 /// A response, and the IDs of the other watchers that receive it.
@@ -17,11 +18,11 @@ type Events = Result<(WatchResponse, Vec<i64>), Fatal>;
 /// Events are charged while they are read. Afterwards the connection charges them.
 type Charged = (Poll<Events>, Option<Reservation>);
 
-type ColdRead = Pin<Box<dyn Future<Output = Result<Charged, Status>> + Send>>;
+type BlockingPoll = Pin<Box<dyn Future<Output = Result<Charged, Status>> + Send>>;
 
 /// Holds the stream's poll on a blocking thread, while there is one.
 #[derive(Default)]
-pub(super) struct EventReader(Option<ColdRead>);
+pub(super) struct EventReader(Option<BlockingPoll>);
 
 impl EventReader {
     pub(super) fn poll(
@@ -31,33 +32,41 @@ impl EventReader {
         account: &Account,
     ) -> Poll<Result<Events, Status>> {
         loop {
-            if let Some(cold) = &mut self.0 {
-                let done = ready!(cold.as_mut().poll(cx));
+            if let Some(running) = &mut self.0 {
+                let done = ready!(running.as_mut().poll(cx));
                 self.0 = None;
                 if let (Poll::Ready(events), _) = done? {
                     return Poll::Ready(Ok(events));
                 }
             }
-            match ready!(read(stream, account, cx.waker(), false).0) {
-                Err(why) if why.is_not_cached() => {}
-                events => return Poll::Ready(Ok(events)),
-            }
+            let inline = |attempt: &_| Ok(read(stream, account, cx.waker(), attempt));
+            let class = match blocking::inline_within(turn::STEP_UNITS, inline) {
+                Ok(done) => return done?.0.map(Ok),
+                Err(class) => class,
+            };
             let (stream, account) = (Arc::clone(stream), account.clone());
             self.0 = Some(Box::pin(async move {
                 // If this finds no events, the poll above registers the task's waker.
                 let (permits, waker) = (account.clone(), Waker::noop());
-                let read = move |_: &_| read(&stream, &account, waker, true);
-                blocking::once(&permits, ReadClass::ShortCold, read).await
+                let read = move |attempt: &_| Ok(read(&stream, &account, waker, attempt));
+                blocking::on_threads(&permits, class, read).await
             }));
         }
     }
 }
 
-fn read(stream: &WatchStream, account: &Account, waker: &Waker, may_wait: bool) -> Charged {
+fn read(
+    stream: &WatchStream,
+    account: &Account,
+    waker: &Waker,
+    attempt: &Attempt,
+) -> Option<Charged> {
     let (mut others, mut charge) = (Vec::new(), None);
     let mut reserve =
         |bytes| charge.get_or_insert_with(|| Reservation::new(account)).resize(bytes).is_ok();
-    let poll = if may_wait { WatchStream::poll_within } else { WatchStream::poll_cached };
-    let polled = poll(stream, waker, BATCH_BYTES, &mut others, &mut reserve);
-    (polled.map_ok(|response| (response, others)), charge)
+    let poll = if attempt.may_wait() { WatchStream::poll_within } else { WatchStream::poll_cached };
+    match poll(stream, waker, BATCH_BYTES, &mut others, &mut reserve) {
+        Poll::Ready(Err(why)) if blocking::needs_other_class(&why) => None,
+        polled => Some((polled.map_ok(|response| (response, others)), charge)),
+    }
 }

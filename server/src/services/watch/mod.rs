@@ -149,6 +149,10 @@ impl Streamed for SharedResponse {
         self.response.encoded_len() * (1 + self.others.len())
     }
 
+    fn events(&self) -> usize {
+        self.response.events.len()
+    }
+
     fn append(self, buffer: &mut BytesMut) -> Result<(), Status> {
         let Self { mut response, others } = self;
         if others.is_empty() {

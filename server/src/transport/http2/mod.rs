@@ -9,7 +9,8 @@
 //!
 //! One task serves all streams of the connection. It reads from the socket, polls each stream that
 //! is ready ([`wakers`]), and writes their responses in one batch. Streams pause while too much
-//! output is unsent. [`limits`](crate::limits) lists all limits.
+//! output is unsent, and [`turn`](crate::limits::turn) bounds the work of one poll.
+//! [`limits`](crate::limits) lists all limits.
 
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
@@ -42,6 +43,7 @@ use super::shutdown;
 use crate::errors;
 use crate::grpc::{Exchange, Failure, RequestHead, Step, escaped};
 use crate::limits;
+use crate::limits::turn::WriteTicket;
 use head::Head;
 use plain::{PlainStream, Wait};
 use reservation::{CALL_BYTES, MemoryReservation};
@@ -139,6 +141,7 @@ pub(crate) async fn serve(
     let mut stopping = context.stopping.clone();
     let mut connection = Http2Connection {
         stream,
+        write_ticket: WriteTicket::default(),
         http: Http::new(settings.limits()),
         handler,
         reservation: MemoryReservation::new(charge),
@@ -195,6 +198,7 @@ enum PollOutcome {
 /// The state of one connection and its open calls.
 struct Http2Connection<H> {
     stream: Connection,
+    write_ticket: WriteTicket,
     http: Http<Head>,
     handler: H,
     reservation: MemoryReservation,
@@ -308,7 +312,7 @@ impl<H: Handler> Http2Connection<H> {
     /// output is sent.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         revd_http2::io::write(&mut self.http, |slices| {
-            Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+            self.write_ticket.poll_write(cx, &mut self.stream, slices)
         })?;
         if self.http.unsent() < SEND_BUFFER_BYTES_MAX {
             for stream_id in self.stalled.drain(..) {
@@ -586,6 +590,9 @@ impl<H: Handler> Http2Connection<H> {
             }
             let step = exchange.poll(cx);
             self.http.release(stream_id, exchange.taken(cx));
+            if step.is_pending() && exchange.is_queued() {
+                return Wait::Wakeup;
+            }
             call.is_started =
                 step.is_pending() && !exchange.is_stream() && !exchange.waits_for_message();
             let Poll::Ready(step) = step else {
