@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Waker;
 
 use parking_lot::MutexGuard;
@@ -20,7 +21,6 @@ use crate::events::{Batch, Change};
 use crate::lock::Mutex;
 use crate::planted::{Bug, planted};
 use crate::view::View;
-use crate::work;
 
 /// What the writer distributes itself. It *skips* a revision beyond these limits: the watchers that
 /// want it become unsynced, and each reads its part from the history, on its own thread.
@@ -74,6 +74,8 @@ pub(super) struct HubState {
     serial: u64,
     /// The number of live events that were put into queues.
     events: u64,
+    /// The number of responses with live events in the queues.
+    waiting: Arc<AtomicUsize>,
     /// The store was dropped.
     is_closed: bool,
 }
@@ -130,6 +132,7 @@ impl Hub {
             streams: BTreeMap::new(),
             serial: 0,
             events: 0,
+            waiting: Arc::default(),
             is_closed: false,
         };
         Hub { shared: Arc::new(Mutex::new(hub)) }
@@ -146,7 +149,7 @@ impl Hub {
         }
         let mut hub = self.lock();
         let serial = hub.next_serial();
-        let mailbox = Arc::new(Mailbox::new(serial, options.clone()));
+        let mailbox = Arc::new(Mailbox::new(serial, options.clone(), Arc::clone(&hub.waiting)));
         if hub.is_closed {
             // No task waits for the new stream yet.
             let _ = mailbox.lock().close();
@@ -163,18 +166,17 @@ impl Hub {
         stream
     }
 
-    /// Counts streams and watchers. Visits every stream, but locks one at a time, so that the
-    /// writer waits for at most one.
+    /// Counts streams and watchers, without visiting them.
     #[must_use]
     pub fn stats(&self) -> HubStats {
         let hub = self.lock();
-        let mailboxes: Vec<Arc<Mailbox>> = hub.streams.values().cloned().collect();
-        let (watchers, behind, events) =
-            (hub.watchers, hub.watchers - hub.subscribers.len(), hub.events);
-        drop(hub);
-        work::add(mailboxes.len());
-        let waiting = mailboxes.iter().map(|mailbox| mailbox.lock().waiting()).sum();
-        HubStats { streams: mailboxes.len(), watchers, behind, events, waiting }
+        HubStats {
+            streams: hub.streams.len(),
+            watchers: hub.watchers,
+            behind: hub.watchers - hub.subscribers.len(),
+            events: hub.events,
+            waiting: hub.waiting.load(Relaxed),
+        }
     }
 
     /// Distributes a batch that the store has published. The writer calls this once for each

@@ -39,6 +39,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Waker;
 
 use parking_lot::MutexGuard;
@@ -73,12 +74,13 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn new(serial: u64, options: WatchOptions) -> Mailbox {
+    pub(super) fn new(serial: u64, options: WatchOptions, all_live: Arc<AtomicUsize>) -> Mailbox {
         let state = State {
             options,
             watchers: WatcherSet::default(),
             queue: VecDeque::new(),
             live: 0,
+            all_live,
             live_bytes: 0,
             budget: None,
             replies: 0,
@@ -220,6 +222,8 @@ pub(super) struct State {
     queue: VecDeque<Item>,
     /// The number of responses in the `Live` items of the queue.
     live: usize,
+    /// The sum of that number over all streams of the hub.
+    all_live: Arc<AtomicUsize>,
     /// The bytes in the `Live` items of the queue. Each revision counts once.
     live_bytes: usize,
     /// An additional limit on these bytes.
@@ -234,6 +238,12 @@ pub(super) struct State {
     requester: Option<Waker>,
     /// The store was dropped.
     is_closed: bool,
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.all_live.fetch_sub(self.live, Relaxed);
+    }
 }
 
 impl State {
@@ -330,6 +340,7 @@ impl State {
         }
         if !deliveries.is_empty() {
             self.live += deliveries.len();
+            self.all_live.fetch_add(deliveries.len(), Relaxed);
             self.live_bytes += published.bytes;
             self.queue.push_back(Item::Live(Live { published: Arc::clone(published), deliveries }));
         } else if has_capacity {
@@ -362,6 +373,7 @@ impl State {
             self.watchers.note_event(recipient.handle);
         }
         self.live -= count;
+        self.all_live.fetch_sub(count, Relaxed);
         if live.deliveries.is_empty() {
             self.live_bytes -= first.published.bytes;
             self.queue.pop_front();
@@ -408,11 +420,6 @@ impl State {
         is_ready
     }
 
-    /// The number of responses in the live items of the queue.
-    pub(super) fn waiting(&self) -> usize {
-        self.live
-    }
-
     /// The number of responses and of bytes in the live items of the queue.
     #[cfg(test)]
     pub(super) fn queue_size(&self) -> (usize, usize) {
@@ -425,6 +432,7 @@ impl State {
         let recipient = live.deliveries.pop_front()?;
         let published = Arc::clone(&live.published);
         self.live -= 1;
+        self.all_live.fetch_sub(1, Relaxed);
         if live.deliveries.is_empty() {
             self.live_bytes -= published.bytes;
             self.queue.pop_front();

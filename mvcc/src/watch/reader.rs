@@ -144,7 +144,6 @@ impl Reader {
             return Ok(Some(part));
         }
         if let Some(Ready::Events { events, .. }) = self.ready.front()
-            && Arc::strong_count(events) > 1
             && events.len() > at.options.chunk_records
             && !work::allows(events.len())
         {

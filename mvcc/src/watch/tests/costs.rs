@@ -197,7 +197,7 @@ fn compare_with_a_synced_watcher(seed: u64) {
     for _ in 0..60 {
         let options = WatchOptions {
             chunk_records: 1 + chance.below(300) as usize,
-            chunk_bytes: 1 + chance.below(3000) as usize,
+            chunk_bytes: 1 << chance.below(16),
             ..WatchOptions::default()
         };
         let start = format!("{:04}", chance.below(2000))[..1 + chance.below(3) as usize].to_owned();
@@ -215,6 +215,8 @@ fn compare_with_a_synced_watcher(seed: u64) {
 #[test]
 fn the_key_index_yields_the_same_events_as_the_writer() {
     (1..=5).for_each(compare_with_a_synced_watcher);
-    let planted = |seed| with_bug(Bug::SkipFirstChanges, || compare_with_a_synced_watcher(seed));
-    assert!((1..=5).any(|seed| std::panic::catch_unwind(|| planted(seed)).is_err()));
+    for bug in [Bug::SkipFirstChanges, Bug::ShareLaterListing] {
+        let planted = |seed| with_bug(bug, || compare_with_a_synced_watcher(seed));
+        assert!((1..=5).any(|seed| std::panic::catch_unwind(|| planted(seed)).is_err()), "{bug:?}");
+    }
 }

@@ -395,7 +395,6 @@ fn planted_bugs_of_the_catch_up_are_detected() {
         Bug::HeaderRunsAhead,
         Bug::ResumeAfterKey,
         Bug::ListDroppedRevision,
-        Bug::ShareLaterListing,
         Bug::ReturnPartOfRevision,
     ] {
         let steps = |seed| with_bug(bug, || take_steps(seed, &mut BTreeMap::new()));
@@ -430,7 +429,8 @@ fn take_steps(seed: u64, total: &mut BTreeMap<&'static str, usize>) {
     }
     clients.into_iter().for_each(|client| add(total, client.finish(&world)));
     assert!(world.hub.past().listings.is_accounted_for());
-    assert_eq!((world.hub.stats().streams, world.hub.stats().watchers), (0, 0));
+    let stats = world.hub.stats();
+    assert_eq!((stats.streams, stats.watchers, stats.behind, stats.waiting), (0, 0, 0, 0));
 }
 
 #[test]
