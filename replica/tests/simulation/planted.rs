@@ -81,6 +81,8 @@ const PLANTED: [(Bug, u64, &str); 49] = [
     (Replica(ServeFailedReads), 20, "a read older than a write before it"),
     (Replica(TimeoutMeansNotApplied), 20, "a committed write that was reported as not applied"),
     (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
+    (KeySpace(HeaderRunsAhead), 20, "a watch whose header covers later events"),
+    (KeySpace(SkipFirstChanges), 60, "a watch that misses a revision"),
     (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
     (KeySpace(ProgressWhileBehind), 20, "a progress notification before the events"),
     (KeySpace(ForgetToWake), 5, "a watch that sleeps although there are events"),

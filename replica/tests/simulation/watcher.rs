@@ -234,7 +234,7 @@ impl Target {
             events.push((kv, event.prev_kv.map(record)));
         }
         ensure!(revision >= last, "a watch gets revision {last} in a response at {revision}");
-        let expected: Vec<&KeyValue> = self.expected(last, model).collect();
+        let expected: Vec<&KeyValue> = self.expected(revision, model).collect();
         ensure!(
             expected
                 .iter()
@@ -252,7 +252,8 @@ impl Target {
                 "a watch is told that {kv:?} replaced {previous:?}, it was {before:?}"
             );
         }
-        self.next = Some(last + 1);
+        // Many clients resume after the header's revision, and not after the last event.
+        self.next = Some(revision + 1);
         Ok(())
     }
 }

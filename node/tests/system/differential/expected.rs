@@ -51,6 +51,8 @@ const NEWEST: &[Row] = rows! {
         "" => "*";
     "TO MEND 4.8 the first operation that cannot be done counts; revd checks all puts first",
         "KV/Txn", "", "status": "11 *" => "* not found";
+    "5.23 a header covers no later event, so that a client can resume after it", "/Watch",
+        "5.37 a thousand", "header.revision": "*" => "*";
     "7.17 once it was compacted at 0, 3.7 has the hash of that revision for 0, not the present one",
         "/HashKV", "7.1", "hash": "1084519789" => "*";
     "7.17 the same", "/HashKV", "7.1", "hash_revision": "" => "*";
@@ -112,6 +114,8 @@ pub const KEYS_IN_JSON: &[Row] = rows! {
 pub const LOCKS_IN_JSON: &[Row] = &[];
 
 const DEBIAN: &[Row] = rows! {
+    "5.23 a header covers no later event, so that a client can resume after it", "/Watch",
+        "5.37 a thousand", "header.revision": "*" => "*";
     "1.20 3.4 has no header in Alarm", "/Alarm", "", "header*": "" => "*";
     "2.19 3.4 ignores an unknown order", "KV/Range", "2.19", "status":
         "0 OK" => "3 etcdserver: invalid sort option";
