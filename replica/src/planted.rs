@@ -70,7 +70,7 @@ pub enum Bug {
     ShowKeysFirst,
     /// The operations of a nested transaction need no permission.
     SkipNested,
-    /// A role change does not update the cached grants of its users.
+    /// A permission that a role loses stays in its merged intervals.
     KeepGrants,
     /// After a restart, a member does not know that a live migration is running.
     ForgetSource,

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_api::authpb::Permission;
-use revd_api::authpb::permission::Type;
 
-use super::grant_cache::Event;
 use super::rows::{ChangedRow, role_name_len};
 use super::{Auth, PasswordHash, ROOT, Role, Secret, User, is_interval};
 
@@ -237,7 +235,6 @@ impl Auth {
             self.holders.remove_mut(&(Arc::clone(role), Arc::clone(&name)));
         }
         self.users.remove_mut(&name);
-        self.grant_cache.forget(user.number);
         Ok(vec![ChangedRow::Deleted(user.number)])
     }
 
@@ -256,7 +253,7 @@ impl Auth {
     }
 
     fn grant_role(&mut self, user: &str, role: &str) -> Result<Vec<ChangedRow>, Refused> {
-        let has_role = self.user(user).ok_or(Refused::UserNotFound)?.has(role);
+        let has_role = self.user(user).ok_or(Refused::UserNotFound)?.has_role(role);
         if role != ROOT && self.role(role).is_none() {
             return Err(Refused::RoleNotFound);
         }
@@ -267,8 +264,6 @@ impl Auth {
         let (name, user) = self.user_mut(user)?;
         user.roles.insert_mut(Arc::clone(&role));
         user.roles_encoded_len += role_name_len(&role);
-        let event = Event::RoleGranted { user: user.number, role: Arc::clone(&role) };
-        self.grant_cache.record(self.revision, event);
         self.holders.insert_mut((role, Arc::clone(&name)));
         Ok(vec![ChangedRow::User(name)])
     }
@@ -282,8 +277,6 @@ impl Auth {
             return Err(Refused::RoleNotGranted);
         }
         user.roles_encoded_len -= role_name_len(role);
-        let number = user.number;
-        self.grant_cache.forget(number);
         self.holders.remove_mut(&(role.into(), Arc::clone(&name)));
         Ok(vec![ChangedRow::User(name)])
     }
@@ -302,11 +295,12 @@ impl Auth {
         if self.is_enabled && name == ROOT {
             return Err(Refused::Invalid);
         }
-        let mut touched =
-            vec![ChangedRow::Deleted(self.role(name).ok_or(Refused::RoleNotFound)?.number)];
+        let role = self.roles.get(name).ok_or(Refused::RoleNotFound)?;
+        let mut touched = vec![ChangedRow::Deleted(role.number)];
+        for permission in role.permissions.iter() {
+            self.role_index.remove(name, &permission.key, &permission.range_end);
+        }
         self.roles.remove_mut(name);
-        // A new role of this name must not get the permissions that were added to this one.
-        self.grant_cache.record(self.revision, Event::PermissionRemoved { role: name.into() });
         let holders = self.holders.clone();
         let holders = holders.range((Arc::from(name), Arc::from(""))..);
         for (_, user) in holders.take_while(|(role, _)| **role == *name) {
@@ -320,16 +314,9 @@ impl Auth {
             return Err(Refused::Invalid);
         }
         let (name, role) = self.role_mut(role)?;
-        let replaced = role.permissions.insert(permission.clone());
-        let keeps = |old: Permission| {
-            [old.perm_type, Type::Readwrite as i32].contains(&permission.perm_type)
-        };
-        let role = Arc::clone(&name);
-        let event = match replaced.is_none_or(keeps) {
-            true => Event::PermissionAdded { role, permission: permission.clone() },
-            false => Event::PermissionRemoved { role },
-        };
-        self.grant_cache.record(self.revision, event);
+        if role.permissions.insert(permission) {
+            self.role_index.add(&name, &permission.key, &permission.range_end);
+        }
         Ok(vec![ChangedRow::Role(name)])
     }
 
@@ -340,11 +327,11 @@ impl Auth {
         range_end: &Bytes,
     ) -> Result<Vec<ChangedRow>, Refused> {
         let (name, role) = self.role_mut(role)?;
-        if !role.permissions.remove(key, range_end) {
+        let removed = role.permissions.remove(key, range_end);
+        if removed == 0 {
             return Err(Refused::PermissionNotGranted);
         }
-        let event = Event::PermissionRemoved { role: Arc::clone(&name) };
-        self.grant_cache.record(self.revision, event);
+        (0..removed).for_each(|_| self.role_index.remove(&name, key, range_end));
         Ok(vec![ChangedRow::Role(name)])
     }
 

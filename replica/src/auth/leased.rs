@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::grants::Intervals;
+use super::grants::Access;
 use super::needs::LeaseKeys;
 
 /// Checks of fewer keys are not cached, so that small leases do not evict large ones.
@@ -23,7 +23,7 @@ const CHECKS_MAX: usize = 65_536;
 pub(super) struct LeaseCheck {
     pub(super) user: u64,
     pub(super) lease: i64,
-    pub(super) is_write: bool,
+    pub(super) access: Access,
 }
 
 /// For each check, the position up to which all of the lease's keys are permitted.
@@ -42,17 +42,17 @@ impl LeaseChecks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether `permitted` covers all keys of the lease.
+    /// Whether `permitted` accepts all keys of the lease.
     pub(super) fn all_permitted<L: LeaseKeys>(
         &self,
         check: LeaseCheck,
-        permitted: &Intervals,
+        permitted: impl Fn(&[u8]) -> bool,
         leased: &L,
     ) -> Result<bool, L::Error> {
         let resumed = self.positions().get(&check).copied();
         let (mut last, mut visited, mut is_permitted) = (resumed.unwrap_or_default(), 0, true);
         leased.visit(check.lease, last, &mut |position, key| {
-            (last, visited, is_permitted) = (position, visited + 1, permitted.cover(key, b""));
+            (last, visited, is_permitted) = (position, visited + 1, permitted(key));
             is_permitted
         })?;
         if resumed.is_some() || visited >= KEYS_MIN {
@@ -69,20 +69,16 @@ impl LeaseChecks {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use revd_api::authpb::Permission;
 
-    use super::super::grants::Grants;
     use super::*;
 
     #[test]
     fn the_number_of_remembered_checks_is_limited() {
-        let mut grants = Grants::default();
-        grants.add(&Permission { key: "k".into(), ..Permission::default() });
-        let check = |lease| LeaseCheck { user: 2, lease, is_write: false };
+        let check = |lease| LeaseCheck { user: 2, lease, access: Access::Read };
         let full = (0..CHECKS_MAX as i64).map(|lease| (check(lease), (0, 0))).collect();
         let checks = LeaseChecks(Mutex::new(full));
         let keys = |_| Ok::<_, ()>(vec![Bytes::from("k"); KEYS_MIN]);
-        assert_eq!(checks.all_permitted(check(-1), &grants.read, &keys), Ok(true));
+        assert_eq!(checks.all_permitted(check(-1), |_| true, &keys), Ok(true));
         assert_eq!(checks.positions().len(), 1);
     }
 }

@@ -5,26 +5,28 @@
 //! All members therefore reject the same entries.
 //!
 //! ```text
-//!  request ──► needs ──► Auth::check ◄── grants ◄── the user's roles
+//!  request ──► needs ──► Auth::check ◄── coverage ◄── the grants of the user's roles
 //!                          ▲
 //!            in the API layer (PublishedPermissions), and again at apply time
 //! ```
 //!
 //! * `needs` lists the keys that a request reads and writes, including in nested transactions.
-//! * `grants` merges the permissions of a user's roles, and `grant_cache` caches the result.
+//! * `grants` keeps the permissions of each role merged, as changes are applied.
+//! * `coverage` checks a key range against a user's roles, which `role_index` helps to choose.
 //! * `leased` checks a lease's keys incrementally.
 //! * `published` exposes the state to the API layer, which authorizes reads with it.
 //! * `rows` stores the state in the database.
 //! * `token_keys` holds the public keys for verifying tokens.
 
 mod change;
-mod grant_cache;
+mod coverage;
 mod grants;
 mod leased;
 mod needs;
 mod payload;
 mod permissions;
 mod published;
+mod role_index;
 mod rows;
 mod token_keys;
 
@@ -37,10 +39,10 @@ use revd_api::authpb::Permission;
 
 use crate::command::caller::Caller;
 use crate::planted::{Bug, planted};
-use grant_cache::GrantCache;
-use grants::Grants;
+use grants::Access;
 use leased::{LeaseCheck, LeaseChecks};
 use permissions::Permissions;
+use role_index::RoleIndex;
 use rows::Unsaved;
 
 #[doc(hidden)]
@@ -101,7 +103,7 @@ pub struct Auth {
     /// The key space revision at which this state took effect.
     since: i64,
     unsaved: Unsaved,
-    grant_cache: GrantCache,
+    role_index: RoleIndex,
     lease_checks: LeaseChecks,
 }
 
@@ -140,7 +142,7 @@ impl Default for Auth {
             holders: Set::default(),
             since: 0,
             unsaved: Unsaved::default(),
-            grant_cache: GrantCache::default(),
+            role_index: RoleIndex::default(),
             lease_checks: LeaseChecks::default(),
         }
     }
@@ -170,14 +172,16 @@ impl User {
         self.roles.iter().map(|role| &**role)
     }
 
-    fn has(&self, role: &str) -> bool {
+    /// Whether the user has the role with this name.
+    #[must_use]
+    pub fn has_role(&self, role: &str) -> bool {
         self.roles.contains(role)
     }
 
     /// Whether the user has the `root` role.
     #[must_use]
     pub fn is_admin(&self) -> bool {
-        self.has(ROOT)
+        self.has_role(ROOT)
     }
 }
 
@@ -186,6 +190,12 @@ impl Role {
     #[must_use]
     pub fn permissions(&self) -> &[Permission] {
         self.permissions.as_slice()
+    }
+
+    /// The number of permissions. Unlike [`Self::permissions`], this takes constant time.
+    #[must_use]
+    pub fn permission_count(&self) -> usize {
+        self.permissions.len()
     }
 }
 
@@ -300,22 +310,19 @@ impl Auth {
         if principal.is_ok_and(User::is_admin) {
             return Ok(Ok(()));
         }
-        let principal = principal.map(|user| (user.number, self.grants(user)));
+        let check_range = |access, key: &[u8], range_end: &[u8]| {
+            permit(self.covers(principal?, access, key, range_end))
+        };
         let mut result = Ok(Ok(()));
         // A transaction may name the same lease in each of its operations.
         let mut leases = BTreeSet::new();
         request.each(&mut |need| {
-            let grants = principal.as_ref().map(|(_, grants)| grants).map_err(|error| *error);
             result = match need {
-                Need::Read { key, range_end } => {
-                    Ok(grants.and_then(|grants| permit(grants.read.cover(key, range_end))))
-                }
-                Need::Write { key, range_end } => {
-                    Ok(grants.and_then(|grants| permit(grants.write.cover(key, range_end))))
-                }
-                Need::ReadLeased(id) => self.check_lease(&principal, id, false, leased),
+                Need::Read { key, range_end } => Ok(check_range(Access::Read, key, range_end)),
+                Need::Write { key, range_end } => Ok(check_range(Access::Write, key, range_end)),
+                Need::ReadLeased(id) => self.check_lease(principal, id, Access::Read, leased),
                 Need::WriteLeased(id) if !leases.insert(id) => Ok(Ok(())),
-                Need::WriteLeased(id) => self.check_lease(&principal, id, true, leased),
+                Need::WriteLeased(id) => self.check_lease(principal, id, Access::Write, leased),
             };
             matches!(result, Ok(Ok(())))
         });
@@ -334,21 +341,21 @@ impl Auth {
     /// Checks the keys of a lease. A lease without keys needs no permission and no valid user.
     fn check_lease<L: LeaseKeys>(
         &self,
-        principal: &Result<(u64, Arc<Grants>), Refused>,
+        principal: Result<&User, Refused>,
         lease: i64,
-        is_write: bool,
+        access: Access,
         leased: &L,
     ) -> Result<Result<(), Refused>, L::Error> {
         match principal {
-            Ok((user, grants)) => {
-                let permitted = if is_write { &grants.write } else { &grants.read };
-                let check = LeaseCheck { user: *user, lease, is_write };
+            Ok(user) => {
+                let permitted = |key: &[u8]| self.covers(user, access, key, b"");
+                let check = LeaseCheck { user: user.number, lease, access };
                 self.lease_checks.all_permitted(check, permitted, leased).map(permit)
             }
             Err(error) => {
                 let mut result = Ok(());
                 leased.visit(lease, (0, 0), &mut |_, _| {
-                    result = Err(*error);
+                    result = Err(error);
                     false
                 })?;
                 Ok(result)

@@ -295,8 +295,11 @@ impl Auth {
             }
             ROLE => {
                 let authpb::Role { name, key_permission } = authpb::Role::decode(value).ok()?;
-                let role = Role { number, permissions: key_permission.into() };
-                self.roles.insert_mut(std::str::from_utf8(&name).ok()?.into(), role);
+                let name: Arc<str> = std::str::from_utf8(&name).ok()?.into();
+                for permission in &key_permission {
+                    self.role_index.add(&name, &permission.key, &permission.range_end);
+                }
+                self.roles.insert_mut(name, Role { number, permissions: key_permission.into() });
             }
             DELETED => {}
             _ => return None,

@@ -2,6 +2,7 @@ use std::path::Path;
 
 use revd_api::authpb::permission::Type;
 use revd_disk::Sim;
+use revd_mvcc::internal::work;
 use revd_mvcc::{Compare, DeleteRange, Op, Put, Range, Store, Txn};
 use revd_sim::{Chance, Replay};
 
@@ -357,6 +358,7 @@ fn the_loaded_state_matches_after_every_change() {
     for change in &changes {
         auth = auth.apply(&mut store, change).unwrap().unwrap();
         assert_eq!(summary(&Auth::load(&store).unwrap()), summary(&auth), "{change:?}");
+        assert_eq!(Auth::load(&store).unwrap().role_index, auth.role_index, "{change:?}");
     }
     let mut rows = 0;
     store
@@ -419,46 +421,144 @@ fn changes_round_trip_and_debug_output_hides_secrets() {
     }
 }
 
+fn revoke(role: &str, Permission { key, range_end, .. }: Permission) -> Change {
+    Change::Revoke { role: role.to_owned(), key, range_end }
+}
+
 #[test]
-fn cached_grants_equal_those_that_are_computed_from_scratch() {
-    for seed in 0..60 {
+fn after_any_changes_a_user_may_access_exactly_what_its_roles_cover_together() {
+    const ROLES: [&str; 6] = ["role", "b", "c", "d", "e", "f"];
+    let (mut denied, mut by_one_role, mut by_several_roles) = (0, 0, 0);
+    for seed in 0..150 {
         let (_replay, mut generator) = (Replay(seed), Generator(Chance::new(seed)));
         let mut auth = Auth::default().after_all(&initial_changes());
-        for _ in 0..120 {
-            let role = generator.0.pick(&["role", "second"]).to_owned();
-            let Permission { key, range_end, .. } = generator.permission();
-            let change = match generator.0.below(16) {
+        for _ in 0..150 {
+            let role = generator.0.pick(&ROLES).to_owned();
+            let held = auth.role(&role).map_or(&[][..], Role::permissions);
+            let change = match generator.0.below(20) {
                 0 => delete_role(&role),
-                1 | 2 => Change::AddRole { name: role },
-                3 | 4 => grant_role("ada", &role),
-                5 => Change::RevokeRole { user: "ada".into(), role },
-                6..=9 => Change::Revoke { role, key, range_end },
+                1..=4 => Change::AddRole { name: role },
+                5..=7 => grant_role("ada", &role),
+                8 => Change::RevokeRole { user: "ada".into(), role },
+                9..=12 if !held.is_empty() => {
+                    revoke(&role, held[generator.0.place(held.len())].clone())
+                }
                 _ => grant(&role, generator.permission()),
             };
             auth = auth.after(&change).unwrap_or(auth);
-            if generator.0.permille(400) {
-                let fresh = Auth { grant_cache: GrantCache::default(), ..auth.clone() };
-                for op in (0..8).map(|_| generator.op(0)) {
-                    assert_eq!(auth.allows("ada", &op), fresh.allows("ada", &op), "{op:?}");
+            let roles = auth.user("ada").unwrap().roles();
+            let roles: Vec<_> = roles.map(|role| auth.role(role).unwrap().permissions()).collect();
+            let all = roles.concat();
+            for (key, range_end) in (0..4).map(|_| generator.interval()) {
+                let (key, range_end) = (&key[..], &range_end[..]);
+                for (of, need) in [
+                    (Type::Read, Need::Read { key, range_end }),
+                    (Type::Write, Need::Write { key, range_end }),
+                ] {
+                    let expected = covers(&all, of, key, range_end);
+                    assert_eq!(auth.allows("ada", &need).is_ok(), expected, "{need:?} {roles:?}");
+                    match roles.iter().any(|role| covers(role, of, key, range_end)) {
+                        true => by_one_role += 1,
+                        false if expected => by_several_roles += 1,
+                        false => denied += 1,
+                    }
                 }
             }
+        }
+    }
+    let counts = [denied, by_one_role, by_several_roles];
+    assert!(counts.iter().all(|count| *count > 500), "{counts:?}");
+}
+
+#[test]
+fn a_role_that_is_created_again_has_none_of_its_former_permissions() {
+    let mut changes = initial_changes();
+    changes.push(grant("role", permission(Type::Read, "k", "")));
+    changes.extend([delete_role("role"), Change::AddRole { name: "role".into() }]);
+    changes.push(grant_role("ada", "role"));
+    let auth = Auth::default().after_all(&changes);
+    assert_eq!(auth.allows("ada", &read("k", "")), Err(Refused::Denied));
+    assert_eq!(auth.role_index, RoleIndex::default());
+}
+
+fn work_of<T>(job: impl FnOnce() -> T) -> (T, u64) {
+    let before = work::done();
+    (job(), work::done() - before)
+}
+
+fn directory(number: usize) -> Permission {
+    permission(Type::Readwrite, &format!("d/{number:04}/"), &format!("d/{number:04}0"))
+}
+
+/// Each one ends where the next one starts.
+fn shard(number: usize) -> Permission {
+    permission(Type::Readwrite, &format!("d/{number:04}"), &format!("d/{:04}", number + 1))
+}
+
+fn read_of(permission: &Permission) -> Need<'_> {
+    Need::Read { key: &permission.key, range_end: &permission.range_end }
+}
+
+#[test]
+fn a_revocation_and_the_checks_after_it_cost_the_same_for_any_size_of_the_role() {
+    let [few, many] = [10, 1_000].map(|count| {
+        let mut changes = initial_changes();
+        changes.extend((0..count).map(|number| grant("role", directory(number))));
+        let users: Vec<_> = (0..count).map(|number| format!("user{number}")).collect();
+        changes.extend(users.iter().flat_map(|user| [add_user(user), grant_role(user, "role")]));
+        let auth = Auth::default().after_all(&changes);
+        let (auth, change) = work_of(|| auth.after(&revoke("role", directory(5))).unwrap());
+        let checks = users.iter().enumerate().map(|(number, user)| {
+            let (outcome, units) = work_of(|| auth.allows(user, &read_of(&directory(number))));
+            assert_eq!(outcome.is_ok(), number != 5);
+            units
+        });
+        (change, checks.max().unwrap())
+    });
+    assert!(few == many && few.0 > 0 && few.1 > 0, "{few:?} and {many:?}");
+}
+
+#[test]
+fn permissions_that_merge_are_granted_in_linear_work_and_revoked_in_one_pass() {
+    const COUNT: usize = 1_000;
+    let nested = |number: usize| permission(Type::Readwrite, "d/", &format!("d/{number:04}"));
+    for shape in [shard, nested] {
+        let grants: Vec<_> = (0..COUNT).map(|number| grant("role", shape(number))).collect();
+        let auth = Auth::default().after_all(&initial_changes());
+        let (auth, units) = work_of(|| auth.after_all(&grants));
+        assert!(units <= 8 * COUNT as u64, "{units} units to grant");
+        for number in [0, COUNT / 2, COUNT - 1] {
+            let (_, units) = work_of(|| auth.after(&revoke("role", shape(number))).unwrap());
+            assert!(units <= 10 * COUNT as u64, "{units} units to revoke");
         }
     }
 }
 
 #[test]
-fn a_revocation_stays_effective_after_it_has_left_the_journal() {
-    let mut auth = Auth::default().after_all(&initial_changes());
-    auth = auth.after(&grant("role", permission(Type::Read, "a", ""))).unwrap();
-    assert_eq!(auth.allows("ada", &read("a", "")), Ok(()));
-    let revoke = Change::Revoke { role: "role".into(), key: "a".into(), range_end: Bytes::new() };
-    auth = auth.after(&revoke).unwrap();
-    let other = grant("role", permission(Type::Read, "b", ""));
-    for changes in 0..1_030 {
-        if changes > 1_020 {
-            assert_eq!(auth.clone().allows("ada", &read("a", "")), Err(Refused::Denied));
+fn a_check_visits_few_roles_if_the_user_has_many_or_many_cover_the_key() {
+    const COUNT: usize = 1_000;
+    // A shard such as d/0009 to d/0010 shares its prefix with up to 8 others, for each digit.
+    for (shape, units_max) in [(directory as fn(_) -> _, 20), (shard, 100)] {
+        let mut changes = initial_changes();
+        changes.extend([add_user("bob"), grant_role("bob", "role")]);
+        for number in 0..COUNT {
+            let name = format!("role{number}");
+            changes.extend([Change::AddRole { name: name.clone() }, grant_role("ada", &name)]);
+            changes.push(grant(&name, shape(number)));
+            changes.push(grant(&name, permission(Type::Read, "shared", "")));
         }
-        auth = auth.after(&other).unwrap();
+        let auth = Auth::default().after_all(&changes);
+        let check = |user, need: Need<'_>, is_allowed| {
+            let (outcome, units) = work_of(|| auth.allows(user, &need));
+            assert!(outcome.is_ok() == is_allowed && units <= units_max, "{need:?}: {units} units");
+        };
+        (0..COUNT + 9).for_each(|number| check("ada", read_of(&shape(number)), number < COUNT));
+        check("ada", read("shared", ""), true);
+        check("bob", read("shared", ""), false);
+
+        let (outcome, units) = work_of(|| auth.allows("ada", &read("d/0000", "d/1000")));
+        assert_eq!(outcome.is_ok(), shape(0).range_end == shape(1).key);
+        assert!(units <= 20 * COUNT as u64, "{units} units for the range of all roles");
     }
 }
 
