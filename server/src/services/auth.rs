@@ -12,10 +12,12 @@ use base64::prelude::BASE64_STANDARD;
 use revd_api::etcdserverpb as pb;
 use revd_api::revdpb;
 use revd_member::peer_rpc::entries;
+use revd_mvcc::internal::work;
 use revd_replica::auth::{Change, PasswordHash, ROOT, Secret};
 use revd_replica::entry::Tag;
 use revd_replica::{Caller, RaftCommand};
 
+use super::blocking;
 use super::checks::ServiceContext;
 use crate::auth::HashError;
 use crate::auth::TokenScope;
@@ -103,6 +105,21 @@ impl AuthService {
         }
         Ok(())
     }
+}
+
+/// Runs `copy`, which returns a list of `count` items, on a blocking thread if that is long.
+async fn listed<T: Send + 'static>(
+    account: &Account,
+    count: usize,
+    copy: impl Fn() -> Vec<T> + Send + 'static,
+) -> Result<Vec<T>, Status> {
+    blocking::read(account, move |_| {
+        Ok(work::allows(count).then(|| {
+            work::add(count);
+            copy()
+        }))
+    })
+    .await
 }
 
 /// Decodes the base64 password hash that a client may send instead of a password.
@@ -210,8 +227,10 @@ impl AuthService {
             |caller: &Caller| matches!(caller, Caller::User { name, .. } if name == requested);
         self.admit_query(&call, is_own).await?;
         let auth = self.context.member.permissions().auth();
-        let user = auth.user(requested).ok_or(EtcdError::UserNotFound)?;
-        let roles = user.roles().map(str::to_owned).collect();
+        let user = auth.user(requested).ok_or(EtcdError::UserNotFound)?.clone();
+        let count = user.roles().size_hint().0;
+        let copy = move || user.roles().map(str::to_owned).collect();
+        let roles = listed(&call.account, count, copy).await?;
         Ok(pb::AuthUserGetResponse { header: self.header(), roles })
     }
 
@@ -220,7 +239,10 @@ impl AuthService {
         call: Call<pb::AuthUserListRequest>,
     ) -> Result<pb::AuthUserListResponse, Status> {
         self.admit_query(&call, |_| false).await?;
-        let users = self.context.member.permissions().auth().users().map(str::to_owned).collect();
+        let auth = self.context.member.permissions().auth();
+        let count = auth.users().len();
+        let copy = move || auth.users().map(str::to_owned).collect();
+        let users = listed(&call.account, count, copy).await?;
         Ok(pb::AuthUserListResponse { header: self.header(), users })
     }
 
@@ -293,13 +315,17 @@ impl AuthService {
         let is_own = |caller: &Caller| {
             let auth = self.context.member.permissions().auth();
             let Caller::User { name, .. } = caller else { return false };
-            auth.user(name).is_some_and(|user| user.roles().any(|role| role == requested))
+            auth.user(name).is_some_and(|user| user.has_role(requested))
         };
         self.admit_query(&call, is_own).await?;
         let auth = self.context.member.permissions().auth();
-        let role = auth.role(requested).ok_or(EtcdError::RoleNotFound)?;
-        let perm =
-            if requested == ROOT { vec![root_permission()] } else { role.permissions().to_vec() };
+        let role = auth.role(requested).ok_or(EtcdError::RoleNotFound)?.clone();
+        let perm = if requested == ROOT {
+            vec![root_permission()]
+        } else {
+            let count = role.permission_count();
+            listed(&call.account, count, move || role.permissions().to_vec()).await?
+        };
         Ok(pb::AuthRoleGetResponse { header: self.header(), perm })
     }
 
@@ -308,7 +334,10 @@ impl AuthService {
         call: Call<pb::AuthRoleListRequest>,
     ) -> Result<pb::AuthRoleListResponse, Status> {
         self.admit_query(&call, |_| false).await?;
-        let roles = self.context.member.permissions().auth().roles().map(str::to_owned).collect();
+        let auth = self.context.member.permissions().auth();
+        let count = auth.roles().len();
+        let copy = move || auth.roles().map(str::to_owned).collect();
+        let roles = listed(&call.account, count, copy).await?;
         Ok(pb::AuthRoleListResponse { header: self.header(), roles })
     }
 

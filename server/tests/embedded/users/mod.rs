@@ -6,6 +6,7 @@ mod advisories;
 mod gateway;
 mod large_responses;
 mod locks;
+mod long_lists;
 mod precedence;
 mod revocation;
 mod token_keys;
