@@ -14,8 +14,12 @@
 //! An event is sent only if the current users and roles permit it. After the member has applied log
 //! entries, readers see the changes to users and roles before they see the changes to keys, so a
 //! watcher never sees a write that was made after its user lost the permission.
+//!
+//! The work that produces no response is done in steps of about [`STEP_UNITS`]: processing
+//! requests, discarding responses, and checking idle watchers after a change of users or roles.
 
 mod auth_changes;
+mod disposal;
 mod events;
 mod watchers;
 
@@ -31,6 +35,7 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_mvcc as mvcc;
+use revd_mvcc::internal::work;
 use revd_replica::Caller;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_stream::Stream;
@@ -56,6 +61,9 @@ const PROGRESS_PERIOD_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// The maximum jitter, as a fraction of the interval. It keeps streams that were opened together
 /// from sending at the same moment.
 const PROGRESS_JITTER: f64 = 0.1;
+
+/// The work after which a stream yields its thread. It suffices to check about 700 watchers.
+const STEP_UNITS: u64 = 2_048;
 
 /// The maximum encoded size of the `watch_id` field.
 const ID_BYTES_MAX: usize = 11;
@@ -90,10 +98,9 @@ impl WatchService {
         let queue_budget = Box::new(WatchQueueBudget::new(&call.account));
         let buffered = Reservation::new(&call.account);
         let (credentials, requests) = call.take();
-        let mut stream = ResponseStream {
+        let mut stream = OpenStream {
             registered: watchers,
             auth_changes: self.auth_changes.subscribe(),
-            auth_version: self.context.member.permissions().version(),
             credentials,
             context: self.context.clone(),
             requests: Some(requests),
@@ -108,17 +115,24 @@ impl WatchService {
             buffered,
             progress: None,
             leader_loss,
+            step_units: 0,
             is_finished: false,
         };
+        stream.registered.observe(self.context.member.permissions().version());
         // Register the first watchers now, so that they see every write after this call even if the
         // client starts reading later.
         poll_fn(|cx| Poll::Ready(stream.process_requests(cx))).await?;
-        Ok(stream)
+        Ok(ResponseStream(Some(stream)))
     }
 }
 
 /// The response stream of one Watch call.
-pub(crate) struct ResponseStream {
+pub(crate) struct ResponseStream(
+    /// `None` only during the drop.
+    Option<OpenStream>,
+);
+
+struct OpenStream {
     context: ServiceContext,
     /// The credentials with which the stream was opened. They are checked again for each watcher.
     credentials: Call<()>,
@@ -130,11 +144,12 @@ pub(crate) struct ResponseStream {
     buffered: Reservation,
     registered: Watchers,
     auth_changes: Subscription,
-    /// The version of the users and roles against which all watchers were last authorized.
-    auth_version: u64,
     /// Starts when the first watcher requests progress notifications.
     progress: Option<Interval>,
     leader_loss: LeaderLoss,
+    /// The work for requests and discarded responses since the stream last returned `Pending`. It
+    /// spans polls, because the caller polls again at once after each response.
+    step_units: u64,
     is_finished: bool,
 }
 
@@ -181,16 +196,42 @@ impl Stream for ResponseStream {
     type Item = Result<SharedResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.is_finished {
+        let Some(stream) = self.0.as_mut().filter(|stream| !stream.is_finished) else {
             return Poll::Ready(None);
-        }
-        let response = ready!(self.poll_response(cx));
-        self.is_finished = response.is_err();
+        };
+        let response = ready!(stream.poll_step(cx));
+        stream.is_finished = response.is_err();
         Poll::Ready(Some(response))
     }
 }
 
-impl ResponseStream {
+impl Drop for ResponseStream {
+    fn drop(&mut self) {
+        if let Some(OpenStream { events, registered, watchers, .. }) = self.0.take() {
+            // A pending read shares the watchers, and must not be the last to drop them.
+            drop(events);
+            disposal::dispose(registered.len(), (watchers, registered));
+        }
+    }
+}
+
+impl OpenStream {
+    /// Like [`Self::poll_response`], but yields if the step's work is done.
+    fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<SharedResponse, Status>> {
+        let polled = if self.is_step_done() { Poll::Pending } else { self.poll_response(cx) };
+        if polled.is_pending() {
+            if self.is_step_done() || self.registered.has_unchecked() {
+                cx.waker().wake_by_ref();
+            }
+            self.step_units = 0;
+        }
+        polled
+    }
+
+    const fn is_step_done(&self) -> bool {
+        self.step_units >= STEP_UNITS
+    }
+
     /// The next response, or the error that ends the stream.
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<SharedResponse, Status>> {
         if Pin::new(&mut self.leader_loss).poll(cx).is_ready() {
@@ -203,31 +244,54 @@ impl ResponseStream {
             }
         }
         loop {
+            let before = work::done();
             let polled = self.events.poll(cx, &self.watchers, &self.credentials.account)?;
-            // A cancellation wakes the task again.
-            self.reauthorize();
+            // After the poll, so that the users and roles are at least as new as the response.
+            self.registered.observe(self.context.member.permissions().version());
             let Poll::Ready(response) = polled else {
+                self.reauthorize_idle();
                 self.auth_changes.wake_on_change(cx);
                 return Poll::Pending;
             };
             let (response, others) =
                 response.map_err(|why| errors::broken(&self.context.member, why))?;
             self.buffered.resize(self.watchers.buffered_bytes()).map_err(errors::exhausted)?;
+            self.reauthorize_recipients(&response, &others);
             if let Some(shared) = self.authorized(response, others) {
                 return Poll::Ready(Ok(shared));
+            }
+            work::add(1);
+            self.step_units += work::done() - before;
+            if self.is_step_done() {
+                return Poll::Pending;
             }
         }
     }
 
-    /// Cancels the watchers that have lost their permission since the last call.
-    fn reauthorize(&mut self) {
-        let permissions = self.context.member.permissions();
-        let version = permissions.version();
-        if std::mem::replace(&mut self.auth_version, version) != version
-            && let Some(auth) = permissions.pass().auth()
-        {
-            self.registered.reauthorize(auth).into_iter().for_each(|id| self.watchers.cancel(id));
+    /// Does one step of the checks after a change of users or roles. A cancellation wakes the task.
+    fn reauthorize_idle(&mut self) {
+        if self.registered.has_unchecked() {
+            let pass = self.context.member.permissions().pass();
+            self.registered.check_requested(pass.auth());
+            let revoked = self.registered.check_some(STEP_UNITS, pass.auth());
+            revoked.into_iter().for_each(|id| self.watchers.cancel(id));
         }
+    }
+
+    /// Checks a response's unchecked recipients, and cancels those that have lost their permission.
+    fn reauthorize_recipients(&mut self, response: &mvcc::WatchResponse, others: &[i64]) {
+        if !self.registered.has_unchecked() {
+            return;
+        }
+        let pass = self.context.member.permissions().pass();
+        self.registered.check_requested(pass.auth());
+        // One more, so that a stream that is never idle also reaches its idle watchers.
+        let mut revoked = self.registered.check_some(1, pass.auth());
+        let recipients = others.iter().chain([&response.watch_id]).copied();
+        revoked.extend(recipients.filter(|id| self.registered.check(*id, pass.auth())));
+        // The client may already have reused the ID of a canceled watcher.
+        revoked.retain(|id| !response.canceled || *id != response.watch_id);
+        revoked.into_iter().for_each(|id| self.watchers.cancel(id));
     }
 
     /// Drops revoked watchers from a response's recipients. Returns `None` if no recipient is left.
@@ -246,18 +310,24 @@ impl ResponseStream {
         Some(SharedResponse { response: self.message(response), others })
     }
 
-    /// Processes the client's requests while the stream has capacity for their responses.
+    /// Processes the client's requests while the stream has capacity for their responses, and
+    /// the step's work is not done.
     fn process_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
-        while let Some(requests) = &mut self.requests {
+        while !self.is_step_done()
+            && let Some(requests) = &mut self.requests
+        {
             if self.watchers.poll_ready(cx.waker()).is_pending() {
                 return Ok(());
             }
+            let before = work::done();
             match Pin::new(requests).poll_next(cx) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(None) => self.requests = None,
                 Poll::Ready(Some(Ok(request))) => self.process_request(request),
                 Poll::Ready(Some(Err(status))) => return Err(request_error_status(status)),
             }
+            work::add(1);
+            self.step_units += work::done() - before;
         }
         Ok(())
     }

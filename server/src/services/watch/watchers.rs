@@ -3,12 +3,16 @@
 //!
 //! A watcher belongs to the user who created it, not to that user's token. It therefore survives
 //! token expiry and password changes, and is canceled when the user can no longer read its keys.
+//!
+//! A change of users or roles makes all watchers *unchecked*. Each is checked before its next
+//! response is sent, or when the stream's steps reach it, whichever comes first.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 use revd_mvcc::WatchResponse;
+use revd_mvcc::internal::work;
 use revd_replica::auth::{Need, User};
 use revd_replica::{Auth, Caller};
 
@@ -22,13 +26,21 @@ const WATCHER_BYTES: usize = 640;
 /// The watchers of one stream.
 pub(super) struct Watchers {
     account: Account,
-    /// The user that the stream's credentials identify; empty until a watcher is authorized.
-    user_name: String,
+    /// The user that the stream's credentials identify; anonymous until a watcher is authorized.
+    user: Caller,
     /// Create requests that await their response, in order; `None` for a rejected request.
-    requested: VecDeque<Option<Watcher>>,
-    by_id: HashMap<i64, Watcher>,
+    requested: VecDeque<Option<Box<Watcher>>>,
+    /// Ordered, so that a step can continue where the previous one has stopped.
+    by_id: BTreeMap<i64, Box<Watcher>>,
     /// How many watchers in `by_id` are revoked.
     revoked: usize,
+    /// The newest version of the users and roles that the stream has seen.
+    version: u64,
+    /// How many watchers in `by_id` were last checked at an older version.
+    unchecked: usize,
+    /// The ID at which the next step starts. A change does not reset it, because frequent changes
+    /// would then keep the steps from reaching the last watchers.
+    next_id: i64,
 }
 
 struct Watcher {
@@ -40,6 +52,8 @@ struct Watcher {
     user_id: Option<u64>,
     /// Why the watcher lost its permission, if it has.
     revoked: Option<EtcdError>,
+    /// The version of the users and roles at the last check.
+    version: u64,
 }
 
 /// What the stream does with a response.
@@ -60,10 +74,13 @@ pub(super) fn need<'a>(key: &'a [u8], range_end: &'a [u8]) -> Need<'a> {
 
 impl Watcher {
     /// Returns whether this call has revoked the watcher. `user` is the stream's user.
-    fn reauthorize(&mut self, auth: &Auth, user: &Caller, user_id: Option<u64>) -> bool {
-        if self.revoked.is_some() {
-            return false;
-        }
+    fn reauthorize(&mut self, version: u64, auth: Option<&Auth>, user: &Caller) -> bool {
+        self.version = version;
+        let Some(auth) = auth.filter(|_| self.revoked.is_none()) else { return false };
+        let user_id = match user {
+            Caller::User { name, .. } => auth.user(name).map(User::id),
+            _ => None,
+        };
         let (caller, why) = match self.user_id {
             None => (&Caller::Anonymous, EtcdError::UserEmpty),
             Some(_) if self.user_id != user_id => (user, EtcdError::PermissionDenied),
@@ -80,12 +97,24 @@ impl Watcher {
 
 impl Watchers {
     pub(super) fn of(account: Account) -> Self {
-        let (requested, by_id) = (VecDeque::new(), HashMap::new());
-        Self { account, user_name: String::new(), requested, by_id, revoked: 0 }
+        Self {
+            account,
+            user: Caller::Anonymous,
+            requested: VecDeque::new(),
+            by_id: BTreeMap::new(),
+            revoked: 0,
+            version: 0,
+            unchecked: 0,
+            next_id: i64::MIN,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
     }
 
     /// Registers a watcher before it is created. `user` is the name and id of the user for whom it
-    /// was authorized.
+    /// was authorized, at the version that was last observed or a later one.
     pub(super) fn create(
         &mut self,
         request: &pb::WatchCreateRequest,
@@ -95,11 +124,13 @@ impl Watchers {
         let charge = self.account.charge(WATCHER_BYTES + key.len() + range_end.len());
         let charge = charge.inspect_err(|_| self.reject())?;
         let user_id = user.map(|(name, id)| {
-            self.user_name = name;
+            // A watcher is valid at any auth revision, unlike a token.
+            self.user = Caller::User { name, auth_revision: u64::MAX };
             id
         });
-        let watcher = Watcher { _charge: charge, key, range_end, user_id, revoked: None };
-        self.requested.push_back(Some(watcher));
+        let version = self.version;
+        let watcher = Watcher { _charge: charge, key, range_end, user_id, revoked: None, version };
+        self.requested.push_back(Some(Box::new(watcher)));
         Ok(())
     }
 
@@ -108,20 +139,52 @@ impl Watchers {
         self.requested.push_back(None);
     }
 
-    /// Revokes the watchers that `auth` does not permit, and returns the IDs to cancel.
-    /// Authentication must be enabled in `auth`.
-    pub(super) fn reauthorize(&mut self, auth: &Auth) -> Vec<i64> {
-        let user_id = auth.user(&self.user_name).map(User::id);
-        let user = Caller::User { name: self.user_name.clone(), auth_revision: auth.revision() };
-        for watcher in self.requested.iter_mut().flatten() {
-            watcher.reauthorize(auth, &user, user_id);
+    /// Records the current version of the users and roles.
+    pub(super) fn observe(&mut self, version: u64) {
+        if std::mem::replace(&mut self.version, version) != version {
+            self.unchecked = self.by_id.len();
         }
-        let revoke = |(id, watcher): (&i64, &mut Watcher)| {
-            watcher.reauthorize(auth, &user, user_id).then_some(*id)
-        };
-        let ids: Vec<i64> = self.by_id.iter_mut().filter_map(revoke).collect();
-        self.revoked += ids.len();
-        ids
+    }
+
+    /// Whether a watcher has not been checked at the observed version.
+    pub(super) fn has_unchecked(&self) -> bool {
+        let is_unchecked = |watcher: &Watcher| watcher.version != self.version;
+        self.unchecked > 0
+            || self.requested.front().and_then(Option::as_deref).is_some_and(is_unchecked)
+    }
+
+    /// Checks the watcher whose `created` response comes next. [`Self::track`] cancels it if it is
+    /// revoked. `auth` is `None` while authentication is disabled.
+    pub(super) fn check_requested(&mut self, auth: Option<&Auth>) {
+        if let Some(Some(watcher)) = self.requested.front_mut()
+            && watcher.version != self.version
+        {
+            watcher.reauthorize(self.version, auth, &self.user);
+        }
+    }
+
+    /// Checks a watcher if it is unchecked. Returns whether this has revoked it.
+    pub(super) fn check(&mut self, id: i64, auth: Option<&Auth>) -> bool {
+        work::add(1);
+        let watcher = self.by_id.get_mut(&id).filter(|watcher| watcher.version != self.version);
+        let Some(watcher) = watcher else { return false };
+        let is_revoked = watcher.reauthorize(self.version, auth, &self.user);
+        self.unchecked -= 1;
+        self.revoked += usize::from(is_revoked);
+        is_revoked
+    }
+
+    /// Checks further watchers until it has done `units` of work, or none is unchecked. Returns the
+    /// IDs to cancel.
+    pub(super) fn check_some(&mut self, units: u64, auth: Option<&Auth>) -> Vec<i64> {
+        let (end, mut revoked) = (work::done() + units, Vec::new());
+        while self.unchecked > 0 && work::done() < end {
+            let next = self.by_id.range(self.next_id..).next();
+            let Some((&id, _)) = next.or_else(|| self.by_id.first_key_value()) else { break };
+            self.next_id = id.wrapping_add(1);
+            revoked.extend(self.check(id, auth).then_some(id));
+        }
+        revoked
     }
 
     /// Whether a watcher is revoked and its cancellation has not been sent.
@@ -130,7 +193,7 @@ impl Watchers {
     }
 
     /// Records the watcher that a response creates or cancels, and decides whether the client may
-    /// see the response.
+    /// see the response. That watcher must have been checked.
     pub(super) fn track(&mut self, response: &WatchResponse) -> Disposition {
         let id = response.watch_id;
         if response.created {
@@ -146,7 +209,8 @@ impl Watchers {
             self.revoked -= usize::from(revoked.is_some());
             return revoked.map_or(Disposition::Send, Disposition::SendRevoked);
         }
-        // A stream-wide progress notification would claim that discarded events were delivered.
+        // A stream-wide progress notification would claim that discarded events were delivered. An
+        // unchecked watcher has none, because an event is discarded only after a check.
         let is_stream_progress = self.revoked > 0 && !self.by_id.contains_key(&id);
         match is_stream_progress || self.is_revoked(id) {
             true => Disposition::Discard,
@@ -191,8 +255,7 @@ mod tests {
         assert_eq!(held(), 0);
     }
 
-    #[test]
-    fn queued_responses_of_a_revoked_watcher_are_discarded_until_its_cancellation() {
+    fn enabled() -> Auth {
         let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
         let changes = [
             Change::AddUser {
@@ -203,7 +266,32 @@ mod tests {
             Change::GrantRole { user, role },
             Change::Enable { secret: Secret([1; 32]) },
         ];
-        let auth = changes.iter().fold(Auth::default(), |auth, change| auth.after(change).unwrap());
+        changes.iter().fold(Auth::default(), |auth, change| auth.after(change).unwrap())
+    }
+
+    #[test]
+    fn steps_reach_every_watcher_although_the_roles_change_between_them() {
+        let (auth, mut watchers) = (enabled(), Watchers::of(Account::unlimited()));
+        let ids: Vec<i64> = [i64::MIN].into_iter().chain(0..98).chain([i64::MAX]).collect();
+        for id in &ids {
+            watchers.create(&request(1), None).unwrap();
+            watchers.track(&response(*id, true, false));
+        }
+        let mut revoked = Vec::new();
+        for version in 1..=10 {
+            watchers.observe(version);
+            revoked.extend(watchers.check_some(10, Some(&auth)));
+            assert_eq!(revoked.len() as u64, 10 * version);
+        }
+        assert_eq!(revoked, ids);
+        assert!(watchers.has_unchecked());
+        assert!(watchers.check_some(90, Some(&auth)).is_empty(), "a watcher is revoked once");
+        assert!(!watchers.has_unchecked());
+    }
+
+    #[test]
+    fn queued_responses_of_a_revoked_watcher_are_discarded_until_its_cancellation() {
+        let auth = enabled();
         let root = Some((ROOT.to_owned(), auth.user(ROOT).unwrap().id()));
         let mut watchers = Watchers::of(Account::unlimited());
         for user in [None, root, None] {
@@ -212,8 +300,11 @@ mod tests {
         for id in [1, 2] {
             assert_eq!(watchers.track(&response(id, true, false)), Disposition::Send);
         }
-        assert_eq!(watchers.reauthorize(&auth), [1]);
-        assert!(watchers.reauthorize(&auth).is_empty(), "a watcher is revoked once");
+        watchers.observe(1);
+        assert_eq!([1, 2, 1].map(|id| watchers.check(id, Some(&auth))), [true, false, false]);
+        assert!(watchers.has_unchecked());
+        watchers.check_requested(Some(&auth));
+        assert!(!watchers.has_unchecked());
         assert_eq!(watchers.track(&response(3, true, false)), Disposition::SendAndCancel);
         let events = [1, 2, 3, -1].map(|id| watchers.track(&response(id, false, false)));
         let (send, discard) = (Disposition::Send, Disposition::Discard);

@@ -1,8 +1,16 @@
 //! Tests that open watches and election observers are cancelled when their user loses the
-//! permission, and only then.
+//! permission, and only then, and that a watch stream does this work in steps.
 
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use prost::Message;
 use revd_api::authpb::permission::Type;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::watch_client::WatchClient;
@@ -10,15 +18,52 @@ use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::v3electionpb::election_client::ElectionClient;
 use revd_api::v3electionpb::{CampaignRequest, LeaderRequest};
 use revd_disk::Sim;
+use revd_mvcc::internal::work;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+use tonic::codegen::Service;
 
 use super::world::{World, grant, with_token};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+
+/// Many times what a stream may do in one step.
+const MANY: usize = 20_000;
+
+/// An in-process stream may do a few steps before another task runs.
+const WAIT_UNITS_MAX: u64 = 16_384;
+
+/// A task that is always ready. It shares the test's only thread with the in-process calls.
+struct Bystander {
+    task: JoinHandle<()>,
+    /// The most work that the thread has done between two polls of the task.
+    longest_wait: Arc<AtomicU64>,
+}
+
+impl Bystander {
+    fn start() -> Self {
+        let longest_wait = Arc::new(AtomicU64::new(0));
+        let (longest, mut before) = (Arc::clone(&longest_wait), work::done());
+        let task = tokio::spawn(poll_fn(move |cx| {
+            longest.fetch_max(work::done() - before, Relaxed);
+            before = work::done();
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        }));
+        Self { task, longest_wait }
+    }
+
+    async fn assert_short_waits(self) {
+        tokio::task::yield_now().await;
+        self.task.abort();
+        let units = self.longest_wait.load(Relaxed);
+        assert!((1_000..=WAIT_UNITS_MAX).contains(&units), "waited for {units} units of work");
+    }
+}
 
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
@@ -28,21 +73,22 @@ struct Stream {
 impl Stream {
     /// Opens a stream with a watcher on each key. Their ids count from 0.
     async fn open(world: &World, token: Option<&str>, keys: &[&'static str]) -> Self {
-        let (requests, sent) = mpsc::channel(4);
+        let (requests, sent) = mpsc::channel(keys.len());
         let mut client = WatchClient::new(world.server.channel());
         let responses = client.watch(with_token(ReceiverStream::new(sent), token)).await;
         let mut stream = Self { requests, responses: responses.unwrap().into_inner() };
         for key in keys {
-            let created = stream.create(key).await;
+            stream.requests.send(create(key)).await.unwrap();
+        }
+        for _ in keys {
+            let created = stream.next().await;
             assert!(created.created && !created.canceled, "{created:?}");
         }
         stream
     }
 
     async fn create(&mut self, key: &'static str) -> pb::WatchResponse {
-        let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
-        let request_union = Some(RequestUnion::CreateRequest(create));
-        self.requests.send(pb::WatchRequest { request_union }).await.unwrap();
+        self.requests.send(create(key)).await.unwrap();
         self.next().await
     }
 
@@ -67,6 +113,11 @@ impl Stream {
     }
 }
 
+fn create(key: &'static str) -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
+    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+}
+
 async fn put(world: &World, key: &'static str, token: &str) {
     let put = pb::PutRequest { key: key.into(), ..Default::default() };
     world.outcome("/etcdserverpb.KV/Put", &put, Some(token)).await.unwrap();
@@ -89,6 +140,82 @@ async fn a_revoked_permission_cancels_only_the_watchers_that_need_it() {
     assert_eq!(cancelled, [(0, DENIED.to_owned()), (2, DENIED.to_owned())]);
     put(&world, "b", &root).await;
     assert_eq!(stream.event().await, 1);
+    world.server.stop().await;
+}
+
+/// Opens a stream with these watchers. Before it is polled again, revokes the permission for `a`
+/// but not that for `b`, and then writes to `written`.
+async fn revoked_stream(keys: &[&'static str], written: &'static str) -> (World, Stream) {
+    let world = World::with_auth(&[(Type::Read, "a", ""), (Type::Read, "b", "")]).await;
+    let (ada, root) = (world.token("ada").await, world.token("root").await);
+    let stream = Stream::open(&world, Some(&ada), keys).await;
+    let changes = async {
+        world.change("RoleRevokePermission", &revoke("a", ""), &root).await;
+        put(&world, written, &root).await;
+    };
+    // This blocks the thread on which the stream runs.
+    std::thread::scope(|scope| {
+        scope.spawn(|| tokio::runtime::Runtime::new().unwrap().block_on(changes));
+    });
+    (world, stream)
+}
+
+#[tokio::test]
+async fn many_idle_watchers_are_checked_in_steps_and_dropped_on_another_thread() {
+    let (world, mut stream) = revoked_stream(&[vec!["b"; MANY], vec!["a"]].concat(), "c").await;
+    let bystander = Bystander::start();
+    assert_eq!(stream.cancellation().await, (MANY as i64, DENIED.to_owned()));
+    drop(stream);
+    let dropped = async {
+        loop {
+            // Counting the watchers is work too, so another thread does it.
+            let hub = world.server.member().hub().clone();
+            if tokio::task::spawn_blocking(move || hub.stats().watchers).await.unwrap() == 0 {
+                break;
+            }
+        }
+    };
+    tokio::time::timeout(TIMEOUT, dropped).await.expect("the watchers are dropped");
+    bystander.assert_short_waits().await;
+    world.server.stop().await;
+}
+
+#[tokio::test]
+async fn a_revoked_watcher_that_no_step_has_reached_gets_no_event() {
+    let (world, mut stream) = revoked_stream(&[vec!["b"; MANY], vec!["a"]].concat(), "a").await;
+    assert_eq!(stream.cancellation().await, (MANY as i64, DENIED.to_owned()));
+    world.server.stop().await;
+}
+
+#[tokio::test]
+async fn the_events_of_many_revoked_watchers_are_discarded_in_steps() {
+    let (world, mut stream) = revoked_stream(&vec!["a"; MANY], "a").await;
+    let (bystander, mut ids) = (Bystander::start(), BTreeSet::new());
+    while ids.len() < MANY {
+        let (id, reason) = stream.cancellation().await;
+        assert!(ids.insert(id) && reason == DENIED, "{id}: {reason}");
+    }
+    bystander.assert_short_waits().await;
+    world.server.stop().await;
+}
+
+#[tokio::test]
+async fn requests_without_a_response_are_processed_in_steps() {
+    let world = World::without_auth().await;
+    let framed = |request: pb::WatchRequest| {
+        [vec![0, 0, 0, 0, request.encoded_len() as u8], request.encode_to_vec()].concat()
+    };
+    // One frame, because a gRPC client would yield between the requests.
+    let body = [framed(pb::WatchRequest::default()).repeat(2 * MANY), framed(create("a"))].concat();
+    let request = http::Request::post("/etcdserverpb.Watch/Watch")
+        .header("content-type", "application/grpc")
+        .body(Full::new(Bytes::from(body)));
+    let bystander = Bystander::start();
+    let mut body = world.server.channel().call(request.unwrap()).await.unwrap().into_body();
+    let frame = tokio::time::timeout(TIMEOUT, body.frame()).await.expect("a response arrives");
+    let message = frame.unwrap().unwrap().into_data().unwrap();
+    assert!(pb::WatchResponse::decode(&message[5..]).unwrap().created);
+    bystander.assert_short_waits().await;
     world.server.stop().await;
 }
 
