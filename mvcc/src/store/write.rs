@@ -161,17 +161,22 @@ impl Store {
             range_end: delete.range_end.clone(),
             ..Range::default()
         };
-        let mut keys = Vec::new();
+        // All writes wait for a large deletion, and an allocation per key takes a third of its time.
+        let (mut bytes, mut spans) = (Vec::new(), Vec::new());
         self.read_context().visit(&range, pending.main as u64, &mut |key, _| {
-            keys.push(Bytes::copy_from_slice(key));
+            spans.push(bytes.len()..bytes.len() + key.len());
+            bytes.extend_from_slice(key);
             Ok(true)
         })?;
+        let bytes = Bytes::from(bytes);
+        let keys = Vec::from_iter(spans.into_iter().map(|span| bytes.slice(span)));
         if delete.prev_kv && !keys.is_empty() {
             self.record_read(pending, reads, range);
         }
         if pending.changes == 0 {
             self.admit_tombstones(&keys)?;
         }
+        self.pending.reserve(keys.len());
         for key in &keys {
             self.write_tombstone(pending, key)?;
         }
