@@ -107,11 +107,19 @@ impl Renewals {
         if let Some(stream) = streams.get(identity).filter(|stream| !stream.is_closed()) {
             return stream.clone();
         }
-        streams.retain(|_, stream| !stream.is_closed());
         let (sender, queue) = mpsc::channel(STREAM_RENEWALS_MAX);
         streams.insert(identity.clone(), sender.clone());
         let (servers, metrics) = (self.0.servers.clone(), Arc::clone(&self.0.metrics));
-        tokio::spawn(boxed(run(servers, metrics, identity.clone(), queue)));
+        let (shared, identity) = (Arc::downgrade(&self.0), identity.clone());
+        tokio::spawn(boxed(async move {
+            run(servers, metrics, identity.clone(), queue).await;
+            let Some(shared) = shared.upgrade() else { return };
+            let mut streams = shared.streams.lock();
+            // A caller may have started the next stream already.
+            if streams.get(&identity).is_some_and(mpsc::Sender::is_closed) {
+                streams.remove(&identity);
+            }
+        }));
         sender
     }
 }
