@@ -53,7 +53,9 @@ enum State<C> {
 /// Changes of one or more whole revisions.
 #[derive(Clone, Debug)]
 pub struct Changes {
-    /// The member that sent them, and its revision at that time.
+    /// The member that sent them, and a revision that it had reached. To start another watch where
+    /// this one is, use the `mod_revision` of the last event: etcd's header can be ahead of changes
+    /// that it has yet to send, and so can that of a fragment.
     pub header: pb::ResponseHeader,
     /// The changes, in order.
     pub events: Vec<Event>,
@@ -318,6 +320,28 @@ mod tests {
             );
         }
         assert_eq!(delivered, [7, 8, 8, 8, 9]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_resumes_after_its_last_event_whatever_the_header_is() {
+        // A part of a catch-up: as revd sends it, and with etcd's newest revision.
+        for header in [8, 5_000] {
+            let client = scripted::client(&["http://a"], move |_, _| {
+                let with_revision = |message: &[u8], revision| {
+                    let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+                    pb::WatchResponse { header, ..prost::Message::decode(message).unwrap() }
+                };
+                let responses = [
+                    with_revision(&WATCH_CREATED, 5_000),
+                    with_revision(&changes(&[7, 8], false), header),
+                ];
+                Reply::Stream(responses.iter().map(prost::Message::encode_to_vec).collect(), None)
+            });
+            let mut watch = client.await.watch_from("key", 7);
+            assert_eq!(watch.next().await.unwrap().header.revision, header);
+            let State::Idle(subscription) = &watch.state else { panic!("{watch:?} is not idle") };
+            assert_eq!(subscription.ranges[0].start_revision, 9);
+        }
     }
 
     #[tokio::test(start_paused = true)]
