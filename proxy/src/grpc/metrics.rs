@@ -20,6 +20,13 @@ impl Metric {
         self.0.fetch_sub(amount, Relaxed);
     }
 
+    pub(super) fn raise(&self, value: usize) {
+        // Threads rarely have to write, and so keep the value in their caches.
+        if value > self.get() {
+            self.0.fetch_max(value, Relaxed);
+        }
+    }
+
     fn get(&self) -> usize {
         self.0.load(Relaxed)
     }
@@ -37,6 +44,8 @@ pub(super) struct Metrics {
     /// Lease renewals requested from the proxy, and those that it sent to the servers.
     pub(super) renewals: Metric,
     pub(super) sent_renewals: Metric,
+    /// The most units of work in one poll of a client's connection.
+    pub(super) longest_turn: Metric,
 }
 
 impl Metrics {
@@ -79,6 +88,12 @@ impl Metrics {
                 counter,
                 "Lease renewals sent to the servers.",
                 self.sent_renewals.get(),
+            ),
+            (
+                "revd_proxy_longest_turn_work_units",
+                gauge,
+                "The most work that one client connection has done without yielding its thread.",
+                self.longest_turn.get(),
             ),
             (
                 "process_resident_memory_bytes",

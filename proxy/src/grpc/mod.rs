@@ -31,6 +31,7 @@ mod transport;
 mod txn_size;
 mod upstream;
 mod watch;
+mod work;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

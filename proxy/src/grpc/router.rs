@@ -42,6 +42,8 @@ use super::upstream::Upstream;
 use super::watch::{self, Broadcasts};
 use crate::ProfileHandler;
 
+pub(super) const WATCH_PATH: &str = "/etcdserverpb.Watch/Watch";
+
 /// Headers that no longer apply once the proxy has decompressed or rewritten a request.
 const STALE_HEADERS: [&str; 3] = ["content-length", "grpc-encoding", "grpc-accept-encoding"];
 
@@ -144,7 +146,7 @@ impl Handlers {
         // A client would wait for a member that restarts, but retries no write that has failed.
         request.extensions_mut().insert(revd_client::WaitForEndpoint::default());
         match request.uri().path() {
-            "/etcdserverpb.Watch/Watch" => Ok(watch::serve(&self.broadcasts, request)),
+            WATCH_PATH => Ok(watch::serve(&self.broadcasts, request)),
             "/etcdserverpb.Lease/LeaseKeepAlive" => Ok(self.renewals.serve(request)),
             "/etcdserverpb.Cluster/MemberList" if self.members.lists_proxies() => {
                 Ok(unary_response(&self.members.list(&Identity::of(request.headers())).await?))

@@ -165,6 +165,33 @@ async fn a_slow_client_blocks_no_others_and_misses_no_events() {
 }
 
 #[tokio::test]
+async fn a_connection_sends_a_backlog_in_short_turns() {
+    const STREAMS: usize = 20;
+    const WATCHERS: usize = 150;
+    let cluster = Cluster::start().await;
+    let proxy = cluster.proxy().await;
+    let proxied = connect(proxy.address()).await;
+    let mut clients: Vec<_> = (0..STREAMS).map(|_| WatchStream::open(&proxied)).collect();
+    clients.iter().for_each(|client| (0..WATCHERS).for_each(|_| client.create(on("k"))));
+    for client in &mut clients {
+        for _ in 0..WATCHERS {
+            assert!(client.next().await.created);
+        }
+    }
+    // The second event exceeds the flow-control windows and the send buffer.
+    for value in ["v".to_owned(), "v".repeat(16 << 10)] {
+        let revision = put(&proxied, "k", &value).await;
+        for client in &mut clients {
+            assert_eq!(client.events(WATCHERS).await, vec![(revision, value.clone()); WATCHERS]);
+        }
+    }
+    let own = get(&proxy.address().to_string(), "/proxy/metrics").await.1;
+    let mut lines = own.lines();
+    let longest = lines.find_map(|line| line.strip_prefix("revd_proxy_longest_turn_work_units "));
+    assert!((1..=4096).contains(&longest.unwrap().parse::<u32>().unwrap()), "{longest:?}");
+}
+
+#[tokio::test]
 async fn a_watch_resumes_after_a_server_restart() {
     let mut cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;

@@ -2,7 +2,7 @@
 //!
 //! A single task polls the connection and all its calls. Each call writes its response into the
 //! HTTP/2 state machine ([`SharedConnection::send_response`]). The task does the socket I/O and
-//! wakes calls that can make progress.
+//! wakes calls that can make progress. It yields when its turn is over: see [`super::send_queue`].
 
 use std::future::poll_fn;
 use std::io;
@@ -25,12 +25,17 @@ use tokio::time::{Instant, Sleep};
 use tonic::body::Body;
 
 use super::super::memory::ConnectionMemory;
-use super::super::router::Router;
+use super::super::router::{Router, WATCH_PATH};
+use super::super::work;
+use super::send_queue::Kind;
 use super::shared::{RequestBody, SharedConnection};
-use super::{CALL_WINDOW, CONNECTION_WINDOW, ConnectionOptions, SEND_BUFFER_BYTES_MAX};
+use super::{CALL_WINDOW, CONNECTION_WINDOW, ConnectionOptions};
 
 /// The maximum size of one socket read.
 const READ_BYTES: usize = 16 << 10;
+
+/// The size of a small request, which counts as one unit of work.
+const INPUT_UNIT_BYTES: usize = 32;
 
 /// A practically infinite duration that does not overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -95,6 +100,7 @@ pub(super) async fn serve(
     };
     let mut http = Http::new(limits);
     http.set_drain_bytes_max(DRAIN_BYTES_MAX as usize);
+    let metrics = router.metrics();
     let mut client = Http2Connection {
         peer: stream.peer_address().ok(),
         stream,
@@ -107,7 +113,13 @@ pub(super) async fn serve(
         pings: options.ping_interval_min.map(PingPolicy::new),
         drain_timer: None,
     };
-    poll_fn(|cx| client.poll(cx)).await
+    poll_fn(|cx| {
+        let before = work::done();
+        let result = client.poll(cx);
+        metrics.longest_turn.raise((work::done() - before) as usize);
+        result
+    })
+    .await
 }
 
 /// Cancels all request bodies, so that tasks that still read one see the disconnect.
@@ -121,15 +133,16 @@ impl Http2Connection {
     /// Drives the connection. Ready once it has closed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.shared.lock().register_task(cx.waker());
+        self.shared.lock().send_queue.begin_turn();
+        self.handle_events();
+        self.poll_calls(cx);
+        // The queued calls get a share of their own, or a steady flow of requests would stop them.
+        self.shared.lock().send_queue.begin_turn();
         loop {
             self.handle_events();
-            while let Poll::Ready(Some(ended)) = self.calls.poll_next_unpin(cx) {
-                if let Ok(call) = ended {
-                    forget_call(&mut self.open, call);
-                    // Cancel the request body: it may still be streaming to a server, and would
-                    // never end.
-                    self.shared.lock().cancel(call);
-                }
+            self.poll_calls(cx);
+            while self.shared.lock().wake_next() {
+                self.poll_calls(cx);
             }
             self.expire_drains(cx);
             let was_held_back = self.shared.lock().http.is_backpressured();
@@ -142,8 +155,27 @@ impl Http2Connection {
                 continue;
             }
             let wants_input = self.shared.lock().http.wants_input();
-            if !wants_input || !self.read(cx)? {
+            let has_read = wants_input && self.read(cx)?;
+            let state = self.shared.lock();
+            let can_send = state.has_room() && !state.send_queue.is_empty();
+            if !has_read && !can_send {
                 return Poll::Pending;
+            }
+            if state.send_queue.is_turn_over() {
+                work::wake_later(cx);
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Polls the calls that have been woken.
+    fn poll_calls(&mut self, cx: &mut Context<'_>) {
+        while let Poll::Ready(Some(ended)) = self.calls.poll_next_unpin(cx) {
+            if let Ok(call) = ended {
+                forget_call(&mut self.open, call);
+                // Cancel the request body: it may still be streaming to a server, and would never
+                // end.
+                self.shared.lock().cancel(call);
             }
         }
     }
@@ -181,7 +213,7 @@ impl Http2Connection {
                         future.abort();
                     }
                 }
-                Ok(Some(Event::Room { .. })) => state.wake_stalled(),
+                Ok(Some(Event::Room { call })) => state.unblock(call),
                 Ok(Some(Event::Ping)) => {
                     let (has_calls, has_responded) =
                         (!self.open.is_empty(), state.http.take_has_responded());
@@ -219,9 +251,10 @@ impl Http2Connection {
             Err(status) => Box::pin(async move { status.into_http() }),
         };
         let shared = Arc::clone(&self.shared);
+        let kind = if uri.path() == WATCH_PATH { Kind::Watch } else { Kind::Other };
         let future: Pin<Box<dyn Future<Output = u32> + Send>> = Box::pin(async move {
             let response = response.await;
-            shared.send_response(call, response).await;
+            shared.send_response(call, kind, response).await;
             drop(reservation);
             call
         });
@@ -236,6 +269,7 @@ impl Http2Connection {
             READ_BYTES,
             |buffer| pin!(self.stream.read(buffer)).poll(cx),
             |bytes| {
+                work::add(bytes.len().div_ceil(INPUT_UNIT_BYTES));
                 self.shared.lock().http.receive(bytes);
                 self.keepalive.record_read();
             },
@@ -245,12 +279,9 @@ impl Http2Connection {
     /// Writes as much pending output as the socket accepts.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let mut state = self.shared.lock();
-        let has_sent = revd_http2::io::write(&mut state.http, |slices| {
+        revd_http2::io::write(&mut state.http, |slices| {
             Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
         })?;
-        if has_sent && state.http.unsent() < SEND_BUFFER_BYTES_MAX {
-            state.wake_stalled();
-        }
         // TLS may still buffer bytes that it has accepted.
         let _ = Pin::new(&mut self.stream).poll_flush(cx)?;
         Ok(())

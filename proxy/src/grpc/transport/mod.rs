@@ -21,6 +21,7 @@
 //! bounded.
 
 mod http2;
+mod send_queue;
 mod shared;
 
 use std::convert::Infallible;

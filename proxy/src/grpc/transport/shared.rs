@@ -15,6 +15,8 @@ use tonic::body::Body;
 
 use super::SEND_BUFFER_BYTES_MAX;
 use super::http2::Head;
+use super::send_queue::{Kind, SendQueue};
+use crate::grpc::work::{self, UNIT_BYTES};
 
 /// Response headers whose values rarely change, so they are worth indexing in HPACK.
 const COMMON_HEADERS: [&str; 3] = ["content-type", "grpc-status", "grpc-accept-encoding"];
@@ -29,8 +31,9 @@ pub(super) struct State {
     inboxes: CallMap<Inbox>,
     /// Wakes the connection task.
     task: Waker,
-    /// The wakers of calls that wait for send capacity.
-    stalled: Vec<Waker>,
+    /// The calls that wait for the client's flow-control window.
+    blocked: CallMap<Waker>,
+    pub(super) send_queue: SendQueue,
 }
 
 /// The part of a request body that has been received but not read yet.
@@ -51,26 +54,42 @@ impl Inbox {
 
 impl SharedConnection {
     pub(super) fn new(http: Http<Head>) -> Self {
-        let (inboxes, stalled) = (CallMap::default(), Vec::new());
-        Self(Mutex::new(State { http, inboxes, task: Waker::noop().clone(), stalled }))
+        Self(Mutex::new(State {
+            http,
+            inboxes: CallMap::default(),
+            task: Waker::noop().clone(),
+            blocked: CallMap::default(),
+            send_queue: SendQueue::default(),
+        }))
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock()
     }
 
-    /// Ready when `call` has send capacity.
-    fn poll_capacity(&self, call: u32, cx: &Context<'_>) -> Poll<()> {
+    /// Ready when `call` may produce a frame.
+    fn poll_capacity(&self, call: u32, kind: Kind, cx: &Context<'_>) -> Poll<()> {
+        work::add(1);
         let mut state = self.lock();
-        if state.http.is_waiting(call) || state.http.unsent() >= SEND_BUFFER_BYTES_MAX {
-            state.stalled.push(cx.waker().clone());
+        if state.http.is_waiting(call) {
+            state.blocked.insert(call, cx.waker().clone());
             return Poll::Pending;
         }
-        Poll::Ready(())
+        let has_room = state.has_room();
+        match state.send_queue.admit(call, kind, has_room, cx.waker()) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    }
+
+    /// Queues response data. Returns false if the stream has been reset or closed.
+    fn send(&self, call: u32, data: Bytes) -> bool {
+        work::add(data.len().min(SEND_BUFFER_BYTES_MAX) / UNIT_BYTES);
+        self.lock().http.send(call, data)
     }
 
     /// Streams a response to the client, with backpressure.
-    pub(super) async fn send_response(&self, call: u32, response: Response<Body>) {
+    pub(super) async fn send_response(&self, call: u32, kind: Kind, response: Response<Body>) {
         let (head, mut body) = response.into_parts();
         let is_headers_only = body.is_end_stream();
         let status = head.status.as_u16();
@@ -81,16 +100,15 @@ impl SharedConnection {
         }
         loop {
             let frame = std::future::poll_fn(|cx| {
-                ready!(self.poll_capacity(call, cx));
+                ready!(self.poll_capacity(call, kind, cx));
                 Pin::new(&mut body).poll_frame(cx)
             });
             let trailers = match frame.await {
                 None => HeaderMap::new(),
                 Some(Err(status)) => trailers(&status),
                 Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => match self.lock().http.send(call, data) {
+                    Ok(data) => match self.send(call, data) {
                         true => continue,
-                        // The stream has been reset or closed.
                         false => return,
                     },
                     Err(frame) => frame.into_trailers().unwrap_or_default(),
@@ -127,9 +145,20 @@ impl State {
         }
     }
 
-    /// Wakes all calls that wait for send capacity.
-    pub(super) fn wake_stalled(&mut self) {
-        self.stalled.drain(..).for_each(Waker::wake);
+    /// Whether the send buffer has room.
+    pub(super) fn has_room(&self) -> bool {
+        self.http.unsent() < SEND_BUFFER_BYTES_MAX
+    }
+
+    /// Wakes the next call that waits to send. Returns false if none can send now.
+    pub(super) fn wake_next(&mut self) -> bool {
+        let has_room = self.has_room();
+        self.send_queue.wake_next(has_room)
+    }
+
+    /// Wakes a call that has waited for the client's flow-control window.
+    pub(super) fn unblock(&mut self, call: u32) {
+        forget_call(&mut self.blocked, call).into_iter().for_each(Waker::wake);
     }
 
     /// Creates the inbox for a new call.
@@ -151,8 +180,10 @@ impl State {
         }
     }
 
-    /// Cancels the request body of a call, and wakes its reader.
+    /// Forgets a call that has ended, cancels its request body, and wakes the body's reader.
     pub(super) fn cancel(&mut self, call: u32) {
+        forget_call(&mut self.blocked, call);
+        self.send_queue.forget(call);
         self.inboxes.get_mut(&call).into_iter().for_each(Inbox::cancel);
     }
 

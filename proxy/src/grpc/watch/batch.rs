@@ -1,18 +1,21 @@
 //! Encodes a batch of watch events once per distinct set of watcher options, and shares the bytes
 //! between watchers.
 
-use std::collections::HashMap;
-
 use bytes::{BufMut, Bytes, BytesMut};
-use prost::Message as _;
+use prost::{DecodeError, Message as _};
 use revd_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchResponse, watch_create_request,
 };
 use revd_api::mvccpb::{Event, event::EventType};
 use revd_http2::grpc::{PREFIX_BYTES, encode_prefix};
 
-/// The protobuf field number of `WatchResponse.watch_id`.
+use crate::grpc::namespace::Namespace;
+use crate::grpc::work::{self, UNIT_BYTES, pace};
+
+/// The protobuf field numbers of `WatchResponse`.
+const HEADER: u32 = 1;
 const WATCH_ID: u32 = 2;
+const EVENTS: u32 = 11;
 
 /// An encoded response for one watcher. All but the watch ID may be shared with other watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,19 +23,29 @@ pub(super) struct Message {
     watch_id: i64,
     /// The encoded response without its `watch_id`.
     rest: Bytes,
+    /// The size of the buffer of which `rest` is a part.
+    held_bytes: usize,
 }
 
 impl Message {
-    /// Encodes a response that is not shared.
+    /// Encodes a response without events.
     pub(super) fn of(response: &WatchResponse) -> Self {
-        let watch_id = response.watch_id;
-        let rest = WatchResponse { watch_id: 0, ..response.clone() };
-        Self { watch_id, rest: rest.encode_to_vec().into() }
+        let rest = WatchResponse { watch_id: 0, ..response.clone() }.encode_to_vec();
+        Self { watch_id: response.watch_id, held_bytes: rest.len(), rest: rest.into() }
     }
 
-    /// The size of the encoded response, regardless of sharing.
-    pub(super) const fn len(&self) -> usize {
-        self.rest.len()
+    /// The same response for another watcher.
+    pub(super) fn to(&self, watch_id: i64) -> Self {
+        Self { watch_id, ..self.clone() }
+    }
+
+    pub(super) const fn watch_id(&self) -> i64 {
+        self.watch_id
+    }
+
+    /// The memory that the message keeps allocated, regardless of sharing.
+    pub(super) const fn held_bytes(&self) -> usize {
+        self.held_bytes
     }
 
     /// The gRPC frame in two parts: the length prefix with the watch ID, and the shared rest.
@@ -49,7 +62,7 @@ impl Message {
 }
 
 /// A watcher's event filters and options.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct EventOptions {
     without_puts: bool,
     without_deletes: bool,
@@ -69,32 +82,72 @@ impl EventOptions {
         }
     }
 
-    fn encode(self, event: &Event) -> Option<Bytes> {
+    /// The options that affect the encoding.
+    const fn of_events(self) -> Self {
+        Self { progress: false, ..self }
+    }
+
+    fn encode(self, event: &Event, buffer: &mut Vec<u8>) {
         let is_hidden = match event.r#type() {
             EventType::Put => self.without_puts,
             EventType::Delete => self.without_deletes,
         };
-        let prev_kv = event.prev_kv.clone().filter(|_| self.prev_kv);
-        (!is_hidden).then(|| Event { prev_kv, ..event.clone() }.encode_to_vec().into())
+        if !is_hidden {
+            let prev_kv = event.prev_kv.as_ref().filter(|_| self.prev_kv).cloned();
+            let event = Event { r#type: event.r#type, kv: event.kv.clone(), prev_kv };
+            prost::encoding::message::encode(EVENTS, &event, buffer);
+        }
     }
 }
 
-/// The events of one server response, in revision order.
+/// The events of whole revisions, in revision order.
 pub(super) struct Batch {
-    header: Option<ResponseHeader>,
+    /// The server's header, with the revision of the last event. Clients resume after a header's
+    /// revision, and that of the server can be too high: a fragment has the revision of the whole
+    /// response, and etcd puts its newest revision on each part of a catch-up.
+    header: ResponseHeader,
     events: Vec<Event>,
-    /// The cached encodings, by options and index of the first event. `None` if no event passes the
-    /// filters.
-    encoded: HashMap<(EventOptions, usize), Option<Bytes>>,
+    encodings: Vec<Encoding>,
 }
+
+/// A batch, encoded for one set of options.
+struct Encoding {
+    options: EventOptions,
+    /// The events and then the header, so that the bytes from any event on are a response.
+    bytes: Bytes,
+    /// The position in `bytes` of each event, even if it is filtered out, and of the header.
+    offsets: Vec<usize>,
+}
+
+/// The caller has to call [`Batch::encode`] first.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct NotEncoded;
 
 fn revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |record| record.mod_revision)
 }
 
 impl Batch {
-    pub(super) fn new(header: Option<ResponseHeader>, events: Vec<Event>) -> Self {
-        Self { header, events, encoded: HashMap::new() }
+    /// Appends the events of a response to `partial`, and takes the revisions that are complete.
+    pub(super) async fn decode(
+        response: &mut WatchResponse,
+        partial: &mut Vec<Event>,
+        namespace: &Namespace,
+    ) -> Result<Self, DecodeError> {
+        for encoded in std::mem::take(&mut response.events) {
+            let mut event = Event::decode(encoded)?;
+            namespace.strip_event(&mut event);
+            partial.push(event);
+            work::add(1);
+            pace().await;
+        }
+        let events = match response.fragment {
+            true => take_before_last_revision(partial),
+            false => std::mem::take(partial),
+        };
+        let revision = events.last().map_or(0, revision);
+        let header = ResponseHeader { revision, ..response.header.unwrap_or_default() };
+        Ok(Self { header, events, encodings: Vec::new() })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -103,33 +156,61 @@ impl Batch {
 
     /// The revisions of the first and the last event.
     pub(super) fn revisions(&self) -> Option<(i64, i64)> {
-        Some((revision(self.events.first()?), revision(self.events.last()?)))
+        Some((revision(self.events.first()?), self.header.revision))
+    }
+
+    /// Encodes the batch for all watchers with these options, wherever they start.
+    pub(super) async fn encode(&mut self, options: EventOptions) {
+        let (mut bytes, mut offsets) = (Vec::new(), Vec::with_capacity(self.events.len() + 1));
+        for event in &self.events {
+            let offset = bytes.len();
+            offsets.push(offset);
+            options.encode(event, &mut bytes);
+            work::add(1 + (bytes.len() - offset) / UNIT_BYTES);
+            pace().await;
+        }
+        offsets.push(bytes.len());
+        bytes.reserve_exact(prost::encoding::message::encoded_len(HEADER, &self.header));
+        prost::encoding::message::encode(HEADER, &self.header, &mut bytes);
+        let bytes = bytes.into_boxed_slice().into();
+        self.encodings.push(Encoding { options: options.of_events(), bytes, offsets });
     }
 
     /// The message for a watcher that starts at revision `from`; `None` if no event matches.
     pub(super) fn message(
-        &mut self,
+        &self,
         watch_id: i64,
         from: i64,
         options: EventOptions,
-    ) -> Option<Message> {
-        let first = self.events.partition_point(|event| revision(event) < from);
-        let options = EventOptions { progress: false, ..options };
-        let rest = self.encoded.entry((options, first)).or_insert_with(|| {
-            let events: Vec<Bytes> =
-                self.events[first..].iter().filter_map(|event| options.encode(event)).collect();
-            let response = WatchResponse { header: self.header, events, ..Default::default() };
-            (!response.events.is_empty()).then(|| response.encode_to_vec().into())
-        });
-        Some(Message { watch_id, rest: rest.clone()? })
+    ) -> Result<Option<Message>, NotEncoded> {
+        let encoding = self.encodings.iter().find(|found| found.options == options.of_events());
+        let Encoding { bytes, offsets, .. } = encoding.ok_or(NotEncoded)?;
+        let start = offsets[self.events.partition_point(|event| revision(event) < from)];
+        let message = || Message { watch_id, rest: bytes.slice(start..), held_bytes: bytes.len() };
+        Ok((start < offsets[self.events.len()]).then(message))
+    }
+
+    /// Drops the events in steps.
+    pub(super) async fn discard(mut self) {
+        while self.events.pop().is_some() {
+            work::add(1);
+            pace().await;
+        }
     }
 }
 
-/// Splits off the events of the last revision, which may continue in the next fragment.
-pub(super) fn split_last_revision(events: &mut Vec<Event>) -> Vec<Event> {
+/// Takes all events but those of the last revision, which may continue in the next fragment.
+fn take_before_last_revision(events: &mut Vec<Event>) -> Vec<Event> {
     let last = events.last().map_or(0, revision);
-    let first = events.partition_point(|event| revision(event) < last);
-    events.split_off(first)
+    match events.partition_point(|event| revision(event) < last) {
+        // Without this, each fragment of a large revision would copy all earlier ones.
+        0 => Vec::new(),
+        first => {
+            let rest = events.split_off(first);
+            work::add(rest.len() * size_of::<Event>() / UNIT_BYTES);
+            std::mem::replace(events, rest)
+        }
+    }
 }
 
 #[cfg(test)]
@@ -144,10 +225,22 @@ mod tests {
         Event { r#type: r#type as i32, kv: Some(record), prev_kv }
     }
 
-    fn batch() -> Batch {
-        let events =
-            vec![event(EventType::Put, 4), event(EventType::Put, 5), event(EventType::Delete, 5)];
-        Batch::new(Some(ResponseHeader { revision: 5, ..Default::default() }), events)
+    fn events() -> Vec<Event> {
+        vec![event(EventType::Put, 4), event(EventType::Put, 5), event(EventType::Delete, 5)]
+    }
+
+    async fn batch(options: EventOptions) -> Batch {
+        let events = events().iter().map(|event| event.encode_to_vec().into()).collect();
+        let mut response = WatchResponse { events, ..Default::default() };
+        let mut batch =
+            Batch::decode(&mut response, &mut Vec::new(), &Namespace::default()).await.unwrap();
+        assert_eq!(batch.message(0, 0, options), Err(NotEncoded));
+        batch.encode(options).await;
+        batch
+    }
+
+    async fn message(watch_id: i64, from: i64, options: EventOptions) -> Option<WatchResponse> {
+        batch(options).await.message(watch_id, from, options).unwrap().map(read)
     }
 
     fn read(message: Message) -> WatchResponse {
@@ -157,36 +250,38 @@ mod tests {
         WatchResponse::decode(&whole[5..]).unwrap()
     }
 
-    #[test]
-    fn each_watcher_gets_events_according_to_its_options() {
-        let mut batch = batch();
-        assert_eq!(batch.revisions(), Some((4, 5)));
-        let all = read(batch.message(7, 0, EventOptions::default()).unwrap());
+    #[tokio::test]
+    async fn each_watcher_gets_events_according_to_its_options() {
+        let plain = EventOptions::default();
+        assert_eq!(batch(plain).await.revisions(), Some((4, 5)));
+        let all = message(7, 0, plain).await.unwrap();
         assert_eq!((all.watch_id, all.header.unwrap().revision, all.events.len()), (7, 5, 3));
         assert!(all.decode_events().unwrap().iter().all(|event| event.prev_kv.is_none()));
 
-        let options = EventOptions { prev_kv: true, without_puts: true, ..EventOptions::default() };
-        let deleted = read(batch.message(-1, 0, options).unwrap()).decode_events().unwrap();
+        let options = EventOptions { prev_kv: true, without_puts: true, ..plain };
+        let deleted = message(-1, 0, options).await.unwrap().decode_events().unwrap();
         assert_eq!(deleted, [event(EventType::Delete, 5)]);
-        assert_eq!(read(batch.message(0, 5, EventOptions::default()).unwrap()).events.len(), 2);
-        assert_eq!(batch.message(0, 6, EventOptions::default()), None);
-        let nothing =
-            EventOptions { without_puts: true, without_deletes: true, ..EventOptions::default() };
-        assert_eq!(batch.message(0, 0, nothing), None);
+        assert_eq!(message(0, 5, plain).await.unwrap().events.len(), 2);
+        assert_eq!(message(0, 6, plain).await, None);
+        let nothing = EventOptions { without_puts: true, without_deletes: true, ..plain };
+        assert_eq!(message(0, 0, nothing).await, None);
+    }
+
+    #[tokio::test]
+    async fn watchers_with_the_same_options_share_the_encoding_wherever_they_start() {
+        let options = EventOptions::default();
+        let batch = batch(options).await;
+        let [one, other] = [4, 5].map(|from| batch.message(1, from, options).unwrap().unwrap());
+        assert_eq!(one.rest.as_ptr_range().end, other.rest.as_ptr_range().end);
+        assert_eq!(other.held_bytes(), one.rest.len());
     }
 
     #[test]
-    fn watchers_with_the_same_options_share_the_encoding() {
-        let mut batch = batch();
-        let [one, other] = [1, 2].map(|id| batch.message(id, 0, EventOptions::default()).unwrap());
-        assert_eq!(one.rest.as_ptr(), other.rest.as_ptr());
-    }
-
-    #[test]
-    fn events_are_split_at_revision_boundaries() {
-        let mut events = batch().events;
-        assert_eq!(split_last_revision(&mut events).len(), 2);
-        assert_eq!(split_last_revision(&mut events).len(), 1);
-        assert_eq!(split_last_revision(&mut events).len(), 0);
+    fn events_are_split_at_revision_boundaries_and_one_revision_is_not_copied() {
+        let mut events = events();
+        assert_eq!((take_before_last_revision(&mut events).len(), events.len()), (1, 2));
+        let address = events.as_ptr();
+        assert_eq!((take_before_last_revision(&mut events).len(), events.len()), (0, 2));
+        assert_eq!(events.as_ptr(), address);
     }
 }

@@ -13,17 +13,21 @@
 //!
 //! | resource | limit | at the limit |
 //! | --- | --- | --- |
-//! | responses queued for a stream | [`MESSAGES`], [`BYTES`] | the stream's watchers get the missed events from the servers later |
+//! | responses queued for a stream | [`MESSAGES`] plus one per watcher; [`BYTES`] | the stream's watchers get the missed events from the servers later |
 //! | watchers per stream | [`WATCHES`] | further create requests are rejected |
 
 mod batch;
 mod broadcast;
+mod responses;
 mod server_watch;
 mod stream;
+mod table;
+#[cfg(test)]
+mod tests;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -33,14 +37,17 @@ use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{
     RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use revd_net::task::boxed;
+use tokio::runtime::Handle;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::identity::Identity;
 use super::messages::{Messages, grpc_response};
+use super::work::{self, pace};
 use batch::{EventOptions, Message};
-use broadcast::Watcher;
-use stream::{Next, RegisterError, WatchHandle, WatchStream};
+use stream::{Next, RegisterError, WatchStream};
+use table::Watcher;
 
 pub(super) use broadcast::Broadcasts;
 pub use stream::{BYTES, MESSAGES, WATCHES};
@@ -88,12 +95,40 @@ impl Drop for ResponseBody {
     fn drop(&mut self) {
         // Stop the request loop first: it may be about to create another watcher.
         self.request_loop = None;
-        for WatchHandle { serial, topic } in self.stream.watches() {
-            self.broadcasts.leave(serial, &topic);
-            self.broadcasts.metrics().watches.sub(1);
+        let closed =
+            ClosedStream { broadcasts: self.broadcasts.clone(), stream: Arc::clone(&self.stream) };
+        // Even a few watchers get a task, because a connection drops all its streams at once.
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(boxed(closed.remove_watchers()));
         }
-        // This comes last, because a broadcast can add lagging watchers until they have all left.
-        self.stream.clear_lagging();
+    }
+}
+
+/// The stream of a call that has ended, until its watchers are removed.
+struct ClosedStream {
+    broadcasts: Broadcasts,
+    stream: Arc<WatchStream>,
+}
+
+impl ClosedStream {
+    async fn remove_watchers(self) {
+        while self.remove_some() {
+            pace().await;
+        }
+    }
+
+    /// Returns whether there were any watchers.
+    fn remove_some(&self) -> bool {
+        let watchers = self.stream.watchers_from(i64::MIN);
+        watchers.iter().for_each(|(id, _)| drop(self.broadcasts.remove(&self.stream, *id)));
+        !watchers.is_empty()
+    }
+}
+
+/// If the runtime shuts down first, lagging watchers would form a reference cycle with the stream.
+impl Drop for ClosedStream {
+    fn drop(&mut self) {
+        while self.remove_some() {}
     }
 }
 
@@ -117,19 +152,18 @@ impl http_body::Body for ResponseBody {
                 self.stream.end(status);
             }
         }
-        loop {
-            match self.stream.poll_next(cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Next::Message(message)) => {
-                    let (first, rest) = message.parts();
-                    self.rest = rest;
-                    return Poll::Ready(Some(Ok(Frame::data(first))));
-                }
-                Poll::Ready(Next::Resume(lagging)) => {
-                    lagging.into_iter().for_each(|watcher| self.broadcasts.join(watcher));
-                }
-                Poll::Ready(Next::End(status)) => return Poll::Ready(Some(Err(status))),
+        match ready!(self.stream.poll_next(cx)) {
+            Next::Message(message) => {
+                let (first, rest) = message.parts();
+                self.rest = rest;
+                Poll::Ready(Some(Ok(Frame::data(first))))
             }
+            Next::Resume(lagging) => {
+                lagging.into_iter().for_each(|watcher| self.broadcasts.join(watcher));
+                work::wake_later(cx);
+                Poll::Pending
+            }
+            Next::End(status) => Poll::Ready(Some(Err(status))),
         }
     }
 }
@@ -148,10 +182,12 @@ impl RequestHandler {
                 Some(RequestUnion::CreateRequest(create)) => self.create(create).await?,
                 Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id),
                 Some(RequestUnion::ProgressRequest(_)) => {
-                    self.broadcasts.request_progress(&self.stream)
+                    self.broadcasts.request_progress(&self.stream).await;
                 }
                 None => {}
             }
+            work::add(1);
+            pace().await;
         }
         Ok(())
     }
@@ -185,9 +221,8 @@ impl RequestHandler {
         topic: Topic,
         header: ResponseHeader,
     ) -> Result<(), Status> {
-        let (serial, topic) = (self.broadcasts.next_serial(), Arc::new(topic));
-        let handle = WatchHandle { serial, topic: Arc::clone(&topic) };
-        let id = match self.stream.register(create.watch_id, handle) {
+        let (serial, topic) = (self.broadcasts.table().next_serial(), Arc::new(topic));
+        let id = match self.stream.register(create.watch_id, serial) {
             Ok(id) => id,
             Err(why) => {
                 return self.reject(match why {
@@ -209,13 +244,15 @@ impl RequestHandler {
             created: true,
             ..Default::default()
         };
+        // First, so that no progress response without this watcher follows its confirmation.
+        let awaits_progress = self.stream.extend_progress();
         self.stream.reply(Message::of(&created));
         let from = match create.start_revision {
             0 => header.revision + 1,
             from => from,
         };
         let (stream, options) = (Arc::clone(&self.stream), EventOptions::of(create));
-        self.broadcasts.join(Watcher { serial, stream, id, topic, from, options });
+        self.broadcasts.join(Watcher { serial, stream, id, topic, from, options, awaits_progress });
         Ok(())
     }
 
@@ -250,17 +287,12 @@ impl RequestHandler {
     }
 
     fn cancel(&self, id: i64) {
-        let Some(WatchHandle { serial, topic }) = self.stream.find(id) else { return };
-        let was_active = self.broadcasts.leave(serial, &topic);
-        let was_lagging = self.stream.unregister(id);
-        self.broadcasts.metrics().watches.sub(1);
         // If the server cancelled the watcher, the client has already been notified.
-        if was_active || was_lagging {
-            let header = Some(self.broadcasts.latest_header(None));
-            let reply =
-                WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
-            self.stream.reply(Message::of(&reply));
-        }
+        let Some(watcher) = self.broadcasts.remove(&self.stream, id) else { return };
+        let header = Some(self.broadcasts.latest_header(None));
+        let reply = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
+        self.stream.reply(Message::of(&reply));
+        self.stream.release(&watcher);
     }
 }
 

@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::Topic;
-use super::broadcast::{NextStep, WeakBroadcasts};
+use super::broadcast::WeakBroadcasts;
+use super::responses::NextStep;
 use crate::grpc::upstream::Upstream;
 
 /// The range of the backoff before a failed watch is reopened.
@@ -23,7 +24,10 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// How long a broadcast that is catching up waits for events before it sends a progress request.
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The time doubles with each request that the server ignores, because all broadcasts catch up at
+/// once after a restart.
+const CATCH_UP_POLL_INTERVAL_MIN: Duration = Duration::from_millis(200);
+const CATCH_UP_POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// The parameters of a broadcast's server watch.
 pub(super) struct ServerWatch {
@@ -58,10 +62,10 @@ pub(super) async fn run(broadcasts: WeakBroadcasts, serial: u64, watch: ServerWa
             && watch.topic.identity.needs_leader()
             && StatusKind::of(&status) == Some(StatusKind::NoLeader);
         if is_final || lacks_leader {
-            return broadcasts
-                .get()
-                .into_iter()
-                .for_each(|broadcasts| broadcasts.fail(serial, &status));
+            if let Some(broadcasts) = broadcasts.get() {
+                Box::pin(broadcasts.fail(serial, &status)).await;
+            }
+            return;
         }
         if was_open {
             tracing::debug!(error = %status, "a server watch was interrupted; reopening it");
@@ -98,11 +102,13 @@ async fn read(
     let opened = client.watch(requests).await;
     let mut responses = opened.map_err(|status| (false, status))?.into_inner();
     let (mut is_open, mut is_catching_up) = (false, false);
+    let (mut partial, mut interval) = (Vec::new(), CATCH_UP_POLL_INTERVAL_MIN);
     loop {
-        let next = match timeout(CATCH_UP_POLL_INTERVAL, responses.message()).await {
+        let next = match timeout(interval, responses.message()).await {
             Ok(next) => next,
             Err(_) if is_catching_up => {
                 watch.progress_wanted.notify_one();
+                interval = CATCH_UP_POLL_INTERVAL_MAX.min(2 * interval);
                 continue;
             }
             Err(_) => responses.message().await,
@@ -110,9 +116,10 @@ async fn read(
         let ended = || Status::unavailable("the server closed the watch stream");
         let response =
             next.and_then(|next| next.ok_or_else(ended)).map_err(|status| (is_open, status))?;
-        is_open = true;
+        (is_open, interval) = (true, CATCH_UP_POLL_INTERVAL_MIN);
         let Some(broadcasts) = broadcasts.get() else { return Ok(()) };
-        match broadcasts.handle_response(serial, response) {
+        // Boxed, so that an idle broadcast does not hold the memory of this future.
+        match Box::pin(broadcasts.handle_response(serial, &mut partial, response)).await {
             NextStep::Continue => is_catching_up = false,
             NextStep::CatchUp => is_catching_up = true,
             NextStep::Stop => return Ok(()),
