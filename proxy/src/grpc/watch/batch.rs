@@ -100,7 +100,7 @@ impl EventOptions {
     }
 }
 
-/// The events of whole revisions, in revision order.
+/// The events of one or more whole revisions, in revision order.
 pub(super) struct Batch {
     /// The server's header, with the revision of the last event. Clients resume after a header's
     /// revision, and that of the server can be too high: a fragment has the revision of the whole
@@ -119,10 +119,6 @@ struct Encoding {
     offsets: Vec<usize>,
 }
 
-/// The caller has to call [`Batch::encode`] first.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct NotEncoded;
-
 fn revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |record| record.mod_revision)
 }
@@ -133,7 +129,7 @@ impl Batch {
         response: &mut WatchResponse,
         partial: &mut Vec<Event>,
         namespace: &Namespace,
-    ) -> Result<Self, DecodeError> {
+    ) -> Result<Option<Self>, DecodeError> {
         for encoded in std::mem::take(&mut response.events) {
             let mut event = Event::decode(encoded)?;
             namespace.strip_event(&mut event);
@@ -145,18 +141,29 @@ impl Batch {
             true => take_before_last_revision(partial),
             false => std::mem::take(partial),
         };
-        let revision = events.last().map_or(0, revision);
+        let Some(revision) = events.last().map(revision) else { return Ok(None) };
         let header = ResponseHeader { revision, ..response.header.unwrap_or_default() };
-        Ok(Self { header, events, encodings: Vec::new() })
+        Ok(Some(Self { header, events, encodings: Vec::new() }))
     }
 
     pub(super) fn len(&self) -> usize {
         self.events.len()
     }
 
-    /// The revisions of the first and the last event.
-    pub(super) fn revisions(&self) -> Option<(i64, i64)> {
-        Some((revision(self.events.first()?), self.header.revision))
+    pub(super) fn first_revision(&self) -> i64 {
+        self.events.first().map_or(0, revision)
+    }
+
+    pub(super) const fn last_revision(&self) -> i64 {
+        self.header.revision
+    }
+
+    fn encoding(&self, options: EventOptions) -> Option<&Encoding> {
+        self.encodings.iter().find(|encoding| encoding.options == options.of_events())
+    }
+
+    pub(super) fn is_encoded(&self, options: EventOptions) -> bool {
+        self.encoding(options).is_some()
     }
 
     /// Encodes the batch for all watchers with these options, wherever they start.
@@ -182,12 +189,12 @@ impl Batch {
         watch_id: i64,
         from: i64,
         options: EventOptions,
-    ) -> Result<Option<Message>, NotEncoded> {
-        let encoding = self.encodings.iter().find(|found| found.options == options.of_events());
-        let Encoding { bytes, offsets, .. } = encoding.ok_or(NotEncoded)?;
+    ) -> Option<Message> {
+        let Encoding { bytes, offsets, .. } =
+            self.encoding(options).expect("the caller has encoded the batch");
         let start = offsets[self.events.partition_point(|event| revision(event) < from)];
         let message = || Message { watch_id, rest: bytes.slice(start..), held_bytes: bytes.len() };
-        Ok((start < offsets[self.events.len()]).then(message))
+        (start < offsets[self.events.len()]).then(message)
     }
 
     /// Drops the events in steps.
@@ -232,15 +239,17 @@ mod tests {
     async fn batch(options: EventOptions) -> Batch {
         let events = events().iter().map(|event| event.encode_to_vec().into()).collect();
         let mut response = WatchResponse { events, ..Default::default() };
-        let mut batch =
-            Batch::decode(&mut response, &mut Vec::new(), &Namespace::default()).await.unwrap();
-        assert_eq!(batch.message(0, 0, options), Err(NotEncoded));
+        let mut batch = Batch::decode(&mut response, &mut Vec::new(), &Namespace::default())
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(!batch.is_encoded(options));
         batch.encode(options).await;
         batch
     }
 
     async fn message(watch_id: i64, from: i64, options: EventOptions) -> Option<WatchResponse> {
-        batch(options).await.message(watch_id, from, options).unwrap().map(read)
+        batch(options).await.message(watch_id, from, options).map(read)
     }
 
     fn read(message: Message) -> WatchResponse {
@@ -253,7 +262,7 @@ mod tests {
     #[tokio::test]
     async fn each_watcher_gets_events_according_to_its_options() {
         let plain = EventOptions::default();
-        assert_eq!(batch(plain).await.revisions(), Some((4, 5)));
+        assert_eq!(batch(plain).await.first_revision(), 4);
         let all = message(7, 0, plain).await.unwrap();
         assert_eq!((all.watch_id, all.header.unwrap().revision, all.events.len()), (7, 5, 3));
         assert!(all.decode_events().unwrap().iter().all(|event| event.prev_kv.is_none()));
@@ -271,7 +280,7 @@ mod tests {
     async fn watchers_with_the_same_options_share_the_encoding_wherever_they_start() {
         let options = EventOptions::default();
         let batch = batch(options).await;
-        let [one, other] = [4, 5].map(|from| batch.message(1, from, options).unwrap().unwrap());
+        let [one, other] = [4, 5].map(|from| batch.message(1, from, options).unwrap());
         assert_eq!(one.rest.as_ptr_range().end, other.rest.as_ptr_range().end);
         assert_eq!(other.held_bytes(), one.rest.len());
     }

@@ -7,7 +7,7 @@ use revd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use revd_api::mvccpb::Event;
 use tonic::Status;
 
-use super::batch::{Batch, EventOptions, Message, NotEncoded};
+use super::batch::{Batch, EventOptions, Message};
 use super::broadcast::Broadcasts;
 use super::table::{Broadcast, Table};
 use crate::grpc::work::{self, STEP_WATCHERS, pace};
@@ -22,11 +22,11 @@ pub(super) enum NextStep {
     Stop,
 }
 
-/// Where the delivery of a batch continues.
+/// Where the delivery of batches continues.
 struct Cursor {
     /// The serial number of the next watcher.
     watcher: u64,
-    /// That watcher's options, if the batch has yet to be encoded for them.
+    /// That watcher's options, if the batches have yet to be encoded for them.
     to_encode: Option<EventOptions>,
 }
 
@@ -41,32 +41,34 @@ fn progress_waiter(broadcast: &Broadcast, from: u64) -> Option<u64> {
 }
 
 impl Broadcasts {
-    /// Handles a response from the server watch of a broadcast. `partial` holds the events of a
-    /// revision that continues in the next fragment.
-    pub(super) async fn handle_response(
+    /// Handles consecutive responses from the server watch of a broadcast. `partial` holds the
+    /// events of a revision that continues in the next fragment.
+    ///
+    /// Each watcher gets the events of all these responses at once, so that its connection sends
+    /// them in one write.
+    pub(super) async fn handle_responses(
         &self,
         serial: u64,
         partial: &mut Vec<Event>,
-        mut response: WatchResponse,
+        responses: Vec<WatchResponse>,
     ) -> NextStep {
-        self.table().observe_header(response.header);
-        if response.canceled && response.created {
-            let why =
-                format!("the server rejected a watch of this stream: {}", response.cancel_reason);
-            self.fail(serial, &Status::unavailable(why)).await;
-        } else if response.canceled {
-            self.cancel(serial, &response).await;
-        } else if !response.events.is_empty() {
+        let mut batches = Vec::new();
+        for mut response in responses {
+            self.table().observe_header(response.header);
+            if response.canceled || response.events.is_empty() {
+                self.deliver(serial, std::mem::take(&mut batches)).await;
+                self.handle_notice(serial, &response).await;
+                continue;
+            }
             match Batch::decode(&mut response, partial, self.namespace()).await {
-                Ok(batch) => self.deliver(serial, batch).await,
+                Ok(batch) => batches.extend(batch),
                 Err(error) => {
                     let why = format!("cannot decode watch events from the server: {error}");
                     self.fail(serial, &Status::internal(why)).await;
                 }
             }
-        } else if !response.created {
-            self.progress(serial, &response).await;
         }
+        self.deliver(serial, batches).await;
         while self.table().merge_step(serial) {
             pace().await;
         }
@@ -75,6 +77,20 @@ impl Broadcasts {
             None => NextStep::Stop,
             Some(broadcast) if broadcast.is_synced => NextStep::Continue,
             Some(_) => NextStep::CatchUp,
+        }
+    }
+
+    /// Handles a response without events.
+    async fn handle_notice(&self, serial: u64, response: &WatchResponse) {
+        match (response.created, response.canceled) {
+            (true, true) => {
+                let reason = &response.cancel_reason;
+                let why = format!("the server rejected a watch of this stream: {reason}");
+                self.fail(serial, &Status::unavailable(why)).await;
+            }
+            (true, false) => {}
+            (false, true) => self.cancel(serial, response).await,
+            (false, false) => self.progress(serial, response).await,
         }
     }
 
@@ -129,51 +145,50 @@ impl Broadcasts {
         .await;
     }
 
-    async fn deliver(&self, serial: u64, mut batch: Batch) {
+    async fn deliver(&self, serial: u64, mut batches: Vec<Batch>) {
         let mut from = 0;
-        while let Some(Cursor { watcher, to_encode }) = self.deliver_step(serial, &batch, from) {
+        while let Some(Cursor { watcher, to_encode }) = self.deliver_step(serial, &batches, from) {
             from = watcher;
-            match to_encode {
-                Some(options) => batch.encode(options).await,
-                None => pace().await,
+            if let Some(options) = to_encode {
+                for batch in &mut batches {
+                    batch.encode(options).await;
+                }
             }
+            pace().await;
         }
-        batch.discard().await;
+        for batch in batches {
+            batch.discard().await;
+        }
     }
 
-    /// Queues a batch for some watchers, starting at the serial number `from`. Returns `None` once
-    /// all have it.
-    fn deliver_step(&self, serial: u64, batch: &Batch, from: u64) -> Option<Cursor> {
-        let (first, last) = batch.revisions()?;
+    /// Queues batches for some watchers, starting at the serial number `from`. Returns `None` once
+    /// all have them.
+    fn deliver_step(&self, serial: u64, batches: &[Batch], from: u64) -> Option<Cursor> {
+        let last = batches.last()?.last_revision();
         let mut table = self.table();
         table.advance(serial, last);
         let broadcast = table.broadcasts.get_mut(&serial)?;
         let (mut rest, mut lagging) = (None, Vec::new());
         for (count, watcher) in broadcast.watchers.range(from..).map(|entry| entry.1).enumerate() {
-            let cursor = |to_encode| Some(Cursor { watcher: watcher.serial, to_encode });
-            if count == STEP_WATCHERS {
-                rest = cursor(None);
+            let is_encoded = batches[0].is_encoded(watcher.options);
+            if !is_encoded || count * batches.len() >= STEP_WATCHERS {
+                let to_encode = (!is_encoded).then_some(watcher.options);
+                rest = Some(Cursor { watcher: watcher.serial, to_encode });
                 break;
             }
-            work::add(1);
-            match batch.message(watcher.id, watcher.from, watcher.options) {
-                Ok(None) => {}
-                Ok(Some(message)) => {
-                    let bytes = message.held_bytes();
-                    if !watcher.stream.push(message) {
-                        lagging.push((watcher.serial, watcher.from.max(first), bytes));
-                    }
-                }
-                Err(NotEncoded) => {
-                    rest = cursor(Some(watcher.options));
-                    break;
-                }
-            }
+            lagging.extend(batches.iter().find_map(|batch| {
+                work::add(1);
+                let message = batch.message(watcher.id, watcher.from, watcher.options)?;
+                let (from, bytes) =
+                    (watcher.from.max(batch.first_revision()), message.held_bytes());
+                (!watcher.stream.push(message)).then_some((watcher.serial, from, bytes))
+            }));
         }
         if rest.is_none() {
             broadcast.synced_revision = last;
             broadcast.is_synced |= last >= broadcast.sync_target;
-            self.metrics().shared_events.add(batch.len() * (broadcast.watchers.len() - 1));
+            let events: usize = batches.iter().map(Batch::len).sum();
+            self.metrics().shared_events.add(events * (broadcast.watchers.len() - 1));
         }
         for (watcher, from, bytes) in lagging {
             let mut watcher = table.detach(watcher).expect("listed above");

@@ -4,19 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::stream::{self, Stream, StreamExt};
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
-use revd_api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
+use revd_api::etcdserverpb::{
+    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use revd_client::StatusKind;
 use revd_net::backoff::Backoff;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 
-use super::Topic;
 use super::broadcast::WeakBroadcasts;
 use super::responses::NextStep;
+use super::{MESSAGES, Topic};
 use crate::grpc::upstream::Upstream;
 
 /// The range of the backoff before a failed watch is reopened.
@@ -28,6 +31,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// once after a restart.
 const CATCH_UP_POLL_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const CATCH_UP_POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
+
+/// The maximum number of responses that are delivered together. They fill half of an empty queue.
+const RESPONSES_MAX: usize = MESSAGES / 2;
 
 /// The parameters of a broadcast's server watch.
 pub(super) struct ServerWatch {
@@ -113,16 +119,39 @@ async fn read(
             }
             Err(_) => responses.message().await,
         };
-        let ended = || Status::unavailable("the server closed the watch stream");
-        let response =
-            next.and_then(|next| next.ok_or_else(ended)).map_err(|status| (is_open, status))?;
-        (is_open, interval) = (true, CATCH_UP_POLL_INTERVAL_MIN);
+        let (arrived, end) = with_arrived(next, &mut responses);
+        (is_open, interval) = (is_open || !arrived.is_empty(), CATCH_UP_POLL_INTERVAL_MIN);
         let Some(broadcasts) = broadcasts.get() else { return Ok(()) };
         // Boxed, so that an idle broadcast does not hold the memory of this future.
-        match Box::pin(broadcasts.handle_response(serial, &mut partial, response)).await {
+        match Box::pin(broadcasts.handle_responses(serial, &mut partial, arrived)).await {
             NextStep::Continue => is_catching_up = false,
             NextStep::CatchUp => is_catching_up = true,
             NextStep::Stop => return Ok(()),
+        }
+        if let Some(status) = end {
+            return Err((is_open, status));
+        }
+    }
+}
+
+/// The response `next` and those that have arrived after it, and the status of an ended stream.
+fn with_arrived(
+    mut next: Result<Option<WatchResponse>, Status>,
+    responses: &mut Streaming<WatchResponse>,
+) -> (Vec<WatchResponse>, Option<Status>) {
+    let mut arrived = Vec::new();
+    loop {
+        match next {
+            Ok(Some(response)) => arrived.push(response),
+            Ok(None) => {
+                return (arrived, Some(Status::unavailable("the server closed the watch stream")));
+            }
+            Err(status) => return (arrived, Some(status)),
+        }
+        let has_room = arrived.len() < RESPONSES_MAX;
+        match has_room.then(|| responses.message().now_or_never()).flatten() {
+            Some(later) => next = later,
+            None => return (arrived, None),
         }
     }
 }

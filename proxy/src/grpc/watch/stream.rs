@@ -252,7 +252,7 @@ impl WatchStream {
         self.0.lock().progress.awaited += 1;
     }
 
-    /// Like [`Self::await_progress`], but only if there is such a request. Returns whether there is.
+    /// Like [`Self::await_progress`], if there is such a request. Returns whether there is.
     pub(super) fn extend_progress(&self) -> bool {
         let progress = &mut self.0.lock().progress;
         progress.awaited += usize::from(progress.is_wanted);

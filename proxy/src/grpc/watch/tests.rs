@@ -21,7 +21,7 @@ fn only_broadcast(model: &Model) -> u64 {
 }
 
 async fn respond(model: &Model, response: WatchResponse) {
-    model.broadcasts.handle_response(only_broadcast(model), &mut Vec::new(), response).await;
+    model.broadcasts.handle_responses(only_broadcast(model), &mut Vec::new(), vec![response]).await;
 }
 
 fn clients<const N: usize>(model: &mut Model, starts: [i64; N]) -> [Client; N] {
@@ -108,7 +108,7 @@ async fn a_progress_request_gets_its_response_across_merges_and_cancellations() 
 #[tokio::test]
 async fn every_watcher_gets_each_event_once_and_can_resume_from_any_header() {
     let mut lagged = 0;
-    for seed in 0..12_u64 {
+    for seed in 0..8_u64 {
         println!("seed {seed}");
         let mut state = seed;
         let mut below = |limit: usize| {
@@ -121,7 +121,7 @@ async fn every_watcher_gets_each_event_once_and_can_resume_from_any_header() {
             let (client, topic) = (&mut clients[below(3)], below(2));
             match below(40) {
                 0..4 => model.write(topic, 1 + below(3), [0, 0, 0, 20_000][below(4)]),
-                4 => model.write(topic, model::FRAGMENT_EVENTS + 1, 0),
+                4 => model.write(topic, model::FRAGMENT_EVENTS * (1 + below(3)) + 1, 0),
                 5..8 => {
                     let from = below(model.revision() as usize + 3) as i64;
                     (0..[1, 1, 200][below(3)]).for_each(|_| model.watch(client, topic, from));

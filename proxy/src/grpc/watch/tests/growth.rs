@@ -5,7 +5,7 @@ use std::sync::Arc;
 use revd_api::etcdserverpb::WatchResponse;
 
 use super::super::{BYTES, ClosedStream, MESSAGES};
-use super::model::{Client, Model};
+use super::model::{Client, FRAGMENT_EVENTS, Model};
 use super::{only_broadcast, sizes};
 use crate::grpc::work;
 
@@ -131,12 +131,27 @@ async fn a_large_revision_is_encoded_once_for_watchers_at_any_start() {
 }
 
 #[tokio::test]
+async fn a_watcher_gets_the_responses_that_arrive_together_in_one_step() {
+    let mut model = Model::new().await;
+    let mut clients: Vec<Client> = (0..1_000).flat_map(|_| watching(&mut model, [0])).collect();
+    (0..3).for_each(|_| model.write(0, FRAGMENT_EVENTS, 0));
+    let mut counts = Vec::new();
+    while model.serve() {
+        for client in &mut clients {
+            counts.push(std::iter::from_fn(|| model.read(client).then_some(())).count());
+        }
+    }
+    counts.retain(|count| *count > 0);
+    assert_eq!(counts, [2; 1_000]);
+}
+
+#[tokio::test]
 async fn a_server_cancels_the_watchers_of_a_broadcast_in_steps() {
     assert_linear(|model, scale| {
         let [mut client] = watching(model, vec![0; 1_000 * scale]);
         let (broadcasts, serial) = (model.broadcasts.clone(), only_broadcast(model));
         let response = WatchResponse { canceled: true, compact_revision: 5, ..Default::default() };
-        model.run(broadcasts.handle_response(serial, &mut Vec::new(), response));
+        model.run(broadcasts.handle_responses(serial, &mut Vec::new(), vec![response]));
         model.read_all(&mut client);
         assert_eq!(client.cancellations, 1_000 * scale);
     })

@@ -28,6 +28,8 @@ use crate::grpc::work;
 /// The maximum number of revisions in one response, and of events in one of its fragments.
 const RESPONSE_REVISIONS: usize = 3;
 pub(super) const FRAGMENT_EVENTS: usize = 16;
+/// The maximum number of fragments that reach the proxy together.
+const ARRIVING_FRAGMENTS: usize = 3;
 
 #[derive(Default)]
 struct History {
@@ -280,15 +282,18 @@ async fn server_watch(
             .is_some_and(|found| !found.is_synced || !found.progress_waiters.is_empty());
         if events.is_empty() && wants_progress {
             let response = WatchResponse { header, watch_id: -1, ..Default::default() };
-            broadcasts.handle_response(serial, &mut partial, response).await;
+            broadcasts.handle_responses(serial, &mut partial, vec![response]).await;
         }
+        sent.set(sent.get() + events.len() as u64);
         let mut fragments = events.chunks(FRAGMENT_EVENTS).peekable();
-        while let Some(events) = fragments.next() {
-            sent.set(sent.get() + events.len() as u64);
-            let (events, fragment) = (events.to_vec(), fragments.peek().is_some());
-            let response = WatchResponse { header, events, fragment, ..Default::default() };
-            broadcasts.handle_response(serial, &mut partial, response).await;
-            if fragment {
+        while fragments.peek().is_some() {
+            let arrived = std::iter::from_fn(|| {
+                let (events, fragment) = (fragments.next()?.to_vec(), fragments.peek().is_some());
+                Some(WatchResponse { header, events, fragment, ..Default::default() })
+            });
+            let arrived = arrived.take(ARRIVING_FRAGMENTS).collect();
+            broadcasts.handle_responses(serial, &mut partial, arrived).await;
+            if fragments.peek().is_some() {
                 yield_now().await;
             }
         }
