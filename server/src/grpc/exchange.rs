@@ -197,12 +197,8 @@ impl Exchange {
                 request_head.compression().clone(),
                 services.receive_bytes_max(),
             ),
-            deadline: None,
-            stage: Stage::Running(Work::Done),
-            ready: 0,
             memory: Some(CallMemory::new(account, method.cost)),
-            unreleased: 0,
-            ticket: Ticket::default(),
+            ..Self::without_call(Work::Done)
         };
         match &request_head.timeout {
             Err(why) => {
@@ -247,11 +243,15 @@ impl Exchange {
     /// A call that fails immediately, without reaching a service or the metrics.
     #[must_use]
     pub fn refused(failure: impl Into<Failure>) -> Self {
+        Self::without_call(Work::Failed(failure.into()))
+    }
+
+    fn without_call(work: Work) -> Self {
         Self {
             metrics: CallMetrics::default(),
             splitter: MessageSplitter::new(Compression::None, 0),
             deadline: None,
-            stage: Stage::Running(Work::Failed(failure.into())),
+            stage: Stage::Running(work),
             ready: 0,
             memory: None,
             unreleased: 0,

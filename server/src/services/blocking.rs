@@ -1,9 +1,9 @@
 //! Runs each read where its cost delays no other call.
 //!
 //! A read cannot yield, and its request does not show its cost. So it starts on the connection's
-//! task, with a small limit of [`work`] and only the cached pages. If it reaches the limit or misses
-//! the page cache, it is repeated on a blocking thread, in the next [`ReadClass`]. Little work is
-//! repeated, because the limits are far apart, and a range stops at once if it has too many keys.
+//! task, with a small limit of [`work`] and only the cached pages. If it reaches the limit or
+//! misses the page cache, it is repeated on a blocking thread, in the next [`ReadClass`]. Little
+//! work is repeated: the limits are far apart, and a range stops at once if it has too many keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

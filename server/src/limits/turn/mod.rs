@@ -3,8 +3,8 @@
 //! A turn is one poll of a connection's task, and consists of *steps*: polls of calls, and writes.
 //! Their cost is counted in units of [`work`]. Bounded turns alone are not enough, because a
 //! renewal would still wait for one turn of each of thousands of connections. So a step that may be
-//! part of a backlog needs a [`Ticket`], and waits in the thread's [`queue`], which runs for a short
-//! time between two polls of the sockets. `docs/internals/threads.md` has the resulting bounds.
+//! part of a backlog needs a [`Ticket`], and waits in the thread's [`queue`], which runs for a
+//! short time between two polls of the sockets. `docs/internals/threads.md` has the bounds.
 
 mod queue;
 #[cfg(test)]
