@@ -13,13 +13,13 @@ mod writes;
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::num::NonZeroU64;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
 use revd_mvcc::internal::work;
 
-use queue::Place;
 pub(crate) use queue::{restart_slice, serve_queue};
 pub(crate) use writes::WriteTicket;
 
@@ -83,18 +83,19 @@ pub(crate) fn is_free() -> bool {
 /// A call's or a connection's place in the queue of its thread.
 #[derive(Debug, Default)]
 pub(crate) struct Ticket {
-    /// Set while it waits, and until its next step after the queue has woken it.
-    place: Option<Place>,
-    /// The queue's virtual time at which its last step has ended.
-    finished: u64,
-    /// The round in which it was admitted, and its work since, as long as it has more to do.
-    running: Option<(u64, u64)>,
+    /// The queue's virtual time at which its last step has ended, or its next one starts.
+    time: u64,
+    /// Orders equal times. Set while it waits, and until its step after the queue has woken it.
+    arrival: Option<NonZeroU64>,
+    /// The round in which it was admitted, and the work that it may still do in that round.
+    round: u32,
+    units_left: u32,
 }
 
 impl Ticket {
     /// Whether the last poll has not taken its step.
     pub(crate) const fn is_waiting(&self) -> bool {
-        self.place.is_some()
+        self.arrival.is_some()
     }
 
     /// Takes `step` if the queue admits it now. Otherwise the task is woken when it is due.
@@ -103,23 +104,26 @@ impl Ticket {
         cx: &mut Context<'_>,
         step: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
-        let Some((round, used)) = queue::admit(self, cx.waker(), spent() < TURN_UNITS) else {
+        if !queue::admit(self, cx.waker(), spent() < TURN_UNITS) {
             return Poll::Pending;
-        };
+        }
         TURN.set(TURN.get().map(|turn| Turn { is_admitted: true, ..turn }));
         let began = work::done();
         let polled = step(cx);
         let units = 1 + work::done() - began;
-        self.finished += units;
-        self.running = polled.is_ready().then_some((round, used + units));
+        self.time += units;
+        self.units_left = match polled {
+            Poll::Ready(_) => u64::from(self.units_left).saturating_sub(units) as u32,
+            Poll::Pending => 0,
+        };
         polled
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if let Some(place) = self.place {
-            queue::leave(place);
+        if let Some(arrival) = self.arrival {
+            queue::leave((self.time, arrival));
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ pub(super) const SLICE_MAX: Duration = Duration::from_millis(8);
 const WOKEN_MIN: usize = 4;
 
 /// The virtual time at which a step starts, and a number that orders equal times by arrival.
-pub(super) type Place = (u64, u64);
+type Place = (u64, NonZeroU64);
 
 /// Shared by all threads, because an in-process call may move to another one with its ticket.
 static ARRIVALS: AtomicU64 = AtomicU64::new(0);
@@ -39,7 +40,7 @@ struct Queue {
     waiting: BTreeMap<Place, Waker>,
     /// The latest start of an admitted step, in units of work.
     virtual_time: u64,
-    round: u64,
+    round: u32,
     /// The number of tickets that this round has taken from the queue.
     admitted: usize,
     slice: Duration,
@@ -82,11 +83,11 @@ pub(crate) fn restart_slice() {
     with_queue(|queue| (queue.slice, queue.slice_end) = (SLICE_MIN, None));
 }
 
-/// Admits a step, and returns the round and the ticket's work in it so far. Otherwise queues it.
-pub(super) fn admit(ticket: &mut Ticket, waker: &Waker, has_turn: bool) -> Option<(u64, u64)> {
+/// Admits a step, or else queues its ticket.
+pub(super) fn admit(ticket: &mut Ticket, waker: &Waker, has_turn: bool) -> bool {
     with_queue(|queue| queue.admit(ticket, waker, has_turn)).unwrap_or_else(|| {
-        ticket.place = None;
-        Some((0, 0))
+        ticket.arrival = None;
+        true
     })
 }
 
@@ -103,7 +104,7 @@ impl Queue {
 
     fn start_round(&mut self, last_round: Duration) -> Vec<Waker> {
         (self.slice, self.slice_end) = ((last_round / 2).clamp(SLICE_MIN, SLICE_MAX), None);
-        self.round += 1;
+        self.round = self.round.wrapping_add(1);
         let count = WOKEN_MIN + 2 * std::mem::take(&mut self.admitted);
         let first = std::iter::from_fn(|| self.waiting.pop_first()).take(count);
         first.map(|(_, waker)| waker).collect()
@@ -114,29 +115,29 @@ impl Queue {
         now < *self.slice_end.get_or_insert(now + self.slice)
     }
 
-    fn admit(&mut self, ticket: &mut Ticket, waker: &Waker, has_turn: bool) -> Option<(u64, u64)> {
-        let running = ticket.running.take();
-        if has_turn
-            && running.is_some_and(|(round, used)| round == self.round && used < QUANTUM_UNITS)
-        {
-            return running;
+    fn admit(&mut self, ticket: &mut Ticket, waker: &Waker, has_turn: bool) -> bool {
+        if has_turn && ticket.round == self.round && ticket.units_left > 0 {
+            return true;
         }
-        // One quantum of credit puts a stream with occasional events before those with a backlog.
-        let start = ticket.finished.max(self.virtual_time - QUANTUM_UNITS);
-        let is_next = match ticket.place {
-            Some(place) => !self.waiting.contains_key(&place),
-            None => self.waiting.is_empty(),
+        ticket.units_left = 0;
+        let is_next = match ticket.arrival {
+            Some(arrival) => !self.waiting.contains_key(&(ticket.time, arrival)),
+            None => {
+                // One quantum of credit puts a stream with occasional events before any backlog.
+                ticket.time = ticket.time.max(self.virtual_time - QUANTUM_UNITS);
+                self.waiting.is_empty()
+            }
         };
         if is_next && has_turn && self.is_in_slice() {
-            let place = ticket.place.take();
-            self.admitted += usize::from(place.is_some());
-            ticket.finished = place.map_or(start, |(start, _)| start);
-            self.virtual_time = self.virtual_time.max(ticket.finished);
-            return Some((self.round, 0));
+            self.admitted += usize::from(ticket.arrival.take().is_some());
+            self.virtual_time = self.virtual_time.max(ticket.time);
+            (ticket.round, ticket.units_left) = (self.round, QUANTUM_UNITS as u32);
+            return true;
         }
-        let place = *ticket.place.get_or_insert_with(|| (start, ARRIVALS.fetch_add(1, Relaxed)));
+        let arrive = || NonZeroU64::MIN.saturating_add(ARRIVALS.fetch_add(1, Relaxed));
+        let place = (ticket.time, *ticket.arrival.get_or_insert_with(arrive));
         self.waiting.entry(place).or_insert_with(|| waker.clone()).clone_from(waker);
         self.server.take().into_iter().for_each(Waker::wake);
-        None
+        false
     }
 }

@@ -73,7 +73,7 @@ fn an_occasional_step_goes_before_a_backlog_that_has_had_its_share() {
         long_step(&mut ticket, 1, &own).await;
         let before = steps.load(Relaxed);
         for _ in 0..5 {
-            ticket.running = None;
+            ticket.units_left = 0;
             long_step(&mut ticket, 1, &own).await;
         }
         let waited = steps.load(Relaxed) - before;
