@@ -25,13 +25,16 @@ pub(super) struct Message {
     rest: Bytes,
     /// The size of the buffer of which `rest` is a part.
     held_bytes: usize,
+    /// The header's revision if the response has events, and otherwise 0.
+    events_revision: i64,
 }
 
 impl Message {
     /// Encodes a response without events.
     pub(super) fn of(response: &WatchResponse) -> Self {
         let rest = WatchResponse { watch_id: 0, ..response.clone() }.encode_to_vec();
-        Self { watch_id: response.watch_id, held_bytes: rest.len(), rest: rest.into() }
+        let (watch_id, held_bytes) = (response.watch_id, rest.len());
+        Self { watch_id, held_bytes, rest: rest.into(), events_revision: 0 }
     }
 
     /// The same response for another watcher.
@@ -41,6 +44,10 @@ impl Message {
 
     pub(super) const fn watch_id(&self) -> i64 {
         self.watch_id
+    }
+
+    pub(super) const fn events_revision(&self) -> i64 {
+        self.events_revision
     }
 
     /// The memory that the message keeps allocated, regardless of sharing.
@@ -193,7 +200,12 @@ impl Batch {
         let Encoding { bytes, offsets, .. } =
             self.encoding(options).expect("the caller has encoded the batch");
         let start = offsets[self.events.partition_point(|event| revision(event) < from)];
-        let message = || Message { watch_id, rest: bytes.slice(start..), held_bytes: bytes.len() };
+        let message = || Message {
+            watch_id,
+            rest: bytes.slice(start..),
+            held_bytes: bytes.len(),
+            events_revision: self.header.revision,
+        };
         (start < offsets[self.events.len()]).then(message)
     }
 

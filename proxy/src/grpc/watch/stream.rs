@@ -47,6 +47,8 @@ struct State {
     watches: BTreeMap<i64, u64>,
     next_id: i64,
     progress: Progress,
+    /// The highest revision of any response with events.
+    events_revision: i64,
 }
 
 /// The state of the client's progress request.
@@ -82,6 +84,7 @@ impl State {
 
     fn add(&mut self, message: Message) {
         self.bytes += message.held_bytes();
+        self.events_revision = self.events_revision.max(message.events_revision());
         self.messages.push_back(message);
         self.wake();
     }
@@ -124,7 +127,9 @@ impl State {
         let Progress { is_wanted, awaited, lowest } = &mut self.progress;
         *lowest = lowest.take().into_iter().chain(header).min_by_key(|header| header.revision);
         *awaited -= 1;
-        if *awaited == 0 && std::mem::take(is_wanted) && lowest.is_some() {
+        // Clients resume all watchers after this revision, and would get later events again.
+        let is_current = lowest.is_some_and(|header| header.revision >= self.events_revision);
+        if *awaited == 0 && std::mem::take(is_wanted) && is_current {
             let reply = WatchResponse { header: *lowest, watch_id: -1, ..Default::default() };
             // If the queue is full, drop it: the client has events to read, and can request
             // progress again.

@@ -50,7 +50,7 @@ impl History {
 }
 
 /// A client's stream. It asserts that each response has exactly the watcher's next events up to the
-/// header's revision, and that no progress response is ahead of an event.
+/// header's revision, and that no progress response is ahead of an event or behind one.
 pub(super) struct Client {
     handler: RequestHandler,
     pub(super) body: ResponseBody,
@@ -59,6 +59,8 @@ pub(super) struct Client {
     /// The watchers whose creation has yet to be confirmed, in order.
     requested: VecDeque<(Bytes, i64)>,
     pub(super) progress: Option<i64>,
+    /// The highest revision of a response with events.
+    events_revision: i64,
     pub(super) cancellations: usize,
     pub(super) end: Option<Status>,
 }
@@ -73,6 +75,7 @@ impl Client {
             self.cancellations += 1;
         } else if response.events.is_empty() {
             self.assert_complete(history, revision);
+            assert!(revision >= self.events_revision, "progress has fallen to {revision}");
             self.progress = Some(revision);
         } else {
             let (key, next) = self.watchers.get_mut(&id).unwrap();
@@ -80,6 +83,7 @@ impl Client {
             let due = due.flat_map(|(_, events)| events);
             assert!(due.eq(&response.events), "wrong events from {next} to {revision}");
             *next = revision + 1;
+            self.events_revision = self.events_revision.max(revision);
         }
     }
 
@@ -166,6 +170,7 @@ impl Model {
             watchers: BTreeMap::new(),
             requested: Default::default(),
             progress: None,
+            events_revision: 0,
             cancellations: 0,
             end: None,
         }
