@@ -19,6 +19,11 @@ const SKIPPED_PER_EVENT_MAX: usize = 8;
 /// The memory of an event beyond its bytes: a reference in the chunk, and one in a response.
 const REFERENCE_BYTES: usize = 2 * size_of::<Bytes>();
 
+/// A chunk of at least this size takes a further revision only if [`MEMORY_FACTOR`] times its size
+/// is available. That leaves memory for copies of the response, and for other streams.
+const SMALL_BYTES: usize = 16 << 10;
+const MEMORY_FACTOR: usize = 4;
+
 /// The result of a read.
 #[derive(Debug, Default)]
 pub(super) struct Chunk {
@@ -35,7 +40,7 @@ pub(super) struct Chunk {
 /// Why a read has stopped. The chunk has no event of this revision or a later one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// It has reached a limit of the options.
+    /// It has reached a limit of the options, or of the memory.
     Full(i64),
     /// It has given up a large revision of which it wants little.
     Sparse(i64),
@@ -107,10 +112,15 @@ impl<'a> ChunkBuilder<'a> {
         self.skipped.saturating_sub(SKIPPED_PER_EVENT_MAX * self.chunk.events.len())
     }
 
-    fn is_full(&self) -> bool {
+    fn is_full(&mut self) -> bool {
         self.revisions >= self.options.chunk_revisions
             || self.data_bytes >= self.options.chunk_bytes
             || self.records >= self.options.chunk_records
+            || (self.chunk.bytes >= SMALL_BYTES && !self.has_spare_memory())
+    }
+
+    fn has_spare_memory(&mut self) -> bool {
+        (self.memory)(MEMORY_FACTOR * self.chunk.bytes) && (self.memory)(self.chunk.bytes)
     }
 
     /// Why the read stops before a record of `revision`, if it does.

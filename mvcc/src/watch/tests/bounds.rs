@@ -343,3 +343,19 @@ fn events_from_the_history_count_once_until_the_last_watcher_has_them() {
     }
     assert_eq!(buffered, [1, 1, 0]);
 }
+
+#[test]
+fn a_catch_up_with_little_memory_takes_smaller_responses() {
+    let world = World::new();
+    for _ in 0..100 {
+        world.put("a", &"v".repeat(10_000));
+    }
+    let stream = world.stream();
+    created(&stream, from(1, key("a")));
+    let poll = || stream.poll_within(Waker::noop(), 0, &mut Vec::new(), &mut |it| it < 200_000);
+    let mut sizes = Vec::new();
+    while let Poll::Ready(response) = poll() {
+        sizes.push(response.unwrap().events.len());
+    }
+    assert_eq!(sizes, [5; 20]);
+}
