@@ -39,8 +39,10 @@ pub struct Calls {
 pub struct Outcome {
     /// Renewals of its lease, on a stream that stays open.
     pub renewals: Calls,
-    /// Requests for `/livez` and `/readyz` in turn, each on a new connection.
-    pub probes: Calls,
+    /// Requests for `/livez`, each on a new connection.
+    pub livez: Calls,
+    /// The same for `/readyz`, which also waits until earlier writes are applied.
+    pub readyz: Calls,
     /// Linearizable lists of a prefix with one key.
     pub lists: Calls,
     /// Whether a renewal found that the lease had expired.
@@ -105,22 +107,24 @@ async fn run(
         has_expired |= response.map_err(|e| e.to_string())?.ttl <= 0;
         Ok(())
     };
-    let mut paths = ["/readyz", "/livez"];
-    let mut probe = async || {
-        paths.reverse();
-        get(address, paths[0]).await.map_err(|e| format!("cannot get {}: {e}", paths[0]))
-    };
+    let probe =
+        async |path| get(address, path).await.map_err(|e| format!("cannot get {path}: {e}"));
+    let (livez, readyz) = (async || probe("/livez").await, async || probe("/readyz").await);
     let (key, range_end) = ("/bystander/".into(), "/bystander0".into());
     let (mut range, prefix) =
         (method("KV/Range"), RangeRequest { key, range_end, ..<_>::default() });
     let mut list = async || Ok(range.call(&prefix).await.map(drop)?);
 
     // The first calls open the stream, and show that later failures are due to the load.
-    tokio::try_join!(renew(), probe(), list())?;
+    tokio::try_join!(renew(), livez(), readyz(), list())?;
     ready.send(()).map_err(|()| "the load has ended")?;
-    let (renewals, probes, lists) =
-        tokio::join!(repeat(renew, &stopped), repeat(probe, &stopped), repeat(list, &stopped));
-    Ok(Outcome { renewals, probes, lists, has_expired })
+    let (renewals, livez, readyz, lists) = tokio::join!(
+        repeat(renew, &stopped),
+        repeat(livez, &stopped),
+        repeat(readyz, &stopped),
+        repeat(list, &stopped)
+    );
+    Ok(Outcome { renewals, livez, readyz, lists, has_expired })
 }
 
 /// The last call starts after the stop, so that a lease that has expired at the end is noticed.

@@ -115,11 +115,13 @@ impl Trial {
             let missing = "events or responses are missing at the --limit, and the server is idle";
             timeout(SETTLE_TIMEOUT, herd).await.map_err(|_| missing)??;
         }
-        let failed = seen.renewals.failed + seen.probes.failed + seen.lists.failed;
+        let failed =
+            seen.renewals.failed + seen.livez.failed + seen.readyz.failed + seen.lists.failed;
         let figures = vec![
             Figure::median("server CPU, s", cpu.as_secs_f64()),
             Figure::median("slowest renewal, ms", milliseconds(seen.renewals.slowest)),
-            Figure::median("slowest probe, ms", milliseconds(seen.probes.slowest)),
+            Figure::median("slowest /livez, ms", milliseconds(seen.livez.slowest)),
+            Figure::median("slowest /readyz, ms", milliseconds(seen.readyz.slowest)),
             Figure::median("slowest list, ms", milliseconds(seen.lists.slowest)),
             Figure::sum("expired leases, all rounds", seen.has_expired.into()),
             Figure::sum("failed calls, all rounds", failed),
