@@ -30,6 +30,7 @@ mod file_systems;
 mod flags;
 mod fsync;
 mod full_disk;
+mod growth;
 mod kill;
 mod lifecycle;
 mod live_migration;
