@@ -198,6 +198,7 @@ impl ScanResult {
         let values_end = if self.has_checksums { tree_key(span.last) } else { Key::MIN };
         for stored in pin.history(tree_key(span.first)).with_values(values_end) {
             let stored = stored?;
+            crate::work::add(1);
             let pos = record::pos(stored.key)?;
             // A sweep of retained records may have removed the span's last one.
             if pos > span.last {

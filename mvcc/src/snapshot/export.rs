@@ -254,6 +254,7 @@ impl Export {
             if visited == RECORDS_PER_PIN_MAX {
                 return Ok((Some(stored.key), false));
             }
+            crate::work::add(1);
             if self.is_kept(&stored)? && !take(&stored)? {
                 return Ok((Some(stored.key), true));
             }

@@ -89,6 +89,7 @@ impl Export {
             let reason = "it is not a valid lease";
             let lease = Lease::decode(value).ok_or(Fatal::BadRecord { main, sub, reason })?;
             let id = LeaseId(main as i64);
+            crate::work::add(1);
             if !take(id, lease) {
                 return Ok(Some(id));
             }

@@ -123,6 +123,7 @@ impl HashState {
             if stored.key.main as i64 > self.revision || stored.key.main >= mains.end {
                 break;
             }
+            crate::work::add(1);
             let (pos, key) = (record::pos(stored.key)?, record::user_key(&stored)?);
             if self.covers(pos, || keys.get(key)) {
                 self.crc = hash_record(self.crc, pos, record::key_value(&stored)?, &mut scratch);
