@@ -42,6 +42,7 @@ use crate::errors;
 use crate::grpc::schema::{MessageId, Method, SCHEMA};
 use crate::grpc::{BoxedBody, GRPC_TIMEOUT, LocalCall, PREFIX, RequestHead, Services, Step};
 use crate::limits::{self, Account, Reservation};
+use crate::services::blocking;
 use crate::status::{Code, Status};
 use crate::transport::body::{BodyError, RequestBody, ResponseBody};
 use crate::transport::shutdown::Call as ShutdownGuard;
@@ -59,6 +60,9 @@ const BUFFERED_RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Transcoding JSON needs up to this multiple of its size: for the message, and for one value both
 /// unescaped and base64-decoded.
 const TRANSLATION_COPIES: usize = 3;
+
+/// Transcoding this many bytes counts as one unit of work. It is much slower than a copy.
+const UNIT_BYTES: usize = 64;
 
 /// The routing table from HTTP paths to gRPC methods.
 pub(crate) struct Gateway {
@@ -196,9 +200,17 @@ fn json_bytes_max(services: &Services) -> usize {
 }
 
 /// Transcodes JSON to a length-prefixed gRPC message.
-fn framed(id: MessageId, json: &[u8], account: &Account) -> Result<Bytes, Status> {
-    let mut reservation = Reservation::new(account);
+async fn framed(id: MessageId, json: Bytes, account: Account) -> Result<Bytes, Status> {
+    let mut reservation = Reservation::new(&account);
     reservation.resize(TRANSLATION_COPIES * json.len()).map_err(errors::exhausted)?;
+    blocking::sized(&account, 1 + json.len() / UNIT_BYTES, move || {
+        let _reservation = reservation;
+        frame(id, &json)
+    })
+    .await
+}
+
+fn frame(id: MessageId, json: &[u8]) -> Result<Bytes, Status> {
     let mut frame = Vec::with_capacity(PREFIX + json.len());
     frame.resize(PREFIX, 0);
     let read = read::message(id, json, &mut frame);
@@ -208,6 +220,15 @@ fn framed(id: MessageId, json: &[u8], account: &Account) -> Result<Bytes, Status
         length.map_err(|_| Status::new(Code::ResourceExhausted, "the request exceeds 4 GiB"))?;
     frame[1..PREFIX].copy_from_slice(&length.to_be_bytes());
     Ok(frame.into())
+}
+
+/// Transcodes a part of a response, and returns the writer that has its JSON.
+async fn transcode(mut json: Writer, part: Bytes, account: &Account) -> Result<Writer, Status> {
+    blocking::sized(account, part.len() / UNIT_BYTES, move || {
+        json.add(&part).map_err(write_error_status)?;
+        Ok(json)
+    })
+    .await
 }
 
 /// The status for a request body that cannot be read.
@@ -241,8 +262,7 @@ async fn call_with_one_request(
         held.filter(|_| call_head.method(services.traffic()).is_none_or(|it| it.ends_by_itself()));
     let json =
         body.read_to_end(json_bytes_max(services), &account).await.map_err(body_error_status)?;
-    let request = framed(method.request, &json, &account)?;
-    drop(json);
+    let request = framed(method.request, json, account.clone()).await?;
     let mut call = LocalCall::begin(services, &account, call_head, request, None);
     if method.is_server_streaming {
         return Ok(responses::stream(call, method.response, account, held).await);
@@ -254,14 +274,14 @@ async fn call_with_one_request(
             Step::Message(piece) => {
                 let mut reservation = Reservation::new(&account);
                 reservation.resize(piece.len()).map_err(errors::response_exhausted)?;
-                json.add(&piece[std::mem::take(&mut prefix_bytes)..])
-                    .map_err(write_error_status)?;
+                let part = piece.slice(std::mem::take(&mut prefix_bytes)..);
+                json = transcode(json, part, &account).await?;
             }
             Step::Done => break,
             Step::Failed(failure) => return Err(failure.status),
         }
         if call.is_long() && json.written() > BUFFERED_RESPONSE_BYTES_MAX {
-            return Ok(responses::chunked(call, json, held));
+            return Ok(responses::chunked(call, json, account, held));
         }
     }
     json.end().map_err(write_error_status)?;

@@ -7,11 +7,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
+use revd_mvcc::internal::work;
+use revd_net::task::{BoxFuture, boxed};
 
-use super::{body_error_status, framed};
+use super::{UNIT_BYTES, body_error_status, framed};
 use crate::errors;
 use crate::grpc::BodyError;
 use crate::grpc::schema::MessageId;
+use crate::limits::turn::{self, Ticket};
 use crate::limits::{Account, Reservation, UNCHARGED_BYTES};
 use crate::status::{Code, Status};
 use crate::transport::body::RequestBody;
@@ -29,6 +32,9 @@ pub(super) struct RequestStream {
     /// Set after an invalid request. The rest of the body is discarded, but must still be read to
     /// detect that the client has disconnected.
     is_discarding: bool,
+    /// The next request, while it is transcoded.
+    request: Option<BoxFuture<'static, Result<Bytes, Status>>>,
+    ticket: Ticket,
 }
 
 impl RequestStream {
@@ -47,6 +53,8 @@ impl RequestStream {
             account,
             reservation,
             is_discarding: false,
+            request: None,
+            ticket: Ticket::default(),
         }
     }
 
@@ -57,17 +65,25 @@ impl RequestStream {
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
+            if let Some(request) = &mut self.request {
+                let request = ready!(request.as_mut().poll(cx));
+                self.request = None;
+                return Poll::Ready(Some(request));
+            }
             if !self.is_discarding
-                && let Some(value) = self.values.next()
+                && let Some(value) = ready!(self.poll_value(cx))
             {
-                return Poll::Ready(Some(framed(self.id, &value, &self.account)));
+                self.transcode(value);
+                continue;
             }
             self.release_spare()?;
             let chunk = ready!(self.body.poll_next(cx)).transpose().map_err(body_error_status)?;
             let Some(chunk) = chunk else {
                 // A truncated value is rejected like any other invalid one.
                 let rest = self.values.take_rest().filter(|_| !self.is_discarding);
-                return Poll::Ready(rest.map(|rest| framed(self.id, &rest, &self.account)));
+                let Some(rest) = rest else { return Poll::Ready(None) };
+                self.transcode(rest);
+                continue;
             };
             if self.is_discarding {
                 continue;
@@ -84,6 +100,20 @@ impl RequestStream {
                 return Poll::Ready(Some(Err(Status::new(Code::ResourceExhausted, text))));
             }
         }
+    }
+
+    /// Takes the next value from the buffer. A body may have any number of them, so this waits in
+    /// the thread's queue once the turn has done some work.
+    fn poll_value(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<u8>>> {
+        let Self { values, ticket, .. } = self;
+        if !ticket.is_waiting() && (turn::is_free() || values.is_scanned()) {
+            return Poll::Ready(values.next());
+        }
+        ticket.poll(cx, |_| Poll::Ready(values.next()))
+    }
+
+    fn transcode(&mut self, value: Vec<u8>) {
+        self.request = Some(boxed(framed(self.id, value.into(), self.account.clone())));
     }
 
     /// Releases the spare buffer capacity that a large request has left.
@@ -140,8 +170,14 @@ impl JsonSplitter {
         self.text.len()
     }
 
+    /// Whether [`JsonSplitter::next`] has seen all buffered bytes.
+    fn is_scanned(&self) -> bool {
+        self.scanned == self.text.len()
+    }
+
     /// Returns the next value, if it is complete.
     pub(super) fn next(&mut self) -> Option<Vec<u8>> {
+        let from = self.scanned;
         while let Some(byte) = self.text.get(self.scanned) {
             self.scanned += 1;
             match byte {
@@ -162,9 +198,11 @@ impl JsonSplitter {
             if self.depth == 0 && !self.is_in_string {
                 let value = self.text[self.start..self.scanned].to_vec();
                 self.start = self.scanned;
+                work::add((self.scanned - from) / UNIT_BYTES);
                 return Some(value);
             }
         }
+        work::add((self.scanned - from) / UNIT_BYTES);
         self.text.drain(..self.start);
         self.scanned -= self.start;
         self.start = 0;

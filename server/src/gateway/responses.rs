@@ -1,5 +1,6 @@
 //! Builds the gateway's HTTP responses and errors, in the format of etcd's gateway.
 
+use std::future::{poll_fn, ready};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -7,15 +8,17 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
 use http_body_util::Full;
+use revd_net::task::{BoxFuture, boxed};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
-use super::write::{WriteError, Writer};
-use super::{PREFIX, write_error_status};
+use super::write::Writer;
+use super::{PREFIX, transcode, write_error_status};
+use crate::errors;
 use crate::grpc::schema::MessageId;
 use crate::grpc::{LocalCall, Step, messages};
-use crate::limits::{self, Account, Reservation};
+use crate::limits::{self, Account, Reservation, turn};
 use crate::status::{Code, Status};
 use crate::transport::body::{BodyAborted, ResponseBody};
 use crate::transport::shutdown::Call as ShutdownGuard;
@@ -105,21 +108,21 @@ pub(super) async fn stream(
         }
     };
     let (call, reservation) = (Some((call, held)), Reservation::new(&account));
-    let mut lines = Lines { call, id, batch: first, account, reservation, first: None };
-    match lines.take() {
-        Some(Err(error)) => error_response(&write_error_status(error)),
+    let mut lines = Lines { call, id, batch: first, account, reservation, line: None };
+    match poll_fn(|cx| lines.poll_line(cx)).await {
+        Some(Err(status)) => error_response(&status),
         first => {
-            lines.first = first.and_then(Result::ok);
+            lines.line = first.map(|first| boxed(ready(first)));
             json_response(ResponseBody::stream(lines))
         }
     }
 }
 
 /// Transcodes one message of a stream to a `{"result":…}` line.
-fn line(id: MessageId, message: &[u8], account: &Account) -> Result<Bytes, WriteError> {
-    let mut json = Writer::with_prefix(id, b"{\"result\":").charged_to(account);
-    json.add(&message[PREFIX..])?;
-    json.end()?;
+async fn line(id: MessageId, message: Bytes, account: Account) -> Result<Bytes, Status> {
+    let json = Writer::with_prefix(id, b"{\"result\":").charged_to(&account);
+    let mut json = transcode(json, message.slice(PREFIX..), &account).await?;
+    json.end().map_err(write_error_status)?;
     let mut line = json.take();
     line.extend_from_slice(b"}\n");
     Ok(line.into())
@@ -133,25 +136,32 @@ struct Lines {
     /// Received messages that have not been transcoded yet.
     batch: Bytes,
     account: Account,
-    /// The memory reservation for `batch`.
+    /// The memory reservation for `batch`, and for the message of `line`.
     reservation: Reservation,
-    first: Option<Bytes>,
+    /// The next line, while it is transcoded.
+    line: Option<BoxFuture<'static, Result<Bytes, Status>>>,
 }
 
 impl Lines {
     /// Transcodes the next received message, if there is one.
-    fn take(&mut self) -> Option<Result<Bytes, WriteError>> {
-        let length = messages(&self.batch).next()?.len();
-        Some(self.take_line(length))
-    }
-
-    fn take_line(&mut self, length: usize) -> Result<Bytes, WriteError> {
-        self.reservation.resize(self.batch.len())?;
-        let line = line(self.id, &self.batch.split_to(length), &self.account)?;
+    fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        let pending = match &mut self.line {
+            Some(pending) => pending,
+            None => {
+                let Some(length) = messages(&self.batch).next().map(<[u8]>::len) else {
+                    return Poll::Ready(None);
+                };
+                self.reservation.resize(self.batch.len()).map_err(errors::response_exhausted)?;
+                let message = self.batch.split_to(length);
+                self.line.insert(boxed(line(self.id, message, self.account.clone())))
+            }
+        };
+        let line = ready!(pending.as_mut().poll(cx));
+        self.line = None;
         if self.batch.is_empty() {
-            self.reservation.resize(0)?;
+            self.reservation.resize(0).map_err(errors::response_exhausted)?;
         }
-        Ok(line)
+        Poll::Ready(Some(line))
     }
 }
 
@@ -159,15 +169,12 @@ impl Stream for Lines {
     type Item = Result<Bytes, BodyAborted>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(Ok(first)));
-        }
         loop {
-            match self.take() {
+            match ready!(self.poll_line(cx)) {
                 Some(Ok(line)) => return Poll::Ready(Some(Ok(line))),
-                Some(Err(error)) => {
+                Some(Err(status)) => {
                     (self.call, self.batch) = (None, Bytes::new());
-                    return Poll::Ready(Some(Ok(error_line(&write_error_status(error)).into())));
+                    return Poll::Ready(Some(Ok(error_line(&status).into())));
                 }
                 None => {}
             }
@@ -189,21 +196,28 @@ impl Stream for Lines {
 pub(super) fn chunked(
     call: LocalCall,
     json: Writer,
+    account: Account,
     held: Option<ShutdownGuard>,
 ) -> Response<ResponseBody> {
     let (sender, chunks) = mpsc::channel(1);
     // The call pins a state of the store. It runs in a separate task, so that the timeout fires
     // even if the client stops reading.
-    let sends = async {
+    let sends = turn::take_turns(async move {
         let _held = held;
-        send(call, json, sender).await;
-    };
+        send(call, json, &account, sender).await;
+    });
     tokio::spawn(tokio::time::timeout(limits::LARGE_RESPONSE_TIMEOUT, sends));
     json_response(ResponseBody::stream(Chunks { chunks, is_complete: false }))
 }
 
-/// Sends a response chunk by chunk. An empty chunk marks successful completion.
-async fn send(mut call: LocalCall, mut json: Writer, chunks: mpsc::Sender<Bytes>) {
+/// Sends a response chunk by chunk. An empty chunk marks successful completion. Without it the
+/// body is aborted, so the client sees the failure.
+async fn send(
+    mut call: LocalCall,
+    mut json: Writer,
+    account: &Account,
+    chunks: mpsc::Sender<Bytes>,
+) {
     loop {
         let chunk = json.take();
         if !chunk.is_empty() && chunks.send(chunk.into()).await.is_err() {
@@ -215,10 +229,12 @@ async fn send(mut call: LocalCall, mut json: Writer, chunks: mpsc::Sender<Bytes>
         }
         match call.next().await {
             Step::Begun => {}
-            Step::Message(chunk) if json.add(&chunk).is_ok() => {}
+            Step::Message(chunk) => {
+                let Ok(writer) = transcode(json, chunk, account).await else { return };
+                json = writer;
+            }
             Step::Done if json.end().is_ok() => break,
-            // Without the end marker the body is aborted, so the client sees the failure.
-            Step::Message(_) | Step::Done | Step::Failed(_) => return,
+            Step::Done | Step::Failed(_) => return,
         }
     }
     for last in [json.take().into(), Bytes::new()] {

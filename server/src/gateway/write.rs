@@ -6,7 +6,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::decode_varint;
-use revd_mvcc::internal::work;
 
 use crate::grpc::schema::{Field, Kind, Message, MessageId, SCHEMA};
 use crate::limits::{Account, Exhausted, Reservation};
@@ -25,9 +24,6 @@ pub(super) enum WriteError {
 
 /// Space that is kept free after each value, for punctuation, a field name and a number.
 const SPARE_BYTES: usize = 128;
-
-/// Transcoding this many bytes counts as one unit of work. It is much slower than a copy.
-const UNIT_BYTES: usize = 64;
 
 /// The longest escape sequence for one byte of a string.
 const ESCAPE_BYTES: usize = 6;
@@ -106,7 +102,6 @@ impl Writer {
     ///
     /// [`WriteError`].
     pub(super) fn add(&mut self, mut chunk: &[u8]) -> Result<(), WriteError> {
-        work::add(chunk.len() / UNIT_BYTES);
         if !std::mem::replace(&mut self.is_started, true) {
             self.out.push(b'{');
         }

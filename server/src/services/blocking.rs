@@ -102,6 +102,24 @@ pub(super) async fn on_threads<T: Send + 'static>(
     }
 }
 
+/// Runs work whose cost is known in advance, such as a copy, and counts it. It needs no attempts.
+pub(crate) async fn sized<T: Send + 'static>(
+    account: &Account,
+    units: usize,
+    run: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    let counted = move || {
+        work::add(units);
+        run()
+    };
+    let class = match units {
+        ..=ReadClass::SHORT_UNITS => return counted(),
+        _ if units <= ReadClass::MediumCached.units_max() => ReadClass::MediumCached,
+        _ => ReadClass::LongCached,
+    };
+    once(account, class, |_| counted()).await?
+}
+
 /// Runs `read` once and without a limit, with a view whose reads stop when the call is dropped.
 pub(super) async fn with_view<T: Send + 'static>(
     account: &Account,

@@ -10,7 +10,7 @@
 
 mod auth;
 mod backup;
-mod blocking;
+pub(crate) mod blocking;
 pub mod checks;
 pub(crate) mod cluster;
 mod deferred;
