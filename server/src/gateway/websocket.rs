@@ -20,12 +20,14 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use revd_mvcc::internal::work;
 use revd_net::closing::DRAIN_TIMEOUT;
 use sha1::{Digest, Sha1};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
@@ -46,9 +48,12 @@ const BEARER: &str = "Bearer";
 /// The size of one socket read.
 const READ_BUFFER_BYTES: usize = 4096;
 
-/// How many copies of the longest response may be in memory: one queued, one being sent, and two in
+/// A longer response is sent in fragments, because each frame is copied in one step.
+const FRAME_BYTES_MAX: usize = 1 << 20;
+
+/// How many copies of the longest frame may be in memory: one being filled, one queued, and two in
 /// the socket's write buffer, which grows by doubling and never shrinks.
-const RESPONSE_COPIES: usize = 4;
+const FRAME_COPIES: usize = 4;
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
@@ -99,18 +104,18 @@ impl Gateway {
             let requests = BodyBuffer::default();
             let body = RequestBody::BodyBuffer(requests.clone());
             let input = GatewayRequest { body, account: account.clone(), held: None };
-            let (texts, lines) = mpsc::channel(1);
+            let (sender, frames) = mpsc::channel(1);
             let respond = async {
                 let response = gateway.handle(Some(&services), &request, input).await;
                 let mut reservation = Reservation::new(&account);
-                send_lines(response, &mut reservation, texts).await;
+                send_lines(response, &mut reservation, sender).await;
                 pending().await
             };
             let frame = tokio::select! {
                 // Poll the call first: it consumes requests, which frees capacity for `relay`.
                 biased;
                 frame = respond => frame,
-                frame = relay(&mut socket, &requests, is_client_streaming, lines) => frame,
+                frame = relay(&mut socket, &requests, is_client_streaming, frames) => frame,
             };
             // The call has been dropped, so a client that is slow to close holds no watch or lock.
             let _ = tokio::time::timeout(DRAIN_TIMEOUT, close(socket, frame)).await;
@@ -150,29 +155,39 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
 async fn send_lines(
     response: Response<ResponseBody>,
     reservation: &mut Reservation,
-    texts: mpsc::Sender<String>,
+    frames: mpsc::Sender<Frame>,
 ) {
     let (mut body, mut text, mut longest) = (response.into_body(), Vec::new(), 0);
-    while texts.reserve().await.is_ok()
+    let mut kind = Data::Text;
+    let mut send = |text: &mut Vec<u8>, is_final| {
+        let next_kind = if is_final { Data::Text } else { Data::Continue };
+        let opcode = OpCode::Data(std::mem::replace(&mut kind, next_kind));
+        work::add(2 * text.len() / work::UNIT_BYTES);
+        frames.send(Frame::message(std::mem::take(text), opcode, is_final))
+    };
+    while frames.reserve().await.is_ok()
         && let Some(Ok(chunk)) = body.frame().await
     {
-        let chunk = chunk.into_data().unwrap_or_default();
-        longest = longest.max(text.len() + chunk.len());
-        if reservation.resize(RESPONSE_COPIES * longest).is_err() {
+        let mut chunk = chunk.into_data().unwrap_or_default();
+        longest = longest.max(text.len() + chunk.len()).min(FRAME_BYTES_MAX);
+        if reservation.resize(FRAME_COPIES * longest + chunk.len()).is_err() {
             return;
         }
-        text.extend_from_slice(&chunk);
-        if text.last() == Some(&b'\n') {
-            text.pop();
-            let line = String::from_utf8(std::mem::take(&mut text)).expect("JSON is valid UTF-8");
-            if texts.send(line).await.is_err() {
+        while !chunk.is_empty() {
+            if text.len() == FRAME_BYTES_MAX && send(&mut text, false).await.is_err() {
                 return;
             }
+            text.extend_from_slice(&chunk.split_to(chunk.len().min(FRAME_BYTES_MAX - text.len())));
+        }
+        drop(chunk);
+        reservation.resize(FRAME_COPIES * longest).expect("shrinking never fails");
+        if text.pop_if(|last| *last == b'\n').is_some() && send(&mut text, true).await.is_err() {
+            return;
         }
     }
     if !text.is_empty() {
         // Sending fails only if the client has disconnected.
-        let _ = texts.send(String::from_utf8(text).expect("JSON is valid UTF-8")).await;
+        let _ = send(&mut text, true).await;
     }
 }
 
@@ -182,7 +197,7 @@ async fn relay(
     socket: &mut Socket,
     requests: &BodyBuffer,
     is_client_streaming: bool,
-    mut lines: mpsc::Receiver<String>,
+    mut frames: mpsc::Receiver<Frame>,
 ) -> Option<CloseFrame> {
     loop {
         let has_capacity = poll_fn(|cx| {
@@ -205,8 +220,8 @@ async fn relay(
                 Some(Ok(_)) => Ok(()),
                 Some(Err(error)) => Err(error),
             },
-            response = lines.recv() => match response {
-                Some(response) => socket.send(Message::text(response)).await,
+            frame = frames.recv() => match frame {
+                Some(frame) => socket.send(Message::Frame(frame)).await,
                 None => return Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }),
             },
         };

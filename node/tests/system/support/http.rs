@@ -181,9 +181,11 @@ impl Client {
     }
 }
 
-/// A websocket that carries unfragmented text messages.
+/// A websocket that carries text messages.
 pub struct Socket(Connection);
 
+const FINAL: u8 = 0x80;
+const CONTINUATION: u8 = 0x80;
 const TEXT: u8 = 0x81;
 const CLOSE: u8 = 0x88;
 
@@ -248,6 +250,28 @@ impl Socket {
 
     /// Reads the next message. Returns `None` once the server has closed the websocket.
     pub async fn next(&mut self) -> Result<Option<String>> {
+        let (mut text, mut expected) = (Vec::new(), TEXT);
+        loop {
+            match self.read_frame().await? {
+                None | Some((CLOSE, _)) => return Ok(None),
+                Some((kind, payload)) if kind | FINAL == expected => {
+                    text.extend(payload);
+                    if kind & FINAL != 0 {
+                        return String::from_utf8(text)
+                            .map(Some)
+                            .map_err(|_| malformed("not UTF-8"));
+                    }
+                    expected = CONTINUATION;
+                }
+                Some((kind, _)) => {
+                    return Err(malformed(&format!("a frame with the first byte {kind:#x}")));
+                }
+            }
+        }
+    }
+
+    /// Reads the first byte and the payload of a frame.
+    async fn read_frame(&mut self) -> Result<Option<(u8, Vec<u8>)>> {
         let [kind, length] = match self.0.exactly(2).await {
             Ok(bytes) => [bytes[0], bytes[1]],
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
@@ -259,10 +283,6 @@ impl Socket {
             length => u64::from(length),
         };
         let payload = self.0.exactly(usize::try_from(length).expect("a length of 64 bits")).await?;
-        match kind {
-            TEXT => String::from_utf8(payload).map(Some).map_err(|_| malformed("not UTF-8")),
-            CLOSE => Ok(None),
-            kind => Err(malformed(&format!("a frame with the first byte {kind:#x}"))),
-        }
+        Ok(Some((kind, payload)))
     }
 }
