@@ -18,6 +18,7 @@ use bytes::Bytes;
 
 use crate::index::{Map, Plain, RecordPos};
 use crate::key_value::LeaseId;
+use crate::work;
 
 /// The maximum lease TTL, in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
@@ -154,8 +155,8 @@ impl LeaseTable {
 
     /// The keys of a lease in ascending order.
     pub(crate) fn keys(&self, id: LeaseId) -> Vec<Bytes> {
-        let mut keys =
-            Vec::from_iter(self.attached_to(id).map(|(_, key)| Bytes::copy_from_slice(key)));
+        let attached = self.attached_to(id).take_while(|_| work::allows(0));
+        let mut keys = Vec::from_iter(attached.map(|(_, key)| Bytes::copy_from_slice(key)));
         keys.sort_unstable();
         keys
     }
@@ -167,7 +168,8 @@ impl LeaseTable {
         from: (u64, u64),
         mut each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) {
-        self.attached_from(id, from).all(|(pos, key)| each((pos.main, pos.sub()), key));
+        self.attached_from(id, from)
+            .all(|(pos, key)| work::allows(0) && each((pos.main, pos.sub()), key));
     }
 
     pub(crate) fn grant(&mut self, numbers: &mut LeaseNumbers, id: LeaseId, lease: Lease) {

@@ -51,6 +51,11 @@ pub(super) fn if_done<T>(read: Result<T, ReadError>) -> Result<Option<T>, ReadEr
     }
 }
 
+/// Returns `None` for a read that has reached its limit, whatever it has made of that.
+pub(super) fn unless_denied<T>(read: Result<T, Status>) -> Result<Option<T>, Status> {
+    if work::was_denied() { Ok(None) } else { read.map(Some) }
+}
+
 /// The result of a read, or the class in which it must be repeated.
 pub(super) type Tried<T> = Result<Result<T, Status>, ReadClass>;
 

@@ -10,10 +10,12 @@ use std::time::Duration;
 use http::HeaderMap;
 use revd_member::Handle;
 use revd_mvcc::ReadError;
+use revd_net::task::{BoxFuture, boxed};
 use revd_replica::auth::{Needs, Pass, Refused};
 use revd_replica::{Auth, Caller, RaftCommand};
 
 use super::ServerContext;
+use super::blocking::{self, Attempt};
 use super::header::Header;
 use super::leader_required::{self, LeaderMonitor, Requirement};
 use super::writes::WriteQueue;
@@ -24,6 +26,7 @@ use crate::config::Config;
 use crate::errors::{self, EtcdError};
 use crate::grpc::Traffic;
 use crate::grpc::call::Call;
+use crate::limits::Account;
 use crate::status::{Code, Status};
 
 pub use super::leader_required::LeaderLoss;
@@ -35,6 +38,12 @@ const READ_ATTEMPTS_MAX: u32 = 5;
 
 /// Exponential backoff between those attempts: retry `n` first sleeps for this duration times 2^n.
 const READ_BACKOFF_BASE: Duration = Duration::from_micros(50);
+
+/// The work that an authorization may do on the connection's task: about 1,000 keys of a lease.
+const LEASE_CHECK_UNITS: usize = 2048;
+
+/// An authorization that continues on a blocking thread.
+pub(super) type PendingCheck = BoxFuture<'static, Result<(), Status>>;
 
 /// The state that all services share: the member, the response header and the admission checks.
 #[derive(Clone)]
@@ -190,6 +199,29 @@ impl ServiceContext {
         Ok(pass)
     }
 
+    /// Authorizes a request that may name a lease. That needs a permission for each key of the
+    /// lease, which is checked at the first request and after each change of users or roles. If
+    /// there are too many keys, returns a future that checks them on a blocking thread.
+    pub(super) fn authorize_leased(
+        &self,
+        account: &Account,
+        caller: &CallerIdentity,
+        method: &'static str,
+        request: &(impl Needs + Clone + Send + 'static),
+    ) -> Result<Option<PendingCheck>, Status> {
+        let inline = |_: &_| blocking::unless_denied(self.authorize(caller, method, request));
+        let class = match blocking::inline_within(LEASE_CHECK_UNITS, inline) {
+            Ok(checked) => return checked.map(|_| None),
+            Err(class) => class,
+        };
+        let (context, account) = (self.clone(), account.clone());
+        let (caller, request) = (caller.clone(), request.clone());
+        let check = move |_: &Attempt| {
+            blocking::unless_denied(context.authorize(&caller, method, &request).map(drop))
+        };
+        Ok(Some(boxed(async move { blocking::on_threads(&account, class, check).await })))
+    }
+
     /// Authorizes and executes a read. `read` returns its result and the revision that it saw. If
     /// users or roles change concurrently, both steps are retried with backoff.
     ///
@@ -237,7 +269,7 @@ impl ServiceContext {
         read: impl Fn() -> Result<(T, i64), ReadError>,
     ) -> Result<Option<T>, Status> {
         self.read(caller, method, request, || {
-            let (done, revision) = super::blocking::if_done(read())?.unzip();
+            let (done, revision) = blocking::if_done(read())?.unzip();
             Ok((done, revision.unwrap_or_else(|| self.member.view().revision().0)))
         })
     }

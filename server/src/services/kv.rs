@@ -15,7 +15,7 @@ use revd_replica::{CommandResponse, RaftCommand};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking::{self, Attempt};
-use super::checks::ServiceContext;
+use super::checks::{PendingCheck, ServiceContext};
 use super::deferred::{self, PrepareError, Reply, ResponseOutline};
 use super::read_limit::ReadLimit;
 use super::slow_requests::RequestSummary;
@@ -53,7 +53,12 @@ impl KvService {
     /// Checks disk space, the request and the permissions, in that order: a member that is out of
     /// space reports this even for an invalid request. Permissions are checked again at apply time,
     /// but a write that is denied here adds nothing to the Raft log.
-    fn check(&self, caller: &CallerIdentity, command: &RaftCommand) -> Result<(), Status> {
+    fn check(
+        &self,
+        account: &Account,
+        caller: &CallerIdentity,
+        command: &RaftCommand,
+    ) -> Result<Option<PendingCheck>, Status> {
         self.context.check_quota(command)?;
         match command {
             RaftCommand::Put(put) => put.check(),
@@ -63,16 +68,15 @@ impl KvService {
         }
         .map_err(errors::invalid)?;
         match command {
-            RaftCommand::Put(put) => self.context.authorize(caller, "Put", put),
+            RaftCommand::Put(put) => self.context.authorize_leased(account, caller, "Put", put),
             RaftCommand::DeleteRange(delete) => {
-                self.context.authorize(caller, "DeleteRange", delete)
+                self.context.authorize(caller, "DeleteRange", delete).map(|_| None)
             }
             RaftCommand::Txn(txn) if !txn.is_read_only() => {
-                self.context.authorize(caller, TXN, txn)
+                self.context.authorize_leased(account, caller, TXN, txn)
             }
-            _ => return Ok(()),
+            _ => Ok(None),
         }
-        .map(drop)
     }
 
     /// Returns a future that loads the records that applying `command` reads, unless they are known
@@ -96,6 +100,28 @@ impl KvService {
         };
         let member = self.context.member.clone();
         Some(Box::pin(blocking::on_threads(account, class, move |attempt| load(&member, attempt))))
+    }
+
+    /// Checks a write and loads its records. Returns a future if either continues on a thread.
+    fn prepare<'a>(
+        &self,
+        account: &'a Account,
+        caller: &CallerIdentity,
+        command: &RaftCommand,
+    ) -> Result<Option<impl Future<Output = Result<(), Status>> + use<'a>>, Status> {
+        let (check, prefetch) =
+            (self.check(account, caller, command)?, self.prefetch(command, account));
+        Ok((check.is_some() || prefetch.is_some()).then(|| {
+            Box::pin(async move {
+                if let Some(check) = check {
+                    check.await?;
+                }
+                if let Some(prefetch) = prefetch {
+                    prefetch.await?;
+                }
+                Ok(())
+            })
+        }))
     }
 
     /// Charges the memory needed to apply a command, beyond the size of its request.
@@ -306,9 +332,9 @@ impl KvService {
             let stats =
                 slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
             let (bytes, command) = (request.encoded_len(), RaftCommand::Put(convert::put(request)));
-            self.check(&caller, &command)?;
-            if let Some(prefetch) = self.prefetch(&command, &account) {
-                prefetch.await?;
+            let pending = self.prepare(&account, &caller, &command)?;
+            if let Some(pending) = pending {
+                pending.await?;
             }
             let charge = self.charge_apply(&account, &command)?;
             let write = Write { account: &account, caller: &caller, command, bytes };
@@ -344,7 +370,8 @@ impl KvService {
             );
             let bytes = request.encoded_len();
             let command = RaftCommand::DeleteRange(convert::delete_range(request));
-            self.check(&caller, &command)?;
+            // A deletion names no lease, so nothing is pending.
+            self.check(&account, &caller, &command)?;
             let write = Write { account: &account, caller: &caller, command, bytes };
             let proposed = self.context.writes.submit(write, None);
             (stats, account, proposed)
@@ -376,9 +403,9 @@ impl KvService {
                     slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Txn", summary);
                 let (bytes, command) =
                     (request.encoded_len(), RaftCommand::Txn(convert::txn(request)));
-                self.check(&caller, &command)?;
-                if let Some(prefetch) = self.prefetch(&command, &account) {
-                    prefetch.await?;
+                let pending = self.prepare(&account, &caller, &command)?;
+                if let Some(pending) = pending {
+                    pending.await?;
                 }
                 match command {
                     RaftCommand::Txn(txn) if txn.is_read_only() => {

@@ -11,14 +11,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_member::CallError;
 use revd_mvcc::LeaseId;
+use revd_net::task::{BoxFuture, boxed};
 use revd_replica::auth::{Need, Needs};
 use revd_replica::{Applied, Caller, CommandResponse, RaftCommand};
 use tokio_stream::Stream;
 
 use super::blocking;
-use super::checks::{LeaderLoss, ServiceContext};
+use super::checks::{LeaderLoss, PendingCheck, ServiceContext};
 use super::writes::Write;
 use crate::auth::CallerIdentity;
 use crate::errors::{self, EtcdError};
@@ -117,6 +117,19 @@ impl LeaseService {
         .await
     }
 
+    async fn authorize(
+        &self,
+        account: &Account,
+        caller: &CallerIdentity,
+        method: &'static str,
+        need: Need<'static>,
+    ) -> Result<(), Status> {
+        match self.context.authorize_leased(account, caller, method, &need)? {
+            Some(check) => check.await,
+            None => Ok(()),
+        }
+    }
+
     async fn write(
         &self,
         account: &Account,
@@ -154,7 +167,7 @@ impl LeaseService {
     ) -> Result<pb::LeaseRevokeResponse, Status> {
         let caller = self.context.admit(&call)?;
         let pb::LeaseRevokeRequest { id } = call.message;
-        self.context.authorize(&caller, "LeaseRevoke", &Need::WriteLeased(id))?;
+        self.authorize(&call.account, &caller, "LeaseRevoke", Need::WriteLeased(id)).await?;
         let applied = self.write(&call.account, &caller, RaftCommand::LeaseRevoke { id }).await?;
         let header = self.context.header.at(applied.revision, applied.term);
         Ok(pb::LeaseRevokeResponse { header })
@@ -183,7 +196,7 @@ impl LeaseService {
         let caller = self.context.admit(&call)?;
         let pb::LeaseTimeToLiveRequest { id, keys } = call.message;
         if keys {
-            self.context.authorize(&caller, TIME_TO_LIVE, &Need::ReadLeased(id))?;
+            self.authorize(&call.account, &caller, TIME_TO_LIVE, Need::ReadLeased(id)).await?;
         }
         let handle = &self.context.member;
         let found = handle.time_to_live(id).await.map_err(errors::call_failed)?;
@@ -224,72 +237,64 @@ pub(crate) struct KeepAliveStream {
     requests: Messages<pb::LeaseKeepAliveRequest>,
     leader_loss: LeaderLoss,
     /// The renewal in flight.
-    pending: Option<PendingRenewal>,
+    pending: Option<BoxFuture<'static, Renewal>>,
     is_finished: bool,
 }
 
-type RenewalResult = Result<Option<i64>, CallError>;
-
-struct PendingRenewal {
-    /// The response, still without its TTL.
-    response: pb::LeaseKeepAliveResponse,
-    granted: Pin<Box<dyn Future<Output = RenewalResult> + Send>>,
-}
+type Renewal = Result<pb::LeaseKeepAliveResponse, Status>;
 
 impl KeepAliveStream {
     /// Checks that the client may renew a lease.
-    fn check(&self, id: i64) -> Result<(), Status> {
-        if self.context.member.permissions().is_enabled() {
-            let caller = self.context.current_identity(&self.credentials);
-            self.context.check_identity(&caller, KEEP_ALIVE)?;
-            self.context.authorize(&caller, KEEP_ALIVE, &Need::WriteLeased(id))?;
+    fn check(&self, id: i64) -> Result<Option<PendingCheck>, Status> {
+        if !self.context.member.permissions().is_enabled() {
+            return Ok(None);
         }
-        Ok(())
+        let caller = self.context.current_identity(&self.credentials);
+        self.context.check_identity(&caller, KEEP_ALIVE)?;
+        let account = &self.credentials.account;
+        self.context.authorize_leased(account, &caller, KEEP_ALIVE, &Need::WriteLeased(id))
     }
 
     /// Renews a lease. Returns `None` if the renewal has to wait and is now pending.
-    fn renew(&mut self, id: i64) -> Option<pb::LeaseKeepAliveResponse> {
-        let member = &self.context.member;
+    fn renew(&mut self, id: i64) -> Result<Option<pb::LeaseKeepAliveResponse>, Status> {
+        let check = self.check(id)?;
         // Built before the renewal, so its revision may be too low but never too high.
-        let header = self.context.header.now(member);
+        let header = self.context.header.now(&self.context.member);
         let response = pb::LeaseKeepAliveResponse { header, id, ttl: 0 };
-        if let Some(ttl) = member.keep_alive_at_once(id) {
-            return Some(pb::LeaseKeepAliveResponse { ttl, ..response });
+        if check.is_none()
+            && let Some(ttl) = self.context.member.keep_alive_at_once(id)
+        {
+            return Ok(Some(pb::LeaseKeepAliveResponse { ttl, ..response }));
         }
-        let member = member.clone();
-        let granted = Box::pin(async move { member.keep_alive(id).await });
-        self.pending = Some(PendingRenewal { response, granted });
-        None
+        let member = self.context.member.clone();
+        self.pending = Some(boxed(async move {
+            if let Some(check) = check {
+                check.await?;
+            }
+            let granted = member.keep_alive(id).await.map_err(errors::call_failed)?;
+            // As in etcd, an unknown lease has a TTL of 0, and the stream stays open.
+            Ok(pb::LeaseKeepAliveResponse { ttl: granted.unwrap_or(0), ..response })
+        }));
+        Ok(None)
     }
 
-    fn poll_response(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<pb::LeaseKeepAliveResponse, Status>>> {
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Option<Renewal>> {
         if Pin::new(&mut self.leader_loss).poll(cx).is_ready() {
             return Poll::Ready(Some(Err(EtcdError::NoLeader.into())));
         }
         if self.pending.is_none() {
-            match ready!(Pin::new(&mut self.requests).poll_next(cx)) {
-                None => return Poll::Ready(None),
-                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
-                Some(Ok(request)) => {
-                    self.check(request.id)?;
-                    if let Some(response) = self.renew(request.id) {
-                        return Poll::Ready(Some(Ok(response)));
-                    }
-                }
+            let Some(request) = ready!(Pin::new(&mut self.requests).poll_next(cx)?) else {
+                return Poll::Ready(None);
+            };
+            if let Some(response) = self.renew(request.id)? {
+                return Poll::Ready(Some(Ok(response)));
             }
         }
         let pending =
             self.pending.as_mut().expect("`pending` holds the lease renewal being polled");
-        let granted = ready!(pending.granted.as_mut().poll(cx)).map_err(errors::call_failed);
-        let Some(PendingRenewal { response, .. }) = self.pending.take() else {
-            unreachable!("`pending` holds the lease renewal being polled")
-        };
-        // As in etcd, an unknown lease has a TTL of 0, and the stream stays open.
-        let ttl = granted.map(|granted| granted.unwrap_or(0));
-        Poll::Ready(Some(ttl.map(|ttl| pb::LeaseKeepAliveResponse { ttl, ..response })))
+        let response = ready!(pending.as_mut().poll(cx));
+        self.pending = None;
+        Poll::Ready(Some(response))
     }
 }
 
