@@ -91,6 +91,12 @@ impl Handle {
         self.call(Request::LeaseIds).await
     }
 
+    /// Sorts leases as [`Handle::lease_ids`] does, on the caller's thread instead of the core
+    /// thread. It may block.
+    pub fn sort_leases(&self, ids: &mut [i64]) {
+        self.shared.fast_paths.sort_by_deadline(ids);
+    }
+
     /// Sends a lease request to the core thread. If the lease is not found, it retries after a read
     /// index: this member may have been deposed without noticing, or may not have applied the grant
     /// yet.

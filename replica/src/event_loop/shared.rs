@@ -3,12 +3,15 @@
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use revd_mvcc::{Lease, Quota};
 
 use super::{Calls, Config, Request, Responder};
 use crate::health::Scope;
 use crate::{Leases, Now};
+
+/// How many leases are looked up while renewals wait for the lock.
+const LOOKUP_LEASES_MAX: usize = 1024;
 
 /// The state that the event loop keeps current for these decisions.
 pub struct Shared<C: Calls> {
@@ -50,6 +53,18 @@ impl<C: Calls> Shared<C> {
             leases.confirm_single_member(now);
         }
         leases.renew_at_once(id, now)
+    }
+
+    /// Sorts leases as [`Request::LeaseIds`] does, but lets renewals and the event loop continue.
+    pub fn sort_by_deadline(&self, ids: &mut [i64]) {
+        let mut order = Vec::with_capacity(ids.len());
+        for batch in ids.chunks(LOOKUP_LEASES_MAX) {
+            let leases = self.leases.lock();
+            order.extend(batch.iter().map(|&id| (leases.lessor().deadline(id), id)));
+            MutexGuard::unlock_fair(leases);
+        }
+        order.sort_unstable();
+        ids.iter_mut().zip(order).for_each(|(id, (_, sorted))| *id = sorted);
     }
 
     /// The response to a revocation waits until this time; see [`crate::RevocationDelay`].

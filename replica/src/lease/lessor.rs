@@ -378,6 +378,11 @@ impl Lessor {
         order.into_iter().map(|(_, id)| id).collect()
     }
 
+    /// The time by which [`Lessor::ids`] sorts a lease; `None` on a follower.
+    pub(crate) fn deadline(&self, id: i64) -> Option<Now> {
+        self.leading.and(self.leases.get(&id)).map(|countdown| countdown.at)
+    }
+
     /// Returns the work that is due. Call this at [`Self::next_deadline`] and whenever the driver
     /// runs, because the lessor treats a long interval between calls as a pause.
     pub fn due(&mut self, now: Now) -> Due {

@@ -51,6 +51,13 @@ impl<A: Message> UnaryResponse for A {
     }
 }
 
+/// For a long list, which its handler encodes on the thread that builds it.
+impl UnaryResponse for EncodedResponse {
+    fn send(self) -> Result<EncodedResponse, Status> {
+        Ok(self)
+    }
+}
+
 impl<A: Message> UnaryResponse for LargeResponse<A> {
     fn send(self) -> Result<EncodedResponse, Status> {
         let Self { message, records } = self;

@@ -11,7 +11,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_mvcc::LeaseId;
+use revd_mvcc::internal::work;
+use revd_mvcc::{LeaseId, View};
 use revd_net::task::{BoxFuture, boxed};
 use revd_replica::auth::{Need, Needs};
 use revd_replica::{Applied, Caller, CommandResponse, RaftCommand};
@@ -23,6 +24,8 @@ use super::writes::Write;
 use crate::auth::CallerIdentity;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
+use crate::grpc::exchange::EncodedResponse;
+use crate::grpc::work::UnaryResponse;
 use crate::limits::{Account, ReadClass};
 use crate::status::Status;
 
@@ -91,32 +94,46 @@ impl Needs for ReadKeys<'_> {
     }
 }
 
-impl LeaseService {
-    /// Returns the keys attached to a lease, if the caller may read all of them.
-    async fn keys(
-        &self,
-        caller: CallerIdentity,
-        id: i64,
-        account: &Account,
-    ) -> Result<Vec<Bytes>, Status> {
-        let context = self.context.clone();
-        blocking::with_view(
-            account,
-            ReadClass::LongCached,
-            self.context.member.view(),
-            move |view| {
-                let keys = context.read(&caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
-                    let revision = view.revision().0;
-                    Ok((view.lease_keys(LeaseId(id))?, revision))
-                })?;
-                // A key may have been attached between the authorization and the read.
-                context.authorize(&caller, TIME_TO_LIVE, &ReadKeys(&keys))?;
-                Ok(keys)
-            },
-        )
-        .await
-    }
+/// Requires read permission for all keys of each of these leases.
+struct ReadLeases<'a>(&'a [i64]);
 
+impl Needs for ReadLeases<'_> {
+    fn each(&self, check: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        self.0.iter().all(|id| check(Need::ReadLeased(*id)))
+    }
+}
+
+/// Returns the keys attached to a lease, if the caller may read all of them.
+fn read_keys(
+    context: &ServiceContext,
+    caller: &CallerIdentity,
+    view: &View,
+    id: i64,
+) -> Result<Vec<Bytes>, Status> {
+    let keys = context.read(caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
+        let revision = view.revision().0;
+        Ok((view.lease_keys(LeaseId(id))?, revision))
+    })?;
+    // A key may have been attached between the authorization and the read.
+    context.authorize(caller, TIME_TO_LIVE, &ReadKeys(&keys))?;
+    Ok(keys)
+}
+
+/// Lists leases in the order of their expiry, if the caller may read all of their keys.
+fn list_leases(
+    context: &ServiceContext,
+    caller: &CallerIdentity,
+    ids: Vec<LeaseId>,
+) -> Result<pb::LeaseLeasesResponse, Status> {
+    let member = &context.member;
+    let mut ids = Vec::from_iter(ids.into_iter().map(|id| id.0));
+    context.authorize(caller, "LeaseLeases", &ReadLeases(&ids))?;
+    member.sort_leases(&mut ids);
+    let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
+    Ok(pb::LeaseLeasesResponse { header: context.header.now(member), leases })
+}
+
+impl LeaseService {
     async fn authorize(
         &self,
         account: &Account,
@@ -192,7 +209,7 @@ impl LeaseService {
     pub(crate) async fn lease_time_to_live(
         &self,
         call: Call<pb::LeaseTimeToLiveRequest>,
-    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+    ) -> Result<EncodedResponse, Status> {
         let caller = self.context.admit(&call)?;
         let pb::LeaseTimeToLiveRequest { id, keys } = call.message;
         if keys {
@@ -202,29 +219,36 @@ impl LeaseService {
         let found = handle.time_to_live(id).await.map_err(errors::call_failed)?;
         let header = self.context.header.now(handle);
         // As in etcd, an unknown lease is not an error: it has a TTL of -1.
-        let Some((ttl, granted_ttl)) = found else {
-            let response =
-                pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
-            return Ok(response);
-        };
-        let keys = if keys { self.keys(caller, id, &call.account).await? } else { Vec::new() };
-        Ok(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys })
+        let (ttl, granted_ttl) = found.unwrap_or((-1, 0));
+        let response =
+            move |keys| pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys };
+        if !keys || found.is_none() {
+            return response(Vec::new()).send();
+        }
+        let context = self.context.clone();
+        blocking::read(&call.account, move |attempt| {
+            let keys = read_keys(&context, &caller, &attempt.view(context.member.view()), id);
+            blocking::unless_denied(keys)?.map(|keys| response(keys).send()).transpose()
+        })
+        .await
     }
 
     pub(crate) async fn lease_leases(
         &self,
         call: Call<pb::LeaseLeasesRequest>,
-    ) -> Result<pb::LeaseLeasesResponse, Status> {
-        let caller = self.context.admit(&call)?;
-        // The list of all leases is not charged until it is sent, so limit concurrent calls.
-        let _permit = call.account.long_read().await;
-        let ids = self.context.member.lease_ids().await.map_err(errors::call_failed)?;
-        for id in &ids {
-            self.context.authorize(&caller, "LeaseLeases", &Need::ReadLeased(*id))?;
-        }
-        let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-        let header = self.context.header.now(&self.context.member);
-        Ok(pb::LeaseLeasesResponse { header, leases })
+    ) -> Result<EncodedResponse, Status> {
+        let (caller, context) = (self.context.admit(&call)?, self.context.clone());
+        // Never on the connection's task, because the order needs a lock that the event loop holds.
+        blocking::on_threads(&call.account, ReadClass::MediumCached, move |_| {
+            let ids = context.member.view().lease_ids();
+            // The authorization and the response visit each lease again.
+            if !work::allows(ids.len()) {
+                return Ok(None);
+            }
+            let listed = blocking::unless_denied(list_leases(&context, &caller, ids))?;
+            listed.map(UnaryResponse::send).transpose()
+        })
+        .await
     }
 }
 
