@@ -4,12 +4,14 @@
 //! leader. The leader proclaims a value by storing it in its own queue key.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 use revd_api::mvccpb::event::EventType;
 use revd_api::mvccpb::{Event, KeyValue};
 use revd_api::v3electionpb::{LeaderKey, LeaderResponse};
+use tokio::sync::Mutex;
 
 use crate::channel::Channel;
 use crate::error::Error;
@@ -124,12 +126,67 @@ async fn leader_of<C: Channel>(
     client: &Client<C>,
     candidates: &Keys,
 ) -> Result<(pb::ResponseHeader, Option<KeyValue>), Error> {
-    let response = client.range(head(candidates)).await?;
+    first_of(client, candidates, head(candidates)).await
+}
+
+async fn first_of<C: Channel>(
+    client: &Client<C>,
+    candidates: &Keys,
+    request: pb::RangeRequest,
+) -> Result<(pb::ResponseHeader, Option<KeyValue>), Error> {
+    let response = client.range(request).await?;
     let leader = response.kvs.iter().next().transpose().map_err(|why| Error::Answer {
         attempt: format!("read the election leader from the candidate keys {candidates}"),
         why: why.to_string(),
     })?;
     Ok((response.header.unwrap_or_default(), leader))
+}
+
+/// Lets the observations of one election share the search for each new leader, which visits all
+/// candidates. See [`Observation::with_cache`].
+///
+/// A key that has been the leader stays the leader until it is deleted. So an observation only has
+/// to read the key that another one has found, which it does with its own permissions.
+#[derive(Debug, Default)]
+pub struct LeaderCache(Mutex<Search>);
+
+/// The result of a search for the leader.
+#[derive(Debug, Default)]
+struct Search {
+    /// The revision of the read; 0 before the first one.
+    revision: i64,
+    /// The leader's key and its create revision.
+    leader: Option<(Bytes, i64)>,
+}
+
+impl LeaderCache {
+    /// As [`leader_of`]. A search from before the revision `deleted_at` has found a former leader.
+    async fn read<C: Channel>(
+        &self,
+        client: &Client<C>,
+        candidates: &Keys,
+        deleted_at: i64,
+    ) -> Result<(pb::ResponseHeader, Option<KeyValue>), Error> {
+        let mut latest = self.0.lock().await;
+        if latest.revision < deleted_at.max(1) {
+            let (header, kv) = leader_of(client, candidates).await?;
+            // A slice would keep the value in memory.
+            let leader =
+                kv.as_ref().map(|kv| (Bytes::copy_from_slice(&kv.key), kv.create_revision));
+            *latest = Search { revision: header.revision, leader };
+            return Ok((header, kv));
+        }
+        let leader = latest.leader.clone();
+        drop(latest);
+        if let Some((key, created)) = leader {
+            let request = pb::RangeRequest { key, ..Default::default() };
+            let (header, kv) = first_of(client, candidates, request).await?;
+            if kv.as_ref().is_some_and(|kv| kv.create_revision == created) {
+                return Ok((header, kv));
+            }
+        }
+        leader_of(client, candidates).await
+    }
 }
 
 impl<C: Channel> Client<C> {
@@ -152,6 +209,8 @@ impl<C: Channel> Client<C> {
             has_leader: false,
             pending_events: VecDeque::new(),
             last_reported: None,
+            cache: None,
+            deleted_at: 0,
         }
     }
 }
@@ -171,9 +230,20 @@ pub struct Observation<C> {
     pending_events: VecDeque<(pb::ResponseHeader, Event)>,
     /// The key and the mod revision that were reported last.
     last_reported: Option<(Bytes, i64)>,
+    cache: Option<Arc<LeaderCache>>,
+    /// The revision at which the previous leader's key was deleted.
+    deleted_at: i64,
 }
 
 impl<C: Channel> Observation<C> {
+    /// Shares searches with other observations, which must be of the same election in the same
+    /// cluster. They wait for a search in progress, so after cancelling [`Observation::next`], call
+    /// it again or drop the observation.
+    #[must_use]
+    pub fn with_cache(self, cache: Arc<LeaderCache>) -> Self {
+        Self { cache: Some(cache), ..self }
+    }
+
     /// Returns the next leader, or the next value of the current one. Waits while there is no
     /// leader. Cancel safe.
     ///
@@ -211,8 +281,14 @@ impl<C: Channel> Observation<C> {
     async fn read_leader(&mut self) -> Result<Option<LeaderResponse>, Error> {
         let start = || {
             let (client, candidates) = (self.client.clone(), self.candidates.clone());
+            let (cache, deleted_at) = (self.cache.clone(), self.deleted_at);
             async move {
-                let read = || leader_of(&client, &candidates);
+                let read = || async {
+                    match &cache {
+                        Some(cache) => cache.read(&client, &candidates, deleted_at).await,
+                        None => leader_of(&client, &candidates).await,
+                    }
+                };
                 retry_transient(READ_RETRY_TIMEOUT, read).await
             }
         };
@@ -231,6 +307,7 @@ impl<C: Channel> Observation<C> {
     /// Handles a watch event. Returns the leader if the event is a put.
     fn handle_event(&mut self, header: pb::ResponseHeader, event: Event) -> Option<LeaderResponse> {
         let is_put = event.r#type() == EventType::Put;
+        let revision = event.kv.as_ref().map_or(header.revision, |kv| kv.mod_revision);
         let kv = event.kv.filter(|_| is_put);
         match kv {
             Some(kv) => {
@@ -246,7 +323,7 @@ impl<C: Channel> Observation<C> {
             // The leader's key was deleted. Without a leader there are no keys, so the first event
             // is always a put.
             None => {
-                self.watch = None;
+                (self.watch, self.deleted_at) = (None, revision);
                 self.pending_events.clear();
                 None
             }

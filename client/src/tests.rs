@@ -73,6 +73,30 @@ async fn a_lock_that_its_session_acquired_again_is_not_released_by_the_first_tas
 }
 
 #[tokio::test]
+async fn observations_with_one_cache_never_report_a_former_leader() {
+    let (server, client) = start().await;
+    let cache = Arc::default();
+    let observe = || client.observe("office").with_cache(Arc::clone(&cache));
+    let value = |seen: revd_api::v3electionpb::LeaderResponse| seen.kv.unwrap().value;
+    for key in ["office/c", "office/b", "office/a"] {
+        client.put(key, key).await.unwrap();
+    }
+    let mut observations = [observe(), observe()];
+    for observation in &mut observations {
+        assert_eq!(value(observation.next().await.unwrap()), "office/c");
+    }
+    // The cache has the former leader, whose key is then missing or at the end of the queue.
+    client.delete("office/c").await.unwrap();
+    assert_eq!(value(observe().next().await.unwrap()), "office/b");
+    client.put("office/c", "again").await.unwrap();
+    assert_eq!(value(observe().next().await.unwrap()), "office/b");
+    for observation in &mut observations {
+        assert_eq!(value(observation.next().await.unwrap()), "office/b");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn an_election_has_one_leader_that_observers_see() {
     let (server, client) = start().await;
     let value = |seen: revd_api::v3electionpb::LeaderResponse| seen.kv.unwrap().value;

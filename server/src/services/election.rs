@@ -4,9 +4,14 @@
 //! The revision in the `LeaderKey` that `Campaign` returns increases with each new leader, so it
 //! can serve as a fencing token.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use revd_api::v3electionpb as pb;
-use revd_client::election::{self, Observation};
+use revd_client::election::{self, LeaderCache, Observation};
 use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,7 +20,7 @@ use super::wait_queues::{Access, WaitQueues, status};
 use crate::errors::{self, EtcdError};
 use crate::grpc::InternalChannel;
 use crate::grpc::call::Call;
-use crate::limits::Reservation;
+use crate::limits::{Reservation, turn};
 use crate::status::Status;
 
 /// How many copies of the largest record an observer may hold: one in its queue, one waiting to be
@@ -28,11 +33,41 @@ type ResponseItem = Result<pb::LeaderResponse, Status>;
 /// The handlers of the Election service.
 pub(crate) struct ElectionService {
     queues: WaitQueues,
+    observed: ObservedElections,
+}
+
+/// The cache and the number of observers of each election that has some, by name.
+type ObservedElections = Arc<Mutex<HashMap<Bytes, (Arc<LeaderCache>, usize)>>>;
+
+/// Keeps an election in [`ObservedElections`].
+struct Observer {
+    observed: ObservedElections,
+    name: Bytes,
+}
+
+impl Observer {
+    fn register(observed: &ObservedElections, name: &Bytes) -> (Self, Arc<LeaderCache>) {
+        let mut elections = observed.lock();
+        let (cache, observers) = elections.entry(name.clone()).or_default();
+        *observers += 1;
+        (Self { observed: Arc::clone(observed), name: name.clone() }, Arc::clone(cache))
+    }
+}
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        let mut elections = self.observed.lock();
+        let (_, observers) = elections.get_mut(&self.name).expect("this observer is counted");
+        *observers -= 1;
+        if *observers == 0 {
+            elections.remove(&self.name);
+        }
+    }
 }
 
 impl ElectionService {
-    pub(super) const fn new(queues: WaitQueues) -> Self {
-        Self { queues }
+    pub(super) fn new(queues: WaitQueues) -> Self {
+        Self { queues, observed: ObservedElections::default() }
     }
 
     pub(crate) async fn campaign(
@@ -81,9 +116,13 @@ impl ElectionService {
         let leader_loss = self.queues.context.admit_stream(&call)?;
         let name = &call.message.name;
         let observation = self.queues.client(&call, Access::Queue, name)?.observe(name);
+        // A slice would keep the whole request in memory.
+        let (observer, cache) = Observer::register(&self.observed, &Bytes::copy_from_slice(name));
+        let observation = observation.with_cache(cache);
         let (responses, stream) = mpsc::channel(1);
         let reservation = Reservation::new(&call.account);
-        tokio::spawn(boxed(async move {
+        tokio::spawn(boxed(turn::take_turns(async move {
+            let _observer = observer;
             tokio::select! {
                 biased;
                 () = responses.closed() => {}
@@ -91,7 +130,7 @@ impl ElectionService {
                 () = leader_loss => drop(responses.send(Err(EtcdError::NoLeader.into())).await),
                 () = send_observations(observation, reservation, &responses) => {}
             }
-        }));
+        })));
         Ok(ReceiverStream::new(stream))
     }
 
