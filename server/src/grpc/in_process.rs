@@ -23,7 +23,7 @@ use super::wire::escaped;
 use crate::auth::CallerIdentity;
 use crate::auth::IdentitySource;
 use crate::errors::EtcdError;
-use crate::limits::Account;
+use crate::limits::{Account, turn};
 use crate::status::Status;
 
 /// An error from the request body of an in-process call.
@@ -225,7 +225,7 @@ impl Future for Served {
         let steps = match first {
             Step::Begun if call.exchange.has_request_stream() => {
                 let (sender, steps) = mpsc::channel(BUFFERED_STEPS_MAX);
-                tokio::spawn(boxed(call.run(sender)));
+                tokio::spawn(boxed(turn::take_turns(call.run(sender))));
                 StepSource::Stream(steps)
             }
             Step::Failed(failure) => {
