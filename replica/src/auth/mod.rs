@@ -172,6 +172,12 @@ impl User {
         self.roles.iter().map(|role| &**role)
     }
 
+    /// The number of the user's roles.
+    #[must_use]
+    pub fn role_count(&self) -> usize {
+        self.roles.size()
+    }
+
     /// Whether the user has the role with this name.
     #[must_use]
     pub fn has_role(&self, role: &str) -> bool {

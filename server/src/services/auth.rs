@@ -12,7 +12,6 @@ use base64::prelude::BASE64_STANDARD;
 use revd_api::etcdserverpb as pb;
 use revd_api::revdpb;
 use revd_member::peer_rpc::entries;
-use revd_mvcc::internal::work;
 use revd_replica::auth::{Change, PasswordHash, ROOT, Secret};
 use revd_replica::entry::Tag;
 use revd_replica::{Caller, RaftCommand};
@@ -24,6 +23,8 @@ use crate::auth::TokenScope;
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::Call;
+use crate::grpc::exchange::EncodedResponse;
+use crate::grpc::work::UnaryResponse;
 use crate::limits::Account;
 use crate::status::{Code, Status};
 
@@ -107,19 +108,13 @@ impl AuthService {
     }
 }
 
-/// Runs `copy`, which returns a list of `count` items, on a blocking thread if that is long.
-async fn listed<T: Send + 'static>(
+/// Builds and encodes a response with a list of `count` items.
+async fn listed<A: UnaryResponse>(
     account: &Account,
     count: usize,
-    copy: impl Fn() -> Vec<T> + Send + 'static,
-) -> Result<Vec<T>, Status> {
-    blocking::read(account, move |_| {
-        Ok(work::allows(count).then(|| {
-            work::add(count);
-            copy()
-        }))
-    })
-    .await
+    build: impl FnOnce() -> A + Send + 'static,
+) -> Result<EncodedResponse, Status> {
+    blocking::sized(account, count, || build().send()).await
 }
 
 /// Decodes the base64 password hash that a client may send instead of a password.
@@ -221,29 +216,29 @@ impl AuthService {
     pub(crate) async fn user_get(
         &self,
         call: Call<pb::AuthUserGetRequest>,
-    ) -> Result<pb::AuthUserGetResponse, Status> {
+    ) -> Result<EncodedResponse, Status> {
         let requested = &call.message.name;
         let is_own =
             |caller: &Caller| matches!(caller, Caller::User { name, .. } if name == requested);
         self.admit_query(&call, is_own).await?;
         let auth = self.context.member.permissions().auth();
         let user = auth.user(requested).ok_or(EtcdError::UserNotFound)?.clone();
-        let count = user.roles().size_hint().0;
-        let copy = move || user.roles().map(str::to_owned).collect();
-        let roles = listed(&call.account, count, copy).await?;
-        Ok(pb::AuthUserGetResponse { header: self.header(), roles })
+        let (count, header) = (user.role_count(), self.header());
+        let roles = move || user.roles().map(str::to_owned).collect();
+        listed(&call.account, count, move || pb::AuthUserGetResponse { header, roles: roles() })
+            .await
     }
 
     pub(crate) async fn user_list(
         &self,
         call: Call<pb::AuthUserListRequest>,
-    ) -> Result<pb::AuthUserListResponse, Status> {
+    ) -> Result<EncodedResponse, Status> {
         self.admit_query(&call, |_| false).await?;
         let auth = self.context.member.permissions().auth();
-        let count = auth.users().len();
-        let copy = move || auth.users().map(str::to_owned).collect();
-        let users = listed(&call.account, count, copy).await?;
-        Ok(pb::AuthUserListResponse { header: self.header(), users })
+        let (count, header) = (auth.users().len(), self.header());
+        let users = move || auth.users().map(str::to_owned).collect();
+        listed(&call.account, count, move || pb::AuthUserListResponse { header, users: users() })
+            .await
     }
 
     pub(crate) async fn user_delete(
@@ -310,7 +305,7 @@ impl AuthService {
     pub(crate) async fn role_get(
         &self,
         call: Call<pb::AuthRoleGetRequest>,
-    ) -> Result<pb::AuthRoleGetResponse, Status> {
+    ) -> Result<EncodedResponse, Status> {
         let requested = &call.message.role;
         let is_own = |caller: &Caller| {
             let auth = self.context.member.permissions().auth();
@@ -320,25 +315,24 @@ impl AuthService {
         self.admit_query(&call, is_own).await?;
         let auth = self.context.member.permissions().auth();
         let role = auth.role(requested).ok_or(EtcdError::RoleNotFound)?.clone();
-        let perm = if requested == ROOT {
-            vec![root_permission()]
-        } else {
-            let count = role.permission_count();
-            listed(&call.account, count, move || role.permissions().to_vec()).await?
-        };
-        Ok(pb::AuthRoleGetResponse { header: self.header(), perm })
+        let (count, header) = (role.permission_count(), self.header());
+        if requested == ROOT {
+            return pb::AuthRoleGetResponse { header, perm: vec![root_permission()] }.send();
+        }
+        let perm = move || role.permissions().to_vec();
+        listed(&call.account, count, move || pb::AuthRoleGetResponse { header, perm: perm() }).await
     }
 
     pub(crate) async fn role_list(
         &self,
         call: Call<pb::AuthRoleListRequest>,
-    ) -> Result<pb::AuthRoleListResponse, Status> {
+    ) -> Result<EncodedResponse, Status> {
         self.admit_query(&call, |_| false).await?;
         let auth = self.context.member.permissions().auth();
-        let count = auth.roles().len();
-        let copy = move || auth.roles().map(str::to_owned).collect();
-        let roles = listed(&call.account, count, copy).await?;
-        Ok(pb::AuthRoleListResponse { header: self.header(), roles })
+        let (count, header) = (auth.roles().len(), self.header());
+        let roles = move || auth.roles().map(str::to_owned).collect();
+        listed(&call.account, count, move || pb::AuthRoleListResponse { header, roles: roles() })
+            .await
     }
 
     pub(crate) async fn role_delete(
