@@ -26,7 +26,7 @@ use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
 use crate::grpc::exchange::EncodedResponse;
 use crate::grpc::work::UnaryResponse;
-use crate::limits::{Account, ReadClass};
+use crate::limits::{Account, ReadClass, turn};
 use crate::status::Status;
 
 /// Method names for the audit log.
@@ -305,6 +305,11 @@ impl KeepAliveStream {
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Option<Renewal>> {
         if Pin::new(&mut self.leader_loss).poll(cx).is_ready() {
             return Poll::Ready(Some(Err(EtcdError::NoLeader.into())));
+        }
+        // Renewals do not wait in the thread's queue, so nothing else ends a turn that has many.
+        if turn::is_over() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
         if self.pending.is_none() {
             let Some(request) = ready!(Pin::new(&mut self.requests).poll_next(cx)?) else {

@@ -80,6 +80,11 @@ pub(crate) fn is_free() -> bool {
     spent() < FREE_UNITS
 }
 
+/// Whether even a step that needs no ticket must wait for the connection's next turn.
+pub(crate) fn is_over() -> bool {
+    spent() >= 2 * TURN_UNITS
+}
+
 /// A call's or a connection's place in the queue of its thread.
 #[derive(Debug, Default)]
 pub(crate) struct Ticket {
