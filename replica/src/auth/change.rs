@@ -158,10 +158,34 @@ impl Auth {
         let before = next.revision;
         next.revision += 1;
         let touched = next.change(change)?;
+        if self.may_restrict(change, &next) {
+            next.lineage = Arc::default();
+        }
         if touched.is_empty() && !matches!(change, Change::Disable if self.is_enabled) {
             next.revision = before;
         }
         Ok((next, touched))
+    }
+
+    /// Whether `change`, which has led to `next`, may have taken a permission from a user.
+    fn may_restrict(&self, change: &Change, next: &Self) -> bool {
+        match change {
+            Change::AddUser { .. }
+            | Change::SetPassword { .. }
+            | Change::GrantRole { .. }
+            | Change::AddRole { .. } => false,
+            // A grant may replace a wider permission for the same range.
+            Change::Grant { role, .. } => {
+                let count = |auth: &Self| auth.role(role).map(Role::permission_count);
+                count(next) == count(self)
+            }
+            Change::Enable { .. }
+            | Change::Disable
+            | Change::DeleteUser { .. }
+            | Change::RevokeRole { .. }
+            | Change::DeleteRole { .. }
+            | Change::Revoke { .. } => true,
+        }
     }
 
     fn change(&mut self, change: &Change) -> Result<Vec<ChangedRow>, Refused> {

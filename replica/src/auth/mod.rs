@@ -105,6 +105,8 @@ pub struct Auth {
     unsaved: Unsaved,
     role_index: RoleIndex,
     lease_checks: LeaseChecks,
+    /// Shared with the previous state if every request that it permitted is still permitted.
+    lineage: Arc<()>,
 }
 
 /// A user.
@@ -144,6 +146,7 @@ impl Default for Auth {
             unsaved: Unsaved::default(),
             role_index: RoleIndex::default(),
             lease_checks: LeaseChecks::default(),
+            lineage: Arc::default(),
         }
     }
 }

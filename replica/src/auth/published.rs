@@ -27,6 +27,9 @@ struct Shared {
     /// The key space revision at which the state took effect. Stored before `stamp`, so a reader
     /// that sees a stamp sees this revision or a later one.
     since: AtomicI64,
+    /// The number of changes that may have taken a permission away. Stored after `stamp`, so a
+    /// reader that sees a number gets that state or a later one from `pass`.
+    restrictions: AtomicU64,
     auth: RwLock<Arc<Auth>>,
     /// The tasks waiting for the next change, without duplicates.
     waiting: Mutex<Vec<Waker>>,
@@ -60,7 +63,8 @@ impl PublishedPermissions {
     pub(crate) fn new(auth: Arc<Auth>) -> Self {
         let stamp = AtomicU64::new(u64::from(auth.is_enabled()));
         let since = AtomicI64::new(auth.since);
-        Self(Arc::new(Shared { stamp, since, auth: RwLock::new(auth), waiting: Mutex::default() }))
+        let (restrictions, auth) = (AtomicU64::new(0), RwLock::new(auth));
+        Self(Arc::new(Shared { stamp, since, restrictions, auth, waiting: Mutex::default() }))
     }
 
     /// Publishes a new auth state. Must be called before the matching key space state is published:
@@ -70,6 +74,9 @@ impl PublishedPermissions {
         self.0.since.store(auth.since, Ordering::Relaxed);
         let changes = (self.0.stamp.load(Ordering::Relaxed) >> 1) + 1;
         self.0.stamp.store(changes << 1 | u64::from(auth.is_enabled()), Ordering::Release);
+        if !Arc::ptr_eq(&published.lineage, &auth.lineage) {
+            self.0.restrictions.fetch_add(1, Ordering::Release);
+        }
         *published = auth;
         drop(published);
         let waiting = std::mem::take(&mut *self.0.waiting.lock());
@@ -85,8 +92,24 @@ impl PublishedPermissions {
     /// Returns the [version](Self::version) once it differs from `seen`. `waker` is retained until
     /// then, so this is meant for a few long-lived tasks.
     pub fn poll_change(&self, seen: u64, waker: &Waker) -> Poll<u64> {
+        self.poll(&self.0.stamp, seen, waker)
+    }
+
+    /// Like [`Self::version`], but changes only if a user may have lost a permission, or
+    /// authentication was enabled or disabled.
+    #[must_use]
+    pub fn restrictions(&self) -> u64 {
+        self.0.restrictions.load(Ordering::Acquire)
+    }
+
+    /// Like [`Self::poll_change`], for [`Self::restrictions`].
+    pub fn poll_restriction(&self, seen: u64, waker: &Waker) -> Poll<u64> {
+        self.poll(&self.0.restrictions, seen, waker)
+    }
+
+    fn poll(&self, counter: &AtomicU64, seen: u64, waker: &Waker) -> Poll<u64> {
         let mut waiting = self.0.waiting.lock();
-        let version = self.version();
+        let version = counter.load(Ordering::Acquire);
         if version != seen {
             return Poll::Ready(version);
         }
@@ -134,10 +157,50 @@ impl PublishedPermissions {
 
 #[cfg(test)]
 mod tests {
+    use revd_api::authpb::Permission;
+    use revd_api::authpb::permission::Type;
+
+    use super::super::{Change, PasswordHash, ROOT, Secret};
     use super::*;
 
     fn auth_state(is_enabled: bool, since: i64) -> Arc<Auth> {
         Arc::new(Auth { is_enabled, since, ..Auth::default() })
+    }
+
+    #[test]
+    fn only_changes_that_can_take_a_permission_away_are_restrictions() {
+        let (name, user, role) = (|| ROOT.to_owned(), || "ada".to_owned(), || "cook".to_owned());
+        let add = |name| Change::AddUser { name, hash: PasswordHash::default(), no_password: true };
+        let grant = |kind: Type| {
+            let permission =
+                Permission { perm_type: kind.into(), key: "k".into(), range_end: "".into() };
+            Change::Grant { role: role(), permission }
+        };
+        let published = PublishedPermissions::new(Arc::default());
+        for (change, is_restriction) in [
+            (add(name()), false),
+            (Change::GrantRole { user: name(), role: name() }, false),
+            (Change::Enable { secret: Secret([1; 32]) }, true),
+            (add(user()), false),
+            (Change::SetPassword { name: user(), hash: PasswordHash::default() }, false),
+            (Change::AddRole { name: role() }, false),
+            (Change::GrantRole { user: user(), role: role() }, false),
+            (grant(Type::Readwrite), false),
+            (grant(Type::Write), true),
+            (Change::Revoke { role: role(), key: "k".into(), range_end: "".into() }, true),
+            (Change::RevokeRole { user: user(), role: role() }, true),
+            (Change::DeleteRole { name: role() }, true),
+            (Change::DeleteUser { name: user() }, true),
+            (Change::Disable, true),
+        ] {
+            let seen = published.restrictions();
+            published.publish(Arc::new(published.auth().after(&change).unwrap()));
+            let polled = published.poll_restriction(seen, Waker::noop());
+            assert_eq!(polled.is_ready(), is_restriction, "{change:?}");
+        }
+        let seen = published.restrictions();
+        published.publish(Arc::default());
+        assert_ne!(published.restrictions(), seen, "a snapshot can have any state");
     }
 
     #[test]

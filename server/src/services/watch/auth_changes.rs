@@ -1,5 +1,5 @@
-//! Wakes idle watch streams when users or permissions change, so that they cancel the watchers that
-//! are no longer authorized. A stream with events to send checks for changes itself.
+//! Wakes idle watch streams when a user may have lost a permission, so that they cancel the
+//! watchers that are no longer authorized. A stream with events to send checks that itself.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -28,10 +28,10 @@ impl AuthChanges {
     pub(super) fn start(permissions: &PublishedPermissions) -> Self {
         let (changed, mut task) = (Arc::new(Notify::new()), JoinSet::new());
         let (permissions, streams) = (permissions.clone(), Arc::clone(&changed));
-        let mut seen = permissions.version();
+        let mut seen = permissions.restrictions();
         task.spawn(boxed(async move {
             loop {
-                seen = poll_fn(|cx| permissions.poll_change(seen, cx.waker())).await;
+                seen = poll_fn(|cx| permissions.poll_restriction(seen, cx.waker())).await;
                 streams.notify_waiters();
                 tokio::time::sleep(WAKEUP_INTERVAL).await;
             }

@@ -4,8 +4,8 @@
 //! A watcher belongs to the user who created it, not to that user's token. It therefore survives
 //! token expiry and password changes, and is canceled when the user can no longer read its keys.
 //!
-//! A change of users or roles makes all watchers *unchecked*. Each is checked before its next
-//! response is sent, or when the stream's steps reach it, whichever comes first.
+//! A change that can take a permission away makes all watchers *unchecked*. Each is checked before
+//! its next response is sent, or when the stream's steps reach it, whichever comes first.
 
 use std::collections::{BTreeMap, VecDeque};
 
