@@ -161,16 +161,20 @@ impl KvService {
         account: &Account,
     ) -> Result<(RangeResponse, Option<RemainingRecords>), Status> {
         let started = Instant::now();
-        let done =
-            match blocking::inline(|attempt| try_range(&self.context, query, account, attempt)) {
-                Ok(done) => done,
-                Err(class) => {
-                    let (context, query, owned) =
-                        (self.context.clone(), query.clone(), account.clone());
-                    let read = move |attempt: &_| try_range(&context, &query, &owned, attempt);
-                    Box::pin(blocking::on_threads(account, class, read)).await
-                }
+        // The value of a `match` around the `await` would be stored in the future.
+        let done = 'done: {
+            let class = match blocking::inline(|it| try_range(&self.context, query, account, it)) {
+                Ok(done) => break 'done done,
+                Err(class) => class,
             };
+            let pending = {
+                let (context, query, owned) =
+                    (self.context.clone(), query.clone(), account.clone());
+                let read = move |attempt: &_| try_range(&context, &query, &owned, attempt);
+                Box::pin(blocking::on_threads(account, class, read))
+            };
+            pending.await
+        };
         self.context.member.durations().ranged(done.is_ok(), started.elapsed());
         done
     }
