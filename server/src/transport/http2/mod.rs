@@ -9,7 +9,7 @@
 //!
 //! One task serves all streams of the connection. It reads from the socket, polls each stream that
 //! is ready ([`wakers`]), and writes their responses in one batch. Streams pause while too much
-//! output is unsent, and [`turn`](crate::limits::turn) bounds the work of one poll.
+//! output is unsent, and [`turn`] bounds the work of one poll.
 //! [`limits`](crate::limits) lists all limits.
 
 #[cfg(feature = "fuzzing")]
@@ -43,7 +43,7 @@ use super::shutdown;
 use crate::errors;
 use crate::grpc::{Exchange, Failure, RequestHead, Step, escaped};
 use crate::limits;
-use crate::limits::turn::WriteTicket;
+use crate::limits::turn::{self, WriteTicket};
 use head::Head;
 use plain::{PlainStream, Wait};
 use reservation::{CALL_BYTES, MemoryReservation};
@@ -168,7 +168,15 @@ pub(crate) async fn serve(
         connection.graceful_shutdown();
         connection.run().await.map(|()| false)
     });
-    match ended.await {
+    let ended = ended.await;
+    // Each call may be a stream with many watchers.
+    for call in std::mem::take(&mut connection.calls).into_values() {
+        drop(call);
+        if !turn::is_free() {
+            yield_now().await;
+        }
+    }
+    match ended {
         Ok(true) => close_gracefully(connection.stream).await,
         Ok(false) => {}
         Err(error) => tracing::debug!(error = %error, "connection ended with an error"),
