@@ -102,25 +102,26 @@ impl KvService {
         Some(Box::pin(blocking::on_threads(account, class, move |attempt| load(&member, attempt))))
     }
 
-    /// Checks a write and loads its records. Returns a future if either continues on a thread.
+    /// Checks a write and loads its records. Returns `None` if both have succeeded at once.
     fn prepare<'a>(
         &self,
         account: &'a Account,
         caller: &CallerIdentity,
         command: &RaftCommand,
-    ) -> Result<Option<impl Future<Output = Result<(), Status>> + use<'a>>, Status> {
-        let (check, prefetch) =
-            (self.check(account, caller, command)?, self.prefetch(command, account));
-        Ok((check.is_some() || prefetch.is_some()).then(|| {
-            Box::pin(async move {
-                if let Some(check) = check {
-                    check.await?;
-                }
-                if let Some(prefetch) = prefetch {
-                    prefetch.await?;
-                }
-                Ok(())
-            })
+    ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
+        let check = self.check(account, caller, command);
+        let prefetch = if check.is_ok() { self.prefetch(command, account) } else { None };
+        if matches!((&check, &prefetch), (Ok(None), None)) {
+            return None;
+        }
+        Some(Box::pin(async move {
+            if let Some(check) = check? {
+                check.await?;
+            }
+            if let Some(prefetch) = prefetch {
+                prefetch.await?;
+            }
+            Ok(())
         }))
     }
 
@@ -336,8 +337,7 @@ impl KvService {
             let stats =
                 slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
             let (bytes, command) = (request.encoded_len(), RaftCommand::Put(convert::put(request)));
-            let pending = self.prepare(&account, &caller, &command)?;
-            if let Some(pending) = pending {
+            if let Some(pending) = self.prepare(&account, &caller, &command) {
                 pending.await?;
             }
             let charge = self.charge_apply(&account, &command)?;
@@ -407,8 +407,7 @@ impl KvService {
                     slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Txn", summary);
                 let (bytes, command) =
                     (request.encoded_len(), RaftCommand::Txn(convert::txn(request)));
-                let pending = self.prepare(&account, &caller, &command)?;
-                if let Some(pending) = pending {
+                if let Some(pending) = self.prepare(&account, &caller, &command) {
                     pending.await?;
                 }
                 match command {
