@@ -161,7 +161,7 @@ impl Store {
             range_end: delete.range_end.clone(),
             ..Range::default()
         };
-        // All writes wait for a large deletion, and an allocation per key takes a third of its time.
+        // All writes wait for a large deletion, so it does not allocate for each key.
         let (mut bytes, mut spans) = (Vec::new(), Vec::new());
         self.read_context().visit(&range, pending.main as u64, &mut |key, _| {
             spans.push(bytes.len()..bytes.len() + key.len());

@@ -94,7 +94,10 @@ pub(crate) struct Ticket {
     arrival: Option<NonZeroU64>,
     /// The round in which it was admitted, and the work that it may still do in that round.
     round: u32,
-    units_left: u32,
+    units_left: u16,
+    /// It has found a slice over although it was first in the queue, so its next step is admitted
+    /// anyway. Otherwise a task that always runs after the others of a round would starve.
+    is_overdue: bool,
 }
 
 impl Ticket {
@@ -118,7 +121,7 @@ impl Ticket {
         let units = 1 + work::done() - began;
         self.time += units;
         self.units_left = match polled {
-            Poll::Ready(_) => u64::from(self.units_left).saturating_sub(units) as u32,
+            Poll::Ready(_) => u64::from(self.units_left).saturating_sub(units) as u16,
             Poll::Pending => 0,
         };
         polled

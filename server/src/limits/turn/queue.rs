@@ -128,15 +128,18 @@ impl Queue {
                 self.waiting.is_empty()
             }
         };
-        if is_next && has_turn && self.is_in_slice() {
+        if is_next && has_turn && (self.is_in_slice() || ticket.is_overdue) {
+            ticket.is_overdue = false;
             self.admitted += usize::from(ticket.arrival.take().is_some());
             self.virtual_time = self.virtual_time.max(ticket.time);
-            (ticket.round, ticket.units_left) = (self.round, QUANTUM_UNITS as u32);
+            (ticket.round, ticket.units_left) = (self.round, QUANTUM_UNITS as u16);
             return true;
         }
+        let was_woken = is_next && ticket.arrival.is_some();
         let arrive = || NonZeroU64::MIN.saturating_add(ARRIVALS.fetch_add(1, Relaxed));
         let place = (ticket.time, *ticket.arrival.get_or_insert_with(arrive));
         self.waiting.entry(place).or_insert_with(|| waker.clone()).clone_from(waker);
+        ticket.is_overdue |= was_woken && self.waiting.keys().next() == Some(&place);
         self.server.take().into_iter().for_each(Waker::wake);
         false
     }

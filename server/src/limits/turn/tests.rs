@@ -63,21 +63,37 @@ fn a_request_waits_for_a_few_steps_however_many_connections_have_a_backlog() {
     });
 }
 
+/// Takes short steps beside a backlog, and returns the number of that backlog's steps for which the
+/// last five have waited.
+async fn occasional_steps() -> u64 {
+    let steps = backlog(20);
+    let (mut ticket, own) = (Ticket::default(), AtomicU64::new(0));
+    // This one arrives with the others, and waits for the first step of each.
+    tokio::task::yield_now().await;
+    long_step(&mut ticket, 1, &own).await;
+    let before = steps.load(Relaxed);
+    assert!(before >= 20, "{before} steps");
+    for _ in 0..5 {
+        ticket.units_left = 0;
+        long_step(&mut ticket, 1, &own).await;
+    }
+    steps.load(Relaxed) - before
+}
+
 #[test]
 fn an_occasional_step_goes_before_a_backlog_that_has_had_its_share() {
     on_a_thread_with_a_queue(async {
-        let steps = backlog(20);
-        let (mut ticket, own) = (Ticket::default(), AtomicU64::new(0));
-        // This one arrives with the others, and waits for the first step of each.
-        tokio::task::yield_now().await;
-        long_step(&mut ticket, 1, &own).await;
-        let before = steps.load(Relaxed);
-        for _ in 0..5 {
-            ticket.units_left = 0;
-            long_step(&mut ticket, 1, &own).await;
-        }
-        let waited = steps.load(Relaxed) - before;
-        assert!(before >= 20 && waited <= 5, "{before} steps, and then {waited}");
+        let waited = tokio::spawn(occasional_steps()).await.unwrap();
+        assert!(waited <= 5, "{waited} steps");
+    });
+}
+
+/// A runtime polls its main future after all tasks that were woken with it.
+#[test]
+fn a_task_that_runs_last_in_each_round_does_not_starve() {
+    on_a_thread_with_a_queue(async {
+        let waited = occasional_steps().await;
+        assert!(waited <= 15, "{waited} steps");
     });
 }
 
