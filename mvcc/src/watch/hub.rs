@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 
 use parking_lot::MutexGuard;
@@ -12,7 +12,7 @@ use parking_lot::MutexGuard;
 use super::event::{Event, RevisionEvents};
 use super::history::History;
 use super::listing::Listings;
-use super::mailbox::{Hit, Mailbox};
+use super::mailbox::{Hit, Mailbox, Totals};
 use super::request::{Watch, WatchOptions};
 use super::stream::WatchStream;
 use super::subscribers::{Subscriber, Subscribers};
@@ -65,7 +65,8 @@ pub(super) struct HubState {
     pub(super) published: i64,
     /// The last skipped revision. It is above `published` while the writer visits its changes.
     skipped: i64,
-    /// The synced watchers. The others cost the writer nothing.
+    /// The synced watchers, and those that have just fallen behind. The others cost the writer
+    /// nothing.
     subscribers: Subscribers,
     /// The number of all watchers.
     watchers: usize,
@@ -74,8 +75,7 @@ pub(super) struct HubState {
     serial: u64,
     /// The number of live events that were put into queues.
     events: u64,
-    /// The number of responses with live events in the queues.
-    waiting: Arc<AtomicUsize>,
+    totals: Totals,
     /// The store was dropped.
     is_closed: bool,
 }
@@ -132,7 +132,7 @@ impl Hub {
             streams: BTreeMap::new(),
             serial: 0,
             events: 0,
-            waiting: Arc::default(),
+            totals: Totals::default(),
             is_closed: false,
         };
         Hub { shared: Arc::new(Mutex::new(hub)) }
@@ -149,7 +149,7 @@ impl Hub {
         }
         let mut hub = self.lock();
         let serial = hub.next_serial();
-        let mailbox = Arc::new(Mailbox::new(serial, options.clone(), Arc::clone(&hub.waiting)));
+        let mailbox = Arc::new(Mailbox::new(serial, options.clone(), hub.totals.clone()));
         if hub.is_closed {
             // No task waits for the new stream yet.
             let _ = mailbox.lock().close();
@@ -173,9 +173,9 @@ impl Hub {
         HubStats {
             streams: hub.streams.len(),
             watchers: hub.watchers,
-            behind: hub.watchers - hub.subscribers.len(),
+            behind: hub.totals.unsynced.load(Relaxed),
             events: hub.events,
-            waiting: hub.waiting.load(Relaxed),
+            waiting: hub.totals.live.load(Relaxed),
         }
     }
 
@@ -248,9 +248,8 @@ impl Hub {
                 let mut state = mailbox.lock();
                 let handles: Vec<WatcherHandle> = state.watchers.handles(i64::MIN).collect();
                 for handle in handles {
-                    if state.unsync(handle, before + 1).is_some() {
-                        wakers.extend(state.take_reader());
-                    }
+                    wakers.extend(state.unsync(handle, before + 1));
+                    state.watchers.unsubscribe(handle);
                 }
             }
         }
@@ -314,12 +313,14 @@ impl HubState {
         next: i64,
     ) {
         let Some(watcher) = watchers.get(handle) else { return };
-        assert!(watcher.subscription().is_none(), "watcher {} is synced already", watcher.id);
-        // A new number puts the subscriber at the end of its list, which shifts no other.
-        let serial = self.next_serial();
-        let subscriber = Subscriber { mailbox: Arc::clone(mailbox), handle, serial };
-        self.subscribers.insert(&watcher.topic, subscriber);
-        watchers.set_state(handle, next, Some(serial));
+        let serial = watcher.subscription().unwrap_or_else(|| {
+            // A new number puts the subscriber at the end of its list, which shifts no other.
+            let serial = self.next_serial();
+            let subscriber = Subscriber { mailbox: Arc::clone(mailbox), handle, serial };
+            self.subscribers.insert(&watcher.topic, subscriber);
+            serial
+        });
+        watchers.sync(handle, next, serial, self.published);
     }
 
     /// Offers the changes of one revision to every stream with a watcher for them. Returns false,
@@ -376,8 +377,8 @@ impl HubState {
         for change in changes {
             self.subscribers.visit(change, &mut |subscriber| {
                 let mut state = subscriber.mailbox.lock();
-                ended.extend(state.unsync(subscriber.handle, change.kv.mod_revision));
-                wakers.extend(state.take_reader());
+                wakers.extend(state.unsync(subscriber.handle, change.kv.mod_revision));
+                ended.extend(state.watchers.unsubscribe(subscriber.handle));
             });
             ended.drain(..).for_each(|(topic, serial)| self.subscribers.remove(&topic, serial));
         }

@@ -10,8 +10,8 @@
 //! allows it. The revision is queued for all of the stream's watchers that want it, so the queue
 //! exceeds its limit by at most one response per watcher.
 //!
-//! If a revision is not queued, the watchers that want it become *unsynced*, and leave the hub's
-//! index. Each remembers the revision from which it must continue. A marker in the queue, after
+//! If a revision is not queued, the watchers that want it become *unsynced*, and soon leave the
+//! hub's index. Each remembers the revision from which it must continue. A marker in the queue, after
 //! everything queued earlier, tells the task that reads the stream to fetch those watchers' events
 //! from the store's history.
 //!
@@ -47,16 +47,20 @@ use parking_lot::MutexGuard;
 use super::budget::QueueBudget;
 use super::event::RevisionEvents;
 use super::request::{WatchOptions, WatchResponse};
-use super::topic::Topic;
-use super::watchers::{WatcherHandle, WatcherSet};
+use super::watchers::{Ended, WatcherHandle, WatcherSet};
 use crate::lock::Mutex;
 use crate::planted::{Bug, planted};
 
 /// The number of watchers that one step of a round of periodic progress notifications visits.
 const PROGRESS_WATCHERS_MAX: usize = 1024;
 
-/// The entry in the hub's index of a watcher that has become unsynced: its topic and serial number.
-pub(super) type Ended = (Topic, u64);
+/// Sums over all streams of a hub, so that its statistics visit none.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Totals {
+    /// The responses in the `Live` items of the queues.
+    pub(super) live: Arc<AtomicUsize>,
+    pub(super) unsynced: Arc<AtomicUsize>,
+}
 
 /// A watcher that wants an event of a [`RevisionEvents`].
 #[derive(Debug, Clone, Copy)]
@@ -74,13 +78,13 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn new(serial: u64, options: WatchOptions, all_live: Arc<AtomicUsize>) -> Mailbox {
+    pub(super) fn new(serial: u64, options: WatchOptions, totals: Totals) -> Mailbox {
         let state = State {
             options,
-            watchers: WatcherSet::default(),
+            watchers: WatcherSet::new(totals.unsynced),
             queue: VecDeque::new(),
             live: 0,
-            all_live,
+            all_live: totals.live,
             live_bytes: 0,
             budget: None,
             replies: 0,
@@ -282,20 +286,10 @@ impl State {
         self.queue.extend(rest.map(Item::MoreProgress));
     }
 
-    /// Makes a synced watcher unsynced from revision `next` on. The caller must remove it from the
-    /// hub's index, and call [`State::take_reader`].
-    pub(super) fn unsync(&mut self, handle: WatcherHandle, next: i64) -> Option<Ended> {
-        let watcher = self.watchers.get(handle)?;
-        let ended = (watcher.topic.clone(), watcher.subscription()?);
-        self.watchers.set_state(handle, next, None);
-        self.queue.push_back(Item::Unsynced(handle));
-        Some(ended)
-    }
-
-    /// The waker to call after releasing the locks, because the queue has a new item.
+    /// Makes a watcher unsynced from revision `next` on, unless it is already.
     #[must_use]
-    pub(super) fn take_reader(&mut self) -> Option<Waker> {
-        self.reader.take()
+    pub(super) fn unsync(&mut self, handle: WatcherHandle, next: i64) -> Option<Waker> {
+        if self.watchers.unsync(handle, next) { self.push_unsynced(handle) } else { None }
     }
 
     /// Queues the marker from which an unsynced watcher reads the history.
@@ -306,7 +300,8 @@ impl State {
     }
 
     /// Queues one revision for this stream's watchers that want it, or marks them unsynced if the
-    /// queue is full, and adds them to `ended`. `hits` are sorted by watcher, then by event.
+    /// queue is full. `hits` are sorted by watcher, then by event. The caller removes `ended` from
+    /// the hub's index.
     #[must_use]
     pub(super) fn offer(
         &mut self,
@@ -322,6 +317,10 @@ impl State {
         for hits in hits.chunk_by(|a, b| a.handle == b.handle) {
             let handle = hits[0].handle;
             let Some(watcher) = self.watchers.get(handle) else { continue };
+            if !watcher.is_synced() {
+                ended.extend(self.watchers.miss(handle));
+                continue;
+            }
             if published.main < watcher.next() {
                 continue;
             }
@@ -335,7 +334,8 @@ impl State {
                     event_indexes: EventIndexes::new(hits),
                 });
             } else if !planted(Bug::DropWhenQueueIsFull) {
-                ended.extend(self.unsync(handle, published.main));
+                self.watchers.unsync(handle, published.main);
+                self.queue.push_back(Item::Unsynced(handle));
             }
         }
         if !deliveries.is_empty() {

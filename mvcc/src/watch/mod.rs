@@ -16,8 +16,8 @@
 //!
 //! The design has four principles:
 //! - **Backpressure never reaches the writer.** If a stream's queue is full, or a batch is too
-//!   large, the watchers become unsynced and leave the writer's index. They read the history later,
-//!   on their own thread.
+//!   large, the watchers become unsynced, and soon leave the writer's index. They read the history
+//!   later, on their own thread.
 //! - **Catching up costs a watcher's events**, and not the length of the history (`catch_up`).
 //! - **A live event is encoded once.** All watchers share its bytes, in one encoding with `prev_kv`
 //!   and one without. Watch coalescing ([`WatchStream::poll_coalesced`]) also merges identical

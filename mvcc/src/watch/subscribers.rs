@@ -1,4 +1,4 @@
-//! The hub's index of the synced watchers: it finds those that want a change, and visits no other.
+//! The hub's index of watchers: it finds those that want a change, and visits no other.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::watchers::WatcherHandle;
 use crate::events::Change;
 use crate::work;
 
-/// A synced watcher from the writer's point of view.
+/// A watcher from the writer's point of view.
 #[derive(Debug)]
 pub(super) struct Subscriber {
     pub(super) mailbox: Arc<Mailbox>,

@@ -1,6 +1,8 @@
 //! The set of watchers on one stream, addressable by watch id and by internal handle.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::request::Watch;
 use super::topic::Topic;
@@ -9,7 +11,14 @@ use crate::planted::{Bug, planted};
 /// Some clients never cancel a watcher that compaction has ended, so older ids are released.
 const RESERVED_IDS_MAX: usize = 1024;
 
-/// One watcher. Only its last three fields change.
+/// An unsynced watcher leaves the hub's index after this many revisions. A stream that keeps up
+/// overall often falls behind by fewer, and visiting those costs less than leaving and returning.
+const MISSED_REVISIONS_MAX: u8 = 16;
+
+/// The entry in the hub's index that a watcher has given up: its topic and serial number.
+pub(super) type Ended = (Topic, u64);
+
+/// One watcher. Only its last four fields change.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) id: i64,
@@ -22,7 +31,10 @@ pub(super) struct Watcher {
     /// The watcher needs no event below this revision. Later ones may be queued already, or have
     /// been read by its group.
     next: i64,
-    /// Its serial number in the hub's index. `None` while it is unsynced, and reads the history.
+    /// `None` while it is synced. Otherwise it reads the history, and this counts the revisions
+    /// that the hub has offered in vain.
+    missed: Option<u8>,
+    /// Its serial number in the hub's index. A synced watcher has one.
     subscription: Option<u64>,
     /// The watcher has had no event since the last progress interval.
     is_quiet: bool,
@@ -40,6 +52,7 @@ impl Watcher {
             progress_notify,
             start_revision,
             next,
+            missed: Some(0),
             subscription: None,
             is_quiet: true,
         }
@@ -49,14 +62,18 @@ impl Watcher {
         self.next
     }
 
+    pub(super) fn is_synced(&self) -> bool {
+        self.missed.is_none()
+    }
+
     pub(super) fn subscription(&self) -> Option<u64> {
         self.subscription
     }
 
-    /// The lowest revision of the hub that can be reported as this watcher's progress. A synced
-    /// watcher may have read the history past the hub's revision, which would be stale progress.
+    /// The lowest revision of the hub that can be reported as progress while it is synced. It may
+    /// have read the history past the hub's revision, which would be stale progress.
     fn progress_min(&self) -> i64 {
-        self.subscription.map_or(i64::MAX, |_| self.start_revision.max(self.next - 1))
+        self.start_revision.max(self.next - 1)
     }
 }
 
@@ -94,9 +111,12 @@ pub(super) struct WatcherSet {
     ids: BTreeMap<i64, IdState>,
     slots: Vec<Option<(u64, Watcher)>>,
     free: Vec<u32>,
-    /// [`Watcher::progress_min`] and the slot of each watcher, so that a progress request visits
-    /// none.
-    progress_minima: BTreeSet<(i64, u32)>,
+    /// The number of unsynced watchers, in this stream and in all streams of the hub.
+    unsynced: usize,
+    all_unsynced: Arc<AtomicUsize>,
+    /// [`Watcher::progress_min`] and the slot of the watchers that were ahead of the hub when they
+    /// became synced. So a progress request visits no watcher.
+    ahead: BTreeSet<(i64, u32)>,
     /// The ids that were most recently reserved, oldest first.
     reserved: VecDeque<i64>,
     /// The next id to try when the stream assigns one. It never decreases.
@@ -104,8 +124,12 @@ pub(super) struct WatcherSet {
 }
 
 impl WatcherSet {
+    pub(super) fn new(all_unsynced: Arc<AtomicUsize>) -> Self {
+        Self { all_unsynced, ..Self::default() }
+    }
+
     pub(super) fn len(&self) -> usize {
-        self.progress_minima.len()
+        self.slots.len() - self.free.len()
     }
 
     pub(super) fn is_in_use(&self, id: i64) -> bool {
@@ -137,20 +161,50 @@ impl WatcherSet {
         })
     }
 
-    /// Makes a watcher synced or, without a `subscription`, unsynced. It needs no event below
-    /// `next`.
-    pub(super) fn set_state(
-        &mut self,
-        handle: WatcherHandle,
-        next: i64,
-        subscription: Option<u64>,
-    ) {
+    /// Makes an unsynced watcher synced from revision `next` on, when the hub is at `published`.
+    pub(super) fn sync(&mut self, handle: WatcherHandle, next: i64, serial: u64, published: i64) {
         let Some(watcher) = self.get_mut(handle) else { return };
-        let before = watcher.progress_min();
-        (watcher.next, watcher.subscription) = (watcher.next.max(next), subscription);
-        let after = watcher.progress_min();
-        self.progress_minima.remove(&(before, handle.slot));
-        self.progress_minima.insert((after, handle.slot));
+        assert!(!watcher.is_synced(), "watcher {} is synced already", watcher.id);
+        (watcher.next, watcher.missed, watcher.subscription) = (next, None, Some(serial));
+        let progress_min = watcher.progress_min();
+        if progress_min > published {
+            self.ahead.insert((progress_min, handle.slot));
+        }
+        self.count_unsynced(false);
+    }
+
+    /// Makes a watcher unsynced from revision `next` on. Returns whether it was synced.
+    pub(super) fn unsync(&mut self, handle: WatcherHandle, next: i64) -> bool {
+        let Some(watcher) = self.get_mut(handle).filter(|it| it.is_synced()) else { return false };
+        let progress_min = watcher.progress_min();
+        (watcher.next, watcher.missed) = (watcher.next.max(next), Some(0));
+        self.ahead.remove(&(progress_min, handle.slot));
+        self.count_unsynced(true);
+        true
+    }
+
+    /// Counts a revision that an unsynced watcher was offered. After too many, it unsubscribes.
+    pub(super) fn miss(&mut self, handle: WatcherHandle) -> Option<Ended> {
+        let missed = self.get_mut(handle)?.missed.as_mut()?;
+        *missed += 1;
+        if *missed < MISSED_REVISIONS_MAX { None } else { self.unsubscribe(handle) }
+    }
+
+    /// Gives up the entry of an unsynced watcher, which the caller removes from the hub's index.
+    pub(super) fn unsubscribe(&mut self, handle: WatcherHandle) -> Option<Ended> {
+        let watcher = self.get_mut(handle)?;
+        assert!(!watcher.is_synced(), "watcher {} would miss events", watcher.id);
+        watcher.subscription.take().map(|serial| (watcher.topic.clone(), serial))
+    }
+
+    fn count_unsynced(&mut self, is_added: bool) {
+        if is_added {
+            self.unsynced += 1;
+            self.all_unsynced.fetch_add(1, Relaxed);
+        } else {
+            self.unsynced -= 1;
+            self.all_unsynced.fetch_sub(1, Relaxed);
+        }
     }
 
     /// Records that a watcher is sent events.
@@ -166,15 +220,14 @@ impl WatcherSet {
     pub(super) fn end_interval(&mut self, handle: WatcherHandle, published: i64) -> Option<i64> {
         let watcher = self.get_mut(handle)?;
         let was_quiet = std::mem::replace(&mut watcher.is_quiet, true);
-        let is_due = watcher.progress_notify && was_quiet && watcher.progress_min() <= published;
-        is_due.then_some(watcher.id)
+        let has_seen = watcher.is_synced() && watcher.progress_min() <= published;
+        (watcher.progress_notify && was_quiet && has_seen).then_some(watcher.id)
     }
 
     /// True if there are watchers, and all of them were offered everything up to `published`.
     pub(super) fn have_all_seen(&self, published: i64) -> bool {
-        self.progress_minima.last().is_some_and(|(revision, _)| {
-            *revision <= published || planted(Bug::ProgressWhileBehind)
-        })
+        let have_seen = self.unsynced == 0 && self.ahead.last().is_none_or(|it| it.0 <= published);
+        self.len() > 0 && (have_seen || planted(Bug::ProgressWhileBehind))
     }
 
     /// Chooses an unused id, counting up from 0.
@@ -186,6 +239,7 @@ impl WatcherSet {
         self.next_id - 1
     }
 
+    /// Adds a new watcher, which is unsynced.
     pub(super) fn insert(&mut self, serial: u64, watcher: Watcher) -> WatcherHandle {
         let id = watcher.id;
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -193,7 +247,7 @@ impl WatcherSet {
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 watchers fit in memory")
         });
         let handle = WatcherHandle { slot, serial };
-        self.progress_minima.insert((watcher.progress_min(), slot));
+        self.count_unsynced(true);
         self.slots[slot as usize] = Some((serial, watcher));
         let before = self.ids.insert(id, IdState::Watching(handle));
         assert!(before.is_none(), "watch id {id} was already in use: {before:?}");
@@ -227,7 +281,10 @@ impl WatcherSet {
         self.get(handle)?;
         self.free.push(handle.slot);
         let (_, watcher) = self.slots[handle.slot as usize].take()?;
-        self.progress_minima.remove(&(watcher.progress_min(), handle.slot));
+        match watcher.is_synced() {
+            true => _ = self.ahead.remove(&(watcher.progress_min(), handle.slot)),
+            false => self.count_unsynced(false),
+        }
         Some(watcher)
     }
 }
