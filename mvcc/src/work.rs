@@ -1,11 +1,11 @@
 //! Counts each thread's work, so that a thread that serves many clients can bound its turns.
 //!
 //! One *unit* is a visit to one key, record, event, watcher or permission, or a copy of
-//! [`UNIT_BYTES`]. It takes between 10 and 500 ns. Unlike time, the count is the same on every
-//! machine and under any load, so tests can assert on it. No stored state depends on it.
+//! [`UNIT_BYTES`]. Unlike time, the count is the same on every machine and under any load, so tests
+//! can assert on it. No stored state depends on it.
 //!
 //! A read that cannot be interrupted and resumed runs [`limited`]. If it reaches the limit, it
-//! stops, and its caller repeats it on a thread where it delays no one.
+//! stops, and its caller repeats it on a thread where it delays no other client.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -30,7 +30,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Calls {
     /// The longest wait, also for a failed call.
     pub slowest: Duration,
-    /// The number of calls that have failed or were still unanswered at the end.
+    /// The number of calls that have failed or still had no response at the end.
     pub failed: u64,
 }
 
