@@ -11,9 +11,9 @@
 //! exceeds its limit by at most one response per watcher.
 //!
 //! If a revision is not queued, the watchers that want it become *unsynced*, and soon leave the
-//! hub's index. Each remembers the revision from which it must continue. A marker in the queue, after
-//! everything queued earlier, tells the task that reads the stream to fetch those watchers' events
-//! from the store's history.
+//! hub's index. Each remembers the revision from which it must continue. A marker in the queue,
+//! after everything queued earlier, tells the task that reads the stream to fetch those watchers'
+//! events from the store's history. The same happens for a revision that the hub skips.
 //!
 //! # Coalescing
 //!
@@ -31,8 +31,8 @@
 //! ```
 //!
 //! A watcher becomes synced under the hub's lock. Suppose it has read the history up to revision
-//! `R`. If the hub has not distributed a revision after `R`, the watcher becomes synced, and will
-//! be offered every later revision. Otherwise it stays unsynced and continues reading. A revision
+//! `R`. If the hub has not begun a revision after `R`, the watcher becomes synced, and will be
+//! offered every later revision. Otherwise it stays unsynced and continues reading. A revision
 //! below the next one that the watcher expects (`next`) is never queued, because the watcher may
 //! have read it from the history before the hub distributed it. So no revision is missed or
 //! repeated.
