@@ -38,7 +38,7 @@ impl Bug {
 
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
-const PLANTED: [(Bug, u64, &str); 49] = [
+const PLANTED: [(Bug, u64, &str); 51] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 100, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
