@@ -9,7 +9,7 @@
 //! | events queued for watch streams | half of the connection's memory | the watchers catch up from the stored history instead |
 //! | error texts, metric labels, keys in log lines | 2 KiB, 64 bytes, 256 bytes | truncated |
 //! | a waiting `Lock` or `Campaign` call | charged 33 KiB of the connection's memory | RESOURCE_EXHAUSTED |
-//! | concurrent medium or long reads, of each [`ReadClass`] | two per CPU in total, one per CPU for each connection | further reads wait, in a queue that is fair to clients |
+//! | concurrent medium or long reads, of each class | two per CPU in total, one per CPU for each connection | further reads wait, in a queue that is fair to clients |
 //! | writes in flight | a window that adapts to the clients (`fairness`) | further writes wait, in a queue that is fair to clients |
 //! | responses that the client does not read | 256 KiB beyond the connection's memory | the connection is closed |
 //! | open calls per connection | `--max-concurrent-streams`, if set | REFUSED_STREAM |
@@ -23,7 +23,7 @@
 //! | time to send a large response | [`LARGE_RESPONSE_TIMEOUT`] | INTERNAL |
 //! | time to send a backup | [`LARGE_RESPONSE_TIMEOUT`], plus 1 s per [`BACKUP_RATE`] bytes | DEADLINE_EXCEEDED |
 //! | request bytes not yet consumed | [`STREAM_WINDOW`], [`CONNECTION_WINDOW`] | flow control |
-//! | work of one turn of a connection | see [`turn`] | its further steps wait in a fair queue |
+//! | work of one turn of a connection | 32,768 units (`turn`) | its further steps wait in a fair queue |
 //! | size of one socket read | [`READ_BYTES_MAX`] | the task yields to other connections |
 //! | unsent PING and SETTINGS acknowledgements, and resets | [`OWED_FRAMES`] | reading pauses |
 //! | client pings sooner than `--grpc-keepalive-min-time` | 2 | GOAWAY |
