@@ -1,6 +1,6 @@
 //! The kinds of reads on blocking threads, by their cost.
 
-use super::long_reads_max;
+use super::{long_reads_max, turn};
 
 /// The maximum number of short reads of one connection that wait for the disk at a time. That is
 /// enough to keep an SSD busy.
@@ -35,7 +35,8 @@ impl ReadClass {
     /// The work after which a read is repeated in a longer class.
     pub(crate) const fn units_max(self) -> usize {
         match self {
-            Self::ShortCold => Self::SHORT_UNITS,
+            // It repeats any read that a step allows, which must not end sooner for being cold.
+            Self::ShortCold => turn::STEP_UNITS,
             Self::MediumCached | Self::MediumCold => MEDIUM_UNITS,
             Self::LongCached | Self::LongCold => usize::MAX,
         }
