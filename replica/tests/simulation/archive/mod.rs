@@ -215,9 +215,10 @@ fn planted_bugs_of_the_journal_are_found() {
         [JournalRevokeBeforeKeys, JournalSweepsBase, JournalSweepsChange, JournalForgetsNotes]
     {
         let run = |seed| revd_replica::with_bug(bug, || attempt::<ArchiveWorld>(seed, None, false));
-        // The other test shows that these seeds pass without a bug.
-        let failed = (0..RUNS / 10).find_map(|seed| run(seed).err());
+        let failed = (0..RUNS).find_map(|seed| run(seed).err());
         let failed = failed.unwrap_or_else(|| panic!("{bug:?} is not found"));
+        let is_sound = attempt::<ArchiveWorld>(failed.seed, None, false).is_ok();
+        assert!(is_sound, "seed {} fails without {bug:?} too", failed.seed);
         assert!(matches!(failed.what, What::Violation(_)), "{bug:?}: {failed}");
         println!("{bug:?}: seed {} {:.200}", failed.seed, failed.to_string());
     }
