@@ -188,6 +188,8 @@ async fn stalled(w: &World) {
         }
     })
     .await;
+    // A watcher leaves the writer's index once it has missed 16 revisions.
+    w.client.pipeline::<()>("KV/Put", (0..16).map(|n| put(key("/stalled/", n), 0))).await;
     w.repeat(async |n| w.client.call("KV/Put", put(key("/stalled/", n), 0)).await).await;
     close(w, streams).await;
 }
