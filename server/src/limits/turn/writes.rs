@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use revd_mvcc::internal::work;
 use tokio::io::AsyncWrite;
 
-use super::{TURN, TURN_UNITS, Ticket, spent};
+use super::{TURN, TURN_UNITS, Ticket, is_over, spent};
 
 /// A write of at most this size needs no ticket. It takes hardly longer than its system call.
 const FREE_BYTES_MAX: usize = 32 << 10;
@@ -50,7 +50,7 @@ impl WriteTicket {
         };
         // The output of an admitted step has waited already.
         let is_admitted = TURN.get().is_some_and(|turn| turn.is_admitted) && spent() < TURN_UNITS;
-        if is_admitted || (bytes <= FREE_BYTES_MAX && spent() < 2 * TURN_UNITS) {
+        if is_admitted || (bytes <= FREE_BYTES_MAX && !is_over()) {
             return write(cx);
         }
         self.0.poll(cx, write)
