@@ -271,6 +271,8 @@ pub enum RaftError {
 }
 
 pub(crate) const COMMITTED_CONFLICT: &str = "its entries conflict with committed entries";
+pub(crate) const UNCOMMITTED_CONFLICT: &str =
+    "its uncommitted entries conflict with committed entries, so it may be a deposed leader";
 
 fn name_leader(leader: Option<NodeId>) -> String {
     leader.map_or(String::new(), |id| format!("; member {id} is"))
@@ -295,7 +297,8 @@ impl RaftError {
     }
 
     /// Whether the leader's log contradicts entries that this member has committed. That happens if
-    /// the members run on copies of their data that were taken at different times.
+    /// the members run on copies of their data that were taken at different times. Delayed messages
+    /// and crashes never cause it.
     #[must_use]
     pub fn is_committed_conflict(&self) -> bool {
         matches!(self, Self::Malformed { what: COMMITTED_CONFLICT, .. })

@@ -99,6 +99,8 @@ pub enum Bug {
     SuspectWhileRecovering,
     /// Campaigns early before a committed configuration change is applied.
     SuspectBeforeChange,
+    /// Learns of a commit from a pre-vote in a later term, and stays in its own term.
+    CommitWithoutTerm,
 }
 
 #[cfg(feature = "planted-bugs")]

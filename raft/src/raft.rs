@@ -30,7 +30,8 @@ use crate::status::{PeerStatus, Stats, Status};
 ///
 /// Invariants, asserted where they could break:
 /// - `applied <= handed_out <= commit <= last`, and the first three never decrease;
-/// - committed entries are never truncated;
+/// - committed entries are never truncated, and the member learns of a commit only in the term of
+///   that commit or in a later one;
 /// - the term never decreases, and the member votes at most once per term;
 /// - no log entry has a later term than the member, and terms never decrease along the log;
 /// - entries that are not durable are in memory;
@@ -280,18 +281,17 @@ impl Raft {
         // pre-vote must be able to keep this member from adopting a later term.
         match &mut message.body {
             Rpc::PreVote { campaign, last, committed } => {
-                self.learn_committed(*committed);
+                self.learn_committed(term, *committed);
                 self.handle_pre_vote(from, *campaign, *last);
                 Ok(())
             }
             Rpc::PreVoteResponse { campaign, granted, committed } => {
-                self.learn_committed(*committed);
+                self.learn_committed(term, *committed);
                 self.handle_pre_vote_response(from, term, *campaign, *granted);
                 Ok(())
             }
             Rpc::Vote { last, committed, ignore_lease } => {
-                self.learn_committed(*committed);
-                self.handle_vote(from, term, *last, *ignore_lease);
+                self.handle_vote(from, term, *last, *committed, *ignore_lease);
                 Ok(())
             }
             body if term < self.hard_state.term => {
@@ -332,7 +332,7 @@ impl Raft {
                 Ok(())
             }
             Rpc::VoteResponse { granted, committed } => {
-                self.learn_committed(*committed);
+                self.learn_committed(self.hard_state.term, *committed);
                 self.handle_vote_response(from, *granted);
                 Ok(())
             }

@@ -310,6 +310,7 @@ impl Raft {
         from: NodeId,
         term: Term,
         last: Position,
+        committed: Position,
         ignore_lease: bool,
     ) {
         if term > self.hard_state.term {
@@ -317,15 +318,9 @@ impl Raft {
                 self.stats.messages_ignored += 1;
                 return;
             }
-            // Only granting a vote resets the election timer (figure 2). Otherwise candidates with
-            // shorter logs could keep postponing the campaign of the only member that can win.
-            let timer = (self.role != Role::Leader)
-                .then_some((self.election_elapsed, self.election_timeout));
-            self.become_follower(term, None);
-            if let Some(timer) = timer {
-                (self.election_elapsed, self.election_timeout) = timer;
-            }
+            self.adopt_term_of_candidate(term);
         }
+        self.learn_committed(term, committed);
         let vote = self.hard_state.vote;
         let can_vote = vote.is_none() || vote == Some(from);
         planted!(self, VoteTwice => can_vote = true);
@@ -345,6 +340,18 @@ impl Raft {
         }
     }
 
+    /// Becomes a follower in a later term, without a new election timeout. Only granting a vote
+    /// resets the timer (figure 2). Otherwise candidates with shorter logs could keep postponing
+    /// the campaign of the only member that can win.
+    fn adopt_term_of_candidate(&mut self, term: Term) {
+        let timer =
+            (self.role != Role::Leader).then_some((self.election_elapsed, self.election_timeout));
+        self.become_follower(term, None);
+        if let Some(timer) = timer {
+            (self.election_elapsed, self.election_timeout) = timer;
+        }
+    }
+
     pub(crate) fn send_vote_response(&mut self, candidate: NodeId, granted: bool) {
         let committed = self.committed(candidate);
         self.send(candidate, Rpc::VoteResponse { granted, committed });
@@ -355,17 +362,32 @@ impl Raft {
         self.log.position(self.advertised_commit(id)).unwrap_or_default()
     }
 
-    /// Learns from a peer that `committed` is committed. If this log contains that position, both
-    /// logs are identical up to it (section 5.3), so the local commit index can advance.
-    pub(crate) fn learn_committed(&mut self, committed: Position) {
+    /// Learns from a peer in `term` that `committed` is committed. If this log contains that
+    /// position, both logs are identical up to it (section 5.3), so the local commit index can
+    /// advance.
+    ///
+    /// The leader of an earlier term may lack these entries, so the member must stop following it:
+    /// it learns the commit together with the peer's term, or not at all. Ignoring every later term
+    /// would not do, because a pre-vote may be all that tells a learner of its promotion.
+    pub(crate) fn learn_committed(&mut self, term: Term, committed: Position) {
         let same = self.log.term(committed.index) == Some(committed.term);
-        if same && self.role != Role::Leader && self.install.is_none() {
-            self.commit_to(committed.index);
-            if self.role == Role::PreCandidate && self.has_unapplied_change() {
-                // The pre-vote used an outdated configuration. Retry once the change is applied.
-                self.become_follower(self.hard_state.term, None);
-                self.campaign_due = Some(false);
+        if !same || self.role == Role::Leader || self.install.is_some() {
+            return;
+        }
+        let was_pre_candidate = self.role == Role::PreCandidate;
+        let is_later = term > self.hard_state.term;
+        planted!(self, CommitWithoutTerm => is_later = false);
+        if is_later {
+            if committed.index <= self.commit || self.has_lease() {
+                return;
             }
+            self.adopt_term_of_candidate(term);
+        }
+        self.commit_to(committed.index);
+        if was_pre_candidate && self.has_unapplied_change() {
+            // The pre-vote used an outdated configuration. Retry once the change is applied.
+            self.become_follower(self.hard_state.term, None);
+            self.campaign_due = Some(false);
         }
     }
 

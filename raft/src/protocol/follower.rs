@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::configuration::ConfChange;
 use crate::entry::{Entry, EntryKind};
-use crate::error::{COMMITTED_CONFLICT, RaftError};
+use crate::error::{COMMITTED_CONFLICT, RaftError, UNCOMMITTED_CONFLICT};
 use crate::message::{ForwardedProposal, Rpc};
 use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
@@ -84,13 +84,11 @@ impl Raft {
         let agrees = is_committed || term == Some(previous.term);
         planted!(self, AcceptWithoutPrevious => agrees = previous.index <= self.log.last().index);
         let offset = match agrees {
-            _ if contradicts => Err(()),
+            _ if contradicts => Err(previous.index),
             true => self.first_new(entries),
             false => Ok(0),
         };
-        let Ok(offset) = offset else {
-            return Err(RaftError::Malformed { from, what: COMMITTED_CONFLICT });
-        };
+        let offset = offset.map_err(|index| self.conflict_error(from, index, commit))?;
         self.record_leader_contact(from);
         if self.install.is_some() {
             // The pending snapshot will replace the log, including anything appended now.
@@ -125,6 +123,19 @@ impl Raft {
         Ok(())
     }
 
+    /// The error for an append that contradicts the committed entry at `index`.
+    ///
+    /// That alone does not prove that the cluster has lost entries. A crash may have lost the term
+    /// in which this member learned of the commit, while a checkpoint kept the entry, and the
+    /// sender may be a deposed leader. It is proof if the sender has committed its own entry at
+    /// `index`, as a leader with a quorum soon does, or has created this member's.
+    fn conflict_error(&self, from: NodeId, index: Index, sender_commit: Index) -> RaftError {
+        let is_proven =
+            index <= sender_commit || self.log.term(self.commit) == Some(self.hard_state.term);
+        let what = if is_proven { COMMITTED_CONFLICT } else { UNCOMMITTED_CONFLICT };
+        RaftError::Malformed { from, what }
+    }
+
     /// Removes the entries from `first` on, which conflict with the leader's.
     fn truncate_log(&mut self, first: Index) {
         self.log.truncate(first);
@@ -148,8 +159,8 @@ impl Raft {
     }
 
     /// Returns the offset in `entries` of the first entry that this log lacks or has with a
-    /// different term. Fails if that entry conflicts with a committed one.
-    fn first_new(&self, entries: &[Entry]) -> Result<usize, ()> {
+    /// different term. Fails with that entry's index if it conflicts with a committed one.
+    fn first_new(&self, entries: &[Entry]) -> Result<usize, Index> {
         let last = self.log.last().index;
         let Some(first) = entries.first().map(|entry| entry.index) else { return Ok(0) };
         if first > last {
@@ -164,7 +175,7 @@ impl Raft {
         };
         let offset = entries.iter().position(differs).unwrap_or(entries.len());
         match entries.get(offset) {
-            Some(entry) if entry.index <= self.commit => Err(()),
+            Some(entry) if entry.index <= self.commit => Err(entry.index),
             _ => Ok(offset),
         }
     }

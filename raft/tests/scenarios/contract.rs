@@ -639,6 +639,21 @@ fn an_append_that_contradicts_a_committed_entry_is_rejected() {
     assert_eq!(raft.status().last, log[1].position());
 }
 
+/// A crash may lose the term in which a member has learned of a commit, and keep the checkpoint.
+#[test]
+fn a_leader_that_may_be_deposed_is_in_conflict_only_once_it_commits() {
+    let applied = entry(2, 1).position();
+    for (previous, entries) in [(entry(1, 1), vec![entry(2, 2)]), (entry(2, 2), Vec::new())] {
+        let mut raft = follower(config(), applied, &[entry(1, 1), entry(2, 1)]);
+        for (commit, is_conflict) in [(Index(1), false), (Index(2), true)] {
+            let (previous, entries) = (previous.position(), entries.clone());
+            let append = from_leader(2, Rpc::Append { previous, entries, commit });
+            assert_eq!(raft.handle(append).unwrap_err().is_committed_conflict(), is_conflict);
+            assert_eq!(raft.status().last, applied);
+        }
+    }
+}
+
 /// A removed member may hold the next change without knowing of its removal, and be elected.
 #[test]
 fn no_change_substitutes_for_the_seal() {
