@@ -15,6 +15,7 @@ use crate::output::Fetch;
 use crate::planted::invariant;
 
 #[derive(Clone, Debug)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct ApplyQueue {
     /// The last applied entry.
     applied: Index,

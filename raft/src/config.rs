@@ -6,6 +6,7 @@ use crate::number::NodeId;
 /// The settings of one member. Byte limits measure each entry with
 /// [`Entry::bytes`](crate::Entry::bytes).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 #[non_exhaustive]
 pub struct Config {
     /// This member's id, not 0.

@@ -20,6 +20,7 @@ pub enum EntryKind {
 
 /// One entry of the replicated log. Clones share the payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct Entry {
     /// The term of the leader that created the entry.
     pub term: Term,

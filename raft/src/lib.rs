@@ -178,6 +178,9 @@ mod terms;
 #[cfg_attr(not(feature = "planted-bugs"), allow(dead_code, reason = "only that feature uses it"))]
 mod planted;
 
+#[cfg(feature = "planted-bugs")]
+mod normalize;
+
 #[doc(hidden)]
 mod compat;
 

@@ -27,6 +27,7 @@ use crate::planted::invariant;
 use crate::terms::Terms;
 
 #[derive(Clone, Debug)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct Log {
     /// The first entry that can be fetched. Earlier ones have been released.
     first: Index,

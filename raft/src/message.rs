@@ -15,6 +15,7 @@ use crate::output::ReadReady;
 ///
 /// Exhaustive, because the wire format fixes the header. New content goes into [`Rpc`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct RaftMessage {
     /// The sender.
     pub from: NodeId,
@@ -28,6 +29,7 @@ pub struct RaftMessage {
 
 /// The content of a message: a request, a response or a notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 #[non_exhaustive]
 pub enum Rpc {
     /// A pre-vote request: would the receiver vote for the sender in term `campaign`? The response
@@ -153,6 +155,7 @@ pub enum Rpc {
 
 /// An entry that a follower asks the leader to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 #[non_exhaustive]
 pub enum ForwardedProposal {
     /// A normal entry.

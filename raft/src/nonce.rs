@@ -14,8 +14,8 @@ use crate::initial_state::InitialState;
 use crate::number::ReadId;
 use crate::rng::Rng;
 
-#[derive(Clone, Debug)]
-pub(crate) struct Nonces(Rng);
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct Nonces(pub(crate) Rng);
 
 impl Nonces {
     pub(crate) fn new(seed: u64, restart: &InitialState) -> Nonces {

@@ -10,6 +10,7 @@ use crate::number::{FetchNumber, Index, NodeId, PersistNumber, Position, ReadId,
 /// says otherwise.
 #[must_use = "this work is returned only once, and is lost if the output is dropped"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 #[non_exhaustive]
 pub struct RaftOutput {
     /// Data to make durable. At most one persist is outstanding: the next one comes after
@@ -40,6 +41,7 @@ pub struct RaftOutput {
 
 /// Data to make durable, in the order of the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct Persist {
     /// The number for [`RaftInput::Persisted`](crate::RaftInput::Persisted).
     pub number: PersistNumber,
@@ -54,6 +56,7 @@ pub struct Persist {
 /// The state that a member must persist in addition to its log. It excludes the commit index: a
 /// restarted member starts from the applied index and relearns the rest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct HardState {
     /// The latest term that this member has seen.
     pub term: Term,
@@ -63,6 +66,7 @@ pub struct HardState {
 
 /// A read that may be served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct ReadReady {
     /// The driver's id for the read.
     pub id: ReadId,
@@ -73,6 +77,7 @@ pub struct ReadReady {
 /// A request to read entries from the durable log. The driver responds with
 /// [`RaftInput::Fetched`](crate::RaftInput::Fetched).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct Fetch {
     /// The number to put in the response.
     pub number: FetchNumber,
@@ -90,6 +95,7 @@ pub struct Fetch {
 /// Meanwhile it retains the log after that position. It reports the outcome as
 /// [`RaftInput::SnapshotReport`](crate::RaftInput::SnapshotReport).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct SnapshotRequest {
     /// The member that needs the snapshot.
     pub to: NodeId,
@@ -104,6 +110,7 @@ pub struct SnapshotRequest {
 /// [`RaftInput::InstallFailed`](crate::RaftInput::InstallFailed). Until then the core returns no
 /// entries to apply, and persists at most a hard state.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct Install {
     /// The member that sent the snapshot.
     pub from: NodeId,
@@ -129,6 +136,7 @@ pub enum Role {
 
 /// Term, role and leader of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct RoleChange {
     /// This member's term.
     pub term: Term,

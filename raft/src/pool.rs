@@ -9,6 +9,7 @@ const VECS_MAX: usize = 64;
 const VEC_ENTRIES_MAX: usize = 4_096;
 
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct VecPool {
     lists: Vec<Vec<Entry>>,
 }

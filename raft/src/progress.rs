@@ -24,6 +24,7 @@ use crate::status::{PeerStatus, ProgressState};
 /// Invariants: `matched` never decreases, and is below `next` unless a snapshot is being sent.
 /// Each change of `state` empties the window.
 #[derive(Clone, Debug)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct Progress {
     pub(crate) id: NodeId,
     /// The follower's log is durable and matches the leader's up to this index.
@@ -71,7 +72,7 @@ pub(crate) struct Progress {
 }
 
 /// The search for the last matching entry.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 struct Probe {
     /// The follower is installing a snapshot up to this index. Lower acknowledgements still refer
     /// to its old log.
@@ -83,7 +84,7 @@ struct Probe {
 }
 
 /// The pipelined appends that are in flight.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 struct Window {
     /// The last index and size of each, oldest first.
     appends: VecDeque<(Index, usize)>,

@@ -40,6 +40,7 @@ use crate::status::{PeerStatus, Stats, Status};
 /// - a leader's log has an entry from the leader's own term, and the leader commits earlier entries
 ///   only together with that one (section 5.4.2).
 #[derive(Clone, Debug)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub struct Raft {
     pub(crate) config: Config,
     pub(crate) rng: Rng,

@@ -1,7 +1,7 @@
 //! A seeded, deterministic random number generator.
 
 /// A splitmix64 generator. Not cryptographic, but sufficient for election timeouts and nonces.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Rng {
     state: u64,
 }

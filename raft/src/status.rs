@@ -5,6 +5,7 @@ use crate::output::Role;
 
 /// The current state of a member. Cheap to query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 #[non_exhaustive]
 pub struct Status {
     /// This member's id.
@@ -82,6 +83,7 @@ pub enum ProgressState {
 
 /// Counters since a member started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 #[non_exhaustive]
 pub struct Stats {
     /// Entries that this member has appended as a leader.

@@ -7,7 +7,7 @@ use crate::number::{Index, Position, Term};
 use crate::planted::invariant;
 
 /// The first position of each term in the known suffix of the log.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Terms {
     /// Strictly increasing in both index and term. The known suffix starts at the first element.
     /// Never empty.

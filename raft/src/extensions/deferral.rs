@@ -19,7 +19,7 @@ use crate::raft::Raft;
 use crate::status::ProgressState;
 
 /// What the leader withholds from a follower.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Withheld {
     Nothing,
     /// Appends without entries.

@@ -26,7 +26,7 @@ use crate::output::{HardState, ReadReady, Role};
 use crate::planted::planted;
 use crate::raft::Raft;
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Recovery {
     /// The nonce of the read index request that determines how much of the log is needed.
     read: ReadId,

@@ -11,7 +11,7 @@ use crate::planted::planted;
 use crate::raft::Raft;
 
 /// The state of a follower that suspects its leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Suspicion {
     /// It counts the responses to its pre-votes.
     Counting,

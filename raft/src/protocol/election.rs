@@ -20,7 +20,7 @@ use crate::quorum::{JointConfig, VoteResult};
 use crate::raft::Raft;
 
 /// The vote responses that a candidate or pre-candidate has received.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Votes {
     responses: Vec<(NodeId, bool)>,
     /// The candidate has sent its vote requests.

@@ -13,6 +13,7 @@ use crate::planted::planted;
 use crate::raft::Raft;
 
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct FollowerState {
     /// The log is known to match the leader's up to this index, durable or not.
     pub(crate) accepted: Index,

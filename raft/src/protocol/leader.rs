@@ -20,6 +20,7 @@ use crate::raft::{EMPTY_PAYLOAD, Raft, proven_commit};
 const UNWRITTEN_LIMIT_FACTOR: usize = 8;
 
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct LeaderState {
     /// The other members, in ascending order of ids.
     pub(crate) peers: Vec<Progress>,

@@ -21,6 +21,7 @@ use crate::planted::planted;
 use crate::raft::Raft;
 
 #[derive(Clone, Debug)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct Persistence {
     outstanding: Option<Outstanding>,
     /// The term and vote most recently returned in a persist.
@@ -32,6 +33,7 @@ pub(crate) struct Persistence {
 
 /// What becomes durable when the persist with this number completes.
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 struct Outstanding {
     number: PersistNumber,
     hard_state: HardState,

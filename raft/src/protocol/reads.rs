@@ -23,6 +23,7 @@ use crate::raft::Raft;
 const ROUNDS_IN_FLIGHT_MAX: usize = 16;
 
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "planted-bugs", derive(Hash))]
 pub(crate) struct Reads {
     /// Reads at this leader that are not part of a round yet.
     waiting: Vec<PendingRead>,
@@ -41,7 +42,7 @@ pub(crate) struct Reads {
 }
 
 /// A read, and the member that will serve it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct PendingRead {
     from: NodeId,
     id: ReadId,
@@ -50,7 +51,7 @@ struct PendingRead {
 }
 
 /// A read that a follower forwards to the leader.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct ForwardedRead {
     /// The driver's id for the read.
     id: ReadId,
@@ -60,7 +61,7 @@ struct ForwardedRead {
     since: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 struct Round {
     /// The heartbeat round number.
     round: u64,

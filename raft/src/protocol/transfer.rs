@@ -7,7 +7,7 @@ use crate::number::NodeId;
 use crate::output::Role;
 use crate::raft::Raft;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Transfer {
     /// The transferee.
     pub(crate) to: NodeId,

@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 pub type Time = u64;
 
 /// One incarnation of a member. Events from before a restart are ignored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Life {
     /// The member, counted from 0.
     pub member: usize,
