@@ -76,7 +76,7 @@ impl World {
     }
 
     /// Passes a client request to a member.
-    fn call(&mut self, slot: usize, input: RaftInput) -> Checked {
+    pub(crate) fn call(&mut self, slot: usize, input: RaftInput) -> Checked {
         self.totals.steps += 1;
         self.totals.calls += 1;
         let result = self.input(slot, input)?;
@@ -151,7 +151,7 @@ impl World {
     }
 
     /// Proposes a configuration change based on this member's configuration.
-    fn change(&mut self, slot: usize) -> Checked {
+    pub(crate) fn change(&mut self, slot: usize) -> Checked {
         let seen = self.members[slot].configuration().clone();
         let Some(change) = self.choose_change(&seen)? else { return Ok(()) };
         let rejected = self.chance.permille(60);

@@ -1,6 +1,7 @@
 //! A member's simulated disk and its pending writes.
 
 use std::collections::VecDeque;
+use std::hash::Hash;
 
 use revd_raft::*;
 use revd_sim::Chance;
@@ -9,7 +10,7 @@ use crate::machine::State;
 
 /// A member's disk, which runs its jobs sequentially. A crash interrupts the first job: a prefix of
 /// it survives, in the order that the durability contract prescribes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Disk {
     pub(crate) hard_state: HardState,
     /// The position before the first entry of the log.
@@ -28,13 +29,13 @@ pub(crate) struct Disk {
 }
 
 /// Describes the corruption of a log.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Damage {
     /// The cluster's last committed position when the corruption occurred.
     pub(crate) committed: Position,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) enum Job {
     /// A persist, and the applied index when it was requested.
     Persist(Persist, Index),
@@ -55,6 +56,13 @@ impl Disk {
             damage: None,
             lost: Vec::new(),
         }
+    }
+
+    /// All that is durable.
+    pub(crate) fn contents(&self) -> impl Hash {
+        let Disk { hard_state, before, entries, changes: _, checkpoint, jobs: _, damage, lost } =
+            self;
+        (hard_state, before, entries, checkpoint, damage, lost)
     }
 
     /// The last position of the durable log.

@@ -3,6 +3,8 @@
 use revd_raft::{FetchNumber, NodeId, RaftMessage, SnapshotOutcome};
 use revd_sim::{Life, Time};
 
+use crate::machine::State;
+
 /// The length of a tick on an exact clock.
 pub(crate) const TICK: Time = 1_000;
 
@@ -13,7 +15,7 @@ pub(crate) enum Event {
     /// A message reaches its receiver.
     Deliver(RaftMessage),
     /// A snapshot reaches its receiver. The sender reports the outcome, unless it has restarted.
-    Snapshot(Life, RaftMessage),
+    Snapshot(Life, RaftMessage, Box<State>),
     /// The disk has finished its first job.
     Disk(Life),
     /// A fetch has read the log.
@@ -40,4 +42,25 @@ pub(crate) enum Event {
     Reconnect,
     /// State machines write checkpoints, and logs are compacted.
     Maintenance,
+}
+
+impl Event {
+    /// The slots of the member that has caused the event, and of the one at which it happens.
+    pub(crate) fn members(&self) -> (usize, usize) {
+        match self {
+            Event::Deliver(message) | Event::Snapshot(_, message, _) => {
+                (message.from.0 as usize - 1, message.to.0 as usize - 1)
+            }
+            Event::Tick(life)
+            | Event::Disk(life)
+            | Event::Fetch(life, _)
+            | Event::Take(life)
+            | Event::Apply(life)
+            | Event::Report(life, ..)
+            | Event::LeaderLost(life, _)
+            | Event::Unreachable(life, _) => (life.member, life.member),
+            Event::Start(slot) => (*slot, *slot),
+            other => panic!("{other:?} concerns the whole cluster"),
+        }
+    }
 }

@@ -141,23 +141,26 @@ impl World {
     }
 
     fn lose_writes(&mut self, slot: usize) -> Checked {
-        let jobs = std::mem::take(&mut self.members[slot].disk.jobs);
-        for (turn, job) in jobs.into_iter().enumerate() {
-            match job {
-                Job::Persist(persist, applied) if turn == 0 => {
-                    let parts = persist.entries.len() + 2;
-                    let written = self.chance.size(0, parts);
-                    self.totals.losses += u64::from(written < parts);
-                    self.make_durable(slot, persist, applied, written)?;
-                }
-                Job::Install(state) if turn == 0 => {
-                    if self.chance.permille(500) {
-                        self.members[slot].disk.install(state);
-                    }
-                }
-                _ => self.totals.losses += 1,
+        let parts = match self.members[slot].disk.jobs.front() {
+            Some(Job::Persist(persist, _)) => self.chance.size(0, persist.entries.len() + 2),
+            Some(Job::Install(_)) => usize::from(self.chance.permille(500)),
+            None => 0,
+        };
+        self.interrupt_writes(slot, parts)
+    }
+
+    /// Drops the pending writes, except for this many parts of the first.
+    pub(crate) fn interrupt_writes(&mut self, slot: usize, parts: usize) -> Checked {
+        let mut jobs = std::mem::take(&mut self.members[slot].disk.jobs);
+        match jobs.pop_front() {
+            Some(Job::Persist(persist, applied)) => {
+                self.totals.losses += u64::from(parts < persist.entries.len() + 2);
+                self.make_durable(slot, persist, applied, parts)?;
             }
+            Some(Job::Install(state)) if parts > 0 => self.members[slot].disk.install(state),
+            _ => {}
         }
+        self.totals.losses += jobs.len() as u64;
         Ok(())
     }
 
@@ -197,6 +200,11 @@ impl World {
     /// it.
     pub(crate) fn checkpoint(&mut self, slot: usize) -> Checked {
         let keep = if self.chance.permille(500) { 0 } else { self.chance.below(60) };
+        self.checkpoint_keeping(slot, keep)
+    }
+
+    /// Like [`World::checkpoint`], and keeps this many entries before the checkpoint.
+    pub(crate) fn checkpoint_keeping(&mut self, slot: usize, keep: u64) -> Checked {
         let member = &mut self.members[slot];
         let position = member.state.position;
         let installing = member.disk.jobs.iter().any(|job| matches!(job, Job::Install(_)));

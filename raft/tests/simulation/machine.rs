@@ -1,6 +1,8 @@
 //! The state machine of the simulated cluster: registers, the configuration, and a digest of all
 //! applied entries.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+
 use bytes::Bytes;
 use revd_raft::*;
 
@@ -8,7 +10,7 @@ use revd_raft::*;
 pub(crate) const KEYS: usize = 8;
 
 /// The state after the entry at `position`. A snapshot is a clone of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     pub(crate) position: Position,
     pub(crate) registers: [Register; KEYS],
@@ -19,7 +21,7 @@ pub(crate) struct State {
     pub(crate) digest: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Register {
     /// The index of the entry that wrote the register.
     pub(crate) written: Index,
@@ -97,7 +99,11 @@ pub(crate) fn content(entry: &Entry) -> u64 {
     digest
 }
 
-pub(crate) fn mix(digest: u64, word: u64) -> u64 {
+pub(crate) fn fingerprint(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+fn mix(digest: u64, word: u64) -> u64 {
     let mixed = (digest.rotate_left(23) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed ^ (mixed >> 29)
 }

@@ -12,7 +12,8 @@
 //! Start reading at `world`. Its event queue drives members (`member`), each with a disk (`disk`)
 //! and a state machine (`machine`), over a simulated network. `plan` holds the parameters of a run,
 //! `client` sends requests, `faults` injects faults, `heal` checks recovery, and `oracle` checks
-//! safety. `single_voter` is a separate simulation of a single-member cluster.
+//! safety. `walk` takes the same events in a random order instead of by their times, and `search`
+//! takes them in every order. `single_voter` is a separate simulation of a single-member cluster.
 
 // Shared test code may unwrap, like the tests themselves.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
@@ -27,6 +28,7 @@ mod member;
 mod oracle;
 mod plan;
 mod planted;
+mod search;
 mod shortcuts;
 mod single_voter;
 #[cfg(feature = "storage")]

@@ -1,7 +1,8 @@
 //! A simulated member: its `Raft` instance, disk and state machine, and the state of the code that
 //! connects them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::Hash;
 
 use revd_raft::*;
 use revd_sim::{Life, Time};
@@ -11,12 +12,17 @@ use crate::event::TICK;
 use crate::machine::State;
 use crate::plan::MEMBERS_MAX;
 
+#[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) life: Life,
     pub(crate) config: Config,
     /// None while the member is down.
     pub(crate) raft: Option<Raft>,
     pub(crate) disk: Disk,
+    /// The state in each snapshot that has arrived, by index.
+    pub(crate) snapshots: BTreeMap<Index, State>,
+    /// The granted pre-votes that have arrived: term and voter.
+    pub(crate) pre_votes: BTreeSet<(Term, usize)>,
 
     // Lost in a crash.
     pub(crate) state: State,
@@ -30,6 +36,8 @@ pub(crate) struct Member {
     pub(crate) sending: Vec<(NodeId, Position)>,
     pub(crate) take_due: bool,
     pub(crate) apply_due: bool,
+    /// The driver has enabled deferral.
+    pub(crate) defers: bool,
 
     /// The process is paused until this time.
     pub(crate) paused_until: Time,
@@ -61,6 +69,8 @@ impl Member {
             raft: None,
             handed: initial.position.index,
             disk: Disk::new(initial.clone()),
+            snapshots: BTreeMap::new(),
+            pre_votes: BTreeSet::new(),
             state: initial,
             to_apply: VecDeque::new(),
             fetches: Vec::new(),
@@ -68,6 +78,7 @@ impl Member {
             sending: Vec::new(),
             take_due: false,
             apply_due: false,
+            defers: false,
             paused_until: 0,
             slow_until: 0,
             tick: TICK,
@@ -78,6 +89,13 @@ impl Member {
             settled: (Index(0), Index(0)),
             retired: false,
         }
+    }
+
+    /// The state of a running driver, without the durable part and the clock.
+    pub(crate) fn driver_state(&self) -> impl Hash {
+        let machine = (&self.state, &self.to_apply, self.handed, &self.reads);
+        let received = (&self.snapshots, &self.pre_votes);
+        (machine, received, &self.disk.jobs, &self.fetches, &self.sending)
     }
 
     pub(crate) fn is_up(&self) -> bool {
@@ -129,6 +147,7 @@ impl Member {
         self.sending.clear();
         self.take_due = false;
         self.apply_due = false;
+        self.defers = false;
         self.paused_until = 0;
         self.ticks = 0;
         self.heard = [0; MEMBERS_MAX];

@@ -10,6 +10,8 @@ mod history;
 mod reads;
 mod votes;
 
+use std::hash::Hash;
+
 use revd_raft::*;
 use revd_sim::{Checked, ensure};
 
@@ -20,6 +22,7 @@ use history::History;
 pub(crate) use reads::Reads;
 use votes::Votes;
 
+#[derive(Clone)]
 pub(crate) struct Oracle {
     history: History,
     votes: Votes,
@@ -47,6 +50,17 @@ impl Oracle {
         }
     }
 
+    /// All that has happened in the cluster, without the members' current status.
+    pub(crate) fn record(&self) -> impl Hash {
+        let Oracle { history, votes, reads, configurations, last_change, known, seen: _ } = self;
+        (history, votes, reads, configurations, last_change, known)
+    }
+
+    /// Takes the member's current status as the one before its next step.
+    pub(crate) fn resume(&mut self, member: &Member) {
+        self.seen[member.life.member] = Some(member.status());
+    }
+
     /// The newest configuration that any member has applied, and the index of its entry.
     pub(crate) fn configuration(&self) -> (Index, &Configuration) {
         let (index, configuration) = &self.configurations[self.configurations.len() - 1];
@@ -67,6 +81,11 @@ impl Oracle {
     /// The highest index that any member knows to be committed.
     pub(crate) fn committed(&self) -> Index {
         self.history.committed()
+    }
+
+    /// The number of committed entries in whose place a later leader had created another one.
+    pub(crate) fn overruled(&self) -> u64 {
+        self.history.overruled()
     }
 
     /// Checks a member that has started from its disk.
@@ -133,7 +152,8 @@ impl Oracle {
             self.elected(member, &now)?;
         }
         if now.commit > old.commit {
-            if now.commit > self.history.committed() {
+            // A commit in a later term does not count: the member's own leader may lack the entry.
+            if now.commit > self.history.committed_before(now.term.next()).index {
                 let led = old.role == Role::Leader || now.role == Role::Leader;
                 self.committed_first(members, slot, led)?;
             }
@@ -163,12 +183,12 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks the first member that knows of a commit. It must be a leader that has counted a
-    /// quorum.
+    /// Checks the first member that knows of a commit, up to its term. It must be a leader that has
+    /// counted a quorum.
     fn committed_first(&mut self, members: &[Member], slot: usize, led: bool) -> Checked {
         let member = &members[slot];
         let Status { commit, term, .. } = member.status();
-        ensure!(led, "commits {commit} before any leader did");
+        ensure!(led, "commits {commit} in term {term}, before any leader up to that term did");
         ensure!(
             member.term_at(commit) == Some(term),
             "commits {commit} of term {:?} by counting in term {term} (section 5.4.2)",

@@ -30,7 +30,7 @@ impl World {
         let (before, reads) = (member.status(), member.core().stats().reads);
         let is_pre_vote = matches!(message.body, Rpc::PreVoteResponse { .. });
         if let Rpc::PreVoteResponse { campaign, granted: true, .. } = message.body {
-            self.pre_votes.insert((to, campaign, from));
+            member.pre_votes.insert((campaign, from));
         }
         let read =
             matches!(message.body, Rpc::ReadIndex { .. }).then(|| allows_short_read(&message));
@@ -66,7 +66,7 @@ impl World {
         ensure!(!recovering, "campaigns early before its log is recovered");
         let is_change = |entry: &Entry| entry.kind == EntryKind::Configuration;
         ensure!(!member.to_apply.iter().any(is_change), "campaigns early with an unapplied change");
-        let agrees = |voter| voter == slot || self.pre_votes.contains(&(slot, term, voter));
+        let agrees = |voter| voter == slot || member.pre_votes.contains(&(term, voter));
         ensure!(has_quorum(member.configuration(), agrees), "campaigns early without a majority");
         Ok(())
     }

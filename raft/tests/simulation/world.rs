@@ -1,6 +1,6 @@
 //! The simulated cluster: a single-threaded event queue, and the handler for each event.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use revd_raft::*;
 use revd_sim::{
@@ -9,7 +9,7 @@ use revd_sim::{
 
 use crate::disk::Job;
 use crate::event::{Event, TICK};
-use crate::machine::{self, Effect, State, mix};
+use crate::machine::{self, Effect, State, fingerprint};
 use crate::member::Member;
 use crate::oracle::Oracle;
 use crate::plan::Plan;
@@ -47,10 +47,6 @@ pub(crate) struct World {
     pub(crate) transfer: Option<(Term, usize)>,
     /// The state with which joining members start.
     pub(crate) joiner: State,
-    /// The state in each snapshot, by index. All snapshots of one index are equal.
-    snapshots: BTreeMap<Index, State>,
-    /// The granted pre-votes that have arrived: candidate, term and voter.
-    pub(crate) pre_votes: BTreeSet<(usize, Term, usize)>,
     pub(crate) bug: Option<Bug>,
     /// The last events, if they are recorded.
     pub(crate) trace: Trace,
@@ -78,35 +74,7 @@ impl runs::World for World {
     fn new(seed: u64, steps: u64, bug: Option<Bug>) -> Checked<World> {
         let mut chance = Chance::new(seed);
         let plan = Plan::new(&mut chance, steps);
-        let ids = |from: u64, count: u64| (from..from + count).map(NodeId);
-        let first = Configuration::new(ids(1, plan.voters), ids(plan.voters + 1, plan.learners))
-            .map_err(|error| Violation(error.to_string()))?;
-        let initial = State::new(plan.initial, first);
-        let empty_state = State::new(Position::default(), Configuration::default());
-        let mut world = World {
-            choices: Choices::new(seed),
-            chance,
-            time: 0,
-            queue: Queue::default(),
-            members: Vec::new(),
-            network: Network::new(plan.conditions()),
-            oracle: Oracle::new(&initial),
-            totals: Totals::default(),
-            healing: false,
-            requests: 0,
-            acknowledged: BTreeSet::new(),
-            transfer: None,
-            joiner: if plan.initial.index == Index(0) { initial.clone() } else { empty_state },
-            snapshots: BTreeMap::new(),
-            pre_votes: BTreeSet::new(),
-            bug,
-            trace: Trace::default(),
-            digest: None,
-            plan,
-        };
-        for _ in 0..world.plan.voters + world.plan.learners {
-            world.add_member(initial.clone())?;
-        }
+        let mut world = World::with(plan, seed, chance, bug)?;
         world.queue.push(world.plan.calls, Event::Client);
         world.queue.push(world.plan.faults, Event::Fault);
         world.queue.push(world.plan.maintain, Event::Maintenance);
@@ -147,6 +115,38 @@ impl runs::World for World {
 }
 
 impl World {
+    /// Starts the members of `plan`, without clients and faults.
+    pub(crate) fn with(plan: Plan, seed: u64, chance: Chance, bug: Option<Bug>) -> Checked<World> {
+        let ids = |from: u64, count: u64| (from..from + count).map(NodeId);
+        let first = Configuration::new(ids(1, plan.voters), ids(plan.voters + 1, plan.learners))
+            .map_err(|error| Violation(error.to_string()))?;
+        let initial = State::new(plan.initial, first);
+        let empty_state = State::new(Position::default(), Configuration::default());
+        let mut world = World {
+            choices: Choices::new(seed),
+            chance,
+            time: 0,
+            queue: Queue::default(),
+            members: Vec::new(),
+            network: Network::new(plan.conditions()),
+            oracle: Oracle::new(&initial),
+            totals: Totals::default(),
+            healing: false,
+            requests: 0,
+            acknowledged: BTreeSet::new(),
+            transfer: None,
+            joiner: if plan.initial.index == Index(0) { initial.clone() } else { empty_state },
+            bug,
+            trace: Trace::default(),
+            digest: None,
+            plan,
+        };
+        for _ in 0..world.plan.voters + world.plan.learners {
+            world.add_member(initial.clone())?;
+        }
+        Ok(world)
+    }
+
     pub(crate) fn note(&mut self, line: String) {
         self.trace.push(format!("{:>9} {line}", self.time));
     }
@@ -158,6 +158,11 @@ impl World {
         };
         self.time = time;
         self.chance = self.choices.at(time);
+        self.handle(event)
+    }
+
+    /// Runs an event now, whenever it was due.
+    pub(crate) fn handle(&mut self, event: Event) -> Checked {
         match event {
             Event::Start(slot) => {
                 self.start(slot)?;
@@ -179,7 +184,7 @@ impl World {
                 self.leave_if_removed(slot);
                 Ok(())
             }
-            Event::Snapshot(life, message) => self.deliver_snapshot(life, message),
+            Event::Snapshot(life, message, state) => self.deliver_snapshot(life, message, *state),
             Event::Tick(life)
             | Event::Disk(life)
             | Event::Fetch(life, _)
@@ -221,10 +226,7 @@ impl World {
                 self.take(slot)
             }
             Event::Apply(_) => self.apply(slot),
-            Event::Report(_, to, outcome) => {
-                self.members[slot].sending.retain(|(receiver, _)| *receiver != to);
-                self.report(slot, RaftInput::SnapshotReport { to, outcome })
-            }
+            Event::Report(_, to, outcome) => self.report_snapshot(slot, to, outcome),
             Event::LeaderLost(_, leader) => self.report(slot, RaftInput::LeaderLost(leader)),
             Event::Unreachable(_, node) => self.report(slot, RaftInput::Unreachable(node)),
             _ => Ok(()),
@@ -239,7 +241,7 @@ impl World {
         Ok(NodeId(slot as u64 + 1))
     }
 
-    fn start(&mut self, slot: usize) -> Checked {
+    pub(crate) fn start(&mut self, slot: usize) -> Checked {
         let member = &mut self.members[slot];
         if member.is_up() || member.retired {
             return Ok(());
@@ -271,7 +273,7 @@ impl World {
         self.due(slot)
     }
 
-    fn tick(&mut self, slot: usize) -> Checked {
+    pub(crate) fn tick(&mut self, slot: usize) -> Checked {
         let member = &mut self.members[slot];
         member.tick();
         self.totals.ticks += 1;
@@ -293,6 +295,12 @@ impl World {
         let result = self.members[slot].core_mut().handle(input);
         self.after(slot)?;
         Ok(result)
+    }
+
+    /// Calls a method of a member's core.
+    pub(crate) fn act(&mut self, slot: usize, action: impl FnOnce(&mut Raft)) -> Checked {
+        action(self.members[slot].core_mut());
+        self.after(slot)
     }
 
     /// Runs the checks and follow-up work after each step of a member's core.
@@ -346,9 +354,7 @@ impl World {
             return Ok(());
         }
         if let Some(digest) = &mut self.digest {
-            *digest = format!("{} {output:?}", self.time)
-                .bytes()
-                .fold(*digest, |digest, byte| mix(digest, u64::from(byte)));
+            *digest = fingerprint((*digest, self.time, &output));
         }
         self.oracle.stepped(&self.members, slot).map_err(by(slot))?;
         if let Some(role) = output.role {
@@ -433,7 +439,7 @@ impl World {
         }
     }
 
-    fn deliver(&mut self, message: RaftMessage) -> Checked {
+    pub(crate) fn deliver(&mut self, message: RaftMessage) -> Checked {
         let (from, to) = (message.from.0 as usize - 1, message.to.0 as usize - 1);
         // An ordered network models connections: a closed connection loses the messages in flight.
         // In an unordered network they still arrive.
@@ -476,16 +482,15 @@ impl World {
         note!(self, "{} -> {message:?}", slot + 1);
         let member = &mut self.members[slot];
         member.sending.push((request.to, member.state.position));
-        self.snapshots.insert(member.state.position.index, member.state.clone());
         self.totals.snapshots_sent += 1;
         let most = if self.healing { 50 } else { 20 * self.plan.delay.1 };
         let time = self.time + self.chance.between(10, most);
-        self.queue.push(time, Event::Snapshot(member.life, message));
+        self.queue.push(time, Event::Snapshot(member.life, message, member.state.clone().into()));
         Ok(())
     }
 
     /// Delivers a snapshot, unless its link is cut or its sender has stopped.
-    fn deliver_snapshot(&mut self, life: Life, message: RaftMessage) -> Checked {
+    fn deliver_snapshot(&mut self, life: Life, message: RaftMessage, state: State) -> Checked {
         let RaftMessage { to, body: Rpc::Snapshot { position, .. }, .. } = message else {
             return Ok(());
         };
@@ -506,11 +511,22 @@ impl World {
             self.totals.snapshots_failed += 1;
             return Ok(());
         }
+        self.members[to.0 as usize - 1].snapshots.insert(position.index, state);
         if !self.healing && self.chance.permille(self.plan.repeats) {
             let time = self.time + self.chance.below(20 * TICK);
             self.queue.push(time, Event::Deliver(message.clone()));
         }
         self.deliver(message)
+    }
+
+    pub(crate) fn report_snapshot(
+        &mut self,
+        slot: usize,
+        to: NodeId,
+        outcome: SnapshotOutcome,
+    ) -> Checked {
+        self.members[slot].sending.retain(|(receiver, _)| *receiver != to);
+        self.report(slot, RaftInput::SnapshotReport { to, outcome })
     }
 
     // The disk.
@@ -531,7 +547,7 @@ impl World {
         self.queue.push(time, Event::Disk(member.life));
     }
 
-    fn disk_done(&mut self, slot: usize) -> Checked {
+    pub(crate) fn disk_done(&mut self, slot: usize) -> Checked {
         let Some(job) = self.members[slot].disk.jobs.pop_front() else { return Ok(()) };
         if !self.members[slot].disk.jobs.is_empty() {
             self.write_soon(slot);
@@ -607,7 +623,7 @@ impl World {
         member.fetches.push(fetch);
     }
 
-    fn fetch_done(&mut self, slot: usize, number: FetchNumber) -> Checked {
+    pub(crate) fn fetch_done(&mut self, slot: usize, number: FetchNumber) -> Checked {
         let member = &mut self.members[slot];
         let Some(which) = member.fetches.iter().position(|fetch| fetch.number == number) else {
             return Ok(());
@@ -623,7 +639,7 @@ impl World {
         self.oracle.installing(&self.members[slot], &install).map_err(by(slot))?;
         let idle = self.members[slot].disk.jobs.is_empty();
         ensure!(idle, "member {} installs a snapshot during a disk write", slot + 1);
-        let Some(state) = self.snapshots.get(&install.position.index) else {
+        let Some(state) = self.members[slot].snapshots.get(&install.position.index) else {
             return Err(Violation(format!("no member sent a snapshot at {}", install.position)));
         };
         ensure!(
@@ -653,9 +669,13 @@ impl World {
 
     /// Applies some of the committed entries, and reports them to the core.
     fn apply(&mut self, slot: usize) -> Checked {
-        self.members[slot].apply_due = false;
         let waiting = self.members[slot].to_apply.len() as u64;
         let most = if self.chance.permille(700) { waiting } else { self.chance.below(waiting + 1) };
+        self.apply_at_most(slot, most)
+    }
+
+    pub(crate) fn apply_at_most(&mut self, slot: usize, most: u64) -> Checked {
+        self.members[slot].apply_due = false;
         let mut applied = None;
         for _ in 0..most {
             let member = &mut self.members[slot];

@@ -1,11 +1,14 @@
 //! The history that the safety checker (the *oracle*) keeps: every entry that a leader has created,
 //! which entries are committed, and the state machine's state after each committed entry.
 
+use std::collections::BTreeMap;
+
 use revd_raft::*;
 use revd_sim::{Checked, ensure};
 
 use crate::machine::content;
 
+#[derive(Clone, Hash)]
 pub(crate) struct History {
     initial: Position,
     /// For each index after bootstrap, the entries that leaders created there. There is rarely more
@@ -15,13 +18,13 @@ pub(crate) struct History {
     committed: Vec<Term>,
     /// The digest of the state after each applied entry.
     states: Vec<u64>,
-    /// For each leader that was the first to commit some entries: its term and the last such index,
-    /// in index order. Terms may decrease, because a leader may learn late that a quorum has
-    /// acknowledged an entry.
-    firsts: Vec<(Term, Index)>,
+    /// The last index that the leader of each term has committed. A leader may learn that a quorum
+    /// has acknowledged an entry after a later leader has committed it.
+    commits: BTreeMap<Term, Index>,
 }
 
 /// An entry with its term, and the term of the entry before it.
+#[derive(Clone, Hash)]
 struct Created {
     term: Term,
     previous: Term,
@@ -37,7 +40,7 @@ impl History {
             made: Vec::new(),
             committed: Vec::new(),
             states: Vec::new(),
-            firsts: Vec::new(),
+            commits: BTreeMap::new(),
         }
     }
 
@@ -99,6 +102,12 @@ impl History {
         Index(self.initial.index.0 + self.committed.len() as u64)
     }
 
+    /// The number of committed entries in whose place a later leader had created another one.
+    pub(crate) fn overruled(&self) -> u64 {
+        let places = self.committed.iter().zip(&self.made);
+        places.filter(|(term, made)| made.iter().any(|made| made.term > **term)).count() as u64
+    }
+
     /// The term of the entry at `index`, if it is committed.
     pub(crate) fn committed_term(&self, index: Index) -> Option<Term> {
         if index == self.initial.index {
@@ -107,7 +116,7 @@ impl History {
         self.committed.get(self.slot(index)?).copied()
     }
 
-    /// The leader of `position.term` is the first to commit up to `position`.
+    /// The leader of `position.term` commits up to `position`.
     pub(crate) fn commit(
         &mut self,
         position: Position,
@@ -121,14 +130,14 @@ impl History {
             };
             self.committed.push(term);
         }
-        self.firsts.push((position.term, position.index));
+        self.commits.insert(position.term, position.index);
         Ok(())
     }
 
     /// The last position that was committed in a term before `term`.
     pub(crate) fn committed_before(&self, term: Term) -> Position {
-        let first = self.firsts.iter().rev().find(|(by, _)| *by < term);
-        let index = first.map_or(self.initial.index, |&(_, index)| index);
+        let highest = self.commits.range(..term).map(|(_, &index)| index).max();
+        let index = highest.unwrap_or(self.initial.index);
         Position::new(index, self.committed_term(index).unwrap_or_default())
     }
 

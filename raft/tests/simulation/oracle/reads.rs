@@ -12,7 +12,7 @@ use revd_sim::{Checked, Life, ensure};
 
 use crate::machine::{KEYS, Register, State};
 
-#[derive(Default)]
+#[derive(Clone, Default, Hash)]
 pub(crate) struct Reads {
     pending: Vec<PendingRead>,
     /// Maps a member's read id to the read. Drivers reuse ids after a restart.
@@ -21,6 +21,7 @@ pub(crate) struct Reads {
     writes: [Vec<Register>; KEYS],
 }
 
+#[derive(Clone, Hash)]
 struct PendingRead {
     /// The highest commit index when the read started.
     floor: Index,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use revd_raft::Term;
 use revd_sim::{Checked, ensure};
 
-#[derive(Default)]
+#[derive(Clone, Default, Hash)]
 pub(crate) struct Votes {
     /// The candidate chosen by each voter in each term. Votes are never removed.
     given: BTreeMap<(Term, usize), usize>,
