@@ -34,6 +34,7 @@ mod single_voter;
 #[cfg(feature = "storage")]
 mod storage;
 mod totals;
+mod walk;
 mod world;
 
 use std::time::Instant;

@@ -1,14 +1,15 @@
 //! Mutation tests: known bugs are injected into the Raft implementation, to show that the
 //! simulation's safety checker (the *oracle*) detects them. The implementation's own assertions are
-//! disabled in these tests.
+//! disabled in these tests. The scopes of the exhaustive search name their own bugs.
 
 use std::fmt::Write;
 
 use revd_raft::Bug::{self, *};
 use revd_raft::without_asserts;
 use revd_sim::Violation;
-use revd_sim::runs::{What, attempt};
+use revd_sim::runs::{self, What, attempt};
 
+use crate::walk::Walk;
 use crate::world::World;
 
 /// Each bug, the number of seeds within which it must be detected, and its symptom. To add a bug,
@@ -54,12 +55,26 @@ const PLANTED: [(Bug, u64, &str); 34] = [
 
 #[test]
 fn planted_bugs_are_found() {
+    find::<World>(PLANTED);
+}
+
+/// The rarest of these bugs shows in 1 of 700 walks.
+#[test]
+fn planted_bugs_are_found_by_walks() {
+    let only_by_walks = (CommitWithoutTerm, 0, "a commit that is known before its term");
+    let bugs = PLANTED.into_iter().chain([only_by_walks]);
+    // They need a long delay while the other members make much progress.
+    let bugs = bugs.filter(|(bug, ..)| !matches!(bug, CountEarlierRound | InstallBehind));
+    find::<Walk>(bugs.map(|(bug, _, why)| (bug, 7_000, why)));
+}
+
+fn find<W: runs::World<Bug = Bug>>(bugs: impl IntoIterator<Item = (Bug, u64, &'static str)>) {
     let mut report = String::new();
     let mut missed = 0;
-    for (bug, seeds, why) in PLANTED {
+    for (bug, seeds, why) in bugs {
         let mut others = 0;
         let found = (0..seeds).find_map(|seed| {
-            let failed = without_asserts(|| attempt::<World>(seed, Some(bug), false)).err()?;
+            let failed = without_asserts(|| attempt::<W>(seed, Some(bug), false)).err()?;
             match failed.what {
                 // A panic in the core, or a stall after the faults stopped, does not count as
                 // detection: the oracle must name the violation.

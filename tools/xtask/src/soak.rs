@@ -32,7 +32,7 @@ const fn simulation(
     Simulation { crate_dir, target, test, share }
 }
 
-const SIMULATIONS: [Simulation; 17] = [
+const SIMULATIONS: [Simulation; 18] = [
     simulation("replica", "simulation", "every_promise_holds_under_every_fault", 16),
     simulation(
         "replica",
@@ -48,6 +48,7 @@ const SIMULATIONS: [Simulation; 17] = [
     ),
     simulation("replica", "simulation", "archive::restores_match_the_model_under_every_fault", 4),
     simulation("raft", "simulation", "every_rule_holds_under_every_fault", 8),
+    simulation("raft", "simulation", "walk::every_rule_holds_in_any_order_of_events", 4),
     simulation(
         "replica",
         "simulation",
