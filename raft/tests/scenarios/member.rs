@@ -69,6 +69,12 @@ impl Cluster {
         &mut self.members[n].0
     }
 
+    fn restart(&mut self, n: usize) {
+        let disk = self.members[n].1.clone();
+        disk.crash(1);
+        *self.at(n) = open(&disk, n as u64 + 1);
+    }
+
     fn change(&mut self, step: fn(NodeId) -> ChangeStep, id: u64) {
         self.at(0).change(step(NodeId(id))).unwrap();
         self.pass(300);
@@ -179,6 +185,33 @@ fn a_member_that_was_removed_while_it_was_down_learns_of_it() {
 }
 
 #[test]
+fn a_removed_member_is_told_to_stop_once_the_other_one_can_do_without_it() {
+    for (removed, other) in [(0, 1), (1, 0)] {
+        // The other member fails at each step of the change, and both may restart.
+        for (ticks, restarts) in (0..8).flat_map(|ticks| [(ticks, false), (ticks, true)]) {
+            let mut cluster = Cluster::new(2);
+            cluster.change(ChangeStep::AddVoter, 2);
+            cluster.at(0).change(ChangeStep::Remove(NodeId(removed as u64 + 1))).unwrap();
+            cluster.pass(ticks + 1);
+            cluster.down = Some(other);
+            cluster.pass(300);
+            cluster.down = None;
+            let was_told = cluster.at(removed).is_removed();
+            (0..2).filter(|_| restarts).for_each(|n| cluster.restart(n));
+            let is_told = was_told
+                || (0..1_000).any(|_| {
+                    cluster.pass(1);
+                    cluster.at(removed).is_removed()
+                });
+            cluster.down = Some(removed);
+            cluster.pass(1_000);
+            let role = cluster.at(other).raft().status().role;
+            assert_eq!((is_told, role), (true, Role::Leader), "{removed} {ticks} {restarts}");
+        }
+    }
+}
+
+#[test]
 fn a_forced_cluster_keeps_the_whole_log_and_rejects_its_former_peers() {
     let mut cluster = Cluster::new(2);
     cluster.change(ChangeStep::AddVoter, 2);
@@ -187,9 +220,8 @@ fn a_forced_cluster_keeps_the_whole_log_and_rejects_its_former_peers() {
     cluster.down = Some(0);
     cluster.pass(500);
     cluster.at(1).force_new_cluster().unwrap();
-    let disk = cluster.members[1].1.clone();
-    disk.crash(1);
-    (*cluster.at(1), cluster.down) = (open(&disk, 2), None);
+    cluster.restart(1);
+    cluster.down = None;
     let disk = Sim::new(3);
     cluster.members.push((open(&disk, 3), disk));
     cluster.pass(10);

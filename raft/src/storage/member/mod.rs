@@ -185,13 +185,14 @@ impl<S: State> Member<S> {
         given.filter(|_| is_leader).or(listed).or(given).map(String::as_str)
     }
 
-    /// Whether this member was removed from its cluster, and can be stopped. If it was down then,
-    /// it asks the members that it knows. The leader tells it; a follower that has restarted may be
+    /// Whether this member was removed from its cluster, and can be stopped: the removal is
+    /// [sealed](crate::Status::sealed), so no election needs its vote. If it has missed that, it
+    /// asks the members that it knows. The leader tells it; a follower that has restarted may be
     /// unable to.
     pub fn is_removed(&self) -> bool {
-        let members = self.raft.configuration();
+        let (members, status) = (self.raft.configuration(), self.raft.status());
         let is_unlisted =
-            !members.contains(self.config.id) && self.raft.status().role != Role::Leader;
+            !members.contains(self.config.id) && status.sealed && status.role != Role::Leader;
         !members.voters().is_empty() && (is_unlisted || self.removed_at >= Some(self.applied.index))
     }
 
