@@ -212,6 +212,27 @@ fn a_removed_member_is_told_to_stop_once_the_other_one_can_do_without_it() {
 }
 
 #[test]
+fn a_follower_that_has_restarted_tells_a_removed_member_that_knows_no_leader() {
+    let mut cluster = Cluster::new(3);
+    (2..=3).for_each(|id| cluster.change(ChangeStep::AddVoter, id));
+    cluster.down = Some(2);
+    cluster.change(ChangeStep::Remove, 3);
+    let disk = Sim::new(4);
+    cluster.members.push((open(&disk, 4), disk));
+    cluster.change(ChangeStep::AddLearner, 4);
+    cluster.change(ChangeStep::AddVoter, 4);
+    cluster.at(0).transfer_leadership(NodeId(4)).unwrap();
+    cluster.at(1).set_snapshot_entries(1);
+    cluster.pass(100);
+    cluster.restart(1);
+    cluster.down = Some(0);
+    assert!(!cluster.at(1).raft().status().sealed && !cluster.at(2).is_removed());
+    cluster.pass(300);
+    assert_eq!(cluster.at(3).raft().status().role, Role::Leader);
+    assert!(cluster.at(2).is_removed());
+}
+
+#[test]
 fn a_forced_cluster_keeps_the_whole_log_and_rejects_its_former_peers() {
     let mut cluster = Cluster::new(2);
     cluster.change(ChangeStep::AddVoter, 2);

@@ -4,9 +4,10 @@ use bytes::Bytes;
 
 use super::Member;
 use crate::storage::message::{self, Chunk, Envelope, Notice};
+use crate::storage::requests::encode_entry;
 use crate::storage::snapshot::{Head, NewFile};
 use crate::storage::{Error, State, transfer};
-use crate::{NodeId, RaftInput, RaftMessage, Role, Rpc, Term};
+use crate::{ConfChange, NodeId, RaftInput, RaftMessage, Role, Rpc, Term};
 
 /// The most senders outside the configuration whose addresses are kept.
 const UNLISTED_MAX: usize = 64;
@@ -77,18 +78,29 @@ impl<S: State> Member<S> {
 
     fn on_notice(&mut self, from: NodeId, notice: Notice) -> Result<(), Error> {
         match notice {
-            // Until the seal, the others may need its vote.
-            Notice::Leaderless if self.raft.status().sealed => {
-                let members = self.raft.configuration();
-                if !members.voters().is_empty() && !members.contains(from) {
-                    self.notices.insert(from, Notice::Removed(self.applied.index));
-                }
-            }
+            Notice::Leaderless => self.tell_if_removed(from),
             Notice::Removed(index) => self.removed_at = self.removed_at.max(Some(index)),
             Notice::Chunk(chunk) => return self.on_chunk(from, &chunk),
             _ => self.outgoing.get_mut(&from).into_iter().for_each(|it| it.acknowledge(&notice)),
         }
         Ok(())
+    }
+
+    fn tell_if_removed(&mut self, id: NodeId) {
+        let members = self.raft.configuration();
+        if members.voters().is_empty() || members.contains(id) {
+            return;
+        }
+        if self.raft.status().sealed {
+            self.notices.insert(id, Notice::Removed(self.applied.index));
+            return;
+        }
+        // Until the seal, the others may need its vote. But a snapshot does not record the seal, so
+        // this member may wait for one that it has applied. Any further change serves as well, and
+        // the leader rejects this one while the seal is really missing.
+        let change = ConfChange::Noop;
+        let data = encode_entry(self.config.id, self.requests.next_id(), &change.encode());
+        self.handle(RaftInput::ProposeConfiguration { change, data });
     }
 
     fn on_chunk(&mut self, from: NodeId, chunk: &Chunk) -> Result<(), Error> {
