@@ -75,6 +75,20 @@ pub enum Error {
         /// The end of the log.
         last: Index,
     },
+    /// A durable [`State`](super::State) does not report the index that it was given.
+    #[error(
+        "after State::{method}, State::applied returns {found}, but must return {expected}; make \
+         the state machine store each index with its data, also one that changes nothing else, \
+         and open the member again"
+    )]
+    WrongApplied {
+        /// The method that was called.
+        method: &'static str,
+        /// The last index that the state has accepted.
+        expected: Index,
+        /// What the state has reported.
+        found: Index,
+    },
 }
 
 impl Error {

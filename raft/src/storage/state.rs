@@ -23,13 +23,16 @@ pub trait State {
     fn apply(&mut self, index: Index, command: &[u8]) -> io::Result<Self::Response>;
 
     /// For a durable state, the last index that it got in `apply`, `save` or `restore`, or 0. Store
-    /// it atomically with the data: after a restart, only later commands are applied.
+    /// it atomically with the data: after a restart, only later commands are applied. The member
+    /// checks it after each of those calls, and stops if it is wrong.
     ///
     /// With `None`, the member keeps a snapshot in its own directory, and restores that at startup.
     fn applied(&self) -> Option<Index>;
 
     /// Makes a durable state durable up to `index`, before the log loses those entries. It may also
     /// save itself at any other time. A state in memory does nothing.
+    ///
+    /// Even a state that syncs each command must store `index`, whose entry may have no command.
     ///
     /// # Errors
     /// If storage fails.

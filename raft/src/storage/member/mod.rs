@@ -93,7 +93,7 @@ impl<S: State> Member<S> {
     /// this member. Never use an ID again with an empty directory: it would forget its votes.
     ///
     /// # Errors
-    /// As [`Storage::open`]; [`Error::Restore`]; [`Error::OtherState`].
+    /// As [`Storage::open`]; [`Error::Restore`]; [`Error::OtherState`]; [`Error::WrongApplied`].
     pub fn open(
         dir: impl AsRef<Path>,
         id: NodeId,
@@ -309,6 +309,17 @@ impl<S: State> Member<S> {
     /// The core then gets no input, because its output would accumulate.
     fn is_waiting_for_space(&self) -> bool {
         !self.output.is_empty()
+    }
+
+    /// A wrong index would show only at a later start: as commands that are skipped or repeated, or
+    /// as a state that the shortened log does not continue.
+    fn check_applied(&self, method: &'static str, expected: Index) -> Result<(), Error> {
+        match self.state.applied() {
+            Some(found) if found != expected => {
+                Err(Error::WrongApplied { method, expected, found })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn election_ticks(&self) -> u64 {

@@ -158,8 +158,11 @@ impl<S: State> Member<S> {
     pub(super) fn apply_command(&mut self, entry: &Entry) -> Result<Option<S::Response>, Error> {
         let is_new =
             entry.kind != EntryKind::Configuration && self.state.applied() < Some(entry.index);
-        let command = decode_entry(&entry.data).filter(|_| is_new);
-        command.map(|it| self.state.apply(entry.index, it.2).map_err(Error::State)).transpose()
+        let Some((.., command)) = decode_entry(&entry.data).filter(|_| is_new) else {
+            return Ok(None);
+        };
+        let response = self.state.apply(entry.index, command).map_err(Error::State)?;
+        self.check_applied("apply", entry.index).map(|()| Some(response))
     }
 
     /// Returns whether the change was valid.

@@ -87,6 +87,7 @@ impl<S: State> Member<S> {
                 _ if error.get_ref().is_none() => Error::Restore(error.into()),
                 _ => Error::Restore(error.into_inner().expect("it has a cause")),
             })?;
+            self.check_applied("restore", first)?;
         }
         (self.applied, self.addresses, self.unsaved) =
             (head.position, head.addresses.clone(), (0, 0));
@@ -124,6 +125,7 @@ impl<S: State> Member<S> {
             return self.storage.write_snapshot(head, &mut stream);
         }
         self.state.save(head.position.index).map_err(Error::State)?;
+        self.check_applied("save", head.position.index)?;
         self.storage.write_snapshot(Head { has_state: false, ..head }, &mut io::empty())
     }
 
