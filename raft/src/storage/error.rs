@@ -82,12 +82,23 @@ pub enum Error {
          and open the member again"
     )]
     WrongApplied {
-        /// The method that was called.
+        /// The method that was called; `apply` also stands for `apply_batch`.
         method: &'static str,
         /// The last index that the state has accepted.
         expected: Index,
         /// What the state has reported.
         found: Index,
+    },
+    /// [`State::apply_batch`](super::State::apply_batch) has too few or too many responses.
+    #[error(
+        "State::apply_batch has pushed {responses} responses for {commands} commands; make it push \
+         one for each command that it applies, and open the member again"
+    )]
+    WrongResponses {
+        /// The length of the batch.
+        commands: usize,
+        /// The number of responses.
+        responses: usize,
     },
 }
 

@@ -22,6 +22,26 @@ pub trait State {
     /// Only if storage fails. Reject a command in the response.
     fn apply(&mut self, index: Index, command: &[u8]) -> io::Result<Self::Response>;
 
+    /// Applies one or more commands, and pushes the response of each to the empty `responses`. The
+    /// member applies all commands this way. The default calls [`State::apply`] for each; override
+    /// it to let them share a transaction or a sync.
+    ///
+    /// Each member forms its own batches, so the effect must be that of applying them one by one.
+    ///
+    /// # Errors
+    /// As [`State::apply`]. After [`io::ErrorKind::StorageFull`], exactly the commands with a
+    /// response must have taken effect. The member passes the others again later.
+    fn apply_batch(
+        &mut self,
+        commands: &[(Index, &[u8])],
+        responses: &mut Vec<Self::Response>,
+    ) -> io::Result<()> {
+        for (index, command) in commands {
+            responses.push(self.apply(*index, command)?);
+        }
+        Ok(())
+    }
+
     /// For a durable state, the last index that it got in `apply`, `save` or `restore`, or 0. Store
     /// it atomically with the data: after a restart, only later commands are applied. The member
     /// checks it after each of those calls, and stops if it is wrong.

@@ -1,6 +1,8 @@
 //! A complete driver. This file has its state and the requests of clients; `receive` has the
-//! messages of peers, `run` the core's outputs, and `snapshots` all that replaces the log.
+//! messages of peers, `run` the core's outputs, `apply` the committed entries, and `snapshots` all
+//! that replaces the log.
 
+mod apply;
 mod receive;
 mod run;
 mod snapshots;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::{Member, Recipient, propose_change};
 use crate::storage::message::{self, Notice};
-use crate::storage::requests::{Awaited, decode_entry};
-use crate::storage::{Completion, Error, Outcome, RequestId, State, addresses};
-use crate::{ChangeStep, ConfChange, Entry, EntryKind, NodeId, RaftInput, RaftMessage, Role};
+use crate::storage::requests::Awaited;
+use crate::storage::{Completion, Error, Outcome, RequestId, State};
+use crate::{ChangeStep, ConfChange, NodeId, RaftInput, RaftMessage, Role};
 
 pub(super) type Transport<'a> = &'a mut dyn FnMut(Recipient<'_>, Vec<u8>);
 
@@ -103,7 +103,7 @@ impl<S: State> Member<S> {
             self.output.install = None;
         }
         let mut committed = std::mem::take(&mut self.output.committed);
-        let applied = committed.iter().try_for_each(|entry| self.apply(entry));
+        let applied = self.apply(&committed);
         committed.retain(|entry| entry.index > self.applied.index);
         self.output.committed = committed;
         applied?;
@@ -123,58 +123,6 @@ impl<S: State> Member<S> {
             self.requests.complete(RequestId(id.0), Outcome::Failed);
         }
         output.snapshots.iter().try_for_each(|request| self.start_transfer(request, send))
-    }
-
-    fn apply(&mut self, entry: &Entry) -> Result<(), Error> {
-        if entry.term > self.applied.term {
-            // Only the leader of a proposal's term accepts it.
-            let is_lost = |it: &Awaited| matches!(it, Awaited::Entry(term) if *term < entry.term);
-            self.requests.complete_all(is_lost, || Outcome::Failed);
-        }
-        let decoded = decode_entry(&entry.data);
-        let outcome = if entry.kind == EntryKind::Configuration {
-            let data = entry.data.slice_ref(decoded.map_or(&[], |it| it.2));
-            Some(if self.apply_change(&Entry { data, ..*entry })? {
-                Outcome::Changed
-            } else {
-                Outcome::Failed
-            })
-        } else {
-            let response = self.apply_command(entry)?;
-            self.raft.handle(RaftInput::Applied(entry.index))?;
-            response.map(Outcome::Applied)
-        };
-        self.applied = entry.position();
-        self.unsaved = (self.unsaved.0 + 1, self.unsaved.1 + entry.bytes() as u64);
-        match decoded.filter(|it| it.0 == self.config.id).map(|it| it.1).zip(outcome) {
-            Some((id, Outcome::Changed)) => self.requests.set(id, Awaited::Seal),
-            Some((id, outcome)) => self.requests.complete(id, outcome),
-            None => {}
-        }
-        Ok(())
-    }
-
-    /// `None` if the entry has no command, or the state has it already.
-    pub(super) fn apply_command(&mut self, entry: &Entry) -> Result<Option<S::Response>, Error> {
-        let is_new =
-            entry.kind != EntryKind::Configuration && self.state.applied() < Some(entry.index);
-        let Some((.., command)) = decode_entry(&entry.data).filter(|_| is_new) else {
-            return Ok(None);
-        };
-        let response = self.state.apply(entry.index, command).map_err(Error::State)?;
-        self.check_applied("apply", entry.index).map(|()| Some(response))
-    }
-
-    /// Returns whether the change was valid.
-    fn apply_change(&mut self, entry: &Entry) -> Result<bool, Error> {
-        let (is_valid, added) =
-            (self.raft.apply_change(entry)?, addresses::decode_change(&entry.data));
-        let is_valid = is_valid || added.is_some();
-        self.addresses
-            .retain(|id, _| *id == self.config.id || self.raft.configuration().contains(*id));
-        self.addresses.extend(added.unwrap_or_default());
-        self.unapplied.remove_through(entry.index);
-        Ok(is_valid)
     }
 
     /// Completes the applied changes once the next one can start, or starts their second part.

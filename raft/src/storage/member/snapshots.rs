@@ -47,7 +47,7 @@ impl<S: State> Member<S> {
         for record in self.storage.wal.replay(self.applied.index.0 + 1)? {
             let entry =
                 record.map_err(Error::from).and_then(|it| self.storage.decode(it.0, it.1))?;
-            self.apply_command(&entry)?;
+            self.apply_commands(self.new_command(&entry).as_slice(), &mut Vec::new())?;
             self.addresses.extend(addresses::set_by(&entry));
             self.applied = entry.position();
         }

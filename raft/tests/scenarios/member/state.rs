@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use revd_disk::Sim;
-use revd_raft::storage::{Error, Member, SnapshotStream, State};
+use revd_raft::storage::{Error, Member, Outcome, RequestId, SnapshotStream, State};
 use revd_raft::{Config, Configuration, Index, NodeId};
 
 /// A durable state that counts its commands.
@@ -91,5 +91,77 @@ fn a_state_that_forgets_an_index_fails_at_once_and_continues_once_it_is_correcte
         let states = members.map(|it| Count { forgetful: "", ..it.state().clone() });
         let mut members = [1, 2].map(|id| start(id, states[id as usize - 1].clone()));
         pass(&mut members).unwrap();
+    }
+}
+
+/// Applies batches until its disk is full.
+#[derive(Debug, Default)]
+struct Batches {
+    count: Count,
+    lengths: Vec<usize>,
+    commands_max: u64,
+    /// Replaces the number of responses.
+    responses: Option<usize>,
+}
+
+impl State for Batches {
+    type Response = u64;
+
+    fn apply(&mut self, _: Index, _: &[u8]) -> io::Result<u64> {
+        unreachable!("the member applies only batches")
+    }
+
+    fn apply_batch(&mut self, batch: &[(Index, &[u8])], out: &mut Vec<u64>) -> io::Result<()> {
+        self.lengths.push(batch.len());
+        let fitting = batch.len().min((self.commands_max - self.count.commands) as usize);
+        self.count.apply_batch(&batch[..fitting], out)?;
+        out.resize(self.responses.unwrap_or(fitting), 0);
+        if fitting < batch.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn applied(&self) -> Option<Index> {
+        self.count.applied()
+    }
+
+    fn save(&mut self, index: Index) -> io::Result<()> {
+        self.count.save(index)
+    }
+
+    fn snapshot(&mut self) -> io::Result<SnapshotStream> {
+        self.count.snapshot()
+    }
+
+    fn restore(&mut self, index: Index, snapshot: &mut dyn Read) -> io::Result<()> {
+        self.count.restore(index, snapshot)
+    }
+}
+
+/// A single voter, to which five commands have been proposed.
+fn propose_five(commands_max: u64, responses: Option<usize>) -> (Member<Batches>, [RequestId; 5]) {
+    let state = Batches { commands_max, responses, ..Batches::default() };
+    let mut member = open(&Sim::new(1), 1, 1, state);
+    member.run(|_, _| {}).unwrap();
+    let requests = [(); 5].map(|()| member.propose("").unwrap());
+    (member, requests)
+}
+
+#[test]
+fn a_batch_continues_where_it_has_found_the_disk_full() {
+    let (mut member, requests) = propose_five(2, None);
+    let expected = Vec::from_iter(requests.into_iter().zip((1..).map(Outcome::Applied)));
+    assert_eq!(member.run(|_, _| {}).unwrap(), expected[..2]);
+    assert!(member.run(|_, _| {}).unwrap_err().is_full());
+    member.state_mut().commands_max = 5;
+    assert_eq!(member.run(|_, _| {}).unwrap(), expected[2..]);
+    assert!(matches!(member.state().lengths[..], [5, 3, .., 3]));
+}
+
+#[test]
+fn a_batch_whose_responses_do_not_match_its_effect_stops_the_member() {
+    let error = |fitting, count| propose_five(fitting, Some(count)).0.run(|_, _| {}).unwrap_err();
+    assert!(matches!(error(5, 4), Error::WrongResponses { commands: 5, responses: 4 }));
+    assert!(matches!(error(5, 6), Error::WrongResponses { commands: 5, responses: 6 }));
+    for count in [0, 1, 3] {
+        assert!(matches!(error(2, count), Error::WrongApplied { found: Index(3), .. }));
     }
 }
