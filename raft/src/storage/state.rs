@@ -11,6 +11,12 @@ pub type SnapshotStream = Box<dyn Read + Send + Sync>;
 ///
 /// A call that fails with [`io::ErrorKind::StorageFull`] must have changed nothing, and is repeated
 /// later. Any other error stops the member.
+///
+/// Each call blocks the member. It limits the commands of a [run](super::Member::run), but cannot
+/// divide a `save`, a `snapshot` or a `restore`. If one blocks a follower, the others continue, and
+/// it then catches up without an election. If one blocks the leader or a majority for an election
+/// timeout, there may be an election, which loses no write. To avoid that, save in the background,
+/// so that `save` has little left to do, and leave the work of a snapshot to its stream.
 pub trait State {
     /// The result of a command, for the client that has proposed it.
     type Response;

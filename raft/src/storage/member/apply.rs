@@ -3,12 +3,26 @@
 use super::Member;
 use crate::storage::requests::{Awaited, decode_entry};
 use crate::storage::{Error, Outcome, State, addresses};
-use crate::{Entry, EntryKind, Index, RaftInput};
+use crate::{Entry, EntryKind, Index, RaftInput, Role, Status};
 
 impl<S: State> Member<S> {
+    /// Takes the entries from the backlog that this run may still apply.
+    pub(super) fn next_batch(&mut self) -> Vec<Entry> {
+        let (Status { role, persisted, .. }, stored) = (self.raft.status(), self.state.applied());
+        let has_no_peer = role == Role::Leader && self.raft.peers().next().is_none();
+        let limit = if has_no_peer { u64::MAX } else { self.pace.remaining() };
+        let mut count = 0;
+        self.backlog.take_while(|entry| {
+            count += u64::from(new_command(entry, stored).is_some());
+            // A durable state must not get ahead of the log, which may wait for disk space.
+            count <= limit && entry.index <= persisted
+        })
+    }
+
     /// If the disk is full, this applies only some of the entries.
     pub(super) fn apply(&mut self, entries: &[Entry]) -> Result<(), Error> {
-        let commands = Vec::from_iter(entries.iter().filter_map(|it| self.new_command(it)));
+        let stored = self.state.applied();
+        let commands = Vec::from_iter(entries.iter().filter_map(|it| new_command(it, stored)));
         let mut responses = Vec::with_capacity(commands.len());
         let result = match self.apply_commands(&commands, &mut responses) {
             Err(error) if !error.is_full() => return Err(error),
@@ -20,13 +34,6 @@ impl<S: State> Member<S> {
             self.finish_entry(entry, responses.next_if(|it| it.0 == entry.index).map(|it| it.1))?;
         }
         result
-    }
-
-    /// `None` if the entry has no command, or the state has it already.
-    pub(super) fn new_command<'a>(&self, entry: &'a Entry) -> Option<(Index, &'a [u8])> {
-        let is_new =
-            entry.kind != EntryKind::Configuration && self.state.applied() < Some(entry.index);
-        decode_entry(&entry.data).filter(|_| is_new).map(|it| (entry.index, it.2))
     }
 
     /// Passes commands to the state, and checks that it keeps its contract.
@@ -44,6 +51,8 @@ impl<S: State> Member<S> {
             result => result,
         };
         let count = responses.len();
+        self.pace.commands += count as u64;
+        self.pace.was_busy |= count > 0;
         if count > commands.len() || (count < commands.len() && result.is_ok()) {
             return Err(Error::WrongResponses { commands: commands.len(), responses: count });
         }
@@ -91,4 +100,10 @@ impl<S: State> Member<S> {
         self.unapplied.remove_through(entry.index);
         Ok(is_valid)
     }
+}
+
+/// `None` if the entry has no command, or a state that has applied `stored` has it already.
+pub(super) fn new_command(entry: &Entry, stored: Option<Index>) -> Option<(Index, &[u8])> {
+    let is_new = entry.kind != EntryKind::Configuration && stored < Some(entry.index);
+    decode_entry(&entry.data).filter(|_| is_new).map(|it| (entry.index, it.2))
 }

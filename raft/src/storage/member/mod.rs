@@ -1,8 +1,9 @@
 //! A complete driver. This file has its state and the requests of clients; `receive` has the
-//! messages of peers, `run` the core's outputs, `apply` the committed entries, and `snapshots` all
-//! that replaces the log.
+//! messages of peers, `run` the core's outputs, `apply` and `backlog` the committed entries, and
+//! `snapshots` all that replaces the log.
 
 mod apply;
+mod backlog;
 mod receive;
 mod run;
 mod snapshots;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use revd_wal::disk::{Disk, Real};
 
+use self::backlog::{Backlog, Pace};
 use super::addresses::{self, Addresses, Unapplied};
 use super::message::Notice;
 use super::requests::{Awaited, Forwarded, Requests, encode_entry};
@@ -30,6 +32,15 @@ const COMMAND_BYTES_MAX: usize = 32 << 20;
 /// A request fails after this many election timeouts.
 const REQUEST_TIMEOUTS: u64 = 5;
 
+/// It gets up to this many more while its outcome may be in the backlog.
+const BACKLOG_TIMEOUTS_MAX: u64 = 60;
+
+/// A member rejects proposals while its backlog is this many election timeouts old.
+const OWN_BACKLOG_TIMEOUTS: u64 = 1;
+
+/// It drops its peers' entries and proposals only much later, because their requests then time out.
+const PEER_BACKLOG_TIMEOUTS: u64 = 10;
+
 /// The member that a message is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -45,6 +56,9 @@ pub struct Recipient<'a> {
 /// Call [`Member::tick`] every 10 ms, [`Member::receive`] with each message from another member,
 /// and the request methods for your clients. After one or several of those, call [`Member::run`].
 /// Requests between two runs share one sync.
+///
+/// Before each run, pass in all ticks that have elapsed, also during the last run. They tell the
+/// member how many commands it can apply at a time without losing contact with its peers.
 ///
 /// The network may lose, delay, reorder and duplicate messages. A member does not authenticate its
 /// peers, and tells two clusters apart only if their initial members or addresses differ.
@@ -64,6 +78,8 @@ pub struct Member<S: State> {
     removed_at: Option<Index>,
     /// Between two runs, what is waiting for disk space.
     output: RaftOutput,
+    backlog: Backlog,
+    pace: Pace,
     /// The latest one for each peer.
     notices: BTreeMap<NodeId, Notice>,
     outgoing: BTreeMap<NodeId, Outgoing>,
@@ -129,6 +145,8 @@ impl<S: State> Member<S> {
         let mut member = Self {
             raft: start(&config, initial, &storage)?,
             requests: Requests::new(storage.starts()),
+            backlog: Backlog::default(),
+            pace: Pace::new(&config),
             config,
             storage,
             state,
@@ -198,11 +216,25 @@ impl<S: State> Member<S> {
         !members.voters().is_empty() && (is_unlisted || self.removed_at >= Some(self.applied.index))
     }
 
-    /// Advances the clock by one tick.
+    /// Whether [`Member::run`] has left committed entries to apply. If so, pass in the ticks and
+    /// messages that are ready, and run again without waiting for more. Waiting only adds latency.
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty() && !self.is_waiting_for_space()
+    }
+
+    /// Advances the clock by one tick. After a run that has used the disk or the state, the ticks
+    /// until the next run count only up to a fifth of the election timeout, or up to the heartbeat
+    /// interval if that is more. So those that have queued up meanwhile cause no election.
     pub fn tick(&mut self) {
+        if !self.pace.tick() {
+            return;
+        }
         self.ticks += 1;
-        self.requests.expire(self.ticks);
-        if !self.is_waiting_for_space() {
+        if self.is_waiting_for_space() {
+            self.requests.expire(self.ticks);
+        } else {
+            let extension_max = BACKLOG_TIMEOUTS_MAX * self.election_ticks();
+            self.requests.expire(self.ticks - self.backlog.age(self.ticks).min(extension_max));
             self.handle(RaftInput::Tick);
             self.ask_if_leaderless();
         }
@@ -212,11 +244,16 @@ impl<S: State> Member<S> {
     ///
     /// # Errors
     /// If no leader is known, or too many commands are waiting: it is safe to retry.
+    /// [`RaftError::Full`] also means that the state lags by an election timeout.
     /// [`RaftError::TooLarge`] above 32 MiB.
     pub fn propose(&mut self, command: impl AsRef<[u8]>) -> Result<RequestId, RaftError> {
         let (bytes, limit) = (command.as_ref().len(), COMMAND_BYTES_MAX);
         if bytes > limit {
             return Err(RaftError::TooLarge { bytes, limit });
+        }
+        if self.lags_by(OWN_BACKLOG_TIMEOUTS) && !self.is_waiting_for_space() {
+            let waiting = self.backlog.bytes();
+            return Err(RaftError::Full { uncommitted: waiting, bytes, limit: waiting });
         }
         self.request(|raft, id| {
             raft.handle(RaftInput::Propose(encode_entry(raft.status().id, id, command.as_ref())))?;
@@ -322,6 +359,10 @@ impl<S: State> Member<S> {
             }
             _ => Ok(()),
         }
+    }
+
+    fn lags_by(&self, timeouts: u64) -> bool {
+        self.backlog.age(self.ticks) >= timeouts * self.election_ticks()
     }
 
     fn election_ticks(&self) -> u64 {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Member;
+use super::{Member, PEER_BACKLOG_TIMEOUTS};
 use crate::storage::message::{self, Chunk, Envelope, Notice};
 use crate::storage::requests::encode_entry;
 use crate::storage::snapshot::{Head, NewFile};
@@ -59,6 +59,10 @@ impl<S: State> Member<S> {
                     file.append(state)?;
                     self.offer(*from, *term, file);
                 }
+                return Ok(());
+            }
+            // A backlog would grow without a limit if the peers' states are faster.
+            Rpc::Propose { .. } | Rpc::Append { .. } if self.lags_by(PEER_BACKLOG_TIMEOUTS) => {
                 return Ok(());
             }
             Rpc::Propose { proposals }

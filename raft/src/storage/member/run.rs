@@ -11,8 +11,12 @@ use crate::{ChangeStep, ConfChange, NodeId, RaftInput, RaftMessage, Role};
 pub(super) type Transport<'a> = &'a mut dyn FnMut(Recipient<'_>, Vec<u8>);
 
 impl<S: State> Member<S> {
-    /// Does all pending work, and returns the requests that have ended. `send` gets each message
+    /// Does the pending work, and returns the requests that have ended. `send` gets each message
     /// for another member. It must not block for long: if it cannot send a message, it drops it.
+    ///
+    /// A run applies as many commands as the earlier runs suggest will take a fifth of the election
+    /// timeout, and at least 8. It leaves the rest to later runs: see [`Member::has_backlog`]. The
+    /// only member of a cluster sends no heartbeats, and applies all.
     ///
     /// # Errors
     /// After [`Error::is_full`], keep calling: the member continues once there is space. Until then
@@ -21,21 +25,35 @@ impl<S: State> Member<S> {
         &mut self,
         mut send: impl FnMut(Recipient<'_>, Vec<u8>),
     ) -> Result<Vec<Completion<S::Response>>, Error> {
-        let received = self.disk_failure.take().map_or(Ok(()), Err);
-        let mut performed = self.perform_outputs(&mut send);
-        let is_full =
-            [&received, &performed].iter().any(|it| it.as_ref().is_err_and(Error::is_full));
-        if is_full && self.ticks >= self.make_room_at {
-            performed = self.make_room().and_then(|()| self.perform_outputs(&mut send));
-            self.make_room_at =
-                if performed.is_ok() { 0 } else { self.ticks + self.election_ticks() };
-        }
-        match performed.and(received) {
+        self.pace.begin_run();
+        let performed = self.perform_or_make_room(&mut send);
+        self.backlog.record(self.ticks, self.applied.index, self.raft.status().commit);
+        match performed {
             // Requests must end on a full disk, too. The next run reports it.
             Err(error) if error.is_full() && !self.requests.completions.is_empty() => {}
             performed => performed?,
         }
         Ok(std::mem::take(&mut self.requests.completions))
+    }
+
+    fn perform_or_make_room(&mut self, send: Transport<'_>) -> Result<(), Error> {
+        let received = self.disk_failure.take().map_or(Ok(()), Err);
+        let mut performed = self.perform_outputs(send);
+        if performed.as_ref().is_err_and(Error::is_full)
+            && let Some(persist) = self.output.persist.take()
+        {
+            // The backlog may be what fills the disk, so it must not wait for this write.
+            performed = self.perform_outputs(send).and(performed);
+            self.output.persist = Some(persist);
+        }
+        let is_full =
+            [&received, &performed].iter().any(|it| it.as_ref().is_err_and(Error::is_full));
+        if is_full && self.ticks >= self.make_room_at {
+            performed = self.make_room().and_then(|()| self.perform_outputs(send));
+            self.make_room_at =
+                if performed.is_ok() { 0 } else { self.ticks + self.election_ticks() };
+        }
+        performed.and(received)
     }
 
     fn perform_outputs(&mut self, send: Transport<'_>) -> Result<(), Error> {
@@ -47,7 +65,7 @@ impl<S: State> Member<S> {
             if self.output.is_empty() {
                 self.continue_transfers(send)?;
                 self.complete_changes();
-                self.raft.take_output_into(&mut self.output);
+                self.take_output();
             }
             if self.output.is_empty() {
                 break;
@@ -65,6 +83,15 @@ impl<S: State> Member<S> {
         let is_readable = |it: &Awaited| matches!(it, Awaited::Applied(index) if *index <= applied);
         self.requests.complete_all(is_readable, || Outcome::Readable);
         self.compact_if_due()
+    }
+
+    /// The backlog comes last, so that no message waits for the state.
+    fn take_output(&mut self) {
+        self.raft.take_output_into(&mut self.output);
+        self.backlog.append(&mut self.output.committed);
+        if self.output.is_empty() {
+            self.output.committed = self.next_batch();
+        }
     }
 
     pub(super) fn send(&self, message: &RaftMessage, trailer: &[u8], send: Transport<'_>) {
@@ -94,6 +121,7 @@ impl<S: State> Member<S> {
     fn write_output(&mut self) -> Result<(), Error> {
         if let Some(persist) = &self.output.persist {
             self.storage.persist(persist)?;
+            self.pace.was_busy = true;
             persist.entries.iter().for_each(|entry| self.unapplied.append(entry));
             self.raft.handle(RaftInput::Persisted(persist.number))?;
             self.output.persist = None;

@@ -2,6 +2,8 @@
 
 use std::io::{self, BufReader};
 
+use super::apply::new_command;
+use super::backlog::Backlog;
 use super::run::Transport;
 use super::{Member, start};
 use crate::storage::message::Notice;
@@ -47,7 +49,8 @@ impl<S: State> Member<S> {
         for record in self.storage.wal.replay(self.applied.index.0 + 1)? {
             let entry =
                 record.map_err(Error::from).and_then(|it| self.storage.decode(it.0, it.1))?;
-            self.apply_commands(self.new_command(&entry).as_slice(), &mut Vec::new())?;
+            let command = new_command(&entry, self.state.applied());
+            self.apply_commands(command.as_slice(), &mut Vec::new())?;
             self.addresses.extend(addresses::set_by(&entry));
             self.applied = entry.position();
         }
@@ -59,6 +62,7 @@ impl<S: State> Member<S> {
         let initial = self.storage.recover(&self.config, &head, &mut |_| {})?;
         self.raft = start(&self.config, initial, &self.storage)?;
         (self.output, self.removed_at, self.failure) = (RaftOutput::default(), None, None);
+        self.backlog = Backlog::default();
         self.requests.complete_all(|_| true, || Outcome::Unknown);
         Ok(())
     }
@@ -105,6 +109,7 @@ impl<S: State> Member<S> {
             // Each attempt reads the whole snapshot.
             return Err(Error::State(io::ErrorKind::StorageFull.into()));
         }
+        self.pace.was_busy = true;
         self.storage.replace_snapshot(file)?;
         let (wal, Index(last)) = (&self.storage.wal, position.index);
         if wal.bounds() != (last + 1, last) {
@@ -120,6 +125,7 @@ impl<S: State> Member<S> {
     }
 
     fn save(&mut self, head: Head) -> Result<(), Error> {
+        self.pace.was_busy = true;
         if self.state.applied().is_none() {
             let mut stream = self.state.snapshot().map_err(Error::State)?;
             return self.storage.write_snapshot(head, &mut stream);
@@ -209,6 +215,7 @@ impl<S: State> Member<S> {
         let (now, timeout) = (self.ticks, self.election_ticks());
         self.incoming.take_if(|it| now > it.last_heard + 2 * TIMEOUTS_MAX * timeout);
         self.catching_up.retain(|_, it| now < it.until);
+        self.pace.was_busy |= !self.outgoing.is_empty();
         for (to, mut transfer) in std::mem::take(&mut self.outgoing) {
             let is_needed =
                 self.raft.peers().any(|it| it.id == to && it.state == ProgressState::Snapshot);
