@@ -41,11 +41,11 @@ fn run() -> Result<()> {
     let (id, founders) = (NodeId(id.parse()?), (1..).map(NodeId).zip(founders.to_vec()));
     let keys = Keys::open(format!("member-{id}"))?;
     let (view, hub) = (keys.store.view(), keys.store.hub());
-    let network = Network::start(address, move |client, line| serve(client, line, &view, &hub))?;
+    let mut network = Network::start(address, move |to, line| serve(to, line, &view, &hub))?;
     let mut member = Member::open(format!("member-{id}/raft"), id, founders, keys)?;
     let (start, mut waiting, mut peers) = (Instant::now(), HashMap::new(), peers::Peers::default());
     while !member.is_removed() {
-        for event in network.next_events() {
+        for event in network.next_events(member.has_backlog()) {
             match event {
                 Event::Tick => member.tick(),
                 Event::Message(bytes) => member.receive(bytes).unwrap_or_else(|e| eprintln!("{e}")),

@@ -5,13 +5,14 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::Result;
 
 const LINE_BYTES_MAX: u64 = 2 << 20;
 const MESSAGE_BYTES_MAX: u64 = 128 << 20;
 const QUEUE_LEN: usize = 256;
+const TICK: Duration = Duration::from_millis(10);
 
 pub(crate) enum Event {
     Tick,
@@ -35,6 +36,7 @@ impl Client {
 
 pub(crate) struct Network {
     events: Receiver<Event>,
+    ticked: Instant,
 }
 
 impl Network {
@@ -45,24 +47,24 @@ impl Network {
         let listener =
             TcpListener::bind(address).map_err(|it| format!("cannot listen on {address}: {it}"))?;
         let (sender, events) = sync_channel(QUEUE_LEN);
-        let ticks = sender.clone();
-        thread::spawn(move || {
-            while ticks.send(Event::Tick).is_ok() {
-                thread::sleep(Duration::from_millis(10));
-            }
-        });
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (client, serve) = (Client { stream, events: sender.clone() }, serve.clone());
                 thread::spawn(move || drop(receive(client, serve)));
             }
         });
-        Ok(Self { events })
+        Ok(Self { events, ticked: Instant::now() })
     }
 
-    /// Waits for an event, and returns all that are ready. They then share one sync.
-    pub(crate) fn next_events(&self) -> Vec<Event> {
-        self.events.iter().take(1).chain(self.events.try_iter().take(QUEUE_LEN)).collect()
+    /// Returns the ticks that have elapsed and the events that are ready, which then share one
+    /// sync. Unless the member has work left, it first waits for either.
+    pub(crate) fn next_events(&mut self, has_backlog: bool) -> Vec<Event> {
+        let wait = if has_backlog { Duration::ZERO } else { TICK };
+        let first = self.events.recv_timeout(wait.saturating_sub(self.ticked.elapsed())).ok();
+        let ticks = self.ticked.elapsed().div_duration_f64(TICK) as u32;
+        self.ticked += TICK * ticks;
+        let ready = first.into_iter().chain(self.events.try_iter().take(QUEUE_LEN));
+        (0..ticks).map(|_| Event::Tick).chain(ready).collect()
     }
 }
 

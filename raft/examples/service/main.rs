@@ -48,7 +48,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     driver.set_snapshot_entries(20); // So few that you can watch a member get a snapshot.
     let (mut network, mut typed) = (Network::start(id)?, BTreeMap::new());
     loop {
-        for event in network.next_events() {
+        for event in network.next_events(driver.has_backlog()) {
             match event {
                 Event::Tick => driver.tick(),
                 Event::Message(bytes) => driver.receive(bytes).unwrap_or_else(|e| eprintln!("{e}")),

@@ -5,12 +5,13 @@ use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use revd_raft::NodeId;
 
 const MESSAGE_BYTES_MAX: u64 = 128 << 20;
 const QUEUE_LEN: usize = 1024;
+const TICK: Duration = Duration::from_millis(10);
 
 pub(crate) enum Event {
     Tick,
@@ -20,6 +21,7 @@ pub(crate) enum Event {
 
 pub(crate) struct Network {
     events: Receiver<Event>,
+    ticked: Instant,
     /// Each peer has a queue and a thread, so that a slow one delays no other.
     peers: BTreeMap<NodeId, SyncSender<Vec<u8>>>,
 }
@@ -28,12 +30,7 @@ impl Network {
     pub(crate) fn start(id: NodeId) -> io::Result<Self> {
         let listener = TcpListener::bind(format!("127.0.0.1:{id}"))?;
         let (sender, events) = sync_channel(QUEUE_LEN);
-        let (ticks, lines) = (sender.clone(), sender.clone());
-        thread::spawn(move || {
-            while ticks.send(Event::Tick).is_ok() {
-                thread::sleep(Duration::from_millis(10));
-            }
-        });
+        let lines = sender.clone();
         thread::spawn(move || {
             io::stdin().lines().map_while(Result::ok).all(|it| lines.send(Event::Line(it)).is_ok())
         });
@@ -43,12 +40,18 @@ impl Network {
                 thread::spawn(move || receive(&stream, &sender));
             }
         });
-        Ok(Self { events, peers: BTreeMap::new() })
+        Ok(Self { events, ticked: Instant::now(), peers: BTreeMap::new() })
     }
 
-    /// Waits for an event, and returns all that are ready. They then share one sync.
-    pub(crate) fn next_events(&self) -> Vec<Event> {
-        self.events.iter().take(1).chain(self.events.try_iter().take(QUEUE_LEN)).collect()
+    /// Returns the ticks that have elapsed and the events that are ready, which then share one
+    /// sync. Unless the member has work left, it first waits for either.
+    pub(crate) fn next_events(&mut self, has_backlog: bool) -> Vec<Event> {
+        let wait = if has_backlog { Duration::ZERO } else { TICK };
+        let first = self.events.recv_timeout(wait.saturating_sub(self.ticked.elapsed())).ok();
+        let ticks = self.ticked.elapsed().div_duration_f64(TICK) as u32;
+        self.ticked += TICK * ticks;
+        let ready = first.into_iter().chain(self.events.try_iter().take(QUEUE_LEN));
+        (0..ticks).map(|_| Event::Tick).chain(ready).collect()
     }
 
     /// Drops the message if the peer's queue is full.
