@@ -18,9 +18,9 @@ use revd_sim::{Checked, ensure};
 use crate::disk::Damage;
 use crate::machine::{Effect, State};
 use crate::member::Member;
-use history::History;
+pub(crate) use history::History;
 pub(crate) use reads::Reads;
-use votes::Votes;
+pub(crate) use votes::Votes;
 
 #[derive(Clone)]
 pub(crate) struct Oracle {

@@ -1,5 +1,10 @@
 //! Runs a cluster of `storage::Member`s in which one member's disk loses its power, or becomes
 //! full, in each of its operations; and opens a member after any damage to its files.
+//!
+//! `service` simulates the network, the membership changes and the slow states of a real service.
+
+mod registers;
+mod service;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read};
