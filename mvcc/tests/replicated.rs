@@ -1,5 +1,5 @@
 //! Runs processes of the example `replicated`. `cargo test` builds the example first, unless you
-//! select this test with `--test`.
+//! select this test with `--test`. The last test has a `Db` as the replicated state instead.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -8,6 +8,10 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+
+use revd_mvcc::db::{Db, WriteBatch};
+use revd_raft::storage::{Member, Outcome, SnapshotStream, State};
+use revd_raft::{Index, NodeId, Role};
 
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -139,4 +143,93 @@ fn a_member_joins_with_500_mb_of_data_in_less_than_200_mb_of_heap() {
     });
     println!("the most anonymous memory of each member, in MB: {peaks:?}");
     assert!(peaks.iter().all(|it| *it < 200));
+}
+
+/// A `Db` as the state, with one transaction for each command or for each batch.
+struct Durable {
+    db: Db,
+    applied: Index,
+    batch_max: usize,
+}
+
+impl State for Durable {
+    type Response = ();
+
+    fn apply(&mut self, index: Index, command: &[u8]) -> io::Result<()> {
+        self.apply_batch(&[(index, command)], &mut Vec::new())
+    }
+
+    fn apply_batch(&mut self, batch: &[(Index, &[u8])], responses: &mut Vec<()>) -> io::Result<()> {
+        for commands in batch.chunks(self.batch_max) {
+            let (mut writes, last) = (WriteBatch::new(), commands[commands.len() - 1].0);
+            commands.iter().for_each(|(_, key)| writes.put(key, [0; 100]));
+            writes.put("applied", last.0.to_le_bytes());
+            self.db.write(writes).map_err(io::Error::other)?;
+            self.applied = last;
+            responses.resize(responses.len() + commands.len(), ());
+        }
+        Ok(())
+    }
+
+    fn applied(&self) -> Option<Index> {
+        Some(self.applied)
+    }
+
+    fn save(&mut self, _: Index) -> io::Result<()> {
+        unreachable!("the log stays short")
+    }
+
+    fn snapshot(&mut self) -> io::Result<SnapshotStream> {
+        unreachable!("no member lags")
+    }
+
+    fn restore(&mut self, _: Index, _: &mut dyn io::Read) -> io::Result<()> {
+        unreachable!("no member lags")
+    }
+}
+
+/// Three members on one thread apply 1,024 commands, with 256 in flight. Returns the commands per
+/// second, and the transactions of the leader's `Db`.
+fn replicate_to_db(batch_max: usize) -> (u64, i64) {
+    const COMMANDS: usize = 1_024;
+    let (dir, ids) = (tempfile::tempdir().unwrap(), [1, 2, 3].map(NodeId));
+    let mut members = ids.map(|id| {
+        let db = Db::open(dir.path().join(format!("db-{id}"))).unwrap();
+        let state = Durable { db, applied: Index(0), batch_max };
+        let voters = ids.map(|id| (id, String::new()));
+        Member::open(dir.path().join(format!("raft-{id}")), id, voters, state).unwrap()
+    });
+    let (mut proposed, mut done, mut start) = (0, 0, Instant::now());
+    while done < COMMANDS {
+        start = if proposed == 0 { Instant::now() } else { start };
+        let mut network = Vec::new();
+        for member in &mut members {
+            member.tick();
+            let leads = member.raft().status().role == Role::Leader;
+            while leads && proposed < COMMANDS.min(done + 256) {
+                member.propose(format!("key {proposed}")).unwrap();
+                proposed += 1;
+            }
+            let outcomes = member.run(|to, message| network.push((to.id, message))).unwrap();
+            assert!(outcomes.iter().all(|it| it.1 == Outcome::Applied(())));
+            done += outcomes.len();
+        }
+        network.into_iter().for_each(|(to, it)| members[to.0 as usize - 1].receive(it).unwrap());
+    }
+    let rate = COMMANDS as f64 / start.elapsed().as_secs_f64();
+    let leader = members.iter().find(|it| it.raft().status().role == Role::Leader).unwrap();
+    assert_eq!(leader.state().db.key_count(), COMMANDS as u64 + 1);
+    (rate as u64, leader.state().db.revision() - 1)
+}
+
+#[test]
+fn the_commands_of_a_batch_share_one_transaction_of_a_db() {
+    let rounds = (0..5 / revd_sim::sample(5)).map(|_| [1, usize::MAX].map(replicate_to_db));
+    let (mut single, mut batched): (Vec<_>, Vec<_>) = rounds.map(<(_, _)>::from).unzip();
+    let [single, batched] = [&mut single, &mut batched].map(|results| {
+        results.sort_unstable();
+        results[results.len() / 2]
+    });
+    println!("commands per second, transactions: {single:?} singly, {batched:?} in batches");
+    assert!(batched.1 * 50 < single.1);
 }
