@@ -106,17 +106,19 @@ pub enum RaftError {
         to: NodeId,
     },
     /// Backpressure: too many bytes of proposals are uncommitted, or not yet on the leader's disk.
+    /// With `storage`, also if the state lags too far behind the committed entries.
     #[error(
         "{uncommitted} bytes wait to be committed or written, {bytes} more exceed the limit of \
          {limit}"
     )]
     Full {
-        /// Uncommitted bytes, or unwritten bytes if the disk limit was exceeded.
+        /// The uncommitted, unwritten or unapplied bytes, whichever have reached their limit.
         uncommitted: usize,
         /// The size of the rejected proposal.
         bytes: usize,
         /// The limit: [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes), or
-        /// eight times that for the disk.
+        /// eight times that for the disk. The limit on unapplied entries is their age, so this is
+        /// then their current size.
         limit: usize,
     },
     /// Too many reads are waiting for their read index.

@@ -50,7 +50,7 @@ pub trait State {
 
     /// For a durable state, the last index that it got in `apply`, `save` or `restore`, or 0. Store
     /// it atomically with the data: after a restart, only later commands are applied. The member
-    /// checks it after each of those calls, and stops if it is wrong.
+    /// stops if it is too high, or too low after `save` or `restore`.
     ///
     /// With `None`, the member keeps a snapshot in its own directory, and restores that at startup.
     fn applied(&self) -> Option<Index>;

@@ -70,7 +70,7 @@ fn open<S: State>(disk: &Sim, id: u64, founders: u64, state: S) -> Member<S> {
 
 #[test]
 fn a_state_that_forgets_an_index_fails_at_once_and_continues_once_it_is_corrected() {
-    for forgetful in ["apply", "save", "restore"] {
+    for forgetful in ["save", "restore"] {
         let disk = Sim::new(1);
         let start = |id, state| {
             let mut member = open(&disk, id, 1, state);
@@ -98,6 +98,14 @@ fn a_state_that_forgets_an_index_fails_at_once_and_continues_once_it_is_correcte
         let mut members = [1, 2].map(|id| start(id, states[id as usize - 1].clone()));
         pass(&mut members).unwrap();
     }
+}
+
+#[test]
+fn a_state_may_skip_the_index_of_a_command() {
+    let mut member = open(&Sim::new(1), 1, 1, Count { forgetful: "apply", ..Count::default() });
+    member.run(|_, _| {}).unwrap();
+    let request = member.propose("").unwrap();
+    assert_eq!(member.run(|_, _| {}).unwrap()[0].0, request);
 }
 
 /// Applies batches until its disk is full.
@@ -167,7 +175,7 @@ fn a_batch_whose_responses_do_not_match_its_effect_stops_the_member() {
     let error = |fitting, count| propose_five(fitting, Some(count)).0.run(|_, _| {}).unwrap_err();
     assert!(matches!(error(5, 4), Error::WrongResponses { commands: 5, responses: 4 }));
     assert!(matches!(error(5, 6), Error::WrongResponses { commands: 5, responses: 6 }));
-    for count in [0, 1, 3] {
+    for count in [0, 1] {
         assert!(matches!(error(2, count), Error::WrongApplied { found: Index(3), .. }));
     }
 }
