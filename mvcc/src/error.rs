@@ -336,6 +336,12 @@ pub fn is_file_lost(error: &OpenError) -> bool {
     error.is_unreadable() || error.is_not_found()
 }
 
+/// Whether a read has failed only because it may not wait for the disk, or not work that long.
+#[must_use]
+pub fn is_postponement(fatal: &Fatal) -> bool {
+    fatal.is_not_cached() || matches!(fatal, Fatal::WorkLimit)
+}
+
 impl From<revd_btree::Error> for OpenError {
     fn from(error: revd_btree::Error) -> Self {
         Self::Rebuild(error.into())

@@ -137,7 +137,7 @@ pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::damage::{DamageReport, KnownDamage};
-    pub use crate::error::is_file_lost;
+    pub use crate::error::{is_file_lost, is_postponement};
     pub use crate::snapshot::salvage::{salvage, salvaged_rows};
 
     /// Counts and limits the work of a thread.

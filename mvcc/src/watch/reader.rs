@@ -14,7 +14,7 @@ use super::hub::{Hub, wake};
 use super::mailbox::{Delivery, Dequeued, Mailbox};
 use super::request::{WatchOptions, WatchResponse};
 use super::watchers::WatcherHandle;
-use crate::error::{Fatal, ReadError, Rejected};
+use crate::error::{Fatal, ReadError, Rejected, is_postponement};
 use crate::planted::{Bug, planted};
 use crate::work;
 
@@ -297,9 +297,4 @@ impl Reader {
             }));
         }
     }
-}
-
-/// Whether a poll has failed only because it may not wait for the disk, or not work that long.
-fn is_postponement(fatal: &Fatal) -> bool {
-    fatal.is_not_cached() || matches!(fatal, Fatal::WorkLimit)
 }

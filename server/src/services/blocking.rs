@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use revd_mvcc::internal::work;
-use revd_mvcc::{Fatal, ReadError, View};
+use revd_mvcc::internal::{is_postponement, work};
+use revd_mvcc::{ReadError, View};
 use revd_net::task::spawn_blocking;
 
 use crate::limits::{Account, ReadClass};
@@ -38,15 +38,10 @@ impl Attempt {
     }
 }
 
-/// Whether a read has stopped only because it needs another class.
-pub(super) fn needs_other_class(why: &Fatal) -> bool {
-    why.is_not_cached() || matches!(why, Fatal::WorkLimit)
-}
-
 /// Returns `None` for a read that needs another class.
 pub(super) fn if_done<T>(read: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
     match read {
-        Err(ReadError::Fatal(why)) if needs_other_class(&why) => Ok(None),
+        Err(ReadError::Fatal(why)) if is_postponement(&why) => Ok(None),
         read => read.map(Some),
     }
 }

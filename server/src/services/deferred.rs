@@ -14,6 +14,7 @@ use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
+use revd_mvcc::internal::is_postponement;
 use revd_mvcc::{DeferredReads, OpResponse, RangeResponse, ReadError, RemainingRecords};
 
 use super::blocking::{self, Attempt};
@@ -124,7 +125,7 @@ pub(super) async fn respond<A>(
 /// Returns `None` if the response needs an attempt that may take longer or wait for the disk.
 pub(super) fn if_final<T>(prepared: Result<T, PrepareError>) -> Option<Result<T, PrepareError>> {
     match prepared {
-        Err(PrepareError::Read(ReadError::Fatal(why))) if blocking::needs_other_class(&why) => None,
+        Err(PrepareError::Read(ReadError::Fatal(why))) if is_postponement(&why) => None,
         prepared => Some(prepared),
     }
 }

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
+use revd_mvcc::internal::is_postponement;
 use revd_mvcc::{Fatal, WatchResponse, WatchStream};
 
 use crate::grpc::BATCH_BYTES;
@@ -66,7 +67,7 @@ fn read(
         |bytes| charge.get_or_insert_with(|| Reservation::new(account)).resize(bytes).is_ok();
     let poll = if attempt.may_wait() { WatchStream::poll_within } else { WatchStream::poll_cached };
     match poll(stream, waker, BATCH_BYTES, &mut others, &mut reserve) {
-        Poll::Ready(Err(why)) if blocking::needs_other_class(&why) => None,
+        Poll::Ready(Err(why)) if is_postponement(&why) => None,
         polled => Some((polled.map_ok(|response| (response, others)), charge)),
     }
 }
