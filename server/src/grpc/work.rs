@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use revd_mvcc::internal::work;
-use revd_net::task::{BoxFuture, boxed, spawn_blocking};
+use revd_net::task::{BoxFuture, boxed};
 use tokio_stream::{Stream, StreamExt};
 
 use super::call::{Call, LargeResponse, Messages};
@@ -158,16 +158,16 @@ fn charge(size: usize, account: &Account) -> Result<Option<Charge>, Status> {
 
 /// Encodes a response that is too large for a step, such as all events of a large revision.
 async fn encode_on_thread(response: impl Streamed, account: Account) -> Result<Bytes, Status> {
-    // The response is in memory already, so it must not wait for reads that produce further ones.
-    let permit = account.read_permit(ReadClass::MediumCached).await;
-    let encode = move || {
-        let (_permit, _charge) = (permit, charge(response.size(), &account)?);
+    let charged = account.clone();
+    let encode = move |permit| {
+        let (_permit, _charge) = (permit, charge(response.size(), &charged)?);
         let mut message = BytesMut::new();
         response.append(&mut message).map(|()| message.freeze())
     };
     let failed =
         |error| Status::internal(format!("the task that encodes a response failed: {error}"));
-    spawn_blocking(encode).await.map_err(failed)?
+    // The response is in memory already, so it must not wait for reads that produce further ones.
+    account.on_thread(ReadClass::MediumCached, encode).await.map_err(failed)?
 }
 
 struct Batched<S> {

@@ -16,8 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use revd_net::task::spawn_blocking;
 use revd_replica::Caller;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinError;
 
 use super::fairness::{Admission, Capacity, ClientId, FairSemaphore, Permit};
 use super::read_class::ReadClass;
@@ -202,6 +204,17 @@ impl Account {
             Admission::Rejected => unreachable!("a fixed capacity does not limit the queue"),
         };
         ReadPermit { _connection: own, _global: global }
+    }
+
+    /// Waits for a permit, which bounds the number of threads, and runs `work` on a blocking
+    /// thread. The permit goes to `work`, which may continue after its call is dropped.
+    pub(crate) async fn on_thread<T: Send + 'static>(
+        &self,
+        class: ReadClass,
+        work: impl FnOnce(ReadPermit) -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let permit = self.read_permit(class).await;
+        spawn_blocking(move || work(permit)).await
     }
 }
 

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use revd_mvcc::internal::{is_postponement, work};
 use revd_mvcc::{ReadError, View};
-use revd_net::task::spawn_blocking;
 
 use crate::limits::{Account, ReadClass};
 use crate::status::Status;
@@ -131,17 +130,16 @@ pub(super) async fn with_view<T: Send + 'static>(
     once(account, class, move |attempt| read(attempt.view(&view))).await?
 }
 
-/// Waits for a permit, which bounds the number of threads, and runs `read`.
+/// Runs `read` on a blocking thread, and cancels it when the call is dropped.
 async fn once<T: Send + 'static>(
     account: &Account,
     class: ReadClass,
     read: impl FnOnce(&Attempt) -> T + Send + 'static,
 ) -> Result<T, Status> {
-    let permit = account.read_permit(class).await;
     let guard = CancelOnDrop(Arc::default());
     let attempt = Attempt { canceled: Some(Arc::clone(&guard.0)), may_wait: class.may_wait() };
-    // The thread holds the permit, because a canceled read may still be waiting for the disk.
-    match spawn_blocking(move || (read(&attempt), permit)).await {
+    // The result keeps the permit until the call takes it, because its memory may be uncharged.
+    match account.on_thread(class, move |permit| (read(&attempt), permit)).await {
         Ok((result, _permit)) => Ok(result),
         Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
     }
