@@ -15,7 +15,7 @@
 //! entries, readers see the changes to users and roles before they see the changes to keys, so a
 //! watcher never sees a write that was made after its user lost the permission.
 //!
-//! The work that produces no response is done in steps of about [`STEP_UNITS`]: processing
+//! The work that produces no response is done in steps of about [`YIELD_UNITS`]: processing
 //! requests, discarding responses, and checking idle watchers after a change of users or roles.
 
 mod auth_changes;
@@ -63,7 +63,7 @@ const PROGRESS_PERIOD_MAX: Duration = Duration::from_secs(365 * 86_400);
 const PROGRESS_JITTER: f64 = 0.1;
 
 /// The work after which a stream yields its thread. It suffices to check about 700 watchers.
-const STEP_UNITS: u64 = 2_048;
+const YIELD_UNITS: u64 = 2_048;
 
 /// The maximum encoded size of the `watch_id` field.
 const ID_BYTES_MAX: usize = 11;
@@ -229,7 +229,7 @@ impl OpenStream {
     }
 
     const fn is_step_done(&self) -> bool {
-        self.step_units >= STEP_UNITS
+        self.step_units >= YIELD_UNITS
     }
 
     /// The next response, or the error that ends the stream.
@@ -273,7 +273,7 @@ impl OpenStream {
         if self.registered.has_unchecked() {
             let pass = self.context.member.permissions().pass();
             self.registered.check_requested(pass.auth());
-            let revoked = self.registered.check_some(STEP_UNITS, pass.auth());
+            let revoked = self.registered.check_some(YIELD_UNITS, pass.auth());
             revoked.into_iter().for_each(|id| self.watchers.cancel(id));
         }
     }
