@@ -8,6 +8,7 @@ use revd_mvcc::{Lease, Quota};
 
 use super::{Calls, Config, Request, Responder};
 use crate::health::Scope;
+use crate::lease::lessor::by_deadline;
 use crate::{Leases, Now};
 
 /// How many leases are looked up while renewals wait for the lock.
@@ -57,14 +58,13 @@ impl<C: Calls> Shared<C> {
 
     /// Sorts leases as [`Request::LeaseIds`] does, but lets renewals and the event loop continue.
     pub fn sort_by_deadline(&self, ids: &mut [i64]) {
-        let mut order = Vec::with_capacity(ids.len());
-        for batch in ids.chunks(LOOKUP_LEASES_MAX) {
+        let deadlines = ids.chunks(LOOKUP_LEASES_MAX).flat_map(|batch| {
             let leases = self.leases.lock();
-            order.extend(batch.iter().map(|&id| (leases.lessor().deadline(id), id)));
+            let found = Vec::from_iter(batch.iter().map(|&id| (leases.lessor().deadline(id), id)));
             MutexGuard::unlock_fair(leases);
-        }
-        order.sort_unstable();
-        ids.iter_mut().zip(order).for_each(|(id, (_, sorted))| *id = sorted);
+            found
+        });
+        ids.copy_from_slice(&by_deadline(deadlines));
     }
 
     /// The response to a revocation waits until this time; see [`crate::RevocationDelay`].

@@ -370,15 +370,10 @@ impl Lessor {
 
     /// The ids of all leases: on the leader by deadline, earliest first; on a follower by id.
     pub fn ids(&self) -> Vec<i64> {
-        let mut order: Vec<(Now, i64)> =
-            self.leases.iter().map(|(&id, countdown)| (countdown.at, id)).collect();
-        if self.leading.is_some() {
-            order.sort_unstable();
-        }
-        order.into_iter().map(|(_, id)| id).collect()
+        by_deadline(self.leases.keys().map(|&id| (self.deadline(id), id)))
     }
 
-    /// The time by which [`Lessor::ids`] sorts a lease; `None` on a follower.
+    /// The time at which a lease expires; `None` on a follower.
     pub(crate) fn deadline(&self, id: i64) -> Option<Now> {
         self.leading.and(self.leases.get(&id)).map(|countdown| countdown.at)
     }
@@ -548,6 +543,13 @@ fn after(now: Now, ttl: i64) -> Now {
 
 fn nanoseconds(seconds: i64) -> u64 {
     u64::try_from(seconds).unwrap_or(0).saturating_mul(SECOND)
+}
+
+/// Sorts leases by their [`Lessor::deadline`], and then by id.
+pub(crate) fn by_deadline(leases: impl Iterator<Item = (Option<Now>, i64)>) -> Vec<i64> {
+    let mut order = Vec::from_iter(leases);
+    order.sort_unstable();
+    order.into_iter().map(|(_, id)| id).collect()
 }
 
 #[cfg(test)]
