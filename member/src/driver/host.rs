@@ -59,10 +59,6 @@ impl Host for ServerHost {
         crate::clock::moment()
     }
 
-    fn next_request_id(&mut self) -> RequestId {
-        self.shared.next_request_id()
-    }
-
     fn health<T>(&self, access: impl FnOnce(&mut Health, Now) -> T) -> T {
         self.shared.health.update(access)
     }

@@ -61,7 +61,7 @@ use crate::clock::Clock;
 use crate::config::MemberConfig;
 use crate::handle::{Request, Shared};
 use crate::health::Health;
-use crate::peer::{Origin, PeerServices, Peers};
+use crate::peer::{Origin, PeerServices, Peers, random};
 use crate::port::Port;
 
 #[doc(hidden)]
@@ -159,10 +159,9 @@ impl Driver {
         let loop_config =
             internal::Config { was_damaged: damage_marker.is_set(), ..config.event_loop() };
         let health = Health::new(&loop_config, &consensus, clock);
-        let fast_paths = Arc::new(internal::Shared::new(&loop_config, leases));
-        let first_request = first_request_id(identity.member, unix_milliseconds());
+        let fast_paths = Arc::new(internal::Shared::new(&loop_config, leases, random()));
         let shared =
-            Shared::new(&config, &machine, clock, health, Arc::clone(&fast_paths), first_request);
+            Shared::new(&config, &machine, clock, health, Arc::clone(&fast_paths), identity.member);
         let shared = Arc::new(shared?);
         shared.routes.set_origin(origin);
         shared.cluster.write().status = initial_status(&report);
@@ -374,17 +373,6 @@ fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) ->
     }
 }
 
-/// Returns the first request ID after a start: 2 bytes of the member ID, 5 bytes of the time in
-/// milliseconds, and a 1-byte counter. This keeps the IDs distinct from those of other members and
-/// of earlier runs.
-const fn first_request_id(member: u64, unix_ms: u64) -> u64 {
-    (member << 48) | ((unix_ms & 0xff_ffff_ffff) << 8)
-}
-
-fn unix_milliseconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -396,14 +384,5 @@ mod tests {
             let identity = Identity { cluster: 1, member: 2 };
             assert_eq!(settings(&config, identity, Vec::new()).raft.pre_vote, pre_vote);
         }
-    }
-
-    #[test]
-    fn rule_1_24_request_ids_start_with_member_id_and_time() {
-        let first = first_request_id(0x8e9e_05c5_2164_694d, 0x0198_d5a1_c0fe);
-        assert_eq!(first, 0x694d_98d5_a1c0_fe00);
-        // A restarted member starts with higher IDs, provided that it used fewer than 256 IDs per
-        // millisecond.
-        assert_eq!(first_request_id(0x694d, 0x0198_d5a1_c0ff), first + 256);
     }
 }

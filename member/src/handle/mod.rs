@@ -71,9 +71,10 @@ impl Handle {
         self.shared.cluster.read().failure.clone()
     }
 
-    /// Returns a request ID that is unique within the cluster.
+    /// Returns a new request ID. Each start of a member counts up from a random 64-bit number, so
+    /// that no other member or start is likely to use it.
     pub fn next_request_id(&self) -> RequestId {
-        self.shared.next_request_id()
+        self.shared.fast_paths.next_request_id()
     }
 
     /// Returns the request timeout: 5 s plus two election timeouts.

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use revd_mvcc::DeferredReads;
 use revd_replica::internal::{Proposal, REJECTION_GRACE, WriteResult, timed_out};
-use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, RequestId, entry};
+use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, entry};
 use tokio::sync::oneshot;
 
 use super::timeout::timeout;
@@ -104,7 +104,7 @@ impl Handle {
         // A live migration must replicate whatever the source cluster accepted, regardless of size.
         let is_too_large =
             !matches!(command, RaftCommand::Migration(_) | RaftCommand::MigrationState(_))
-                && etcd_request_size(request, payload)
+                && etcd_request_size(self.shared.member_id, payload)
                     > self.shared.config.max_request_bytes as usize;
         if is_too_large || !command.can_be_stored(&entry) {
             return Err(CallError::TooLarge);
@@ -130,8 +130,10 @@ impl Handle {
 ///
 /// etcd measures its own log entry. That consists of a header (a 2-byte tag, a 1-byte length, and
 /// the request ID with its tag) and the payload with its tag and length.
-fn etcd_request_size(request: RequestId, payload: usize) -> usize {
-    let header = 2 + 1 + 1 + varint_len(request.0);
+fn etcd_request_size(member: u64, payload: usize) -> usize {
+    // etcd's request ID has 16 bits of the member ID, followed by 48 bits of time and counter.
+    let request = (member << 48) | (1 << 47);
+    let header = 2 + 1 + 1 + varint_len(request);
     header + 1 + varint_len(payload as u64) + payload
 }
 
@@ -151,9 +153,8 @@ mod tests {
         for (member, value) in
             [(0x95d9_07fc_9790_dbbd_u64, max - 25), (0x2fd3_4c6a_7a14_15d8, max - 24)]
         {
-            let request = RequestId((member << 48) | 0x98d5_a1c0_0001);
             let put = 1 + 1 + 1 + 1 + varint_len(value as u64) + value;
-            assert_eq!(etcd_request_size(request, put), max, "{member:x}");
+            assert_eq!(etcd_request_size(member, put), max, "{member:x}");
         }
     }
 

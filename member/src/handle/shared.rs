@@ -1,13 +1,13 @@
 //! The state that the core thread (the member's event loop) shares with every `Handle`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Instant;
 
 use parking_lot::RwLock;
 use revd_mvcc::{Hub, View};
 use revd_replica::identity::Placement;
-use revd_replica::{Alarm, Machine, Member, PublishedPermissions, RequestId, internal, v2};
+use revd_replica::{Alarm, Machine, Member, PublishedPermissions, internal, v2};
 use tokio::runtime::Handle as Runtime;
 
 use super::long_reads::LongReads;
@@ -24,6 +24,7 @@ use crate::poller::Poller;
 
 /// The state that the core thread shares with all handles.
 pub(crate) struct Shared {
+    pub(crate) member_id: u64,
     pub(crate) inbox: Inbox<Request>,
     pub(crate) poller: Arc<Poller>,
     pub(crate) clock: Clock,
@@ -63,7 +64,6 @@ pub(crate) struct Shared {
     pub(crate) leader_suspicions: Counter,
     pub(crate) needless_elections: Counter,
     pub(crate) automatic_transfers: Counter,
-    next_request: AtomicU64,
 }
 
 /// Cluster state that the core thread publishes at most once per batch.
@@ -110,7 +110,7 @@ impl Shared {
         clock: Clock,
         health: Health,
         fast_paths: Arc<internal::Shared<Channels>>,
-        first_request: u64,
+        member_id: u64,
     ) -> std::io::Result<Self> {
         let poller = Arc::new(Poller::new()?);
         let placement = || Placement::new(false, Vec::new(), config.peer_urls.clone());
@@ -119,6 +119,7 @@ impl Shared {
         let monitor = health.clone();
         let on_chunk = Arc::new(move || monitor.with(|it, now| it.receiving_snapshot(now)));
         Ok(Self {
+            member_id,
             poller: Arc::clone(&poller),
             inbox: Inbox::new(WAITING_BOUND, move || poller.notify()),
             clock,
@@ -157,12 +158,6 @@ impl Shared {
             leader_suspicions: Counter::default(),
             needless_elections: Counter::default(),
             automatic_transfers: Counter::default(),
-            next_request: AtomicU64::new(first_request),
         })
-    }
-
-    /// Returns a request ID that is unique within the cluster.
-    pub(crate) fn next_request_id(&self) -> RequestId {
-        RequestId(self.next_request.fetch_add(1, Relaxed))
     }
 }

@@ -32,7 +32,7 @@ impl AutoCompactor {
         let Some(revision) = policy.due(cx.now, current, cx.leads()) else { return };
         cx.emit(Event::AutoCompactionStarted { revision });
         let command = RaftCommand::Compact { revision, physical: false };
-        let (request, author) = (cx.host.next_request_id(), Author::from(&Caller::Internal));
+        let (request, author) = (cx.shared.next_request_id(), Author::from(&Caller::Internal));
         let entry = command.encode(request, &author);
         match cx.consensus.submit(entry, DecodedEntry { request, author, command }) {
             Ok(()) => self.pending = Some((request, cx.now)),

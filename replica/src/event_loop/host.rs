@@ -5,7 +5,7 @@ use revd_raft::{NodeId, RaftMessage};
 use super::{Calls, Event, Health, Pulse, State, Written};
 use crate::job::PersistJob;
 use crate::v2::Moment;
-use crate::{Job, Now, Outgoing, PrefetchJob, RequestId, TreeFile};
+use crate::{Job, Now, Outgoing, PrefetchJob, TreeFile};
 
 /// With this much free space, a volume is far from full.
 pub(super) const AMPLE_BYTES: u64 = 256 << 20;
@@ -20,8 +20,6 @@ pub trait Host {
     fn now(&self) -> Now;
     /// The time of day.
     fn wall_clock(&self) -> Moment;
-    /// An ID that is unique within the cluster.
-    fn next_request_id(&mut self) -> RequestId;
     /// Locks the member's health, which other threads keep current while the event loop is blocked.
     fn health<T>(&self, access: impl FnOnce(&mut Health, Now) -> T) -> T;
     /// Logs, counts or publishes what has happened.

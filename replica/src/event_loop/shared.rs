@@ -9,7 +9,7 @@ use revd_mvcc::{Lease, Quota};
 use super::{Calls, Config, Request, Responder};
 use crate::health::Scope;
 use crate::lease::lessor::by_deadline;
-use crate::{Leases, Now};
+use crate::{Leases, Now, RequestId};
 
 /// How many leases are looked up while renewals wait for the lock.
 const LOOKUP_LEASES_MAX: usize = 1024;
@@ -25,11 +25,13 @@ pub struct Shared<C: Calls> {
     pub(super) is_disk_full: AtomicBool,
     pub(super) is_single_member: AtomicBool,
     pub(super) revocations_from: AtomicU64,
+    pub(super) next_request: AtomicU64,
 }
 
 impl<C: Calls> Shared<C> {
-    /// The state of a member that was opened with these leases.
-    pub fn new(config: &Config, leases: Vec<(i64, Lease)>) -> Self {
+    /// The state of a member that was opened with these leases. `random` must be drawn for this
+    /// start; see [`Shared::next_request_id`].
+    pub fn new(config: &Config, leases: Vec<(i64, Lease)>, random: u64) -> Self {
         Self {
             leases: Mutex::new(Leases::new(config.lessor, leases)),
             quota: config.quota.map_or(Quota::UNLIMITED, Quota::new),
@@ -38,6 +40,22 @@ impl<C: Calls> Shared<C> {
             is_disk_full: AtomicBool::new(false),
             is_single_member: AtomicBool::new(false),
             revocations_from: AtomicU64::new(0),
+            next_request: AtomicU64::new(random),
+        }
+    }
+
+    /// Returns the ID for a write.
+    ///
+    /// An entry does not name the member that proposed it, so its result goes to any call that
+    /// waits with its ID. The IDs therefore count up from a random number. The 64 bits cannot hold
+    /// a member ID beside a counter, and clocks and stored counters can be set back. Two counters
+    /// that together issue n IDs meet with a probability of at most n / 2⁶⁴, even if one of them
+    /// starts at a number that is not random, as in releases up to 0.1.4.
+    pub fn next_request_id(&self) -> RequestId {
+        match self.next_request.fetch_add(1, Relaxed) {
+            // No call waits for an entry with this ID.
+            0 => self.next_request_id(),
+            id => RequestId(id),
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
-use revd_replica::internal::{Config, Host};
+use revd_replica::internal::Config;
 use revd_replica::{Author, Caller, DecodedEntry, RaftCommand, Rejected};
 use revd_sim::runs::{self, Seeds};
 use revd_sim::{Chance, Counts};
@@ -71,7 +71,7 @@ impl Member {
 
     /// Appends a put without admission control, as if a leader had more space than this member.
     fn append(&mut self, command: RaftCommand) {
-        let (author, request) = (Author::default(), self.process.host.next_request_id());
+        let (author, request) = (Author::default(), self.process.shared.next_request_id());
         self.expect(command.clone());
         let entry = command.encode(request, &author);
         self.process.consensus.submit(entry, DecodedEntry { request, author, command }).unwrap();

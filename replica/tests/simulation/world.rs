@@ -420,11 +420,11 @@ impl World {
         member.is_recovering |= opened.report.is_refilled;
         let priority = self.plan.priorities.get(idx).copied().unwrap_or(0);
         let config = Config { leader_priority: priority, ..self.plan.config.clone() };
-        let process = match Process::new(opened, config, now) {
+        let random = INTERNAL_REQUESTS | self.rng.next();
+        let process = match Process::with_random(opened, config, now, random) {
             Ok(process) => member.process.insert(process),
             Err(fatal) => return self.stopped(idx, &fatal),
         };
-        process.host.last_request = INTERNAL_REQUESTS | self.rng.next();
         if let Some(Bug::Consensus(bug)) = self.bug {
             process.consensus.plant(bug);
         }

@@ -50,7 +50,6 @@ pub(crate) struct TestHost {
     pub(crate) closed_to: BTreeSet<NodeId>,
     pub(crate) dialled_urls: Vec<String>,
     pub(crate) has_just_moved: bool,
-    pub(crate) last_request: u64,
 
     // The event loop sets these.
     pub(crate) calls: Calls,
@@ -81,7 +80,6 @@ impl TestHost {
             closed_to: BTreeSet::new(),
             dialled_urls: Vec::new(),
             has_just_moved: false,
-            last_request: consensus.status().id.0 << 48 | consensus.status().term.0 << 24,
             calls: Calls::default(),
             out: Outbox::default(),
             wal_write: None,
@@ -124,11 +122,6 @@ impl Host for TestHost {
 
     fn wall_clock(&self) -> Moment {
         self.moment
-    }
-
-    fn next_request_id(&mut self) -> RequestId {
-        self.last_request += 1;
-        RequestId(self.last_request)
     }
 
     fn health<T>(&self, access: impl FnOnce(&mut Health, Now) -> T) -> T {

@@ -20,6 +20,7 @@ use revd_replica::{
     Applied, Author, Caller, DecodedEntry, Fatal, Identity, Member, Now, Opened, RaftCommand,
     Rejected, RequestId, Retention, Settings, recover,
 };
+use revd_sim::Chance;
 
 pub(crate) use self::calls::{CallId, Request, Response};
 pub(crate) use self::host::*;
@@ -44,6 +45,12 @@ pub(crate) fn settings(id: u64, founders: u64) -> Settings {
         retention: Retention::default(),
         seed: id,
     }
+}
+
+/// A number that differs between members, and between starts with another term or seed.
+fn random_for(opened: &Opened, seed: u64) -> u64 {
+    let status = opened.consensus.status();
+    [status.id.0, status.term.0, seed].iter().fold(0, |sum, it| Chance::new(sum ^ it).next())
 }
 
 /// A running member.
@@ -74,9 +81,20 @@ impl DerefMut for Process {
 /// Single steps.
 impl Process {
     pub(crate) fn new(opened: Opened, config: Config, now: Now) -> Result<Self, Fatal> {
+        let random = random_for(&opened, 0);
+        Self::with_random(opened, config, now, random)
+    }
+
+    /// `random` stands for the number that the server draws at each start.
+    pub(crate) fn with_random(
+        opened: Opened,
+        config: Config,
+        now: Now,
+        random: u64,
+    ) -> Result<Self, Fatal> {
         let host = TestHost::new(&config, &opened.consensus, now);
         #[expect(clippy::arc_with_non_send_sync, reason = "the server shares it between threads")]
-        let shared = Arc::new(Shared::new(&config, opened.leases));
+        let shared = Arc::new(Shared::new(&config, opened.leases, random));
         let event_loop = EventLoop::new(config, opened.consensus, opened.machine, shared, host)?;
         Ok(Self {
             event_loop,
@@ -223,8 +241,10 @@ impl Process {
 impl Process {
     /// Opens a member, which has not run yet.
     pub(crate) fn open(disk: &Sim, settings: Settings, config: Config) -> Self {
-        let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings);
-        Self::new(opened.unwrap(), config, Now(0)).unwrap()
+        let seed = settings.seed;
+        let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings).unwrap();
+        let random = random_for(&opened, seed);
+        Self::with_random(opened, config, Now(0), random).unwrap()
     }
 
     /// Opens a member, and runs it until it waits.
@@ -289,7 +309,7 @@ impl Process {
 
     /// Proposes a command under a new ID, and returns that.
     pub(crate) fn submit(&mut self, caller: &Caller, command: RaftCommand) -> CallId {
-        let request = self.host.next_request_id();
+        let request = self.shared.next_request_id();
         self.propose(request.0 as CallId, request, caller, command);
         request.0 as CallId
     }

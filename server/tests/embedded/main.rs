@@ -8,6 +8,7 @@ mod calls;
 mod cancellation;
 mod errors;
 mod fairness;
+mod ids;
 mod ports;
 mod power_loss;
 mod users;

@@ -39,8 +39,7 @@ impl Cluster {
         (settings.seed, settings.log.segment_bytes, settings.store.map_bytes) =
             (self.starts, 1 << 20, 1 << 30);
         let config = Config { scrub_delay: Duration::from_secs(15), ..config() };
-        self.members[n].insert(Process::open(&self.disks[n], settings, config)).host.last_request =
-            self.starts << 20;
+        self.members[n] = Some(Process::open(&self.disks[n], settings, config));
     }
 
     pub(super) fn member(&mut self, n: usize) -> &mut Process {
