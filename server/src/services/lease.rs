@@ -7,7 +7,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
@@ -21,7 +20,7 @@ use tokio_stream::Stream;
 use super::blocking;
 use super::checks::{LeaderLoss, PendingCheck, ServiceContext};
 use super::writes::Write;
-use crate::auth::CallerIdentity;
+use crate::auth::{CallerIdentity, random_bytes};
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
 use crate::grpc::exchange::EncodedResponse;
@@ -44,8 +43,7 @@ impl LeaseService {
     pub(super) fn new(context: ServiceContext) -> Self {
         let config = context.member.member_config();
         let ttl_min = ttl_min(config.election_timeout.into(), config.heartbeat_interval.into());
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let ids = LeaseIds::new(context.member.status().member_id, now.as_millis() as u64);
+        let ids = LeaseIds(AtomicU64::new(u64::from_le_bytes(random_bytes())));
         Self { context, ttl_min, ids }
     }
 }
@@ -57,26 +55,18 @@ fn ttl_min(election_ms: u64, heartbeat_ms: u64) -> i64 {
     (3 * ticks / 2 * heartbeat_ms).div_ceil(1000) as i64
 }
 
-/// Generates lease IDs: two bytes of the member ID, followed by a counter that starts at the Unix
-/// time in units of 1/256 ms. The timestamp keeps IDs increasing across restarts, and the prefix
-/// separates the IDs of different members.
+/// Generates lease IDs, counting up from a random number.
+///
+/// A client may still hold the ID of a lease that has ended, and lock keys are named after leases.
+/// So no member may generate an ID again. etcd starts from 15 bits of the member ID and the clock,
+/// which repeats IDs if two members share those bits, or if a clock is set back.
 #[derive(Debug)]
-struct LeaseIds {
-    member: u64,
-    count: AtomicU64,
-}
+struct LeaseIds(AtomicU64);
 
 impl LeaseIds {
-    const COUNT_BITS: u32 = 48;
-
-    const fn new(member_id: u64, unix_ms: u64) -> Self {
-        Self { member: member_id << Self::COUNT_BITS, count: AtomicU64::new(unix_ms << 8) }
-    }
-
     fn next(&self) -> i64 {
         loop {
-            let count = self.count.fetch_add(1, Ordering::Relaxed) & ((1 << Self::COUNT_BITS) - 1);
-            let id = ((self.member | count) & i64::MAX as u64) as i64;
+            let id = (self.0.fetch_add(1, Ordering::Relaxed) & i64::MAX as u64) as i64;
             // 0 is reserved: in a request, it asks the server to generate an ID.
             if id != 0 {
                 return id;
@@ -354,23 +344,10 @@ mod tests {
     }
 
     #[test]
-    fn rule_1_24_generated_ids_encode_member_and_time() {
-        let (member, unix_ms) = (0x8e9e_05c5_2164_f94d, 0x0198_d5a1_c0fe);
-        let ids = LeaseIds::new(member, unix_ms);
-        // Two bytes of member ID without the top bit, five bytes of time, one of counter.
-        let first = 0x794d_98d5_a1c0_fe00;
-        let chosen: Vec<i64> = (0..257).map(|_| ids.next()).collect();
-        assert_eq!((chosen[0], chosen[1], chosen[255]), (first, first + 1, first + 0xff));
-        assert_eq!(chosen[256], 0x794d_98d5_a1c0_ff00, "the counter carries into the timestamp");
-    }
-
-    #[test]
-    fn rule_1_24_generated_ids_are_positive_and_increasing() {
-        for member in [0, 1, 0x8e9e_05c5_2164_694d, u64::MAX] {
-            let ids = LeaseIds::new(member, 1_700_000_000_000);
-            let (first, second) = (ids.next(), ids.next());
-            assert!(first > 0 && second > first, "{first} {second} of member {member:x}");
+    fn rule_1_24_generated_ids_are_positive() {
+        for first in [i64::MAX as u64, u64::MAX] {
+            let ids = LeaseIds(AtomicU64::new(first));
+            assert_eq!([ids.next(), ids.next(), ids.next()], [i64::MAX, 1, 2]);
         }
-        assert_eq!(LeaseIds::new(0, 0).next(), 1, "zero is skipped");
     }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use revd_api::etcdserverpb::LeaseGrantRequest;
+use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_disk::Sim;
 use revd_server::bootstrap::member_id;
 use revd_server::{Config, Server};
@@ -51,4 +53,14 @@ async fn assert_far_apart(next_id: impl AsyncFn(&Server) -> u64) {
 #[tokio::test]
 async fn rule_1_24_request_ids_depend_on_neither_member_id_nor_time() {
     assert_far_apart(async |server| server.member().next_request_id().0).await;
+}
+
+#[tokio::test]
+async fn rule_1_24_lease_ids_depend_on_neither_member_id_nor_time() {
+    assert_far_apart(async |server| {
+        let grant = LeaseGrantRequest { id: 0, ttl: 60 };
+        let granted = LeaseClient::new(server.channel()).lease_grant(grant).await.unwrap();
+        u64::try_from(granted.into_inner().id).unwrap()
+    })
+    .await;
 }
