@@ -33,7 +33,7 @@ mod volumes;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use revd_disk::Disk;
 use revd_net::fields::causes;
@@ -344,9 +344,8 @@ fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) ->
     raft.short_reads = true;
     raft.resigns_without_quorum = config.transfer_leadership_if_slow;
     raft.idle_tail_bytes = IDLE_LOG_CACHE_BYTES;
-    let seed =
-        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64)
-            ^ identity.member;
+    // Not from the clock: a repeated seed lets a late response answer a read of a later start.
+    let seed = random();
     let mut log = revd_replica::raft_log::store::wal_options();
     log.salt_seed = seed;
     if config.no_sync {
