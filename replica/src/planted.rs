@@ -154,6 +154,10 @@ pub enum Bug {
     TimeoutMeansNotApplied,
     /// A damaged member discards its files although the quorum needs it.
     LeaveWithoutQuorum,
+    /// Request IDs start from 16 bits of the member ID and the time of day, as in etcd.
+    RequestIdsAsInEtcd,
+    /// Request IDs start from the whole member ID and the time of day.
+    RequestIdsFromClock,
 }
 
 #[cfg(feature = "planted-bugs")]

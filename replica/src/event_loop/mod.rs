@@ -104,6 +104,7 @@ impl<H: Host> EventLoop<H> {
     ) -> Result<Self, revd_mvcc::Fatal> {
         let now = host.now();
         machine.enable_prefetch();
+        shared.plant_request_ids(consensus.status().id.0, host.wall_clock());
         let mut this = Self {
             iteration: iteration::Iteration::default(),
             batching: batching::Batching::new(&config, now),

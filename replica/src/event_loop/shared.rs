@@ -9,6 +9,8 @@ use revd_mvcc::{Lease, Quota};
 use super::{Calls, Config, Request, Responder};
 use crate::health::Scope;
 use crate::lease::lessor::by_deadline;
+use crate::planted::{Bug, planted};
+use crate::v2::Moment;
 use crate::{Leases, Now, RequestId};
 
 /// How many leases are looked up while renewals wait for the lock.
@@ -25,7 +27,7 @@ pub struct Shared<C: Calls> {
     pub(super) is_disk_full: AtomicBool,
     pub(super) is_single_member: AtomicBool,
     pub(super) revocations_from: AtomicU64,
-    pub(super) next_request: AtomicU64,
+    next_request: AtomicU64,
 }
 
 impl<C: Calls> Shared<C> {
@@ -56,6 +58,16 @@ impl<C: Calls> Shared<C> {
             // No call waits for an entry with this ID.
             0 => self.next_request_id(),
             id => RequestId(id),
+        }
+    }
+
+    /// Replaces the random start of the request IDs, if such a bug is planted.
+    pub(super) fn plant_request_ids(&self, member: u64, time: Moment) {
+        let count = (time.0 / 1_000_000) << 8;
+        if planted(Bug::RequestIdsAsInEtcd) {
+            self.next_request.store((member << 48) | count, Relaxed);
+        } else if planted(Bug::RequestIdsFromClock) {
+            self.next_request.store(member.reverse_bits() ^ count, Relaxed);
         }
     }
 

@@ -1,17 +1,20 @@
 //! A call at a member, outside of its event loop: the fast paths, and forwarding to the leader.
 
+use revd_replica::Bug::RequestIdsAsInEtcd;
 use revd_replica::internal::{CallError, REJECTION_GRACE};
 use revd_replica::{RaftCommand, Rejected};
+use revd_sim::{Checked, ensure};
 
 use crate::client::What;
 use crate::event::Event;
 use crate::member::{id, idx_of};
+use crate::planted::Bug;
 use crate::support::{CallId, Request, Response};
 use crate::world::World;
 
 impl World {
-    pub(crate) fn call_arrives(&mut self, idx: usize, call: CallId, is_forwarded: bool) {
-        let Some(waiting) = self.clients.calls.get(&call).cloned() else { return };
+    pub(crate) fn call_arrives(&mut self, idx: usize, call: CallId, is_forwarded: bool) -> Checked {
+        let Some(waiting) = self.clients.calls.get(&call).cloned() else { return Ok(()) };
         let process = self.members[idx].process_mut();
         let is_here = is_forwarded || process.consensus.status().leader == Some(id(idx));
         let (calls, rejects_calls) = (process.host.calls.clone(), process.host.rejects_calls.get());
@@ -28,14 +31,20 @@ impl World {
             What::Defragment => process.call(call, Request::Defragment),
             _ if rejects_calls => calls.respond(call, Response::Failed(CallError::NoLeader)),
             What::Read { .. } => process.barrier(call),
-            What::Write { request, command } => {
+            What::Write { write, command } => {
                 let scope = || process.host.monitor(|monitor, now| monitor.scope(now));
                 if let Some(report) = process.shared.shortage(command.cost().unsigned_abs(), scope)
                 {
                     process.inbox.push(report);
-                    return calls.respond(call, Response::Applied(Err(Rejected::NoSpace), None));
+                    calls.respond(call, Response::Applied(Err(Rejected::NoSpace), None));
+                    return Ok(());
                 }
-                process.propose(call, request, &waiting.caller, command);
+                let request = process.shared.next_request_id();
+                let entry = process.propose(call, request, &waiting.caller, command);
+                let is_new = self.oracle.proposed(write, request, entry);
+                // This bug must be found by its harm to clients.
+                let may_repeat = self.bug == Some(Bug::Replica(RequestIdsAsInEtcd));
+                ensure!(is_new || may_repeat, "member {} uses {request:?} again", idx + 1);
                 let end = process.host.now + process.config.request_timeout + REJECTION_GRACE;
                 // Otherwise this would count as the response that the member owes.
                 if !waiting.must_respond {
@@ -44,6 +53,7 @@ impl World {
                 }
             }
         }
+        Ok(())
     }
 
     /// Only the leader tracks lease deadlines, and proposes membership changes.

@@ -9,14 +9,12 @@ use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Range, RangeResponse, Re
 use revd_raft::NodeId;
 use revd_replica::auth::{Change, Refused};
 use revd_replica::internal::CallError;
-use revd_replica::{
-    Alarm, AlarmAction, Applied, Caller, Membership, RaftCommand, Rejected, RequestId,
-};
+use revd_replica::{Alarm, AlarmAction, Applied, Caller, Membership, RaftCommand, Rejected};
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
 use crate::event::{Event, MS, SECOND};
 use crate::member::{self, Member};
-use crate::oracle::Floor;
+use crate::oracle::{Floor, WriteId};
 use crate::support::{CallId, Request, Response};
 use crate::world::{Actor, World, by, note};
 
@@ -92,7 +90,7 @@ pub(crate) struct Call {
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     Write {
-        request: RequestId,
+        write: WriteId,
         command: RaftCommand,
     },
     Read {
@@ -219,11 +217,11 @@ impl World {
         self.totals.refused += 1;
         let mut repeats =
             call.client < self.plan.clients && self.time + RETRY_DELAY < call.deadline;
-        if let What::Write { request, .. } = &mut call.what {
+        if let What::Write { write, .. } = &mut call.what {
             self.totals.not_applied += 1;
-            self.oracle.not_applied(*request).map_err(by(idx))?;
+            self.oracle.not_applied(*write).map_err(by(idx))?;
             repeats &= matches!(why, CallError::NoLeaderInTime | CallError::Timeout);
-            *request = self.oracle.issue();
+            *write = self.oracle.issue();
         }
         let next =
             self.only_endpoint(call.client).unwrap_or((call.member + 1) % self.members.len());
@@ -359,7 +357,7 @@ impl World {
     }
 
     fn write(&mut self, command: RaftCommand) -> What {
-        What::Write { request: self.oracle.issue(), command }
+        What::Write { write: self.oracle.issue(), command }
     }
 
     /// The operator clears the alarms once every disk has space.
@@ -493,21 +491,21 @@ impl World {
                 self.switch_member(call.client);
                 return Ok(());
             }
-            (What::Write { request, command }, Response::Applied(Err(why), _))
-                if !self.oracle.is_committed(*request) && is_checked_early(command, why) =>
+            (What::Write { write, command }, Response::Applied(Err(why), _))
+                if !self.oracle.is_committed(*write) && is_checked_early(command, why) =>
             {
                 self.totals.over_quota += u64::from(why == Rejected::NoSpace);
                 return self.failed(idx, call, &CallError::Rejected(why));
             }
             (What::Defragment, Response::Done) => self.totals.defragmentations += 1,
-            (What::Write { request, command }, Response::Applied(mut result, reads)) => {
+            (What::Write { write, command }, Response::Applied(mut result, reads)) => {
                 let read =
                     result.as_mut().ok().zip(reads).map(|(it, reads)| it.answer.complete(&reads));
                 if let Some(Err(fatal)) = read {
                     self.switch_member(call.client);
                     return self.found_corruption(idx, fatal);
                 }
-                self.oracle.on_response(*request, &result, call.floor).map_err(by(idx))?;
+                self.oracle.on_response(*write, &result, call.floor).map_err(by(idx))?;
                 self.written(&call, command, &result);
             }
             (What::Read { .. }, Response::Done) if self.plan.has_users => {

@@ -20,6 +20,12 @@ use crate::plan::{Plan, TICK};
 pub(crate) use crate::support::DIR;
 use crate::support::{CallId, Process, Response};
 
+/// How long after a start a wall clock that was reset shows the right time again.
+const CLOCK_SYNC_DELAY: Time = 500 * MS;
+
+/// All member ids end in these 16 bits, so nothing may tell members apart by them.
+const ID_LOW_BITS: u64 = 0x694d;
+
 pub(crate) struct Member {
     pub(crate) life: Life,
     pub(crate) disk: Sim,
@@ -54,6 +60,8 @@ pub(crate) struct Member {
     pub(crate) retired: bool,
     clock: Clock,
     wall_clock_offset: Time,
+    resets_wall_clock: bool,
+    started_at: Time,
 }
 
 /// The state of a process outside of its event loop.
@@ -119,6 +127,8 @@ impl Member {
             retired: false,
             clock: Clock { zero: 0, rate: 1_000 },
             wall_clock_offset: idx as u64 * plan.wall_clock_step,
+            resets_wall_clock: plan.resets_wall_clocks,
+            started_at: 0,
         }
     }
 
@@ -159,7 +169,9 @@ impl Member {
     }
 
     pub(crate) fn wall_clock(&self, time: Time) -> Moment {
-        Moment(time + self.wall_clock_offset)
+        let uptime = time - self.started_at;
+        let is_unset = self.resets_wall_clock && uptime < CLOCK_SYNC_DELAY;
+        Moment(if is_unset { uptime } else { time + self.wall_clock_offset })
     }
 
     /// The running process, with its clocks set.
@@ -198,6 +210,7 @@ impl Member {
     /// Starts a new incarnation of the member. Its clock restarts, with its own rate.
     pub(crate) fn begin(&mut self, time: Time, skew: u64, rng: &mut Chance) {
         self.life.incarnation += 1;
+        self.started_at = time;
         // The clock of a new process is slightly above 0.
         let zero = time.saturating_sub(rng.below(50 * MS));
         self.clock = Clock { zero, rate: rng.between(1_000 - skew, 1_000 + skew) };
@@ -255,10 +268,10 @@ impl Member {
 
 /// The id of the member at this index.
 pub(crate) fn id(idx: usize) -> NodeId {
-    NodeId(idx as u64 + 1)
+    NodeId(((idx as u64 + 1) << 16) | ID_LOW_BITS)
 }
 
 /// The index of the member with this id.
 pub(crate) fn idx_of(id: NodeId) -> usize {
-    id.0 as usize - 1
+    (id.0 >> 16) as usize - 1
 }

@@ -62,6 +62,8 @@ pub(crate) struct Plan {
     pub(crate) skew: u64,
     /// How far each member's wall clock is ahead of the previous member's.
     pub(crate) wall_clock_step: Time,
+    /// True if every start sets a member's wall clock back to 0, until it is synchronized again.
+    pub(crate) resets_wall_clocks: bool,
     /// The average time between two faults, and the longest duration of a fault.
     pub(crate) faults: Time,
     pub(crate) outage: Time,
@@ -160,6 +162,7 @@ impl Plan {
             refuses_direct: rng.permille(300),
             skew: rng.pick(&[0, 5, 50]),
             wall_clock_step: 20 * MS,
+            resets_wall_clocks: false,
             faults: rng.pick(&[1, 2, 4, 8]) * SECOND,
             outage: rng.pick(&[SECOND / 2, 2 * SECOND, 5 * SECOND]),
             weights: Weights::new(rng),

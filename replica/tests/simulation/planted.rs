@@ -38,7 +38,7 @@ impl Bug {
 
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
-const PLANTED: [(Bug, u64, &str); 51] = [
+const PLANTED: [(Bug, u64, &str); 53] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 100, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
@@ -80,6 +80,8 @@ const PLANTED: [(Bug, u64, &str); 51] = [
     (Replica(DropDelayedBatch), 60, "a call without a response in a healthy cluster"),
     (Replica(ServeFailedReads), 20, "a read older than a write before it"),
     (Replica(TimeoutMeansNotApplied), 20, "a committed write that was reported as not applied"),
+    (Replica(RequestIdsAsInEtcd), 20, "a client that gets the result of another's write"),
+    (Replica(RequestIdsFromClock), 20, "a request ID that is used again after a restart"),
     (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
     (KeySpace(HeaderRunsAhead), 20, "a watch whose header covers later events"),
     (KeySpace(SkipFirstChanges), 60, "a watch that misses a revision"),
@@ -99,13 +101,13 @@ const KNOWN_SEEDS: &[(Bug, u64)] = &[
     (Replica(AdmitBeyondQuota), 7),
     (Replica(CheckpointAheadOfLog), 4),
     (Replica(CheckpointOnlyWhenDurable), 69),
-    (Replica(DoubtAgain), 3),
+    (Replica(DoubtAgain), 20),
     (Replica(ForgetAlarms), 21),
     (Replica(ForgetRefill), 7),
     (Replica(ForgetSource), 3),
     (Replica(InstallWithoutUsers), 10),
     (Replica(RenewDeposed), 6),
-    (Replica(StandInTrustsItself), 23),
+    (Replica(StandInTrustsItself), 6),
     (Replica(TakeOvertaken), 3),
     (Replica(TimeoutMeansNotApplied), 5),
 ];

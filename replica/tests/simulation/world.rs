@@ -13,7 +13,7 @@ use crate::event::{Event, MS, SECOND};
 use crate::lasting::{Lasting, Streams};
 use crate::member::{self, Member};
 use crate::operator::Operator;
-use crate::oracle::{INTERNAL_REQUESTS, Model, Oracle};
+use crate::oracle::{Model, Oracle};
 use crate::plan::Plan;
 use crate::planted::Bug;
 use crate::snapshot::Transfer;
@@ -33,6 +33,9 @@ const SEEDS_WITH_V2: u64 = 4;
 /// Two seeds in this many have live migrations. Half of those have authentication, and some use the
 /// v2 API.
 const SEEDS_WITH_MIGRATION: u64 = 10;
+
+/// In one seed of this many, the machines do not know the time of day when they start.
+const SEEDS_WITH_RESET_CLOCKS: u64 = 3;
 
 /// The source of a random action.
 #[derive(Clone, Copy, Debug)]
@@ -93,6 +96,7 @@ impl runs::World for World {
         plan.has_users = seed.is_multiple_of(SEEDS_WITH_USERS);
         plan.has_v2 = seed % SEEDS_WITH_V2 == 1;
         plan.has_migration = [3, 5].contains(&(seed % SEEDS_WITH_MIGRATION));
+        plan.resets_wall_clocks = seed % SEEDS_WITH_RESET_CLOCKS == 2;
         // This bug does harm only at a quota, which few plans have.
         if bug == Some(Bug::Replica(revd_replica::Bug::AdmitBeyondQuota)) {
             plan.config.quota = Some(crate::plan::quota(&mut rng));
@@ -284,7 +288,7 @@ impl World {
                 done = self.iterate(idx);
             }
             Event::Timer(_, set_to) => done = self.on_timer(idx, set_to),
-            Event::Call(_, call, is_forwarded) => self.call_arrives(idx, call, is_forwarded),
+            Event::Call(_, call, is_forwarded) => self.call_arrives(idx, call, is_forwarded)?,
             Event::RequestTimeout(_, call) if process.host.calls.cancel(call) => {
                 process.host.calls.respond(call, Response::of_write(Err(timed_out())));
             }
@@ -410,7 +414,7 @@ impl World {
         self.totals.starts += 1;
         note!(self, "{}: starts: {:?}", idx + 1, opened.report);
         let member = &mut self.members[idx];
-        let now = member.clock(self.time);
+        let clocks = (member.clock(self.time), member.wall_clock(self.time));
         if opened.report.damage.is_some() {
             ensure!(member.is_corrupt, "member {} has lost data", idx + 1);
             member.is_corrupt = false;
@@ -420,8 +424,7 @@ impl World {
         member.is_recovering |= opened.report.is_refilled;
         let priority = self.plan.priorities.get(idx).copied().unwrap_or(0);
         let config = Config { leader_priority: priority, ..self.plan.config.clone() };
-        let random = INTERNAL_REQUESTS | self.rng.next();
-        let process = match Process::with_random(opened, config, now, random) {
+        let process = match Process::with_random(opened, config, clocks, self.rng.next()) {
             Ok(process) => member.process.insert(process),
             Err(fatal) => return self.stopped(idx, &fatal),
         };

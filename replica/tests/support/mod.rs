@@ -11,11 +11,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage};
 use revd_replica::internal::{
     Config, Context, Ended, EventLoop, Host as _, PeerEvent, Proposal, Shared, StandIn, Step,
 };
+use revd_replica::v2::Moment;
 use revd_replica::{
     Applied, Author, Caller, DecodedEntry, Fatal, Identity, Member, Now, Opened, RaftCommand,
     Rejected, RequestId, Retention, Settings, recover,
@@ -82,17 +84,18 @@ impl DerefMut for Process {
 impl Process {
     pub(crate) fn new(opened: Opened, config: Config, now: Now) -> Result<Self, Fatal> {
         let random = random_for(&opened, 0);
-        Self::with_random(opened, config, now, random)
+        Self::with_random(opened, config, (now, Moment::default()), random)
     }
 
     /// `random` stands for the number that the server draws at each start.
     pub(crate) fn with_random(
         opened: Opened,
         config: Config,
-        now: Now,
+        (now, moment): (Now, Moment),
         random: u64,
     ) -> Result<Self, Fatal> {
-        let host = TestHost::new(&config, &opened.consensus, now);
+        let mut host = TestHost::new(&config, &opened.consensus, now);
+        host.moment = moment;
         #[expect(clippy::arc_with_non_send_sync, reason = "the server shares it between threads")]
         let shared = Arc::new(Shared::new(&config, opened.leases, random));
         let event_loop = EventLoop::new(config, opened.consensus, opened.machine, shared, host)?;
@@ -177,13 +180,14 @@ impl Process {
         self.notify(PeerEvent::Message(message));
     }
 
+    /// Returns the entry.
     pub(crate) fn propose(
         &mut self,
         call: CallId,
         request: RequestId,
         caller: &Caller,
         command: RaftCommand,
-    ) {
+    ) -> Bytes {
         let (author, responder) =
             (Author::from(caller), self.host.calls.open(call, Response::of_write));
         self.host.calls.set_cost(call, request, command.demand().cost);
@@ -191,12 +195,13 @@ impl Process {
             (command.encode(request, &author), self.host.now + self.config.request_timeout);
         let decoded = DecodedEntry { request, author, command };
         self.inbox.push(Request::Propose(Proposal {
-            entry,
+            entry: entry.clone(),
             decoded,
             responder,
             deadline,
             memory: None,
         }));
+        entry
     }
 
     /// Makes a call whose response is [`Response::Done`].
@@ -244,7 +249,7 @@ impl Process {
         let seed = settings.seed;
         let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings).unwrap();
         let random = random_for(&opened, seed);
-        Self::with_random(opened, config, Now(0), random).unwrap()
+        Self::with_random(opened, config, (Now(0), Moment::default()), random).unwrap()
     }
 
     /// Opens a member, and runs it until it waits.

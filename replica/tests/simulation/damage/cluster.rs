@@ -36,6 +36,7 @@ impl Cluster {
     pub(super) fn start(&mut self, n: usize) {
         (self.members[n], self.starts) = (None, self.starts + 1);
         let mut settings = settings(id(n).0, 3);
+        settings.founders.iter_mut().enumerate().for_each(|(n, founder)| founder.id = id(n).0);
         (settings.seed, settings.log.segment_bytes, settings.store.map_bytes) =
             (self.starts, 1 << 20, 1 << 30);
         let config = Config { scrub_delay: Duration::from_secs(15), ..config() };

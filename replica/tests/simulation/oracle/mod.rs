@@ -63,10 +63,13 @@ pub(crate) struct Oracle {
     founders: Vec<Member>,
     /// The committed entries after the bootstrap entry.
     entries: Vec<Entry>,
-    expected: BTreeMap<RequestId, Expected>,
+    /// The entries that members have made of writes, and the request IDs in them.
+    proposed: BTreeMap<Bytes, WriteId>,
+    requests: BTreeSet<RequestId>,
+    expected: BTreeMap<WriteId, Expected>,
     /// The writes that were reported as not applied.
-    not_applied: BTreeSet<RequestId>,
-    /// The number of requests so far.
+    not_applied: BTreeSet<WriteId>,
+    /// The number of writes so far.
     issued: u64,
     told: Floor,
     /// For each lease that a client knows: the earliest time at which it may expire, and the entry
@@ -90,8 +93,10 @@ struct Promise {
     granted: u64,
 }
 
-/// This bit marks the requests that members make themselves.
-pub(crate) const INTERNAL_REQUESTS: u64 = 1 << 63;
+/// One attempt of a client to write. Members never see this number: the oracle recognizes the
+/// write by all bytes of its entry, so that it does not rely on their request IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WriteId(u64);
 
 /// The index of the bootstrap entry. The model and the initial members start after it.
 const BOOTSTRAP_INDEX: u64 = 1;
@@ -103,6 +108,8 @@ impl Oracle {
             model,
             users: History::new(),
             entries: Vec::new(),
+            proposed: BTreeMap::new(),
+            requests: BTreeSet::new(),
             expected: BTreeMap::new(),
             not_applied: BTreeSet::new(),
             issued: 0,
@@ -116,10 +123,15 @@ impl Oracle {
         }
     }
 
-    /// Makes a new request id.
-    pub(crate) fn issue(&mut self) -> RequestId {
+    pub(crate) fn issue(&mut self) -> WriteId {
         self.issued += 1;
-        RequestId(self.issued)
+        WriteId(self.issued)
+    }
+
+    /// Records the entry that a member has made of a write. Returns whether its ID is new.
+    pub(crate) fn proposed(&mut self, write: WriteId, request: RequestId, entry: Bytes) -> bool {
+        self.proposed.insert(entry, write);
+        self.requests.insert(request)
     }
 
     /// The oldest state that a call that begins now may see.
@@ -179,7 +191,12 @@ impl Oracle {
         let decoded = revd_replica::DecodedEntry::decode(data)
             .map_err(|error| Violation(format!("commits {at}, unreadable: {error}")))?;
         let caller = Caller::from(&decoded.author);
-        self.execute(at, decoded.request, &decoded.command, &caller, now)
+        let write = self.proposed.get(data).copied();
+        let is_automatic = decoded.request == RequestId(0)
+            || (caller == Caller::Internal
+                && matches!(decoded.command, RaftCommand::Compact { .. }));
+        ensure!(write.is_some() || is_automatic, "commits {at}, which no client has requested");
+        self.execute(at, write, &decoded.command, &caller, now)
     }
 
     /// Checks the bootstrap entry, which a new member receives like any other entry.
@@ -195,7 +212,7 @@ impl Oracle {
     fn execute(
         &mut self,
         at: Position,
-        request: RequestId,
+        write: Option<WriteId>,
         command: &RaftCommand,
         caller: &Caller,
         now: Time,
@@ -214,64 +231,61 @@ impl Oracle {
             self.users.push(at.index.0, self.model.revision, self.model.users.clone());
         }
         self.is_sealed &= voters == self.model.configuration.voters();
-        if request == RequestId(0) || request.0 >= INTERNAL_REQUESTS {
-            return Ok(());
-        }
-        ensure!(request.0 <= self.issued, "{at} has request {request:?}, which was never made");
+        let Some(write) = write else { return Ok(()) };
         ensure!(
-            !self.not_applied.contains(&request),
-            "commits {request:?}, which was reported as not applied"
+            !self.not_applied.contains(&write),
+            "commits {write:?}, which was reported as not applied"
         );
         let (index, revision) = (at.index.0, self.model.revision);
         let expected = Expected { index, revision, term: at.term.0, done };
-        let earlier = self.expected.insert(request, expected);
+        let earlier = self.expected.insert(write, expected);
         ensure!(
             earlier.is_none(),
-            "{at} has request {request:?}, and so has {}",
+            "{at} has {write:?}, and so has {}",
             earlier.map_or(0, |earlier| earlier.index)
         );
         Ok(())
     }
 
-    pub(crate) fn is_committed(&self, request: RequestId) -> bool {
-        self.expected.contains_key(&request)
+    pub(crate) fn is_committed(&self, write: WriteId) -> bool {
+        self.expected.contains_key(&write)
     }
 
     /// Checks that a write is not committed, and never will be. Its client may repeat it.
-    pub(crate) fn not_applied(&mut self, request: RequestId) -> Checked {
-        ensure!(!self.is_committed(request), "reports the committed {request:?} as not applied");
-        self.not_applied.insert(request);
+    pub(crate) fn not_applied(&mut self, write: WriteId) -> Checked {
+        ensure!(!self.is_committed(write), "reports the committed {write:?} as not applied");
+        self.not_applied.insert(write);
         Ok(())
     }
 
-    /// Checks the result of a command.
+    /// Checks that a client has received the result of its own write.
     pub(crate) fn on_response(
         &mut self,
-        request: RequestId,
+        write: WriteId,
         result: &Result<Applied, Rejected>,
         floor: Floor,
     ) -> Checked {
-        let Some(expected) = self.expected.get(&request) else {
-            ensure!(false, "completes {request:?}, which is not committed");
+        let Some(expected) = self.expected.get(&write) else {
+            ensure!(false, "completes {write:?}, which is not committed");
             return Ok(());
         };
         ensure!(
             expected.index > floor.index,
-            "completes {request:?} at {}, {} had completed before it began",
+            "completes {write:?} at {}, {} had completed before it began",
             expected.index,
             floor.index
         );
         let done = result.as_ref().map(|applied| Done::of(&applied.answer)).map_err(|r| *r);
         ensure!(
             done == expected.done,
-            "completes {request:?} at {} with {done:?}, it should be {:?}",
+            "completes {write:?} at {} with {done:?}, it should be {:?}",
             expected.index,
             expected.done
         );
         if let Ok(applied) = result {
             ensure!(
                 (applied.revision, applied.term) == (expected.revision, expected.term),
-                "completes {request:?} at {} with revision {} in term {}, it should be {} in {}",
+                "completes {write:?} at {} with revision {} in term {}, it should be {} in {}",
                 expected.index,
                 applied.revision,
                 applied.term,
