@@ -4,7 +4,9 @@
 //! called the *seal*. Raft's commit index is not stored on disk, so after a restart the seal in a
 //! member's log is the proof that the first change was committed. Without that proof, the member
 //! may count votes by the old set of voters, and so need the vote of a removed member. A removed
-//! member therefore keeps running until it learns that the seal is committed, but for at most 10 s.
+//! member therefore keeps running until it learns that the seal is committed. It waits for at most
+//! 10 s if two or more voters remain, because they are a majority of the old voters too. A single
+//! voter is not, and could never lead again, so the removed member then waits without a limit.
 
 use std::time::Duration;
 
@@ -21,8 +23,8 @@ use crate::{
 /// etcd uses the same delay.
 const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 
-/// How long a removed member keeps running if it does not learn of the seal. The remaining members
-/// may need its vote until then, and leaders of earlier releases do not send it the seal.
+/// How long a removed member keeps running if it does not learn of the seal, unless the remaining
+/// voters may be unable to elect a leader without it. Leaders of earlier releases send it no seal.
 const UNSEALED_REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
 /// How often the leader checks for learners that have caught up.
@@ -33,6 +35,8 @@ pub(super) struct MembershipChanges<C: Calls> {
     is_sealed: bool,
     deferred: Option<DeferredResponse<C>>,
     promote_at: Now,
+    /// Whether this member has applied its own removal.
+    is_removed: bool,
     /// When this member stops, if it was removed.
     stop_at: Option<Now>,
     /// The last unknown member that has connected while this one was alone.
@@ -55,6 +59,7 @@ impl<C: Calls> MembershipChanges<C> {
             is_sealed: consensus.status().sealed,
             deferred: None,
             promote_at: now,
+            is_removed: false,
             stop_at: None,
             unknown_peer: None,
         }
@@ -101,10 +106,13 @@ impl<C: Calls> MembershipChanges<C> {
     /// Handles a change to the members, the alarms or the cluster version.
     pub(super) fn members_changed(&mut self, cx: &mut Context<impl Host>) {
         cx.emit(Event::Members { is_sealed: self.is_sealed });
-        if cx.machine.members().was_removed(cx.id.0) {
-            if self.stop_at.is_none() {
-                cx.emit(Event::Removed);
-            }
+        if !cx.machine.members().was_removed(cx.id.0) {
+            return;
+        }
+        if !std::mem::replace(&mut self.is_removed, true) {
+            cx.emit(Event::Removed);
+        }
+        if self.is_sealed || cx.machine.configuration().voters().len() > 1 {
             let at = cx.now + if self.is_sealed { REMOVAL_GRACE } else { UNSEALED_REMOVAL_GRACE };
             self.stop_at = Some(self.stop_at.map_or(at, |before| before.min(at)));
         }

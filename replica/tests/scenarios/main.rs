@@ -12,6 +12,7 @@ mod membership;
 mod peer_recovery;
 mod postponed_sweeps;
 mod read_index;
+mod removal;
 mod single_member;
 mod snapshot;
 mod store_failures;

@@ -261,6 +261,9 @@ impl Process {
 
     /// Runs iterations and jobs until the member waits for time or for a peer.
     pub(crate) fn settle(&mut self) -> Result<(), Fatal> {
+        if self.ended.is_some() {
+            return Ok(());
+        }
         for _ in 0..100_000 {
             self.iterate(false)?;
             self.write();
@@ -278,7 +281,9 @@ impl Process {
         let end = self.host.now + time;
         self.settle().unwrap();
         let mut repeats = 0;
-        while let Some(due) = self.event_loop.deadline().filter(|due| *due <= end) {
+        while let Some(due) = self.event_loop.deadline().filter(|due| *due <= end)
+            && self.ended.is_none()
+        {
             repeats = if due == self.host.now { repeats + 1 } else { 0 };
             assert!(repeats < 100, "the event loop spins");
             self.host.now = due;
