@@ -205,11 +205,13 @@ pub enum Fatal {
     /// Data that the member needs is unreadable, and its peers have a quorum without it.
     #[error("{0}")]
     Damaged(String),
-    /// The member has committed entries that its leader lacks, and may have their only copy.
+    /// The member has committed entries that its leader lacks, and may have their only copy. The
+    /// leader has a quorum, so it may have acknowledged writes that this member lacks.
     #[error(
-        "this member has writes that its leader lacks; the others were probably restored from \
-         older copies. To keep their state, remove this member and add it again with an empty data \
-         directory. To keep this member's, stop them and start it with --force-new-cluster"
+        "this member has writes that its leader lacks, and may lack the leader's; the data of one \
+         side was probably restored from a copy. Keep this data directory: it may have the only \
+         copy of those writes. Remove this member, and add it again with another, empty one. To \
+         examine the writes, run `revctl snapshot save --data-dir DATA-DIR FILE`"
     )]
     Conflict,
     /// A cluster of one member has the ids of a member of a larger one.

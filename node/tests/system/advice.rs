@@ -158,7 +158,7 @@ async fn a_member_without_its_own_data_joins_once_it_is_added_again() {
 
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
-async fn a_member_with_writes_that_its_leader_lacks_stops_and_either_state_can_be_kept() {
+async fn a_member_with_writes_that_its_leader_lacks_stops_and_the_writes_of_both_are_kept() {
     let flags = ["--strict-reconfig-check=false", "--leader-priority=0"];
     let mut cluster = Cluster::configure(3, "http", &flags);
     cluster.start_member_with(0, &["--leader-priority=1"]);
@@ -178,12 +178,20 @@ async fn a_member_with_writes_that_its_leader_lacks_stops_and_either_state_can_b
     cluster.members[0].server.take().unwrap().terminate();
     cluster.start_member(1);
     starts_with_data(&mut cluster, 2).await;
-    refusal(&mut cluster, 0, "has writes that its leader lacks").await;
+    put_with_retry(&mut cluster.kv(2).await, "since", "m2").await;
+    let advice = refusal(&mut cluster, 0, "has writes that its leader lacks").await;
+    assert!(!advice.contains("force-new-cluster"), "{advice}");
 
+    let (dir, peer) = (cluster.members[0].dir.clone(), cluster.members[1].client_url());
+    shell(&dir, &command_in(&advice).replace("DATA-DIR FILE", "data saved"));
     let n = replace(&mut cluster, 0).await;
-    [1, 2, n].into_iter().for_each(|n| cluster.kill(n));
-    cluster.start_member_with(0, &["--force-new-cluster"]);
-    assert_eq!(get(&mut cluster.kv(0).await, "only", false).await.as_deref(), Some("m0"));
+    let undo = format!("revctl --endpoints {peer} undo --to latest --snapshot saved");
+    let differences = shell(&dir, &format!("{undo} --skip-source-check '' --dry-run"));
+    assert!(differences.contains("only"), "{differences}");
+    shell(&dir, &format!("{undo} --skip-source-check only --exact --yes"));
+    for (key, value) in [("only", "m0"), ("since", "m2")] {
+        assert_eq!(get(&mut cluster.kv(n).await, key, false).await.as_deref(), Some(value));
+    }
 }
 
 #[tokio::test]
