@@ -1,7 +1,7 @@
 //! Describes the damage in a member's files to operators.
 
 use revd_mvcc::internal::DamageReport;
-use revd_replica::internal::RESTORE_OR_SALVAGE;
+use revd_replica::internal::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE};
 
 use crate::Handle;
 
@@ -40,11 +40,11 @@ pub(crate) fn describe(report: &DamageReport, members: usize, detailed: bool) ->
         _ => "overwrite or delete these keys, and then compact the history",
     };
     let last_resort = match members {
-        1 => RESTORE_OR_SALVAGE,
-        _ => {
-            "remove it and add it again with an empty data directory. Without a quorum, first \
-              restart the member with the newest data with --force-new-cluster"
-        }
+        1 => RESTORE_OR_SALVAGE.to_owned(),
+        _ => format!(
+            "remove it and add it again with an empty data directory, which needs a quorum. \
+             {FORCE_AS_LAST_RESORT}"
+        ),
     };
     let restart = if report.is_in_values { "" } else { " Until then the member cannot restart." };
     let remedy = format!("{cure}.{restart} If the damage stays, {last_resort}");

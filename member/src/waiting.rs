@@ -1,12 +1,17 @@
 //! Tells operators why a member without a leader takes no part in its cluster.
 
 use revd_replica::identity::Placement;
+use revd_replica::internal::FORCE_AS_LAST_RESORT;
 
 use crate::Handle;
 
-pub(crate) const RECOVERING: &str = "this member is recovering from its peers; until it has caught \
-    up, it does not vote, acknowledge entries or serve clients. If its intact peers are no quorum, \
-    restart one of them with --force-new-cluster";
+pub(crate) fn recovering() -> String {
+    format!(
+        "this member is recovering from its peers; until it has caught up, it does not vote, \
+         acknowledge entries or serve clients. Start the peers that are down. \
+         {FORCE_AS_LAST_RESORT}"
+    )
+}
 
 impl Handle {
     /// If the member has no leader, and knows of a cause other than the network, that cause and
@@ -30,7 +35,7 @@ impl Handle {
             let is_only_voter = members.iter().all(|it| it.id == id || it.is_learner);
             return Some(after_move(id, admission.placement(), is_only_voter));
         }
-        is_recovering.then(|| RECOVERING.to_owned())
+        is_recovering.then(recovering)
     }
 }
 

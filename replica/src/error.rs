@@ -11,6 +11,13 @@ use crate::state::checkpoint_meta::CheckpointMetaError;
 pub const RESTORE_OR_SALVAGE: &str = "restore the data directory from a backup, or copy what is \
     intact with `revctl salvage DATA-DIR NEW-DIR`";
 
+/// The remedy for a cluster without a quorum. A forced cluster lacks acknowledged writes if an
+/// absent member has more than the survivor, or if the wrong survivor is chosen.
+pub const FORCE_AS_LAST_RESORT: &str = "Only if no quorum can ever return, find the intact member \
+    with the newest log (the highest revd_log_last_term, then revd_log_last_index, in /metrics), \
+    stop all members, keep a copy of their data, and start that one once with \
+    --force-new-cluster; the cluster loses the writes that it lacks";
+
 /// Why a member's files could not be opened. The attempt changed nothing, except that it may have
 /// cleaned up after an interrupted write.
 #[derive(Debug, thiserror::Error)]
@@ -55,8 +62,9 @@ pub enum OpenError {
     /// A new cluster cannot be forced from this member, because it is still recovering from its
     /// peers.
     #[error(
-        "cannot force a new cluster: this member is recovering lost data; use another member. \
-         Without one, run `revctl salvage --force-new-cluster DATA-DIR NEW-DIR`"
+        "cannot force a new cluster: this member is recovering lost data; use the intact member \
+         with the newest data. Without one, run \
+         `revctl salvage --force-new-cluster DATA-DIR NEW-DIR`"
     )]
     Refilled,
     /// The initial members are not a valid configuration: an id occurs twice.

@@ -133,7 +133,7 @@ pub use self::{
 /// What only revd's other crates use. Any release may change it.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::error::RESTORE_OR_SALVAGE;
+    pub use crate::error::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE};
     pub use crate::event_loop::*;
     pub use crate::recovery::salvage::{
         Salvaged, quarantined_files, salvage, salvaged_members, table_contents,

@@ -45,7 +45,7 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
         );
     }
     if report.is_refilled {
-        tracing::warn!("{}", crate::waiting::RECOVERING);
+        tracing::warn!("{}", crate::waiting::recovering());
     }
     quota(config);
     settings_above_limits(config, report.identity);

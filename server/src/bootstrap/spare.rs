@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use revd_member::peer_rpc::members::MemberList;
 use revd_net::tls::Dialler;
+use revd_replica::internal::FORCE_AS_LAST_RESORT;
 use revd_replica::{Identity, Member};
 
 use super::InitialCluster;
@@ -47,8 +48,7 @@ pub(crate) async fn wait_until_spare(
         if attempt % ATTEMPTS_MAX == 0 {
             tracing::error!(
                 "waiting to recover until a quorum of the other members runs; nothing was changed. \
-                 Start them. If they are lost, stop all members, and start an intact one with \
-                 --force-new-cluster"
+                 Start them. {FORCE_AS_LAST_RESORT}"
             );
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -128,8 +128,9 @@ impl FlagError for StartError {
             Self::LostTooOften => "the member has lost data repeatedly; check its disk".into(),
             Self::Damaged { damage, why: why @ JoinError::Needed } => format!(
                 "{damage}; nothing was changed. This member cannot recover from its peers: {why}. \
-                 Restart an intact peer with --force-new-cluster, and add this member again with \
-                 an empty data directory. Without one, {RESTORE_OR_SALVAGE}"
+                 If another voter had caught up, it has every acknowledged write: restart it once \
+                 with --force-new-cluster, and add this member again with an empty data \
+                 directory. A learner may lack writes. Without such a voter, {RESTORE_OR_SALVAGE}"
             ),
             Self::Damaged { damage, why } => format!(
                 "{damage}; nothing was changed. This member cannot recover from its peers: {why}. \

@@ -54,8 +54,8 @@ impl Salvage {
         // Only the replay of the WAL shows who the members are.
         if salvaged.removed > 0 && !force_new_cluster {
             return Err(failed(
-                &"the member has peers. If one of them is intact, use its data. Otherwise stop all \
-                  of them, and add --force-new-cluster",
+                &"the member has peers. If any are intact, use the one with the newest data. \
+                  Otherwise stop all of them, and add --force-new-cluster",
             ));
         }
         install(&copy, &to).map_err(|why| failed(&why))?;

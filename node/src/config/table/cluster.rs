@@ -38,7 +38,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         Field::Bool(|c| &mut c.force_new_cluster),
         "false",
         "Remove all other members and start as a single-member cluster, keeping this member's \
-         data. Use it to recover after the quorum is permanently lost.",
+         data. Use it to recover after the quorum is permanently lost. Writes that this member \
+         lacks are lost.",
     ),
     option(
         CLUSTERING,
