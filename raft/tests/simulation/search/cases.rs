@@ -2,7 +2,7 @@
 //! and state machines, and neither pre-vote nor the leader lease.
 
 use revd_raft::Bug::{self, *};
-use revd_raft::ChangeStep::{AddVoter, Remove};
+use revd_raft::ChangeStep::{self, AddVoter, Remove};
 use revd_raft::{ConfChange, Config, NodeId};
 
 use super::scope::Request::*;
@@ -50,10 +50,8 @@ fn any_removal() -> [ConfChange; 3] {
     [1, 2, 3].map(|id| Remove(NodeId(id)).into())
 }
 
-/// Replaces the first leader by a learner.
-fn replacement(learner: u64) -> [ConfChange; 1] {
-    let steps = vec![AddVoter(NodeId(learner)), Remove(NodeId(1))];
-    [ConfChange::Joint { steps, auto_leave: true }]
+fn joint(steps: [ChangeStep; 2]) -> [ConfChange; 1] {
+    [ConfChange::Joint { steps: steps.into(), auto_leave: true }]
 }
 
 fn two_elections() -> [Case; 4] {
@@ -168,7 +166,7 @@ fn membership() -> [Case; 4] {
             name: "a leader of two, an election, a joint change, a short read",
             scope: led(&[(Timeout, 1), (Change, 1), (Read, 1)])
                 .members(2, 1)
-                .changes(replacement(3))
+                .changes(joint([AddVoter(NodeId(3)), Remove(NodeId(1))]))
                 .config(with_short_reads),
             subject: |totals| totals.changes_left,
             bugs: &[SkipJoint, ShortReadWithoutQuorum, ShortReadSkipsJoint],
@@ -240,8 +238,8 @@ fn long() -> [Case; 6] {
             |totals| totals.truncations,
         ),
         case(
-            "a leader, an election, a joint change",
-            led(&[(Timeout, 1), (Change, 1)]).members(3, 1).changes(replacement(4)),
+            "a leader, an election, a joint removal of two",
+            led(&[(Timeout, 1), (Change, 1)]).changes(joint([1, 2].map(NodeId).map(Remove))),
             |totals| totals.changes_left,
         ),
         case(
