@@ -139,6 +139,19 @@ fn election_timeouts_differ_between_seeds() {
 }
 
 #[test]
+fn a_repeated_report_does_not_complete_the_next_persist() {
+    let mut raft = leader();
+    let durable = raft.propose(Bytes::from_static(b"a")).unwrap().index;
+    let found = persist(raft.take_output()).number;
+    raft.handle(RaftInput::Persisted(found)).unwrap();
+    raft.propose(Bytes::from_static(b"b")).unwrap();
+    let outstanding = Some(persist(raft.take_output()).number);
+    let rejected = raft.handle(RaftInput::Persisted(found));
+    assert_eq!(rejected, Err(RaftError::NotPersisting { outstanding, found }));
+    assert_eq!(raft.status().persisted, durable);
+}
+
+#[test]
 fn waiting_proposals_share_a_persist() {
     let mut raft = leader();
     raft.propose(Bytes::from_static(b"a")).unwrap();
@@ -589,6 +602,21 @@ fn the_highest_term_causes_no_panic() {
     let rejected = raft.handle(RaftInput::Campaign);
     assert_eq!(rejected, Err(RaftError::TermsExhausted { term: Term(last) }));
     assert!(raft.take_output().is_empty());
+}
+
+#[test]
+fn neither_a_recovery_nor_a_suspicion_goes_beyond_the_highest_term() {
+    let last = u64::MAX / 4;
+    let voters = Configuration::single_voter(ME);
+    let mut restart = InitialState::new(&config(), voted(last), Position::default(), voters);
+    restart.recovering();
+    assert_eq!(Raft::new(config(), restart, 1).unwrap().status().term, Term(last));
+
+    let mut raft = follower(config(), Position::default(), &[]);
+    raft.handle(from_leader(last, Rpc::Heartbeat { commit: Index(0), round: 1 })).unwrap();
+    raft.take_messages();
+    raft.suspect_leader();
+    assert_eq!(raft.take_messages(), []);
 }
 
 /// A member of a cluster of three, with this log and a part of it applied.

@@ -80,3 +80,44 @@ fn a_follower_that_is_ahead_of_its_disk_can_let_the_disk_catch_up() {
     cluster.settle();
     assert_eq!(cluster.words(3), ["in flight", "held"]);
 }
+
+#[test]
+fn work_is_deferred_only_while_a_follower_lacks_entries_or_the_commit_index() {
+    let mut cluster = Cluster::new(&[1, 2]);
+    cluster.elect(1);
+    cluster.raft(1).defer(true);
+    cluster.settle();
+    assert!(!cluster.raft(1).has_deferred());
+    write(&mut cluster, 1, "a");
+    assert!(cluster.words(2).is_empty());
+    flush(&mut cluster, 1);
+    assert_eq!(cluster.words(2), ["a"]);
+}
+
+#[test]
+fn each_of_several_proposals_of_a_follower_is_applied_there_once_it_is_committed() {
+    let mut cluster = deferring();
+    cluster.member(1).slow_disk = true;
+    write(&mut cluster, 2, "first");
+    write(&mut cluster, 2, "second");
+    cluster.member(1).finish_persist();
+    cluster.settle();
+    assert_eq!(cluster.words(2), ["first"]);
+}
+
+#[test]
+fn no_commit_waits_for_a_flush_because_of_a_follower_that_cannot_acknowledge_it() {
+    for is_recovering in [false, true] {
+        let mut cluster = deferring();
+        cluster.crash(2);
+        let matched = cluster.status(1).last.index;
+        if is_recovering {
+            cluster.inject(2, 1, Rpc::AppendResponse { matched, counts_for_quorum: false })
+        } else {
+            cluster.raft(1).handle(RaftInput::Unreachable(NodeId(2)))
+        }
+        .unwrap();
+        write(&mut cluster, 1, "prompt");
+        assert_eq!(cluster.words(1), ["prompt"]);
+    }
+}

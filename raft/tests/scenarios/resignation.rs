@@ -76,3 +76,12 @@ fn a_member_that_delays_its_campaigns_wins_if_it_has_the_only_complete_log() {
     assert_eq!(cluster.leader(), Some(id(2)));
     assert_eq!(cluster.words(3), ["committed"]);
 }
+
+#[test]
+fn a_leader_that_hears_no_quorum_resigns_for_a_silent_voter() {
+    let mut cluster = Cluster::led(|config| config.resigns_without_quorum = true);
+    cluster.cut.extend([(id(2), id(1)), (id(3), id(1))]);
+    // The clocks of the others stand still, so they have no election timeout.
+    cluster.tick_at(&[1], 20);
+    assert!(cluster.leader().is_some_and(|leader| leader != id(1)));
+}

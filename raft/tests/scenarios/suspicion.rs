@@ -89,3 +89,11 @@ fn a_member_that_has_granted_a_pre_vote_does_not_split_the_vote() {
     }
     assert_eq!(cluster.role(2), Role::Follower);
 }
+
+#[test]
+fn only_a_member_that_follows_a_leader_suspects_it() {
+    for mut cluster in [Cluster::new(&[1, 2, 3]), led_by_1(3, None)] {
+        cluster.raft(1).suspect_leader();
+        assert_eq!(cluster.raft(1).take_messages(), []);
+    }
+}

@@ -231,6 +231,13 @@ impl Cluster {
         Cluster::with(voters, &[], None)
     }
 
+    /// Three voters, of which member 1 leads.
+    pub(crate) fn led(settings: fn(&mut Config)) -> Cluster {
+        let mut cluster = Cluster::with(&[1, 2, 3], &[], Some(settings));
+        cluster.elect(1);
+        cluster
+    }
+
     pub(crate) fn with(
         voters: &[u64],
         learners: &[u64],
@@ -372,6 +379,12 @@ impl Cluster {
             };
             raft.handle(RaftInput::SnapshotReport { to, outcome }).unwrap();
         }
+    }
+
+    /// Hands `to` a message in its own term, which `from` has not really sent.
+    pub(crate) fn inject(&mut self, from: u64, to: u64, body: Rpc) -> Result<(), RaftError> {
+        let message = RaftMessage { from: id(from), to: id(to), term: self.status(to).term, body };
+        self.raft(to).handle(RaftInput::Message(message))
     }
 
     /// Applies one committed entry at `id`.
