@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
+use revd_replica::health::Scope;
 use revd_replica::internal::Config;
 use revd_replica::{Author, Caller, DecodedEntry, RaftCommand, Rejected};
 use revd_sim::runs::{self, Seeds};
@@ -254,8 +255,11 @@ fn entries_wait_for_wal_space() {
     let appended = append_until_stalled(&mut member, &mut Chance::new(1));
     let raft = member.process.consensus.status();
     assert!(raft.persisted < raft.last.index && !member.process.machine.is_stalled());
+    let rejects_at_once = |it: &Member| it.process.shared.shortage(1, || Scope::Cluster).is_some();
+    assert!(rejects_at_once(&member));
     disk.heal();
     member.process.pass(RETRIES);
+    assert!(!rejects_at_once(&member));
     assert_all_applied(&member, appended);
     member.check();
 }

@@ -38,6 +38,11 @@ pub(crate) struct Outbox {
     pub(crate) delayed: u64,
     pub(crate) lost: u64,
     pub(crate) retried_reads: u64,
+    pub(crate) compactions: u64,
+    pub(crate) unreadable: u64,
+    /// The last size that it has reported.
+    pub(crate) size: u64,
+    pub(crate) election_advanced: Option<Duration>,
 }
 
 pub(crate) struct TestHost {
@@ -160,6 +165,10 @@ impl Host for TestHost {
             Event::LeaderSuspected { .. } => out.suspicions += 1,
             Event::ProposalsLost(count) => out.lost += count as u64,
             Event::ReadIndexFailed => out.retried_reads += 1,
+            Event::Compacted { .. } => out.compactions += 1,
+            Event::ReadFaults { unreadable, .. } => out.unreadable += unreadable,
+            Event::Sizes { size, .. } => out.size = size,
+            Event::ElectionAdvanced(time) => out.election_advanced = Some(time),
             _ => {}
         }
     }

@@ -6,13 +6,13 @@ use std::task::{Poll, Waker};
 
 use revd_mvcc::{Put, Watch, WatchOptions, WatchStream};
 use revd_raft::{Index, NodeId, SnapshotOutcome, SnapshotRequest};
-use revd_replica::internal::TICK;
+use revd_replica::internal::{PeerEvent, TICK};
 use revd_replica::recovery::from_peers;
 use revd_replica::{Incoming, Lost, RaftCommand, ReceiveError, snapshot::Start};
 
 use crate::snapshot::replica::Replica;
 use crate::snapshot::{Trio, chunks};
-use crate::support::DIR;
+use crate::support::{DIR, Request};
 
 /// The number of pending events, and whether the watch was cancelled.
 fn drain(stream: &WatchStream) -> (usize, bool) {
@@ -207,4 +207,23 @@ fn a_member_that_has_lost_its_log_recovers_and_removes_its_marker() {
     assert!(!from_peers::is_under_way(&disk, Path::new(DIR)).unwrap());
     let leader = trio.leader().state();
     assert_eq!(trio.third().state(), leader);
+}
+
+#[test]
+fn a_stopping_member_waits_for_its_installation() {
+    let mut trio = Trio::new();
+    trio.cut_off();
+    trio.work(30);
+    let mut outgoing = trio.outgoing();
+    let third = trio.third();
+    third.receive(&chunks(&mut outgoing)).unwrap();
+    let received = Box::new(third.received.take().unwrap());
+    let message = received.raft_message(NodeId(1), outgoing.to(), outgoing.term());
+    third.notify(PeerEvent::Snapshot { received, message });
+    third.inbox.push(Request::Stop);
+    third.iterate(false).unwrap();
+    assert!(third.machine.is_installing() && third.ended.is_none());
+    third.settle().unwrap();
+    assert!(third.ended.is_some());
+    assert_eq!(third.machine.applied(), outgoing.position());
 }

@@ -1,0 +1,169 @@
+//! How the event loop reacts to the quota, and to the free space that its host measures.
+
+use std::time::Duration;
+
+use revd_disk::Sim;
+use revd_mvcc::Put;
+use revd_raft::NodeId;
+use revd_replica::internal::{CallError, Config, Volumes};
+use revd_replica::{Alarm, AlarmType, Caller, RaftCommand, Rejected};
+
+use crate::support::{Process, Response, config, settings};
+
+fn put(len: usize) -> RaftCommand {
+    RaftCommand::Put(Put::new("key", vec![7; len]))
+}
+
+#[test]
+fn a_backup_that_keeps_compacted_data_is_cancelled_when_the_disk_runs_short() {
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config());
+    member.execute(&Caller::Anonymous, put(4 << 20)).unwrap();
+    member.checkpoint().unwrap();
+    let _backup = member.machine.backup().unwrap().unwrap();
+    let revision = member.execute(&Caller::Anonymous, put(1)).unwrap().revision;
+    member.execute(&Caller::Anonymous, RaftCommand::Compact { revision, physical: false }).unwrap();
+    // The second checkpoint replaces the last one that has the compacted value.
+    for _ in 0..2 {
+        member.execute(&Caller::Anonymous, put(1)).unwrap();
+        member.checkpoint().unwrap();
+    }
+    member.pass(Duration::from_secs(2));
+    assert_eq!(member.machine.store().exports(), 1);
+    member.host.volumes.tree_free = 0;
+    member.pass(Duration::from_secs(2));
+    assert_eq!(member.machine.store().exports(), 0);
+}
+
+#[test]
+fn a_replay_above_the_quota_raises_no_alarm() {
+    let disk = Sim::new(1);
+    let mut member = Process::start(&disk, settings(1, 1), config());
+    member.execute(&Caller::Anonymous, put(50_000)).unwrap();
+    drop(member);
+    let mut member =
+        Process::start(&disk, settings(1, 1), Config { quota: Some(1_000), ..config() });
+    member.pass(Duration::from_secs(1));
+    assert_eq!((member.machine.view().key_count(), member.machine.alarms().count()), (1, 0));
+}
+
+/// Two of this many founders. The first one leads.
+fn pair(founders: u64, quotas: [Option<u64>; 2]) -> [Process; 2] {
+    let [mut leader, mut follower] = [1, 2].map(|id| {
+        let config = Config { quota: quotas[id as usize - 1], ..config() };
+        Process::start(&Sim::new(id), settings(id, founders), config)
+    });
+    leader.campaign();
+    leader.exchange(&mut follower);
+    [leader, follower]
+}
+
+fn execute(leader: &mut Process, follower: &mut Process, command: RaftCommand) -> Option<Response> {
+    let call = leader.submit(&Caller::Anonymous, command);
+    leader.settle().unwrap();
+    leader.exchange(follower);
+    leader.host.calls.take_response(call)
+}
+
+#[test]
+fn a_follower_raises_its_alarm_when_the_leaders_writes_exceed_its_quota() {
+    let [mut leader, mut follower] = pair(2, [None, Some(1 << 20)]);
+    execute(&mut leader, &mut follower, put(2 << 20));
+    let alarms = Vec::from_iter(leader.machine.alarms());
+    assert_eq!(alarms, [Alarm { member: 2, alarm: AlarmType::NoSpace }]);
+}
+
+#[test]
+fn a_write_waits_while_a_compaction_may_free_the_quota() {
+    let [mut leader, mut follower] = pair(3, [Some(5 << 20), None]);
+    (0..4).for_each(|_| drop(execute(&mut leader, &mut follower, put(1 << 20))));
+    let revision = leader.machine.store().revision().0;
+    leader.submit(&Caller::Anonymous, RaftCommand::Compact { revision, physical: false });
+    leader.settle().unwrap();
+    follower.receive_from(&mut leader, |_| true);
+    follower.host.out.messages.drain(..).for_each(|message| leader.receive(message));
+    // No job runs, so the compaction does not finish.
+    leader.iterate(false).unwrap();
+    let call = leader.submit(&Caller::Anonymous, put(1 << 20));
+    leader.iterate(false).unwrap();
+    assert!(leader.machine.is_compacting());
+    assert!(leader.host.calls.take_response(call).is_none());
+    assert_eq!(leader.machine.applied(), leader.consensus.status().last);
+}
+
+#[test]
+fn only_a_member_with_peers_keeps_a_margin_on_a_small_volume() {
+    let small = |tree_capacity| Volumes { tree_free: 100 << 20, tree_capacity, ..Volumes::UNKNOWN };
+    for (capacity, is_admitted) in [(100 << 20, true), (0, false)] {
+        let [mut leader, mut follower] = pair(2, [None; 2]);
+        execute(&mut leader, &mut follower, put(1_000));
+        leader.checkpoint().unwrap();
+        leader.host.volumes = small(capacity);
+        let response = execute(&mut leader, &mut follower, put(1_000));
+        assert_eq!(matches!(response, Some(Response::Applied(Ok(_), _))), is_admitted);
+    }
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config());
+    member.host.volumes = small(0);
+    member.execute(&Caller::Anonymous, put(1_000)).unwrap();
+}
+
+/// Writes until one write is rejected, and waits for longer than the alarm takes to clear itself.
+fn assert_alarm_stays(member: &mut Process) {
+    let rejection = (0..200).find_map(|_| member.execute(&Caller::Anonymous, put(50_000)).err());
+    assert_eq!(rejection, Some(Rejected::NoSpace));
+    for second in 0..100 {
+        assert_eq!(member.machine.alarms().count(), 1, "after {second} s");
+        member.pass(Duration::from_secs(1));
+    }
+}
+
+#[test]
+fn the_alarm_stays_while_the_quota_is_used_up() {
+    let config = Config { quota: Some(1 << 20), ..config() };
+    assert_alarm_stays(&mut Process::start(&Sim::new(1), settings(1, 1), config));
+}
+
+#[test]
+fn the_alarm_stays_while_the_wal_cannot_allocate_its_next_file() {
+    let (disk, mut settings) = (Sim::new(1), settings(1, 1));
+    (settings.log.segment_bytes, settings.log.first_segment_bytes) = (64 << 20, Some(1 << 20));
+    disk.set_capacity(50 << 20);
+    assert_alarm_stays(&mut Process::start(&disk, settings, config()));
+}
+
+#[test]
+fn a_member_that_alone_is_full_lets_writes_wait_for_one_request_timeout() {
+    let [mut leader, mut follower] = pair(3, [None; 2]);
+    follower.host.volumes = Volumes { tree_free: 0, uses_reserve: true, ..Volumes::UNKNOWN };
+    let mut rejected_after = |seconds| {
+        for _ in 0..10 * seconds {
+            leader.pass(Duration::from_millis(100));
+            follower.pass(Duration::from_millis(100));
+            leader.exchange(&mut follower);
+            // Both peers are as healthy as the leader.
+            let report = leader.host.monitor(|it, now| it.report(now));
+            follower.host.monitor(|it, now| {
+                [1, 3].into_iter().for_each(|id| it.record(NodeId(id), Some(report), now));
+                it.update(now);
+            });
+        }
+        let call = follower.submit(&Caller::Anonymous, put(1));
+        follower.settle().unwrap();
+        let response = follower.host.calls.take_response(call);
+        response.map(|it| matches!(it, Response::Failed(CallError::NoLeader)))
+    };
+    assert_eq!([1, 2, 7].map(&mut rejected_after), [None, None, Some(true)]);
+}
+
+#[test]
+fn an_idle_member_that_is_connected_to_its_peers_shortens_its_wal() {
+    let [mut leader, mut follower] = pair(2, [None; 2]);
+    (0..120).for_each(|_| drop(execute(&mut leader, &mut follower, put(1 << 20))));
+    for _ in 0..200 {
+        leader.pass(Duration::from_millis(100));
+        follower.pass(Duration::from_millis(100));
+        leader.exchange(&mut follower);
+    }
+    // It keeps 64 MiB for followers, and removes whole segments of 16 MiB.
+    let wal = leader.consensus.log().wal();
+    assert_eq!(wal.first_within(96 << 20), wal.first_within(u64::MAX));
+}
