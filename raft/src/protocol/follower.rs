@@ -285,20 +285,14 @@ impl Raft {
         Err(error)
     }
 
-    /// Sends the queued proposals to the leader, or drops them if there is none.
+    /// Sends the queued proposals to the leader. A change of leader has dropped any earlier ones.
     pub(crate) fn forward_proposals(&mut self) {
-        if self.follower_state.proposals.is_empty() {
-            return;
-        }
+        let has_proposals = !self.follower_state.proposals.is_empty();
+        let Some(leader) = self.leader.filter(|_| has_proposals) else { return };
         let proposals = std::mem::take(&mut self.follower_state.proposals);
         self.follower_state.proposals_bytes = 0;
         planted!(self, ForwardNothing => return);
-        match self.leader {
-            Some(leader) if self.role != Role::Leader => {
-                self.send(leader, Rpc::Propose { proposals });
-            }
-            _ => self.stats.proposals_refused += proposals.len() as u64,
-        }
+        self.send(leader, Rpc::Propose { proposals });
     }
 
     /// Whether a committed configuration change is not applied yet. Until it is, this member does
