@@ -8,8 +8,9 @@ fn entry(index: u64, term: u64) -> Entry {
     Entry { term: Term(term), index: Index(index), kind: EntryKind::Empty, data: Bytes::new() }
 }
 
+/// An append of a leader that has committed the entries.
 fn append(previous: Position, entries: &[Entry]) -> Rpc {
-    Rpc::Append { previous, entries: entries.to_vec(), commit: Index(0) }
+    Rpc::Append { previous, entries: entries.to_vec(), commit: entries[entries.len() - 1].index }
 }
 
 /// In term 4, member 3 has applied the entries 2, 3 and 4 of the terms 2, 3 and 3.
@@ -50,7 +51,7 @@ fn a_member_without_a_configuration_learns_it_from_the_first_entry() {
     for index in [1, 2] {
         let data = cluster.change_data(&ChangeStep::AddVoter(id(index)).into());
         let change = Entry { kind: EntryKind::Configuration, data, ..entry(index, 1) };
-        let body = append(previous, std::slice::from_ref(&change));
+        let body = Rpc::Append { previous, entries: vec![change.clone()], commit: Index(0) };
         cluster.arrive(RaftMessage { from: id(1), to: id(2), term: Term(1), body });
         previous = change.position();
     }
