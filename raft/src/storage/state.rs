@@ -28,9 +28,10 @@ pub trait State {
     /// Only if storage fails. Reject a command in the response.
     fn apply(&mut self, index: Index, command: &[u8]) -> io::Result<Self::Response>;
 
-    /// Applies one or more commands, and pushes the response of each to the empty `responses`. The
+    /// Applies 1 to 256 commands, and pushes the response of each to the empty `responses`. The
     /// member applies all commands this way. The default calls [`State::apply`] for each; override
-    /// it to let them share a transaction or a sync.
+    /// it to let them share a transaction or a sync. A durable state must store the index of the
+    /// *last* command that it applies, or it gets the later ones again after a restart.
     ///
     /// Each member forms its own batches, so the effect must be that of applying them one by one.
     ///

@@ -5,13 +5,17 @@ use crate::storage::requests::{Awaited, decode_entry};
 use crate::storage::{Error, Outcome, State, addresses};
 use crate::{Entry, EntryKind, Index, RaftInput, Role, Status};
 
+/// The most commands in a batch. A leader sends heartbeats between full batches, because commands
+/// that have suddenly become slow make a run much longer than it was meant to be.
+const BATCH_COMMANDS_MAX: u64 = 256;
+
 impl<S: State> Member<S> {
-    /// Takes the entries from the backlog that this run may still apply.
+    /// Takes the next batch from the backlog, as far as this run may still apply it.
     pub(super) fn next_batch(&mut self) -> Vec<Entry> {
         let (Status { role, persisted, .. }, stored) = (self.raft.status(), self.state.applied());
         let has_no_peer = role == Role::Leader && self.raft.peers().next().is_none();
         let limit = if has_no_peer { u64::MAX } else { self.pace.remaining() };
-        let mut count = 0;
+        let (limit, mut count) = (limit.min(BATCH_COMMANDS_MAX), 0);
         self.backlog.take_while(|entry| {
             count += u64::from(new_command(entry, stored).is_some());
             // A durable state must not get ahead of the log, which may wait for disk space.
@@ -32,6 +36,9 @@ impl<S: State> Member<S> {
         let mut responses = commands.iter().map(|it| it.0).zip(responses).peekable();
         for entry in entries.iter().take_while(|it| it.index < end) {
             self.finish_entry(entry, responses.next_if(|it| it.0 == entry.index).map(|it| it.1))?;
+        }
+        if commands.len() as u64 == BATCH_COMMANDS_MAX && self.pace.remaining() > 0 {
+            self.raft.send_heartbeats();
         }
         result
     }

@@ -207,8 +207,8 @@ impl<S: State> Member<S> {
 
     /// Whether this member was removed from its cluster, and can be stopped: the removal is
     /// [sealed](crate::Status::sealed), so no election needs its vote. If it has missed that, it
-    /// asks the members that it knows, so one of those must still run. A member that has never
-    /// received its cluster's state knows none.
+    /// asks the members that it knows, so one of those must still run. A new member knows none
+    /// until it has received a snapshot. Requests that are still pending have an unknown outcome.
     pub fn is_removed(&self) -> bool {
         let (members, status) = (self.raft.configuration(), self.raft.status());
         let is_unlisted =

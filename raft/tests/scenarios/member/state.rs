@@ -294,6 +294,23 @@ fn a_fast_state_keeps_up_with_one_run_per_tick() {
 }
 
 #[test]
+fn a_leader_sends_heartbeats_during_a_run_that_a_fast_state_has_made_long() {
+    let mut cluster = Cluster::new();
+    cluster.propose(0, 30_000);
+    while cluster.commands()[0] < 10_000 {
+        cluster.pass(1);
+    }
+    let leader = &mut cluster.members[0];
+    let progress =
+        |it: &Member<Count>| (it.state().commands, it.raft().heartbeat_rounds().unwrap());
+    let (commands, (round, _)) = progress(leader);
+    leader.run(|_, _| {}).unwrap();
+    let (commands_after, (round_after, _)) = progress(leader);
+    assert!(commands_after - commands > 10_000);
+    assert!(round_after - round >= (commands_after - commands) / 256 - 1);
+}
+
+#[test]
 fn a_slow_state_slows_its_clients_down() {
     // Clients propose twice as much as the slow state applies: on its own member, or on another.
     for (slow, proposer, backlog_max) in [(0, 0, 150), (1, 1, 150), (0, 1, 1_200), (1, 0, 2_500)] {
