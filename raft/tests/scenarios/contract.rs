@@ -667,6 +667,24 @@ fn an_append_that_contradicts_a_committed_entry_is_rejected() {
     assert_eq!(raft.status().last, log[1].position());
 }
 
+#[test]
+fn a_pre_vote_changes_the_term_only_with_a_new_commit_and_without_a_leader_lease() {
+    let log = [entry(1, 1), entry(2, 1)];
+    for (has_lease, committed, term, commit) in
+        [(false, 1, 1, 1), (true, 2, 1, 1), (false, 2, 3, 2)]
+    {
+        let mut raft = follower(config(), log[0].position(), &log);
+        if has_lease {
+            raft.handle(from_leader(1, Rpc::Heartbeat { commit: Index(1), round: 1 })).unwrap();
+        }
+        let committed = entry(committed, 1).position();
+        let body = Rpc::PreVote { campaign: Term(4), last: committed, committed };
+        let message = RaftMessage { from: NodeId(3), to: ME, term: Term(3), body };
+        raft.handle(RaftInput::Message(message)).unwrap();
+        assert_eq!((raft.status().term, raft.status().commit), (Term(term), Index(commit)));
+    }
+}
+
 /// A crash may lose the term in which a member has learned of a commit, and keep the checkpoint.
 #[test]
 fn a_leader_that_may_be_deposed_is_in_conflict_only_once_it_commits() {

@@ -1,13 +1,14 @@
 //! An exhaustive search of the real [`Raft`](revd_raft::Raft) in small scopes.
 //!
-//! A scope limits the requests: timeouts, proposals, crashes and so on. They may occur at any member
-//! and at any step. A message stays in the network for good, so it may be lost, duplicated, or
-//! delivered after any later one. The simulation's driver runs each step, and its oracle checks it.
+//! A scope limits the requests: timeouts, proposals, crashes and so on. They may occur at any
+//! member and at any step. A message stays in the network for good, so it may be lost, duplicated,
+//! or delivered after any later one. The simulation's driver runs each step, and its oracle checks
+//! it.
 //!
 //! Most steps change only what is private to one member, such as a leader's progress, and so they
-//! are independent of the other members' steps. Their interleavings are not enumerated. Instead, all
-//! states with the same disks, leaders and record of the oracle form a *group*. A group has one set
-//! of states for each member, and one set of messages, and stands for all their combinations. A
+//! are independent of the other members' steps. Their interleavings are not enumerated. Instead,
+//! all states with the same disks, leaders and record of the oracle form a *group*. A group has one
+//! set of states for each member, and one set of messages, and stands for all their combinations. A
 //! step either adds to these sets, or leads to another group.
 //!
 //! The groups thus contain every reachable state, and may contain unreachable ones. A scope that
