@@ -217,9 +217,10 @@ pub enum Fatal {
     /// leader has a quorum, so it may have acknowledged writes that this member lacks.
     #[error(
         "this member has writes that its leader lacks, and may lack the leader's; the data of one \
-         side was probably restored from a copy. Keep this data directory: it may have the only \
-         copy of those writes. Remove this member, and add it again with another, empty one. To \
-         examine the writes, run `revctl snapshot save --data-dir DATA-DIR FILE`"
+         side was probably restored from a copy. This data directory may have the only copy of \
+         those writes, so keep it, and run `revctl snapshot save --data-dir DATA-DIR FILE`. Then \
+         remove this member, and add it again with an empty directory. The manual's section \
+         \"Diverged members\" shows how to bring the writes back"
     )]
     Conflict,
     /// A cluster of one member has the ids of a member of a larger one.
