@@ -65,13 +65,18 @@ pub(super) fn without_quorum(cluster: &Cluster) -> String {
     let unknown = Vec::from_iter(running.iter().chain(&absent).filter(is_unknown).copied());
     if !unknown.is_empty() {
         return format!(
-            "{start}. Doctor could not examine {}, which may have the newest data; run it where it \
+            "{start}. Doctor could not examine {}, which may have the newest data; run {} where it \
              reaches every member that runs",
-            names(&unknown)
+            names(&unknown),
+            cluster.revctl("doctor")
         );
     }
     match voters(&running) > voters(&absent) {
-        true => format!("a quorum runs, but elects no leader; {start}, and read their logs"),
+        true => format!(
+            "a quorum runs, but elects no leader. A split vote takes a few seconds, so run {} \
+             again. If there is still none, {start}, and read their logs",
+            cluster.revctl("doctor")
+        ),
         false => format!("{start}. {}", forced_cluster(cluster, &running)),
     }
 }
