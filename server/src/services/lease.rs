@@ -64,14 +64,12 @@ fn ttl_min(election_ms: u64, heartbeat_ms: u64) -> i64 {
 struct LeaseIds(AtomicU64);
 
 impl LeaseIds {
+    /// Set in each ID. It is then never 0, which asks the server to generate one, and always has 16
+    /// hexadecimal digits, so that the keys of one lock have one length, as at one etcd member.
+    const HIGH_BIT: i64 = 1 << 62;
+
     fn next(&self) -> i64 {
-        loop {
-            let id = (self.0.fetch_add(1, Ordering::Relaxed) & i64::MAX as u64) as i64;
-            // 0 is reserved: in a request, it asks the server to generate an ID.
-            if id != 0 {
-                return id;
-            }
-        }
+        (self.0.fetch_add(1, Ordering::Relaxed) as i64 & i64::MAX) | Self::HIGH_BIT
     }
 }
 
@@ -344,10 +342,10 @@ mod tests {
     }
 
     #[test]
-    fn rule_1_24_generated_ids_are_positive() {
+    fn rule_1_24_generated_ids_are_positive_and_of_one_length() {
         for first in [i64::MAX as u64, u64::MAX] {
             let ids = LeaseIds(AtomicU64::new(first));
-            assert_eq!([ids.next(), ids.next(), ids.next()], [i64::MAX, 1, 2]);
+            assert_eq!([ids.next(), ids.next(), ids.next()], [i64::MAX, 1 << 62, (1 << 62) + 1]);
         }
     }
 }

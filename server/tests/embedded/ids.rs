@@ -13,7 +13,7 @@ use revd_server::{Config, Server};
 use crate::ports::member;
 
 /// Counters that start from the clock are closer than this if they start within four hours. Two
-/// random ones are so with a probability of 2^-30.
+/// random ones are so with a probability of at most 2^-29.
 const DISTANCE_MIN: u64 = 1 << 32;
 
 /// A cluster of two members whose IDs end in the same 16 bits.
