@@ -61,11 +61,11 @@ fn planted_bugs_are_found() {
 /// The rarest of these bugs shows in 1 of 700 walks.
 #[test]
 fn planted_bugs_are_found_by_walks() {
-    let only_by_walks = (CommitWithoutTerm, 0, "a commit that is known before its term");
-    let bugs = PLANTED.into_iter().chain([only_by_walks]);
+    let only_by_walks = (CommitWithoutTerm, "a commit that is known before its term");
+    let bugs = PLANTED.into_iter().map(|(bug, _, why)| (bug, why)).chain([only_by_walks]);
     // They need a long delay while the other members make much progress.
-    let bugs = bugs.filter(|(bug, ..)| !matches!(bug, CountEarlierRound | InstallBehind));
-    find::<Walk>(bugs.map(|(bug, _, why)| (bug, 7_000, why)));
+    let bugs = bugs.filter(|(bug, _)| !matches!(bug, CountEarlierRound | InstallBehind));
+    find::<Walk>(bugs.map(|(bug, why)| (bug, 7_000, why)));
 }
 
 fn find<W: runs::World<Bug = Bug>>(bugs: impl IntoIterator<Item = (Bug, u64, &'static str)>) {
