@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::etcdctl::process::{Outcome, Process};
 use crate::etcdctl::report::{Location, Report};
 use crate::etcdctl::script::{Action, Call, Expect, Script, Step};
-use crate::etcdctl::side::{Side, chosen_lease};
+use crate::etcdctl::side::{STARTS_MAX, Side, chosen_lease};
 use crate::support::etcds::Release;
 
 /// Both sides of the comparison.
@@ -91,7 +91,11 @@ impl Runner {
                 }
             }
             Action::Alarm => drop(self.on_both(Side::raise_alarm)),
-            Action::Kill => drop(self.on_both(Side::restart)),
+            Action::Kill => {
+                // Both start equally often, so that their terms stay equal.
+                let has_started = |_| self.on_both(Side::launch) == (true, true);
+                assert!((0..STARTS_MAX).any(has_started), "a server never responds after a kill");
+            }
             Action::Lead(member) => drop(self.on_both(|side| side.lead(*member))),
             Action::Enter(member) => drop(self.on_both(|side| side.enter(*member))),
         }

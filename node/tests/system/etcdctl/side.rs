@@ -47,19 +47,37 @@ const MEMBERS_MAX: usize = 5;
 /// A member in the list of a cluster: its id, its name and its first peer URL.
 type Listed = (u64, String, String);
 
+/// What etcd 3.4 logs after a race at its start: if one port has both schemes, its gRPC server for
+/// TLS sometimes gets the connections without TLS, until the next start.
+const WRONG_LISTENER: &str = "Server.Serve failed to complete security handshake";
+
+/// How often a single member is started before [`WRONG_LISTENER`] fails the test.
+pub const STARTS_MAX: usize = 8;
+
 /// Waits until an `etcdctl endpoint` command succeeds.
 fn wait(member: &mut Member, release: Release, command: &str) {
+    assert!(responds(member, release, command), "the server logs: {WRONG_LISTENER}");
+}
+
+/// Like [`wait`], but returns false if the server logs [`WRONG_LISTENER`] meanwhile.
+fn responds(member: &mut Member, release: Release, command: &str) -> bool {
     let (endpoint, started) = (member.client_address(), Instant::now());
     let words = [b"endpoint".to_vec(), command.as_bytes().to_vec()];
     let server = member.server.as_mut().expect("it was started");
-    // Connecting first saves time: after a failure `etcdctl` waits for a second.
-    while TcpStream::connect(&endpoint).is_err()
-        || Process::start(release, &endpoint, &words, b"").join().exit != "0"
-    {
+    let (mut errors, earlier) = (String::new(), server.read_log().matches(WRONG_LISTENER).count());
+    loop {
+        // Connecting first saves time: after a failure `etcdctl` waits for a second.
+        if TcpStream::connect(&endpoint).is_ok() {
+            let outcome = Process::start(release, &endpoint, &words, b"").join();
+            if outcome.exit == "0" || server.read_log().matches(WRONG_LISTENER).count() > earlier {
+                return outcome.exit == "0";
+            }
+            errors = outcome.errors;
+        }
         std::thread::sleep(Duration::from_millis(5));
         assert!(
             server.is_alive() && started.elapsed() < START_LIMIT,
-            "the server does not respond; its log:\n{}",
+            "the server does not respond: {errors}\nits log:\n{}",
             server.read_log()
         );
     }
@@ -111,17 +129,21 @@ impl Side {
     /// Starts a single member with certificates in its directory. It accepts clients with and
     /// without TLS.
     pub fn start(release: Release, binary: PathBuf) -> Self {
-        let member = new_member();
-        let authority = Authority::new(&member.dir, "ca");
-        for name in ["server", "root", "ada"] {
-            authority.issue(name);
-        }
-        let mut side = Self::new(release, binary, vec![member], 1);
-        side.launch();
-        side
+        let attempt = |_| {
+            let member = new_member();
+            let authority = Authority::new(&member.dir, "ca");
+            for name in ["server", "root", "ada"] {
+                authority.issue(name);
+            }
+            let mut side = Self::new(release, binary.clone(), vec![member], 1);
+            side.launch().then_some(side)
+        };
+        (0..STARTS_MAX).find_map(attempt).expect(WRONG_LISTENER)
     }
 
-    fn launch(&mut self) {
+    /// Starts the single member, after killing it if it runs. Returns false if it must be started
+    /// again; see [`WRONG_LISTENER`].
+    pub fn launch(&mut self) -> bool {
         let (endpoint, dir) = (self.members[0].client_address(), self.members[0].dir.display());
         self.members[0].flags = vec![
             format!("--listen-client-urls=http://{endpoint},https://{endpoint}"),
@@ -131,12 +153,7 @@ impl Side {
             "--client-cert-auth".to_owned(),
         ];
         self.members[0].start(support::command(&self.binary), SAME_IDENTITY).unwrap();
-        wait(&mut self.members[0], self.release, "health");
-    }
-
-    /// Kills and restarts the single member.
-    pub fn restart(&mut self) {
-        self.launch();
+        responds(&mut self.members[0], self.release, "health")
     }
 
     /// Starts a cluster of three.
