@@ -69,12 +69,13 @@ fn plan(chance: &mut Chance, steps: u64) -> Plan {
         loss: chance.pick(&[0, 0, 30]),
         in_order: false,
         delay: (5, 40),
-        outage: TICK,
         take_delay: chance.pick(&[0, 0, 100]),
         damage: chance.pick(&[0, 300, 700]),
         suspicions: 0,
         ..Plan::new(chance, steps)
     };
+    // The check of liveness waits this long for what the walk has begun, such as a transfer.
+    plan.outage = 2 * u64::from(plan.config.election_ticks) * TICK;
     plan.config.pre_vote = chance.permille(700);
     plan.config.check_quorum = chance.permille(400);
     plan.config.resigns_without_quorum = chance.permille(500);
