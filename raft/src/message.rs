@@ -41,7 +41,7 @@ pub enum Rpc {
         last: Position,
         /// The sender's commit position. If the receiver's log contains it, the receiver advances
         /// its own commit index. This may be how the receiver learns that it is a voter, and it may
-        /// be the only member that can win an election.
+        /// be the only member that can win an election. It then also adopts a later term.
         committed: Position,
     },
     /// The response to [`Rpc::PreVote`].
