@@ -36,8 +36,6 @@ pub(crate) struct Member {
     pub(crate) sending: Vec<(NodeId, Position)>,
     pub(crate) take_due: bool,
     pub(crate) apply_due: bool,
-    /// The driver has enabled deferral.
-    pub(crate) defers: bool,
 
     /// The process is paused until this time.
     pub(crate) paused_until: Time,
@@ -78,7 +76,6 @@ impl Member {
             sending: Vec::new(),
             take_due: false,
             apply_due: false,
-            defers: false,
             paused_until: 0,
             slow_until: 0,
             tick: TICK,
@@ -147,7 +144,6 @@ impl Member {
         self.sending.clear();
         self.take_due = false;
         self.apply_due = false;
-        self.defers = false;
         self.paused_until = 0;
         self.ticks = 0;
         self.heard = [0; MEMBERS_MAX];

@@ -37,7 +37,7 @@ pub(super) enum Input {
     Transfer(NodeId),
     Resign(NodeId),
     Compact,
-    Defer,
+    Defer(bool),
     Delay,
 }
 
@@ -64,7 +64,7 @@ impl Input {
             Input::Transfer(_) => Request::Transfer,
             Input::Resign(_) => Request::Resignation,
             Input::Compact => Request::Compaction,
-            Input::Defer => Request::Deferral,
+            Input::Defer(_) => Request::Deferral,
             Input::Delay => Request::Delay,
         })
     }
@@ -72,8 +72,8 @@ impl Input {
     /// All inputs but messages that `budget` allows. `committed` is the cluster's last commit.
     pub(super) fn local(scope: &Scope, budget: Budget, committed: Position) -> Vec<Input> {
         use self::Input::*;
-        let mut all =
-            vec![Timeout, Heartbeat, Propose, Forward, Read, Suspect, Compact, Defer, Delay];
+        let mut all = vec![Timeout, Heartbeat, Propose, Forward, Read, Suspect, Compact, Delay];
+        all.extend([true, false].map(Defer));
         all.extend(scope.slow.iter().copied().map(Complete));
         if scope.budget.of(Request::Compaction) > 0 {
             all.extend([true, false].map(|has_arrived| Report { has_arrived }));
@@ -96,7 +96,7 @@ impl Input {
         let leads = status.role == Role::Leader;
         let is_voter = |id| member.configuration().is_voter(id);
         match self {
-            Input::Deliver(..) | Input::Defer | Input::Delay => true,
+            Input::Deliver(..) | Input::Defer(_) | Input::Delay => true,
             Input::Complete(Slow::Disk) => !disk.jobs.is_empty(),
             Input::Complete(Slow::Apply) => !member.to_apply.is_empty(),
             Input::Report { .. } => !member.sending.is_empty(),
@@ -193,11 +193,7 @@ impl World {
             Input::Transfer(to) => self.report(slot, RaftInput::Transfer(to)),
             Input::Resign(to) => self.act(slot, |raft| raft.resign(to).unwrap()),
             Input::Compact => self.checkpoint_keeping(slot, 0),
-            Input::Defer => {
-                member.defers ^= true;
-                let defers = member.defers;
-                self.act(slot, |raft| raft.defer(defers))
-            }
+            Input::Defer(is_enabled) => self.act(slot, |raft| raft.defer(is_enabled)),
             Input::Delay => self.act(slot, |raft| raft.delay_campaigns(true)),
         }
     }
