@@ -344,7 +344,7 @@ fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) ->
     raft.short_reads = true;
     raft.resigns_without_quorum = config.transfer_leadership_if_slow;
     raft.idle_tail_bytes = IDLE_LOG_CACHE_BYTES;
-    // Not from the clock: a repeated seed lets a late response answer a read of a later start.
+    // Not from the clock: a repeated seed lets a late response complete a read of a later start.
     let seed = random();
     let mut log = revd_replica::raft_log::store::wal_options();
     log.salt_seed = seed;
