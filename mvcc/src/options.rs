@@ -33,10 +33,13 @@ pub struct Options {
     /// Opens the previous checkpoint if the newest one is corrupt, for an application that can
     /// replay the difference; see [`revd_btree::Options::allows_fallback`]. Default: false.
     pub allows_fallback: bool,
-    /// `Db` needs neither the hashes of compactions nor fast counts at earlier revisions, but an
-    /// estimate of the compacted bytes, with which it starts passes itself. It cannot cancel
-    /// readers, so its sweeps leave half of the reserve.
-    pub(crate) is_for_db: bool,
+    /// Whether each compaction records its `HashKV`, which takes a pass of its own.
+    pub(crate) records_hashes: bool,
+    /// Whether counts at recent revisions are fast, which takes a log of created and deleted keys.
+    pub(crate) counts_recent_revisions: bool,
+    /// Whether the application cancels the readers that keep space on a full disk. If not, sweeps
+    /// leave half of the reserve for deletions.
+    pub(crate) cancels_readers: bool,
 }
 
 impl Default for Options {
@@ -52,7 +55,9 @@ impl Default for Options {
             open_progress: |_, _| {},
             open_progress_bytes: 512 << 20,
             allows_fallback: false,
-            is_for_db: false,
+            records_hashes: true,
+            counts_recent_revisions: true,
+            cancels_readers: true,
         }
     }
 }

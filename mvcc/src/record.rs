@@ -181,6 +181,11 @@ pub(crate) fn user_key<'a>(record: &Record<'a>) -> Result<&'a [u8], Fatal> {
     }
 }
 
+/// The size of a record's key and value, if `key` is its key.
+pub(crate) fn len(record: &Record<'_>, key: &[u8]) -> usize {
+    record.value_len() + if key.len() > HEAD_KEY_MAX { 0 } else { key.len() }
+}
+
 /// The key of a record whose value cannot be read, unless it was stored with that.
 pub(crate) fn key_in_head(at: Key, head: &[u8]) -> Option<&[u8]> {
     match try_decode_head(pos(at).ok()?, head)?.key_location {

@@ -40,6 +40,10 @@ pub(super) struct Checksum {
 }
 
 impl Checksum {
+    pub(super) fn extend(&mut self, next: Self) {
+        *self = Self { crc: next.append_to(self.crc), len: self.len + next.len };
+    }
+
     /// Extends `crc` with these bytes.
     pub(super) fn append_to(self, crc: u32) -> u32 {
         if crc == 0 {

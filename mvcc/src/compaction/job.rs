@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use revd_btree::{Key, Sweep, SweepResult};
 
-use super::{Floor, IndexCursor, Scan, ScanResult, find_compacted, garbage, unreadable};
+use super::{PassHash, Scan, ScanResult, garbage, unreadable};
 use crate::error::Fatal;
-use crate::index::RecordPos;
-use crate::view::{HashState, View};
+use crate::view::View;
 
 /// A bounded step of compaction, which any thread may run.
 #[derive(Debug)]
@@ -23,7 +22,8 @@ pub struct SweepJob {
 
 #[derive(Debug)]
 pub(crate) enum Step {
-    Find(Floor, IndexCursor),
+    /// Starts the hash of a compaction from the first floor to the second.
+    StartHash(i64, i64),
     Scan(Scan),
     /// Removes all garbage before `end`.
     Sweep {
@@ -31,7 +31,8 @@ pub(crate) enum Step {
         ranges: Vec<Range<Key>>,
         end: Key,
     },
-    Trim,
+    /// Only the writer has work, when it applies the result.
+    InWriter,
 }
 
 /// The result of a [`SweepJob`], for [`Store::apply_sweep`](crate::Store::apply_sweep).
@@ -43,8 +44,7 @@ pub struct SweepJobResult {
 
 #[derive(Debug)]
 pub(crate) enum StepResult {
-    /// Compacted records, and the state in which the pass continues.
-    Find(Vec<RecordPos>, Phase),
+    StartHash(PassHash),
     Scan(ScanResult),
     /// The step is to be repeated once this garbage, which ends with an unreadable leaf, is gone.
     Unreadable(Vec<Range<Key>>),
@@ -52,20 +52,11 @@ pub(crate) enum StepResult {
         swept: Vec<SweepResult>,
         end: Key,
     },
-    Trim,
-}
-
-/// The progress of a pass.
-#[derive(Debug)]
-pub(crate) enum Phase {
-    Find(IndexCursor),
-    Scan(Option<HashState>),
-    /// The complete hash, and the first key whose index entry is not trimmed yet.
-    Trim(Option<HashState>, bytes::Bytes),
+    InWriter,
 }
 
 impl SweepJob {
-    /// Finds or hashes compacted records, or rewrites some leaves without them.
+    /// Lists or hashes compacted records, or rewrites some leaves without them.
     ///
     /// # Errors
     /// [`Fatal`] if the tree cannot be read. The store must no longer be used.
@@ -78,11 +69,8 @@ impl SweepJob {
             garbage.map(StepResult::Unreadable).ok_or(error)
         };
         let done = match (*self.step)? {
-            Step::Find(floor, from) => {
-                let keys = &self.view.snapshot().keys;
-                let (found, next) = find_compacted(keys, floor.revision as u64, &from);
-                let scan = || Phase::Scan(floor.start_hash(keys));
-                StepResult::Find(found, next.map_or_else(scan, Phase::Find))
+            Step::StartHash(previous, floor) => {
+                StepResult::StartHash(PassHash::start(previous, floor, self.view.snapshot()))
             }
             Step::Scan(scan) => {
                 let keys = scan.first()..Key::MAX;
@@ -92,7 +80,7 @@ impl SweepJob {
                 Ok(swept) => StepResult::Sweep { swept, end },
                 Err(error) => skip_leaf(error, ranges[0].start..end, &ranges)?,
             },
-            Step::Trim => StepResult::Trim,
+            Step::InWriter => StepResult::InWriter,
         };
         Ok(SweepJobResult { in_flight: self.in_flight, done })
     }

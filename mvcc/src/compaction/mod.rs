@@ -1,72 +1,35 @@
-//! The data structures and the background work of compaction. `store::compact` schedules them.
+//! Removes compacted records, in bounded steps and at the pace of the writes.
 //!
-//! Each compaction is one *pass*, which ends before the next one starts. `Db` needs no hashes, and
-//! so postpones a pass until it covers enough compactions. A pass has four phases:
+//! A compaction only raises the *floor*. The records that no read can need any more are then
+//! *garbage*, which a *pass* removes in two phases:
 //!
-//! 1. [`find_compacted`] lists the compacted records from the index, without reading the file. The
-//!    [`Spans`] that hold them become stale, and [`Found`] keeps the list.
-//! 2. A [`Scan`] computes the `HashKV` that etcd records for each compaction. That hash covers the
-//!    whole history, but the scan reads only the stale spans, and combines the checksums of the
-//!    others. It adds the compacted records to the [`Garbage`], or *postpones* them: they then stay
-//!    in their span until a later scan finds enough of it compacted.
-//! 3. Sweeps rewrite the leaves that hold garbage. They alternate with the steps of the scan, which
-//!    has just brought those leaves into the page cache.
-//! 4. The writer removes the compacted versions from the index.
+//! 1. The writer *trims* the index, and lists each record that it removes as *dead* in its
+//!    [span](spans). That reads nothing from the file.
+//! 2. A [scan] reads the spans that have enough dead records, and *sweeps* rewrite their leaves.
+//!    The two alternate, so that the sweeps find those leaves in the cache. The other spans keep
+//!    their dead records, which are *postponed*.
 //!
-//! None of this state is stored. Opening a store rebuilds the spans together with the index.
+//! A pass is due when the garbage reaches its [allowance](pace), or when one is requested. A store
+//! that records hashes requests one for each compaction, whose scan computes etcd's `HashKV`. That
+//! covers the whole history, but the scan reads only the spans that have changed, and combines the
+//! checksums of the others.
+//!
+//! None of this state is stored. Opening a store rebuilds it together with the index.
 
 mod checksum;
-mod found;
 mod garbage;
 mod job;
+mod pace;
+mod pass;
 mod scan;
+mod sizes;
 mod spans;
 mod unreadable;
 
-use bytes::Bytes;
-
-pub(crate) use found::Found;
-pub(crate) use garbage::Garbage;
-pub(crate) use job::{Phase, Step, StepResult};
+pub(crate) use job::{Step, StepResult};
 pub use job::{SweepJob, SweepJobResult};
-pub(crate) use scan::{Floor, SWEEP_PAYS_ONE_IN, Scan, ScanResult};
+pub(crate) use pace::Allowance;
+pub(crate) use pass::{Compaction, Phase};
+use scan::{PassHash, Scan, ScanResult};
+pub(crate) use sizes::Sizes;
 pub(crate) use spans::Spans;
-
-use crate::index::{Entries, Map, RecordPos};
-
-/// The maximum number of keys and records that one step of the search visits.
-const VISITS_MAX: usize = 4096;
-
-/// Where the search of the index continues.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct IndexCursor {
-    key: Bytes,
-    /// The last record of `key` that was visited.
-    after: Option<RecordPos>,
-}
-
-/// Returns some of the records that compaction at `floor` removes, sorted, and where to continue.
-pub(crate) fn find_compacted(
-    keys: &Map<Entries>,
-    floor: u64,
-    from: &IndexCursor,
-) -> (Vec<RecordPos>, Option<IndexCursor>) {
-    let (mut found, mut next, mut visited) = (Vec::new(), None, 0);
-    keys.visit_historical(&from.key, &mut |key, entry| {
-        visited += 1;
-        let (after, survivor) = (from.after.filter(|_| key == from.key), entry.survivor(floor));
-        let before = found.len();
-        let compacted = entry
-            .since(after.map_or(0, |pos| pos.main))
-            .skip_while(|pos| Some(*pos) <= after)
-            .take_while(|pos| pos.main <= floor && Some(*pos) != survivor);
-        found.extend(compacted.take(VISITS_MAX - visited - before));
-        if visited + found.len() == VISITS_MAX {
-            let after = found[before..].last().copied();
-            next = Some(IndexCursor { key: Bytes::copy_from_slice(key), after });
-        }
-        next.is_none()
-    });
-    found.sort_unstable();
-    (found, next)
-}

@@ -1,200 +1,177 @@
-//! Computes a compaction's hash from the spans, and finds the garbage in the stale ones.
+//! Reads spans, to list the ranges of their dead records and to compute a compaction's hash.
 
 use std::cell::LazyCell;
-use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
 use revd_btree::{Key, Pin};
 
 use super::checksum::Checksum;
-use super::spans::{Span, Spans, unhashed_len};
-use super::{Found, Garbage};
+use super::spans::{Span, Spans, space};
 use crate::error::Fatal;
-use crate::index::{Entries, Map, RecordPos};
+use crate::index::RecordPos;
 use crate::options::Options;
 use crate::planted::{Bug, planted};
 use crate::record::{self, tree_key};
-use crate::view::{HashState, View, hash_record, hashed_len};
+use crate::view::{HashState, Snapshot, View, hash_record, hashed_len};
 
 /// Opening a store skips its large values, so their checksums are unknown. A pass reads them up to
 /// about this many bytes. If more are left, it records no hash, like a pass that a
 /// restart has interrupted: otherwise it would free no space until it had read the whole file.
 const BACKFILL_BYTES_MAX: u64 = 32 << 20;
 
-/// A sweep pays if it removes at least one of this many bytes. It then writes at most twice what it
-/// frees.
-pub(crate) const SWEEP_PAYS_ONE_IN: u64 = 3;
-
-/// The target of a pass.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Floor {
-    pub(crate) revision: i64,
-    /// The floor before this one, on which the hash depends. `None` if the pass records no hash.
-    pub(crate) previous: Option<i64>,
-    /// Whether the pass may leave records whose sweep does not pay.
-    pub(crate) may_postpone: bool,
+/// The unfinished hash of a compaction.
+#[derive(Clone, Debug)]
+pub(crate) struct PassHash {
+    pub(super) state: HashState,
+    /// If no record survives, etcd hashes those that had survived the previous compaction. Only the
+    /// untrimmed index knows them.
+    untrimmed: Option<Arc<Snapshot>>,
 }
 
-impl Floor {
-    /// A pass that removes all compacted records, and records no hash.
-    pub(crate) fn complete(revision: i64) -> Self {
-        Self { revision, previous: None, may_postpone: false }
+impl PassHash {
+    pub(super) fn start(previous: i64, floor: i64, state: Arc<Snapshot>) -> Self {
+        let keeps_any = state.keys.range(b"", None).any(|it| it.1.survivor(floor as u64).is_some());
+        let untrimmed = (!keeps_any).then_some(state);
+        Self { state: HashState::new(previous, floor, keeps_any), untrimmed }
     }
 
-    pub(crate) fn start_hash(self, keys: &Map<Entries>) -> Option<HashState> {
-        let floor = self.revision as u64;
-        let keeps_any = || keys.range(b"", None).any(|(_, entry)| entry.survivor(floor).is_some());
-        Some(HashState::new(self.previous?, self.revision, keeps_any()))
+    fn covers_dead(&self, pos: RecordPos, key: &[u8]) -> bool {
+        self.state.covers(pos, || self.untrimmed.as_ref()?.keys.get(key))
     }
+}
+
+/// What one step of a scan passes on to the next.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    pub(super) hash: Option<PassHash>,
+    /// The bytes that were read only to complete checksums.
+    backfilled_bytes: u64,
+    has_passed_postponed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    Skip,
+    Hash,
+    Sweep,
 }
 
 /// One step of a scan.
 #[derive(Debug)]
 pub(crate) struct Scan {
     floor: i64,
-    spans: Vec<Span>,
-    /// All compacted records in the spans except the postponed ones, if they are known.
-    found: Option<Arc<Found>>,
+    spans: Vec<(Span, Action)>,
     has_checksums: bool,
-    may_postpone: bool,
-    has_passed_postponed: bool,
-    hash: Option<HashState>,
-    bytes_max: u64,
     records_max: u64,
-    backfilled_bytes: u64,
+    progress: Progress,
 }
 
 /// The result of a [`Scan`].
 #[derive(Debug, Default)]
 pub(crate) struct ScanResult {
-    floor: i64,
-    has_checksums: bool,
-    may_postpone: bool,
-    has_passed_postponed: bool,
-    /// How many spans were scanned, and what is left of them.
-    count: usize,
-    spans: Vec<Span>,
-    garbage: Vec<Range<Key>>,
+    /// The arguments for [`Spans::pass`].
+    pub(super) spans: Vec<Option<Option<Span>>>,
+    pub(super) garbage: Vec<Range<Key>>,
     /// No record has been kept since the last range of garbage.
     is_in_garbage: bool,
-    pub(crate) hash: Option<HashState>,
-    pub(crate) bytes_read: u64,
+    pub(super) progress: Progress,
+    pub(super) bytes_read: u64,
+    pub(super) kept_bytes: u64,
+    pub(super) removed_bytes: u64,
     records_read: u64,
-    backfilled_bytes: u64,
 }
 
 impl Scan {
-    pub(crate) fn new(
+    /// Plans to sweep the next spans that have at least this `share` of dead bytes. Unless
+    /// `has_complete_lists`, the tree may have dead records that no span lists.
+    pub(super) fn new(
         spans: &Spans,
-        found: Option<Arc<Found>>,
-        Floor { revision: floor, may_postpone, .. }: Floor,
-        hash: Option<HashState>,
+        (floor, share, has_complete_lists): (i64, usize, bool),
+        mut progress: Progress,
         limits: &Options,
     ) -> Self {
-        let (bytes_max, records_max) = (limits.sweep_bytes as u64, limits.sweep_revisions);
-        Self {
-            floor,
-            spans: spans.unscanned(floor).to_vec(),
-            found,
-            has_checksums: !limits.is_for_db,
-            may_postpone,
-            has_passed_postponed: spans.has_passed_postponed,
-            hash,
-            bytes_max,
-            records_max,
-            backfilled_bytes: spans.backfilled_bytes,
+        let (mut planned, mut bytes) = (Vec::new(), 0);
+        for span in spans.unscanned(floor) {
+            let action = if span.dead_bytes > 0 && span.dead_share() >= share {
+                Action::Sweep
+            } else if span.is_stale || (progress.hash.is_some() && span.last.main as i64 > floor) {
+                Action::Hash
+            } else if span.is_unread && progress.backfilled_bytes < BACKFILL_BYTES_MAX {
+                progress.backfilled_bytes += u64::from(span.bytes);
+                Action::Hash
+            } else {
+                Action::Skip
+            };
+            let needs_list = action != Action::Skip && has_complete_lists;
+            planned.push((if needs_list { span.clone() } else { span.without_list() }, action));
+            bytes += if action == Action::Skip { 0 } else { span.bytes as usize };
+            if bytes >= limits.sweep_bytes.max(1) {
+                break;
+            }
         }
+        let (has_checksums, records_max) = (spans.has_checksums, limits.sweep_revisions);
+        Self { floor, spans: planned, has_checksums, records_max, progress }
     }
 
     pub(super) fn first(&self) -> Key {
-        self.spans.first().map_or(Key::MIN, |span| tree_key(span.first))
+        self.spans.first().map_or(Key::MIN, |(span, _)| tree_key(span.first))
     }
 
-    pub(crate) fn run(self, view: &View) -> Result<ScanResult, Fatal> {
-        let Self { floor, hash, has_checksums, may_postpone, has_passed_postponed, .. } = self;
-        let mut done = ScanResult {
-            floor,
-            hash,
-            has_checksums,
-            may_postpone,
-            has_passed_postponed,
-            ..ScanResult::default()
-        };
+    pub(super) fn run(mut self, view: &View) -> Result<ScanResult, Fatal> {
+        let progress = std::mem::take(&mut self.progress);
+        let mut done = ScanResult { progress, ..ScanResult::default() };
         // A copy of the index slows the writer down.
         let (pin, snapshot) = (view.pin(), LazyCell::new(|| view.snapshot()));
-        let first = self.spans.first().map(|span| span.first);
-        let mut found = self.found.as_ref().zip(first).map(|(it, first)| it.from(first).peekable());
-        let mut classify = |span: &Span, pos: RecordPos, key: &[u8]| {
-            let entry = || snapshot.keys.get(key);
-            let is_kept = match found.as_mut().filter(|_| span.postponed_bytes == 0) {
-                _ if pos.main as i64 > floor => return (true, false),
-                Some(found) => from_fn(|| found.next_if(|it| *it <= pos)).last() != Some(pos),
-                None => entry().and_then(|it| it.survivor(floor as u64)) == Some(pos),
-            };
-            (is_kept, hash.is_some_and(|hash| is_kept || hash.covers(pos, entry)))
-        };
-        let may_backfill = self.backfilled_bytes < BACKFILL_BYTES_MAX;
-        let has_garbage = |span: &Span| {
-            span.is_stale
-                || span.last.main as i64 > floor
-                || (span.postponed_bytes > 0 && !may_postpone)
-        };
-        let must_read = |span: &Span| has_garbage(span) || (span.is_unread && may_backfill);
-        let mut bytes = 0;
-        let ahead = self.spans.iter().filter(|span| must_read(span)).take_while(|span| {
-            bytes += u64::from(span.len());
-            bytes <= self.bytes_max
-        });
-        pin.prefetch(ahead.flat_map(|span| [span.first, span.last]).map(tree_key));
-        for span in self.spans {
-            let rest = if must_read(&span) {
-                if !has_garbage(&span) {
-                    done.backfilled_bytes += u64::from(span.checksum.len);
+        let read = self.spans.iter().filter(|(_, action)| *action != Action::Skip);
+        pin.prefetch(read.flat_map(|(span, _)| [span.first, span.last]).map(tree_key));
+        for (span, action) in &self.spans {
+            let mut dead = span.dead.as_ref().map(|dead| {
+                let mut sorted = Vec::from_iter(dead.iter().copied().map(RecordPos::unpack));
+                sorted.sort_unstable();
+                sorted.into_iter().peekable()
+            });
+            let is_dead = |pos: RecordPos, key: &[u8]| match &mut dead {
+                _ if pos.main as i64 > self.floor => false,
+                Some(dead) => {
+                    while dead.next_if(|it| *it < pos).is_some() {}
+                    dead.peek() == Some(&pos)
                 }
-                let records = done.read(span, &mut classify, &pin)?;
-                done.remove_compacted(records)
-            } else {
-                done.hash.take_if(|_| span.is_unread);
-                done.add_to_hash(span.checksum);
-                done.is_in_garbage = false;
-                Some(span)
+                None => {
+                    snapshot.keys.get(key).and_then(|it| it.survivor(self.floor as u64))
+                        != Some(pos)
+                }
             };
-            done.has_passed_postponed |= rest.is_some_and(|rest| rest.postponed_bytes > 0);
-            // What later records have replaced is left for the next pass.
-            let replaced_bytes =
-                if span.last.main as i64 > floor { span.replaced_bytes } else { 0 };
-            let rest = rest.map(|rest| Span { replaced_bytes, ..rest });
-            match (done.spans.last_mut(), rest) {
-                (Some(last), Some(rest)) if last.has_space(rest.len()) => last.join(rest),
-                _ => done.spans.extend(rest),
-            }
-            done.count += 1;
-            if done.bytes_read >= self.bytes_max || done.records_read >= self.records_max {
+            let rest = match action {
+                Action::Skip => {
+                    done.skip(span);
+                    None
+                }
+                _ => Some(self.read(span, *action, is_dead, &pin, &mut done)?),
+            };
+            let left = rest.as_ref().map_or(Some(span), Option::as_ref);
+            done.progress.has_passed_postponed |= left.is_some_and(|left| left.dead_bytes > 0);
+            done.spans.push(rest);
+            if done.records_read >= self.records_max {
                 break;
             }
         }
         Ok(done)
     }
-}
 
-impl ScanResult {
-    /// Stores the results. Returns true if the scan is complete.
-    pub(crate) fn apply(self, spans: &mut Spans, garbage: &mut Garbage) -> bool {
-        self.garbage.into_iter().for_each(|range| garbage.insert(range));
-        spans.backfilled_bytes += self.backfilled_bytes;
-        spans.replace(self.count, &self.spans, self.floor)
-    }
-
-    /// Reads a span, and returns one for each of its records. `classify` says whether a record is
-    /// kept, and whether it is hashed.
+    /// Reads a span, and returns what is left of it.
     fn read(
-        &mut self,
-        span: Span,
-        classify: &mut impl FnMut(&Span, RecordPos, &[u8]) -> (bool, bool),
+        &self,
+        span: &Span,
+        action: Action,
+        mut is_dead: impl FnMut(RecordPos, &[u8]) -> bool,
         pin: &Pin<'_>,
-    ) -> Result<Vec<Span>, Fatal> {
-        let (mut records, mut scratch) = (Vec::new(), Vec::new());
+        done: &mut ScanResult,
+    ) -> Result<Option<Span>, Fatal> {
+        // Without its tombstone, a postponed put would bring its key back at the next start.
+        let keeps_tombstones =
+            done.progress.has_passed_postponed && !planted(Bug::TombstoneBeforePostponed);
+        let (mut rest, mut scratch) = (None::<Span>, Vec::new());
         let values_end = if self.has_checksums { tree_key(span.last) } else { Key::MIN };
         for stored in pin.history(tree_key(span.first)).with_values(values_end) {
             let stored = stored?;
@@ -204,72 +181,67 @@ impl ScanResult {
             if pos > span.last {
                 break;
             }
-            let len = stored.head.len() + stored.value_len();
-            self.bytes_read += len as u64;
-            self.records_read += 1;
+            done.bytes_read += (stored.head.len() + stored.value_len()) as u64;
+            done.records_read += 1;
 
-            let (is_kept, is_hashed) = classify(&span, pos, record::user_key(&stored)?);
+            let key = record::user_key(&stored)?;
+            let (pos, is_dead) = (pos.with_bytes(record::len(&stored, key)), is_dead(pos, key));
+            let hash = done.progress.hash.as_ref().filter(|_| pos.main as i64 <= self.floor);
+            let is_hashed = hash.is_some_and(|hash| !is_dead || hash.covers_dead(pos, key));
             let kv =
-                (self.has_checksums && (is_kept || is_hashed)).then(|| record::key_value(&stored));
+                (self.has_checksums && (is_hashed || !is_dead)).then(|| record::key_value(&stored));
             // A damaged value costs only the hash. Removing it is what cures the store.
             let is_unread = matches!(&kv, Some(Err(error)) if error.is_unreadable());
-            let checksum = match kv.filter(|_| !is_unread).transpose()? {
-                Some(kv) => Checksum {
-                    crc: hash_record(0, pos, kv, &mut scratch),
-                    len: hashed_len(pos, kv),
-                },
-                None => Checksum { crc: 0, len: unhashed_len(len) },
-            };
-            self.hash.take_if(|_| is_unread);
-            if is_hashed {
-                self.add_to_hash(checksum);
-            }
-            records.push(match is_kept {
-                true => Span { is_unread, ..Span::of(pos, checksum) },
-                false => Span::compacted(pos, unhashed_len(len)),
+            done.progress.hash.take_if(|_| is_unread);
+            let checksum = kv.filter(|_| !is_unread).transpose()?.map(|kv| Checksum {
+                crc: hash_record(0, pos, kv, &mut scratch),
+                len: hashed_len(pos, kv),
             });
+            checksum.filter(|_| is_hashed).into_iter().for_each(|it| done.add_to_hash(it));
+
+            if is_dead && action == Action::Sweep && !(keeps_tombstones && pos.is_tombstone()) {
+                done.add_garbage(pos);
+            } else {
+                let rest = rest.get_or_insert_with(|| Span::at(pos));
+                rest.push(pos);
+                match checksum {
+                    _ if is_dead => rest.add_dead(pos),
+                    Some(checksum) => rest.checksum.extend(checksum),
+                    None => rest.is_unread |= is_unread,
+                }
+                done.is_in_garbage = false;
+            }
             // The next record may be in another leaf.
             if pos == span.last {
                 break;
             }
         }
-        Ok(records)
+        done.kept_bytes += rest.as_ref().map_or(0, |rest| rest.bytes.into());
+        Ok(rest)
     }
+}
 
-    /// Adds the compacted ones of a span's records to the garbage, and joins the others.
-    fn remove_compacted(&mut self, records: Vec<Span>) -> Option<Span> {
-        // Without its tombstone, a postponed put would bring its key back at the next start.
-        let keeps_tombstones = self.has_passed_postponed && !planted(Bug::TombstoneBeforePostponed);
-        let is_removable =
-            |it: &Span| it.postponed_bytes > 0 && !(keeps_tombstones && it.first.is_tombstone());
-        let bytes = |it: &Span| u64::from(it.len());
-        let removable: u64 = records.iter().filter(|it| is_removable(it)).map(bytes).sum();
-        let is_swept =
-            !self.may_postpone || SWEEP_PAYS_ONE_IN * removable >= records.iter().map(bytes).sum();
-        let mut rest = None::<Span>;
-        for record in records {
-            let is_removed = is_swept && is_removable(&record);
-            match &mut rest {
-                _ if is_removed => self.add_garbage(tree_key(record.first)),
-                Some(rest) => rest.join(record),
-                None => rest = Some(record),
-            }
-            self.is_in_garbage = is_removed;
-        }
-        rest
+impl ScanResult {
+    fn skip(&mut self, span: &Span) {
+        self.progress.hash.take_if(|_| span.is_unread);
+        self.add_to_hash(span.checksum);
+        self.is_in_garbage = false;
     }
 
     fn add_to_hash(&mut self, checksum: Checksum) {
-        if let Some(hash) = &mut self.hash {
-            hash.crc = checksum.append_to(hash.crc);
+        if let Some(hash) = &mut self.progress.hash {
+            hash.state.crc = checksum.append_to(hash.state.crc);
         }
     }
 
-    fn add_garbage(&mut self, key: Key) {
+    fn add_garbage(&mut self, pos: RecordPos) {
+        let key = tree_key(pos);
         let end = key.next().expect("no record has the largest key");
         match self.garbage.last_mut().filter(|_| self.is_in_garbage) {
             Some(range) => range.end = end,
             None => self.garbage.push(key..end),
         }
+        self.is_in_garbage = true;
+        self.removed_bytes += u64::from(space(pos));
     }
 }

@@ -1,4 +1,5 @@
-//! The history as a list of *spans*: consecutive records, with their part of `HashKV`.
+//! The tree as a list of *spans*: consecutive records, with the dead ones among them, and with the
+//! others' part of `HashKV`.
 //!
 //! Every record in the index is in one span. Spans are independent of the B+tree's leaves. A pass
 //! shrinks and joins them, but never splits them, so it updates the list in place.
@@ -6,78 +7,114 @@
 use std::ops::Range;
 
 use super::checksum::Checksum;
-use crate::index::RecordPos;
+use super::pace::SHARES;
+use super::sizes::Amount;
+use crate::index::{PackedPos, RecordPos};
 use crate::key_value::KeyValueRef;
+use crate::options::Options;
 use crate::view::{hash_record, hashed_len};
 
 /// The size limit of a span with several records. Removing one record reads its whole span, and
-/// each span takes 56 bytes of memory.
+/// each span takes 80 bytes of memory.
 const SPAN_BYTES: u32 = 32 << 10;
 
 /// The maximum number of spans in one step of a scan. The writer copies them twice.
 const STEP_SPANS_MAX: usize = 1024;
 
-/// Searches of the spans are faster in a row, because the spans then stay in the CPU cache.
-const UNCOUNTED_MAX: usize = 2048;
-
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Span {
     pub(super) first: RecordPos,
     pub(super) last: RecordPos,
+    /// Of the records that were not dead at the last scan.
     pub(super) checksum: Checksum,
-    /// The length of the longest record.
-    pub(super) longest: u32,
-    /// At least the bytes that become garbage when compaction passes these records.
-    pub(super) replaced_bytes: u32,
-    /// The bytes of compacted records that a scan has left. The checksum excludes them.
-    pub(super) postponed_bytes: u32,
-    /// The checksum includes a compacted record.
+    /// The space of all records, of the dead ones, and of the dead tombstones.
+    pub(super) bytes: u32,
+    pub(super) dead_bytes: u32,
+    tombstone_bytes: u32,
+    /// The dead records, in any order. If there are too many, a scan asks the index instead.
+    pub(super) dead: Option<Vec<PackedPos>>,
+    /// The checksum includes a dead record.
     pub(super) is_stale: bool,
     /// The checksum lacks a record whose value was not read.
     pub(super) is_unread: bool,
 }
 
 impl Span {
-    pub(super) fn of(pos: RecordPos, checksum: Checksum) -> Self {
+    /// A span without records yet.
+    pub(super) fn at(pos: RecordPos) -> Self {
         Self {
             first: pos,
             last: pos,
-            checksum,
-            longest: checksum.len,
-            replaced_bytes: 0,
-            postponed_bytes: 0,
+            checksum: Checksum { crc: 0, len: 0 },
+            bytes: 0,
+            dead_bytes: 0,
+            tombstone_bytes: 0,
+            dead: Some(Vec::new()),
             is_stale: false,
             is_unread: false,
         }
     }
 
-    /// A compacted record of `len` bytes.
-    pub(super) fn compacted(pos: RecordPos, len: u32) -> Self {
-        Self { postponed_bytes: len, ..Self::of(pos, Checksum { crc: 0, len: 0 }) }
+    pub(super) fn push(&mut self, pos: RecordPos) {
+        (self.last, self.bytes) = (pos, self.bytes + space(pos));
     }
 
-    pub(super) fn len(&self) -> u32 {
-        self.checksum.len + self.postponed_bytes
+    pub(super) fn add_dead(&mut self, pos: RecordPos) {
+        // Opening may report a tombstone twice.
+        let bytes = space(pos).min(self.bytes - self.dead_bytes);
+        self.dead_bytes += bytes;
+        self.tombstone_bytes += if pos.is_tombstone() { bytes } else { 0 };
+        self.dead.iter_mut().for_each(|dead| dead.push(pos.pack()));
     }
 
-    pub(super) fn has_space(&self, len: u32) -> bool {
-        self.len() + len <= SPAN_BYTES
+    /// How much of it is dead, from 0 to [`SHARES`].
+    pub(super) fn dead_share(&self) -> usize {
+        (u64::from(self.dead_bytes) * SHARES as u64 / u64::from(self.bytes)) as usize
     }
 
-    pub(super) fn join(&mut self, next: Self) {
-        self.checksum.crc = next.checksum.append_to(self.checksum.crc);
-        self.longest = self.longest.max(next.longest);
-        self.replaced_bytes = self.replaced_bytes.saturating_add(next.replaced_bytes);
-        self.checksum.len += next.checksum.len;
-        self.postponed_bytes += next.postponed_bytes;
+    pub(super) fn without_list(&self) -> Self {
+        Self { dead: None, ..*self }
+    }
+
+    fn listed(&self) -> u64 {
+        self.dead.as_ref().map_or(0, |dead| dead.len() as u64)
+    }
+
+    fn join(&mut self, next: Self) {
+        self.checksum.extend(next.checksum);
         self.last = next.last;
+        self.bytes += next.bytes;
+        self.dead_bytes += next.dead_bytes;
+        self.tombstone_bytes += next.tombstone_bytes;
+        self.dead = self.dead.take().zip(next.dead).map(|lists| <[_; 2]>::from(lists).concat());
+        self.is_stale |= next.is_stale;
         self.is_unread |= next.is_unread;
     }
 }
 
-/// What the tree needs for a record whose head and value have `len` bytes.
-pub(super) fn unhashed_len(len: usize) -> u32 {
-    len as u32 + 12
+pub(super) fn space(pos: RecordPos) -> u32 {
+    Amount::of(pos).space() as u32
+}
+
+/// The sums of the dead records in all spans.
+#[derive(Debug, Default)]
+struct Dead {
+    /// By [`Span::dead_share`].
+    by_share: [u64; SHARES + 1],
+    bytes: u64,
+    tombstone_bytes: u64,
+    listed: u64,
+}
+
+impl Dead {
+    /// `sign` is 1 to add a span, and -1 to subtract it.
+    fn count(&mut self, span: &Span, sign: i64) {
+        let add = |sum: &mut u64, term: u64| *sum = sum.wrapping_add_signed(sign * term as i64);
+        add(&mut self.by_share[span.dead_share()], span.dead_bytes.into());
+        add(&mut self.bytes, span.dead_bytes.into());
+        add(&mut self.tombstone_bytes, span.tombstone_bytes.into());
+        add(&mut self.listed, span.listed());
+    }
 }
 
 /// All spans, in ascending order.
@@ -88,97 +125,83 @@ pub(crate) struct Spans {
     gap: Range<usize>,
     /// Whether the last span takes further records.
     is_open: bool,
-    /// The bytes that the running scan has read only to complete checksums.
-    pub(super) backfilled_bytes: u64,
-    /// The sum over all spans.
-    pub(crate) postponed_bytes: u64,
-    /// Whether the running scan has passed postponed records.
-    pub(super) has_passed_postponed: bool,
-    /// The arguments of [`Spans::count_replaced`], until there are enough or the span is closed.
-    uncounted: Vec<(RecordPos, RecordPos)>,
+    pub(super) has_checksums: bool,
+    dead: Dead,
+    /// The span of the last dead record.
+    last_found: usize,
     scratch: Vec<u8>,
 }
 
 impl Spans {
-    /// Adds the newest record.
-    pub(crate) fn push(&mut self, pos: RecordPos, kv: KeyValueRef<'_>) {
-        let at = self.extend(pos, hashed_len(pos, kv));
-        let crc = &mut self.list[at].checksum.crc;
-        *crc = hash_record(*crc, pos, kv, &mut self.scratch);
+    pub(crate) fn new(options: &Options) -> Self {
+        Self { has_checksums: options.records_hashes, ..Self::default() }
     }
 
-    /// Adds the newest record, of about `len` bytes, which a later scan has to read.
-    pub(crate) fn push_unread(&mut self, pos: RecordPos, len: usize) {
-        let at = self.extend(pos, len as u32);
-        self.list[at].is_unread = true;
-    }
-
-    /// Adds the newest record, of about `len` bytes, in a store that keeps no checksums.
-    pub(crate) fn push_unhashed(&mut self, pos: RecordPos, len: usize) {
-        self.extend(pos, unhashed_len(len));
-    }
-
-    /// Records that `new` follows `old` in the history of a key.
-    pub(crate) fn count_replaced(&mut self, old: RecordPos, new: RecordPos) {
-        if !old.is_tombstone() {
-            self.uncounted.push((old, new));
+    /// Adds the newest record. Without `kv`, a later scan has to read it for its checksum.
+    pub(crate) fn push(&mut self, pos: RecordPos, kv: Option<KeyValueRef<'_>>) {
+        let has_space = |span: &Span| span.bytes + space(pos) <= SPAN_BYTES;
+        if !(std::mem::replace(&mut self.is_open, true) && self.list.last().is_some_and(has_space))
+        {
+            self.list.push(Span::at(pos));
         }
-        if self.uncounted.len() == UNCOUNTED_MAX {
-            self.count_now();
+        let span = self.list.last_mut().expect("a span is open");
+        if span.dead_bytes == 0 {
+            span.push(pos);
+        } else {
+            self.dead.count(span, -1);
+            span.push(pos);
+            self.dead.count(span, 1);
         }
-    }
-
-    fn count_now(&mut self) {
-        while let Some((old, new)) = self.uncounted.pop() {
-            let bytes = self.of_record(old).map_or(0, |span| span.longest);
-            if let Some(span) = self.of_record(new) {
-                let own = if new.is_tombstone() { span.longest.min(bytes) } else { 0 };
-                span.replaced_bytes = span.replaced_bytes.saturating_add(bytes + own);
+        match kv {
+            _ if !self.has_checksums => {}
+            None => span.is_unread = true,
+            Some(kv) => {
+                span.checksum.crc = hash_record(span.checksum.crc, pos, kv, &mut self.scratch);
+                span.checksum.len += hashed_len(pos, kv);
             }
         }
-    }
-
-    /// At least the bytes that a pass to `floor` would remove, by [`Spans::count_replaced`].
-    #[cfg(feature = "db")]
-    pub(crate) fn garbage_bytes(&self, floor: i64) -> u64 {
-        let passed = self.list.iter().take_while(|span| span.first.main as i64 <= floor);
-        passed.map(|span| u64::from(span.replaced_bytes)).sum()
-    }
-
-    fn of_record(&mut self, pos: RecordPos) -> Option<&mut Span> {
-        let is_scanned = self.list[..self.gap.start].last().is_some_and(|span| pos <= span.last);
-        let part = if is_scanned { 0..self.gap.start } else { self.gap.end..self.list.len() };
-        let at = part.start + self.list[part].partition_point(|span| span.last < pos);
-        self.list.get_mut(at)
-    }
-
-    fn extend(&mut self, pos: RecordPos, len: u32) -> usize {
-        match self.list.last_mut().filter(|span| self.is_open && span.has_space(len)) {
-            Some(span) => {
-                (span.last, span.longest) = (pos, span.longest.max(len));
-                span.checksum.len += len;
-            }
-            None => self.list.push(Span::of(pos, Checksum { crc: 0, len })),
-        }
-        self.is_open = true;
-        self.list.len() - 1
     }
 
     /// Makes the next record start a new span, so that a scan can replace all earlier ones.
-    pub(crate) fn close(&mut self) {
-        self.count_now();
+    pub(super) fn close(&mut self) {
         self.is_open = false;
     }
 
-    /// Marks the spans of these records, which are in ascending order.
-    pub(crate) fn mark_stale(&mut self, mut compacted: &[RecordPos]) {
+    /// Records that a record has left the index. The spans list up to `listed_max` of them.
+    pub(crate) fn add_dead(&mut self, pos: RecordPos, listed_max: u64) {
         assert!(self.gap.is_empty(), "spans cannot be searched during a scan");
-        while let Some(pos) = compacted.first() {
-            let at = self.list.partition_point(|span| span.last < *pos);
-            let Some(span) = self.list.get_mut(at) else { return };
-            span.is_stale = true;
-            compacted = &compacted[compacted.partition_point(|pos| *pos <= span.last)..];
+        let has_it = |span: &Span| span.first <= pos && pos <= span.last;
+        if !self.list.get(self.last_found).is_some_and(has_it) {
+            self.last_found = self.list.partition_point(|span| span.last < pos);
         }
+        // An unreadable leaf may be removed before the index is trimmed.
+        let Some(span) = self.list.get_mut(self.last_found).filter(|span| has_it(span)) else {
+            return;
+        };
+        let is_listed = self.dead.listed < listed_max;
+        self.dead.count(span, -1);
+        span.dead.take_if(|_| !is_listed);
+        span.add_dead(pos);
+        span.is_stale = self.has_checksums;
+        self.dead.count(span, 1);
+    }
+
+    pub(super) fn dead_bytes(&self) -> u64 {
+        self.dead.bytes
+    }
+
+    /// The highest share such that sweeping the spans which have it leaves at most `bytes`.
+    pub(super) fn share_that_leaves(&self, bytes: u64) -> usize {
+        // Tombstones stay while an earlier record does. Once they matter, everything must go.
+        if 3 * self.dead.tombstone_bytes >= bytes {
+            return 0;
+        }
+        let mut left = self.dead.tombstone_bytes;
+        let is_too_much = |more: &u64| {
+            left += more;
+            left > bytes
+        };
+        self.dead.by_share.iter().position(is_too_much).unwrap_or(SHARES)
     }
 
     /// The next spans to scan: those that start at or below `floor`.
@@ -188,23 +211,29 @@ impl Spans {
         &rest[..rest.partition_point(|span| span.first.main as i64 <= floor)]
     }
 
-    /// Replaces the first `count` unscanned spans. Returns true if that ends the scan.
-    pub(super) fn replace(&mut self, count: usize, new: &[Span], floor: i64) -> bool {
-        assert!(new.len() <= count, "a scan has split a span");
-        let sum =
-            |spans: &[Span]| spans.iter().map(|it| u64::from(it.postponed_bytes)).sum::<u64>();
-        let postponed = sum(new);
-        self.postponed_bytes += postponed;
-        self.postponed_bytes -= sum(&self.list[self.gap.end..][..count]);
-        self.has_passed_postponed |= postponed > 0;
-        self.list[self.gap.start..][..new.len()].copy_from_slice(new);
-        self.gap = self.gap.start + new.len()..self.gap.end + count;
-        let is_done = self.unscanned(floor).is_empty();
-        if is_done {
-            (self.backfilled_bytes, self.has_passed_postponed) = (0, false);
-            self.list.drain(std::mem::take(&mut self.gap));
-            self.list.shrink_to(2 * self.list.len());
+    /// Passes the next unscanned span. If the scan has `read` it, that is what is left of it.
+    pub(super) fn pass(&mut self, read: Option<Option<Span>>) {
+        let next = &mut self.list[self.gap.end];
+        let old = std::mem::replace(next, Span::at(next.last));
+        self.gap.end += 1;
+        self.dead.count(&old, -1);
+        let Some(span) = read.unwrap_or(Some(old)) else { return };
+        match self.list[..self.gap.start].last_mut() {
+            Some(last) if last.bytes + span.bytes <= SPAN_BYTES => {
+                self.dead.count(last, -1);
+                last.join(span);
+                self.dead.count(last, 1);
+            }
+            _ => {
+                self.dead.count(&span, 1);
+                self.list[self.gap.start] = span;
+                self.gap.start += 1;
+            }
         }
-        is_done
+    }
+
+    pub(super) fn end_scan(&mut self) {
+        self.list.drain(std::mem::take(&mut self.gap));
+        self.list.shrink_to(2 * self.list.len());
     }
 }

@@ -1,24 +1,21 @@
-//! Checkpoints, compaction by the retention policy, and the preparation of the WAL's files.
+//! Checkpoints, the steps of compaction, and the preparation of the WAL's files.
 //!
-//! The work happens in bounded rounds, and writes wait only for its short steps in memory. An idle
-//! store has no timer, unless revisions are waiting to outlive their retention period, or space is
-//! waiting to be returned.
+//! The maintenance thread does this in bounded rounds, and writes wait only for its short steps in
+//! memory. Writers that get ahead of it run steps of compaction too. An idle store has no timer,
+//! unless revisions are waiting to outlive their retention period, or space is waiting to be
+//! returned.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::error::{Error, Result};
-use super::history::HistorySize;
-use super::options::Retention;
+use super::error::Result;
 use super::shared::Shared;
 use super::space::CHECKPOINTS_TO_FREE;
-use super::writer::Writer;
-use crate::Fatal;
 use crate::store::PINNED_BYTES_MIN;
+use crate::{Fatal, SweepJob};
 
 /// The pause after each round.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -30,12 +27,6 @@ const CHECKPOINT_WAL_BYTES: u64 = 16 << 20;
 /// How often an idle store looks whether snapshots still keep space.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The history may take as much of the disk as is still free, and at least this.
-const SHARED_DISK_BYTES_MIN: u64 = 16 << 20;
-
-/// Between two rounds, writes may take an eighth of the free space, and at least this.
-const GROWTH_BYTES_MIN: u64 = 1 << 20;
-
 const SWEEPS_PER_ROUND: usize = 32;
 
 /// Concurrent appends can keep adding to the WAL's maintenance, which must not delay a checkpoint.
@@ -45,27 +36,22 @@ const WAL_STEPS_MAX: usize = 16;
 pub(super) struct Maintenance {
     /// Locked during a round. Taken before the writer's lock.
     schedule: Mutex<Schedule>,
+    /// Locked during a step of compaction. Taken after `schedule`, and before the writer's lock.
+    sweeping: Mutex<()>,
     /// Whether there was a write since the last round began.
     is_due: AtomicBool,
-    /// The size of the store beyond which a writer waits for the next round.
-    bytes_max: AtomicU64,
     is_closed: Mutex<bool>,
     woken: Condvar,
 }
 
 #[derive(Default)]
 struct Schedule {
-    history: HistorySize,
-    /// The latest revision at earlier times, oldest first, for [`Retention::Period`].
-    samples: VecDeque<(Instant, i64)>,
     /// The bytes that the WAL had written at the last checkpoint.
     logged_bytes: u64,
     /// The checkpoints that are due even without changes.
     checkpoints_due: u32,
     /// When the next revisions outlive their retention period.
     next_expiry: Option<Instant>,
-    /// The compact revision whose garbage was last estimated.
-    examined: i64,
     /// When the store becomes idle, unless it is already.
     idle_at: Option<Duration>,
 }
@@ -115,17 +101,15 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-/// Wakes the thread. On a small disk, a fast writer could take all space before that thread has
-/// compacted, so it then runs a round itself.
-pub(super) fn after_write(shared: &Shared) {
-    let maintenance = &shared.maintenance;
-    maintenance.wake();
-    let is_behind = || shared.bytes_in_use.load(SeqCst) > maintenance.bytes_max.load(SeqCst);
-    if shared.options.maintains_in_background && is_behind() {
-        let mut schedule = maintenance.schedule.lock();
-        // The write has succeeded, and the next one reports a failure.
-        let _ = is_behind().then(|| schedule.round(shared, Duration::ZERO, 0));
-    }
+/// Runs steps of compaction until they have earned `bytes` of credit, or the store has no debt. So
+/// each write waits in proportion to its own size, however much others have written.
+pub(super) fn pay(shared: &Shared, bytes: u64) -> Result<()> {
+    let mut left = bytes.max(1);
+    while sweep(shared, |before, debt| {
+        left = left.saturating_sub(before.saturating_sub(debt));
+        left > 0 && debt > 0
+    })? {}
+    Ok(())
 }
 
 /// Returns freed memory to the system. Returns when to look for dropped snapshots.
@@ -150,23 +134,27 @@ impl Schedule {
     /// Returns whether it has made progress that another round can continue.
     /// `now` and `spare_max` are for [`Store::keep_spare`](crate::Store::keep_spare).
     fn round(&mut self, shared: &Shared, now: Duration, spare_max: u64) -> Result<bool> {
-        let free = shared.options.disk.free_bytes(&shared.tree_path).unwrap_or(u64::MAX);
-        let used = shared.bytes_in_use.load(SeqCst);
-        shared.maintenance.bytes_max.store(used + GROWTH_BYTES_MIN.max(free / 8), SeqCst);
-        // A backup that fills the disk fails, and returns its space.
-        let is_copying =
-            free < used && shared.between_writes(|writer| Ok(writer.backups.is_locked()))?;
-        let share = if is_copying { u64::MAX } else { free.max(SHARED_DISK_BYTES_MIN) };
-        let floor = self.floor_by_bytes(shared, share);
-        let (wal, has_compacted, is_compacting, has_surplus) = shared.between_writes(|writer| {
-            self.idle_at = writer.store.keep_spare(now, spare_max.min(share));
-            let (has_compacted, store) = (self.compact(writer, floor, share)?, &mut writer.store);
-            Ok((Arc::clone(&writer.wal), has_compacted, store.is_compacting(), store.has_surplus()))
+        let (wal, is_compacting, has_surplus) = shared.between_writes(|writer| {
+            writer.measure_disk();
+            let spare_max = spare_max.min(writer.share_of_disk());
+            self.idle_at = writer.store.keep_spare(now, spare_max);
+            writer.limits.is_busy = self.idle_at.is_some() && spare_max > 0;
+            writer.apply_limits(writer.store.revision().0)?;
+            self.next_expiry = writer.limits.next_expiry;
+            let store = &mut writer.store;
+            // On a full disk, compaction continues only after a checkpoint.
+            let may_wait = store.is_compacting() && store.dirty_bytes() > 0;
+            self.checkpoints_due = self.checkpoints_due.max(may_wait.into());
+            Ok((Arc::clone(&writer.wal), store.is_compacting(), store.has_surplus()))
         })?;
         // This only makes appends faster, and they report a failure of their file.
         let prepare_wal = || _ = (0..WAL_STEPS_MAX).all(|_| wal.maintain().unwrap_or(false));
         prepare_wal();
-        let sweeps = if is_compacting { sweep(shared, prepare_wal)? } else { 0 };
+        let mut sweeps = 0;
+        while is_compacting && sweep(shared, |_, _| sweeps < SWEEPS_PER_ROUND)? {
+            sweeps += 1;
+            prepare_wal();
+        }
         // While sweeps continue, the bytes that they have rewritten make checkpoints due.
         if sweeps > 0 {
             self.checkpoints_due = CHECKPOINTS_TO_FREE;
@@ -183,87 +171,23 @@ impl Schedule {
             let _ = wal.release_segments_before(first_needed);
         }
         self.checkpoints_due -= u32::from(is_wanted);
-        Ok(has_compacted || sweeps > 0 || is_wanted)
-    }
-
-    /// The floor that the retention or the history's `share` of the disk requires, or 0.
-    fn floor_by_bytes(&mut self, shared: &Shared, share: u64) -> i64 {
-        let limit = match shared.options.retention {
-            Retention::Manual => u64::MAX,
-            Retention::Bytes(bytes) => bytes.min(share),
-            _ => share,
-        };
-        if shared.bytes_in_use.load(SeqCst) <= limit {
-            return 0;
-        }
-        // Reads report damage. Here it must not keep a checkpoint from being written.
-        self.history.floor_for(&shared.view, limit).unwrap_or(0)
-    }
-
-    /// Applies `floor` and the retention policy. Returns whether there are now records to remove.
-    fn compact(&mut self, writer: &mut Writer, floor: i64, share: u64) -> Result<bool> {
-        let (oldest, latest) = (writer.store.compacted().max(1), writer.store.revision().0);
-        let wanted = match writer.retention {
-            Retention::Revisions(kept) => {
-                let kept = kept.min(i64::MAX as u64 / 2) as i64;
-                if latest - oldest > kept + kept / 4 { latest - kept } else { oldest }
-            }
-            Retention::Period(period) => self.expired(period, oldest, latest),
-            Retention::Bytes(_) | Retention::Manual => oldest,
-        };
-        let is_urgent = floor > oldest && writer.store.bytes_in_use() > share;
-        match writer.discard_history(wanted.max(floor)) {
-            Ok(()) if is_urgent => return Ok(writer.store.remove_compacted()),
-            Err(Error::DiskFull(_)) => _ = writer.store.remove_compacted(),
-            done => done?,
-        }
-        if writer.store.is_compacting() {
-            // On a full disk, it continues only after a checkpoint.
-            let may_wait = writer.store.dirty_bytes() > 0;
-            self.checkpoints_due = self.checkpoints_due.max(may_wait.into());
-            return Ok(false);
-        }
-        let compacted = writer.store.compacted();
-        if std::mem::replace(&mut self.examined, compacted) < compacted
-            && writer.store.has_much_compacted()
-        {
-            return Ok(writer.store.remove_compacted());
-        }
-        Ok(!writer.quota.is_ample(writer.store.bytes_in_use()) && writer.shrink_history()?)
-    }
-
-    /// The revision that was the latest one `period` ago, or `oldest`.
-    fn expired(&mut self, period: Duration, oldest: i64, latest: i64) -> i64 {
-        let (now, step) = (Instant::now(), period / 8);
-        self.samples.retain(|(_, revision)| *revision > oldest);
-        let last = self.samples.back().copied();
-        let is_unsampled = latest > last.map_or(oldest, |(_, revision)| revision);
-        let next_sample = last.map_or(Some(now), |(at, _)| at.checked_add(step));
-        if is_unsampled && next_sample.is_some_and(|at| at <= now) {
-            self.samples.push_back((now, latest));
-        }
-        let expiries = self.samples.iter().filter_map(|(at, _)| at.checked_add(period));
-        let times = expiries.chain(next_sample.filter(|_| is_unsampled));
-        self.next_expiry = times.filter(|at| *at > now).min();
-        let expired = self.samples.iter().rev().find(|(at, _)| now - *at >= period);
-        expired.map_or(oldest, |(_, revision)| *revision)
+        Ok(sweeps > 0 || is_wanted)
     }
 }
 
-/// Runs a round's steps of compaction, and returns their number.
-fn sweep(shared: &Shared, after_each: impl Fn()) -> Result<usize> {
-    let slot = shared.between_writes(|writer| Ok(Arc::clone(&writer.sweep)))?;
-    for steps in 0..SWEEPS_PER_ROUND {
-        let (job, mut result) = shared.between_writes(|writer| {
-            writer.finish_sweep()?;
-            Ok((writer.run(|store| Ok(store.plan_sweep()))?, slot.lock()))
-        })?;
-        let Some(job) = job else { return Ok(steps) };
-        *result = Some(job.run());
-        drop(result);
-        after_each();
-    }
-    shared.between_writes(Writer::finish_sweep).map(|_| SWEEPS_PER_ROUND)
+/// Applies the last step of compaction, and runs the next one if there is one and `is_wanted` says
+/// so. That gets the store's debt before and after the last step. Returns whether a step has run.
+fn sweep(shared: &Shared, is_wanted: impl FnOnce(u64, u64) -> bool) -> Result<bool> {
+    let _sweeping = shared.maintenance.sweeping.lock();
+    let slot = &shared.sweep;
+    let (job, mut result) = shared.between_writes(|writer| {
+        let before = writer.store.sweep_debt();
+        writer.finish_sweep()?;
+        let is_wanted = is_wanted(before, writer.store.sweep_debt());
+        Ok((writer.run(|store| Ok(is_wanted.then(|| store.plan_sweep())))?.flatten(), slot.lock()))
+    })?;
+    *result = job.map(SweepJob::run);
+    Ok(result.is_some())
 }
 
 /// Writes a checkpoint if `is_due`, or if the store has enough changes. Returns the first WAL entry

@@ -29,13 +29,16 @@ pub struct Options {
     pub(super) creates: bool,
     pub(super) stores_deadlines: bool,
     pub(super) retention: Retention,
+    /// The old versions and tombstones that suffice as the history.
+    pub(super) versions: u64,
     pub(super) maintains_in_background: bool,
     pub(super) disk: Arc<dyn Disk>,
 }
 
 /// How much history a store keeps, for watches and for reads of earlier revisions. Compaction runs
-/// in steps, so up to a quarter more is kept. The space of older history is freed once that may be
-/// a third of the bytes in use, or by [`Db::compact`](super::Db::compact).
+/// in steps, so up to a quarter more is kept. Older history is *garbage*, whose space is freed when
+/// it reaches 1.25 times that of the data and its history, or half of it once writes pause. Writers
+/// help with that if they get ahead. [`Db::compact`](super::Db::compact) frees all of it.
 ///
 /// Current data comes first: the store keeps less history if less than 10% of the quota is free,
 /// if that makes a write fit, or if the history exceeds both 16 MiB and the free disk space. Only
@@ -49,7 +52,7 @@ pub enum Retention {
     Period(Duration),
     /// Everything, until you call [`Db::compact`](super::Db::compact).
     Manual,
-    /// Overwritten and deleted versions of this total size. A burst may exceed it briefly.
+    /// Overwritten and deleted versions of this total size, counting their keys and values.
     Bytes(u64),
 }
 
@@ -60,6 +63,8 @@ impl Default for Options {
             creates: true,
             stores_deadlines: false,
             retention: Retention::Revisions(100_000),
+            // More than that many writes of one key each can leave.
+            versions: 250_000,
             maintains_in_background: true,
             disk: Arc::new(Real::new()),
         }
@@ -74,9 +79,10 @@ impl Options {
         Self { quota: bytes, ..self }
     }
 
-    /// Sets how much history is kept. Default: 100,000 revisions.
+    /// Sets how much history is kept. Default: 100,000 revisions, or as many as have left the
+    /// latest 250,000 old versions and tombstones, if those are fewer.
     pub fn retention(self, retention: Retention) -> Self {
-        Self { retention, ..self }
+        Self { retention, versions: u64::MAX, ..self }
     }
 
     /// With `false`, opening fails with [`Error::NotFound`] if there is no store. Default: `true`.
@@ -127,8 +133,14 @@ impl Options {
 }
 
 pub(super) fn for_store() -> crate::Options {
-    // Each step of compaction waits for a commit, so small ones would not keep up.
-    crate::Options { is_for_db: true, sweep_keys: 8192, ..crate::Options::new(STORE_ID) }
+    crate::Options {
+        // Each step of compaction waits for a commit, so small ones would not keep up.
+        sweep_keys: 8192,
+        records_hashes: false,
+        counts_recent_revisions: false,
+        cancels_readers: false,
+        ..crate::Options::new(STORE_ID)
+    }
 }
 
 pub(super) fn for_wal() -> revd_wal::Options {

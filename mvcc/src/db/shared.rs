@@ -18,7 +18,7 @@ use super::error::{Error, Result};
 use super::inbox::{self, Inbox};
 use super::maintenance::{self, Maintenance};
 use super::options::Options;
-use super::writer::Writer;
+use super::writer::{SweepSlot, Writer};
 use crate::{Hub, View};
 
 /// Bounds the time for which the first write of a group waits for later ones.
@@ -33,7 +33,7 @@ fn this_thread() -> usize {
 pub(super) struct Shared {
     writer: Mutex<(Writer, Followers)>,
     queue: Mutex<Queue>,
-    /// The threads that wait for `writer`. Each will commit, or leave that to a later one.
+    /// The writes that wait for `writer`. Each will commit, or leave that to a later one.
     waiting: AtomicUsize,
     /// The thread that has locked `writer`, or 0.
     holder: AtomicUsize,
@@ -41,6 +41,7 @@ pub(super) struct Shared {
     pub(super) hub: Hub,
     pub(super) inbox: Arc<Inbox>,
     pub(super) maintenance: Maintenance,
+    pub(super) sweep: SweepSlot,
     pub(super) bytes_in_use: AtomicU64,
     pub(super) failure: Arc<OnceLock<Error>>,
     pub(super) tree_path: Arc<Path>,
@@ -69,6 +70,7 @@ impl Shared {
             hub: writer.store.hub(),
             inbox: Arc::clone(&writer.inbox),
             maintenance: Maintenance::default(),
+            sweep: Arc::clone(&writer.sweep),
             bytes_in_use: AtomicU64::new(writer.store.bytes_in_use()),
             failure: Arc::clone(&writer.failure),
             tree_path: Arc::clone(&writer.path),
@@ -90,9 +92,14 @@ impl Shared {
     /// Applies a write, and waits for its commit. So does a write that has failed or changed
     /// nothing, because its result may depend on earlier writes of its group.
     pub(super) fn write_now<T>(&self, apply: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
-        let mut locked = self.lock()?;
+        self.check_unlocked()?;
+        self.waiting.fetch_add(1, Relaxed);
+        let mut locked = self.lock();
+        self.waiting.fetch_sub(1, Relaxed);
         let (writer, followers) = &mut *locked.guard;
+        let earlier_debt = writer.store.sweep_debt();
         let result = apply(writer);
+        let debt = writer.store.sweep_debt();
         let has_room = followers.as_ref().map_or(0, Arc::strong_count) < GROUP_WRITES_MAX;
         if has_room && writer.has_uncommitted() && self.waiting.load(Relaxed) > 0 {
             let committed = Arc::clone(followers.get_or_insert_default());
@@ -101,7 +108,11 @@ impl Shared {
         } else {
             self.commit(&mut locked)?;
             drop(locked);
-            maintenance::after_write(self);
+            self.maintenance.wake();
+        }
+        if debt > 0 && self.options.maintains_in_background {
+            // The write has succeeded, and the next one reports a failure.
+            let _ = maintenance::pay(self, debt.saturating_sub(earlier_debt));
         }
         result
     }
@@ -135,7 +146,8 @@ impl Shared {
         &self,
         work: impl FnOnce(&mut Writer) -> Result<T>,
     ) -> Result<T> {
-        let mut locked = self.lock()?;
+        self.check_unlocked()?;
+        let mut locked = self.lock();
         if locked.guard.1.is_some() {
             self.commit(&mut locked)?;
             self.maintenance.wake();
@@ -160,13 +172,10 @@ impl Shared {
         if is_in_body { Err(Error::in_transaction()) } else { Ok(()) }
     }
 
-    fn lock(&self) -> Result<Locked<'_>> {
-        self.check_unlocked()?;
-        self.waiting.fetch_add(1, Relaxed);
+    fn lock(&self) -> Locked<'_> {
         let guard = self.writer.lock();
-        self.waiting.fetch_sub(1, Relaxed);
         self.holder.store(this_thread(), Relaxed);
-        Ok(Locked { guard, holder: &self.holder })
+        Locked { guard, holder: &self.holder }
     }
 }
 

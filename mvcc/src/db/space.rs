@@ -47,16 +47,15 @@ impl Writer {
 
     /// A write that will be rejected must not cost the history.
     fn fits_without_history(&mut self, estimate: SpaceEstimate) -> Result<bool> {
-        let (quota, is_manual) = (self.quota, self.retention == Retention::Manual);
+        let (quota, is_manual) = (self.quota, self.limits.retention == Retention::Manual);
         Ok(!is_manual
             && self.run(|store| {
                 let (used, missing) = (store.bytes_in_use(), store.missing_bytes(estimate)?);
-                let excess = (used + estimate.bytes).saturating_sub(quota.bytes());
                 // The tree reports one shortage at a time. A further one may have the write's size.
                 let needed = missing.map_or(0, |missing| missing + estimate.bytes);
                 // With more than that, the store would end up no larger than its history is now.
                 let needed = needed.min((used + estimate.bytes).div_ceil(2));
-                let history = store.history_bytes(excess.max(needed) + 1)?;
+                let history = store.sizes().history().space();
                 Ok(quota.admits(used.saturating_sub(history), estimate.bytes) && needed <= history)
             })?)
     }
@@ -72,13 +71,14 @@ impl Writer {
 
     /// Starts to remove what is compacted, or else compacts the older half of the history. Returns
     /// false if that is not allowed or cannot help.
-    pub(super) fn shrink_history(&mut self) -> Result<bool> {
+    fn shrink_history(&mut self) -> Result<bool> {
         if self.store.remove_compacted() {
             return Ok(true);
         }
         let (oldest, latest) = (self.store.compacted().max(1), self.store.revision().0);
         let has_history = oldest < latest && self.store.stats().spare > 0;
-        if !has_history || self.store.is_compacting() || self.retention == Retention::Manual {
+        if !has_history || self.store.is_compacting() || self.limits.retention == Retention::Manual
+        {
             return Ok(false);
         }
         self.compact(latest - (latest - oldest) / 2).map(|()| true)

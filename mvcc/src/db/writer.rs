@@ -15,7 +15,8 @@ use super::error::{Error, Result};
 use super::format::{Group, Progress};
 use super::inbox::Inbox;
 use super::leases::seconds;
-use super::options::{Options, Retention};
+use super::options::Options;
+use super::retention::Limits;
 use crate::record::check_len;
 use crate::request::check_key;
 use crate::store::{KeyWrite, KeyWrites, put_space};
@@ -38,6 +39,8 @@ pub(super) fn check(key: &[u8], value: &[u8]) -> Result<()> {
     checked.map(drop).map_err(|invalid| Error::Invalid(invalid.to_string()))
 }
 
+pub(super) type SweepSlot = Arc<Mutex<Option<Result<SweepJobResult, Fatal>>>>;
+
 /// The store and its WAL.
 pub(super) struct Writer {
     pub(super) store: Store,
@@ -48,7 +51,7 @@ pub(super) struct Writer {
     /// Each running backup has a read lock. Taken after the writer's lock.
     pub(super) backups: Arc<RwLock<()>>,
     pub(super) quota: Quota,
-    pub(super) retention: Retention,
+    pub(super) limits: Limits,
     /// As of the last commit, except for `last_lease`.
     pub(super) progress: Progress,
     pub(super) group: Group,
@@ -57,7 +60,7 @@ pub(super) struct Writer {
     /// after the writer's lock.
     pub(super) checkpoint: Arc<Mutex<Option<CheckpointResult>>>,
     /// The same for a step of compaction.
-    pub(super) sweep: Arc<Mutex<Option<Result<SweepJobResult, Fatal>>>>,
+    pub(super) sweep: SweepSlot,
     /// The error after which the store accepts no more writes.
     pub(super) failure: Arc<OnceLock<Error>>,
 }
@@ -78,7 +81,7 @@ impl Writer {
             stores_deadlines: options.stores_deadlines,
             backups: Arc::default(),
             quota: options.effective_quota(),
-            retention: options.retention,
+            limits: Limits::new(options),
             progress,
             group: Group::default(),
             entry: Vec::new(),
@@ -179,6 +182,10 @@ impl Writer {
             return Ok(());
         }
         self.failure.get().cloned().map_or(Ok(()), Err)?;
+        if let Some(first) = self.store.unpublished().first().filter(|_| self.limits.is_automatic) {
+            // Watchers have not seen the revisions of this group yet.
+            self.apply_limits(first.kv.mod_revision - 1).map_err(|error| self.fail(error))?;
+        }
         self.progress.groups += 1;
         let durable = self.log().and_then(|is_logged| if is_logged { Ok(()) } else { self.save() });
         durable.map_err(|error| self.fail(error))?;

@@ -10,6 +10,7 @@
 //! A generation of a key is the sequence of its records between two tombstones. It needs no
 //! separate structure, because each record stores its create revision and version.
 
+use std::num::NonZeroU8;
 use std::sync::Arc;
 
 use super::column::{Column, EntryMut, EntryRef, LEAF_MAX, Weight, insert_tight};
@@ -38,24 +39,30 @@ pub(crate) enum TrimResult {
     Removed,
 }
 
-/// The position and lease of a key's newest record. The fields are byte arrays, so that the
-/// discriminant of [`KeyEntry`] fits into the 16th byte instead of adding 8 more.
+/// The position and lease of a key's newest record. The fields are byte arrays, so that
+/// [`KeyEntry`] has no padding.
 #[derive(Clone, Copy, Debug)]
 struct NewestRecord {
     main: [u8; 7],
+    size: u8,
     sub_and_kind: [u8; 4],
     lease: [u8; 4],
 }
 
 impl NewestRecord {
     fn new(pos: RecordPos, lease: u32) -> Self {
-        let main = to_u56(pos.main);
-        Self { main, sub_and_kind: pos.sub_and_kind.to_le_bytes(), lease: lease.to_le_bytes() }
+        let (main, size) = (to_u56(pos.main), pos.size);
+        Self {
+            main,
+            size,
+            sub_and_kind: pos.sub_and_kind.to_le_bytes(),
+            lease: lease.to_le_bytes(),
+        }
     }
 
     fn pos(self) -> RecordPos {
         let sub_and_kind = u32::from_le_bytes(self.sub_and_kind);
-        RecordPos { main: from_u56(self.main), sub_and_kind }
+        RecordPos { main: from_u56(self.main), sub_and_kind, size: self.size }
     }
 }
 
@@ -78,12 +85,13 @@ pub(crate) struct KeyEntry(Records);
 
 #[derive(Clone, Debug)]
 enum Records {
-    /// The positions of the older records are in the leaf's shared list; `older` is their count.
+    /// The positions of the older records are in the leaf's shared list. `records` counts all,
+    /// and its zero is the discriminant.
     Inline {
         newest: NewestRecord,
         create: [u8; 7],
         version: [u8; 8],
-        older: u8,
+        records: NonZeroU8,
     },
     OutOfLine {
         newest: NewestRecord,
@@ -100,7 +108,8 @@ impl KeyEntry {
     fn inline(newest: NewestRecord, (create, version): Generation, older: usize) -> Self {
         let create = to_u56(create);
         let older = u8::try_from(older).expect("the inline record count is below 256");
-        Self(Records::Inline { newest, create, version: version.to_le_bytes(), older })
+        let records = NonZeroU8::MIN.saturating_add(older);
+        Self(Records::Inline { newest, create, version: version.to_le_bytes(), records })
     }
 
     fn newest(&self) -> NewestRecord {
@@ -120,7 +129,7 @@ impl KeyEntry {
     /// The number of this key's older records in the leaf's shared list.
     fn older_in_leaf(&self) -> usize {
         match &self.0 {
-            Records::Inline { older, .. } => usize::from(*older),
+            Records::Inline { records, .. } => usize::from(records.get() - 1),
             Records::OutOfLine { .. } => 0,
         }
     }
@@ -207,7 +216,7 @@ impl Column for Entries {
 
     fn weight(&self, at: usize) -> Weight {
         let (older, version) = match &self.entries[at].0 {
-            Records::Inline { older, version, .. } => (usize::from(*older), *version),
+            Records::Inline { records, version, .. } => (usize::from(records.get() - 1), *version),
             Records::OutOfLine { history, .. } => {
                 (history.len(), history.generation.1.to_le_bytes())
             }
@@ -265,10 +274,10 @@ impl<'a> EntryRef<'a, Entries> {
 
     fn older(self) -> OlderRecords<'a> {
         match &self.key_entry().0 {
-            Records::Inline { older: 0, .. } => OlderRecords::default(),
-            Records::Inline { older, .. } => {
+            Records::Inline { records: NonZeroU8::MIN, .. } => OlderRecords::default(),
+            Records::Inline { .. } => {
                 let begin = self.column.begin(self.at);
-                let words = &self.column.older[begin..begin + WORDS * usize::from(*older)];
+                let words = &self.column.older[begin..][..WORDS * self.key_entry().older_in_leaf()];
                 OlderRecords::inline(PackedPositions(words))
             }
             Records::OutOfLine { history, .. } => history.older(),
@@ -330,9 +339,9 @@ impl<'a> EntryRef<'a, Entries> {
 
     /// Visits all records in the order in which they were written. Create revision, version and
     /// lease are known only for the newest.
-    pub(super) fn for_each_record(self, mut visit: impl FnMut(NewRecord)) {
+    pub(crate) fn for_each_record(self, mut visit: impl FnMut(NewRecord)) {
         // Most keys have one record, and the iterator takes longer to set up than that visit.
-        if !matches!(self.key_entry().0, Records::Inline { older: 0, .. }) {
+        if !matches!(self.key_entry().0, Records::Inline { records: NonZeroU8::MIN, .. }) {
             let older = |pos| NewRecord { pos, create: 0, version: 0, lease: 0 };
             self.older().iter().map(older).for_each(&mut visit);
         }
@@ -345,6 +354,13 @@ impl<'a> EntryRef<'a, Entries> {
     pub(crate) fn survivor(self, floor: u64) -> Option<RecordPos> {
         let newest = self.at(floor)?.pos;
         (!newest.is_tombstone() || newest.main == floor).then_some(newest)
+    }
+
+    /// The records that compaction at `floor` removes, in ascending order.
+    pub(crate) fn compacted(self, floor: u64) -> impl Iterator<Item = RecordPos> + use<'a> {
+        let survivor = self.survivor(floor);
+        let all = self.older().iter().chain([self.pos()]);
+        all.take_while(move |pos| pos.main <= floor && Some(*pos) != survivor)
     }
 
     /// True if [`EntryMut::trim`] would remove a record.
@@ -404,7 +420,7 @@ impl EntryMut<'_, Entries> {
                 *present = newest;
                 return;
             }
-            Records::Inline { older, .. } => usize::from(*older),
+            Records::Inline { records, .. } => usize::from(records.get() - 1),
         };
         if older < INLINE_RECORDS_MAX {
             self.column.push(self.at, newest, generation);
@@ -422,7 +438,12 @@ impl EntryMut<'_, Entries> {
         let Some(base) = entry.at(floor).map(|version| version.pos) else {
             return TrimResult::Kept;
         };
-        let keep_base = entry.survivor(floor).is_some();
+        self.remove_up_to(base, entry.survivor(floor).is_some())
+    }
+
+    /// Removes the records before `base`, and `base` itself unless `keep_base` is true.
+    pub(crate) fn remove_up_to(&mut self, base: RecordPos, keep_base: bool) -> TrimResult {
+        let entry = self.as_ref();
         let (newest, generation) = (entry.key_entry().newest(), entry.generation());
         if base == entry.pos() {
             self.column.set(self.at, newest, generation, &[]);
@@ -437,9 +458,12 @@ impl EntryMut<'_, Entries> {
             }
         }
         let is_kept = |pos: &RecordPos| *pos > base || (*pos == base && keep_base);
-        let kept: Vec<u32> =
-            entry.older().iter().filter(is_kept).flat_map(RecordPos::pack).collect();
-        self.column.set(self.at, newest, generation, &kept);
+        let (mut kept, mut len) = ([[0; WORDS]; INLINE_RECORDS_MAX], 0);
+        for pos in entry.older().since(base.main).filter(is_kept) {
+            kept[len] = pos.pack();
+            len += 1;
+        }
+        self.column.set(self.at, newest, generation, kept[..len].as_flattened());
         TrimResult::Kept
     }
 }

@@ -43,5 +43,5 @@ pub(crate) use column::Plain;
 pub(crate) use entry::{Entries, Entry, KeyEntry, TrimResult, Version};
 pub(crate) use load::{IndexBuilder, NewRecord};
 pub(crate) use map::Map;
-pub(crate) use position::RecordPos;
+pub(crate) use position::{PackedPos, RecordPos, from_class, to_class};
 pub(crate) use recent::RecentChanges;

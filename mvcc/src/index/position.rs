@@ -2,16 +2,57 @@
 //!
 //! A packed position takes 12 bytes, where a struct with a `u64` and a `u32` takes 16.
 
-/// The number of `u32` words in a packed position: the low and high half of `main`, then
-/// `sub_and_kind`.
+use std::cmp::Ordering;
+
+/// The number of `u32` words in a packed position: the low half of `main`, its high half with the
+/// size in the top byte, and `sub_and_kind`.
 pub(super) const WORDS: usize = 3;
 
+pub(crate) type PackedPos = [u32; WORDS];
+
+/// A size keeps this many bits after its highest one.
+const SIZE_BITS: u32 = 3;
+
 /// The position of a record in the history tree.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordPos {
     pub(crate) main: u64,
     /// `sub << 1`, plus 1 for a tombstone. This takes half the space of two fields.
     pub(super) sub_and_kind: u32,
+    /// See [`RecordPos::bytes`]. It takes a byte that is unused otherwise, and is not compared.
+    pub(super) size: u8,
+}
+
+impl PartialEq for RecordPos {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for RecordPos {}
+
+impl PartialOrd for RecordPos {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for RecordPos {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.main, self.sub_and_kind).cmp(&(other.main, other.sub_and_kind))
+    }
+}
+
+/// Numbers the values that have `bits` bits after their highest one, and rounds others down.
+pub(crate) fn to_class(number: u64, bits: u32) -> u64 {
+    let shift = (number | 1 << bits).ilog2() - bits;
+    (u64::from(shift) << bits) + (number >> shift)
+}
+
+/// The lowest number of a class of [`to_class`].
+pub(crate) fn from_class(class: u64, bits: u32) -> u64 {
+    let shift = (class >> bits).saturating_sub(1);
+    (class - (shift << bits)) << shift
 }
 
 impl RecordPos {
@@ -26,7 +67,18 @@ impl RecordPos {
     pub(crate) fn new(main: u64, sub: u64, is_tombstone: bool) -> Self {
         assert!(main < Self::MAIN_END, "revision {main} is out of bounds");
         assert!(sub < Self::SUB_END, "sub-revision {sub} of revision {main} is out of bounds");
-        Self { main, sub_and_kind: (sub as u32) << 1 | u32::from(is_tombstone) }
+        Self { main, sub_and_kind: (sub as u32) << 1 | u32::from(is_tombstone), size: 0 }
+    }
+
+    /// Adds the size of the record's key and value.
+    pub(crate) fn with_bytes(self, bytes: usize) -> Self {
+        Self { size: to_class(bytes as u64, SIZE_BITS) as u8, ..self }
+    }
+
+    /// The size of the record's key and value, rounded down by up to a ninth. Only the positions in
+    /// the index have it.
+    pub(crate) fn bytes(self) -> u64 {
+        from_class(self.size.into(), SIZE_BITS)
     }
 
     pub(crate) fn sub(self) -> u64 {
@@ -49,12 +101,17 @@ impl RecordPos {
     pub(crate) fn from_sortable(bytes: [u8; 12]) -> Self {
         let [main @ .., a, b, c, d] = bytes;
         let sub_and_kind = u32::from_be_bytes([a, b, c, d]);
-        Self { main: u64::from_be_bytes(main), sub_and_kind }
+        Self { main: u64::from_be_bytes(main), sub_and_kind, size: 0 }
     }
 
-    pub(super) fn pack(self) -> [u32; WORDS] {
-        let [low, high] = halves(self.main);
+    pub(crate) fn pack(self) -> PackedPos {
+        let [low, high] = halves(self.main + u64::from(self.size) * Self::MAIN_END);
         [low, high, self.sub_and_kind]
+    }
+
+    pub(crate) fn unpack([low, high, sub_and_kind]: PackedPos) -> Self {
+        let both = from_halves(low, high);
+        Self { main: both % Self::MAIN_END, sub_and_kind, size: (both / Self::MAIN_END) as u8 }
     }
 }
 
@@ -78,8 +135,7 @@ impl<'a> PackedPositions<'a> {
     }
 
     pub(super) fn get(self, at: usize) -> Option<RecordPos> {
-        let [low, high, sub_and_kind] = *self.0.get(WORDS * at..)?.first_chunk()?;
-        Some(RecordPos { main: from_halves(low, high), sub_and_kind })
+        Some(RecordPos::unpack(*self.0.get(WORDS * at..)?.first_chunk()?))
     }
 
     pub(super) fn first(self) -> Option<RecordPos> {
@@ -117,6 +173,15 @@ impl<'a> PackedPositions<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_size_is_rounded_down_by_up_to_a_ninth() {
+        let last = RecordPos::new(RecordPos::MAIN_END - 1, 7, true);
+        for bytes in (0..5_000).chain([65_535, 65_536, 1 << 27, (1 << 32) - 1]) {
+            let pos = RecordPos::unpack(last.with_bytes(bytes as usize).pack());
+            assert!(pos == last && (bytes - bytes / 9..=bytes).contains(&pos.bytes()), "{bytes}");
+        }
+    }
 
     #[test]
     fn packed_positions_round_trip() {

@@ -70,6 +70,9 @@ impl RecentChanges {
 
     /// Adds an event: revision `main` has created or deleted a key. Revisions must not decrease.
     pub(crate) fn push(&mut self, main: u64, key: &[u8], gain: i64) {
+        if main < self.since {
+            return;
+        }
         let tail = Arc::make_mut(&mut self.tail);
         tail.keys.push(key);
         tail.deltas.push(Delta { main, gain });

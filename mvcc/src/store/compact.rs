@@ -11,26 +11,21 @@
 //!
 //! The B+tree has one metadata row for the floor, and one for the last floor whose pass has
 //! finished. If the two differ when the store is opened, or it has compacted records, a new pass
-//! starts. That pass has no hash, because some of its records may be gone.
+//! starts.
 
-use std::collections::VecDeque;
-use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_btree::{Key, Reserve, SpaceEstimate};
 
 use super::tables::{FINISHED_COMPACTION_ROW, META, SCHEDULED_COMPACTION_ROW};
 use super::{Outcome, Store};
-use crate::compaction::{
-    Floor, Found, Garbage, IndexCursor, Phase, SWEEP_PAYS_ONE_IN, Scan, Spans, Step, StepResult,
-    SweepJob, SweepJobResult,
-};
+use crate::compaction::{Allowance, Phase, Step, StepResult, SweepJob, SweepJobResult};
 use crate::error::{Fatal, Rejected};
 use crate::index::TrimResult;
 use crate::key_value::Revision;
 use crate::planted::{Bug, planted};
-use crate::view::{COMPACTION_HASHES_MAX, HashState, push_compaction_hash};
+use crate::view::push_compaction_hash;
 
 /// The most that the smallest sweep, of one leaf, writes: three leaves, and the nodes above them.
 const SWEEP_BYTES_MIN: u64 = 192 << 10;
@@ -41,106 +36,8 @@ pub(crate) const PINNED_BYTES_MIN: u64 = 1 << 20;
 /// These records have taken a few MB in the index.
 const FREED_RECORDS_MIN: u64 = 50_000;
 
-/// The progress of compaction.
-#[derive(Debug)]
-pub(super) struct Compaction {
-    /// The floor; -1 if the store was never compacted.
-    pub(super) scheduled: i64,
-    /// The published floor.
-    pub(super) published: i64,
-    /// The last floor whose pass is finished. The index keeps the records that are compacted only
-    /// at later floors, because a pass finds them there.
-    pub(super) finished: i64,
-    pub(super) spans: Spans,
-    /// `None` unless the pass knows all compacted records in the tree.
-    found: Option<Arc<Found>>,
-    garbage: Garbage,
-    may_postpone: bool,
-    pass: Option<(Floor, Phase)>,
-    /// The floors whose pass has not started, oldest first.
-    waiting: VecDeque<Floor>,
-    /// Alive while a job or its result exists. If the job is dropped, another can be planned.
-    in_flight: Weak<()>,
-    /// The records that were removed since [`Store::take_freed_memory`] last returned true.
-    removed: u64,
-}
-
-impl Compaction {
-    pub(super) fn none() -> Self {
-        Self::resume(-1, -1, Spans::default(), false)
-    }
-
-    /// The state after opening. The rebuilt index has no compacted records, but the spans of those
-    /// in the file are stale.
-    pub(super) fn resume(
-        scheduled: i64,
-        finished: i64,
-        mut spans: Spans,
-        has_garbage: bool,
-    ) -> Self {
-        spans.close();
-        let floor = Floor { revision: scheduled, previous: None, may_postpone: true };
-        Self {
-            scheduled,
-            published: scheduled,
-            finished,
-            spans,
-            found: None,
-            garbage: Garbage::default(),
-            may_postpone: false,
-            pass: (scheduled > finished || has_garbage).then_some((floor, Phase::Scan(None))),
-            waiting: VecDeque::new(),
-            in_flight: Weak::new(),
-            removed: 0,
-        }
-    }
-
-    /// Queues a pass without a hash to the floor, unless one has started.
-    #[cfg(feature = "db")]
-    pub(super) fn queue_postponed_pass(&mut self) -> bool {
-        let last = self.waiting.back().or(self.pass.as_ref().map(|(floor, _)| floor));
-        let is_postponed = last.map_or(self.finished, |floor| floor.revision) < self.scheduled;
-        if is_postponed {
-            self.waiting = [Floor::complete(self.scheduled)].into();
-        }
-        is_postponed
-    }
-
-    /// The unfinished passes will not see these records, which their hashes would cover.
-    fn add_unread_garbage(&mut self, ranges: Vec<Range<Key>>) {
-        ranges.into_iter().for_each(|range| self.garbage.insert(range));
-        self.waiting.iter_mut().for_each(|floor| floor.previous = None);
-        match &mut self.pass {
-            Some((_, Phase::Scan(hash))) => *hash = None,
-            Some((floor, _)) => floor.previous = None,
-            None => {}
-        }
-    }
-
-    fn queue_pass(&mut self, revision: i64) {
-        // Skip the oldest waiting pass: the next one also removes its records, and its hash would
-        // be evicted anyway.
-        if self.waiting.len() == COMPACTION_HASHES_MAX {
-            self.waiting.pop_front();
-        }
-        // Revision 0 has no hash, because it means the newest revision in a `HashKV` request.
-        let previous = (revision > 0).then_some(self.scheduled);
-        self.waiting.push_back(Floor { revision, previous, may_postpone: true });
-    }
-
-    /// Starts the next pass, if its floor is published or postponed records must be removed.
-    fn start_pass(&mut self, has_unpublished: bool, is_complete: bool) {
-        let is_due = self.waiting.front().is_some_and(|floor| floor.revision <= self.published);
-        let floor = if is_due { self.waiting.pop_front() } else { None };
-        let floor = floor.map(|floor| Floor { may_postpone: !is_complete, ..floor });
-        self.pass = (floor.map(|floor| (floor, Phase::Find(IndexCursor::default()))))
-            .or(is_complete.then(|| (Floor::complete(self.finished), Phase::Scan(None))));
-        // The scan reads the published tree. Earlier garbage, which is no longer in the index, is
-        // still there if it is retained or if its sweep is not published.
-        let has_earlier = has_unpublished || self.garbage.has_any_before(Key::MAX);
-        self.found = (is_due && !has_earlier).then(Arc::default);
-    }
-}
+/// A step removes at most this many records from the index for each key that it may visit.
+const TRIMMED_PER_KEY: usize = 4;
 
 impl Store {
     /// Raises the compaction floor. `revision` itself stays readable, but nothing below it. Returns
@@ -154,24 +51,19 @@ impl Store {
     /// [`Fatal`] the store must no longer be used.
     pub fn compact(&mut self, revision: i64) -> Outcome<Revision> {
         self.poison_on_error(|store| {
-            if revision <= store.compaction.scheduled {
+            if revision <= store.compaction.floor {
                 return Ok(Err(Rejected::Compacted));
             }
             if revision > store.revision {
                 return Ok(Err(Rejected::FutureRevision));
             }
             if planted(Bug::FloorBeforeWrite) {
-                store.compaction.scheduled = revision;
+                store.compaction.floor = revision;
             }
             let row = revision.to_le_bytes();
             let put = store.tree.put_row_from_reserve(META, SCHEDULED_COMPACTION_ROW, &row);
             put.map_err(Fatal::before_change)?;
-            // `Db` decides when a pass is worth its writes.
-            if !store.options.is_for_db {
-                store.compaction.queue_pass(revision);
-            }
-            store.compaction.scheduled = revision;
-            store.compaction.spans.close();
+            store.compaction.raise_floor(revision);
             store.is_changed = true;
             Ok(Ok(Revision(store.revision)))
         })
@@ -180,21 +72,28 @@ impl Store {
     /// Whether compacted records are still waiting to be removed.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
-        self.unfinished_compactions() > 0 || self.has_garbage() || self.has_postponed_too_much()
+        self.compaction.has_work() || self.has_garbage()
+    }
+
+    /// The bytes by which the writes are ahead of the sweep jobs; 0 if they are not. Garbage stays
+    /// bounded at any write rate if the application runs jobs before it adds to this.
+    #[must_use]
+    pub fn sweep_debt(&self) -> u64 {
+        self.compaction.credit().min(0).unsigned_abs()
     }
 
     /// Lets compaction leave records on the disk while they are less than a third of their
-    /// neighbours, which a sweep would have to rewrite. No read, hash or snapshot sees them. All
-    /// are removed once they take a third of the bytes in use, or when this is turned off again.
-    /// It is off after opening and after [`Store::replace`].
+    /// neighbours, which a sweep would have to rewrite. No read, hash or snapshot sees them. They
+    /// never take more than a third of the bytes in use for long, and are removed when this is
+    /// turned off again. It is off after opening and after [`Store::replace`].
     pub fn postpone_sweeps(&mut self, may_postpone: bool) {
-        self.compaction.may_postpone = may_postpone;
+        self.compaction.allowance = if may_postpone { Allowance::SMALL } else { Allowance::NONE };
     }
 
     /// About how many of the bytes in use [`Store::postpone_sweeps`] has left.
     #[must_use]
     pub fn postponed_bytes(&self) -> u64 {
-        self.compaction.spans.postponed_bytes
+        self.compaction.postponed_bytes()
     }
 
     /// The bytes to compare with a [`Quota`](crate::Quota): those in use, without the postponed
@@ -208,30 +107,22 @@ impl Store {
     /// except the [retained](Store::retain_after) ones.
     #[must_use]
     pub fn has_swept(&self, revision: i64) -> bool {
-        let Compaction { pass, finished, .. } = &self.compaction;
-        // After opening, only the end of the first pass shows what was postponed.
-        let is_repeating = pass.as_ref().is_some_and(|(floor, _)| floor.revision <= revision);
-        revision <= *finished && !is_repeating && self.postponed_bytes() == 0 && !self.has_garbage()
-    }
-
-    fn has_postponed_too_much(&self) -> bool {
-        let (bytes, may_postpone) = (self.postponed_bytes(), self.compaction.may_postpone);
-        bytes > 0 && (!may_postpone || SWEEP_PAYS_ONE_IN * bytes >= self.bytes_in_use())
+        self.compaction.has_passed(revision) && self.postponed_bytes() == 0 && !self.has_garbage()
     }
 
     /// The number of compactions that are running or waiting, at most 11. More than one means that
     /// the jobs run too slowly.
     #[must_use]
     pub fn unfinished_compactions(&self) -> usize {
-        self.compaction.waiting.len() + usize::from(self.compaction.pass.is_some())
+        self.compaction.unfinished()
     }
 
     /// Returns true once after compaction has freed enough memory for a call of
     /// [`revd_disk::release_free_memory`].
     pub fn take_freed_memory(&mut self) -> bool {
-        let is_due = self.compaction.removed >= FREED_RECORDS_MIN && !self.is_compacting();
+        let is_due = self.removed_records >= FREED_RECORDS_MIN && !self.is_compacting();
         if is_due {
-            self.compaction.removed = 0;
+            self.removed_records = 0;
         }
         is_due
     }
@@ -258,7 +149,7 @@ impl Store {
         let step = if self.has_garbage() { self.plan_sweeps() } else { Ok(self.plan_pass()) };
         let step = Box::new(step.transpose()?);
         let in_flight = Arc::new(());
-        self.compaction.in_flight = Arc::downgrade(&in_flight);
+        self.sweep_in_flight = Arc::downgrade(&in_flight);
         Some(SweepJob {
             in_flight,
             step,
@@ -271,24 +162,12 @@ impl Store {
     /// [`Store::apply_sweep`] nor dropped.
     #[must_use]
     pub fn is_sweeping(&self) -> bool {
-        self.compaction.in_flight.strong_count() > 0
+        self.sweep_in_flight.strong_count() > 0
     }
 
     fn plan_pass(&mut self) -> Option<Step> {
-        if self.compaction.pass.is_none() {
-            let is_complete = self.has_postponed_too_much();
-            self.compaction.start_pass(self.is_changed, is_complete);
-        }
-        let (floor, phase) = self.compaction.pass.as_ref()?;
-        Some(match phase {
-            Phase::Find(from) => Step::Find(*floor, from.clone()),
-            Phase::Scan(hash) => {
-                let Compaction { spans, found, may_postpone, .. } = &self.compaction;
-                let floor = Floor { may_postpone: floor.may_postpone && *may_postpone, ..*floor };
-                Step::Scan(Scan::new(spans, found.clone(), floor, *hash, &self.options))
-            }
-            Phase::Trim(..) => Step::Trim,
-        })
+        self.compaction.start_pass(self.view.compacted(), self.is_changed);
+        self.compaction.plan(&self.options)
     }
 
     fn plan_sweeps(&mut self) -> Result<Option<Step>, Fatal> {
@@ -304,9 +183,8 @@ impl Store {
     /// are written, so a checkpoint that outgrew a full disk could never be written.
     fn sweep_budget(&mut self) -> Result<Option<usize>, Fatal> {
         let usual = (self.options.sweep_bytes as u64).min(self.tree.bytes_in_use());
-        // A sweep frees nothing that a reader holds. `Db` cannot cancel its readers, so its sweeps
-        // leave space for deletions.
-        let reserve = if self.options.is_for_db { Reserve::Half } else { Reserve::None };
+        // A sweep frees nothing that a reader holds.
+        let reserve = if self.options.cancels_readers { Reserve::None } else { Reserve::Half };
         for budget in [usual, 0] {
             let estimate =
                 SpaceEstimate { bytes: 2 * budget + SWEEP_BYTES_MIN, ..SpaceEstimate::default() };
@@ -315,7 +193,7 @@ impl Store {
                 admitted => return admitted.map(|()| Some(budget as usize)),
             }
         }
-        if self.options.is_for_db && self.tree.stats().pinned_bytes >= PINNED_BYTES_MIN {
+        if reserve == Reserve::Half && self.tree.stats().pinned_bytes >= PINNED_BYTES_MIN {
             return Ok(None);
         }
         // With nothing to write, waiting for a checkpoint would free nothing.
@@ -327,57 +205,39 @@ impl Store {
     /// # Errors
     /// After a [`Fatal`] the store must no longer be used.
     pub fn apply_sweep(&mut self, done: SweepJobResult) -> Result<(), Fatal> {
-        let is_own = self.compaction.in_flight.ptr_eq(&Arc::downgrade(&done.in_flight));
-        self.compaction.removed += done.removed();
+        let is_own = self.sweep_in_flight.ptr_eq(&Arc::downgrade(&done.in_flight));
+        self.removed_records += done.removed();
         drop(done.in_flight);
         self.poison_on_error(|store| {
             if !is_own {
                 // The job belongs to a store that this one has replaced.
                 return Ok(());
             }
-            let Compaction { pass, spans, found, garbage, .. } = &mut store.compaction;
-            match (done.done, pass) {
-                (StepResult::Sweep { swept, end }, _) => {
+            match done.done {
+                StepResult::Sweep { swept, end } => {
                     swept.into_iter().try_for_each(|swept| store.tree.apply_sweep(swept))?;
-                    garbage.clear_before(end);
+                    store.compaction.garbage.clear_before(end);
                     store.is_changed = true;
                 }
-                (StepResult::Unreadable(ranges), _) => store.compaction.add_unread_garbage(ranges),
-                (StepResult::Find(more, next), Some((_, phase))) => {
-                    spans.mark_stale(&more);
-                    // A longer list would save few lookups for its memory.
-                    found.take_if(|found| found.len > store.keys.lock().weight().live);
-                    if let Some(found) = found {
-                        Arc::make_mut(found).push(more);
-                    }
-                    *phase = next;
-                }
-                (StepResult::Scan(scanned), Some((_, phase))) => {
-                    let hash = scanned.hash;
-                    *phase = match scanned.apply(spans, garbage) {
-                        true => Phase::Trim(hash, Bytes::new()),
-                        false => Phase::Scan(hash),
-                    };
-                }
-                (StepResult::Trim, Some((floor, Phase::Trim(hash, from)))) => {
-                    let (floor, hash, from) = (*floor, *hash, from.clone());
-                    match store.trim(floor.revision as u64, &from) {
-                        Some(next) => {
-                            store.compaction.pass = Some((floor, Phase::Trim(hash, next)))
-                        }
-                        None => store.finish_pass(floor.revision, hash)?,
-                    }
-                }
-                _ => unreachable!("a pass changes only through the results of its own jobs"),
+                StepResult::Unreadable(ranges) => store.compaction.add_unread_garbage(ranges),
+                StepResult::StartHash(hash) => store.compaction.hash_started(hash),
+                StepResult::Scan(scanned) => store.compaction.scanned(scanned),
+                StepResult::InWriter => match store.compaction.phase() {
+                    Some((floor, Phase::Trim(from))) => store.trim(floor as u64, from.clone()),
+                    Some((floor, Phase::Finish)) => store.finish_pass(floor)?,
+                    _ => unreachable!("a pass changes only through the results of its own jobs"),
+                },
             }
             Ok(())
         })
     }
 
-    /// Trims index entries from `from` on, up to the limit for one step. Returns the next key.
-    fn trim(&mut self, floor: u64, from: &[u8]) -> Option<Bytes> {
-        let (mut left, mut from) = (self.options.sweep_keys.max(1), Bytes::copy_from_slice(from));
-        loop {
+    /// Trims index entries from `from` on, up to the limits for one step.
+    fn trim(&mut self, floor: u64, mut from: Bytes) {
+        let keys_max = self.options.sweep_keys.max(1);
+        let (mut left, mut trimmed) = (keys_max, Vec::new());
+        let records_max = keys_max.saturating_mul(TRIMMED_PER_KEY);
+        let next = loop {
             let mut next = None;
             self.keys().visit_historical(&from, &mut |key, entry| {
                 if left == 0 || entry.has_droppable(floor) {
@@ -387,33 +247,36 @@ impl Store {
                 }
                 next.is_none()
             });
-            from = next?;
-            if left == 0 {
-                return Some(from);
+            match next {
+                Some(next) if left > 0 && trimmed.len() < records_max => from = next,
+                next => break next,
             }
             self.edit_keys(|keys| {
                 keys.retain_from(&from, left, |mut entry| {
                     if !entry.as_ref().has_droppable(floor) {
                         return true;
                     }
+                    let before = trimmed.len();
+                    trimmed.extend(entry.as_ref().compacted(floor).take(records_max - before));
                     left -= 1;
-                    entry.trim(floor) == TrimResult::Kept
+                    let last = trimmed[before..].last();
+                    last.is_none_or(|last| entry.remove_up_to(*last, false) == TrimResult::Kept)
                 })
             });
             self.is_changed = true;
-        }
+        };
+        let keys = self.keys.lock().weight().live;
+        self.compaction.trimmed(((keys_max - left) as u64, keys), trimmed, next);
     }
 
-    fn finish_pass(&mut self, floor: i64, hash: Option<HashState>) -> Result<(), Fatal> {
+    fn finish_pass(&mut self, floor: i64) -> Result<(), Fatal> {
         match self.tree.put_row_from_reserve(META, FINISHED_COMPACTION_ROW, &floor.to_le_bytes()) {
             // Without the row, the next open starts a pass that finds nothing to remove.
             Ok(()) | Err(revd_btree::Error::Full { .. }) => {}
             Err(error) => return Err(error.into()),
         }
-        (self.compaction.finished, self.compaction.pass) = (floor, None);
-        self.compaction.found = None;
-        if let Some(hash) = hash {
-            push_compaction_hash(&mut self.hashes, hash.hashed());
+        if let Some(hash) = self.compaction.finish() {
+            push_compaction_hash(&mut self.hashes, hash);
             self.is_changed = true;
         }
         Ok(())

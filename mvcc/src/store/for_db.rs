@@ -9,6 +9,7 @@ use super::open::decode_revision;
 use super::space::{record_space, tombstone_space};
 use super::tables::{META, SCHEDULED_COMPACTION_ROW};
 use super::{Outcome, ReplicatedBatch, Store};
+use crate::compaction::{Allowance, Sizes};
 use crate::error::Fatal;
 use crate::events::Change;
 use crate::index::{IndexBuilder, NewRecord, RecentChanges, RecordPos};
@@ -77,32 +78,24 @@ impl Store {
         Ok(self.apply_batch(batch, Reserve::None)?.map(drop))
     }
 
-    /// Starts to remove the records that [`Store::compact`] has left. Returns false if that has
+    /// Starts to remove all compacted records. Returns false if there are none, or if that has
     /// started already.
     pub(crate) fn remove_compacted(&mut self) -> bool {
-        self.compaction.queue_postponed_pass()
+        self.compaction.request_complete_pass()
     }
 
-    /// Whether those records may take a third of the space, or half of the index. Removing them
-    /// rewrites all others in their leaves.
-    pub(crate) fn has_much_compacted(&self) -> bool {
-        let (weight, spans) = (self.keys.lock().weight(), &self.compaction.spans);
-        weight.historical >= weight.live
-            || spans.garbage_bytes(self.compacted()) >= self.bytes_in_use() / 3
+    /// The general form of [`Store::postpone_sweeps`].
+    pub(crate) fn allow_garbage(&mut self, allowance: Allowance) {
+        self.compaction.allowance = allowance;
     }
 
-    /// The size of the records that a compaction could remove. Stops counting at `enough`.
-    pub(crate) fn history_bytes(&self, enough: u64) -> Result<u64, Fatal> {
-        let (pin, latest, mut sum) = (self.view.pin(), self.revision as u64, Ok(0));
-        self.keys().visit_historical(b"", &mut |_, entry| {
-            let mut old = entry.since(0).filter(|pos| Some(*pos) != entry.survivor(latest));
-            sum = old.try_fold(*sum.as_ref().unwrap_or(&0), |sum, pos| {
-                let stored = pin.record(record::tree_key(pos))?;
-                Ok(sum + stored.map_or(0, |it| record_space(it.head.len(), it.value_len()).bytes))
-            });
-            sum.as_ref().is_ok_and(|sum| *sum < enough)
-        });
-        sum
+    pub(crate) fn sizes(&self) -> &Sizes {
+        &self.compaction.sizes
+    }
+
+    /// About how many of the bytes in use are compacted.
+    pub(crate) fn garbage_bytes(&self) -> u64 {
+        self.compaction.garbage_bytes()
     }
 
     /// Runs `read` with the state after all writes, and with the changes that its tree lacks.

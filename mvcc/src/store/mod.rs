@@ -50,8 +50,9 @@ pub use tables::FIRST_APPLICATION_TABLE;
 pub(crate) use tables::{LEASES, META, write_meta_rows};
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use crate::compaction::Compaction;
 use crate::error::{Fatal, Rejected};
 use crate::events::{Batch, Change};
 use crate::index::{Entries, Map, RecentChanges};
@@ -63,7 +64,6 @@ use crate::view::{
     KvHash, PinSlot, Prefetch, PrefetchResult, ReadContext, SharedKeys, Snapshot, View,
 };
 use crate::watch::Hub;
-use compact::Compaction;
 
 /// A key space, and the only handle that can change it. See the [crate] for an example.
 ///
@@ -84,6 +84,10 @@ pub struct Store {
     /// There are unpublished changes other than those in `pending`.
     is_changed: bool,
     compaction: Compaction,
+    /// Alive while a sweep job or its result exists. If the job is dropped, another can be planned.
+    sweep_in_flight: Weak<()>,
+    /// The records that were removed since [`Store::take_freed_memory`] last returned true.
+    removed_records: u64,
     /// The hashes of the newest finished compactions, in ascending order.
     hashes: Arc<[KvHash]>,
     exports: Arc<ExportPins>,
@@ -157,7 +161,7 @@ impl Store {
     /// The compaction floor; -1 if the store was never compacted.
     #[must_use]
     pub fn compacted(&self) -> i64 {
-        self.compaction.scheduled
+        self.compaction.floor
     }
 
     /// A handle for reading from any thread.
@@ -181,7 +185,7 @@ impl Store {
             spare: weight.historical,
             leases: self.leases.count(),
             revision: self.revision,
-            compacted: self.compaction.scheduled,
+            compacted: self.compaction.floor,
             finished: self.compaction.finished,
             pending: self.pending.len(),
             tree: self.tree.stats(),
@@ -204,12 +208,11 @@ impl Store {
             recent: self.recent.clone(),
             leases: self.leases.clone(),
             revision: self.revision,
-            compacted: self.compaction.scheduled,
+            compacted: self.compaction.floor,
             hashes: Arc::clone(&self.hashes),
         };
         self.view.publish(snapshot, || self.tree.publish());
         self.pin_deferred_reads();
-        self.compaction.published = self.compaction.scheduled;
         (self.is_changed, self.has_edited_keys) = (false, false);
         let changes = std::mem::take(&mut self.pending);
         if has_advanced {
@@ -256,10 +259,11 @@ impl Store {
     pub fn verify(&self) -> Result<(), Fatal> {
         self.keys().assert_invariants();
         self.leases.assert_invariants();
+        self.compaction.sizes.assert_describes(&self.keys());
         self.tree.verify()?;
         let context = self.read_context();
         for (key, entry) in context.keys.range(b"", None) {
-            let floor = u64::try_from(self.compaction.scheduled).unwrap_or(0);
+            let floor = u64::try_from(self.compaction.floor).unwrap_or(0);
             for pos in entry.since(floor + 1).chain(entry.survivor(floor)) {
                 let meta = context.records.load_head(key, pos)?;
                 let is_newest = pos == entry.pos();

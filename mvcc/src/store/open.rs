@@ -5,19 +5,18 @@
 //! in the file are skipped, so the new index is already compacted.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use revd_btree::{Key, SpaceEstimate, Tree};
 use revd_disk::{Disk, Real};
 
-use super::compact::Compaction;
 use super::space::tombstone_space;
 use super::tables::{
     FINISHED_COMPACTION_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_COMPACTION_ROW,
 };
 use super::{Store, lease};
 use crate::Options;
-use crate::compaction::Spans;
+use crate::compaction::{Compaction, Sizes, Spans};
 use crate::error::{Fatal, OpenError};
 use crate::index::{Entries, IndexBuilder, Map, NewRecord, RecentChanges};
 use crate::key_value::LeaseId;
@@ -91,7 +90,8 @@ impl Store {
             Ok(metadata.to_vec())
         })?;
         let snapshot = Snapshot { revision: 1, compacted: -1, ..Snapshot::default() };
-        Ok(Self::assemble(tree, snapshot, LeaseNumbers::default(), Compaction::none(), options))
+        let compaction = Compaction::resume(-1, -1, Spans::new(&options), Sizes::default());
+        Ok(Self::assemble(tree, snapshot, LeaseNumbers::default(), compaction, options))
     }
 
     /// Opens a store at its last checkpoint.
@@ -118,13 +118,12 @@ impl Store {
         // Compaction may have removed the newest records, but the revision must never decrease.
         let last = tree.last_key().map_or(0, |key| key.main as i64);
         let revision = last.max(1).max(scheduled).max(finished);
-        let has_garbage = records > keys.weight().live + keys.weight().historical;
+        let compaction = Compaction::resume(scheduled, finished, spans, Sizes::of(&keys, revision));
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
         let key_count = keys.weight().live;
         let snapshot =
             Snapshot { keys, key_count, recent, leases, revision, compacted: scheduled, hashes };
-        let compaction = Compaction::resume(scheduled, finished, spans, has_garbage);
         let store = Self::assemble(tree, snapshot, numbers, compaction, options);
         Ok((store, OpenReport { fell_back: opened.fell_back, records }))
     }
@@ -136,7 +135,7 @@ impl Store {
         compaction: Compaction,
         options: Options,
     ) -> Self {
-        if options.is_for_db {
+        if !options.counts_recent_revisions {
             snapshot.recent = RecentChanges::since(i64::MAX);
         }
         let keys = Arc::new(Mutex::new(snapshot.keys.clone()));
@@ -157,6 +156,8 @@ impl Store {
             pending: Vec::new(),
             is_changed: false,
             compaction,
+            sweep_in_flight: Weak::new(),
+            removed_records: 0,
             hashes: snapshot.hashes,
             exports: Arc::default(),
             retained_after: i64::MAX,
@@ -231,7 +232,7 @@ fn read_keys(
     options: &Options,
 ) -> Result<(Map<Entries>, Spans, u64), Fatal> {
     let mut builder = IndexBuilder::new(floor);
-    let (mut spans, mut records) = (Spans::default(), 0);
+    let (mut spans, mut records) = (Spans::new(options), 0);
     let (total, mut unreported_bytes) = (tree.stats().records, 0);
     let reader = tree.reader();
     let pin = reader.pin();
@@ -244,15 +245,11 @@ fn read_keys(
             KeyLocation::InValue(_) => record::key_and_value(&stored, key_location)?.0,
         };
         let lease = if lease == 0 { 0 } else { leases.number(LeaseId(lease)) };
-        if options.is_for_db {
-            spans.push_unhashed(pos, stored.head.len() + stored.value_len());
-        } else if !stored.is_inline() {
-            spans.push_unread(pos, stored.head.len() + stored.value_len());
-        } else {
-            spans.push(pos, record::key_value(&stored)?);
-        }
+        let pos = pos.with_bytes(record::len(&stored, key));
+        let is_hashed = options.records_hashes && stored.is_inline();
+        spans.push(pos, is_hashed.then(|| record::key_value(&stored)).transpose()?);
         let written = NewRecord { pos, create, version, lease };
-        builder.add(key, written, &mut |pos| spans.mark_stale(&[pos]));
+        builder.add(key, written, &mut |pos| spans.add_dead(pos, 0));
         records += 1;
         unreported_bytes += stored.head.len() + stored.value_len();
         if unreported_bytes >= options.open_progress_bytes {
@@ -260,14 +257,7 @@ fn read_keys(
             unreported_bytes = 0;
         }
     }
-    let keys = builder.finish(&mut |pos| spans.mark_stale(&[pos]));
-    if options.is_for_db {
-        keys.visit_historical(b"", &mut |_, entry| {
-            let pairs = entry.since(0).zip(entry.since(0).skip(1));
-            pairs.for_each(|(old, new)| spans.count_replaced(old, new));
-            true
-        });
-    }
+    let keys = builder.finish(&mut |pos| spans.add_dead(pos, 0));
     Ok((keys, spans, records))
 }
 

@@ -64,7 +64,7 @@ impl Store {
     /// Checks all puts that would run, then all ranges.
     fn check_branch(&self, branch: &Branch<'_>) -> Result<(), Rejected> {
         self.check_puts(branch)?;
-        view::check_ranges(branch, self.revision, self.compaction.scheduled)
+        view::check_ranges(branch, self.revision, self.compaction.floor)
     }
 
     fn check_puts(&self, branch: &Branch<'_>) -> Result<(), Rejected> {

@@ -208,7 +208,8 @@ impl Store {
     /// Writes the next version of a key. If `kv` already has a create revision and version, they
     /// are kept.
     pub(super) fn record_put(&mut self, pos: RecordPos, mut kv: KeyValue) -> Result<(), Fatal> {
-        let floor = self.compaction.finished;
+        let (pos, floor) =
+            (pos.with_bytes(kv.key.len() + kv.value.len()), self.compaction.finished);
         let number = if kv.lease == 0 { 0 } else { self.leases.number(LeaseId(kv.lease)) };
         let given = (kv.version > 0).then_some((kv.create_revision as u64, kv.version as u64));
         let ((create, version), before) = self.edit_keys(|keys| {
@@ -249,7 +250,7 @@ impl Store {
     }
 
     pub(super) fn record_tombstone(&mut self, pos: RecordPos, key: &Bytes) -> Result<(), Fatal> {
-        let floor = self.compaction.finished;
+        let (pos, floor) = (pos.with_bytes(key.len()), self.compaction.finished);
         let before = self.edit_keys(|keys| {
             keys.modify(key, |entry| match entry {
                 Some(mut entry) => {
@@ -272,9 +273,7 @@ impl Store {
 
     /// Records that a key was created or deleted.
     fn count_key(&mut self, pos: RecordPos, key: &[u8], exists: bool) {
-        if !self.options.is_for_db {
-            self.recent.push(pos.main, key, if exists { 1 } else { -1 });
-        }
+        self.recent.push(pos.main, key, if exists { 1 } else { -1 });
         self.reserve_tombstone(key, exists);
     }
 
@@ -297,13 +296,7 @@ impl Store {
         let stored = record::encode(is_put, kv.as_ref(), &mut self.head);
         // The space for the whole request was reserved before its first change.
         self.tree.append_from_reserve(record::tree_key(pos), &self.head, &stored)?;
-        let spans = &mut self.compaction.spans;
-        if self.options.is_for_db {
-            spans.push_unhashed(pos, self.head.len() + stored.len());
-            before.into_iter().for_each(|(_, old)| spans.count_replaced(old, pos));
-        } else {
-            spans.push(pos, kv.as_ref());
-        }
+        self.compaction.add(pos, before.map(|(_, replaced)| replaced), kv.as_ref());
         self.pending.push(Change { is_put, sub: pos.sub(), kv });
         Ok(())
     }

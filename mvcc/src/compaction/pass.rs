@@ -1,0 +1,261 @@
+//! Decides when a pass starts and what it sweeps, and advances it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+use revd_btree::Key;
+
+use super::garbage::Garbage;
+use super::pace::{Allowance, Pace};
+use super::scan::{PassHash, Progress, Scan, ScanResult};
+use super::sizes::{Amount, Sizes};
+use super::{Spans, Step};
+use crate::index::RecordPos;
+use crate::key_value::KeyValueRef;
+use crate::options::Options;
+use crate::view::{COMPACTION_HASHES_MAX, KvHash};
+
+/// The spans list up to this many dead records per key. Beyond that, lookups in the index are
+/// cheap, and the lists would take more memory than it does.
+const LISTED_PER_KEY: u64 = 2;
+
+/// What a pass is to do.
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    floor: i64,
+    /// The floor before this one, on which the hash depends. `None` if the pass records no hash.
+    previous: Option<i64>,
+    /// Whether it must postpone nothing.
+    is_complete: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum Phase {
+    StartHash(i64),
+    /// From this key on.
+    Trim(Bytes),
+    /// With the share of dead bytes from which a span is swept, once that is chosen.
+    Scan(Option<usize>),
+    Finish,
+}
+
+#[derive(Debug)]
+struct Pass {
+    request: Request,
+    phase: Phase,
+    progress: Progress,
+    has_complete_lists: bool,
+    pace: Pace,
+}
+
+/// The state of compaction.
+#[derive(Debug)]
+pub(crate) struct Compaction {
+    /// -1 if the store was never compacted.
+    pub(crate) floor: i64,
+    /// The floor of the last finished pass. The index keeps all records that are compacted only at
+    /// later floors, so that a pass finds them there.
+    pub(crate) finished: i64,
+    pub(crate) allowance: Allowance,
+    pub(crate) sizes: Sizes,
+    /// What the scan has selected for the sweeps.
+    pub(crate) garbage: Garbage,
+    spans: Spans,
+    pass: Option<Pass>,
+    /// The requested passes that have not started, oldest first.
+    waiting: VecDeque<Request>,
+}
+
+impl Compaction {
+    /// The state after opening. The rebuilt index has no compacted records, but the file may. Their
+    /// pass has no hash, because some may be gone.
+    pub(crate) fn resume(floor: i64, finished: i64, spans: Spans, sizes: Sizes) -> Self {
+        let is_unfinished = floor > finished || spans.dead_bytes() > 0;
+        let request = Request { floor, previous: None, is_complete: false };
+        Self {
+            floor,
+            finished,
+            allowance: Allowance::NONE,
+            sizes,
+            garbage: Garbage::default(),
+            spans,
+            pass: None,
+            waiting: is_unfinished.then_some(request).into_iter().collect(),
+        }
+    }
+
+    /// Adds the newest record, which follows `before` in the history of its key.
+    pub(crate) fn add(&mut self, pos: RecordPos, before: Option<RecordPos>, kv: KeyValueRef<'_>) {
+        self.spans.push(pos, Some(kv));
+        self.sizes.add(pos, before);
+        self.pass.iter_mut().for_each(|pass| pass.pace.written(Amount::of(pos).space()));
+    }
+
+    pub(crate) fn raise_floor(&mut self, floor: i64) {
+        if self.spans.has_checksums {
+            // Skip the oldest waiting pass: the next one also removes its records, and its hash
+            // would be evicted anyway.
+            if self.waiting.len() == COMPACTION_HASHES_MAX {
+                self.waiting.pop_front();
+            }
+            // Revision 0 has no hash, because it means the newest revision in a `HashKV` request.
+            let previous = (floor > 0).then_some(self.floor);
+            self.waiting.push_back(Request { floor, previous, is_complete: false });
+        }
+        self.floor = floor;
+        self.sizes.compact(floor);
+    }
+
+    /// Returns false if it would remove nothing more. For a store without hashes.
+    #[cfg(feature = "db")]
+    pub(crate) fn request_complete_pass(&mut self) -> bool {
+        let is_requested = self.requests().any(|it| it.is_complete && it.floor == self.floor);
+        let is_needed = !is_requested && (self.floor > self.finished || self.postponed_bytes() > 0);
+        if is_needed {
+            self.waiting =
+                [Request { floor: self.floor, previous: None, is_complete: true }].into();
+        }
+        is_needed
+    }
+
+    fn requests(&self) -> impl Iterator<Item = &Request> {
+        self.pass.iter().map(|pass| &pass.request).chain(&self.waiting)
+    }
+
+    /// The number of passes that are running or waiting.
+    pub(crate) fn unfinished(&self) -> usize {
+        self.waiting.len() + usize::from(self.pass.is_some())
+    }
+
+    /// Whether no pass to `revision`, or to an earlier one, is running or waiting.
+    pub(crate) fn has_passed(&self, revision: i64) -> bool {
+        revision <= self.finished && self.requests().all(|request| request.floor > revision)
+    }
+
+    pub(crate) fn postponed_bytes(&self) -> u64 {
+        self.spans.dead_bytes()
+    }
+
+    pub(crate) fn garbage_bytes(&self) -> u64 {
+        self.postponed_bytes() + self.sizes.untrimmed().space()
+    }
+
+    /// Whether a pass is running or due.
+    pub(crate) fn has_work(&self) -> bool {
+        let needed = self.sizes.needed();
+        self.unfinished() > 0
+            || self.garbage_bytes() >= self.allowance.bytes(needed).max(1)
+            || self.sizes.untrimmed().records >= self.allowance.untrimmed_records(needed).max(1)
+    }
+
+    /// The bytes that may be written before the next step. Negative if that is overdue.
+    pub(crate) fn credit(&self) -> i64 {
+        match &self.pass {
+            Some(pass) => pass.pace.credit(),
+            None if self.has_work() => -1,
+            None => i64::MAX,
+        }
+    }
+
+    /// Starts a pass if one is due, and readers have its floor: no read may need what it removes.
+    pub(crate) fn start_pass(&mut self, published_floor: i64, has_unpublished: bool) {
+        let unrequested = Request { floor: self.floor, previous: None, is_complete: false };
+        let request = self.waiting.front().copied().unwrap_or(unrequested);
+        if self.pass.is_some() || !self.has_work() || request.floor > published_floor {
+            return;
+        }
+        let (needed, untrimmed) = (self.sizes.needed(), self.sizes.untrimmed());
+        let allowed = self.allowance.bytes(needed) / self.waiting.len().max(1) as u64;
+        let pace = Pace::new(allowed, self.garbage_bytes(), needed, untrimmed);
+        let phase = match request.previous {
+            Some(previous) => Phase::StartHash(previous),
+            None if untrimmed.records == 0 && request.floor == self.finished => Phase::Scan(None),
+            None => Phase::Trim(Bytes::new()),
+        };
+        // The scan reads the published tree. The garbage of earlier passes is still there if it is
+        // retained, or if its sweep is not published.
+        let has_complete_lists = !has_unpublished && !self.garbage.has_any_before(Key::MAX);
+        let progress = Progress::default();
+        self.pass = Some(Pass { request, phase, progress, has_complete_lists, pace });
+        self.waiting.pop_front();
+        self.spans.close();
+    }
+
+    /// The floor and the phase of the running pass.
+    pub(crate) fn phase(&self) -> Option<(i64, &Phase)> {
+        self.pass.as_ref().map(|pass| (pass.request.floor, &pass.phase))
+    }
+
+    pub(crate) fn plan(&mut self, limits: &Options) -> Option<Step> {
+        let Pass { request, phase, progress, has_complete_lists, .. } = self.pass.as_mut()?;
+        Some(match phase {
+            Phase::StartHash(previous) => Step::StartHash(*previous, request.floor),
+            Phase::Trim(_) | Phase::Finish => Step::InWriter,
+            Phase::Scan(share) => {
+                let allowed = self.allowance.bytes(self.sizes.needed());
+                let left = if request.is_complete { 0 } else { allowed / 4 * 3 };
+                let share = share.get_or_insert_with(|| self.spans.share_that_leaves(left));
+                let share = self.allowance.share_max.min(*share);
+                let target = (request.floor, share, *has_complete_lists);
+                Step::Scan(Scan::new(&self.spans, target, progress.clone(), limits))
+            }
+        })
+    }
+
+    pub(crate) fn hash_started(&mut self, hash: PassHash) {
+        let pass = running(&mut self.pass);
+        (pass.progress.hash, pass.phase) = (Some(hash), Phase::Trim(Bytes::new()));
+    }
+
+    /// The writer has visited this many of the index's `keys`, and removed these records.
+    pub(crate) fn trimmed(
+        &mut self,
+        (visited, keys): (u64, u64),
+        records: Vec<RecordPos>,
+        next: Option<Bytes>,
+    ) {
+        let pass = running(&mut self.pass);
+        pass.pace.trimmed(visited + records.len() as u64);
+        pass.phase = next.map_or(Phase::Scan(None), Phase::Trim);
+        for pos in records {
+            self.sizes.trim(pos);
+            self.spans.add_dead(pos, LISTED_PER_KEY * keys);
+        }
+    }
+
+    pub(crate) fn scanned(&mut self, done: ScanResult) {
+        let pass = running(&mut self.pass);
+        pass.pace.scanned(done.kept_bytes, done.removed_bytes);
+        pass.progress = done.progress;
+        done.garbage.into_iter().for_each(|range| self.garbage.insert(range));
+        done.spans.into_iter().for_each(|read| self.spans.pass(read));
+        if self.spans.unscanned(pass.request.floor).is_empty() {
+            self.spans.end_scan();
+            pass.phase = Phase::Finish;
+        }
+    }
+
+    /// The unfinished passes will not see these records, which their hashes would cover.
+    pub(crate) fn add_unread_garbage(&mut self, ranges: Vec<Range<Key>>) {
+        ranges.into_iter().for_each(|range| self.garbage.insert(range));
+        self.waiting.iter_mut().for_each(|request| request.previous = None);
+        if let Some(pass) = self.pass.as_mut().filter(|pass| !matches!(pass.phase, Phase::Finish)) {
+            pass.progress.hash = None;
+            if let Phase::StartHash(_) = pass.phase {
+                pass.phase = Phase::Trim(Bytes::new());
+            }
+        }
+    }
+
+    /// Ends the pass, and returns its hash.
+    pub(crate) fn finish(&mut self) -> Option<KvHash> {
+        let pass = self.pass.take()?;
+        self.finished = pass.request.floor;
+        Some(pass.progress.hash?.state.hashed())
+    }
+}
+
+fn running(pass: &mut Option<Pass>) -> &mut Pass {
+    pass.as_mut().expect("a pass ends only through the result of its own job")
+}
