@@ -3,6 +3,7 @@
 
 pub mod comparison;
 pub mod results;
+pub mod space;
 pub mod statistics;
 pub mod summary;
 pub mod volume;

@@ -1,8 +1,6 @@
 //! Operating system statistics for this process and the disk, and CPU pinning.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -50,25 +48,6 @@ pub(crate) fn run_on(processor: Processor) -> Result<()> {
 pub(crate) fn anonymous_bytes() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     field(&status, "RssAnon:") * 1024
-}
-
-/// Bytes that the files in and below a directory take on the disk.
-///
-/// # Errors
-///
-/// A directory cannot be listed.
-pub(crate) fn allocated_bytes(dir: &Path) -> Result<u64> {
-    const UNIT: u64 = 512;
-    let mut bytes = 0;
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        bytes += metadata.blocks() * UNIT;
-        if metadata.is_dir() {
-            bytes += allocated_bytes(&entry.path())?;
-        }
-    }
-    Ok(bytes)
 }
 
 /// The number after a name in a listing of the kernel; 0 if the name is missing.

@@ -2,12 +2,14 @@
 
 use std::time::Instant;
 
+use revd_measure::space::allocated_bytes;
+
 use super::log::size;
 use super::{fill_up, stores};
 use crate::Result;
 use crate::content::KEY_BYTES;
 use crate::engines::FLOOR;
-use crate::measure::{allocated_bytes, processor_time};
+use crate::measure::processor_time;
 use crate::session::Session;
 use crate::statistics::Better;
 use crate::table::Row;

@@ -6,11 +6,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use revd_measure::space::allocated_bytes;
+
 use super::{VALUE_BYTES, fill_up, stores};
 use crate::Result;
 use crate::content::{KEY_BYTES, Key, Pool};
 use crate::engines::{Purged, Store};
-use crate::measure::{Processor, allocated_bytes, run_on};
+use crate::measure::{Processor, run_on};
 use crate::session::Session;
 use crate::statistics::{Better, percentile};
 use crate::table::Row;
