@@ -10,6 +10,7 @@ mod session;
 mod statistics;
 mod table;
 mod task;
+mod versions;
 mod workloads;
 
 use std::path::PathBuf;
@@ -47,6 +48,9 @@ struct Arguments {
     /// Length of a run of a case of `log`, `commits` or `raft`, in milliseconds; 5 times as long for `db`.
     #[arg(long)]
     millis: Option<u64>,
+    /// Length of a run of `sustained` after its warm-up, in seconds [default: 10; 1 if quick]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: Option<u64>,
     /// Also `open` with 20 million records; `db` has 10 million keys.
     #[arg(long)]
     large: bool,
@@ -87,6 +91,8 @@ enum Workload {
     Open,
     /// Durable writes, gets and scans of random keys.
     Db,
+    /// Overwrites without a pause, and the disk space that they take.
+    Sustained,
     /// Proposals and elections among three replicas.
     Raft,
 }
@@ -105,6 +111,7 @@ fn main() -> Result<()> {
         }
     }
     session::tell("");
-    println!("{}", table::render(&rows, arguments.markdown));
+    let version = |engine: &str| versions::of(engine, &session.dir("version"));
+    println!("{}", table::render(&rows, arguments.markdown, version)?);
     Ok(())
 }

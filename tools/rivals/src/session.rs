@@ -17,6 +17,8 @@ pub(crate) struct Session {
     pub quick: bool,
     /// Also measure with 20 million records.
     pub large: bool,
+    /// The duration of a measurement of `sustained`.
+    pub sustained_seconds: u64,
     millis: Option<u64>,
     only: Vec<String>,
     cases: Vec<String>,
@@ -40,6 +42,7 @@ impl Session {
             runs: arguments.runs.max(1),
             quick: arguments.quick,
             large: arguments.large,
+            sustained_seconds: arguments.seconds.unwrap_or(if arguments.quick { 1 } else { 10 }),
             millis: arguments.millis,
             only: arguments.only.clone(),
             cases: arguments.cases.clone(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use comfy_table::{CellAlignment, Table, presets};
 
+use crate::Result;
 use crate::engines::{FLOOR, REVD_BTREE, REVD_DB, REVD_WAL};
 use crate::raft::{OPENRAFT, RAFT_RS, REVD_RAFT};
 use crate::statistics::{Better, LEVEL, Standing, median};
@@ -19,6 +20,9 @@ pub(crate) struct Row {
     pub base: Option<&'static str>,
     /// The figures of each engine, one for each run; `None` where the run failed.
     pub figures: BTreeMap<String, Vec<Option<f64>>>,
+    /// Beside a write rate: each engine's most disk space in any run, in MB, and whether it grew in
+    /// any run.
+    pub spaces: BTreeMap<String, (f64, bool)>,
 }
 
 /// The project's own engines. Each row has at most one of them.
@@ -33,22 +37,32 @@ const COLUMNS: &[&[&str]] = &[
     &["okaywal"],
     &["raft-engine"],
     &["rocksdb"],
+    &["rocksdb-blob"],
     &["lmdb"],
     &["lmdb-append"],
     &["redb"],
     &["fjall"],
 ];
 
+const SPACE_LEGEND: &str = "\nBeside a write rate: the most disk space of any run, and `growing` \
+    if the space of any run was not level.";
+
 impl Row {
     /// A row without figures.
     #[must_use]
     pub(crate) fn new(what: String, better: Better) -> Row {
-        Row { what, better, base: None, figures: BTreeMap::new() }
+        Row { what, better, base: None, figures: BTreeMap::new(), spaces: BTreeMap::new() }
     }
 
     /// Adds the next run of an engine.
     pub(crate) fn add(&mut self, engine: &str, figure: Option<f64>) {
         self.figures.entry(engine.to_owned()).or_default().push(figure);
+    }
+
+    /// Adds the disk space of an engine's run.
+    pub(crate) fn add_space(&mut self, engine: &str, megabytes: f64, is_growing: bool) {
+        let space = self.spaces.entry(engine.to_owned()).or_default();
+        *space = (space.0.max(megabytes), space.1 || is_growing);
     }
 
     /// An engine's ratios to the base in the same run, or its plain figures.
@@ -77,7 +91,10 @@ impl Row {
         };
         let figures: Vec<f64> = self.figures[*engine].iter().copied().flatten().collect();
         let Some(figure) = median(&figures) else { return "failed".to_owned() };
-        let plain = format!("{}{}", short(figure), range(&figures));
+        let space = self.spaces.get(*engine).map_or(String::new(), |(megabytes, is_growing)| {
+            format!(" in {megabytes:.0} MB{}", if *is_growing { ", growing" } else { "" })
+        });
+        let plain = format!("{}{}{space}", short(figure), range(&figures));
         let Some(score) = self.score(engine) else { return plain };
         let is_ours = OURS.contains(engine);
         let mark = match self.ours().filter(|_| !is_ours && *engine != FLOOR) {
@@ -93,13 +110,20 @@ impl Row {
         }
         let is_ratio = self.base.is_some_and(|base| self.figures.contains_key(base));
         let unit = if is_ratio { "x" } else { "" };
-        format!("{}{unit}{}{mark}", short(score), range(&self.scores(engine)))
+        format!("{}{unit}{}{space}{mark}", short(score), range(&self.scores(engine)))
     }
 }
 
 /// Prints these rows as a table, without columns that have no figures.
-#[must_use]
-pub(crate) fn render(rows: &[Row], markdown: bool) -> String {
+///
+/// # Errors
+///
+/// `version` fails.
+pub(crate) fn render(
+    rows: &[Row],
+    markdown: bool,
+    version: impl Fn(&str) -> Result<Option<String>>,
+) -> Result<String> {
     let is_used = |engines: &&&[&str]| {
         rows.iter().any(|row| engines.iter().any(|engine| row.figures.contains_key(*engine)))
     };
@@ -110,9 +134,11 @@ pub(crate) fn render(rows: &[Row], markdown: bool) -> String {
     } else {
         presets::UTF8_HORIZONTAL_ONLY
     });
-    let name = |engines: &&[&str]| if engines.len() > 1 { "revd" } else { engines[0] }.to_owned();
     let mut header = vec!["workload".to_owned()];
-    header.extend(columns.iter().map(name));
+    for engines in &columns {
+        let name = if engines.len() > 1 { "revd" } else { engines[0] };
+        header.push(version(name)?.map_or(name.to_owned(), |it| format!("{name} ({it})")));
+    }
     table.set_header(header);
     for row in rows {
         let mut cells = vec![row.what.clone()];
@@ -122,11 +148,13 @@ pub(crate) fn render(rows: &[Row], markdown: bool) -> String {
     for column in table.column_iter_mut().skip(1).take(columns.len()) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    format!(
+    let has_space = rows.iter().any(|row| !row.spaces.is_empty());
+    Ok(format!(
         "{table}\nMedians, with the range of the runs; `x` is a multiple of the first engine with \
-         a plain figure, in the same run. Beside a rival: `=` within {:.0}% of revd, `>` better.",
-        LEVEL * 100.0
-    )
+         a plain figure, in the same run. Beside a rival: `=` within {:.0}% of revd, `>` better.{}",
+        LEVEL * 100.0,
+        if has_space { SPACE_LEGEND } else { "" }
+    ))
 }
 
 /// Empty if all runs agree.
@@ -174,6 +202,17 @@ mod tests {
     fn a_better_rival_is_marked_even_if_it_is_the_base() {
         let row = Row { base: Some("okaywal"), ..row() };
         assert_eq!(row.cell(&["okaywal"]), "14.0 (12.5–26.0) >");
+    }
+
+    #[test]
+    fn a_rate_has_the_most_space_of_all_runs_and_is_marked_if_one_grew() {
+        let mut row = row();
+        for (megabytes, is_growing) in [(300.0, true), (500.0, false), (400.0, false)] {
+            row.add_space("okaywal", megabytes, is_growing);
+            row.add_space(FLOOR, megabytes, false);
+        }
+        assert_eq!(row.cell(&["okaywal"]), "1.30x (1.25–1.40) in 500 MB, growing >");
+        assert_eq!(row.cell(&[FLOOR]), "10.0 (10.0–20.0) in 500 MB");
     }
 
     #[test]

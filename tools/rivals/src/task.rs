@@ -77,6 +77,8 @@ pub(crate) enum Step {
     DbFill,
     /// Ages that store, and then reads and writes in several ways.
     Db,
+    /// Fills a store with random keys, and overwrites them without a pause.
+    Sustained,
     /// Proposes for some time.
     Raft,
     /// Counts what proposals cost.

@@ -1,4 +1,4 @@
-//! The adapters for the `db` workload: stores with byte keys that several threads share.
+//! The adapters for `db` and `sustained`: stores with byte keys that several threads share.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -7,8 +7,9 @@ use std::path::Path;
 use fjall::{PersistMode, Readable as _};
 use redb::{ReadableDatabase, ReadableTable, TableDefinition};
 use revd_mvcc::Db;
-use revd_mvcc::db::{Options, WriteBatch};
+use revd_mvcc::db::{Options, Retention, WriteBatch};
 
+use super::rocksdb::{BLOB_FILES, RocksDb};
 use super::{REVD_DB, Snapshot, touch};
 use crate::Result;
 
@@ -56,12 +57,19 @@ type Open = fn(&Path) -> Result<Box<dyn Map>>;
 
 /// All engines, by name.
 pub(crate) const MAPS: &[(&str, Open)] = &[
-    (REVD_DB, |dir| Ok(Box::new(Db::open_with(dir, Options::default().quota(u64::MAX))?))),
-    ("rocksdb", |dir| Ok(Box::new(super::rocksdb::RocksDb::open(dir)?))),
+    (REVD_DB, |dir| Ok(Box::new(Db::open_with(dir, db_options())?))),
+    ("rocksdb", |dir| Ok(Box::new(RocksDb::open(dir, "")?))),
+    ("rocksdb-blob", |dir| Ok(Box::new(RocksDb::open(dir, BLOB_FILES)?))),
     ("lmdb", |dir| Ok(Box::new(super::lmdb::create(dir)?))),
     ("redb", |dir| Ok(Box::new(super::redb::create(dir)?))),
     ("fjall", |dir| Ok(Box::new(super::fjall::create(dir)?))),
 ];
+
+/// The default retention counts revisions, so it would keep gigabytes of batches, and no run would
+/// reach level space. The quota must not be what limits the space.
+fn db_options() -> Options {
+    Options::default().retention(Retention::Bytes(16 << 20)).quota(u64::MAX)
+}
 
 pub(super) const MISSING: &str = "a key is missing";
 

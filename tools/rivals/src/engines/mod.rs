@@ -18,6 +18,7 @@ use std::time::Duration;
 
 pub(crate) use floor::RECORD_BYTES_FILE;
 pub(crate) use maps::{MAPS, Map, MapKey, Write};
+pub(crate) use rocksdb::version as rocksdb_version;
 
 use crate::Result;
 use crate::content::Key;

@@ -1,5 +1,5 @@
-//! The system's RocksDB, through its C interface. The crate `rocksdb` generates its bindings
-//! for the release that it bundles, and needs libclang for that.
+//! The RocksDB that `build.rs` chooses, through its C interface. The crate `rocksdb` generates its
+//! bindings for the release that it bundles, and needs libclang for that.
 
 #![expect(unsafe_code, reason = "calls a C library")]
 
@@ -11,8 +11,12 @@ use super::{Map, Snapshot, UPKEEP_EVERY, Write, touch};
 use crate::Result;
 
 /// The cache holds all data, as those of the other engines do.
-const SETTINGS: &CStr = c"create_if_missing=true;compression=kNoCompression;\
-    block_based_table_factory={block_cache=4G;filter_policy=bloomfilter:10:false}";
+const SETTINGS: &str = "create_if_missing=true;compression=kNoCompression;\
+    block_based_table_factory={block_cache=4G;filter_policy=bloomfilter:10:false};";
+
+/// Keeps all values out of the sorted files. Without garbage collection, the space only grows.
+pub(super) const BLOB_FILES: &str =
+    "enable_blob_files=true;enable_blob_garbage_collection=true;blob_cache=4G";
 
 type Object = *mut c_void;
 type Message = *mut *mut c_char;
@@ -79,6 +83,23 @@ fn fallible<T>(call: impl FnOnce(Message) -> T) -> Result<T> {
     Err(unsafe { CStr::from_ptr(message) }.to_string_lossy().into())
 }
 
+/// The version of the library that this process has loaded. The C interface has no call for that,
+/// so this creates a store in `dir`, and reads it from the file of options.
+pub(crate) fn version(dir: &Path) -> Result<String> {
+    drop(RocksDb::open(dir, "")?);
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_name().as_encoded_bytes().starts_with(b"OPTIONS-") {
+            let text = std::fs::read_to_string(entry.path())?;
+            if let Some(it) = text.lines().find_map(|it| it.trim().strip_prefix("rocksdb_version="))
+            {
+                return Ok(it.to_owned());
+            }
+        }
+    }
+    Err(format!("RocksDB has not written its version to {}", dir.display()).into())
+}
+
 /// A process opens one store, so options are never freed.
 pub(super) struct RocksDb {
     db: Owned,
@@ -90,12 +111,13 @@ pub(super) struct RocksDb {
 unsafe impl Sync for RocksDb {}
 
 impl RocksDb {
-    pub(super) fn open(dir: &Path) -> Result<Self> {
+    pub(super) fn open(dir: &Path, more_settings: &str) -> Result<Self> {
+        let settings = CString::new([SETTINGS, more_settings].concat())?;
         let dir = CString::new(dir.as_os_str().as_encoded_bytes())?;
         // SAFETY: all arguments are new objects of the right type, or C strings.
         unsafe {
             let [defaults, options] = [rocksdb_options_create(), rocksdb_options_create()];
-            fallible(|m| rocksdb_get_options_from_string(defaults, SETTINGS.as_ptr(), options, m))?;
+            fallible(|m| rocksdb_get_options_from_string(defaults, settings.as_ptr(), options, m))?;
             let db = Owned(fallible(|m| rocksdb_open(options, dir.as_ptr(), m))?, rocksdb_close);
             let for_writes = rocksdb_writeoptions_create();
             rocksdb_writeoptions_set_sync(for_writes, 1);

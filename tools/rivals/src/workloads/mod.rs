@@ -10,6 +10,7 @@ mod open;
 mod raft;
 mod reads;
 mod replay;
+mod sustained;
 
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,7 @@ pub(crate) const ALL: &[(Workload, Measure)] = &[
     (Workload::Compaction, compaction::measure),
     (Workload::Open, open::measure),
     (Workload::Db, db::measure),
+    (Workload::Sustained, sustained::measure),
     (Workload::Raft, raft::measure),
 ];
 
@@ -56,6 +58,7 @@ pub(crate) fn perform(task: &Task) -> Result<()> {
         Step::Open => open::open(task),
         Step::DbFill => db::fill(task),
         Step::Db => db::run(task),
+        Step::Sustained => sustained::run(task),
         Step::Raft => raft::propose(task),
         Step::RaftCosts => raft::count_costs(task),
         Step::Elect => raft::elect(task),
