@@ -33,7 +33,7 @@ macro_rules! if_compiled {
 const PARTS: &[Part] = &[
     Part::writes("wal", "WAL appends", 55, wal::WRITES),
     Part::writes("btree", "B+tree appends and checkpoints", 45, btree::WRITES),
-    Part::writes("mvcc", "puts to the key-value store", 15, mvcc::WRITES),
+    Part::writes("mvcc", "puts to the key-value store", 30, mvcc::WRITES),
     Part::writes("raft", "replication, without disk and network", 30, raft::WRITES),
     Part::writes("server", "puts to one member and to three", 45, if_compiled!(server::WRITES)),
     Part::other("wal", "WAL replay and open", 35, wal::BENCHES),

@@ -1,6 +1,7 @@
 //! Benchmarks of revd-mvcc: durable puts through `Db`; puts into a `Store`, including the step that
 //! makes them visible to readers; and single-key reads.
 
+use std::cell::Cell;
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,8 +10,10 @@ use std::thread;
 
 use criterion::Criterion;
 use revd_disk::Real;
+use revd_measure::space::SpaceMeter;
 use revd_mvcc::db::{self, Retention, WriteBatch};
 use revd_mvcc::{Db, Options, Put, Range, Store};
+use tempfile::TempDir;
 
 use crate::Bench;
 use crate::harness::{CHECKPOINT_RECORDS, Durability, Growing, WriteGroup, scratch, timed};
@@ -49,16 +52,35 @@ fn scattered_key(n: u64) -> [u8; 16] {
     u128::from(n).wrapping_mul(0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645).to_be_bytes()
 }
 
-fn new_db() -> (Db, tempfile::TempDir) {
+/// A store in which `round` has been repeated until the space was level, and the meter of that.
+fn aged_db(
+    options: db::Options,
+    mut round: impl FnMut(&Db),
+) -> ((Db, TempDir), Option<SpaceMeter>) {
     let dir = scratch();
-    (Db::open(dir.path()).expect("a store"), dir)
+    let db = Db::open_with(dir.path(), options).expect("a store");
+    let mut meter = SpaceMeter::start(dir.path()).expect("the store's directory");
+    let round = || {
+        round(&db);
+        std::io::Result::Ok(())
+    };
+    meter.warm_up(round).expect("the store's directory");
+    ((db, dir), Some(meter))
 }
 
 fn durable_puts(c: &mut Criterion) {
-    let description = "Db: threads put to 10,000 random keys, with maintenance in the background";
+    // As many revisions as the default retention keeps. Asynchronous puts make them fastest.
+    let round = |db: &Db| {
+        for first in (0..100_000).step_by(1_000) {
+            let puts = (first..first + 1_000).map(|n| db.put_async(random_key(n), [0x5a; 256]));
+            Vec::from_iter(puts).into_iter().for_each(|put| _ = put.wait().expect("a put"));
+        }
+    };
+    let aged = || aged_db(db::Options::default(), round);
+    let description = "Db: threads put to 10,000 random keys, in an aged store that compacts";
     let mut group = WriteGroup::new(c, "mvcc/durable put", Durability::Synced, description);
     for threads in [1, 16, 64] {
-        group.bench(&format!("272 B by {threads}"), 1, 272, new_db, |(db, _), puts| {
+        group.bench_with_space(&format!("272 B by {threads}"), 1, 272, aged, |(db, _), puts| {
             let (first, started) = (db.revision().unsigned_abs(), AtomicU64::new(0));
             let write = || {
                 let numbers = std::iter::repeat_with(|| started.fetch_add(1, Ordering::Relaxed));
@@ -75,30 +97,29 @@ fn durable_batches(c: &mut Criterion) {
     const KEYS: u64 = 200_000;
     let description = "Db: batches of puts to 200,000 random keys, in an aged store that compacts";
     let mut group = WriteGroup::new(c, "mvcc/durable batch", Durability::Synced, description);
-    let write = |db: &Db, random: &mut u64, puts| {
+    let random = Cell::new(0_u64);
+    let write = |db: &Db, puts| {
         let mut batch = WriteBatch::new();
         for _ in 0..puts {
-            *random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            batch.put(scattered_key((*random >> 33) % KEYS), [0x5a; 256]);
+            random.update(|it| it.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
+            batch.put(scattered_key((random.get() >> 33) % KEYS), [0x5a; 256]);
         }
         db.write(batch).expect("a batch");
     };
     let aged = || {
-        let (dir, options) =
-            (scratch(), db::Options::default().retention(Retention::Revisions(10)));
-        let (db, mut random) = (Db::open_with(dir.path(), options).expect("a store"), 0);
-        (0..3 * KEYS / 1_000).for_each(|_| write(&db, &mut random, 1_000));
-        (db, random, dir)
+        let options = db::Options::default().retention(Retention::Revisions(10));
+        aged_db(options, |db| (0..KEYS / 1_000).for_each(|_| write(db, 1_000)))
     };
     for puts in [100, 1_000] {
-        group.bench(&format!("{puts} x 272 B"), puts, 272, aged, |(db, random, _), batches| {
-            timed(batches, || write(db, random, puts))
+        group.bench_with_space(&format!("{puts} x 272 B"), puts, 272, aged, |(db, _), batches| {
+            timed(batches, || write(db, puts))
         });
     }
 }
 
 fn db_gets(c: &mut Criterion) {
-    let (db, _dir) = new_db();
+    let dir = scratch();
+    let db = Db::open(dir.path()).expect("a store");
     db.transact(|txn| Ok((0..10_000).try_for_each(|n| txn.put(random_key(n), [0x5a; 256]))?))
         .expect("a transaction");
     let mut next = 0_u64;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, SamplingMode, Throughput};
 use revd_measure::results::Writes;
+use revd_measure::space::SpaceMeter;
 use revd_measure::volume::Volume;
 
 use super::baseline::{self, PlainFile};
@@ -55,21 +56,35 @@ impl<'a> WriteGroup<'a> {
         writes: u64,
         write_bytes: u64,
         setup: impl Fn() -> S,
+        routine: impl FnMut(&mut S, u64) -> Duration,
+    ) {
+        self.bench_with_space(case, writes, write_bytes, || (setup(), None), routine);
+    }
+
+    /// Like [`WriteGroup::bench`]. The summary shows the space that the meter of `setup` measures.
+    pub(crate) fn bench_with_space<S>(
+        &mut self,
+        case: &str,
+        writes: u64,
+        write_bytes: u64,
+        setup: impl Fn() -> (S, Option<SpaceMeter>),
         mut routine: impl FnMut(&mut S, u64) -> Duration,
     ) {
         let volume = Volume::of(&data_dir()).expect("the data directory exists");
         let (bytes, mut started, mut payload) = (writes * write_bytes, None, 0);
-        let mut written = f64::NAN;
+        let (mut written, mut space) = (f64::NAN, None);
         let mut group = self.criterion.benchmark_group(self.name);
         // With samples of equal length, each has its share of the periodic work.
         group.sampling_mode(SamplingMode::Flat).sample_size(10);
         group.throughput(Throughput::ElementsAndBytes { elements: writes, bytes });
         group.bench_function(case, |b| {
-            let (state, before) = started.get_or_insert_with(|| (setup(), volume.written_bytes()));
+            let ((state, meter), before, start) =
+                started.get_or_insert_with(|| (setup(), volume.written_bytes(), Instant::now()));
             b.iter_custom(|iterations| {
                 payload += iterations * bytes;
                 routine(state, iterations)
             });
+            space = meter.as_ref().map(|it| it.since(*start).expect("the store's directory"));
             // Afterwards, the counter would include the reports that criterion writes.
             if self.durability != Durability::Never {
                 written = volume.written_since(*before);
@@ -86,6 +101,8 @@ impl<'a> WriteGroup<'a> {
             is_durable: is_synced && !volume.is_in_memory(),
             baseline: is_synced.then(|| format!("{}/{bytes} B", baseline::GROUP)),
             amplification: written / payload as f64,
+            megabytes: space.map_or(f64::NAN, |space| space.megabytes()),
+            is_growing: space.is_some_and(|space| space.is_growing),
             setup: format!("{}, {volume}", cargo::profile()),
         };
         let name = format!("{}/{case}", self.name);

@@ -35,6 +35,10 @@ pub struct Writes {
     pub baseline: Option<String>,
     /// The bytes written to the device for each payload byte, or NaN.
     pub amplification: f64,
+    /// The most disk space of the store, in MB, or NaN.
+    pub megabytes: f64,
+    /// Whether that space was not level.
+    pub is_growing: bool,
     /// The build profile and the volume. Only runs with the same setup are compared.
     pub setup: String,
 }
@@ -51,6 +55,8 @@ impl Writes {
             "durable": self.is_durable,
             "baseline": self.baseline,
             "amplification": self.amplification,
+            "megabytes": self.megabytes,
+            "growing": self.is_growing,
             "setup": self.setup,
         });
         all.insert(name.to_owned(), properties);
@@ -65,6 +71,8 @@ impl Writes {
             is_durable: saved["durable"].as_bool()?,
             baseline: text("baseline"),
             amplification: saved["amplification"].as_f64().unwrap_or(f64::NAN),
+            megabytes: saved["megabytes"].as_f64().unwrap_or(f64::NAN),
+            is_growing: saved["growing"] == true,
             setup: text("setup")?,
         })
     }

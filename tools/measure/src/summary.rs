@@ -8,7 +8,8 @@ use crate::statistics::number;
 /// Relative changes below this threshold also occur between two runs of the same binary.
 const NOISE: f64 = 0.1;
 
-const WRITE_COLUMNS: [&str; 5] = ["writes/s", "MB/s", "durable", "vs. plain", "disk bytes"];
+const WRITE_COLUMNS: [&str; 6] =
+    ["writes/s", "MB/s", "durable", "vs. plain", "disk bytes", "space, MB"];
 const OTHER_COLUMNS: [&str; 3] = ["time", "items/s", "MB/s"];
 
 const WRITE_LEGEND: &str = "\
@@ -18,6 +19,8 @@ durable     Whether each write has been synced to the disk when it completes.
 vs. plain   MB/s divided by that of a plain write and sync of the same batch. Above 1 is faster.
 disk bytes  Bytes that the device wrote per payload byte, including padding, preallocation,
             checkpoints, all members, and the writes of any other program to that device.
+space, MB   The most disk space that the files of a `Db` took. `grows` means that it was not level,
+            so the rate may not last.
 ";
 
 const OTHER_LEGEND: &str = "\
@@ -56,7 +59,7 @@ impl<'a> Summary<'a> {
         format!("{}{others}{LEGEND}", if has_writes { WRITE_LEGEND } else { "" })
     }
 
-    fn write_cells(&self, run: &Run, writes: &Writes) -> [String; 5] {
+    fn write_cells(&self, run: &Run, writes: &Writes) -> [String; 6] {
         let baseline = writes.baseline.as_ref().and_then(|name| find(&self.runs, name));
         [
             rate(run, run.elements),
@@ -64,6 +67,7 @@ impl<'a> Summary<'a> {
             if writes.is_durable { "yes" } else { "no" }.to_owned(),
             number(baseline.map_or(f64::NAN, |plain| plain.nanoseconds / run.nanoseconds)),
             number(writes.amplification),
+            number(writes.megabytes.round()) + if writes.is_growing { " grows" } else { "" },
         ]
     }
 
@@ -155,7 +159,17 @@ mod tests {
     fn describe(dir: &Path, name: &str, setup: &str) {
         let (description, setup) = (format!("About {name}"), setup.to_owned());
         let baseline = Some("plain".to_owned());
-        let writes = Writes { description, is_durable: true, baseline, amplification: 4.5, setup };
+        let (megabytes, is_growing) =
+            if name == "plain" { (f64::NAN, false) } else { (99.7, setup == "xfs") };
+        let writes = Writes {
+            description,
+            is_durable: true,
+            baseline,
+            amplification: 4.5,
+            megabytes,
+            is_growing,
+            setup,
+        };
         writes.save(dir, name).unwrap();
     }
 
@@ -178,11 +192,11 @@ mod tests {
         run(dir, 5, "read", 2_500.0);
         let expected = [
             "",
-            "writes/s MB/s durable vs. plain disk bytes change",
+            "writes/s MB/s durable vs. plain disk bytes space, MB change",
             "About wal",
-            "wal 80,000 10.2 yes 1.25 4.50 20% slower",
+            "wal 80,000 10.2 yes 1.25 4.50 100 20% slower",
             "About plain",
-            "plain 64,000 8.19 yes 1 4.50 -",
+            "plain 64,000 8.19 yes 1 4.50 - -",
             "",
             "time items/s MB/s change",
             "read 2.50 µs 3,200,000 410 -",
@@ -193,6 +207,6 @@ mod tests {
         let before = read(dir);
         run(dir, 6, "wal", 100_000.0);
         describe(dir, "wal", "xfs");
-        assert_eq!(lines(&before, dir)[3..], ["wal 80,000 10.2 yes - 4.50 -"]);
+        assert_eq!(lines(&before, dir)[3..], ["wal 80,000 10.2 yes - 4.50 100 grows -"]);
     }
 }
