@@ -10,7 +10,9 @@
 //! A leader with damaged files can send no snapshot, so any intact voter is preferred to it.
 //!
 //! A member that has given up leadership for one of the first three backs off: for a growing time,
-//! it takes over only from a degraded leader, or from one that reaches fewer voters.
+//! it takes over only from a degraded leader, or from one that reaches fewer voters. That
+//! backoff may stem from faults that have ended, and last for hours. So a leader *overrides* it for
+//! a voter that stays cut off, and has a backoff of its own for doing that again.
 
 use std::collections::BTreeMap;
 
@@ -82,6 +84,8 @@ pub(super) struct Leadership {
     failed: Option<(NodeId, Now)>,
     backoff: Backoff,
     resignations: Backoff,
+    /// Limits the transfers to members that are backing off.
+    overrides: Backoff,
     settled_at: Now,
     /// Whether a transfer is in progress that the monitor has not started.
     has_requested_transfer: bool,
@@ -116,6 +120,7 @@ impl Leadership {
             failed: None,
             backoff: Backoff::default(),
             resignations: Backoff::default(),
+            overrides: Backoff::default(),
             settled_at: now.plus(SETTLE_TIMEOUTS * timeout),
             has_requested_transfer: false,
             suspends_priorities_until: Now(0),
@@ -269,6 +274,11 @@ impl Monitor {
         if transfer.reason == Reason::Stalled(Cause::Network) {
             self.leadership.resignations.start(BACKOFF_TIMEOUTS * timeout, now);
         }
+        if transfer.reason == Reason::Connectivity
+            && self.peers.last(transfer.to).is_some_and(|it| it.is_backing_off)
+        {
+            self.leadership.overrides.start(BACKOFF_TIMEOUTS * timeout, now);
+        }
         // A transfer needs the leader's links and its event loop.
         let is_unable =
             matches!(transfer.reason, Reason::Stalled(Cause::Network | Cause::EventLoop));
@@ -371,8 +381,10 @@ impl Monitor {
         // With a small MTU, the leader gets the reports of voters to which it cannot replicate.
         let served = self.peers.voters(now).filter(|it| !it.is_stranded()).count() as u32;
         let needed = reached.min(served + 1);
+        let overrides = !self.leadership.overrides.is_active(now)
+            && self.peers.voters(now).any(|it| it.is_stranded() && it.is_degraded);
         let connects = |it: &Report| {
-            (is_fit(it)
+            (is_fit(&Report { is_backing_off: it.is_backing_off && !overrides, ..*it })
                 && it.reached >= needed
                 && it.stranded > 0
                 && self.is_leader_established(now))
@@ -420,7 +432,7 @@ impl Monitor {
             peer.active && peer.state == ProgressState::Replicate && test(report)
         });
         let rank = |(peer, report): &(PeerStatus, Report)| {
-            (Some(peer.id) != failed, report.priority, peer.matched)
+            (Some(peer.id) != failed, !report.is_backing_off, report.priority, peer.matched)
         };
         able.max_by_key(rank).map(|(peer, _)| peer.id)
     }

@@ -91,7 +91,7 @@ pub struct Report {
     pub is_receiving_snapshot: bool,
     /// At least 10% of its quota is free.
     pub has_ample_quota: bool,
-    /// It has recently given up leadership, and takes it back only from a degraded leader.
+    /// It has recently given up leadership, and takes it back only if a member is degraded.
     pub is_backing_off: bool,
     /// It has been running without trouble for long enough that its priority counts.
     pub is_settled: bool,

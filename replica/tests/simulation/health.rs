@@ -282,6 +282,65 @@ fn a_leader_gives_way_to_a_voter_that_reaches_fewer_voters_but_would_serve_more(
     }
 }
 
+/// Makes the leader give way because of its disk, and back off. Then ends that fault.
+fn stall_leader(world: &mut World) {
+    let leader = world.leader().unwrap();
+    world.begin_lasting(leader, Lasting::SlowDisk(SECOND));
+    // Without clients, nothing else would write to the disk.
+    for id in 1..=20 {
+        world.operator_call_at(leader, RaftCommand::LeaseRevoke { id: id << 40 });
+        world.pass(SECOND / 2).unwrap();
+        if world.leader().is_some_and(|it| it != leader) {
+            world.members[leader].lasting = None;
+            return world.pass(5 * SECOND).unwrap();
+        }
+    }
+    panic!("the slow leader stays");
+}
+
+/// Returns the leader, a follower, and a follower that backs off for 64 election timeouts.
+fn with_long_backoff(world: &mut World) -> [usize; 3] {
+    let successor = (world.leader().unwrap() + 1) % 3;
+    for _ in 0..3 {
+        transfer(world, successor);
+        stall_leader(world);
+    }
+    let host = &world.members[successor].process().host;
+    assert!(host.monitor(|it, now| it.report(now).is_backing_off));
+    let leader = world.leader().unwrap();
+    [leader, 3 - leader - successor, successor]
+}
+
+#[test]
+fn a_voter_that_stays_cut_off_does_not_wait_for_the_backoff_of_the_only_successor() {
+    for seed in seeds() {
+        let mut world = quiet_world(seed, 3);
+        let [_, follower, _] = with_long_backoff(&mut world);
+        assert_leader_gives_way(&mut world, follower, &format!("seed {seed}: a new leader"));
+    }
+}
+
+#[test]
+fn a_leader_overrides_a_backoff_at_growing_intervals() {
+    for seed in seeds() {
+        let mut world = quiet_world(seed, 3);
+        let [leader, follower, successor] = with_long_backoff(&mut world);
+        block_appends(&mut world, follower, leader);
+        let mut overrides = 0;
+        for _ in 0..45 {
+            world.pass(SECOND).unwrap();
+            if world.leader() == Some(successor) {
+                overrides += 1;
+                // The follower is never cut off from a second leader, so its links count as good.
+                world.pass(SECOND).unwrap();
+                transfer(&mut world, leader);
+            }
+        }
+        // The second and the third come after 4 and 16 election timeouts, and the next after 64.
+        assert_eq!(overrides, 3, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_requested_transfer_overrides_all_priorities_for_a_minute() {
     for seed in seeds() {
