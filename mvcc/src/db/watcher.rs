@@ -12,6 +12,9 @@ use super::shared::Shared;
 use crate::watch::ThreadWaker;
 use crate::{Event, Fatal, Interval, Watch, WatchStream};
 
+/// The largest buffer that is kept for the next response. A revision may have millions of events.
+const KEPT_EVENTS: usize = 64;
+
 /// The changes to some keys. Each is durable before it is returned.
 ///
 /// As an iterator it blocks until the next change, and ends when the [`Db`](super::Db) is closed,
@@ -95,6 +98,9 @@ impl Watcher {
             return Poll::Ready(error.map(Err));
         }
         let event = self.events.pop_front();
+        if self.events.is_empty() && self.events.capacity() > KEPT_EVENTS {
+            self.events = VecDeque::new();
+        }
         event.iter().for_each(|event| self.next_revision = event.kv.mod_revision + 1);
         Poll::Ready(event.map(Ok))
     }

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use revd_mvcc::Db;
-use revd_mvcc::db::{Error, Iter, Pending, Snapshot, Watcher};
+use revd_mvcc::db::{Error, Iter, Pending, Snapshot, Watcher, WriteBatch};
 use revd_sim::Chance;
 
 use super::{list, new_db};
@@ -135,6 +135,20 @@ fn a_watcher_tells_where_a_transaction_ends() {
     let mut watcher = db.watch_range(.., 1).unwrap();
     let is_within = [(); 4].map(|()| watcher.next().is_some() && watcher.is_within_revision());
     assert_eq!(is_within, [true, false, true, false]);
+}
+
+#[test]
+fn a_watcher_keeps_no_memory_for_a_large_revision_that_it_has_returned() {
+    // The writer queues the smaller revision, and the watcher reads the larger from the history.
+    for keys in [10_000_usize, 40_000] {
+        let (db, mut batch) = (new_db(), WriteBatch::new());
+        (0..keys).for_each(|key| batch.put(key.to_be_bytes(), ""));
+        let mut watcher = db.watch_range(.., 0).unwrap();
+        db.write(batch).unwrap();
+        assert_eq!(watcher.by_ref().take(keys).flatten().count(), keys);
+        let bytes = allocation_counter::measure(|| drop(watcher)).bytes_current.unsigned_abs();
+        assert!(bytes < 64 << 10, "{bytes} bytes after {keys} changes");
+    }
 }
 
 /// Batches of any size, with gaps from compaction, lead the tree's lookups to estimate wrongly.
