@@ -12,6 +12,18 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// Any error, as the body of a transaction returns it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
 
+/// The ends of texts that have their own advice; see [`Error::of_call`].
+const CLOSE_ADVICE: &str = "close the store first";
+const RESTORE_ADVICE: &str = "restore a backup";
+
+/// The calls that the usual advice for an error names.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Call {
+    OpenReadOnly,
+    Repair,
+    Salvage,
+}
+
 /// Why a call has failed.
 ///
 /// After [`Error::Corrupt`] or [`Error::Io`] from a write, that write may or may not have taken
@@ -72,12 +84,10 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// The store is open already. The text names the process, if it is known.
-    #[error("{0}; share one `Db` by cloning it, or use `Db::open_read_only`")]
+    #[error("{0}{advice}", advice = locked_advice(.0))]
     Locked(String),
     /// Durable data is damaged or missing. The text names the file.
-    #[error(
-        "{0}; restore a backup, or use `Db::salvage`; `Db::repair` helps only for a file in wal/"
-    )]
+    #[error("{0}{advice}", advice = corrupt_advice(.0))]
     Corrupt(String),
     /// The operating system has reported another error. The text names the file.
     #[error("{0}")]
@@ -87,7 +97,33 @@ pub enum Error {
     NotFound(PathBuf),
 }
 
+fn locked_advice(text: &str) -> &'static str {
+    let usual = "; share one `Db` by cloning it, or use `Db::open_read_only`";
+    if text.ends_with(CLOSE_ADVICE) { "" } else { usual }
+}
+
+fn corrupt_advice(text: &str) -> &'static str {
+    let usual =
+        "; restore a backup, or use `Db::salvage`; `Db::repair` helps only for a file in wal/";
+    if text.ends_with(RESTORE_ADVICE) { "" } else { usual }
+}
+
 impl Error {
+    /// Replaces advice that cannot help after `call` has failed. The new advice is part of the
+    /// text, because callers match on these variants, which can get no further field.
+    pub(super) fn of_call(self, call: Call) -> Self {
+        match (self, call) {
+            (Self::Locked(text), _) => Self::Locked(format!("{text}; {CLOSE_ADVICE}")),
+            (Self::Corrupt(text), Call::Repair) => {
+                Self::Corrupt(format!("{text}; use `Db::salvage`, or {RESTORE_ADVICE}"))
+            }
+            (Self::Corrupt(text), Call::Salvage) => {
+                Self::Corrupt(format!("{text}; the store cannot be salvaged, so {RESTORE_ADVICE}"))
+            }
+            (error, _) => error,
+        }
+    }
+
     /// Converts an error of the store in the file `path`.
     pub(super) fn of_store(fatal: Fatal, path: &Path) -> Self {
         let text = format!("{}: {fatal}", path.display());

@@ -54,6 +54,7 @@ pub use transaction::Transaction;
 pub use watcher::Watcher;
 
 use crate::{DeleteRange, Interval, KeyValue, LeaseId, Put};
+use error::Call;
 use shared::{Shared, Threads};
 use writer::Writer;
 
@@ -132,6 +133,7 @@ impl Db {
     /// As [`Db::open`]; [`Error::Invalid`] if there is no store.
     pub fn open_read_only(dir: impl AsRef<Path>) -> Result<Snapshot> {
         open::read_only(dir.as_ref(), &Options::default())
+            .map_err(|it| it.of_call(Call::OpenReadOnly))
     }
 
     /// Makes a closed store with a corrupt WAL usable again. **It drops all writes from the first
@@ -140,16 +142,18 @@ impl Db {
     /// # Errors
     /// As [`Db::open`]. [`Error::Corrupt`] if the file `tree` is damaged: use [`Db::salvage`].
     pub fn repair(dir: impl AsRef<Path>) -> Result<RepairReport> {
-        open::repair(dir.as_ref(), Options::default())
+        open::repair(dir.as_ref(), Options::default()).map_err(|it| it.of_call(Call::Repair))
     }
 
     /// Copies all that is intact in a closed, damaged store to the new or empty directory `to`, and
     /// returns what is lost. It changes nothing in `from`.
     ///
     /// # Errors
-    /// As [`Db::open`] and [`Db::backup`]. [`Error::Corrupt`] if no checkpoint can be found.
+    /// As [`Db::open`] and [`Db::backup`]. [`Error::Corrupt`] if no checkpoint can be found, which
+    /// may happen if the file `tree` was cut off. Only a backup helps then.
     pub fn salvage(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<crate::Losses> {
         salvage::write(from.as_ref(), to.as_ref(), &Options::default())
+            .map_err(|it| it.of_call(Call::Salvage))
     }
 }
 

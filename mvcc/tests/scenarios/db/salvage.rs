@@ -1,4 +1,4 @@
-//! Salvages a store after each block of its tree in turn was overwritten.
+//! Salvages damaged stores.
 
 use std::fs;
 
@@ -61,4 +61,34 @@ fn exactly_the_reported_keys_are_lost() {
     fs::write(&tree, &intact).unwrap();
     fs::remove_dir_all(from.join("wal")).unwrap();
     assert_eq!(Db::salvage(&from, &to).unwrap().after_revision, Some(KEYS.end - 1));
+}
+
+#[test]
+fn each_error_advises_a_call_that_has_not_failed_yet() {
+    let dir = tempfile::tempdir().unwrap();
+    let [from, to, tree] = ["from", "to", "from/tree"].map(|name| dir.path().join(name));
+    let errors = || {
+        [Db::open(&from).err(), Db::repair(&from).err(), Db::salvage(&from, &to).err()]
+            .map(|error| error.unwrap().to_string())
+    };
+    let db = Db::open(&from).unwrap();
+    db.put("key", "value").unwrap();
+    let [open, repair, salvage] = errors();
+    assert!(open.contains("`Db::open_read_only`"), "{open}");
+    // Without Linux's locks, a reader must wait for the writer too.
+    let read = Db::open_read_only(&from).err().map(|error| error.to_string());
+    for text in [repair, salvage].into_iter().chain(read) {
+        assert!(text.ends_with("close the store first") && !text.contains("Db::"), "{text}");
+    }
+    db.close().unwrap();
+
+    let truncate = || fs::File::options().write(true).open(&tree)?.set_len(3 * BLOCK as u64);
+    for damage in [&truncate as &dyn Fn() -> _, &|| fs::remove_file(&tree)] {
+        damage().unwrap();
+        let texts = errors();
+        let advised = |text| ["Db::repair", "Db::salvage"].map(|call| str::contains(text, call));
+        let calls = texts.each_ref().map(|text| advised(text));
+        assert_eq!(calls, [[true, true], [false, true], [false, false]], "{texts:#?}");
+        assert!(texts.iter().all(|it| it.contains("from/tree") && it.contains("restore a backup")));
+    }
 }
