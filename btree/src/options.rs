@@ -11,8 +11,8 @@ pub struct Options {
     /// files.
     pub owner: [u8; 16],
     /// Address space to reserve for the file, in bytes, and so the largest size of the file.
-    /// Reserved space that is not used costs neither memory nor disk. A process with an
-    /// address-space limit reserves it in steps, as the file grows. Default: 64 GiB.
+    /// Reserved space that is not used costs neither memory nor disk. If less than 1 TiB of address
+    /// space would remain, it is reserved in steps, as the file grows. Default: 64 GiB.
     pub map_bytes: u64,
     /// The size limit of the *reserve*: disk space that appends and puts may not use, so that
     /// checkpoints, deletes and sweeps still work on a full disk. Up to this limit, the reserve is

@@ -136,9 +136,10 @@ impl Pages {
     ) -> Result<Pages, Error> {
         let is_writable = direct.is_some();
         let direct = direct.filter(|direct| direct.is_direct());
-        // In this order, the mapping covers these blocks even if another process extends the file.
-        let blocks = (file.len()?.min(map_bytes) / BLOCK_BYTES as u64) as u32;
-        let mapping = FileMap::new(&*file, map_bytes)?;
+        // One length for both, because another process may extend the file.
+        let len = file.len()?;
+        let blocks = (len.min(map_bytes) / BLOCK_BYTES as u64) as u32;
+        let mapping = FileMap::new(&*file, &path, len, map_bytes)?;
         Ok(Pages {
             path,
             file,

@@ -88,6 +88,7 @@ pub use compat::take_short_turns;
 /// For revd's other crates. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::mapping::has_address_space;
     pub use crate::system::{prefetch_line, shares_blocks};
 }
 

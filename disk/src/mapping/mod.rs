@@ -185,6 +185,26 @@ pub fn address_space_limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::As).current
 }
 
+/// Whether this process could map another `bytes` in one piece. Its limit does not tell: the kernel
+/// may have as few as 39 address bits, and other mappings may have taken most of the range.
+#[must_use]
+pub fn has_address_space(bytes: u64) -> bool {
+    let Ok(len) = address_space(bytes) else { return false };
+    if cfg!(miri) {
+        return true;
+    }
+    // Inaccessible pages count as neither committed memory nor data.
+    let flags = libc::MAP_PRIVATE | libc::MAP_ANON;
+    // SAFETY: without `MAP_FIXED`, the kernel chooses addresses that nothing else uses.
+    let start = unsafe { libc::mmap(std::ptr::null_mut(), len, libc::PROT_NONE, flags, -1, 0) };
+    if start == libc::MAP_FAILED {
+        return false;
+    }
+    // SAFETY: this is the range that was just mapped, and nothing refers to it.
+    unsafe { libc::munmap(start, len) };
+    true
+}
+
 fn map(file: &fs::File, len: u64) -> io::Result<MmapRaw> {
     MmapOptions::new().len(address_space(len)?).no_reserve_swap().map_raw_read_only(file)
 }

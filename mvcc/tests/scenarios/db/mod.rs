@@ -1,5 +1,6 @@
 //! Tests of `Db`. Its simulation is in `tests/simulation/db.rs`.
 
+mod address_space;
 mod files;
 mod leases;
 mod reads;
