@@ -212,12 +212,13 @@ impl Compaction {
     pub(crate) fn trimmed(
         &mut self,
         (visited, keys): (u64, u64),
-        records: Vec<RecordPos>,
+        mut records: Vec<RecordPos>,
         next: Option<Bytes>,
     ) {
         let pass = running(&mut self.pass);
         pass.pace.trimmed(visited + records.len() as u64);
         pass.phase = next.map_or(Phase::Scan(None), Phase::Trim);
+        records.sort_unstable();
         for pos in records {
             self.sizes.trim(pos);
             self.spans.add_dead(pos, LISTED_PER_KEY * keys);

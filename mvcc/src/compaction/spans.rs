@@ -170,12 +170,9 @@ impl Spans {
     /// Records that a record has left the index. The spans list up to `listed_max` of them.
     pub(crate) fn add_dead(&mut self, pos: RecordPos, listed_max: u64) {
         assert!(self.gap.is_empty(), "spans cannot be searched during a scan");
-        let has_it = |span: &Span| span.first <= pos && pos <= span.last;
-        if !self.list.get(self.last_found).is_some_and(has_it) {
-            self.last_found = self.list.partition_point(|span| span.last < pos);
-        }
+        self.last_found = self.find(pos);
         // An unreadable leaf may be removed before the index is trimmed.
-        let Some(span) = self.list.get_mut(self.last_found).filter(|span| has_it(span)) else {
+        let Some(span) = self.list.get_mut(self.last_found).filter(|span| span.first <= pos) else {
             return;
         };
         let is_listed = self.dead.listed < listed_max;
@@ -184,6 +181,18 @@ impl Spans {
         span.add_dead(pos);
         span.is_stale = self.has_checksums;
         self.dead.count(span, 1);
+    }
+
+    /// The first span that ends at or after `pos`. It is fast shortly after the last one found.
+    fn find(&self, pos: RecordPos) -> usize {
+        let is_before = |span: &Span| span.last < pos;
+        let hint = self.last_found.saturating_sub(1);
+        let (mut low, mut len) =
+            (if self.list.get(hint).is_some_and(is_before) { hint } else { 0 }, 1);
+        while self.list.get(low + len).is_some_and(is_before) {
+            (low, len) = (low + len, 2 * len);
+        }
+        low + self.list[low..self.list.len().min(low + len)].partition_point(is_before)
     }
 
     pub(super) fn dead_bytes(&self) -> u64 {

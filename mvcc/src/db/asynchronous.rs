@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{BoxError, Db, Error, Pending, Result, Transaction, WriteBatch, copy, transaction};
-use crate::{DeleteRange, Interval, LeaseId, Put};
+use crate::{DeleteRange, Interval, LeaseId};
 
 /// Writing without blocking, on any async runtime or none. Each call queues the write at once, and
 /// it takes effect before that of any later call, blocking or not. Reads see it once it is durable.
@@ -21,8 +21,7 @@ impl Db {
         value: impl AsRef<[u8]>,
         lease: LeaseId,
     ) -> Pending<i64> {
-        let put = Put { lease: lease.0, ..Put::new(copy(key), copy(value)) };
-        self.shared.inbox.submit(put.key.len() + put.value.len(), move |writer| writer.put(put))
+        self.shared.inbox.submit_put(key.as_ref(), value.as_ref(), lease)
     }
 
     /// Like [`Db::delete`].
@@ -46,7 +45,7 @@ impl Db {
     /// Like [`Db::write`].
     pub fn write_async(&self, batch: WriteBatch) -> Pending<i64> {
         let (bytes, writes) = (batch.bytes(), batch.into_writes());
-        self.shared.inbox.submit(bytes, move |writer| writer.write_batch(writes?))
+        self.shared.inbox.submit(bytes, move |writer| writer.write_all(&mut writes?))
     }
 
     /// Like [`Db::transact`], but `body` runs on the store's thread. A panic in it is

@@ -1,5 +1,6 @@
 //! Writes that are collected without the store, and applied together.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::ops::Range;
 
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use super::error::Result;
 use super::writer::check;
 use crate::LeaseId;
+use crate::index::leading;
 use crate::store::KeyWrite;
 
 /// Puts and deletions for [`Db::write`](super::Db::write), which applies them atomically. The last
@@ -64,15 +66,20 @@ impl WriteBatch {
 
     /// The last write of each key, in the order of the keys.
     pub(super) fn into_writes(self) -> Result<Vec<KeyWrite>> {
-        let (bytes, mut writes) = (Bytes::from(self.bytes), self.writes);
-        writes.reverse();
-        writes.sort_by_key(|(key, _)| &bytes[key.clone()]);
-        writes.dedup_by_key(|(key, _)| &bytes[key.clone()]);
-        let write = |(key, end): (Range<usize>, Option<usize>)| {
+        let bytes = Bytes::from(self.bytes);
+        let key = |at: usize| &bytes[self.writes[at].0.clone()];
+        let mut order = Vec::from_iter((0..self.writes.len()).map(|at| (leading(key(at)), at)));
+        order.sort_unstable();
+        for alike in order.chunk_by_mut(|a, b| a.0 == b.0) {
+            alike.sort_unstable_by_key(|(_, at)| (key(*at), Reverse(*at)));
+        }
+        order.dedup_by(|a, b| a.0 == b.0 && key(a.1) == key(b.1));
+        let write = |(_, at): (u64, usize)| {
+            let (key, end) = self.writes[at].clone();
             check(&bytes[key.clone()], &bytes[key.end..end.unwrap_or(key.end)])?;
             Ok((bytes.slice(key.clone()), end.map(|end| (bytes.slice(key.end..end), LeaseId(0)))))
         };
-        writes.into_iter().map(write).collect()
+        order.into_iter().map(write).collect()
     }
 }
 

@@ -7,13 +7,16 @@ use std::task::Waker;
 use std::thread::{self, JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use parking_lot::{Condvar, Mutex};
 
+use super::copy;
 use super::error::{Error, Result};
-use super::pending::Pending;
+use super::pending::{Pending, Slot};
 use super::shared::Shared;
 use super::writer::Writer;
-use crate::LeaseId;
+use crate::index::PREFETCH_KEYS;
+use crate::{LeaseId, Put};
 
 const QUEUE_WRITES_MAX: usize = 1 << 16;
 const QUEUE_BYTES_MAX: usize = 256 << 20;
@@ -25,9 +28,23 @@ const GROUP_BYTES_MAX: usize = 2 << 20;
 /// The delay before a revocation that has failed is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Applies a write, and returns what to do after its commit.
-type Job = Box<dyn FnOnce(&mut Writer) -> Completion + Send>;
-type Completion = Box<dyn FnOnce(Result<()>) -> Option<Waker>>;
+/// Small keys and values share buffers of this size, which saves two allocations per put.
+const BUFFER_BYTES: usize = 32 << 10;
+
+/// An empty queue keeps the memory for this many writes.
+const KEPT_WRITES: usize = 1024;
+
+/// A write. The most frequent one needs no boxes.
+enum Job {
+    Put(Put, Arc<Slot<i64>>),
+    Other(Box<dyn FnOnce(&mut Writer) -> Completion + Send>),
+}
+
+/// What to do after the commit of a write.
+enum Completion {
+    Put(Result<i64>, Arc<Slot<i64>>),
+    Other(Box<dyn FnOnce(Result<()>) -> Option<Waker>>),
+}
 
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -41,6 +58,7 @@ struct State {
     /// The writes, each with its size.
     jobs: VecDeque<(usize, Job)>,
     bytes: usize,
+    buffer: BytesMut,
     /// The TTL and the deadline of each lease that has not expired.
     leases: BTreeMap<LeaseId, (Duration, Instant)>,
     deadlines: BTreeSet<(Instant, LeaseId)>,
@@ -69,17 +87,48 @@ impl Inbox {
         bytes: usize,
         apply: impl FnOnce(&mut Writer) -> Result<T> + Send + 'static,
     ) -> Pending<T> {
+        self.push(bytes, |slot, _| {
+            Job::Other(Box::new(move |writer| {
+                let result = apply(writer);
+                Completion::Other(Box::new(move |committed| slot.fill(committed.and(result))))
+            }))
+        })
+    }
+
+    pub(super) fn submit_put(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Pending<i64> {
+        let (bytes, put) =
+            (key.len() + value.len(), |key, value| Put { lease: lease.0, ..Put::new(key, value) });
+        if bytes > BUFFER_BYTES / 8 {
+            let put = put(copy(key), copy(value));
+            return self.push(bytes, |slot, _| Job::Put(put, slot));
+        }
+        self.push(bytes, |slot, buffer| {
+            if buffer.capacity() < bytes {
+                *buffer = BytesMut::with_capacity(BUFFER_BYTES);
+            }
+            let [key, value] = [key, value].map(|part| {
+                buffer.extend_from_slice(part);
+                buffer.split().freeze()
+            });
+            Job::Put(put(key, value), slot)
+        })
+    }
+
+    fn push<T>(
+        &self,
+        bytes: usize,
+        job: impl FnOnce(Arc<Slot<T>>, &mut BytesMut) -> Job,
+    ) -> Pending<T> {
         let (pending, slot) = Pending::new();
         let mut state = self.state.lock();
         if state.jobs.len() == QUEUE_WRITES_MAX || state.bytes >= QUEUE_BYTES_MAX {
+            // Dropping `job` runs the application's code.
+            drop(state);
             slot.fill(Err(Error::QueueFull));
             return pending;
         }
-        let job = move |writer: &mut Writer| -> Completion {
-            let result = apply(writer);
-            Box::new(move |committed| slot.fill(committed.and(result)))
-        };
-        state.jobs.push_back((bytes, Box::new(job)));
+        let job = job(slot, &mut state.buffer);
+        state.jobs.push_back((bytes, job));
         state.bytes += bytes;
         self.changed.notify_one();
         pending
@@ -179,7 +228,7 @@ impl State {
 
     /// Takes up to `count` jobs, and subtracts their size from `bytes_left`.
     fn take_jobs(&mut self, count: usize, bytes_left: &mut usize) -> Vec<Job> {
-        let mut jobs = Vec::new();
+        let mut jobs = Vec::with_capacity(count.min(self.jobs.len()));
         while jobs.len() < count
             && *bytes_left > 0
             && let Some((bytes, job)) = self.jobs.pop_front()
@@ -187,6 +236,9 @@ impl State {
             (self.bytes, *bytes_left) = (self.bytes - bytes, bytes_left.saturating_sub(bytes));
             jobs.push(job);
             self.taken += 1;
+        }
+        if self.jobs.is_empty() {
+            self.jobs.shrink_to(KEPT_WRITES);
         }
         jobs
     }
@@ -221,7 +273,7 @@ pub(super) fn run(shared: Arc<Shared>) {
                     return Ok(());
                 }
                 shared.inbox.taken.notify_all();
-                completions.extend(jobs.into_iter().map(|job| job(writer)));
+                apply(jobs, writer, &mut completions);
             }
         });
         let mut state = shared.inbox.state.lock();
@@ -240,9 +292,26 @@ pub(super) fn run(shared: Arc<Shared>) {
     last_groups.into_iter().for_each(|(completions, committed)| complete(completions, &committed));
 }
 
+fn apply(jobs: Vec<Job>, writer: &mut Writer, completions: &mut Vec<Completion>) {
+    let mut jobs = jobs.into_iter();
+    while jobs.len() > 0 {
+        writer.store.prefetch_keys(jobs.as_slice().iter().map_while(|job| match job {
+            Job::Put(put, _) => Some(&put.key[..]),
+            Job::Other(_) => None,
+        }));
+        completions.extend(jobs.by_ref().take(PREFETCH_KEYS).map(|job| match job {
+            Job::Put(put, slot) => Completion::Put(writer.put(put), slot),
+            Job::Other(job) => job(writer),
+        }));
+    }
+}
+
 /// A caller with many writes is woken once, and then finds all their results.
 fn complete(completions: Vec<Completion>, committed: &Result<()>) {
-    let fill = |complete: Completion| contain_panic(|| complete(committed.clone()))?;
+    let fill = |completion| match completion {
+        Completion::Put(result, slot) => slot.fill(committed.clone().and(result)),
+        Completion::Other(complete) => contain_panic(|| complete(committed.clone()))?,
+    };
     for waker in Vec::from_iter(completions.into_iter().filter_map(fill)) {
         contain_panic(|| waker.wake());
     }

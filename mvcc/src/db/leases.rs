@@ -49,7 +49,11 @@ impl Writer {
     }
 
     /// Grants leases with the next IDs and these TTLs, and applies writes. Does all or nothing.
-    pub(super) fn write_with_leases(&mut self, writes: Vec<KeyWrite>, ttls: &[i64]) -> Result<()> {
+    pub(super) fn write_with_leases(
+        &mut self,
+        mut writes: Vec<KeyWrite>,
+        ttls: &[i64],
+    ) -> Result<()> {
         let (space, last) = (put_space(&writes), self.progress.last_lease);
         let records = space.records + ttls.len() as u64;
         // Making room commits, so it cannot come between the parts.
@@ -57,7 +61,7 @@ impl Writer {
             self.admit(SpaceEstimate { records, ..space })?;
         }
         let granted = ttls.iter().try_for_each(|ttl| self.grant_next(*ttl));
-        let done = granted.and_then(|()| self.run(|store| store.write_all(writes, space)));
+        let done = granted.and_then(|()| self.run(|store| store.write_all(&mut writes, space)));
         if done.is_err() {
             (last + 1..=self.progress.last_lease).try_for_each(|id| self.revoke(LeaseId(id)))?;
         }

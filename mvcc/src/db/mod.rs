@@ -326,8 +326,8 @@ impl Db {
     /// # Errors
     /// As [`Db::put`]. Nothing is written then.
     pub fn write(&self, batch: WriteBatch) -> Result<i64> {
-        let writes = batch.into_writes()?;
-        self.shared.write_queued(move |writer| writer.write_batch(writes))
+        let mut writes = batch.into_writes()?;
+        self.shared.write_queued(move |writer| writer.write_all(&mut writes))
     }
 
     /// Runs `body` once, on the latest state. If it succeeds, all its writes take effect

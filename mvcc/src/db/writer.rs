@@ -19,7 +19,7 @@ use super::options::Options;
 use super::retention::Limits;
 use crate::record::check_len;
 use crate::request::check_key;
-use crate::store::{KeyWrite, KeyWrites, put_space};
+use crate::store::{KeyWrite, put_space};
 use crate::{
     CheckpointResult, DeleteRange, Fatal, Invalid, LeaseId, Put, Quota, Rejected, Store,
     SweepJobResult,
@@ -94,21 +94,16 @@ impl Writer {
     pub(super) fn put(&mut self, put: Put) -> Result<i64> {
         check(&put.key, &put.value)?;
         self.store.check_put(&put).map_err(|_| Error::LeaseNotFound(LeaseId(put.lease)))?;
-        self.write_all([(put.key, Some((put.value, LeaseId(put.lease))))])
+        self.write_all(&mut [(put.key, Some((put.value, LeaseId(put.lease))))])
     }
 
     pub(super) fn delete(&mut self, delete: &DeleteRange) -> Result<i64> {
         Ok(self.apply(LeaseId(0), |store| store.delete_range(delete))?.deleted)
     }
 
-    pub(super) fn write_batch(&mut self, mut writes: Vec<KeyWrite>) -> Result<i64> {
-        writes.retain(|(key, put)| put.is_some() || self.store.generation(key).is_some());
-        self.write_all(writes)
-    }
-
     /// As [`Store::write_all`], within the quota. Returns the revision.
-    pub(super) fn write_all(&mut self, writes: impl KeyWrites) -> Result<i64> {
-        let space = put_space(writes.as_ref());
+    pub(super) fn write_all(&mut self, writes: &mut [KeyWrite]) -> Result<i64> {
+        let space = put_space(writes);
         if space.records > 0 {
             self.admit(space)?;
         }

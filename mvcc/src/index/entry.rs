@@ -232,6 +232,7 @@ impl Column for Entries {
     fn prefetch(&self) {
         // Two entries share a cache line.
         self.entries.iter().step_by(2).for_each(revd_disk::internal::prefetch_line);
+        self.older.iter().step_by(16).take(8).for_each(revd_disk::internal::prefetch_line);
     }
 
     fn was_live(&self, at: usize, revision: u64) -> bool {

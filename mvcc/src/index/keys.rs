@@ -41,12 +41,21 @@ pub(super) fn common_len(left: &[u8], right: &[u8]) -> usize {
     left.iter().zip(right).take_while(|(l, r)| l == r).count()
 }
 
-/// `left < right`. Often the first bytes decide, which saves a call of `memcmp`.
-#[inline]
-fn is_less(left: &[u8], right: &[u8]) -> bool {
-    match (left.first_chunk(), right.first_chunk()) {
-        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a) < u64::from_be_bytes(*b),
-        _ => left < right,
+/// The first eight bytes as a number, padded with zeros. Where the numbers of two keys differ, they
+/// have the keys' order, which saves a call of `memcmp`.
+#[inline(always)]
+pub(crate) fn leading(key: &[u8]) -> u64 {
+    let len = key.len();
+    if let Some(first) = key.first_chunk() {
+        u64::from_be_bytes(*first)
+    } else if let Some((first, last)) = key.first_chunk().zip(key.last_chunk()) {
+        let [first, last] = [first, last].map(|half| u64::from(u32::from_be_bytes(*half)));
+        first << 32 | last << (64 - 8 * len)
+    } else if len > 0 {
+        let byte = |at: usize| u64::from(key[at]) << (56 - 8 * at);
+        byte(0) | byte(len / 2) | byte(len - 1)
+    } else {
+        0
     }
 }
 
@@ -172,24 +181,31 @@ impl Keys {
 
     /// The number of keys below `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
-        self.partition(|other| is_less(other, key))
+        self.prefetch();
+        self.partition(key, |other| other < key)
     }
 
     /// The number of keys less than or equal to `key`.
     pub(super) fn not_above(&self, key: &[u8]) -> usize {
-        self.partition(|other| !is_less(key, other))
+        self.prefetch();
+        self.not_above_in_cache(key)
     }
 
-    fn partition(&self, is_left: impl Fn(&[u8]) -> bool) -> usize {
-        self.prefetch();
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = (low + high) / 2;
-            if is_left(self.get(middle)) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
+    pub(super) fn not_above_in_cache(&self, key: &[u8]) -> usize {
+        self.partition(key, |other| other <= key)
+    }
+
+    /// `is_left` decides for the keys that start like `key`.
+    #[inline(always)]
+    fn partition(&self, key: &[u8], is_left: impl Fn(&[u8]) -> bool) -> usize {
+        let (mut low, mut len, wanted) = (0, self.len(), leading(key));
+        while len > 0 {
+            let (half, other) = (len / 2, self.get(low + len / 2));
+            let found = leading(other);
+            let is_left = if found == wanted { is_left(other) } else { found < wanted };
+            // The CPU would mispredict a branch half of the time.
+            low = std::hint::select_unpredictable(is_left, low + len - half, low);
+            len = half;
         }
         low
     }
@@ -255,6 +271,14 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_leading_bytes_are_padded_with_zeros() {
+        for len in 0..=9 {
+            let padded = std::array::from_fn(|at| if at < len { at as u8 + 1 } else { 0 });
+            assert_eq!(leading(&Vec::from_iter(1..=len as u8)), u64::from_be_bytes(padded));
+        }
+    }
 
     #[test]
     fn keys_are_inserted_found_removed_split_and_appended() {

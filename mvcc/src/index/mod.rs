@@ -41,7 +41,9 @@ mod memory_tests;
 
 pub(crate) use column::Plain;
 pub(crate) use entry::{Entries, Entry, KeyEntry, TrimResult, Version};
+#[cfg(feature = "db")]
+pub(crate) use keys::leading;
 pub(crate) use load::{IndexBuilder, NewRecord};
-pub(crate) use map::Map;
+pub(crate) use map::{Map, PREFETCH_KEYS};
 pub(crate) use position::{PackedPos, RecordPos, from_class, to_class};
 pub(crate) use recent::RecentChanges;

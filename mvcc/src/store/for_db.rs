@@ -12,18 +12,13 @@ use super::{Outcome, ReplicatedBatch, Store};
 use crate::compaction::{Allowance, Sizes};
 use crate::error::Fatal;
 use crate::events::Change;
-use crate::index::{IndexBuilder, NewRecord, RecentChanges, RecordPos};
+use crate::index::{IndexBuilder, NewRecord, PREFETCH_KEYS, RecentChanges, RecordPos};
 use crate::key_value::LeaseId;
 use crate::record;
 use crate::view::Snapshot;
 
 /// A key, and its new value and lease. `None` deletes it.
 pub(crate) type KeyWrite = (Bytes, Option<(Bytes, LeaseId)>);
-
-/// A vector or an array of writes.
-pub(crate) trait KeyWrites: AsRef<[KeyWrite]> + IntoIterator<Item = KeyWrite> {}
-
-impl<T: AsRef<[KeyWrite]> + IntoIterator<Item = KeyWrite>> KeyWrites for T {}
 
 /// The space for the puts among these writes.
 pub(crate) fn put_space(writes: &[KeyWrite]) -> SpaceEstimate {
@@ -35,16 +30,16 @@ pub(crate) fn put_space(writes: &[KeyWrite]) -> SpaceEstimate {
 }
 
 impl Store {
-    /// Applies valid writes of different keys at one revision. Deleted keys and leases must exist.
-    /// `space` is their [`put_space`].
+    /// Applies valid writes of different keys at one revision. Their leases must exist.
+    /// `space` is their [`put_space`]. It takes the keys and values out of `writes`.
     pub(crate) fn write_all(
         &mut self,
-        writes: impl KeyWrites,
+        writes: &mut [KeyWrite],
         mut space: SpaceEstimate,
     ) -> Result<(), Fatal> {
-        let (count, mut longest) = (writes.as_ref().len(), 0);
+        let (count, mut longest) = (writes.len(), 0);
         let reserve = if space.records > 0 { Reserve::Half } else { Reserve::None };
-        for (key, put) in writes.as_ref() {
+        for (key, put) in &*writes {
             longest = longest.max(key.len() + put.as_ref().map_or(0, |(value, _)| value.len()));
             if put.is_none() {
                 space.add(tombstone_space(key.len()));
@@ -56,15 +51,26 @@ impl Store {
             }
             let mut pending = store.begin();
             store.pending.reserve(count);
-            for (key, put) in writes {
-                match put {
-                    Some((value, lease)) => store.write_put(&mut pending, key, value, lease)?,
-                    None => store.write_tombstone(&mut pending, &key)?,
+            for writes in writes.chunks_mut(PREFETCH_KEYS) {
+                if writes.len() > 1 {
+                    store.prefetch_keys(writes.iter().map(|(key, _)| &key[..]));
+                }
+                for (key, put) in writes.iter_mut().map(std::mem::take) {
+                    match put {
+                        Some((value, lease)) => store.write_put(&mut pending, key, value, lease)?,
+                        None if store.generation(&key).is_none() => {}
+                        None => store.write_tombstone(&mut pending, &key)?,
+                    }
                 }
             }
             store.finish(&pending);
             Ok(())
         })
+    }
+
+    /// Makes the next writes of up to [`PREFETCH_KEYS`] keys faster.
+    pub(crate) fn prefetch_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.keys.lock().prefetch(keys);
     }
 
     /// Like [`Store::save`], but readers and watchers see nothing before the next publish.
@@ -125,7 +131,8 @@ impl Store {
 
     /// The create revision and the version of a key, if it exists.
     pub(crate) fn generation(&self, key: &[u8]) -> Option<(i64, i64)> {
-        let (create, version) = self.keys().get(key).filter(|entry| entry.is_live())?.generation();
+        let keys = self.keys.lock();
+        let (create, version) = keys.get(key).filter(|entry| entry.is_live())?.generation();
         Some((create as i64, version as i64))
     }
 }

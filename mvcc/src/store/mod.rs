@@ -38,7 +38,7 @@ pub use crate::compaction::{SweepJob, SweepJobResult};
 #[cfg(feature = "db")]
 pub(crate) use compact::PINNED_BYTES_MIN;
 #[cfg(feature = "db")]
-pub(crate) use for_db::{KeyWrite, KeyWrites, put_space, read_state};
+pub(crate) use for_db::{KeyWrite, put_space, read_state};
 pub(crate) use lease::{is_lease_row, row as lease_row};
 pub(crate) use open::FILE_NAME;
 pub use open::OpenReport;

@@ -12,12 +12,14 @@
 //! The fan-out of inner nodes is deliberately low. Copying a node increments the reference count of
 //! each child, and in a large map those counts are not in the CPU cache.
 
+mod prefetch;
 mod walk;
 
 use std::sync::Arc;
 
 use super::column::{Column, EntryMut, EntryRef, Weight, insert_tight};
 use super::keys::{Keys, common_len};
+pub(crate) use prefetch::PREFETCH_KEYS;
 
 /// The maximum size of the keys in a leaf with several entries. This keeps copies cheap when keys
 /// are long.
@@ -311,9 +313,13 @@ fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
 impl<C: Column> Inner<C> {
     /// The index of the child for `key`.
     fn position(&self, key: &[u8]) -> usize {
-        // Loads the children into the CPU cache during the search.
-        self.children.iter().step_by(2).for_each(revd_disk::internal::prefetch_line);
+        self.prefetch_children();
         self.separators.not_above(key)
+    }
+
+    fn prefetch_children(&self) {
+        // Two children share a cache line.
+        self.children.iter().step_by(2).for_each(revd_disk::internal::prefetch_line);
     }
 
     /// Adds the right part of child `at`, which was split. Splits this node if it then has too many
