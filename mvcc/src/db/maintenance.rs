@@ -1,7 +1,7 @@
 //! Checkpoints, the steps of compaction, and the preparation of the WAL's files.
 //!
 //! The maintenance thread does this in bounded rounds, and writes wait only for its short steps in
-//! memory. Writers that get ahead of it run steps of compaction too. An idle store has no timer,
+//! memory. Writers that get ahead of it do a part of the work themselves. An idle store has no timer,
 //! unless revisions are waiting to outlive their retention period, or space is waiting to be
 //! returned.
 
@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use super::error::Result;
 use super::shared::Shared;
 use super::space::CHECKPOINTS_TO_FREE;
+use super::writer::Writer;
 use crate::store::PINNED_BYTES_MIN;
 use crate::{Fatal, SweepJob};
 
@@ -23,6 +24,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// A checkpoint is due after this many bytes of changes, or of WAL. They bound a recovery.
 const CHECKPOINT_DIRTY_BYTES: u64 = 4 << 20;
 const CHECKPOINT_WAL_BYTES: u64 = 16 << 20;
+
+/// Writers wait for a checkpoint once it has this many bytes of changes.
+const OVERDUE_BYTES: u64 = 32 << 20;
 
 /// How often an idle store looks whether snapshots still keep space.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +42,8 @@ pub(super) struct Maintenance {
     schedule: Mutex<Schedule>,
     /// Locked during a step of compaction. Taken after `schedule`, and before the writer's lock.
     sweeping: Mutex<()>,
+    /// The same for a checkpoint. It has the bytes that the WAL had written at the last one.
+    checkpointing: Mutex<u64>,
     /// Whether there was a write since the last round began.
     is_due: AtomicBool,
     is_closed: Mutex<bool>,
@@ -46,8 +52,6 @@ pub(super) struct Maintenance {
 
 #[derive(Default)]
 struct Schedule {
-    /// The bytes that the WAL had written at the last checkpoint.
-    logged_bytes: u64,
     /// The checkpoints that are due even without changes.
     checkpoints_due: u32,
     /// When the next revisions outlive their retention period.
@@ -101,10 +105,40 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-/// Runs steps of compaction until they have earned `bytes` of credit, or the store has no debt. So
-/// each write waits in proportion to its own size, however much others have written.
-pub(super) fn pay(shared: &Shared, bytes: u64) -> Result<()> {
-    let mut left = bytes.max(1);
+/// The maintenance that one write has to do, because the thread has not kept up.
+pub(super) struct Debt {
+    sweep_bytes: u64,
+    needs_checkpoint: bool,
+}
+
+impl Debt {
+    /// Runs a write. It owes only for its own bytes, however much others have written.
+    pub(super) fn of<T>(writer: &mut Writer, write: impl FnOnce(&mut Writer) -> T) -> (T, Self) {
+        let (before, result) = (writer.store.sweep_debt(), write(writer));
+        let debt = writer.store.sweep_debt();
+        let sweep_bytes = debt.saturating_sub(before).max(debt.min(1));
+        (result, Self { sweep_bytes, needs_checkpoint: is_checkpoint_overdue(writer) })
+    }
+
+    pub(super) fn pay(self, shared: &Shared) -> Result<()> {
+        if self.sweep_bytes > 0 {
+            earn(shared, self.sweep_bytes)?;
+        }
+        if self.needs_checkpoint {
+            checkpoint(shared, |writer, _| is_checkpoint_overdue(writer))?;
+        }
+        Ok(())
+    }
+}
+
+/// The changes since a checkpoint are also in the WAL, and the next two keep what they replace.
+fn is_checkpoint_overdue(writer: &mut Writer) -> bool {
+    let dirty = writer.store.dirty_bytes();
+    dirty >= CHECKPOINT_DIRTY_BYTES && dirty >= OVERDUE_BYTES.min(writer.share_of_disk() / 16)
+}
+
+/// Runs steps of compaction until they have earned this much credit, or the store has no debt.
+fn earn(shared: &Shared, mut left: u64) -> Result<()> {
     while sweep(shared, |before, debt| {
         left = left.saturating_sub(before.saturating_sub(debt));
         left > 0 && debt > 0
@@ -162,14 +196,11 @@ impl Schedule {
             self.checkpoints_due = self.checkpoints_due.max(1);
         }
         let is_wanted = sweeps < SWEEPS_PER_ROUND && self.checkpoints_due > 0;
-        let logged_bytes = wal.bytes_written().batches;
-        let is_due = is_wanted || logged_bytes - self.logged_bytes >= CHECKPOINT_WAL_BYTES;
-        let first_needed = checkpoint(shared, is_due)?;
-        if let Some(first_needed) = first_needed {
-            self.logged_bytes = logged_bytes;
-            // The entries are released regardless, and `maintain` retries the rest.
-            let _ = wal.release_segments_before(first_needed);
-        }
+        checkpoint(shared, |writer, logged_bytes| {
+            is_wanted
+                || logged_bytes >= CHECKPOINT_WAL_BYTES
+                || writer.store.dirty_bytes() >= CHECKPOINT_DIRTY_BYTES
+        })?;
         self.checkpoints_due -= u32::from(is_wanted);
         Ok(sweeps > 0 || is_wanted)
     }
@@ -190,26 +221,29 @@ fn sweep(shared: &Shared, is_wanted: impl FnOnce(u64, u64) -> bool) -> Result<bo
     Ok(result.is_some())
 }
 
-/// Writes a checkpoint if `is_due`, or if the store has enough changes. Returns the first WAL entry
-/// that is then still needed.
-fn checkpoint(shared: &Shared, is_due: bool) -> Result<Option<u64>> {
-    let slot = shared.between_writes(|writer| {
-        let is_due = is_due || writer.store.dirty_bytes() >= CHECKPOINT_DIRTY_BYTES;
-        Ok(is_due.then(|| Arc::clone(&writer.checkpoint)))
+/// Writes a checkpoint if `is_due` says so. That gets the bytes of the WAL since the last one.
+fn checkpoint(shared: &Shared, is_due: impl FnOnce(&mut Writer, u64) -> bool) -> Result<()> {
+    let (mut logged_before, slot) = (shared.maintenance.checkpointing.lock(), &shared.checkpoint);
+    let begun = shared.between_writes(|writer| {
+        let (logged, metadata) = (writer.wal.bytes_written().batches, writer.progress.encode());
+        if !is_due(writer, logged - *logged_before) {
+            return Ok(None);
+        }
+        *logged_before = logged;
+        Ok(Some((writer.run(|store| store.checkpoint(&metadata))?, slot.lock())))
     })?;
-    let Some(slot) = slot else { return Ok(None) };
-    let (checkpoint, mut result) = shared.between_writes(|writer| {
-        let metadata = writer.progress.encode();
-        Ok((writer.run(|store| store.checkpoint(&metadata))?, slot.lock()))
-    })?;
+    let Some((checkpoint, mut result)) = begun else { return Ok(()) };
     let written = checkpoint.map(|mut checkpoint| {
         checkpoint.keep_cached();
         checkpoint.write().map(|written| *result = Some(written))
     });
     drop(result);
-    shared.between_writes(|writer| {
+    let (wal, first_needed) = shared.between_writes(|writer| {
         writer.run(|_| written.transpose().map_err(Fatal::before_change))?;
         writer.finish_checkpoint();
-        Ok(Some(writer.first_needed()))
-    })
+        Ok((Arc::clone(&writer.wal), writer.first_needed()))
+    })?;
+    // The entries are released regardless, and `maintain` retries the rest.
+    let _ = wal.release_segments_before(first_needed);
+    Ok(())
 }

@@ -16,9 +16,9 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::error::{Error, Result};
 use super::inbox::{self, Inbox};
-use super::maintenance::{self, Maintenance};
+use super::maintenance::{self, Debt, Maintenance};
 use super::options::Options;
-use super::writer::{SweepSlot, Writer};
+use super::writer::{CheckpointSlot, SweepSlot, Writer};
 use crate::{Hub, View};
 
 /// Bounds the time for which the first write of a group waits for later ones.
@@ -41,6 +41,7 @@ pub(super) struct Shared {
     pub(super) hub: Hub,
     pub(super) inbox: Arc<Inbox>,
     pub(super) maintenance: Maintenance,
+    pub(super) checkpoint: CheckpointSlot,
     pub(super) sweep: SweepSlot,
     pub(super) bytes_in_use: AtomicU64,
     pub(super) failure: Arc<OnceLock<Error>>,
@@ -70,6 +71,7 @@ impl Shared {
             hub: writer.store.hub(),
             inbox: Arc::clone(&writer.inbox),
             maintenance: Maintenance::default(),
+            checkpoint: Arc::clone(&writer.checkpoint),
             sweep: Arc::clone(&writer.sweep),
             bytes_in_use: AtomicU64::new(writer.store.bytes_in_use()),
             failure: Arc::clone(&writer.failure),
@@ -97,9 +99,7 @@ impl Shared {
         let mut locked = self.lock();
         self.waiting.fetch_sub(1, Relaxed);
         let (writer, followers) = &mut *locked.guard;
-        let earlier_debt = writer.store.sweep_debt();
-        let result = apply(writer);
-        let debt = writer.store.sweep_debt();
+        let (result, debt) = Debt::of(writer, apply);
         let has_room = followers.as_ref().map_or(0, Arc::strong_count) < GROUP_WRITES_MAX;
         if has_room && writer.has_uncommitted() && self.waiting.load(Relaxed) > 0 {
             let committed = Arc::clone(followers.get_or_insert_default());
@@ -110,9 +110,9 @@ impl Shared {
             drop(locked);
             self.maintenance.wake();
         }
-        if debt > 0 && self.options.maintains_in_background {
+        if self.options.maintains_in_background {
             // The write has succeeded, and the next one reports a failure.
-            let _ = maintenance::pay(self, debt.saturating_sub(earlier_debt));
+            let _ = debt.pay(self);
         }
         result
     }

@@ -39,6 +39,7 @@ pub(super) fn check(key: &[u8], value: &[u8]) -> Result<()> {
     checked.map(drop).map_err(|invalid| Error::Invalid(invalid.to_string()))
 }
 
+pub(super) type CheckpointSlot = Arc<Mutex<Option<CheckpointResult>>>;
 pub(super) type SweepSlot = Arc<Mutex<Option<Result<SweepJobResult, Fatal>>>>;
 
 /// The store and its WAL.
@@ -58,7 +59,7 @@ pub(super) struct Writer {
     entry: Vec<u8>,
     /// Locked while a checkpoint is written in the background, and then holds its result. Taken
     /// after the writer's lock.
-    pub(super) checkpoint: Arc<Mutex<Option<CheckpointResult>>>,
+    pub(super) checkpoint: CheckpointSlot,
     /// The same for a step of compaction.
     pub(super) sweep: SweepSlot,
     /// The error after which the store accepts no more writes.

@@ -359,15 +359,19 @@ impl<'a> EntryRef<'a, Entries> {
 
     /// The records that compaction at `floor` removes, in ascending order.
     pub(crate) fn compacted(self, floor: u64) -> impl Iterator<Item = RecordPos> + use<'a> {
-        let survivor = self.survivor(floor);
-        let all = self.older().iter().chain([self.pos()]);
-        all.take_while(move |pos| pos.main <= floor && Some(*pos) != survivor)
+        let (older, newest, mut at) = (self.older(), self.pos(), 0);
+        let nth = move |at: usize| older.get(at).or_else(|| (at == older.len()).then_some(newest));
+        std::iter::from_fn(move || {
+            let pos = nth(at)?;
+            at += 1;
+            let is_replaced = nth(at).is_some_and(|next| next.main <= floor);
+            (is_replaced || (pos.is_tombstone() && pos.main < floor)).then_some(pos)
+        })
     }
 
     /// True if [`EntryMut::trim`] would remove a record.
     pub(crate) fn has_droppable(self, floor: u64) -> bool {
-        let oldest = self.older().oldest().unwrap_or(self.pos());
-        oldest.main <= floor && self.survivor(floor) != Some(oldest)
+        self.compacted(floor).next().is_some()
     }
 }
 

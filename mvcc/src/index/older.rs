@@ -91,7 +91,7 @@ impl LongHistory {
         }
         let tail = PackedPositions(&self.tail);
         kept.tail = tail.from(tail.partition_point(is_dropped)).0.to_vec();
-        kept.len = kept.older().slices().map(PackedPositions::len).sum();
+        kept.len = kept.older().len();
         kept
     }
 }
@@ -112,8 +112,18 @@ impl<'a> OlderRecords<'a> {
         self.runs.iter().map(|run| PackedPositions(run)).chain([self.tail])
     }
 
-    pub(super) fn oldest(self) -> Option<RecordPos> {
-        self.slices().find_map(PackedPositions::first)
+    pub(super) fn len(self) -> usize {
+        self.slices().map(PackedPositions::len).sum()
+    }
+
+    pub(super) fn get(self, mut at: usize) -> Option<RecordPos> {
+        for run in self.runs.iter().map(|run| PackedPositions(run)) {
+            match at.checked_sub(run.len()) {
+                Some(later) => at = later,
+                None => return run.get(at),
+            }
+        }
+        self.tail.get(at)
     }
 
     /// The newest record at or below `revision`.

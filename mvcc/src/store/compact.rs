@@ -251,11 +251,8 @@ impl Store {
                 Some(next) if left > 0 && trimmed.len() < records_max => from = next,
                 next => break next,
             }
-            self.edit_keys(|keys| {
+            let last = self.edit_keys(|keys| {
                 keys.retain_from(&from, left, |mut entry| {
-                    if !entry.as_ref().has_droppable(floor) {
-                        return true;
-                    }
                     let before = trimmed.len();
                     trimmed.extend(entry.as_ref().compacted(floor).take(records_max - before));
                     left -= 1;
@@ -263,6 +260,9 @@ impl Store {
                     last.is_none_or(|last| entry.remove_up_to(*last, false) == TrimResult::Kept)
                 })
             });
+            if trimmed.len() < records_max {
+                from = [&last[..], &[0]].concat().into();
+            }
             self.is_changed = true;
         };
         let keys = self.keys.lock().weight().live;

@@ -191,22 +191,26 @@ impl<C: Column> Map<C> {
     }
 
     /// Passes `key` and the entries after it in its leaf to `keep`, at most `count`, and removes
-    /// those for which that returns false. It must not add weight.
+    /// those for which that returns false. It must not add weight. Returns the last of these keys.
     pub(crate) fn retain_from(
         &mut self,
         key: &[u8],
         count: usize,
         mut keep: impl FnMut(EntryMut<'_, C>) -> bool,
-    ) {
+    ) -> Vec<u8> {
+        let mut last = Vec::new();
         self.shrink_leaf(key, |leaf| {
             let before = sum(&leaf.entries, leaf.entries.len());
-            for at in (leaf.keys.below(key)..leaf.entries.len()).take(count).rev() {
+            let all = (leaf.keys.below(key)..leaf.entries.len()).take(count).rev();
+            last.extend_from_slice(all.clone().next().map_or(key, |at| leaf.keys.get(at)));
+            for at in all {
                 if !keep(EntryMut { column: &mut leaf.entries, at }) {
                     leaf.remove(at);
                 }
             }
             before - sum(&leaf.entries, leaf.entries.len())
         });
+        last
     }
 
     /// `shrink` gets the leaf of `key`, and returns the weight that it has removed.
