@@ -29,11 +29,12 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
-    pub(crate) const NONE: Self = Self { percent: 0, bytes_min: 0, bytes_max: 0, share_max: 0 };
-
     /// A third of the bytes in use. A sweep writes at most twice what it frees.
     pub(crate) const SMALL: Self =
         Self { percent: 50, bytes_min: 0, bytes_max: u64::MAX, share_max: SHARES / 3 };
+
+    /// Postpones nothing, but slows the writes no more than [`Allowance::SMALL`] does.
+    pub(crate) const NONE: Self = Self { share_max: 0, ..Self::SMALL };
 
     /// For continuous writes. After random overwrites, sweeps write a quarter of what they free.
     #[cfg(feature = "db")]
@@ -47,6 +48,11 @@ impl Allowance {
 
     pub(super) fn bytes(self, needed: Amount) -> u64 {
         (needed.space() * self.percent / 100).max(self.bytes_min).min(self.bytes_max)
+    }
+
+    /// The garbage for which a pass is due.
+    pub(super) fn due_bytes(self, needed: Amount) -> u64 {
+        if self.share_max == 0 { 1 } else { self.bytes(needed).max(1) }
     }
 
     /// Small garbage beside large values takes little of the disk, but much of the index.

@@ -145,7 +145,7 @@ impl Compaction {
     pub(crate) fn has_work(&self) -> bool {
         let needed = self.sizes.needed();
         self.unfinished() > 0
-            || self.garbage_bytes() >= self.allowance.bytes(needed).max(1)
+            || self.garbage_bytes() >= self.allowance.due_bytes(needed)
             || self.sizes.untrimmed().records >= self.allowance.untrimmed_records(needed).max(1)
     }
 

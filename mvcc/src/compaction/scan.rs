@@ -54,6 +54,7 @@ pub(super) struct Progress {
 enum Action {
     Skip,
     Hash,
+    Backfill,
     Sweep,
 }
 
@@ -88,7 +89,7 @@ impl Scan {
     pub(super) fn new(
         spans: &Spans,
         (floor, share, has_complete_lists): (i64, usize, bool),
-        mut progress: Progress,
+        progress: Progress,
         limits: &Options,
     ) -> Self {
         let (mut planned, mut bytes) = (Vec::new(), 0);
@@ -98,8 +99,7 @@ impl Scan {
             } else if span.is_stale || (progress.hash.is_some() && span.last.main as i64 > floor) {
                 Action::Hash
             } else if span.is_unread && progress.backfilled_bytes < BACKFILL_BYTES_MAX {
-                progress.backfilled_bytes += u64::from(span.bytes);
-                Action::Hash
+                Action::Backfill
             } else {
                 Action::Skip
             };
@@ -149,6 +149,9 @@ impl Scan {
                 }
                 _ => Some(self.read(span, *action, is_dead, &pin, &mut done)?),
             };
+            if *action == Action::Backfill {
+                done.progress.backfilled_bytes += u64::from(span.bytes);
+            }
             let left = rest.as_ref().map_or(Some(span), Option::as_ref);
             done.progress.has_passed_postponed |= left.is_some_and(|left| left.dead_bytes > 0);
             done.spans.push(rest);

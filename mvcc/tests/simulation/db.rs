@@ -22,16 +22,27 @@ struct Model {
     leases: Vec<LeaseId>,
     granted: i64,
     compacted: i64,
+    /// Whether the store may have compacted more.
+    is_automatic: bool,
+}
+
+fn manual() -> Options {
+    Options::default().retention(Retention::Manual).background_maintenance(false)
 }
 
 fn open(disk: impl Disk + 'static) -> Result<Db, Error> {
-    let options = Options::default().retention(Retention::Manual).background_maintenance(false);
-    Db::open_with("/db", options.disk(disk))
+    Db::open_with("/db", manual().disk(disk))
+}
+
+/// Commits compact, and writers sweep beside the maintenance thread. The quota makes that frequent.
+fn automatic() -> Options {
+    Options::default().retention(Retention::Revisions(1)).quota(1_800_000)
 }
 
 impl Model {
-    fn new() -> Self {
-        Self { history: vec![Keys::new()], leases: Vec::new(), granted: 0, compacted: 1 }
+    fn new(is_automatic: bool) -> Self {
+        let history = vec![Keys::new()];
+        Self { history, leases: Vec::new(), granted: 0, compacted: 1, is_automatic }
     }
 
     fn revision(&self) -> i64 {
@@ -109,10 +120,12 @@ impl Model {
     /// Whether the store has this history and these leases.
     fn matches(&self, db: &Db) -> Result<bool, Error> {
         let leases = (1..=self.granted + 1).map(LeaseId).filter(|id| db.keep_alive(*id).is_ok());
-        let mut is_same = (db.oldest_revision(), db.revision())
-            == (self.compacted, self.revision())
+        let (oldest, by_retention) = (db.oldest_revision(), self.revision() - 1);
+        let oldest_max = self.compacted.max(if self.is_automatic { by_retention } else { 0 });
+        let mut is_same = (self.compacted..=oldest_max).contains(&oldest)
+            && db.revision() == self.revision()
             && leases.eq(self.leases.iter().copied());
-        for revision in self.compacted..=self.revision() {
+        for revision in oldest..=self.revision() {
             let read = |kv: revd_mvcc::KeyValue| (kv.key.to_vec(), (kv.value.to_vec(), kv.lease));
             is_same = is_same
                 && db
@@ -127,11 +140,13 @@ impl Model {
 }
 
 /// Runs the calls of a seed, with a restart, until one fails with an unknown outcome. Returns the
-/// states that the store may have, and the number of calls that a full disk has rejected.
+/// states that the store may have, and the number of calls that a full disk has rejected. With an
+/// even seed, the store maintains itself.
 fn run(disk: &(impl Disk + Clone + 'static), seed: u64, steps: usize) -> (Vec<Model>, u64) {
-    let (mut model, mut rng, mut rejected) = (Model::new(), Chance::new(seed), 0);
+    let (mut model, mut rng, mut rejected) = (Model::new(seed % 2 == 0), Chance::new(seed), 0);
+    let options = if model.is_automatic { automatic() } else { manual() };
     for _ in 0..2 {
-        let Ok(db) = open(disk.clone()) else { break };
+        let Ok(db) = Db::open_with("/db", options.clone().disk(disk.clone())) else { break };
         for _ in 0..steps / 2 {
             let mut next = model.clone();
             match next.step(&db, &mut rng) {
@@ -162,7 +177,7 @@ fn fail_each_operation(failure: Failure, seed: u64) -> Totals {
         totals.rejected += rejected;
         assert!(failure == Failure::PowerCut || states.len() == 1, "a full disk is no failure");
         disk.crash(moment);
-        if states[0] == Model::new() {
+        if states[0] == Model::new(states[0].is_automatic) {
             // The disk may have been too full to create the store.
             disk.heal();
         }
@@ -181,7 +196,7 @@ fn fail_each_operation(failure: Failure, seed: u64) -> Totals {
 }
 
 fn check(failure: Failure) -> Totals {
-    let seeds = Seeds::wanted(20 / revd_sim::sample(20));
+    let seeds = Seeds::wanted(40 / revd_sim::sample(20));
     let totals = runs::each(seeds, |seed| fail_each_operation(failure, seed)).totals;
     println!("{totals}");
     totals

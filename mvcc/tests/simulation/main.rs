@@ -7,6 +7,8 @@ mod ageing;
 #[cfg(feature = "db")]
 mod db;
 #[cfg(feature = "db")]
+mod db_ageing;
+#[cfg(feature = "db")]
 mod db_threads;
 mod growth;
 mod index;

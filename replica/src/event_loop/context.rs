@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use revd_raft::{NodeId, RaftInput, Role, RoleChange};
 
 use super::checkpoints::CheckpointSchedule;
+use super::sweeps::WriteCredit;
 use super::{Config, Event, Host, Shared, State};
 use crate::health::Monitor;
 use crate::journal::Journal;
@@ -28,6 +29,7 @@ pub struct Context<H: Host> {
     pub(super) now: Now,
     /// Any part may need a checkpoint sooner.
     pub(super) checkpoints: CheckpointSchedule,
+    pub(super) write_credit: WriteCredit,
 }
 
 impl<H: Host> Context<H> {

@@ -127,6 +127,7 @@ impl<H: Host> EventLoop<H> {
             cx: Context {
                 journal: config.journal.then(|| machine.enable_journal()).transpose()?,
                 checkpoints: checkpoints::CheckpointSchedule::new(now),
+                write_credit: sweeps::WriteCredit::default(),
                 id: consensus.status().id,
                 consensus: Lendable::new(consensus),
                 role: RoleChange::default(),

@@ -2,7 +2,8 @@
 //!
 //! The job thread runs each step, and the core thread only plans it and applies its result. A pause
 //! after each step leaves most of the time of both to requests. There is none while the writes are
-//! ahead of the sweeps, or space is short.
+//! ahead of the sweeps, or space is short. If they get far ahead regardless, this member proposes
+//! only as many bytes as the steps earn.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -29,6 +30,23 @@ const FAILED_STEP_DELAY: Duration = Duration::from_secs(10);
 
 /// The longest pause that an operator can configure.
 const CONFIGURED_PAUSE_MAX: Duration = Duration::from_secs(86_400);
+
+/// From this [debt](revd_mvcc::Store::sweep_debt) on, writes wait for the steps.
+const DEBT_BYTES_MAX: u64 = 16 << 20;
+
+/// The bytes that this member may propose before the running step ends, if they are limited.
+#[derive(Debug, Default)]
+pub(super) struct WriteCredit(Option<i64>);
+
+impl WriteCredit {
+    /// Returns whether a write of this cost may be proposed. It must not pass one that waits.
+    pub(super) fn take(&mut self, cost: u64, is_first: bool) -> bool {
+        let Some(credit) = self.0.as_mut().filter(|_| cost > 0) else { return true };
+        let is_allowed = is_first && *credit > 0;
+        *credit -= if is_allowed { cost as i64 } else { 0 };
+        is_allowed
+    }
+}
 
 pub(super) struct Sweeps<C: Calls> {
     /// When the current compaction started.
@@ -75,6 +93,14 @@ impl<C: Calls> Sweeps<C> {
         is_damaged: bool,
         cx: &mut Context<impl Host>,
     ) -> Result<(), Fatal> {
+        self.start_step(is_damaged, cx)?;
+        // Steps that fail or cannot start must not stop the writes.
+        let is_limited = self.step.is_some() && cx.machine.store().sweep_debt() > DEBT_BYTES_MAX;
+        cx.write_credit.0 = is_limited.then_some(cx.write_credit.0.unwrap_or(0));
+        Ok(())
+    }
+
+    fn start_step(&mut self, is_damaged: bool, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
         let has_space = cx.host.volumes().is_ample() && !is_short_of_space(cx);
         cx.machine.store.postpone_sweeps(has_space && !is_damaged && self.waiters.is_empty());
         let is_compacting = cx.machine.is_compacting();
@@ -108,7 +134,10 @@ impl<C: Calls> Sweeps<C> {
     ) -> Result<(), Fatal> {
         let (removed, bytes_read) = (done.removed(), done.bytes_read());
         let (start, finished) = (cx.host.now(), cx.machine.store().finished_compaction());
+        let debt = cx.machine.store().sweep_debt();
         cx.machine.done(TreeDone::Swept(done))?;
+        let earned = debt.saturating_sub(cx.machine.store().sweep_debt());
+        cx.write_credit.0 = cx.write_credit.0.map(|credit| credit.min(0) + earned as i64);
         let (end, (planned_at, planning)) =
             (cx.host.now(), self.step.take().expect("a step was running"));
         let core_time = planning + (end - start);

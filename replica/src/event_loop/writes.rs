@@ -13,7 +13,7 @@ pub(super) struct Writes<C: Calls> {
     /// The writes that Raft has. Their number is bounded by [`QUEUE_LEN_MAX`] per iteration, and by
     /// Raft's limit on uncommitted bytes.
     pub(super) proposed: Proposals<PendingCall<C>>,
-    /// The writes that wait for a leader, for space, or for an earlier membership change.
+    /// The writes that wait for a leader, for space, for sweeps, or for an earlier membership change.
     queued: Vec<Proposal<C>>,
 }
 
@@ -32,7 +32,7 @@ impl<C: Calls> Writes<C> {
         cx: &mut Context<impl Host>,
     ) -> Result<(), Fatal> {
         let demand = proposal.decoded.command.demand();
-        if !can_propose(cx) {
+        if !(can_propose(cx) && cx.write_credit.take(demand.cost, !self.has_queued())) {
             self.queue(proposal);
         } else if let Err(error) = check_change(&proposal.decoded.command, cx) {
             proposal.reject(error);

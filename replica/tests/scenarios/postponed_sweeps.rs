@@ -1,4 +1,5 @@
-//! Tests that the compacted records which a member leaves on its disk do not affect its clients.
+//! Tests that the compacted records which a member leaves on its disk do not affect its clients,
+//! and that they stay bounded however fast those write.
 
 use std::time::Duration;
 
@@ -46,4 +47,34 @@ fn a_defragmentation_removes_them_without_pauses() {
     member.settle().unwrap();
     assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
     assert_eq!(member.machine.store().postponed_bytes(), 0);
+}
+
+/// 32 clients overwrite 10 MB, and compact after each 40 MB. In the time of one write from each,
+/// the job thread runs one job of each kind.
+#[test]
+fn clients_that_never_pause_cannot_outrun_the_sweeps() {
+    let config = Config { quota: None, compaction_pause: Duration::from_secs(1), ..config() };
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
+    let (mut calls, mut written, mut most) = (Vec::new(), 0, 0);
+    while written < 4_000 {
+        while calls.len() < 32 {
+            written += 1;
+            calls.push(member.submit(&Caller::Anonymous, put(written % 100, 100_000)));
+            if written % 400 == 0 {
+                let revision = member.machine.store().revision().0;
+                let compact = RaftCommand::Compact { revision, physical: false };
+                calls.push(member.submit(&Caller::Anonymous, compact));
+            }
+        }
+        member.iterate(false).unwrap();
+        member.write();
+        (0..member.host.jobs.len()).for_each(|_| member.work(0));
+        calls.retain(|call| match member.host.calls.take_response(*call) {
+            Some(Response::Applied(Ok(_), _)) => false,
+            None => true,
+            Some(other) => panic!("{other:?}"),
+        });
+        most = most.max(member.machine.store().bytes_in_use());
+    }
+    assert!(most < 130_000_000, "{most}");
 }

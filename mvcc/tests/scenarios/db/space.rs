@@ -278,3 +278,27 @@ fn writes_of_all_sizes_that_a_full_disk_rejects_leave_the_history_alone() {
     }
     assert!(rejected > 100 && lost == 0, "{lost} of {rejected}");
 }
+
+#[test]
+fn the_keys_of_a_large_deletion_count_as_history() {
+    let options = Options::default().retention(Retention::Bytes(100_000));
+    let db = open(&Sim::new(1), options.background_maintenance(false));
+    db.transact(|txn| Ok((0..20_000).try_for_each(|n| txn.put(format!("{n:0100}"), ""))?)).unwrap();
+    db.delete_prefix("0").unwrap();
+    db.maintain().unwrap();
+    assert_eq!(db.oldest_revision(), 3);
+    db.put("key", "").unwrap();
+    db.maintain().unwrap();
+    assert!(db.bytes_in_use() < 100_000, "{}", db.bytes_in_use());
+}
+
+#[test]
+fn by_default_a_watcher_can_read_a_large_deletion_after_later_writes() {
+    let db = open(&Sim::new(1), Options::default());
+    db.transact(|txn| Ok((0..200_000_u32).try_for_each(|n| txn.put(n.to_be_bytes(), ""))?))
+        .unwrap();
+    db.delete_range(..).unwrap();
+    (0..100).for_each(|_| _ = db.put("key", "").unwrap());
+    db.maintain().unwrap();
+    assert_eq!(db.oldest_revision(), 1);
+}
