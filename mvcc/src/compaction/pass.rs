@@ -14,7 +14,7 @@ use super::{Spans, Step};
 use crate::index::RecordPos;
 use crate::key_value::KeyValueRef;
 use crate::options::Options;
-use crate::view::{COMPACTION_HASHES_MAX, KvHash};
+use crate::view::{COMPACTION_HASHES_MAX, KvHash, View};
 
 /// The spans list up to this many dead records per key. Beyond that, lookups in the index are
 /// cheap, and the lists would take more memory than it does.
@@ -70,7 +70,8 @@ pub(crate) struct Compaction {
 impl Compaction {
     /// The state after opening. The rebuilt index has no compacted records, but the file may. Their
     /// pass has no hash, because some may be gone.
-    pub(crate) fn resume(floor: i64, finished: i64, spans: Spans, sizes: Sizes) -> Self {
+    pub(crate) fn resume(floor: i64, finished: i64, mut spans: Spans, sizes: Sizes) -> Self {
+        spans.close();
         let is_unfinished = floor > finished || spans.dead_bytes() > 0;
         let request = Request { floor, previous: None, is_complete: false };
         Self {
@@ -102,6 +103,8 @@ impl Compaction {
             // Revision 0 has no hash, because it means the newest revision in a `HashKV` request.
             let previous = (floor > 0).then_some(self.floor);
             self.waiting.push_back(Request { floor, previous, is_complete: false });
+            // So its pass can start as soon as the floor is published.
+            self.spans.close();
         }
         self.floor = floor;
         self.sizes.compact(floor);
@@ -158,11 +161,15 @@ impl Compaction {
         }
     }
 
-    /// Starts a pass if one is due, and readers have its floor: no read may need what it removes.
-    pub(crate) fn start_pass(&mut self, published_floor: i64, has_unpublished: bool) {
+    /// Starts a pass if one is due. Its floor must be published, so that no read needs what it
+    /// removes. So must the records of its spans, which the scan replaces by what it can read.
+    pub(crate) fn start_pass(&mut self, published: &View, has_unpublished: bool) {
         let unrequested = Request { floor: self.floor, previous: None, is_complete: false };
         let request = self.waiting.front().copied().unwrap_or(unrequested);
-        if self.pass.is_some() || !self.has_work() || request.floor > published_floor {
+        let last_revision = self.spans.last_revision(request.floor);
+        let is_published =
+            request.floor <= published.compacted() && last_revision <= published.revision().0;
+        if !(self.has_work() && is_published) {
             return;
         }
         let (needed, untrimmed) = (self.sizes.needed(), self.sizes.untrimmed());

@@ -213,6 +213,12 @@ impl Spans {
         self.dead.by_share.iter().position(is_too_much).unwrap_or(SHARES)
     }
 
+    /// The last revision in the spans that start at or below `floor`, while no scan runs.
+    pub(super) fn last_revision(&self, floor: i64) -> i64 {
+        let count = self.list.partition_point(|span| span.first.main as i64 <= floor);
+        self.list[..count].last().map_or(0, |span| span.last.main as i64)
+    }
+
     /// The next spans to scan: those that start at or below `floor`.
     pub(super) fn unscanned(&self, floor: i64) -> &[Span] {
         let rest = &self.list[self.gap.end..];

@@ -166,7 +166,9 @@ impl Store {
     }
 
     fn plan_pass(&mut self) -> Option<Step> {
-        self.compaction.start_pass(self.view.compacted(), self.is_changed);
+        if self.compaction.phase().is_none() {
+            self.compaction.start_pass(&self.view, self.is_changed);
+        }
         self.compaction.plan(&self.options)
     }
 
