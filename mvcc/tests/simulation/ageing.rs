@@ -206,7 +206,9 @@ fn start(seed: u64) -> (Run, Shape, u64) {
 fn age(seed: u64) -> u64 {
     let (mut run, shape, keys) = start(seed);
     let sizes = run.sizes;
-    let (rounds, mut readers) = (60 * PERIOD / revd_sim::sample(10), Vec::new());
+    // A mass deletion sets the costs of its whole period, so each third needs several of them.
+    let sample = revd_sim::sample(if matches!(shape, Shape::MassDeletion) { 4 } else { 10 });
+    let (rounds, mut readers) = (60 * PERIOD / sample, Vec::new());
     let mut series = BTreeMap::<&str, Vec<u64>>::new();
     let mut record = |name, share| {
         assert!(share <= 1_000, "SEED={seed} {shape:?}: {name} is {share}/1000 of its bound");
