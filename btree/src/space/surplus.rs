@@ -21,7 +21,8 @@ impl Allocator {
             || self.free.preallocated().blocks() + freed >= self.kept() + BLOCKS_MIN;
         // A full disk may reject every change, so nothing else would cause that checkpoint.
         (freed >= BLOCKS_MIN && (self.free.denial.is_some() || can_punch && is_surplus))
-            || can_punch && (self.next_surplus(BLOCKS_MIN).is_some() || self.has_unknown_surplus())
+            || can_punch
+                && (self.next_surplus(BLOCKS_MIN).is_some() || self.has_unknown_surplus(BLOCKS_MIN))
     }
 
     /// Takes the runs for the new checkpoint to punch.
@@ -36,7 +37,8 @@ impl Allocator {
             runs.push(run);
         }
         // The other half takes the changes that arrive during the checkpoint.
-        let mut left = if self.has_unknown_surplus() { self.free.all().blocks() / 2 } else { 0 };
+        let has_unknown = self.has_unknown_surplus(BLOCKS_MIN / 2);
+        let mut left = if has_unknown { self.free.all().blocks() / 2 } else { 0 };
         while runs.len() < RUNS_MAX
             && left > 0
             && let Some(run) = self.free.unknown().longest().map(|run| run.last(left))
@@ -69,14 +71,14 @@ impl Allocator {
         have.best_fit(1).filter(|run| excess >= blocks_min.max(run.blocks.into()))
     }
 
-    /// Whether the file takes much more disk space than is accounted for. The reserve comes first,
+    /// Whether the file takes `blocks_min` more than is accounted for. The reserve comes first,
     /// because a full disk has no other space for it.
-    fn has_unknown_surplus(&mut self) -> bool {
+    fn has_unknown_surplus(&mut self, blocks_min: u64) -> bool {
         let allowed = self.kept() + self.kept_in_short_runs();
         let taken = u64::from(self.pages.blocks()) - self.free.all().blocks();
         let known = taken + allowed.max(self.free.preallocated().blocks());
-        let bytes_max = (known + BLOCKS_MIN) * BLOCK_BYTES as u64;
-        self.free.unknown().blocks() >= BLOCKS_MIN
+        let bytes_max = (known + blocks_min) * BLOCK_BYTES as u64;
+        self.free.unknown().blocks() >= blocks_min
             && self.pages.file.allocated().is_ok_and(|bytes| bytes > bytes_max)
             && self.admit(0, (0, 0), Reserve::Whole).is_ok()
     }
