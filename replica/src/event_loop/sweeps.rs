@@ -1,9 +1,9 @@
 //! Paces the removal of compacted records, and responds to the calls that wait for it.
 //!
 //! The job thread runs each step, and the core thread only plans it and applies its result. A pause
-//! after each step leaves most of the time of both to requests. There is none while the writes are
-//! ahead of the sweeps, or space is short. If they get far ahead regardless, this member proposes
-//! only as many bytes as the steps earn.
+//! after each step leaves most of the time of both to requests. The pause shrinks when compactions
+//! queue up. There is none while space is short, or while the writes are ahead of the steps. If
+//! they get far ahead regardless, this member proposes only as many bytes as the steps earn.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -84,7 +84,8 @@ impl<C: Calls> Sweeps<C> {
         let is_behind = cx.machine.store().sweep_debt() > 0;
         // Defragmentation jobs often have the default timeout of 5 s.
         let is_urgent = is_behind || is_short_of_space(cx) || self.is_defragmenting();
-        let end = |(since, pause)| if is_urgent { since } else { since + pause };
+        let unfinished = cx.machine.store().unfinished_compactions();
+        let end = |(since, pause)| since + shorten(pause, unfinished, is_urgent);
         self.retry_at.or(self.pause.map(end))
     }
 
@@ -222,6 +223,14 @@ fn pause_after(step_time: Duration, core_time: Duration, configured: Duration) -
     (step_time * PAUSE_PER_STEP_TIME).max(core_time * PAUSE_PER_CORE_TIME).min(PAUSE_MAX)
 }
 
+/// Each compaction that waits for the running one divides the pause by four.
+fn shorten(pause: Duration, unfinished: usize, is_urgent: bool) -> Duration {
+    match is_urgent {
+        true => Duration::ZERO,
+        false => pause / 4_u32.saturating_pow(unfinished.saturating_sub(1) as u32),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,5 +244,13 @@ mod tests {
         assert_eq!(pause_after(ms(50), ms(1), ms(1)), ms(1));
         assert_eq!(pause_after(ms(2), ms(1), ms(5_000)), ms(5_000));
         assert_eq!(pause_after(ms(2), ms(1), Duration::MAX), CONFIGURED_PAUSE_MAX);
+    }
+
+    #[test]
+    fn a_backlog_or_a_lack_of_space_shortens_the_pause() {
+        let pause = Duration::from_millis(64);
+        let millis = [0, 1, 2, 3, 11].map(|count| shorten(pause, count, false).as_millis());
+        assert_eq!(millis, [64, 64, 16, 4, 0]);
+        assert_eq!(shorten(pause, 1, true), Duration::ZERO);
     }
 }
