@@ -66,6 +66,7 @@ fn clients_that_never_pause_cannot_outrun_the_sweeps() {
                 calls.push(member.submit(&Caller::Anonymous, compact));
             }
         }
+        member.host.now = member.host.now + Duration::from_millis(10);
         member.iterate(false).unwrap();
         member.write();
         (0..member.host.jobs.len()).for_each(|_| member.work(0));
@@ -76,5 +77,6 @@ fn clients_that_never_pause_cannot_outrun_the_sweeps() {
         });
         most = most.max(member.machine.store().bytes_in_use());
     }
+    println!("at most {most} bytes in use");
     assert!(most < 130_000_000, "{most}");
 }
