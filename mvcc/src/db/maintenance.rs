@@ -143,6 +143,8 @@ fn earn(shared: &Shared, mut left: u64) -> Result<()> {
         left = left.saturating_sub(before.saturating_sub(debt));
         left > 0 && debt > 0
     })? {}
+    // The thread frees the space.
+    shared.maintenance.wake();
     Ok(())
 }
 
@@ -175,6 +177,9 @@ impl Schedule {
             writer.limits.is_busy = self.idle_at.is_some() && spare_max > 0;
             writer.apply_limits(writer.store.revision().0)?;
             self.next_expiry = writer.limits.next_expiry;
+            if std::mem::take(&mut writer.has_swept) {
+                self.checkpoints_due = CHECKPOINTS_TO_FREE;
+            }
             let store = &mut writer.store;
             // On a full disk, compaction continues only after a checkpoint.
             let may_wait = store.is_compacting() && store.dirty_bytes() > 0;
@@ -189,12 +194,8 @@ impl Schedule {
             sweeps += 1;
             prepare_wal();
         }
+        self.checkpoints_due = self.checkpoints_due.max(has_surplus.into());
         // While sweeps continue, the bytes that they have rewritten make checkpoints due.
-        if sweeps > 0 {
-            self.checkpoints_due = CHECKPOINTS_TO_FREE;
-        } else if has_surplus {
-            self.checkpoints_due = self.checkpoints_due.max(1);
-        }
         let is_wanted = sweeps < SWEEPS_PER_ROUND && self.checkpoints_due > 0;
         checkpoint(shared, |writer, logged_bytes| {
             is_wanted

@@ -98,6 +98,7 @@ impl Writer {
     /// writes must be committed.
     pub(super) fn finish_sweep(&mut self) -> Result<bool> {
         let Some(done) = self.sweep.lock().take() else { return Ok(false) };
+        self.has_swept = true;
         self.run(|store| store.apply_sweep(done?).map(|()| store.publish())).map(|()| true)
     }
 }

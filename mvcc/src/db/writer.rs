@@ -62,6 +62,8 @@ pub(super) struct Writer {
     pub(super) checkpoint: CheckpointSlot,
     /// The same for a step of compaction.
     pub(super) sweep: SweepSlot,
+    /// Whether any thread has applied such a step since the last round of maintenance.
+    pub(super) has_swept: bool,
     /// The error after which the store accepts no more writes.
     pub(super) failure: Arc<OnceLock<Error>>,
 }
@@ -88,6 +90,7 @@ impl Writer {
             entry: Vec::new(),
             checkpoint: Arc::default(),
             sweep: Arc::default(),
+            has_swept: false,
             failure: Arc::default(),
         }
     }
@@ -177,11 +180,12 @@ impl Writer {
         if !self.has_uncommitted() {
             return Ok(());
         }
-        self.failure.get().cloned().map_or(Ok(()), Err)?;
         if let Some(first) = self.store.unpublished().first().filter(|_| self.limits.is_automatic) {
-            // Watchers have not seen the revisions of this group yet.
-            self.apply_limits(first.kv.mod_revision - 1).map_err(|error| self.fail(error))?;
+            // Watchers have not seen the revisions of this group yet. Unless the store has failed,
+            // the next commit tries again.
+            let _ = self.apply_limits(first.kv.mod_revision - 1);
         }
+        self.failure.get().cloned().map_or(Ok(()), Err)?;
         self.progress.groups += 1;
         let durable = self.log().and_then(|is_logged| if is_logged { Ok(()) } else { self.save() });
         durable.map_err(|error| self.fail(error))?;

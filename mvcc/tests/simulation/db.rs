@@ -143,7 +143,8 @@ impl Model {
 /// states that the store may have, and the number of calls that a full disk has rejected. With an
 /// even seed, the store maintains itself.
 fn run(disk: &(impl Disk + Clone + 'static), seed: u64, steps: usize) -> (Vec<Model>, u64) {
-    let (mut model, mut rng, mut rejected) = (Model::new(seed % 2 == 0), Chance::new(seed), 0);
+    let (mut model, mut rng, mut rejected) =
+        (Model::new(seed.is_multiple_of(2)), Chance::new(seed), 0);
     let options = if model.is_automatic { automatic() } else { manual() };
     for _ in 0..2 {
         let Ok(db) = Db::open_with("/db", options.clone().disk(disk.clone())) else { break };

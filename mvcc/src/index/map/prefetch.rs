@@ -14,7 +14,7 @@ use super::{Map, Node};
 pub(crate) const PREFETCH_KEYS: usize = 16;
 
 /// A smaller map is in the cache anyway.
-const ENTRIES_MIN: u64 = if cfg!(test) { 0 } else { 50_000 };
+const ENTRIES_MIN: u64 = 50_000;
 
 impl<C: Column> Map<C> {
     /// Prepares lookups or changes of the first [`PREFETCH_KEYS`] of `keys`.
