@@ -44,6 +44,8 @@ pub(crate) use entry::{Entries, Entry, KeyEntry, TrimResult, Version};
 #[cfg(feature = "db")]
 pub(crate) use keys::leading;
 pub(crate) use load::{IndexBuilder, NewRecord};
-pub(crate) use map::{Map, PREFETCH_KEYS};
+pub(crate) use map::Map;
+#[cfg(feature = "db")]
+pub(crate) use map::PREFETCH_KEYS;
 pub(crate) use position::{PackedPos, RecordPos, from_class, to_class};
 pub(crate) use recent::RecentChanges;
