@@ -1,8 +1,8 @@
 //! Checkpoints, the steps of compaction, and the preparation of the WAL's files.
 //!
 //! The maintenance thread does this in bounded rounds, and writes wait only for its short steps in
-//! memory. Writers that get ahead of it do a part of the work themselves. An idle store has no timer,
-//! unless revisions are waiting to outlive their retention period, or space is waiting to be
+//! memory. Writers that get ahead of it do a part of the work themselves. An idle store has no
+//! timer, unless revisions are waiting to outlive their retention period, or space is waiting to be
 //! returned.
 
 use std::sync::Arc;

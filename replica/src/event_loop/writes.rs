@@ -13,7 +13,7 @@ pub(super) struct Writes<C: Calls> {
     /// The writes that Raft has. Their number is bounded by [`QUEUE_LEN_MAX`] per iteration, and by
     /// Raft's limit on uncommitted bytes.
     pub(super) proposed: Proposals<PendingCall<C>>,
-    /// The writes that wait for a leader, for space, for sweeps, or for an earlier membership change.
+    /// The writes that wait for a leader, space, sweeps, or an earlier membership change.
     queued: Vec<Proposal<C>>,
 }
 
