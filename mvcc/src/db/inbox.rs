@@ -62,6 +62,8 @@ struct State {
     /// The TTL and the deadline of each lease that has not expired.
     leases: BTreeMap<LeaseId, (Duration, Instant)>,
     deadlines: BTreeSet<(Instant, LeaseId)>,
+    /// The next group may revoke this many more leases, so that grants cannot outrun expiry.
+    recent_grants: usize,
     /// The number of writes that have ever left `jobs`.
     taken: u64,
     thread: Option<ThreadId>,
@@ -141,7 +143,9 @@ impl Inbox {
 
     /// Makes a lease known whose grant is not committed yet. Its timer starts with the commit.
     pub(super) fn add_lease(&self, id: LeaseId, ttl: Duration) {
-        self.state.lock().suspend(id, ttl);
+        let mut state = self.state.lock();
+        state.suspend(id, ttl);
+        state.recent_grants += 1;
     }
 
     /// Keeps a lease from expiring while its renewal waits for other writes.
@@ -245,7 +249,8 @@ impl State {
 
     fn take_expired(&mut self) -> Vec<LeaseId> {
         let (mut expired, now) = (Vec::new(), Instant::now());
-        while expired.len() < GROUP_WRITES_MAX
+        let count_max = GROUP_WRITES_MAX + std::mem::take(&mut self.recent_grants);
+        while expired.len() < count_max
             && let Some(&(deadline, id)) = self.deadlines.first()
             && deadline <= now
         {
@@ -321,4 +326,18 @@ fn complete(completions: Vec<Completion>, committed: &Result<()>) {
 /// on which all later writes depend.
 fn contain_panic<T>(call: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(call)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_revokes_more_leases_than_were_granted_since_the_last_one() {
+        let (inbox, ttl) = (Inbox::default(), Duration::from_secs(1));
+        (1..=10_000).for_each(|id| inbox.start_lease(LeaseId(id), ttl, Duration::ZERO));
+        (10_001..=14_000).for_each(|id| inbox.add_lease(LeaseId(id), ttl));
+        let groups = [(); 2].map(|()| inbox.wait().unwrap().len());
+        assert_eq!(groups, [4_000 + GROUP_WRITES_MAX, GROUP_WRITES_MAX]);
+    }
 }
