@@ -85,7 +85,11 @@ impl<C: Calls> Sweeps<C> {
         // Defragmentation jobs often have the default timeout of 5 s.
         let is_urgent = is_behind || is_short_of_space(cx) || self.is_defragmenting();
         let unfinished = cx.machine.store().unfinished_compactions();
-        let end = |(since, pause)| since + shorten(pause, unfinished, is_urgent);
+        let end = |(since, pause)| match shorten(pause, unfinished, is_urgent) {
+            // The last step has ended after `cx.now`. The next one starts in the same iteration.
+            Duration::ZERO => cx.now,
+            pause => since + pause,
+        };
         self.retry_at.or(self.pause.map(end))
     }
 
@@ -96,7 +100,8 @@ impl<C: Calls> Sweeps<C> {
     ) -> Result<(), Fatal> {
         self.start_step(is_damaged, cx)?;
         // Steps that fail or cannot start must not stop the writes.
-        let is_limited = self.step.is_some() && cx.machine.store().sweep_debt() > DEBT_BYTES_MAX;
+        let is_limited =
+            self.retry_at.is_none() && cx.machine.store().sweep_debt() > DEBT_BYTES_MAX;
         cx.write_credit.0 = is_limited.then_some(cx.write_credit.0.unwrap_or(0));
         Ok(())
     }

@@ -55,6 +55,7 @@ fn a_defragmentation_removes_them_without_pauses() {
 fn clients_that_never_pause_cannot_outrun_the_sweeps() {
     let config = Config { quota: None, compaction_pause: Duration::from_secs(1), ..config() };
     let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
+    member.host.drift.set(Some(0));
     let (mut calls, mut written, mut most) = (Vec::new(), 0, 0);
     while written < 4_000 {
         while calls.len() < 32 {

@@ -48,6 +48,8 @@ pub(crate) struct Outbox {
 pub(crate) struct TestHost {
     // The test sets these.
     pub(crate) now: Now,
+    /// If set, the nanoseconds to add to `now`. Each reading adds one, as a real clock advances.
+    pub(crate) drift: Cell<Option<u64>>,
     pub(crate) moment: Moment,
     pub(crate) volumes: Volumes,
     /// The peers from which, and to which, no stream is open.
@@ -79,6 +81,7 @@ impl TestHost {
     pub(super) fn new(config: &Config, consensus: &Consensus, now: Now) -> Self {
         Self {
             now,
+            drift: Cell::new(None),
             moment: Moment::default(),
             volumes: Volumes::UNKNOWN,
             closed_from: [consensus.status().id].into(),
@@ -122,7 +125,8 @@ impl Host for TestHost {
     type Calls = Calls;
 
     fn now(&self) -> Now {
-        self.now
+        self.drift.set(self.drift.get().map(|nanos| nanos + 1));
+        Now(self.now.0 + self.drift.get().unwrap_or(0))
     }
 
     fn wall_clock(&self) -> Moment {
