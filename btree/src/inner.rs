@@ -96,6 +96,7 @@ pub(crate) struct DiskInner<'a> {
 }
 
 impl<'a> DiskInner<'a> {
+    #[inline]
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let count = usize::from(u16_at(bytes, 2)?);
         let level = *bytes.get(1)?;
@@ -106,16 +107,19 @@ impl<'a> DiskInner<'a> {
         valid.then_some(DiskInner { level, mains, rest })
     }
 
+    #[inline]
     fn main(self, index: usize) -> u64 {
         u64::from_le_bytes(self.mains[index])
     }
 
+    #[inline]
     fn key(self, index: usize) -> Key {
         let (main, rest) = (self.main(index), &self.rest[index]);
         let sub = u64_at(rest, 0).expect("the field is within the fixed-size entry");
         Key { main, sub, kind: rest[8] }
     }
 
+    #[inline]
     fn child(self, index: usize) -> Pointer {
         let rest = &self.rest[index];
         let blocks = u16_at(rest, 10).expect("the field is within the fixed-size entry");
@@ -139,7 +143,35 @@ impl<'a> DiskInner<'a> {
         key: Key,
         mains: Range<u64>,
     ) -> Option<(Pointer, Key, Option<Key>)> {
-        let first = self.lower_bound_main(key.main, mains);
+        self.child_from(key, self.lower_bound_main(key.main, mains))
+    }
+
+    /// For each key, the first entry of its node whose `main` is not lower. The binary searches
+    /// take their steps in turn, so that none waits for the cache misses of another.
+    #[inline]
+    pub(crate) fn lower_bounds<const N: usize>(nodes: &[Self; N], keys: &[Key]) -> [usize; N] {
+        let mut windows = nodes.map(|node| (0, node.mains.len()));
+        let mut longest = windows.iter().map(|(_, len)| *len).max().unwrap_or(0);
+        while longest > 1 {
+            for ((low, len), (node, key)) in windows.iter_mut().zip(nodes.iter().zip(keys)) {
+                let middle = *low + *len / 2;
+                *low = select_unpredictable(node.main(middle) < key.main, middle, *low);
+                *len = len.div_ceil(2);
+            }
+            longest = longest.div_ceil(2);
+        }
+        let mut firsts = [0; N];
+        for (at, key) in keys.iter().enumerate() {
+            let (node, (low, _)) = (nodes[at], windows[at]);
+            firsts[at] = low + usize::from(node.main(low) < key.main);
+            node.rest[low..].iter().step_by(3).take(2).for_each(revd_disk::internal::prefetch_line);
+        }
+        firsts
+    }
+
+    /// As [`DiskInner::find_child`], if `first` is the first entry whose `main` is not lower.
+    #[inline]
+    pub(crate) fn child_from(self, key: Key, first: usize) -> Option<(Pointer, Key, Option<Key>)> {
         let (len, mut count) = (self.mains.len(), 0);
         // A transaction may fill many leaves.
         while first + count < len && self.main(first + count) == key.main {

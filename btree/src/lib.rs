@@ -115,6 +115,7 @@ pub use verify::VerifyReport;
 pub mod internal {
     pub use crate::admission::row_space;
     pub use crate::damage::{Damage, Place, verify_next_reads};
+    pub use crate::lookup::{GROUP_LEN, cached_records};
     pub use crate::salvage::{Salvage, Salvaged};
     pub use crate::scrub::find_damage;
     pub use crate::sweep::unreadable::sweep_ranges;

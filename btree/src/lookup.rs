@@ -4,18 +4,19 @@
 
 use std::ops::Range;
 
-use crate::Key;
-use crate::format::Pointer;
+use revd_disk::internal::prefetch_line;
+
 use crate::inner::DiskInner;
 use crate::leaf::{self, DiskLeaf, RawRecord};
 use crate::link::Link;
 use crate::view::View;
+use crate::{Key, Pin, Record};
 
 /// This many lookups advance together, so that their misses of the CPU cache overlap.
-pub(crate) const GROUP_LEN: usize = 16;
+pub const GROUP_LEN: usize = 32;
 
 pub(crate) fn one(view: View<'_>, key: Key) -> Option<RawRecord<'_>> {
-    let (bytes, block, keys) = find_leaf(view, &view.pages.verified(view.scope), key)?;
+    let Search { bytes, block, keys } = find_leaf(view, key)?;
     match keys.start.main == keys.end.main {
         true => leaf::prefetch_record(bytes, key.sub, keys.start.sub..keys.end.sub),
         false => leaf::prefetch_record(bytes, key.main, keys.start.main..keys.end.main),
@@ -24,34 +25,82 @@ pub(crate) fn one(view: View<'_>, key: Key) -> Option<RawRecord<'_>> {
     leaf.find_near(key, leaf.estimate(key, &keys)?)
 }
 
-/// Looks up at most [`GROUP_LEN`] keys.
+/// As [`Pin::cached_record`] for each of at most [`GROUP_LEN`] keys, but faster if the records are
+/// scattered. It also returns `None` for the newest records, and for those with large values.
+pub fn cached_records<'a>(
+    pin: &'a Pin<'_>,
+    keys: &[Key],
+) -> impl Iterator<Item = Option<Record<'a>>> {
+    let view = pin.view();
+    let to_record = move |raw| Some(Record::new(raw, view)).filter(Record::is_inline);
+    group(view, keys).map(move |found| found.and_then(to_record))
+}
+
+/// One of the lookups of a group, at a node.
+struct Search<'a> {
+    bytes: &'a [u8],
+    block: u32,
+    /// The separators around the node.
+    keys: Range<Key>,
+}
+
+/// Looks up at most [`GROUP_LEN`] keys, a level at a time. A miss of the TLB delays the
+/// instructions that follow it, so each kind of access has a short loop of its own.
 pub(crate) fn group<'a>(
     view: View<'a>,
     keys: &[Key],
 ) -> impl Iterator<Item = Option<RawRecord<'a>>> {
-    let verified = view.pages.verified(view.scope);
-    let mut leaves = [const { None }; GROUP_LEN];
-    for (key, leaf) in keys.iter().zip(&mut leaves) {
-        *leaf = find_leaf(view, &verified, *key);
-        leaf.iter().for_each(|(bytes, _, keys)| leaf::prefetch_slots(bytes, *key, keys));
+    let mut searches = [const { None }; GROUP_LEN];
+    let searches = &mut searches[..keys.len()];
+    find_leaves(view, keys, searches);
+    for (key, search) in keys.iter().zip(&*searches) {
+        search.iter().for_each(|it| leaf::prefetch_slots(it.bytes, *key, &it.keys));
     }
     let estimates: [_; GROUP_LEN] = std::array::from_fn(|at| {
-        let (bytes, block, range) = leaves[at].as_ref()?;
-        let leaf = DiskLeaf::parse(bytes, *block)?;
-        let index = leaf.estimate(keys[at], range)?;
-        leaf.prefetch_cell(index);
-        Some((leaf, index))
+        let search = searches.get(at)?.as_ref()?;
+        let leaf = DiskLeaf::parse(search.bytes, search.block)?;
+        Some((leaf, leaf.estimate(keys[at], &search.keys)?))
     });
+    estimates.iter().flatten().for_each(|(leaf, index)| leaf.prefetch_cell(*index));
     keys.iter().zip(estimates).map(|(key, it)| it.and_then(|(leaf, at)| leaf.find_near(*key, at)))
 }
 
-/// The leaf for `key`, its block, and the separators around it. It does not access the leaf.
+/// As [`find_leaf`] for each key.
+fn find_leaves<'a>(view: View<'a>, keys: &[Key], searches: &mut [Option<Search<'a>>]) {
+    let verified = view.pages.verified(view.scope);
+    let Link::Disk(pointer) = *view.base else { return };
+    let Some(bytes) = verified(pointer) else { return };
+    let Some(root) = DiskInner::parse(bytes) else { return };
+    let end = view.first_unindexed_key().unwrap_or(Key::MAX);
+    for (key, search) in keys.iter().zip(&mut *searches) {
+        *search = (*key < end).then_some(Search { bytes, block: 0, keys: Key::MIN..end });
+    }
+    for level in (1..=root.level).rev() {
+        let (mut nodes, mut children) = ([root; GROUP_LEN], [const { None }; GROUP_LEN]);
+        for (search, node) in searches.iter_mut().zip(&mut nodes) {
+            match search.as_ref().and_then(|it| DiskInner::parse(it.bytes)) {
+                Some(parsed) if parsed.level == level => *node = parsed,
+                _ => *search = None,
+            }
+        }
+        let firsts = DiskInner::lower_bounds(&nodes, keys);
+        for (at, key) in keys.iter().enumerate() {
+            children[at] = nodes[at].child_from(*key, firsts[at]);
+        }
+        for (search, child) in searches.iter_mut().zip(children) {
+            *search = search.take().zip(child).and_then(|(parent, (child, low, high))| {
+                let keys = low..high.unwrap_or(parent.keys.end);
+                Some(Search { bytes: verified(child)?, block: child.block, keys })
+            });
+        }
+        searches.iter().flatten().filter_map(|it| it.bytes.first()).for_each(prefetch_line);
+    }
+}
+
+/// The leaf for `key`. It does not access the leaf.
 #[inline]
-fn find_leaf<'a>(
-    view: View<'a>,
-    verified: &impl Fn(Pointer) -> Option<&'a [u8]>,
-    key: Key,
-) -> Option<(&'a [u8], u32, Range<Key>)> {
+fn find_leaf(view: View<'_>, key: Key) -> Option<Search<'_>> {
+    let verified = view.pages.verified(view.scope);
     let Link::Disk(root) = *view.base else { return None };
     if view.first_unindexed_key().is_some_and(|first| first <= key) {
         return None;
@@ -62,7 +111,7 @@ fn find_leaf<'a>(
         let (child, low, high) = node.find_child(key, mains)?;
         let bytes = verified(child)?;
         if node.level == 1 {
-            return Some((bytes, child.block, low..high.unwrap_or(Key::MAX)));
+            return Some(Search { bytes, block: child.block, keys: low..high.unwrap_or(Key::MAX) });
         }
         // Levels strictly decrease, so this terminates even in a corrupt file.
         node = DiskInner::parse(bytes).filter(|below| below.level < node.level)?;

@@ -18,6 +18,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use revd_btree::internal::{GROUP_LEN, cached_records};
 use revd_btree::{Key, Pin, Record};
 
 use crate::encode::{put_varint, take_varint};
@@ -340,6 +341,22 @@ impl<'a> Records<'a> {
                 (kv.key == key).then_some(kv)
             }
         }
+    }
+
+    /// As [`Records::load_cached`] for each of at most [`GROUP_LEN`] records, but faster. It finds
+    /// fewer of them.
+    pub(crate) fn load_group<'k>(
+        &self,
+        wanted: impl Iterator<Item = (&'k [u8], RecordPos)> + Clone,
+    ) -> [Option<KeyValueRef<'_>>; GROUP_LEN] {
+        let (mut keys, mut loaded) = ([Key::MIN; GROUP_LEN], [None; GROUP_LEN]);
+        let len =
+            keys.iter_mut().zip(wanted.clone()).map(|(key, it)| *key = tree_key(it.1)).count();
+        let records = cached_records(&self.pin, &keys[..len]);
+        for (loaded, (record, (key, _))) in loaded.iter_mut().zip(records.zip(wanted)) {
+            *loaded = record.and_then(|it| key_value(&it).ok()).filter(|kv| kv.key == key);
+        }
+        loaded
     }
 
     fn pending(&self, pos: RecordPos) -> Option<&'a Change> {

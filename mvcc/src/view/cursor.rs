@@ -193,11 +193,12 @@ impl Cursor {
             }
             Remaining::InOrder(scope, range) => {
                 let (context, mut next) = (scope.read_context(records), None);
-                context.visit(range, scope.at, &mut |key, version| {
-                    let found = context.filter(range, Candidate { key, version, value: &[] })?;
-                    let Some(found) = found else { return Ok(true) };
-                    let copied = copy(context.load_for_response(range, &found)?);
-                    next = copied.is_none().then(|| Bytes::copy_from_slice(key));
+                context.visit_preloaded(range, scope.at, &mut |record| {
+                    let Some(record) = context.filter_preloaded(range, record)? else {
+                        return Ok(true);
+                    };
+                    let copied = copy(context.load_preloaded(range, record)?);
+                    next = copied.is_none().then(|| Bytes::copy_from_slice(record.found.key));
                     Ok(copied == Some(true))
                 })?;
                 assert!(
@@ -219,19 +220,19 @@ fn measure_in_order(
     proceed: Proceed<'_>,
 ) -> Result<(), Fatal> {
     let (count, mut visible) = (context.count(range, at), 0);
-    context.visit(range, at, &mut |key, version| {
+    context.visit_preloaded(range, at, &mut |record| {
         visible += 1;
         if totals.response.more {
             return Ok(true);
         }
-        let Some(found) = context.filter(range, Candidate { key, version, value: &[] })? else {
+        let Some(record) = context.filter_preloaded(range, record)? else {
             return Ok(true);
         };
         if totals.response.returned == limit(range) {
             totals.response.more = true;
             return Ok(count.is_none());
         }
-        Ok(totals.add(context.load_for_response(range, &found)?, proceed))
+        Ok(totals.add(context.load_preloaded(range, record)?, proceed))
     })?;
     totals.response.count = count.unwrap_or(visible);
     Ok(())

@@ -9,7 +9,7 @@ use revd_btree::Pin;
 
 use super::View;
 use super::cursor::{Cursor, Scope};
-use super::range::{Candidate, ReadContext, is_in_order, limit};
+use super::range::{ReadContext, is_in_order, limit};
 use crate::encode::{RANGE_KVS_FIELD, encode_range_element, range_element_len};
 use crate::error::{Fatal, ReadError};
 use crate::key_value::Revision;
@@ -155,19 +155,19 @@ impl ReadContext<'_> {
     ) -> Result<RangeScan, Fatal> {
         let mut done = RangeScan::default();
         let (mut copied, mut copied_bytes) = (Vec::new(), 0);
-        self.visit(range, at, &mut |key, version| {
+        self.visit_preloaded(range, at, &mut |record| {
             done.visible += 1;
             if done.more {
                 return Ok(true);
             }
-            let Some(found) = self.filter(range, Candidate { key, version, value: &[] })? else {
+            let Some(record) = self.filter_preloaded(range, record)? else {
                 return Ok(true);
             };
             if done.returned == limit(range) {
                 done.more = true;
                 return Ok(goal == Goal::Counted);
             }
-            let kv = self.load_for_response(range, &found)?;
+            let kv = self.load_preloaded(range, record)?;
             let length = range_element_len(kv);
             let fits =
                 done.next.is_none() && (copied.is_empty() || copied_bytes + length <= bytes_max);
@@ -175,7 +175,7 @@ impl ReadContext<'_> {
                 copied.push(kv);
                 copied_bytes += length;
             } else if done.next.is_none() {
-                done.next = Some(Bytes::copy_from_slice(key));
+                done.next = Some(Bytes::copy_from_slice(record.found.key));
             }
             done.returned += 1;
             done.bytes += length;

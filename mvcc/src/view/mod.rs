@@ -11,6 +11,7 @@ mod compare;
 mod cursor;
 mod deferred;
 mod events;
+mod group;
 mod hash;
 mod long;
 mod prefetch;

@@ -293,10 +293,10 @@ impl<'a> ReadContext<'a> {
 
     /// Sorts the records, truncates them to the limit and to `bytes_max`, and encodes them. The
     /// first record is always included.
-    fn collect(
-        &self,
+    fn collect<'s>(
+        &'s self,
         range: &Range,
-        mut found: Vec<Candidate<'_>>,
+        mut found: Vec<Candidate<'s>>,
         bytes_max: usize,
     ) -> Result<(Bytes, usize, bool), Fatal> {
         sort_candidates(range, &mut found);
@@ -304,19 +304,20 @@ impl<'a> ReadContext<'a> {
         found.truncate(limit(range));
         let mut records = Vec::with_capacity(found.len());
         let mut bytes = 0;
-        for found in &found {
+        self.preload(range, &found, &mut |record| {
             if self.is_cancelled() {
-                break;
+                return Ok(false);
             }
-            let kv = self.load_for_response(range, found)?;
+            let kv = self.load_preloaded(range, record)?;
             let after = bytes + range_element_len(kv);
             if after > bytes_max && !records.is_empty() {
                 more = true;
-                break;
+                return Ok(false);
             }
             bytes = after;
             records.push(kv);
-        }
+            Ok(true)
+        })?;
         let mut out = Vec::with_capacity(bytes);
         for kv in records.iter().take_while(|_| !self.is_cancelled()) {
             encode_range_element(*kv, &mut out);
