@@ -36,6 +36,7 @@ pub struct SpaceEstimate {
 
 impl SpaceEstimate {
     /// Adds the size of another change.
+    #[inline]
     pub fn add(&mut self, other: SpaceEstimate) {
         self.records += other.records;
         self.bytes += other.bytes;

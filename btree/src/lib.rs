@@ -116,6 +116,7 @@ pub mod internal {
     pub use crate::admission::row_space;
     pub use crate::damage::{Damage, Place, verify_next_reads};
     pub use crate::lookup::{GROUP_LEN, cached_records};
+    pub use crate::prefetch::leaves;
     pub use crate::salvage::{Salvage, Salvaged};
     pub use crate::scrub::find_damage;
     pub use crate::sweep::unreadable::sweep_ranges;

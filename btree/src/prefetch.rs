@@ -4,11 +4,13 @@
 //! the keys, and a point read does not need it. So the tree requests exactly the blocks that it
 //! needs.
 
-use crate::Key;
+use std::ops::Range;
+
 use crate::format::Pointer;
 use crate::inner::Child;
 use crate::leaf::{LeafView, Value};
 use crate::view::{Seek, View, descend};
+use crate::{Key, Pin};
 
 /// The maximum number of leaves that a scan requests at once. Readahead stays within twice as many
 /// leaves (4 MiB) of the scan.
@@ -75,6 +77,18 @@ pub(crate) fn records(view: View<'_>, keys: &[Key]) {
         // The caller's own read reports an error.
         let _ = view.pages.read(pointer, view.scope);
     }
+}
+
+/// Lists the leaves from `from` on without reading them: the keys that each is for, and its first
+/// block and checksum if it is on disk. The list lacks the newest leaves, and ends at an error.
+pub fn leaves(pin: &Pin<'_>, from: Key) -> impl Iterator<Item = (Range<Key>, Option<[u32; 2]>)> {
+    let (view, mut at) = (pin.view(), from);
+    std::iter::from_fn(move || {
+        let (pointer, next) = locate(view, at)?;
+        let keys = at..next.filter(|next| *next > at)?;
+        at = keys.end;
+        Some((keys, pointer.map(|it| [it.block, it.crc])))
+    })
 }
 
 /// The blocks of the leaf for `key`, if it is on disk, and the separator of the next leaf.

@@ -33,7 +33,18 @@ pub(crate) const fn varint_len(value: u64) -> usize {
 }
 
 /// Consumes a varint from the front of `bytes`. `None` if it is truncated or exceeds 64 bits.
+#[inline(always)]
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let (value, rest) = match **bytes {
+        [low @ ..0x80, ref rest @ ..] => (low.into(), rest),
+        [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
+        _ => return take_long_varint(bytes),
+    };
+    *bytes = rest;
+    Some(value)
+}
+
+fn take_long_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let (&byte, rest) = bytes.split_first()?;

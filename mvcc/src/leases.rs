@@ -73,7 +73,7 @@ pub(crate) struct LeaseTable {
 
 /// Assigns 32-bit short numbers to leases, starting at 1, because an index entry has only 4 bytes
 /// for its lease.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseNumbers {
     ids: Vec<LeaseId>,
     free: Vec<u32>,

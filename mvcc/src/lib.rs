@@ -79,6 +79,7 @@ mod record;
 // The writer, the readers, the watchers, and snapshots for other replicas.
 mod compaction;
 mod damage;
+mod image;
 mod scrub;
 mod snapshot;
 mod store;
@@ -103,6 +104,7 @@ pub use db::Db;
 pub use encode::{encode_event, encode_key_value, encode_range_element, event_len, key_value_len};
 pub use error::{Fatal, Invalid, OpenError, ReadError, Rejected};
 pub use events::{Change, Event};
+pub use image::{ImageJob, ImageTime};
 pub use interval::Interval;
 pub use key_value::{KeyValue, KeyValueRef, LeaseId, Revision};
 pub use leases::{LEASE_TTL_MAX, Lease};

@@ -25,7 +25,7 @@ pub struct Options {
     /// The number of bytes that an import buffers in memory before making its progress durable.
     /// Default: 16 MiB.
     pub import_bytes: usize,
-    /// Called while [`Store::open`](crate::Store::open) rebuilds the index, with the number of
+    /// Called while [`Store::open`](crate::Store::open) builds the index, with the number of
     /// records read and their total. Default: does nothing.
     pub open_progress: fn(u64, u64),
     /// The bytes of records between two calls of `open_progress`. Default: 512 MiB.
@@ -40,6 +40,12 @@ pub struct Options {
     /// Whether the application cancels the readers that keep space on a full disk. If not, sweeps
     /// leave half of the reserve for deletions.
     pub(crate) cancels_readers: bool,
+    /// Whether opening may load an image of the index, instead of reading every leaf.
+    pub(crate) loads_image: bool,
+    /// For revd's tests: an image of the index is due after few writes, and opening panics if a
+    /// loaded index differs from a rebuilt one.
+    #[doc(hidden)]
+    pub tests_images: bool,
 }
 
 impl Default for Options {
@@ -58,6 +64,8 @@ impl Default for Options {
             records_hashes: true,
             counts_recent_revisions: true,
             cancels_readers: true,
+            loads_image: true,
+            tests_images: false,
         }
     }
 }

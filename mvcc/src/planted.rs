@@ -49,6 +49,14 @@ pub enum Bug {
     ReturnPartOfRevision,
     /// A watcher becomes synced while the hub leaves the next revision to the history.
     SyncBeforeSkippedRevision,
+    /// An image of the index is used although it is of another history.
+    ForeignImage,
+    /// The checksums of an image are not compared.
+    UncheckedImage,
+    /// An image keeps the records that were removed after it was written.
+    ImageKeepsRemoved,
+    /// An image lacks the garbage that a scan has selected.
+    ImageWithoutGarbage,
 }
 
 #[cfg(any(test, feature = "planted-bugs"))]

@@ -90,6 +90,13 @@ impl Host for ServerHost {
         self.jobs.prefetch(job);
     }
 
+    fn start_image(&mut self, job: revd_mvcc::ImageJob) {
+        self.jobs.spawn_background(move || {
+            let start = Instant::now();
+            super::logging::image(job.run(), start.elapsed());
+        });
+    }
+
     fn discard(&mut self, value: Box<dyn Send>, snapshot_of: Option<TreeFile>) {
         self.jobs.spawn_background(move || {
             drop(value);

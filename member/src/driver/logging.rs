@@ -59,6 +59,18 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
     );
 }
 
+/// Reports the result of an [`revd_mvcc::ImageJob`].
+pub(super) fn image(written: Result<u64, revd_disk::Error>, elapsed: Duration) {
+    match written {
+        Ok(0) => tracing::debug!("removed the image of the key index"),
+        Ok(bytes) => tracing::info!(bytes, took = took(elapsed), "saved an image of the key index"),
+        Err(error) => tracing::warn!(
+            error = %error,
+            "failed to save an image of the key index; the next start may read the whole database"
+        ),
+    }
+}
+
 /// Tells the operator why a member that has lost data cannot restart.
 pub(super) const CANNOT_RECOVER: &str = "this member cannot recover from its peers, because the \
     other voters are not a majority";

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use revd_btree::{Key, Sweep, SweepResult};
 
+use crate::encode::{put_varint, take_varint};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 
@@ -45,6 +46,29 @@ impl Garbage {
                 self.insert(limit..end);
             }
         }
+    }
+}
+
+/// The form that an [image](crate::image) has.
+impl Garbage {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let keys = self.0.iter().filter(|_| !planted(Bug::ImageWithoutGarbage));
+        for key in keys.flat_map(|(start, end)| [start, end]) {
+            put_varint(key.main, out);
+            put_varint(key.sub, out);
+            out.push(key.kind);
+        }
+    }
+
+    pub(crate) fn decode(mut rest: &[u8]) -> Option<Self> {
+        let key = |rest: &mut &[u8]| {
+            Some(Key::new(take_varint(rest)?, take_varint(rest)?, *rest.split_off_first()?))
+        };
+        let mut garbage = Self::default();
+        while !rest.is_empty() {
+            garbage.insert(key(&mut rest)?..key(&mut rest)?);
+        }
+        Some(garbage)
     }
 }
 

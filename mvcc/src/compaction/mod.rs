@@ -14,7 +14,7 @@
 //! covers the whole history, but the scan reads only the spans that have changed, and combines the
 //! checksums of the others.
 //!
-//! None of this state is stored. Opening a store rebuilds it together with the index.
+//! The tree has none of this state. Opening a store rebuilds or loads it together with the index.
 
 mod checksum;
 mod garbage;
@@ -26,6 +26,7 @@ mod sizes;
 mod spans;
 mod unreadable;
 
+pub(crate) use garbage::Garbage;
 pub(crate) use job::{Step, StepResult};
 pub use job::{SweepJob, SweepJobResult};
 pub(crate) use pace::Allowance;

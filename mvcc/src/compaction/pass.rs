@@ -86,6 +86,12 @@ impl Compaction {
         }
     }
 
+    /// Appends the spans and the garbage, for an [image](crate::image).
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        self.spans.encode(out);
+        self.garbage.encode(out);
+    }
+
     /// Adds the newest record, which follows `before` in the history of its key.
     pub(crate) fn add(&mut self, pos: RecordPos, before: Option<RecordPos>, kv: KeyValueRef<'_>) {
         self.spans.push(pos, Some(kv));

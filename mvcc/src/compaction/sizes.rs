@@ -72,7 +72,7 @@ impl Sizes {
             by_age.resize(by_age.len().max(class + 1), Amount::default());
             by_age[class] += Amount::of(pos);
         };
-        for (_, entry) in keys.range(b"", None) {
+        keys.for_each(|_, entry| {
             let mut put = None;
             entry.for_each_record(|record| {
                 put.take().into_iter().for_each(|put| add_old(record.pos.main, put));
@@ -82,7 +82,7 @@ impl Sizes {
                 }
             });
             put.into_iter().for_each(|put| sizes.live += Amount::of(put));
-        }
+        });
         for (class, amount) in by_age.into_iter().enumerate().rev() {
             sizes.old += amount;
             sizes.history += amount;

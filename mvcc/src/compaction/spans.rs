@@ -9,6 +9,7 @@ use std::ops::Range;
 use super::checksum::Checksum;
 use super::pace::SHARES;
 use super::sizes::Amount;
+use crate::encode::{put_varint, take_varint};
 use crate::index::{PackedPos, RecordPos};
 use crate::key_value::KeyValueRef;
 use crate::options::Options;
@@ -250,5 +251,52 @@ impl Spans {
     pub(super) fn end_scan(&mut self) {
         self.list.drain(std::mem::take(&mut self.gap));
         self.list.shrink_to(2 * self.list.len());
+    }
+}
+
+/// The form that an [image](crate::image) has. It lacks the lists of dead records.
+impl Spans {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_varint((self.list.len() - self.gap.len()) as u64, out);
+        let mut base = 0;
+        for span in self.list[..self.gap.start].iter().chain(&self.list[self.gap.end..]) {
+            span.first.encode(base, out);
+            span.last.encode(span.first.main, out);
+            base = span.last.main;
+            let Span { checksum: Checksum { crc, len }, bytes, dead_bytes, .. } = *span;
+            let flags = u32::from(span.is_stale) | u32::from(span.is_unread) << 1;
+            for number in [crc, len, bytes, dead_bytes, span.tombstone_bytes, flags] {
+                put_varint(number.into(), out);
+            }
+        }
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8], options: &Options) -> Option<Self> {
+        let (mut spans, mut base) = (Self::new(options), 0);
+        for _ in 0..take_varint(rest)? {
+            let first = RecordPos::decode(base, rest)?;
+            let last = RecordPos::decode(first.main, rest)?;
+            base = last.main;
+            let mut numbers = [0; 6];
+            for number in &mut numbers {
+                *number = take_varint(rest)?.try_into().ok()?;
+            }
+            let [crc, len, bytes, dead_bytes, tombstone_bytes, flags] = numbers;
+            (bytes > 0 && bytes >= dead_bytes).then_some(())?;
+            let span = Span {
+                first,
+                last,
+                checksum: Checksum { crc, len },
+                bytes,
+                dead_bytes,
+                tombstone_bytes,
+                dead: (dead_bytes == 0).then(Vec::new),
+                is_stale: flags & 1 > 0,
+                is_unread: flags & 2 > 0,
+            };
+            spans.dead.count(&span, 1);
+            spans.list.push(span);
+        }
+        Some(spans)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The maintenance thread does this in bounded rounds, and writes wait only for its short steps in
 //! memory. Writers that get ahead of it do a part of the work themselves. An idle store has no
-//! timer, unless revisions are waiting to outlive their retention period, or space is waiting to be
-//! returned.
+//! timer, unless revisions are waiting to outlive their retention period, space is waiting to be
+//! returned, or leaves are waiting to be verified.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -14,9 +14,10 @@ use parking_lot::{Condvar, Mutex};
 use super::error::Result;
 use super::shared::Shared;
 use super::space::CHECKPOINTS_TO_FREE;
+use super::verification::Verification;
 use super::writer::Writer;
 use crate::store::PINNED_BYTES_MIN;
-use crate::{Fatal, SweepJob};
+use crate::{Fatal, ImageTime, SweepJob};
 
 /// The pause after each round.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -88,6 +89,7 @@ impl Maintenance {
 /// The maintenance thread.
 pub(super) fn run(shared: &Shared) {
     let (maintenance, start) = (&shared.maintenance, Instant::now());
+    let mut verification = Verification::new(shared);
     while !*maintenance.is_closed.lock() && shared.failure.get().is_none() {
         maintenance.is_due.store(false, SeqCst);
         let mut schedule = maintenance.schedule.lock();
@@ -101,7 +103,8 @@ pub(super) fn run(shared: &Shared) {
                 .min(),
         };
         drop(schedule);
-        maintenance.wait(deadline);
+        verification = verification.and_then(|it| it.advance(shared).ok()?);
+        maintenance.wait(verification.iter().map(|it| it.step_at).chain(deadline).min());
     }
 }
 
@@ -194,7 +197,10 @@ impl Schedule {
             sweeps += 1;
             prepare_wal();
         }
-        self.checkpoints_due = self.checkpoints_due.max(has_surplus.into());
+        let image = shared.between_writes(|writer| writer.plan_image(ImageTime::Running))?;
+        // A failure only makes the next open slower. An image is valid from the next checkpoint on.
+        let has_image = image.is_some_and(|image| image.run().is_ok_and(|bytes| bytes > 0));
+        self.checkpoints_due = self.checkpoints_due.max((has_surplus || has_image).into());
         // While sweeps continue, the bytes that they have rewritten make checkpoints due.
         let is_wanted = sweeps < SWEEPS_PER_ROUND && self.checkpoints_due > 0;
         checkpoint(shared, |writer, logged_bytes| {

@@ -33,6 +33,7 @@ mod shared;
 mod snapshot;
 mod space;
 mod transaction;
+mod verification;
 mod watcher;
 mod writer;
 

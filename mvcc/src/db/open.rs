@@ -52,7 +52,7 @@ pub(super) fn open(dir: &Path, options: Options) -> Result<Shared> {
     {
         return Err(Error::NotFound(dir.to_owned()));
     }
-    let (mut store, wal, path) = open_files(&options.disk, dir)?;
+    let (mut store, wal, path) = open_files(dir, &options)?;
     let mut progress = read_progress(store.checkpoint_metadata(), &path)?;
     let entries = wal.replay(progress.next_index).map_err(|error| match error {
         revd_wal::Error::Missing { .. } => mismatch(&path),
@@ -65,7 +65,8 @@ pub(super) fn open(dir: &Path, options: Options) -> Result<Shared> {
 }
 
 /// Returns the store at its last checkpoint, its WAL and the path of its tree.
-fn open_files(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(Store, Wal, Arc<Path>)> {
+fn open_files(dir: &Path, options: &Options) -> Result<(Store, Wal, Arc<Path>)> {
+    let Options { disk, store, .. } = options;
     if dir.as_os_str().is_empty() {
         return Err(Error::Invalid("the path of the store's directory is empty".to_owned()));
     }
@@ -81,11 +82,11 @@ fn open_files(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(Store, Wal, Arc<Path>
     let (wal, _) = opened.map_err(Error::of_wal_open)?;
     let (disk, is_created) = (Arc::clone(disk), !wal.metadata().is_empty());
     let store = if disk.exists(&path)? {
-        Store::open(disk, &path, options::for_store()).map(|(store, _)| store)
+        Store::open(disk, &path, store.clone()).map(|(store, _)| store)
     } else if is_created || wal.bounds() != (1, 0) {
         return Err(Error::missing(&path));
     } else {
-        Store::create(disk, &path, options::for_store(), &Progress::of_new_store().encode())
+        Store::create(disk, &path, store.clone(), &Progress::of_new_store().encode())
     };
     let store = store.map_err(|error| Error::of_open(error, &path))?;
     let id = read_progress(store.checkpoint_metadata(), &path)?.wal_metadata();
@@ -196,7 +197,9 @@ fn read_wal(disk: &Arc<dyn Disk>, tree: &ReadOnly, path: &Path) -> Result<(Vec<C
     Ok((all, compacted))
 }
 
-pub(super) fn repair(dir: &Path, options: Options) -> Result<RepairReport> {
+pub(super) fn repair(dir: &Path, mut options: Options) -> Result<RepairReport> {
+    // A rebuild of the index finds damaged leaves.
+    options.store.loads_image = false;
     let (disk, wal_dir) = (&options.disk, dir.join(WAL));
     check_exists(&**disk, dir)?;
     let mut report = RepairReport { corruption: Vec::new(), revision: 0, saved_files: Vec::new() };
@@ -214,7 +217,7 @@ pub(super) fn repair(dir: &Path, options: Options) -> Result<RepairReport> {
         report.corruption.push(format!("{} is missing", wal_dir.display()));
         Wal::open(Arc::clone(disk), &wal_dir, options::for_wal()).map_err(Error::of_wal_open)?;
     }
-    let (mut store, wal, path) = open_files(disk, dir)?;
+    let (mut store, wal, path) = open_files(dir, &options)?;
     let mut progress = read_progress(store.checkpoint_metadata(), &path)?;
     let entries = wal.replay(progress.next_index).map_err(|_| mismatch(&path));
     match entries.and_then(|entries| replay_into(&mut store, entries, &mut progress, &path)) {

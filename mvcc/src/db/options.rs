@@ -33,6 +33,7 @@ pub struct Options {
     pub(super) versions: u64,
     pub(super) maintains_in_background: bool,
     pub(super) disk: Arc<dyn Disk>,
+    pub(super) store: crate::Options,
 }
 
 /// How much history a store keeps, for watches and for reads of earlier revisions. Compaction runs
@@ -67,6 +68,7 @@ impl Default for Options {
             versions: 250_000,
             maintains_in_background: true,
             disk: Arc::new(Real::new()),
+            store: for_store(),
         }
     }
 }
@@ -129,6 +131,12 @@ impl Options {
     /// Sets the file system, such as a [`Sim`](revd_disk::Sim) in a test. Default: the real one.
     pub fn disk(self, disk: impl Disk + 'static) -> Self {
         Self { disk: Arc::new(disk), ..self }
+    }
+
+    /// For revd's tests; see the field of this name in [`crate::Options`].
+    #[doc(hidden)]
+    pub fn tests_images(self) -> Self {
+        Self { store: crate::Options { tests_images: true, ..self.store }, ..self }
     }
 }
 

@@ -12,6 +12,7 @@ use super::error::{Error, Result};
 use super::options::{Options, Retention};
 use super::writer::Writer;
 use crate::compaction::Allowance;
+use crate::{ImageJob, ImageTime};
 
 /// The history may take as much of the disk as is still free, and at least this.
 const SHARED_DISK_BYTES_MIN: u64 = 16 << 20;
@@ -84,6 +85,11 @@ impl Writer {
             }
             _ => self.measure_disk(),
         }
+    }
+
+    pub(super) fn plan_image(&mut self, time: ImageTime) -> Result<Option<ImageJob>> {
+        let free = self.free_bytes();
+        self.run(|store| store.plan_image(time, free))
     }
 
     /// The most of the disk that the history may take.

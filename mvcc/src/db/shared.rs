@@ -19,7 +19,7 @@ use super::inbox::{self, Inbox};
 use super::maintenance::{self, Debt, Maintenance};
 use super::options::Options;
 use super::writer::{CheckpointSlot, SweepSlot, Writer};
-use crate::{Hub, View};
+use crate::{Hub, ImageTime, View};
 
 /// Bounds the time for which the first write of a group waits for later ones.
 const GROUP_WRITES_MAX: usize = 256;
@@ -181,8 +181,14 @@ impl Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // The WAL has everything. The checkpoint only saves the next open from replaying it.
-        let _ = self.writer.get_mut().0.save();
+        // The WAL has everything. The checkpoint and the image only speed up the next open.
+        let writer = &mut self.writer.get_mut().0;
+        // The first checkpoint gives all leaves their fingerprints, and the second has the token.
+        if let Ok(Some(image)) = writer.save().and_then(|()| writer.plan_image(ImageTime::Closing))
+            && writer.save().is_ok()
+        {
+            let _ = image.run();
+        }
     }
 }
 

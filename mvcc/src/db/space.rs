@@ -4,7 +4,7 @@
 use super::error::{Error, Result};
 use super::options::Retention;
 use super::writer::Writer;
-use crate::SpaceEstimate;
+use crate::{ImageTime, SpaceEstimate};
 
 /// After a sweep, one checkpoint stops using its blocks, one frees them, and one returns them to
 /// the file system.
@@ -19,7 +19,9 @@ impl Writer {
                 return Err(shortage);
             }
             self.commit()?;
-            if self.sweep_now()? {
+            if matches!(shortage, Error::DiskFull(_)) && self.remove_image()? {
+                continue;
+            } else if self.sweep_now()? {
                 checkpoints = 0;
             } else if checkpoints < CHECKPOINTS_TO_FREE {
                 // It writes nothing if there is nothing to free.
@@ -43,6 +45,16 @@ impl Writer {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether there was an image of the index.
+    fn remove_image(&mut self) -> Result<bool> {
+        let job = self.run(|store| store.plan_image(ImageTime::Running, 0))?;
+        let is_removed = job.is_some_and(|job| job.run().is_ok());
+        if is_removed {
+            self.store.recheck_space();
+        }
+        Ok(is_removed)
     }
 
     /// A write that will be rejected must not cost the history.

@@ -52,6 +52,10 @@ impl<T: Copy + Default> Buffer<T> {
         &mut all[end..len]
     }
 
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.len = self.len.min(len);
+    }
+
     pub(super) fn shrink_to_fit(&mut self) {
         if self.len < self.items.len() {
             *self = Self::from(&**self);

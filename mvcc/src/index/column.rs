@@ -18,6 +18,10 @@ pub(crate) struct Weight {
 }
 
 impl Weight {
+    pub(crate) fn records(self) -> u64 {
+        self.live + self.historical
+    }
+
     /// Whether this is a valid weight for entries whose exact weight is `exact`.
     pub(super) fn describes(self, exact: Self) -> bool {
         self == Self { newest: self.newest.max(exact.newest), ..exact }
@@ -75,8 +79,10 @@ pub(crate) trait Column: Clone + Default {
     fn replace(&mut self, at: usize, entry: Self::Entry);
     /// Removes an entry.
     fn remove(&mut self, at: usize);
-    /// Removes and returns the entries from `at` on.
+    /// Removes and returns the entries from `at` on. The capacity stays.
     fn split_off(&mut self, at: usize) -> Self;
+    /// Frees the capacity beyond `len` entries.
+    fn shrink_to(&mut self, len: usize);
     /// Appends the entries of another column.
     fn append(&mut self, right: &Self);
 }
@@ -157,9 +163,11 @@ impl<E: Plain> Column for Vec<E> {
     }
 
     fn split_off(&mut self, at: usize) -> Self {
-        let right = self.split_off(at);
-        self.shrink_to_fit();
-        right
+        self.split_off(at)
+    }
+
+    fn shrink_to(&mut self, len: usize) {
+        self.shrink_to(len);
     }
 
     fn append(&mut self, right: &Self) {

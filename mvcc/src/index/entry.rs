@@ -175,11 +175,6 @@ impl Entries {
         self.entries.push(entry);
     }
 
-    pub(super) fn shrink_to_fit(&mut self) {
-        self.entries.shrink_to_fit();
-        self.older.shrink_to_fit();
-    }
-
     /// Replaces the whole entry of a key.
     fn set(&mut self, at: usize, newest: NewestRecord, generation: Generation, older: &[u32]) {
         let begin = self.begin(at);
@@ -214,6 +209,7 @@ impl Column for Entries {
         self.entries.len()
     }
 
+    #[inline]
     fn weight(&self, at: usize) -> Weight {
         let (older, version) = match &self.entries[at].0 {
             Records::Inline { records, version, .. } => (usize::from(records.get() - 1), *version),
@@ -256,10 +252,12 @@ impl Column for Entries {
 
     fn split_off(&mut self, at: usize) -> Self {
         let older = self.older.split_off(self.begin(at));
-        let entries = self.entries.split_off(at);
-        self.entries.shrink_to_fit();
+        Self { entries: self.entries.split_off(at), older }
+    }
+
+    fn shrink_to(&mut self, len: usize) {
+        self.entries.shrink_to(len);
         self.older.shrink_to_fit();
-        Self { entries, older }
     }
 
     fn append(&mut self, right: &Self) {
@@ -282,6 +280,14 @@ impl<'a> EntryRef<'a, Entries> {
                 OlderRecords::inline(PackedPositions(words))
             }
             Records::OutOfLine { history, .. } => history.older(),
+        }
+    }
+
+    /// The number of records before the newest.
+    pub(super) fn older_len(self) -> usize {
+        match &self.key_entry().0 {
+            Records::Inline { .. } => self.key_entry().older_in_leaf(),
+            Records::OutOfLine { history, .. } => history.len(),
         }
     }
 
@@ -340,6 +346,7 @@ impl<'a> EntryRef<'a, Entries> {
 
     /// Visits all records in the order in which they were written. Create revision, version and
     /// lease are known only for the newest.
+    #[inline(always)]
     pub(crate) fn for_each_record(self, mut visit: impl FnMut(NewRecord)) {
         // Most keys have one record, and the iterator takes longer to set up than that visit.
         if !matches!(self.key_entry().0, Records::Inline { records: NonZeroU8::MIN, .. }) {

@@ -75,13 +75,11 @@ impl Bounds {
         }
     }
 
-    /// The bounds for keys with these ends.
-    fn new(ends: impl Iterator<Item = u32> + Clone) -> Self {
-        let len = ends.clone().count() as u32;
-        let width = ends.clone().next().unwrap_or(0);
-        let is_uniform =
-            ends.clone().zip(1..).all(|(end, nth)| Some(end) == width.checked_mul(nth));
-        if is_uniform { Self::Uniform { width, len } } else { Self::Ends(ends.collect()) }
+    /// The bounds for keys with these ends, if all have the same length.
+    fn uniform(ends: impl ExactSizeIterator<Item = u32> + Clone) -> Option<Self> {
+        let (len, width) = (ends.len() as u32, ends.clone().next().unwrap_or(0));
+        let is_uniform = ends.zip(1..).all(|(end, nth)| Some(end) == width.checked_mul(nth));
+        is_uniform.then_some(Self::Uniform { width, len })
     }
 
     /// Switches to explicit end offsets, so that a key of a different length can be added.
@@ -128,9 +126,13 @@ impl Bounds {
             }
             Self::Ends(ends) => {
                 let begin = at.checked_sub(1).map_or(0, |before| ends[before]);
-                let right = Self::new(ends[at..].iter().map(|end| end - begin));
-                let left = Self::new(ends[..at].iter().copied());
-                *self = left;
+                let moved = ends[at..].iter().map(|end| end - begin);
+                let right =
+                    Self::uniform(moved.clone()).unwrap_or_else(|| Self::Ends(moved.collect()));
+                ends.truncate(at);
+                if let Some(left) = Self::uniform(ends.iter().copied()) {
+                    *self = left;
+                }
                 right
             }
         }
@@ -156,7 +158,14 @@ impl Bounds {
 impl Keys {
     /// Creates an empty list with capacity for `bytes` bytes of keys.
     pub(super) fn with_capacity(bytes: usize) -> Self {
-        Self { bytes: Buffer::with_capacity(&[], bytes), ..Self::default() }
+        Self::from_parts(&[], &[], (bytes, 0))
+    }
+
+    /// The keys that end at these offsets of `bytes`, with a capacity in bytes and in keys.
+    pub(super) fn from_parts(bytes: &[u8], ends: &[u32], capacity: (usize, usize)) -> Self {
+        let bounds = Bounds::uniform(ends.iter().copied())
+            .unwrap_or_else(|| Bounds::Ends(Buffer::with_capacity(ends, capacity.1)));
+        Self { bytes: Buffer::with_capacity(bytes, capacity.0), bounds }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -244,11 +253,11 @@ impl Keys {
         self.bounds.remove(at);
     }
 
-    /// Removes and returns the keys from `at` on.
+    /// Removes and returns the keys from `at` on. The capacity stays.
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         let begin = self.bounds.begin(at);
         let bytes = self.bytes[begin..].into();
-        self.bytes = self.bytes[..begin].into();
+        self.bytes.truncate(begin);
         Self { bytes, bounds: self.bounds.split_off(at) }
     }
 

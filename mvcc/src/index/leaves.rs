@@ -14,19 +14,29 @@ use super::keys::{Keys, common_len};
 use super::load::{NewRecord, Omitted, word};
 use super::map::{LEAF_BYTES_MAX, Leaf, Map};
 
+/// A leaf is filled to this length, so that the first insertions neither allocate nor split it.
+const LOADED_LEN: usize = Entries::LEN_MAX - 5;
+
+/// The capacity for this much of a filled leaf. A leaf splits after it has exceeded its limit.
+fn with_room(len: usize) -> usize {
+    (len * (Entries::LEN_MAX + 1)).div_ceil(LOADED_LEN)
+}
+
 /// Keys in ascending order, with their index entries.
 #[derive(Debug, Default)]
-pub(super) struct Leaves(Vec<Leaf<Entries>>);
+pub(super) struct Leaves {
+    closed: Vec<Leaf<Entries>>,
+    /// The keys of the leaf that is being filled, the offsets at which they end, and their entries.
+    bytes: Vec<u8>,
+    ends: Vec<u32>,
+    entries: Entries,
+}
 
 impl Leaves {
-    fn first_key(&self) -> Option<&[u8]> {
-        Some(self.0.first()?.keys.get(0))
-    }
-
-    /// The last key.
+    /// The last key, unless it was trimmed.
     pub(super) fn last_key(&self) -> Option<&[u8]> {
-        let leaf = self.0.last()?;
-        Some(leaf.keys.get(leaf.keys.len().checked_sub(1)?))
+        let (_, before) = self.ends.split_last()?;
+        Some(&self.bytes[before.last().map_or(0, |end| *end as usize)..])
     }
 
     /// Adds a record. Its key must not sort before the last key, and the record must be newer than
@@ -40,65 +50,73 @@ impl Leaves {
         on_omitted: Omitted<'_>,
     ) {
         let NewRecord { pos, create, version, lease } = written;
-        if self.last_key() == Some(key) {
-            if pos.main as i64 <= floor {
-                on_omitted(self.last_entry().as_ref().pos());
-            }
-            self.last_entry().add(pos, create, version, lease, floor);
-            return;
+        if self.last_key() != Some(key) {
+            return self.add_key(key, written);
         }
+        if pos.main as i64 <= floor {
+            on_omitted(self.last_entry().as_ref().pos());
+        }
+        self.last_entry().add(pos, create, version, lease, floor);
+    }
+
+    /// Adds the first record of a key.
+    #[inline]
+    pub(super) fn add_key(&mut self, key: &[u8], written: NewRecord) {
+        let NewRecord { pos, create, version, lease } = written;
         debug_assert!(
             self.last_key().is_none_or(|last| last < key),
             "keys must be added in ascending order"
         );
-        let is_full = |leaf: &Leaf<Entries>| {
-            let is_long = leaf.keys.bytes_len() + key.len() > LEAF_BYTES_MAX;
-            leaf.entries.len() >= Entries::LEN_MAX || (is_long && leaf.entries.len() > 0)
-        };
-        if self.0.last().is_none_or(is_full) {
+        if self.ends.len() == LOADED_LEN || with_room(self.bytes.len() + key.len()) > LEAF_BYTES_MAX
+        {
             self.close();
-            // The next leaf will probably have about as many bytes.
-            let bytes = self.0.last().map_or(0, |leaf| leaf.keys.bytes_len());
-            let (keys, entries) =
-                (Keys::with_capacity(bytes), Entries::with_capacity(Entries::LEN_MAX));
-            self.0.push(Leaf { keys, entries });
         }
-        let leaf = self.0.last_mut().expect("a leaf exists or was pushed above");
-        leaf.keys.push(key);
-        leaf.entries.push_last(KeyEntry::new(pos, create, version, lease));
+        if self.ends.is_empty() {
+            self.entries = Entries::with_capacity(with_room(LOADED_LEN));
+        }
+        self.bytes.extend_from_slice(key);
+        self.ends.push(u32::try_from(self.bytes.len()).expect("a key's length fits in a u32"));
+        self.entries.push_last(KeyEntry::new(pos, create, version, lease));
     }
 
     /// Removes the last key's records that are compacted at `floor`, and the key itself if it has
     /// none left. This drops a compacted tombstone, which `add` keeps so that it can still replace
     /// a put from an older list.
     fn trim(&mut self, floor: u64) {
-        if self.last_key().is_some() && self.last_entry().trim(floor) == TrimResult::Removed {
-            let leaf = self.0.last_mut().expect("the list has a key, so it has a leaf");
-            leaf.remove(leaf.keys.len() - 1);
+        if !self.ends.is_empty() && self.last_entry().trim(floor) == TrimResult::Removed {
+            self.ends.pop();
+            self.bytes.truncate(self.ends.last().map_or(0, |end| *end as usize));
+            self.entries.remove(self.ends.len());
         }
     }
 
-    fn last_entry(&mut self) -> EntryMut<'_, Entries> {
-        let leaf = self.0.last_mut().expect("the caller checked that the list is not empty");
-        EntryMut { at: leaf.entries.len() - 1, column: &mut leaf.entries }
+    pub(super) fn last_entry(&mut self) -> EntryMut<'_, Entries> {
+        EntryMut { at: self.entries.len() - 1, column: &mut self.entries }
     }
 
     /// Finishes the last leaf.
     fn close(&mut self) {
-        if let Some(leaf) = self.0.last_mut() {
-            leaf.keys.shrink_to_fit();
-            leaf.entries.shrink_to_fit();
+        if self.ends.is_empty() {
+            return;
         }
+        let (bytes, len) = (self.bytes.len(), with_room(self.ends.len()));
+        let capacity = with_room(bytes).min(LEAF_BYTES_MAX).max(bytes);
+        let keys = Keys::from_parts(&self.bytes, &self.ends, (capacity, len));
+        let mut entries = std::mem::take(&mut self.entries);
+        entries.shrink_to(len);
+        self.closed.push(Leaf { keys, entries, is_loaded: true });
+        self.bytes.clear();
+        self.ends.clear();
+    }
+
+    fn finish(mut self) -> Vec<Leaf<Entries>> {
+        self.close();
+        self.closed
     }
 
     /// Makes a map of the leaves.
-    pub(super) fn into_map(mut self) -> Map<Entries> {
-        self.close();
-        // `trim` may have removed the last leaf's only key.
-        if self.0.last().is_some_and(|leaf| leaf.entries.len() == 0) {
-            self.0.pop();
-        }
-        Map::from_sorted(self.0)
+    pub(super) fn into_map(self) -> Map<Entries> {
+        Map::from_sorted(self.finish())
     }
 }
 
@@ -110,8 +128,10 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, on_omitted: Omitted<'_>)
     }
     // The lists are sorted, so the prefix that their ends share (`prefix_len` bytes) is common to
     // all keys, and comparisons can skip it.
-    let ends = lists.iter().flat_map(|list| [list.first_key(), list.last_key()]);
-    let prefix_len = common_prefix_len(ends.flatten());
+    let lists = Vec::from_iter(lists.into_iter().map(Leaves::finish));
+    let ends = lists.iter().filter_map(|list| list.first().zip(list.last()));
+    let ends = ends.flat_map(|(first, last)| [first.keys.get(0), last.last_key()]);
+    let prefix_len = common_prefix_len(ends);
     let heads = lists.into_iter().enumerate();
     let heads =
         heads.filter_map(|(list_index, list)| MergeCursor::new(list, list_index, prefix_len));
@@ -156,8 +176,8 @@ struct MergeCursor {
 }
 
 impl MergeCursor {
-    fn new(list: Leaves, list_index: usize, prefix_len: usize) -> Option<Self> {
-        let mut others = list.0.into_iter();
+    fn new(list: Vec<Leaf<Entries>>, list_index: usize, prefix_len: usize) -> Option<Self> {
+        let mut others = list.into_iter();
         let leaf = others.next()?;
         let mut head = Self { word: 0, list_index, leaf, at: 0, others };
         head.word = word(&head.get().0[prefix_len..]);

@@ -5,7 +5,8 @@
 //! | [`Map`] | persistent B+tree with counted subtrees |
 //! | [`Entries`] | the index entries in one leaf |
 //! | [`RecentChanges`] | recently created and deleted keys |
-//! | [`IndexBuilder`] | builds the index when a store is opened |
+//! | [`IndexBuilder`] | builds the index from all records, when a store is opened |
+//! | [`EntryDecoder`] | builds it from an image instead |
 //!
 //! The same map type also holds the leases and their keys.
 //!
@@ -20,14 +21,15 @@
 //! because its merge reaches most leaves.
 //!
 //! Measured with keys of 16 to 40 bytes, the overhead per key is 40 bytes if the keys were written
-//! in order or the store has been reopened, and 44 bytes if they were written in random order. That
-//! is a 32-byte entry, a 4-byte end offset (none if all keys in a leaf have the same length), and a
-//! share of the nodes, which random writes leave about 67% full. Each older
+//! in order, and 44 bytes if they were written in random order. That is a 32-byte entry, a 4-byte
+//! end offset (none if all keys in a leaf have the same length), and a share of the nodes, which
+//! random writes leave about 67% full. Opening adds a seventh, as room for new keys. Each older
 //! version of a key takes 12 bytes, or at most 22 bytes if the key has more than 12 versions.
 
 mod buffer;
 mod column;
 mod entry;
+mod image;
 mod keys;
 mod leaves;
 mod load;
@@ -41,6 +43,7 @@ mod memory_tests;
 
 pub(crate) use column::Plain;
 pub(crate) use entry::{Entries, Entry, KeyEntry, TrimResult, Version};
+pub(crate) use image::{EntryDecoder, encode_entry};
 #[cfg(feature = "db")]
 pub(crate) use keys::leading;
 pub(crate) use load::{IndexBuilder, NewRecord};

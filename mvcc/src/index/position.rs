@@ -4,6 +4,8 @@
 
 use std::cmp::Ordering;
 
+use crate::encode::{put_varint, take_varint};
+
 /// The number of `u32` words in a packed position: the low half of `main`, its high half with the
 /// size in the top byte, and `sub_and_kind`.
 pub(super) const WORDS: usize = 3;
@@ -102,6 +104,21 @@ impl RecordPos {
         let [main @ .., a, b, c, d] = bytes;
         let sub_and_kind = u32::from_be_bytes([a, b, c, d]);
         Self { main: u64::from_be_bytes(main), sub_and_kind, size: 0 }
+    }
+
+    /// Appends the form that an image has. Its revision counts from `base`.
+    pub(crate) fn encode(self, base: u64, out: &mut Vec<u8>) {
+        put_varint(self.main - base, out);
+        put_varint(self.sub_and_kind.into(), out);
+        out.push(self.size);
+    }
+
+    /// Consumes the output of [`RecordPos::encode`].
+    #[inline(always)]
+    pub(crate) fn decode(base: u64, rest: &mut &[u8]) -> Option<Self> {
+        let main = base.checked_add(take_varint(rest)?).filter(|main| *main < Self::MAIN_END)?;
+        let sub_and_kind = take_varint(rest)?.try_into().ok()?;
+        Some(Self { main, sub_and_kind, size: *rest.split_off_first()? })
     }
 
     pub(crate) fn pack(self) -> PackedPos {

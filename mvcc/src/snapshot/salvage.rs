@@ -13,7 +13,7 @@ use revd_disk::Disk;
 use super::error::ImportError;
 use super::staging::StagingTree;
 use crate::record::{self, TOMBSTONE};
-use crate::store::{LEASES, META, write_meta_rows};
+use crate::store::{IMAGE_ROW, LEASES, META, write_meta_rows};
 use crate::{KeyValueRef, OpenError, Options};
 
 /// What a salvaged store lacks. Its text has a line for each loss.
@@ -128,6 +128,8 @@ pub(crate) fn copy(
             copy.tree.append(at, head, value)?;
             copy.record_write(head.len() + value.len(), Vec::new)
         }
+        // An image of the index would have the lost records.
+        Salvaged::Row(META, IMAGE_ROW, _) => Ok(()),
         Salvaged::Row(table, key, value) => {
             copy.tree.put_row(table, key, value)?;
             copy.record_write(value.len(), Vec::new)

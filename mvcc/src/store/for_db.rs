@@ -95,6 +95,10 @@ impl Store {
         self.compaction.allowance = allowance;
     }
 
+    pub(crate) fn has_image(&self) -> bool {
+        self.image.records > 0
+    }
+
     pub(crate) fn sizes(&self) -> &Sizes {
         &self.compaction.sizes
     }

@@ -22,7 +22,9 @@ mod compact;
 mod export;
 #[cfg(feature = "db")]
 mod for_db;
+mod image;
 mod lease;
+mod load;
 mod maintenance;
 mod open;
 mod reads;
@@ -47,7 +49,7 @@ pub use replicate::{LeaseChange, ReplicatedBatch};
 pub use retain::RetainedHistory;
 pub use revd_btree::{Checkpoint, CheckpointResult};
 pub use tables::FIRST_APPLICATION_TABLE;
-pub(crate) use tables::{LEASES, META, write_meta_rows};
+pub(crate) use tables::{IMAGE_ROW, LEASES, META, write_meta_rows};
 
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
@@ -84,6 +86,7 @@ pub struct Store {
     /// There are unpublished changes other than those in `pending`.
     is_changed: bool,
     compaction: Compaction,
+    image: crate::image::Schedule,
     /// Alive while a sweep job or its result exists. If the job is dropped, another can be planned.
     sweep_in_flight: Weak<()>,
     /// The records that were removed since [`Store::take_freed_memory`] last returned true.
@@ -246,6 +249,7 @@ impl Store {
     /// Completes a checkpoint with the result of its `write`. If the write found the disk full, the
     /// next [`Store::checkpoint`] retries it. After any other failure, drop the store.
     pub fn finish_checkpoint(&mut self, written: CheckpointResult) {
+        self.image.swept(written.swept_bytes());
         self.tree.finish_checkpoint(written);
     }
 

@@ -1,8 +1,4 @@
 //! Creating and opening a store.
-//!
-//! The key index is not stored on disk. Opening a store rebuilds it from the key and metadata of
-//! every record, in revision order, without reading large values. Compacted records that are still
-//! in the file are skipped, so the new index is already compacted.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -10,6 +6,7 @@ use std::sync::{Arc, Weak};
 use revd_btree::{Key, SpaceEstimate, Tree};
 use revd_disk::{Disk, Real};
 
+use super::load::{Index, Source};
 use super::space::tombstone_space;
 use super::tables::{
     FINISHED_COMPACTION_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_COMPACTION_ROW,
@@ -18,11 +15,11 @@ use super::{Store, lease};
 use crate::Options;
 use crate::compaction::{Compaction, Sizes, Spans};
 use crate::error::{Fatal, OpenError};
-use crate::index::{Entries, IndexBuilder, Map, NewRecord, RecentChanges};
+use crate::image::Schedule;
+use crate::index::RecentChanges;
 use crate::key_value::LeaseId;
 use crate::leases::{Lease, LeaseNumbers, LeaseTable};
 use crate::lock::Mutex;
-use crate::record::{self, Head, KeyLocation};
 use crate::view::{Snapshot, View};
 use crate::watch::Hub;
 
@@ -33,8 +30,10 @@ pub struct OpenReport {
     /// The newest checkpoint was torn, or corrupt with [`Options::allows_fallback`], so the one
     /// before it was opened.
     pub fell_back: bool,
-    /// How many records were read to rebuild the index.
+    /// How many records were read to build the index.
     pub records: u64,
+    /// Whether the others came from an image; see [`Store::plan_image`].
+    pub used_image: bool,
 }
 
 /// The file name that [`Store::open_dir`] uses.
@@ -85,13 +84,13 @@ impl Store {
         options: Options,
         metadata: &[u8],
     ) -> Result<Self, OpenError> {
-        let tree = Tree::create_with(disk, path, options.tree(), |tree| {
+        let tree = Tree::create_with(Arc::clone(&disk), path, options.tree(), |tree| {
             tree.put_row(META, FORMAT_ROW, &[FORMAT])?;
             Ok(metadata.to_vec())
         })?;
         let snapshot = Snapshot { revision: 1, compacted: -1, ..Snapshot::default() };
         let compaction = Compaction::resume(-1, -1, Spans::new(&options), Sizes::default());
-        Ok(Self::assemble(tree, snapshot, LeaseNumbers::default(), compaction, options))
+        Ok(Self::assemble((disk, tree), snapshot, LeaseNumbers::default(), compaction, options))
     }
 
     /// Opens a store at its last checkpoint.
@@ -103,13 +102,14 @@ impl Store {
         path: &Path,
         options: Options,
     ) -> Result<(Self, OpenReport), OpenError> {
-        let (tree, opened) = Tree::open(disk, path, options.tree())?;
+        let (tree, opened) = Tree::open(Arc::clone(&disk), path, options.tree())?;
         check_format(&tree)?;
         let scheduled = read_revision(&tree, SCHEDULED_COMPACTION_ROW)?;
         let finished = read_revision(&tree, FINISHED_COMPACTION_ROW)?;
         let mut numbers = LeaseNumbers::default();
         let mut leases = read_leases(&tree, &mut numbers)?;
-        let (keys, spans, records) = read_keys(&tree, &leases, scheduled, &options)?;
+        let source = Source { tree: &tree, leases: &leases, floor: scheduled, options: &options };
+        let Index { keys, spans, garbage, image_records, read } = source.index(&*disk)?;
         if leases.count() > 0 {
             for (key, entry) in keys.range(b"", None).filter(|(_, entry)| entry.lease() > 0) {
                 leases.attach(entry.lease(), entry.pos(), key);
@@ -118,18 +118,22 @@ impl Store {
         // Compaction may have removed the newest records, but the revision must never decrease.
         let last = tree.last_key().map_or(0, |key| key.main as i64);
         let revision = last.max(1).max(scheduled).max(finished);
-        let compaction = Compaction::resume(scheduled, finished, spans, Sizes::of(&keys, revision));
+        let sizes = Sizes::of(&keys, revision);
+        let mut compaction = Compaction::resume(scheduled, finished, spans, sizes);
+        compaction.garbage = garbage;
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
         let key_count = keys.weight().live;
         let snapshot =
             Snapshot { keys, key_count, recent, leases, revision, compacted: scheduled, hashes };
-        let store = Self::assemble(tree, snapshot, numbers, compaction, options);
-        Ok((store, OpenReport { fell_back: opened.fell_back, records }))
+        let mut store = Self::assemble((disk, tree), snapshot, numbers, compaction, options);
+        let ((records, bytes), used_image) = (read, image_records.is_some());
+        store.image.opened(image_records.unwrap_or(0), bytes);
+        Ok((store, OpenReport { fell_back: opened.fell_back, records, used_image }))
     }
 
     fn assemble(
-        mut tree: Tree,
+        (disk, mut tree): (Arc<dyn Disk>, Tree),
         mut snapshot: Snapshot,
         numbers: LeaseNumbers,
         compaction: Compaction,
@@ -141,10 +145,14 @@ impl Store {
         let keys = Arc::new(Mutex::new(snapshot.keys.clone()));
         let view = View::new(snapshot.clone().with_keys(()), Arc::clone(&keys), tree.reader());
         let mut tombstones = SpaceEstimate::default();
-        let live = snapshot.keys.range(b"", None).filter(|(_, entry)| entry.is_live());
-        live.for_each(|(key, _)| tombstones.add(tombstone_space(key.len())));
+        snapshot.keys.for_each(|key, entry| {
+            if entry.is_live() {
+                tombstones.add(tombstone_space(key.len()));
+            }
+        });
         tree.reserve_for(tombstones);
         Self {
+            image: Schedule::new(disk, tree.path(), options.tests_images),
             tree,
             tombstones,
             keys,
@@ -222,43 +230,6 @@ fn read_leases(tree: &Tree, numbers: &mut LeaseNumbers) -> Result<LeaseTable, Fa
         Some(id) => Err(Fatal::corrupt_row(format!("the row of lease {id} cannot be decoded"))),
         None => Ok(leases),
     }
-}
-
-/// Rebuilds the index and the spans, and counts the records.
-fn read_keys(
-    tree: &Tree,
-    leases: &LeaseTable,
-    floor: i64,
-    options: &Options,
-) -> Result<(Map<Entries>, Spans, u64), Fatal> {
-    let mut builder = IndexBuilder::new(floor);
-    let (mut spans, mut records) = (Spans::new(options), 0);
-    let (total, mut unreported_bytes) = (tree.stats().records, 0);
-    let reader = tree.reader();
-    let pin = reader.pin();
-    for stored in pin.history(Key { main: 0, sub: 0, kind: 0 }) {
-        let stored = stored?;
-        let pos = record::pos(stored.key)?;
-        let Head { key_location, create, version, lease } = record::decode_head(pos, stored.head)?;
-        let key = match key_location {
-            KeyLocation::InHead(key) => key,
-            KeyLocation::InValue(_) => record::key_and_value(&stored, key_location)?.0,
-        };
-        let lease = if lease == 0 { 0 } else { leases.number(LeaseId(lease)) };
-        let pos = pos.with_bytes(record::len(&stored, key));
-        let is_hashed = options.records_hashes && stored.is_inline();
-        spans.push(pos, is_hashed.then(|| record::key_value(&stored)).transpose()?);
-        let written = NewRecord { pos, create, version, lease };
-        builder.add(key, written, &mut |pos| spans.add_dead(pos, 0));
-        records += 1;
-        unreported_bytes += stored.head.len() + stored.value_len();
-        if unreported_bytes >= options.open_progress_bytes {
-            (options.open_progress)(records, total);
-            unreported_bytes = 0;
-        }
-    }
-    let keys = builder.finish(&mut |pos| spans.add_dead(pos, 0));
-    Ok((keys, spans, records))
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ pub(super) const FORMAT_ROW: Key = Key { main: 0, sub: 0, kind: 0 };
 pub(super) const SCHEDULED_COMPACTION_ROW: Key = Key { main: 1, sub: 0, kind: 0 };
 /// A row of [`META`]: the last compaction whose sweep is finished, an i64.
 pub(super) const FINISHED_COMPACTION_ROW: Key = Key { main: 2, sub: 0, kind: 0 };
+/// A row of [`META`]: the token of the last [image](crate::image) of the index, a u64.
+pub(crate) const IMAGE_ROW: Key = Key { main: 3, sub: 0, kind: 0 };
 
 /// The format that this version writes and reads.
 pub(super) const FORMAT: u8 = 1;

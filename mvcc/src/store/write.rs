@@ -297,6 +297,7 @@ impl Store {
         // The space for the whole request was reserved before its first change.
         self.tree.append_from_reserve(record::tree_key(pos), &self.head, &stored)?;
         self.compaction.add(pos, before.map(|(_, replaced)| replaced), kv.as_ref());
+        self.image.appended((self.head.len() + stored.len()) as u64);
         self.pending.push(Change { is_put, sub: pos.sub(), kv });
         Ok(())
     }

@@ -27,7 +27,7 @@ struct Model {
 }
 
 fn manual() -> Options {
-    Options::default().retention(Retention::Manual).background_maintenance(false)
+    Options::default().retention(Retention::Manual).background_maintenance(false).tests_images()
 }
 
 fn open(disk: impl Disk + 'static) -> Result<Db, Error> {
@@ -36,7 +36,7 @@ fn open(disk: impl Disk + 'static) -> Result<Db, Error> {
 
 /// Commits compact, and writers sweep beside the maintenance thread. The quota makes that frequent.
 fn automatic() -> Options {
-    Options::default().retention(Retention::Revisions(1)).quota(1_800_000)
+    Options::default().retention(Retention::Revisions(1)).quota(1_800_000).tests_images()
 }
 
 impl Model {

@@ -89,7 +89,7 @@ impl Config {
             },
             tick: TICK,
             batched_rates: 400.0..=4_000.0,
-            scrub_delay: Duration::from_secs(600),
+            scrub_delay: Duration::from_secs(60),
             was_damaged: false,
             scrub_interval: Duration::from_secs(86_400),
             deferral: deferral::Options::default(),

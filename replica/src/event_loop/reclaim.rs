@@ -1,8 +1,11 @@
 //! Limits the space that the member uses but could do without: the WAL's entries for followers, its
-//! unused files, the database file's spare blocks, the old data of slow readers, and freed memory.
-//! The limits follow the free space of the volumes, so that all this gives way before writes fail.
+//! unused files, the database file's spare blocks, the image of the key index, the old data of slow
+//! readers, and freed memory. The limits follow the free space of the volumes, so that all this
+//! gives way before writes fail.
 
 use std::time::Duration;
+
+use revd_mvcc::ImageTime;
 
 use super::host::AMPLE_BYTES;
 use super::{Context, Event, Host};
@@ -49,9 +52,21 @@ pub(super) fn limit_spare_space(
     if idle_at.is_none() && cx.machine.take_freed_memory() {
         cx.emit(Event::MemoryFreed);
     }
+    update_image(ImageTime::Running, cx)?;
     limit_wal(idle_at.is_none(), margin, cx)?;
     let may_be_pinned = tree.retired_bytes >= PINNED_BYTES_MIN;
     Ok(if may_be_pinned { Some(cx.now + READER_INTERVAL) } else { idle_at })
+}
+
+/// Starts to write or remove the image of the key index, if that is due.
+pub(super) fn update_image(time: ImageTime, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
+    let free = if cx.is_disk_full() { 0 } else { cx.host.volumes().tree_free };
+    if let Some(job) = cx.machine.plan_image(time, free)? {
+        cx.host.start_image(job);
+        // It is valid from the next checkpoint on, which also measures the free space again.
+        cx.checkpoints.no_later_than(cx.now);
+    }
+    Ok(())
 }
 
 fn bytes_needed_soon(cx: &Context<impl Host>) -> u64 {

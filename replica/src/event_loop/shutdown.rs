@@ -1,8 +1,11 @@
 //! When and how a member stops.
 //!
 //! In a graceful shutdown it drops new calls, completes deferred work, waits for the running jobs,
-//! and writes a final checkpoint, so that the next start has little to replay.
+//! and writes a final checkpoint and an image of the key index, so that the next start reads little.
 
+use revd_mvcc::ImageTime;
+
+use super::reclaim::update_image;
 use super::{Context, Host};
 use crate::Fatal;
 
@@ -57,7 +60,11 @@ impl Shutdown {
         if std::mem::replace(&mut self.has_checkpointed, true) {
             return Ok(self.reason);
         }
-        match machine.checkpoint(cx.consensus.status().persisted) {
+        let persisted = cx.consensus.status().persisted;
+        if self.reason == Some(Ended::Stopped) && machine.can_checkpoint(persisted) {
+            update_image(ImageTime::Closing, cx)?;
+        }
+        match cx.machine.checkpoint(persisted) {
             Ok(Some(job)) => {
                 cx.host.start_job(job);
                 Ok(None)

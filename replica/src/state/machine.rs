@@ -451,6 +451,18 @@ impl Machine {
         Ok(self.store.plan_sweep().map(Job::Sweep))
     }
 
+    /// As [`mvcc::Store::plan_image`].
+    pub(crate) fn plan_image(
+        &mut self,
+        time: mvcc::ImageTime,
+        free_bytes: u64,
+    ) -> Result<Option<mvcc::ImageJob>, Fatal> {
+        if self.installing.is_some() {
+            return Ok(None);
+        }
+        Ok(self.store.plan_image(time, free_bytes)?)
+    }
+
     /// Returns the next step of the scrub, which re-reads and verifies the whole tree. `None` while
     /// a step is in flight. After the last step the scrub starts over.
     pub fn scrub(&mut self, max_bytes: u64) -> Option<Job> {

@@ -250,6 +250,7 @@ impl Member {
         store.reserve_bytes = plan.reserve_bytes;
         store.sweep_bytes = 16 << 10;
         store.sweep_keys = 40;
+        store.tests_images = self.id().0 == 2;
         store
     }
 

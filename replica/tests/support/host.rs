@@ -197,6 +197,11 @@ impl Host for TestHost {
         assert!(self.prefetch.replace(job).is_none(), "two prefetches are in flight");
     }
 
+    fn start_image(&mut self, job: revd_mvcc::ImageJob) {
+        // The disk may be failing.
+        let _ = job.run();
+    }
+
     fn discard(&mut self, value: Box<dyn Send>, snapshot_of: Option<TreeFile>) {
         drop(value);
         // The disk may be failing.

@@ -27,6 +27,8 @@ pub(crate) use prefetch::PREFETCH_KEYS;
 /// are long.
 pub(super) const LEAF_BYTES_MAX: usize = 8 * 1024;
 const INNER_CHILDREN_MAX: usize = 16;
+/// Loading leaves room for the first splits.
+const LOADED_CHILDREN: usize = INNER_CHILDREN_MAX - 2;
 
 /// A persistent ordered map whose leaves store their values in a `C`.
 #[derive(Clone, Debug)]
@@ -45,6 +47,9 @@ enum Node<C> {
 pub(super) struct Leaf<C> {
     pub(super) keys: Keys,
     pub(super) entries: C,
+    /// Opening has allocated its buffers, so a split keeps them. The allocator would return them to
+    /// the arena of the opening thread, where the writer cannot reuse them.
+    pub(super) is_loaded: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -114,13 +119,13 @@ impl<C: Column> Map<C> {
         for leaf in leaves {
             let first = leaf.keys.get(0);
             let separator = last.map_or_else(Vec::new, |last| separator(&last, first).to_vec());
-            last = Some(leaf.keys.get(leaf.keys.len() - 1).to_vec());
+            last = Some(leaf.last_key().to_vec());
             let weight = sum(&leaf.entries, leaf.entries.len());
             let node = Arc::new(Node::Leaf(leaf));
             row.push(Child { separator, subtree: Subtree { node, weight } });
         }
         while row.len() > 1 {
-            row = row.chunks(INNER_CHILDREN_MAX).map(Child::from_sorted).collect();
+            row = row.chunks(LOADED_CHILDREN).map(Child::from_sorted).collect();
         }
         let root = row.pop().map(|root| root.subtree);
         root.map_or_else(Self::default, |root| Self { root: root.node, weight: root.weight })
@@ -258,7 +263,11 @@ fn modify_in<C: Column, R>(
 }
 
 impl<C: Column> Leaf<C> {
-    pub(super) fn remove(&mut self, at: usize) {
+    pub(super) fn last_key(&self) -> &[u8] {
+        self.keys.get(self.keys.len() - 1)
+    }
+
+    fn remove(&mut self, at: usize) {
         self.keys.remove(at);
         self.entries.remove(at);
     }
@@ -304,9 +313,13 @@ impl<C: Column> Leaf<C> {
         };
         let keys = self.keys.split_off(at);
         let entries = self.entries.split_off(at);
-        let separator = separator(self.keys.get(at - 1), keys.get(0)).to_vec();
+        if !self.is_loaded {
+            self.keys.shrink_to_fit();
+            self.entries.shrink_to(at);
+        }
+        let separator = separator(self.last_key(), keys.get(0)).to_vec();
         let weight = sum(&entries, entries.len());
-        let node = Arc::new(Node::Leaf(Self { keys, entries }));
+        let node = Arc::new(Node::Leaf(Self { keys, entries, is_loaded: false }));
         Some(Child { separator, subtree: Subtree { node, weight } })
     }
 }
@@ -341,6 +354,7 @@ impl<C: Column> Inner<C> {
         let separators = self.separators.split_off(cut);
         let separator = self.separators.get(cut - 1).to_vec();
         self.separators.remove(cut - 1);
+        self.separators.shrink_to_fit();
         let children = self.children.split_off(cut);
         let weight = total(&children);
         let node = Arc::new(Node::Inner(Self { separators, children }));

@@ -19,7 +19,7 @@ const ENTRIES_MIN: u64 = 50_000;
 impl<C: Column> Map<C> {
     /// Prepares lookups or changes of the first [`PREFETCH_KEYS`] of `keys`.
     pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        if self.weight.live + self.weight.historical < ENTRIES_MIN {
+        if self.weight.records() < ENTRIES_MIN {
             return;
         }
         let mut searches = [(&[][..], &self.root); PREFETCH_KEYS];

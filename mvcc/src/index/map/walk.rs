@@ -28,6 +28,18 @@ impl<C: Column> Map<C> {
         Cursor::new(&self.root, start, end)
     }
 
+    /// Visits all entries in ascending order, several times as fast as [`Map::range`].
+    #[inline]
+    pub(crate) fn for_each<'a>(&'a self, mut visit: impl FnMut(&'a [u8], EntryRef<'a, C>)) {
+        let mut cursor = self.range(b"", None);
+        let first = cursor.leaf.map(|(leaf, _)| leaf);
+        for leaf in first.into_iter().chain(std::iter::from_fn(|| cursor.next_leaf())) {
+            for at in 0..leaf.entries.len() {
+                visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at });
+            }
+        }
+    }
+
     /// Visits the entries from `start` on. Skips subtrees without older versions or tombstones.
     pub(crate) fn visit_historical<'a>(&'a self, start: &[u8], visit: Visitor<'_, 'a, C>) {
         if self.weight.historical > 0 {

@@ -2,6 +2,7 @@
 
 mod address_space;
 mod files;
+mod image;
 mod leases;
 mod reads;
 mod salvage;

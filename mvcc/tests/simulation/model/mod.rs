@@ -19,7 +19,7 @@ const SEEDS: u64 = 260;
 
 /// The minimum count of each kind of step in a full run. The values are about 67% of the observed
 /// counts, so that changing the probabilities cannot silently drop a kind of step.
-const MINIMA: [(&str, u64); 40] = [
+const MINIMA: [(&str, u64); 41] = [
     ("step", 1_000_000),
     ("put", 120_000),
     ("put rejected", 40_000),
@@ -52,6 +52,7 @@ const MINIMA: [(&str, u64); 40] = [
     ("kill", 200),
     ("crash in a checkpoint", 280),
     ("reopen", 400),
+    ("image used", 400),
     ("watch", 11_000),
     ("stream dropped", 3_000),
     ("created", 10_000),

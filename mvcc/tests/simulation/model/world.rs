@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::{
-    Checkpoint, LeaseId, OpResponse, Options, RangeResponse, ReadError, Rejected, ScrubJob,
-    ScrubPosition, Store, SweepJob, TxnResponse, View,
+    Checkpoint, ImageJob, ImageTime, LeaseId, OpResponse, Options, RangeResponse, ReadError,
+    Rejected, ScrubJob, ScrubPosition, Store, SweepJob, TxnResponse, View,
 };
 
 use crate::model::snapshot_copy::SnapshotCopy;
@@ -27,6 +27,7 @@ pub(crate) fn options() -> Options {
     options.reserve_bytes = 1 << 20;
     options.sweep_bytes = 16 * 1024;
     options.sweep_keys = 7;
+    options.tests_images = true;
     options
 }
 
@@ -429,6 +430,10 @@ impl World {
         self.checkpoint_number += 1;
         self.publish();
         let metadata = self.checkpoint_number;
+        if metadata.is_multiple_of(8) {
+            let job = self.store().plan_image(ImageTime::Running, u64::MAX).unwrap();
+            job.map(ImageJob::run).transpose().unwrap();
+        }
         // The metadata is always new, so there is something to write.
         let checkpoint = self.store().checkpoint(&metadata.to_le_bytes()).unwrap().unwrap();
         self.in_flight = Some(InFlight { checkpoint, metadata, mark: self.model.now.clone() });
@@ -474,7 +479,8 @@ impl World {
             self.disk.kill();
         }
         let files = Arc::new(self.disk.clone());
-        let (store, _) = Store::open(files, Path::new(TREE), options()).unwrap();
+        let (store, report) = Store::open(files, Path::new(TREE), options()).unwrap();
+        *self.counts.entry("image used").or_default() += u64::from(report.used_image);
         let found = u64::from_le_bytes(store.checkpoint_metadata().try_into().unwrap());
         self.store = Some(store);
         if let Some((metadata, mark)) = in_flight.filter(|(metadata, _)| *metadata == found) {

@@ -43,6 +43,7 @@ struct Coverage {
     counts: Counts,
     continued: u64,
     fell_back: u64,
+    used_image: u64,
 }
 
 impl AddAssign for Coverage {
@@ -50,6 +51,7 @@ impl AddAssign for Coverage {
         self.counts += other.counts;
         self.continued += other.continued;
         self.fell_back += other.fell_back;
+        self.used_image += other.used_image;
     }
 }
 
@@ -91,6 +93,7 @@ impl Coverage {
             if is_watched { watched.files() } else { Arc::new(disk.clone()) };
         let (store, opened) = workload::open(files).unwrap();
         self.fell_back += u64::from(opened.fell_back);
+        self.used_image += u64::from(opened.used_image);
         let metadata = workload::metadata(&store);
         let found = expected.states.iter().find(|state| state.0 == metadata);
         let found = *found.expect("the metadata of the last checkpoint or of the one in flight");
@@ -160,6 +163,11 @@ fn run(seed: u64) -> Coverage {
             coverage.explore(disk.take(), what, &expected);
             continue;
         }
+        if seed % 2 == 1 {
+            let what = workload.image().unwrap();
+            let expected = Expected { model: &workload.model, states: vec![&workload.durable] };
+            coverage.explore(disk.take(), what, &expected);
+        }
         let Some(checkpoint) = workload.begin_checkpoint().unwrap() else { continue };
         // The writer keeps writing during the checkpoint.
         workload.put().unwrap();
@@ -180,13 +188,17 @@ fn run(seed: u64) -> Coverage {
 fn power_fails_at_every_change_of_a_workload() {
     let one_in = revd_sim::sample(4);
     let seeds = Seeds::wanted(SEEDS / one_in);
-    let All { totals: Coverage { counts, continued, fell_back, .. }, .. } = runs::each(seeds, run);
+    let All { totals, .. } = runs::each(seeds, run);
+    let Coverage { counts, continued, fell_back, used_image, .. } = totals;
     let total = counts.sum();
     println!("{total} points; fell back {fell_back}, continued {continued}\n{counts}");
     if seeds.are_fixed() {
         assert!(total >= 20_000 / one_in, "{total} points");
         assert!(fell_back >= 500 / one_in && continued >= 500 / one_in);
-        for kind in ["checkpoint Write", "checkpoint Sync", "opening Write", "opening Sync"] {
+        assert!(used_image >= 500 / one_in, "{used_image} images");
+        for kind in
+            ["image Write", "checkpoint Write", "checkpoint Sync", "opening Write", "opening Sync"]
+        {
             let count = counts.of(kind);
             assert!(count >= 500 / one_in, "{count} points: {kind}");
         }

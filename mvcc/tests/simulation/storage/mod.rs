@@ -6,6 +6,7 @@ mod compaction;
 mod corruption;
 mod crash;
 mod full_disk;
+mod image;
 mod recording_disk;
 mod workload;
 

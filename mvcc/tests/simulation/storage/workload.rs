@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use revd_disk::Disk;
 use revd_mvcc::{
-    Checkpoint, Fatal, LeaseId, OpenError, OpenReport, Options, Put, Rejected, Store, SweepJob,
+    Checkpoint, Fatal, ImageJob, ImageTime, LeaseId, OpenError, OpenReport, Options, Put, Rejected,
+    Store, SweepJob,
 };
 
 use crate::support::model::{Granted, Mark, Model};
@@ -21,6 +22,7 @@ pub(crate) fn options() -> Options {
     options.sweep_bytes = 16 * 1024;
     options.sweep_keys = 7;
     options.allows_fallback = true;
+    options.tests_images = true;
     options
 }
 
@@ -159,6 +161,13 @@ impl Workload {
             }
         }
         Ok("sweep")
+    }
+
+    /// Writes an image of the index, if one is due.
+    pub(crate) fn image(&mut self) -> Step {
+        self.store.publish();
+        drop(self.store.plan_image(ImageTime::Running, u64::MAX)?.map(ImageJob::run));
+        Ok("image")
     }
 
     /// Starts a checkpoint of the current state; `None` if nothing has changed.

@@ -171,7 +171,7 @@ fn settings(rng: &mut Chance) -> Settings {
     log.segment_bytes = 64 << 10;
     log.salt_seed = rng.next();
     let mut store = revd_mvcc::Options::new(identity.owner());
-    store.reserve_bytes = 1 << 20;
+    (store.reserve_bytes, store.tests_images) = (1 << 20, true);
     Settings {
         identity,
         founders: vec![revd_replica::Member { id: ID, ..Default::default() }],
