@@ -25,10 +25,14 @@ pub(super) struct Progress {
     pub(super) last_lease: i64,
 }
 
+pub(super) fn random_number() -> u64 {
+    RandomState::new().hash_one(())
+}
+
 impl Progress {
     pub(super) fn of_new_store() -> Self {
         // With the top bit, its encoding always has the same length.
-        let id = RandomState::new().hash_one(()) | 1 << 63;
+        let id = random_number() | 1 << 63;
         Self { id, groups: 0, next_index: 1, last_lease: 0 }
     }
 

@@ -12,7 +12,6 @@ use super::error::{Error, Result};
 use super::options::{Options, Retention};
 use super::writer::Writer;
 use crate::compaction::Allowance;
-use crate::{ImageJob, ImageTime};
 
 /// The history may take as much of the disk as is still free, and at least this.
 const SHARED_DISK_BYTES_MIN: u64 = 16 << 20;
@@ -77,7 +76,7 @@ impl Writer {
         free
     }
 
-    fn free_bytes(&mut self) -> u64 {
+    pub(super) fn free_bytes(&mut self) -> u64 {
         let used = self.store.bytes_in_use();
         match self.limits.measured.map(|(before, free)| (used.saturating_sub(before), free)) {
             Some((grown, free)) if grown < GROWTH_BYTES_MIN.max(free / 8) => {
@@ -85,11 +84,6 @@ impl Writer {
             }
             _ => self.measure_disk(),
         }
-    }
-
-    pub(super) fn plan_image(&mut self, time: ImageTime) -> Result<Option<ImageJob>> {
-        let free = self.free_bytes();
-        self.run(|store| store.plan_image(time, free))
     }
 
     /// The most of the disk that the history may take.

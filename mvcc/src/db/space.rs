@@ -2,9 +2,10 @@
 //! that it fails only if waiting would not help.
 
 use super::error::{Error, Result};
+use super::format::random_number;
 use super::options::Retention;
 use super::writer::Writer;
-use crate::{ImageTime, SpaceEstimate};
+use crate::{ImageJob, ImageTime, SpaceEstimate};
 
 /// After a sweep, one checkpoint stops using its blocks, one frees them, and one returns them to
 /// the file system.
@@ -47,9 +48,14 @@ impl Writer {
         Ok(())
     }
 
+    pub(super) fn plan_image(&mut self, time: ImageTime) -> Result<Option<ImageJob>> {
+        let free = self.free_bytes();
+        self.run(|store| store.plan_image(time, free, random_number))
+    }
+
     /// Returns whether there was an image of the index.
     fn remove_image(&mut self) -> Result<bool> {
-        let job = self.run(|store| store.plan_image(ImageTime::Running, 0))?;
+        let job = self.run(|store| store.plan_image(ImageTime::Running, 0, random_number))?;
         let is_removed = job.is_some_and(|job| job.run().is_ok());
         if is_removed {
             self.store.recheck_space();

@@ -6,8 +6,8 @@
 //! - A random *token* seeds its checksums. The writer puts the token into a row at the moment at
 //!   which it copies the index. A tree with that row has therefore developed from that state, by
 //!   appends and sweeps, also if a release without images has made them.
-//! - It has a *fingerprint* of each leaf. Opening reads the leaves that have changed, to learn which
-//!   records sweeps have removed. Their tombstones may be gone too, so nothing else tells that.
+//! - It has a *fingerprint* of each leaf. Opening reads the leaves that have changed, to learn
+//!   which records are gone. Their tombstones may be gone too, so nothing else tells that.
 
 mod file;
 mod job;

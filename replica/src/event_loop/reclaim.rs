@@ -61,7 +61,8 @@ pub(super) fn limit_spare_space(
 /// Starts to write or remove the image of the key index, if that is due.
 pub(super) fn update_image(time: ImageTime, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
     let free = if cx.is_disk_full() { 0 } else { cx.host.volumes().tree_free };
-    if let Some(job) = cx.machine.plan_image(time, free)? {
+    // Request IDs count up from a random number.
+    if let Some(job) = cx.machine.plan_image(time, free, || cx.shared.next_request_id().0)? {
         cx.host.start_image(job);
         // It is valid from the next checkpoint on, which also measures the free space again.
         cx.checkpoints.no_later_than(cx.now);

@@ -1,7 +1,7 @@
 //! When and how a member stops.
 //!
 //! In a graceful shutdown it drops new calls, completes deferred work, waits for the running jobs,
-//! and writes a final checkpoint and an image of the key index, so that the next start reads little.
+//! and writes a final checkpoint and an image of the key index, so that the next start is fast.
 
 use revd_mvcc::ImageTime;
 

@@ -456,11 +456,12 @@ impl Machine {
         &mut self,
         time: mvcc::ImageTime,
         free_bytes: u64,
+        token: impl FnOnce() -> u64,
     ) -> Result<Option<mvcc::ImageJob>, Fatal> {
         if self.installing.is_some() {
             return Ok(None);
         }
-        Ok(self.store.plan_image(time, free_bytes)?)
+        Ok(self.store.plan_image(time, free_bytes, token)?)
     }
 
     /// Returns the next step of the scrub, which re-reads and verifies the whole tree. `None` while

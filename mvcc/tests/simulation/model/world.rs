@@ -431,7 +431,7 @@ impl World {
         self.publish();
         let metadata = self.checkpoint_number;
         if metadata.is_multiple_of(8) {
-            let job = self.store().plan_image(ImageTime::Running, u64::MAX).unwrap();
+            let job = self.store().plan_image(ImageTime::Running, u64::MAX, || metadata).unwrap();
             job.map(ImageJob::run).transpose().unwrap();
         }
         // The metadata is always new, so there is something to write.

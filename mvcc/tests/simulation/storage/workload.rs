@@ -166,7 +166,8 @@ impl Workload {
     /// Writes an image of the index, if one is due.
     pub(crate) fn image(&mut self) -> Step {
         self.store.publish();
-        drop(self.store.plan_image(ImageTime::Running, u64::MAX)?.map(ImageJob::run));
+        let token = || self.random.below(1 << 31);
+        drop(self.store.plan_image(ImageTime::Running, u64::MAX, token)?.map(ImageJob::run));
         Ok("image")
     }
 
