@@ -163,7 +163,7 @@ fn run(seed: u64) -> Coverage {
             coverage.explore(disk.take(), what, &expected);
             continue;
         }
-        if seed % 4 > 0 {
+        if !seed.is_multiple_of(4) {
             let what = workload.image().unwrap();
             let expected = Expected { model: &workload.model, states: vec![&workload.durable] };
             coverage.explore(disk.take(), what, &expected);
