@@ -140,7 +140,9 @@ pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};
 pub mod internal {
     pub use crate::damage::{DamageReport, KnownDamage};
     pub use crate::error::{is_file_lost, is_postponement};
+    pub use crate::index::PREFETCH_KEYS;
     pub use crate::snapshot::salvage::{salvage, salvaged_rows};
+    pub use crate::store::prefetch_keys;
 
     /// Counts and limits the work of a thread.
     pub mod work {

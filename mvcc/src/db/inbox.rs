@@ -300,10 +300,13 @@ pub(super) fn run(shared: Arc<Shared>) {
 fn apply(jobs: Vec<Job>, writer: &mut Writer, completions: &mut Vec<Completion>) {
     let mut jobs = jobs.into_iter();
     while jobs.len() > 0 {
-        writer.store.prefetch_keys(jobs.as_slice().iter().map_while(|job| match job {
-            Job::Put(put, _) => Some(&put.key[..]),
-            Job::Other(_) => None,
-        }));
+        crate::store::prefetch_keys(
+            &writer.store,
+            jobs.as_slice().iter().map_while(|job| match job {
+                Job::Put(put, _) => Some(&put.key[..]),
+                Job::Other(_) => None,
+            }),
+        );
         completions.extend(jobs.by_ref().take(PREFETCH_KEYS).map(|job| match job {
             Job::Put(put, slot) => Completion::Put(writer.put(put), slot),
             Job::Other(job) => job(writer),

@@ -48,7 +48,6 @@ pub(crate) use image::{EntryDecoder, encode_entry};
 pub(crate) use keys::leading;
 pub(crate) use load::{IndexBuilder, NewRecord};
 pub(crate) use map::Map;
-#[cfg(feature = "db")]
-pub(crate) use map::PREFETCH_KEYS;
+pub use map::PREFETCH_KEYS;
 pub(crate) use position::{PackedPos, RecordPos, from_class, to_class};
 pub(crate) use recent::RecentChanges;

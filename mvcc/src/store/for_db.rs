@@ -8,7 +8,7 @@ use revd_btree::{Key, ReadOnly, Reserve, SpaceEstimate};
 use super::open::decode_revision;
 use super::space::{record_space, tombstone_space};
 use super::tables::{META, SCHEDULED_COMPACTION_ROW};
-use super::{Outcome, ReplicatedBatch, Store};
+use super::{Outcome, ReplicatedBatch, Store, prefetch_keys};
 use crate::compaction::{Allowance, Sizes};
 use crate::error::Fatal;
 use crate::events::Change;
@@ -53,7 +53,7 @@ impl Store {
             store.pending.reserve(count);
             for writes in writes.chunks_mut(PREFETCH_KEYS) {
                 if writes.len() > 1 {
-                    store.prefetch_keys(writes.iter().map(|(key, _)| &key[..]));
+                    prefetch_keys(store, writes.iter().map(|(key, _)| &key[..]));
                 }
                 for (key, put) in writes.iter_mut().map(std::mem::take) {
                     match put {
@@ -66,11 +66,6 @@ impl Store {
             store.finish(&pending);
             Ok(())
         })
-    }
-
-    /// Makes the next writes of up to [`PREFETCH_KEYS`] keys faster.
-    pub(crate) fn prefetch_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        self.keys.lock().prefetch(keys);
     }
 
     /// Like [`Store::save`], but readers and watchers see nothing before the next publish.

@@ -50,6 +50,7 @@ pub use retain::RetainedHistory;
 pub use revd_btree::{Checkpoint, CheckpointResult};
 pub use tables::FIRST_APPLICATION_TABLE;
 pub(crate) use tables::{IMAGE_ROW, LEASES, META, write_meta_rows};
+pub use write::prefetch_keys;
 
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};

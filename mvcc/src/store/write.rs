@@ -34,6 +34,11 @@ impl PendingRevision {
     }
 }
 
+/// Makes the next writes of up to [`PREFETCH_KEYS`](crate::index::PREFETCH_KEYS) keys faster.
+pub fn prefetch_keys<'k>(store: &Store, keys: impl Iterator<Item = &'k [u8]>) {
+    store.keys.lock().prefetch(keys);
+}
+
 impl Store {
     /// Writes one key.
     ///

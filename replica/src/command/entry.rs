@@ -324,6 +324,17 @@ impl DecodedEntry {
     }
 }
 
+/// The key of a put, without decoding the entry. Only a hint: it expects this release's order of
+/// fields.
+pub(crate) fn put_key(data: &[u8]) -> Option<&[u8]> {
+    const KEY_FIELD: u8 = 0x0a;
+    let header = data.first_chunk::<HEADER_BYTES>().filter(|it| it[1] == Tag::Put as u8)?;
+    let user_length = usize::from(u16::from_le_bytes([header[18], header[19]]));
+    let mut field = data.get(HEADER_BYTES + user_length..)?.strip_prefix(&[KEY_FIELD])?;
+    let len = prost::decode_length_delimiter(&mut field).ok()?;
+    field.get(..len)
+}
+
 /// The lease that an entry revokes, if it is a revocation. Cheap for any other entry.
 pub(crate) fn revoked_lease(data: &Bytes) -> Option<i64> {
     if data.get(1) != Some(&(Tag::LeaseRevoke as u8)) {

@@ -7,7 +7,7 @@
 //! is applied while the proposal is still pending, the proposal will therefore never be applied,
 //! and can be retried without taking effect twice.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use revd_raft::{RaftError, Term};
@@ -20,13 +20,20 @@ use crate::planted::{Bug, planted};
 #[doc(hidden)]
 pub use crate::compat::lost::*;
 
+/// An idle member keeps the memory for this many calls.
+const CALLS_KEPT: usize = 1024;
+
 /// The calls that wait for their entries. `C` is the handle used to respond to a call. The driver
 /// bounds the number of waiting calls.
 #[derive(Debug)]
-pub struct Proposals<C>(BTreeMap<RequestId, Proposed<C>>);
+pub struct Proposals<C>(
+    /// Sorted by ID. IDs count up, so calls mostly arrive at the back and leave at the front.
+    VecDeque<Proposed<C>>,
+);
 
 #[derive(Debug)]
 struct Proposed<C> {
+    id: RequestId,
     term: Term,
     entry: Bytes,
     call: C,
@@ -46,7 +53,7 @@ pub struct LostEntry<C> {
 
 impl<C> Default for Proposals<C> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self(VecDeque::new())
     }
 }
 
@@ -66,8 +73,29 @@ impl<C> Proposals<C> {
         if let Err(error) = consensus.submit(entry.clone(), decoded) {
             return Err((error, call));
         }
-        self.0.insert(id, Proposed { term, entry, call });
+        let proposed = Proposed { id, term, entry, call };
+        match self.find(id) {
+            Ok(at) => self.0[at] = proposed,
+            Err(at) => self.0.insert(at, proposed),
+        }
         Ok(())
+    }
+
+    fn find(&self, id: RequestId) -> Result<usize, usize> {
+        match (self.0.front(), self.0.back()) {
+            (Some(first), _) if first.id == id => Ok(0),
+            (_, Some(last)) if last.id < id => Err(self.0.len()),
+            _ => self.0.binary_search_by_key(&id, |it| it.id),
+        }
+    }
+
+    /// Removes the calls that match. Also frees the memory that a burst has left.
+    fn extract(&mut self, mut matches: impl FnMut(&Proposed<C>) -> bool) -> Vec<Proposed<C>> {
+        let mut all = Vec::from(std::mem::take(&mut self.0));
+        let extracted = all.extract_if(.., |it| matches(it)).collect();
+        all.shrink_to(CALLS_KEPT.max(2 * all.len()));
+        self.0 = all.into();
+        extracted
     }
 
     /// Whether no call is waiting.
@@ -79,12 +107,12 @@ impl<C> Proposals<C> {
     /// The call that waits for this request, if any.
     #[must_use]
     pub fn get(&self, id: RequestId) -> Option<&C> {
-        self.0.get(&id).map(|proposed| &proposed.call)
+        self.find(id).ok().map(|at| &self.0[at].call)
     }
 
     /// Removes and returns the call whose entry was applied, if it waits on this member.
     pub fn applied(&mut self, id: RequestId) -> Option<C> {
-        self.0.remove(&id).map(|proposed| proposed.call)
+        self.0.remove(self.find(id).ok()?).map(|proposed| proposed.call)
     }
 
     /// Removes the calls whose entries are lost, in request id order. Call this when an entry of
@@ -93,8 +121,7 @@ impl<C> Proposals<C> {
         let is_lost = move |proposed: &Proposed<C>| {
             proposed.term < term || (proposed.term == term && planted(Bug::ProposeAgainTooEarly))
         };
-        let lost = self.0.extract_if(.., move |_, proposed| is_lost(proposed));
-        lost.map(|(_, Proposed { entry, call, .. })| {
+        self.extract(is_lost).into_iter().map(|Proposed { entry, call, .. }| {
             let decoded = DecodedEntry::decode(&entry)
                 .expect("an entry that this member encoded can be decoded");
             LostEntry { entry, decoded, call }
@@ -103,12 +130,11 @@ impl<C> Proposals<C> {
 
     /// Removes the calls that their clients have cancelled.
     pub fn forget(&mut self, mut is_cancelled: impl FnMut(&C) -> bool) -> impl Iterator<Item = C> {
-        let gone = self.0.extract_if(.., move |_, proposed| is_cancelled(&proposed.call));
-        gone.map(|(_, proposed)| proposed.call)
+        self.extract(|it| is_cancelled(&it.call)).into_iter().map(|it| it.call)
     }
 
     /// Removes all calls, for when their results can no longer be determined.
     pub fn take_all(&mut self) -> impl Iterator<Item = C> + use<C> {
-        std::mem::take(&mut self.0).into_values().map(|proposed| proposed.call)
+        std::mem::take(&mut self.0).into_iter().map(|proposed| proposed.call)
     }
 }

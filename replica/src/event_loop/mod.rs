@@ -55,7 +55,7 @@ pub use self::outcome::{
     CallError, Interruption, REJECTION_GRACE, WriteError, WriteResult, timed_out,
 };
 pub use self::own_urls::OwnUrlsVerdict;
-pub use self::request::{Calls, PeerEvent, Proposal, Request, Responder, Written};
+pub use self::request::{Calls, PeerEvent, Proposal, Request, Responder, Written, encode_proposal};
 pub use self::shared::Shared;
 pub use self::shutdown::Ended;
 pub use self::stand_in::StandIn;

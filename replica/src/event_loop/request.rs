@@ -8,7 +8,7 @@ use revd_raft::{NodeId, RaftMessage, SnapshotOutcome};
 use super::{CallError, Config, WriteResult};
 use crate::job::PersistJob;
 use crate::maintenance::corruption_check::HashAt;
-use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, Received};
+use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, RaftCommand, Received};
 
 /// How responses reach their callers. A caller whose sender is dropped learns that the member
 /// stops.
@@ -87,6 +87,19 @@ pub struct Proposal<C: Calls> {
     /// When the call reaches the request timeout.
     pub deadline: Now,
     pub memory: Option<C::Memory>,
+}
+
+/// Encodes a command for a [`Proposal`], on the caller's thread.
+///
+/// A put's key and value become parts of its entry. The event loop would otherwise allocate a
+/// reference count for each of the three, and free all of them.
+pub fn encode_proposal(decoded: DecodedEntry) -> (Bytes, DecodedEntry) {
+    let entry = decoded.command.encode(decoded.request, &decoded.author);
+    if !matches!(decoded.command, RaftCommand::Put(_)) {
+        return (entry, decoded);
+    }
+    let decoded = DecodedEntry::decode(&entry).expect("an encoded put can be decoded");
+    (entry, decoded)
 }
 
 /// The result of a WAL write.

@@ -20,11 +20,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use revd_btree::Key;
+use revd_mvcc::internal::{PREFETCH_KEYS, prefetch_keys};
 use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, SpaceEstimate, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
 use crate::auth::{Auth, PublishedPermissions};
-use crate::command::entry::{DecodedEntry, EntryError};
+use crate::command::entry::{self, DecodedEntry, EntryError};
 use crate::command::{
     Alarm, AlarmType, Applied, CommandResponse, RaftCommand, Rejected, RequestId,
 };
@@ -175,8 +176,13 @@ impl Machine {
         is_awaited: &dyn Fn(RequestId) -> bool,
     ) -> Result<ApplyResult, Fatal> {
         let mut result = ApplyResult::default();
+        result.responses.reserve(entries.len());
         self.backlog.extend(entries);
         while let Some(mut entry) = self.backlog.pop_front() {
+            if self.backlog.len() % PREFETCH_KEYS == PREFETCH_KEYS - 1 {
+                let next = std::iter::once(&entry).chain(&self.backlog).take(PREFETCH_KEYS);
+                prefetch_keys(&self.store, next.filter_map(|it| entry::put_key(&it.data)));
+            }
             assert_eq!(
                 entry.position.index,
                 self.applied.index.next(),

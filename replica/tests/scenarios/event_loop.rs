@@ -161,3 +161,23 @@ fn the_backoff_for_snapshots_ends_with_the_term() {
         transfer(&mut two, &mut one);
     }
 }
+
+#[test]
+fn the_event_loop_does_not_allocate_for_each_put() {
+    const PUTS: u64 = 2_000;
+    let config = Config { quota: None, ..config() };
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
+    // The first rounds create the keys, and the buffers that later ones use.
+    let rounds = [(); 3].map(|()| {
+        for key in 0..PUTS {
+            member.submit(&Caller::Anonymous, RaftCommand::Put(Put::new(key.to_string(), vec![7])));
+        }
+        let allocations = allocation_counter::measure(|| member.iterate(false).unwrap());
+        assert_eq!(member.host.calls.take_responses().len() as u64, PUTS);
+        member.settle().unwrap();
+        allocations.count_total
+    });
+    println!("allocations in each round: {rounds:?}");
+    // What remains is the growth of the index's leaves and of the tree.
+    assert!(rounds[2] < PUTS / 2, "{rounds:?}");
+}

@@ -16,6 +16,7 @@ use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage};
 use revd_replica::internal::{
     Config, Context, Ended, EventLoop, Host as _, PeerEvent, Proposal, Shared, StandIn, Step,
+    encode_proposal,
 };
 use revd_replica::v2::Moment;
 use revd_replica::{
@@ -191,9 +192,8 @@ impl Process {
         let (author, responder) =
             (Author::from(caller), self.host.calls.open(call, Response::of_write));
         self.host.calls.set_cost(call, request, command.demand().cost);
-        let (entry, deadline) =
-            (command.encode(request, &author), self.host.now + self.config.request_timeout);
-        let decoded = DecodedEntry { request, author, command };
+        let (entry, decoded) = encode_proposal(DecodedEntry { request, author, command });
+        let deadline = self.host.now + self.config.request_timeout;
         self.inbox.push(Request::Propose(Proposal {
             entry: entry.clone(),
             decoded,

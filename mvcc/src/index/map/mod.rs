@@ -12,7 +12,6 @@
 //! The fan-out of inner nodes is deliberately low. Copying a node increments the reference count of
 //! each child, and in a large map those counts are not in the CPU cache.
 
-#[cfg(feature = "db")]
 mod prefetch;
 mod walk;
 
@@ -20,8 +19,7 @@ use std::sync::Arc;
 
 use super::column::{Column, EntryMut, EntryRef, Weight, insert_tight};
 use super::keys::{Keys, common_len};
-#[cfg(feature = "db")]
-pub(crate) use prefetch::PREFETCH_KEYS;
+pub use prefetch::PREFETCH_KEYS;
 
 /// The maximum size of the keys in a leaf with several entries. This keeps copies cheap when keys
 /// are long.

@@ -11,7 +11,7 @@ use super::super::column::Column;
 use super::{Map, Node};
 
 /// The leaves of this many keys fit in the CPU's first cache.
-pub(crate) const PREFETCH_KEYS: usize = 16;
+pub const PREFETCH_KEYS: usize = 16;
 
 /// A smaller map is in the cache anyway.
 const ENTRIES_MIN: u64 = 50_000;
