@@ -18,7 +18,8 @@ static MARKS: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 static HANDLES: AtomicU64 = AtomicU64::new(0);
 
 fn identity(file: &File) -> io::Result<Identity> {
-    file.metadata().map(|metadata| (metadata.dev(), metadata.ino()))
+    crate::system::uninterrupted(|| file.metadata())
+        .map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 /// A lock within this process, released on drop.

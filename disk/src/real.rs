@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::file::MARK_MAX;
+use crate::in_process;
+use crate::system::{self, uninterrupted};
 use crate::{Access, BLOCK, Create, Disk, Error, File, Kind, Lock, Mapping, Open, Operation};
-use crate::{in_process, system};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +61,8 @@ impl Real {
     }
 
     /// Makes a platform-specific call, or returns `Unsupported` if those are disabled.
-    fn native<T>(self, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        if self.is_native { call() } else { Err(io::ErrorKind::Unsupported.into()) }
+    fn native<T>(self, call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        if self.is_native { uninterrupted(call) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
 
     fn sync_dir(self, dir: &Path) -> io::Result<()> {
@@ -84,13 +85,15 @@ impl Real {
     /// Creates the missing directories, and syncs the parent of each: `create_dir` promises
     /// durability.
     fn create_dirs(self, path: &Path) -> io::Result<()> {
-        if or_current_dir(path).is_dir() {
+        let is_dir =
+            || uninterrupted(|| or_current_dir(path).metadata()).is_ok_and(|it| it.is_dir());
+        if is_dir() {
             return Ok(());
         }
         let parent = path.parent().unwrap_or(Path::new("/"));
         self.create_dirs(parent)?;
         match fs::DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && is_dir() => Ok(()),
             Err(error) => Err(error),
             Ok(()) => self.sync_dir(parent),
         }
@@ -101,7 +104,7 @@ impl Real {
             Ok(()) => self.sync_parent(at).map(|()| None),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 let found = fs::canonicalize(at)?;
-                let is_there = fs::canonicalize(to).is_ok_and(|to| to == found);
+                let is_there = uninterrupted(|| fs::canonicalize(to)).is_ok_and(|to| to == found);
                 Ok((!is_there).then_some(found))
             }
             Err(error) => Err(error),
@@ -111,7 +114,7 @@ impl Real {
     fn rename_dir(self, from: &Path, to: &Path) -> io::Result<()> {
         open_dir(from)?;
         // The system call would replace an empty directory.
-        if fs::symlink_metadata(to).is_ok() {
+        if uninterrupted(|| fs::symlink_metadata(to)).is_ok() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         fs::rename(from, to).map_err(|error| match error.kind() {
@@ -145,83 +148,93 @@ impl Disk for Real {
     }
 
     fn create_dir(&self, path: &Path) -> Result<(), Error> {
-        self.create_dirs(path).map_err(|source| Error::from_io(Operation::CreateDir, path, source))
+        call(Operation::CreateDir, path, || self.create_dirs(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
-        let renamed =
-            reject_directory(fs::symlink_metadata(from)).and_then(|()| fs::rename(from, to));
-        renamed.map_err(|source| Error::from_io(Operation::Rename, from, source))
+        call(Operation::Rename, from, || {
+            reject_directory(fs::symlink_metadata(from)).and_then(|()| fs::rename(from, to))
+        })
     }
 
     fn remove(&self, path: &Path) -> Result<(), Error> {
-        fs::remove_file(path).map_err(|source| Error::from_io(Operation::Remove, path, source))
+        call(Operation::Remove, path, || fs::remove_file(path))
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<String>, Error> {
-        let names = || {
+        let mut names: Vec<_> = call(Operation::List, dir, || {
             fs::read_dir(or_current_dir(dir))?
                 .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-                .collect::<io::Result<Vec<_>>>()
-        };
-        let mut names = names().map_err(|source| Error::from_io(Operation::List, dir, source))?;
+                .collect()
+        })?;
         names.sort_unstable();
         Ok(names)
     }
 
     fn exists(&self, path: &Path) -> Result<bool, Error> {
-        path.try_exists().map_err(|source| Error::from_io(Operation::Exists, path, source))
+        call(Operation::Exists, path, || path.try_exists())
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
-        Real::sync_dir(*self, dir).map_err(|source| Error::from_io(Operation::SyncDir, dir, source))
+        call(Operation::SyncDir, dir, || Real::sync_dir(*self, dir))
     }
 
     fn link_dir(&self, at: &Path, to: &Path) -> Result<Option<PathBuf>, Error> {
-        Real::link_dir(*self, at, to).map_err(|source| Error::from_io(Operation::Link, at, source))
+        call(Operation::Link, at, || Real::link_dir(*self, at, to))
     }
 
     fn link_target(&self, path: &Path) -> Result<Option<PathBuf>, Error> {
-        if !path.is_symlink() {
+        if !uninterrupted(|| path.symlink_metadata()).is_ok_and(|it| it.is_symlink()) {
             return Ok(None);
         }
-        let target = fs::read_link(path);
-        let target = target.map_err(|source| Error::from_io(Operation::Absolute, path, source))?;
+        let target = call(Operation::Absolute, path, || fs::read_link(path))?;
         self.absolute(&path.with_file_name(target)).map(Some)
     }
 
     fn rename_dir(&self, from: &Path, to: &Path) -> Result<(), Error> {
-        let renamed = Real::rename_dir(*self, from, to);
-        renamed.map_err(|source| Error::from_io(Operation::Rename, from, source))
+        call(Operation::Rename, from, || Real::rename_dir(*self, from, to))
     }
 
     fn remove_dir(&self, path: &Path) -> Result<(), Error> {
-        let removed = fs::remove_dir(path).and_then(|()| self.sync_parent(path));
-        removed.map_err(|source| Error::from_io(Operation::Remove, path, source))
+        call(Operation::Remove, path, || fs::remove_dir(path).and_then(|()| self.sync_parent(path)))
     }
 
     fn lock(&self, path: &Path) -> Result<Lock, Error> {
         let failed = |source| Error::from_io(Operation::Lock, path, source);
         let locked = Error::new(Operation::Lock, path, Kind::Locked);
         let file = open_to_lock(path).map_err(failed)?;
-        let opened = file.metadata().map_err(failed)?;
-        let lock = match file.try_lock() {
+        let opened = metadata(&file).map_err(failed)?;
+        let lock = match uninterrupted(|| Ok(file.try_lock()?)) {
             Ok(()) => Lock::new(LockedFile(file)),
-            Err(fs::TryLockError::WouldBlock) => {
+            Err(source) if source.kind() == io::ErrorKind::WouldBlock => {
                 return Err(locked.held_by(system::lock_holder(&file)));
             }
-            Err(fs::TryLockError::Error(source)) if has_no_locks(&source) => {
+            Err(source) if has_no_locks(&source) => {
                 match in_process::lock(file).map_err(failed)? {
                     Some(held) => Lock::within_process(held),
                     None => return Err(locked.held_by(Some(std::process::id()))),
                 }
             }
-            Err(fs::TryLockError::Error(source)) => return Err(failed(source)),
+            Err(source) => return Err(failed(source)),
         };
         // The previous holder may have renamed or removed the file after it was opened here.
         let is_opened = |now: fs::Metadata| (now.dev(), now.ino()) == (opened.dev(), opened.ino());
-        if fs::metadata(or_current_dir(path)).is_ok_and(is_opened) { Ok(lock) } else { Err(locked) }
+        let current = uninterrupted(|| fs::metadata(or_current_dir(path)));
+        if current.is_ok_and(is_opened) { Ok(lock) } else { Err(locked) }
     }
+}
+
+/// Runs an operation that can be repeated after an interruption.
+fn call<T>(
+    operation: Operation,
+    path: &Path,
+    call: impl FnMut() -> io::Result<T>,
+) -> Result<T, Error> {
+    uninterrupted(call).map_err(|source| Error::from_io(operation, path, source))
+}
+
+fn metadata(file: &fs::File) -> io::Result<fs::Metadata> {
+    uninterrupted(|| file.metadata())
 }
 
 /// Unlocks a file before closing it. Closing alone would not release the lock while a child process
@@ -315,9 +328,9 @@ impl RealFile {
         let file = options.open(path)?;
         if how.access == Access::Read {
             // The operating system opens a directory for reading, and then every read fails.
-            reject_directory(file.metadata())?;
+            reject_directory(metadata(&file))?;
         }
-        if settings.is_native && how.create != Create::Existing && file.metadata()?.len() == 0 {
+        if settings.is_native && how.create != Create::Existing && metadata(&file)?.len() == 0 {
             system::keep_in_place(&file);
         }
         let wants_direct = how.access == Access::Direct && settings.allows_direct;
@@ -395,7 +408,7 @@ const FILL_BYTES: u64 = 1 << 20;
 /// it. If there is not enough space, the file keeps its length.
 fn fill(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     let end = offset.checked_add(len).ok_or(io::ErrorKind::InvalidInput)?;
-    let metadata = file.metadata()?;
+    let metadata = metadata(file)?;
     let length = metadata.len();
     let mut bytes = vec![0; FILL_BYTES.min(len) as usize];
     // `blocks` counts in units of 512 bytes on every file system.
@@ -421,8 +434,7 @@ fn fill(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
 
 impl File for RealFile {
     fn len(&self) -> Result<u64, Error> {
-        let metadata = self.file.metadata();
-        Ok(metadata.map_err(|source| self.error(Operation::Length, source))?.len())
+        Ok(call(Operation::Length, &self.path, || self.file.metadata())?.len())
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize, Error> {
@@ -504,14 +516,12 @@ impl File for RealFile {
     }
 
     fn allocated(&self) -> Result<u64, Error> {
-        let metadata = self.file.metadata();
         // `blocks` counts in units of 512 bytes on every file system.
-        Ok(metadata.map_err(|source| self.error(Operation::Allocated, source))?.blocks() * 512)
+        Ok(call(Operation::Allocated, &self.path, || self.file.metadata())?.blocks() * 512)
     }
 
     fn map(&self, len: u64) -> Result<Mapping, Error> {
-        Mapping::of_file(&self.file, len, &self.path)
-            .map_err(|source| self.error(Operation::Map, source))
+        call(Operation::Map, &self.path, || Mapping::of_file(&self.file, len, &self.path))
     }
 
     fn mark(&self, at: u64) -> Result<(), Error> {

@@ -31,11 +31,23 @@ pub(crate) fn is_unsupported(error: &std::io::Error) -> bool {
     error.kind() == std::io::ErrorKind::Unsupported || error.raw_os_error() == Some(libc::ENOTSUP)
 }
 
+/// Repeats a call while a signal interrupts it. On network and FUSE file systems, any call can fail
+/// that way. The standard library repeats only those that open, sync, truncate, read or write.
+pub(crate) fn uninterrupted<T>(mut call: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
 /// The space that is available on the file system of `path`. `None` if `path` does not exist, or if
 /// the file system has no size limit.
 #[must_use]
 pub fn free_bytes(path: &std::path::Path) -> Option<u64> {
-    let system = rustix::fs::statvfs(path).ok().filter(|it| it.f_blocks > 0)?;
+    let system =
+        uninterrupted(|| Ok(rustix::fs::statvfs(path)?)).ok().filter(|it| it.f_blocks > 0)?;
     Some(system.f_bavail.saturating_mul(system.f_frsize))
 }
 

@@ -88,6 +88,7 @@ fn runner(name: &OsStr) -> Option<Runner> {
 #[must_use]
 pub fn dispatch() -> ExitCode {
     revd_net::system::raise_open_file_limit();
+    signals::survive_file_size_limit();
     dispatch_arguments(&std::env::args_os().skip(1).collect::<Vec<_>>())
 }
 
@@ -95,6 +96,7 @@ pub fn dispatch() -> ExitCode {
 #[must_use]
 pub fn revctl() -> ExitCode {
     revd_server::config::name_flags_in_errors();
+    signals::survive_file_size_limit();
     let server = revd_ctl::ServerCommands::new(dispatch_arguments, restore::silently);
     revd_ctl::run(&std::env::args_os().collect::<Vec<_>>(), server)
 }

@@ -1,10 +1,10 @@
-//! SIGTERM and SIGINT, which stop the server, the proxies and a restore.
+//! SIGTERM and SIGINT, which stop the server, the proxies and a restore; and SIGXFSZ, which must not.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use revd_files::PartialFile;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives the signals that request a shutdown.
@@ -29,6 +29,12 @@ impl ShutdownSignals {
         tracing::info!(signal = name, "received signal; shutting down");
         number
     }
+}
+
+/// Makes a write beyond `ulimit -f` fail as on a full disk, instead of terminating the process.
+pub(super) fn survive_file_size_limit() {
+    // Unlike an ignored signal, a handler is not inherited by the command of `lock`.
+    drop(signal_hook::flag::register(SIGXFSZ, std::sync::Arc::default()));
 }
 
 /// Makes either signal remove a directory and an unfinished output before it terminates the

@@ -13,7 +13,7 @@ use rustix::fs::{
     AtFlags, FallocateFlags, IFlags, MemfdFlags, StatxFlags, fallocate, fstatfs, ioctl_getflags,
     ioctl_setflags, memfd_create, statx,
 };
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+use rustix::io::{Errno, ReadWriteFlags, pwritev2, retry_on_intr};
 
 pub(crate) use self::marks::Mark;
 pub use self::time_slice::{request_default_time_slices, request_short_time_slices};
@@ -38,7 +38,7 @@ const DURABLE: [u64; 4] = [0xef53, XFS, BTRFS, 0xf2f5_2010];
 
 /// The magic number of the file system that holds `file`.
 fn kind_of(file: &File) -> Option<u64> {
-    fstatfs(file).ok().map(|stat| stat.f_type as u64 & 0xffff_ffff)
+    retry_on_intr(|| fstatfs(file)).ok().map(|stat| stat.f_type as u64 & 0xffff_ffff)
 }
 
 /// Whether files in `dir` can share blocks with their copies, so that an overwrite may need space,
@@ -64,7 +64,7 @@ pub(crate) fn open_direct(path: &Path, file: &File) -> io::Result<Option<File>> 
 /// False if the file system reports that it cannot do block-aligned direct writes. Before Linux 6.1
 /// file systems report nothing; then opening the file with `O_DIRECT` decides.
 fn can_be_direct(file: &File) -> bool {
-    match statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN) {
+    match retry_on_intr(|| statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)) {
         Ok(stat) if stat.stx_mask & StatxFlags::DIOALIGN.bits() != 0 => {
             let suits = |align: u32| (1..=BLOCK as u32).contains(&align);
             suits(stat.stx_dio_mem_align) && suits(stat.stx_dio_offset_align)
@@ -117,10 +117,10 @@ pub(crate) fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
 /// checksums for the file, as is usual for databases.
 pub(crate) fn keep_in_place(file: &File) {
     if kind_of(file) == Some(BTRFS)
-        && let Ok(flags) = ioctl_getflags(file)
+        && let Ok(flags) = retry_on_intr(|| ioctl_getflags(file))
     {
         // Without this attribute everything works, until the disk is full.
-        let _ = ioctl_setflags(file, flags | IFlags::NOCOW);
+        let _ = retry_on_intr(|| ioctl_setflags(file, flags | IFlags::NOCOW));
     }
 }
 
