@@ -31,16 +31,18 @@ fn limit_files(groups: &str) -> Vec<String> {
     for line in groups.lines() {
         let mut parts = line.splitn(3, ':');
         let (_, controllers, path) = (parts.next(), parts.next(), parts.next());
-        let (root, name) = match controllers {
-            Some("") => ("/sys/fs/cgroup", "memory.max"),
+        let (root, names): (_, &[_]) = match controllers {
+            // Beyond `memory.high`, the kernel throttles the process until it is of no use.
+            Some("") => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
             Some(names) if names.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
             }
             _ => continue,
         };
         for group in Path::new(path.unwrap_or("/")).ancestors() {
             let group = group.display().to_string();
-            files.push(format!("{root}{}/{name}", group.trim_end_matches('/')));
+            let group = group.trim_end_matches('/');
+            files.extend(names.iter().map(|name| format!("{root}{group}/{name}")));
         }
     }
     files
@@ -53,7 +55,8 @@ mod tests {
     #[test]
     fn the_limits_of_all_ancestor_cgroups_apply() {
         let version_2 = ["/sys/fs/cgroup/a/b", "/sys/fs/cgroup/a", "/sys/fs/cgroup"];
-        assert_eq!(limit_files("0::/a/b\n"), version_2.map(|group| format!("{group}/memory.max")));
+        let files = version_2.map(|it| ["max", "high"].map(|name| format!("{it}/memory.{name}")));
+        assert_eq!(limit_files("0::/a/b\n"), files.concat());
         let version_1 = "5:cpu,cpuacct:/x\n4:memory:/\n";
         assert_eq!(limit_files(version_1), ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]);
     }
