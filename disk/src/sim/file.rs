@@ -94,7 +94,10 @@ impl SimFile {
     }
 
     fn check_space(&self, state: &mut State, request: &Request<'_>) -> Result<(), Error> {
-        let missing = state.inode(self.inode).missing(request.offset, request.bytes);
+        let missing = match state.copies_on_write && request.operation == Operation::Write {
+            true => request.bytes,
+            false => state.inode(self.inode).missing(request.offset, request.bytes),
+        };
         let taken = if state.capacity == u64::MAX { 0 } else { state.allocated() };
         if missing > state.capacity.saturating_sub(taken) {
             return Err(request.fails_with(Errno::NOSPC));

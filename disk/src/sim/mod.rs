@@ -178,6 +178,12 @@ impl Sim {
         self.state.lock().capacity = bytes;
     }
 
+    /// Makes each write need as much free space as it is long, also where the file has its space
+    /// already. ZFS behaves like that, and so do XFS and btrfs for blocks that a copy shares.
+    pub fn copy_on_write(&self) {
+        self.state.lock().copies_on_write = true;
+    }
+
     /// Behaves like a file system without direct writes: files opened from now on with
     /// [`Access::Direct`](crate::Access::Direct) are durable only after a sync.
     pub fn refuse_direct(&self) {

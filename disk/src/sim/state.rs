@@ -33,6 +33,7 @@ pub(super) struct State {
     pub(super) fault_picker: Option<FaultPicker>,
     /// The limit on the total disk space of all files, in bytes.
     pub(super) capacity: u64,
+    pub(super) copies_on_write: bool,
     pub(super) refuses_direct: bool,
     pub(super) random: Random,
     /// The number of changes so far. It orders the pending changes, so that a crash can keep a
@@ -116,6 +117,7 @@ impl State {
             faults: Vec::new(),
             fault_picker: None,
             capacity: u64::MAX,
+            copies_on_write: false,
             refuses_direct: false,
             random: Random::new(seed),
             order: 0,
@@ -138,6 +140,7 @@ impl State {
             faults: self.faults.clone(),
             fault_picker: self.fault_picker.clone(),
             capacity: self.capacity,
+            copies_on_write: self.copies_on_write,
             refuses_direct: self.refuses_direct,
             random: self.random.clone(),
             order: self.order,

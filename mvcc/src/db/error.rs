@@ -27,7 +27,8 @@ pub(super) enum Call {
 /// Why a call has failed.
 ///
 /// After [`Error::Corrupt`] or [`Error::Io`] from a write, that write may or may not have taken
-/// effect, and all further writes fail until the store is opened again. After any other error,
+/// effect, and all further writes fail until the store is opened again. If the cause was a full
+/// disk, as with copy-on-write, they fail only until there is space. After any other error,
 /// nothing was changed. Only [`Error::DiskFull`] may follow a compaction, if the freed space is too
 /// fragmented, or a snapshot or another program has kept it.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -153,7 +154,7 @@ impl Error {
 
     pub(super) fn of_import(error: ImportError, path: &Path) -> Self {
         let text = format!("cannot write the copy {}: {error}", path.display());
-        if error.is_disk_full() { Self::DiskFull(text) } else { Self::Io(text) }
+        if error.is_full() { Self::DiskFull(text) } else { Self::Io(text) }
     }
 
     /// Converts the error of a transaction's body, which may be one of the store's.

@@ -98,8 +98,11 @@ impl Shared {
         self.waiting.fetch_add(1, Relaxed);
         let mut locked = self.lock();
         self.waiting.fetch_sub(1, Relaxed);
+        let resumed = self.resume(&mut locked);
         let (writer, followers) = &mut *locked.guard;
+        // It takes its writes from their queue, even if the writer rejects them.
         let (result, debt) = Debt::of(writer, apply);
+        resumed?;
         let has_room = followers.as_ref().map_or(0, Arc::strong_count) < GROUP_WRITES_MAX;
         if has_room && writer.has_uncommitted() && self.waiting.load(Relaxed) > 0 {
             let committed = Arc::clone(followers.get_or_insert_default());
@@ -148,12 +151,21 @@ impl Shared {
     ) -> Result<T> {
         self.check_unlocked()?;
         let mut locked = self.lock();
+        self.resume(&mut locked)?;
         if locked.guard.1.is_some() {
             self.commit(&mut locked)?;
             self.maintenance.wake();
         }
         let result = work(&mut locked.guard.0);
         self.commit(&mut locked).and(result)
+    }
+
+    /// Commits a stalled group. Until that succeeds, no other write is applied.
+    fn resume(&self, locked: &mut Locked<'_>) -> Result<()> {
+        if locked.guard.0.stalled.is_none() {
+            return Ok(());
+        }
+        self.commit(locked).map_err(|error| locked.guard.0.stalled.clone().unwrap_or(error))
     }
 
     fn commit(&self, locked: &mut Locked<'_>) -> Result<()> {
@@ -184,7 +196,9 @@ impl Drop for Shared {
         // The WAL has everything. The checkpoint and the image only speed up the next open.
         let writer = &mut self.writer.get_mut().0;
         // The first checkpoint gives all leaves their fingerprints, and the second has the token.
-        if let Ok(Some(image)) = writer.save().and_then(|()| writer.plan_image(ImageTime::Closing))
+        if writer.commit().is_ok()
+            && let Ok(Some(image)) =
+                writer.save().and_then(|()| writer.plan_image(ImageTime::Closing))
             && writer.save().is_ok()
         {
             let _ = image.run();

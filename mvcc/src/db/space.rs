@@ -19,6 +19,7 @@ impl Writer {
             if !self.quota.admits(0, estimate.bytes) {
                 return Err(shortage);
             }
+            self.check_writable()?;
             self.commit()?;
             if matches!(shortage, Error::DiskFull(_)) && self.remove_image()? {
                 continue;

@@ -3,7 +3,8 @@
 //! A write is applied first, where no reader sees it. A commit then makes all applied writes
 //! durable, and only then publishes them. The store has reserved the space for its next checkpoint,
 //! so a commit that the WAL has no space for writes that checkpoint instead. A write that was
-//! applied thus never has to be undone, and deletions work on a full disk.
+//! applied thus never has to be undone, and deletions work on a full disk. Where reserved space can
+//! be full too, as with copy-on-write, the group *stalls*: the next call commits it first.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -64,6 +65,8 @@ pub(super) struct Writer {
     pub(super) sweep: SweepSlot,
     /// Whether any thread has applied such a step since the last round of maintenance.
     pub(super) has_swept: bool,
+    /// Why the applied writes are not durable, although their callers have been answered.
+    pub(super) stalled: Option<Error>,
     /// The error after which the store accepts no more writes.
     pub(super) failure: Arc<OnceLock<Error>>,
 }
@@ -91,6 +94,7 @@ impl Writer {
             checkpoint: Arc::default(),
             sweep: Arc::default(),
             has_swept: false,
+            stalled: None,
             failure: Arc::default(),
         }
     }
@@ -145,12 +149,16 @@ impl Writer {
         })
     }
 
-    /// Changes the store, unless it has failed.
+    pub(super) fn check_writable(&self) -> Result<()> {
+        self.failure.get().or(self.stalled.as_ref()).cloned().map_or(Ok(()), Err)
+    }
+
+    /// Changes the store, unless it has failed or stalled.
     pub(super) fn run<T>(
         &mut self,
         change: impl FnOnce(&mut Store) -> Result<T, Fatal>,
     ) -> Result<T> {
-        self.failure.get().cloned().map_or(Ok(()), Err)?;
+        self.check_writable()?;
         change(&mut self.store).map_err(|fatal| match fatal.is_recoverable() {
             true => Error::of_store(fatal, &self.path),
             false => self.fail(Error::of_store(fatal, &self.path)),
@@ -180,15 +188,25 @@ impl Writer {
         if !self.has_uncommitted() {
             return Ok(());
         }
-        if let Some(first) = self.store.unpublished().first().filter(|_| self.limits.is_automatic) {
+        // The unwritten checkpoint of a stalled group has that group, so the WAL must not.
+        let was_stalled = self.stalled.take().is_some();
+        let applies_limits = self.limits.is_automatic && !was_stalled;
+        if let Some(first) = self.store.unpublished().first().filter(|_| applies_limits) {
             // Watchers have not seen the revisions of this group yet. Unless the store has failed,
             // the next commit tries again.
             let _ = self.apply_limits(first.kv.mod_revision - 1);
         }
-        self.failure.get().cloned().map_or(Ok(()), Err)?;
-        self.progress.groups += 1;
-        let durable = self.log().and_then(|is_logged| if is_logged { Ok(()) } else { self.save() });
-        durable.map_err(|error| self.fail(error))?;
+        self.check_writable()?;
+        self.progress.groups += u64::from(!was_stalled);
+        let is_logged = !was_stalled && self.log().map_err(|error| self.fail(error))?;
+        match if is_logged { Ok(()) } else { self.save() } {
+            Err(Error::DiskFull(text)) => {
+                let error = format!("{text}; this write takes effect later, if space is freed");
+                self.stalled = Some(Error::DiskFull(text));
+                return Err(Error::Io(error));
+            }
+            durable => durable.map_err(|error| self.fail(error))?,
+        }
         let granted = std::mem::take(&mut self.group).granted.into_iter();
         for (id, ttl) in granted.filter(|(id, _)| self.store.lease(*id).is_some()) {
             self.inbox.start_lease(id, seconds(ttl), seconds(ttl));

@@ -155,7 +155,9 @@ pub enum ImportError {
 }
 
 impl ImportError {
-    pub(crate) fn is_disk_full(&self) -> bool {
+    /// Whether the disk is full.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
         match self {
             Self::Write(revd_btree::Error::Full { .. }) => true,
             Self::Disk(error)

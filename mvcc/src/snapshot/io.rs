@@ -86,7 +86,7 @@ impl From<Fatal> for io::Error {
 
 impl From<ImportError> for io::Error {
     fn from(error: ImportError) -> Self {
-        Self::new(kind(error.is_disk_full()), error)
+        Self::new(kind(error.is_full()), error)
     }
 }
 

@@ -302,3 +302,27 @@ fn by_default_a_watcher_can_read_a_large_deletion_after_later_writes() {
     db.maintain().unwrap();
     assert_eq!(db.oldest_revision(), 1);
 }
+
+#[test]
+fn writes_resume_after_reserved_space_was_full() {
+    for writes_before in 0..40 {
+        let disk = Sim::new(writes_before);
+        disk.copy_on_write();
+        let db = open(&disk, Options::default());
+        (0..writes_before).for_each(|n| _ = db.put(format!("old/{n}"), VALUE).unwrap());
+        db.put("key", "first").unwrap();
+        disk.set_capacity(0);
+        assert!(matches!(db.delete("key"), Err(Error::Io(text)) if text.contains("full")));
+        assert!(matches!(db.put("rejected", "value"), Err(Error::DiskFull(_))));
+        assert!(matches!(db.maintain(), Err(Error::DiskFull(_))));
+        assert!(db.get("key").unwrap().is_some(), "the deletion is not durable yet");
+        disk.set_capacity(u64::MAX);
+        let revision = db.put("last", "value").unwrap();
+        let crashed = disk.fork();
+        crashed.crash(writes_before);
+        for db in [db, open(&crashed, Options::default())] {
+            assert_eq!((db.revision(), db.key_count()), (revision, writes_before + 1));
+            assert!(db.get("key").unwrap().is_none() && db.get("last").unwrap().is_some());
+        }
+    }
+}
