@@ -95,6 +95,9 @@ pub mod snapshot;
 pub mod error;
 pub mod job;
 mod planted;
+#[doc(hidden)]
+mod space;
+mod time;
 
 #[doc(hidden)]
 mod compat;
@@ -115,7 +118,7 @@ pub use self::{
     error::{Fatal, OpenError},
     job::{Job, JobDone, JobQueue, LogDone, Prepared, TreeDone},
     lease::leader::{Leases, NotLeader, Renewed},
-    lease::lessor::{self, Due, Lessor, Now, Renewal},
+    lease::lessor::{self, Due, Lessor, Renewal},
     lease::trust::RevocationDelay,
     raft_log::store::LogStore,
     raft_log::vote::Identity,
@@ -128,6 +131,7 @@ pub use self::{
     state::members::{Member, Members},
     state::prefetch::PrefetchJob,
     state::responses::BatchReads,
+    time::Now,
 };
 
 /// What only revd's other crates use. Any release may change it.
@@ -138,6 +142,9 @@ pub mod internal {
     pub use crate::recovery::salvage::{
         Salvaged, quarantined_files, salvage, salvaged_members, table_contents,
     };
+    pub use crate::space::policy::Shortage;
+    pub use crate::space::reserve_file::ReserveFile;
+    pub use crate::space::retrying_disk::RetryingDisk;
     pub use crate::state::prefetch::run_prefetch;
 }
 
@@ -148,7 +155,6 @@ pub use self::{
     compat::*,
     maintenance::auto_compaction::{AutoCompaction, Retain},
     maintenance::backup::Backup,
-    maintenance::space_alarm::{SpaceAlarm, Verdict},
     migration::state::{MigrationPhase, MigrationState},
     migration::step::Follow,
     recovery::import::{Beginning, NewMember},

@@ -158,6 +158,10 @@ pub enum Bug {
     RequestIdsAsInEtcd,
     /// Request IDs start from the whole member ID and the time of day.
     RequestIdsFromClock,
+    /// A member raises its NOSPACE alarm without trying to free space first.
+    AlarmBeforeReclaiming,
+    /// A member rejects writes because the file system reports too little free space.
+    TrustFreeSpace,
 }
 
 #[cfg(feature = "planted-bugs")]

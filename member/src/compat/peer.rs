@@ -33,7 +33,7 @@ pub enum Event {
 pub type Listener = Arc<dyn Fn(Event) -> bool + Send + Sync>;
 
 macro_rules! convert {
-    ($event:ident: $from:ident => $to:ident) => {
+    ($event:ident: $from:ident => $to:ident $(, $other:pat => $result:expr)?) => {
         match $event {
             $from::Message(message) => $to::Message(message.into()),
             $from::Snapshot { received, message } => {
@@ -44,12 +44,15 @@ macro_rules! convert {
             $from::SnapshotSent { to, outcome } => $to::SnapshotSent { to, outcome },
             $from::Removed => $to::Removed,
             $from::Met { id, urls } => $to::Met { id, urls },
+            $($other => $result,)?
         }
     };
 }
 
 fn handler(listener: Listener) -> EventHandler {
-    Arc::new(move |event| listener(convert!(event: PeerEvent => Event)))
+    Arc::new(move |event| {
+        listener(convert!(event: PeerEvent => Event, PeerEvent::NoRoomForSnapshot => return true))
+    })
 }
 
 #[doc(hidden)]

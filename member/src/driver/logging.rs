@@ -444,11 +444,11 @@ pub(super) fn raising_space_alarm(
             "db-size-in-use-bytes" = in_use,
             "message exceeded backend quota; raising alarm"
         ),
-        Shortage::WalDisk | Shortage::TreeDisk => tracing::warn!(
+        Shortage::WalDisk | Shortage::TreeDisk | Shortage::Snapshot { .. } => tracing::warn!(
             path = %path.display(),
             "db-size-in-use-bytes" = in_use,
             "the disk is full; raising alarm. To accept writes again, {FREE_SPACE}; the alarm \
-             then clears within a minute"
+             then clears by itself"
         ),
         Shortage::AddressSpace => tracing::warn!(
             "address-space-limit-bytes" = revd_disk::address_space_limit(),

@@ -21,8 +21,6 @@ mod meters;
 mod publish;
 mod quorum;
 mod record;
-mod reserve_file;
-mod retrying_disk;
 mod stand_in;
 mod status;
 mod threads;
@@ -138,9 +136,7 @@ impl Driver {
         bootstrap: Bootstrap,
     ) -> Result<(Handle, Driver, Report), DriverError> {
         let opening = Instant::now();
-        let reserves = reserve_file::ReserveFile::open_all(&*disk, dir);
-        let volumes = volumes::VolumeMeter::new(dir, reserves.clone());
-        let disk: Arc<dyn Disk> = Arc::new(retrying_disk::RetryingDisk { disk, reserves });
+        let (volumes, disk) = volumes::VolumeMeter::open(disk, dir);
         let Bootstrap { identity, founders, met, generation } = bootstrap;
         let settings = settings(&config, identity, founders);
         let is_forced =

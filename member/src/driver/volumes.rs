@@ -4,16 +4,18 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use revd_replica::internal::Volumes;
+use revd_disk::{Disk, free_bytes};
+use revd_replica::internal::{ReserveFile, RetryingDisk, Volumes};
 use revd_replica::raft_log::store::FOLDER;
 use revd_replica::recovery::recover::TREE_FILE;
 
-use super::reserve_file::ReserveFile;
+const RESERVE_FILE_BYTES: u64 = 32 << 20;
 
-/// ext4 keeps up to this much of its free space from root too.
-const METADATA_BYTES: u64 = 16 << 20;
+/// The time between two attempts to get a file descriptor.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct VolumeMeter {
@@ -23,14 +25,31 @@ pub(super) struct VolumeMeter {
 }
 
 impl VolumeMeter {
-    pub(super) fn new(dir: &Path, reserves: Vec<Arc<ReserveFile>>) -> Arc<Self> {
-        Arc::new(Self { dir: dir.to_owned(), latest: Mutex::new(Volumes::UNKNOWN), reserves })
+    /// Also returns the disk for the member in `dir`, with a reserve file where one is needed.
+    pub(super) fn open(disk: Arc<dyn Disk>, dir: &Path) -> (Arc<Self>, Arc<dyn Disk>) {
+        let volume_of = |dir: &Path| dir.metadata().ok().map(|it| it.dev());
+        let mut dirs = vec![dir.to_owned(), dir.join(FOLDER)];
+        dirs.dedup_by_key(|dir| volume_of(dir));
+        dirs.retain(|dir| revd_disk::internal::shares_blocks(dir));
+        let open = |dir: &PathBuf| {
+            ReserveFile::open(&*disk, dir, RESERVE_FILE_BYTES, free_bytes(dir)?).ok().map(Arc::new)
+        };
+        let reserves = Vec::from_iter(dirs.iter().filter_map(open));
+        let backoff = |error: &revd_disk::Error| {
+            super::logging::no_descriptor(error, Instant::now());
+            std::thread::sleep(RETRY_INTERVAL);
+        };
+        let disk = RetryingDisk { disk, reserves: reserves.clone(), volume_of, backoff };
+        let meter = Self { dir: dir.to_owned(), latest: Mutex::new(Volumes::UNKNOWN), reserves };
+        (Arc::new(meter), Arc::new(disk))
     }
 
     pub(super) fn measure(&self, bytes_in_use: u64) {
-        self.reserves.iter().for_each(|it| it.refill());
+        for reserve in self.reserves.iter().filter(|it| it.is_used()) {
+            reserve.refill(free_bytes(&reserve.dir).unwrap_or(0));
+        }
         let [tree_free, wal_free] =
-            [&self.dir, &self.dir.join(FOLDER)].map(|dir| usable_bytes(dir).unwrap_or(u64::MAX));
+            [&self.dir, &self.dir.join(FOLDER)].map(|dir| free_bytes(dir).unwrap_or(u64::MAX));
         let allocated =
             self.dir.join(TREE_FILE).metadata().map_or(u64::MAX, |it| it.blocks() * 512);
         // A file system that compresses allocates less than is in use.
@@ -41,14 +60,4 @@ impl VolumeMeter {
     pub(super) fn latest(&self) -> Volumes {
         Volumes { uses_reserve: self.reserves.iter().any(|it| it.is_used()), ..*self.latest.lock() }
     }
-}
-
-/// Unlike [`revd_disk::free_bytes`], this includes the blocks that are reserved for root if the
-/// member runs as root. It would otherwise reject writes that fit.
-fn usable_bytes(dir: &Path) -> Option<u64> {
-    let system = rustix::fs::statvfs(dir).ok().filter(|it| it.f_blocks > 0)?;
-    let [free, available] =
-        [system.f_bfree, system.f_bavail].map(|blocks| blocks.saturating_mul(system.f_frsize));
-    let for_root = if rustix::process::geteuid().is_root() { free } else { 0 };
-    Some(for_root.saturating_sub(METADATA_BYTES).max(available))
 }

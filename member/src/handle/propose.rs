@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use revd_mvcc::DeferredReads;
-use revd_replica::internal::{Proposal, REJECTION_GRACE, WriteResult, encode_proposal, timed_out};
+use revd_replica::internal::{Proposal, REJECTION_GRACE, WriteResult, timed_out};
 use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, entry};
 use tokio::sync::oneshot;
 
@@ -99,9 +99,8 @@ impl Handle {
         self.check_available()?;
         let author = Author::from(caller);
         let request = self.next_request_id();
-        let (entry, decoded) = encode_proposal(DecodedEntry { request, author, command });
-        let (command, payload) =
-            (&decoded.command, entry.len() - entry::envelope_len(&decoded.author));
+        let entry = command.encode(request, &author);
+        let payload = entry.len() - entry::envelope_len(&author);
         // A live migration must replicate whatever the source cluster accepted, regardless of size.
         let is_too_large =
             !matches!(command, RaftCommand::Migration(_) | RaftCommand::MigrationState(_))
@@ -110,6 +109,7 @@ impl Handle {
         if is_too_large || !command.can_be_stored(&entry) {
             return Err(CallError::TooLarge);
         }
+        let decoded = DecodedEntry { request, author, command };
         let pending = self.shared.pending_proposals.hold();
         if let Some(trace) = RequestTrace::current() {
             // If the inbox is full, the proposal is rejected as well.

@@ -47,8 +47,7 @@ impl Handle {
     ///
     /// If this returns false, the member raises the NOSPACE alarm, which affects the whole cluster.
     pub fn has_space(&self, cost: i64) -> bool {
-        let scope = || self.shared.health.with(|it, now| it.scope(now));
-        let Some(report) = self.shared.fast_paths.shortage(cost.unsigned_abs(), scope) else {
+        let Some(report) = self.shared.fast_paths.shortage(cost.unsigned_abs()) else {
             return true;
         };
         // If the inbox is full, the next rejected write reports the shortage. If it is closed, the

@@ -112,6 +112,11 @@ impl SnapshotReceiver {
             () = stopping => return,
         };
         if let Err(error) = outcome {
+            if let TransferError::Receive(ReceiveError::Import(error)) = &error
+                && error.is_full()
+            {
+                listener(PeerEvent::NoRoomForSnapshot);
+            }
             tracing::warn!(
                 "remote-snapshot-sender-id" = from,
                 error = %error,

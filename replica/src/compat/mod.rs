@@ -7,7 +7,9 @@ pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod consensus;
 pub(crate) mod entry;
+pub(crate) mod monitor;
 pub mod slow_disk;
+pub mod space_alarm;
 
 pub use self::apply::Application;
 pub use self::command::{Answer, Command, CommandKind};
@@ -15,14 +17,17 @@ pub use self::consensus::{Output, wire};
 pub use self::entry::Decoded;
 pub use self::lost::LostProposal;
 pub use self::slow_disk::SlowDisk;
+pub use self::space_alarm::{SpaceAlarm, Verdict};
 pub use crate::command::{caller, convert};
 pub use crate::consensus::{proposals, reads};
 pub use crate::lease::leader as leases;
-pub use crate::maintenance::{auto_compaction, backup, space_alarm};
+pub use crate::maintenance::{auto_compaction, backup};
 pub use crate::migration::step as follow;
 pub use crate::raft_log::{store as log_store, vote};
 pub use crate::recovery::{force_new_cluster as survivor, from_peers as refill, import as begin};
 pub use crate::state::{hash as state_hash, machine, members};
+
+use revd_mvcc::{Quota, SpaceEstimate};
 
 use crate::maintenance::corruption_check::HashHistory;
 use crate::{Consensus, Demand, Fatal, Machine};
@@ -75,6 +80,22 @@ impl Consensus {
 }
 
 impl Machine {
+    /// Whether there is enough space to clear a NOSPACE alarm: 10% of the quota is free, and the
+    /// disk has twice the reserve.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    #[doc(hidden)]
+    #[deprecated(note = "the event loop does this")]
+    pub fn has_ample_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
+        if quota.is_some_and(|quota| !Quota::new(quota).is_ample(self.store.quota_bytes())) {
+            return Ok(false);
+        }
+        self.store.recheck_space();
+        let bytes = self.store.stats().tree.reserve_bytes;
+        Ok(self.store.has_space(SpaceEstimate { bytes, ..SpaceEstimate::default() })?)
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `recheck_space`")]
     pub fn look_for_room(&mut self) {

@@ -21,7 +21,7 @@
 
 use revd_raft::{Index, NodeId, Role, Status};
 
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 const SECOND: u64 = 1_000_000_000;
 

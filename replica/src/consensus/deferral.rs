@@ -7,7 +7,7 @@
 use revd_raft::{Index, Role, Status};
 
 use crate::consensus::{Consensus, ConsensusOutput};
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 const MS: u64 = 1_000_000;
 

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 
 use revd_raft::{NodeId, RaftMessage, Role, RoleChange, Rpc, Term};
 
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 #[doc(hidden)]
 pub use crate::compat::failover::*;

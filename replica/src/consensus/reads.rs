@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 use revd_raft::{Index, RaftError, RaftInput, ReadId, ReadReady};
 
 use crate::consensus::Consensus;
-use crate::lease::lessor::Now;
 use crate::planted::{Bug, planted};
+use crate::time::Now;
 
 /// The interval, in nanoseconds, after which a read index request is retried (500 ms, as in etcd).
 pub const ASK_AGAIN: u64 = 500_000_000;

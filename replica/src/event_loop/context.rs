@@ -11,6 +11,8 @@ use super::sweeps::WriteCredit;
 use super::{Config, Event, Host, Shared, State};
 use crate::health::Monitor;
 use crate::journal::Journal;
+use crate::space::margin::Margin;
+use crate::space::policy::Policy;
 use crate::{Consensus, Machine, Now, RaftCommand};
 
 /// A member's Raft, its state machine and its host.
@@ -30,6 +32,9 @@ pub struct Context<H: Host> {
     /// Any part may need a checkpoint sooner.
     pub(super) checkpoints: CheckpointSchedule,
     pub(super) write_credit: WriteCredit,
+    /// Any part may find the disk full, or have to give up space.
+    pub(super) space: Policy,
+    pub(super) margin: Margin,
 }
 
 impl<H: Host> Context<H> {
@@ -49,8 +54,8 @@ impl<H: Host> Context<H> {
         self.leads() && self.machine.v2().is_expiring()
     }
 
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.shared.is_disk_full.load(Relaxed)
+    pub(super) fn margin_bytes(&self) -> u64 {
+        if self.consensus.is_lone() { 0 } else { self.margin.bytes(self.quota_bytes()) }
     }
 
     pub(super) fn quota_bytes(&self) -> u64 {

@@ -118,7 +118,7 @@ impl Damage {
         // The older checkpoint must have the entries too, before the WAL can drop them.
         if self.has_failed_fetch
             && cx.consensus.drop_unreadable_entries(cx.machine.applied().index)?
-            && !cx.is_disk_full()
+            && !cx.space.is_stalled()
         {
             cx.machine.renew_checkpoint()?;
             cx.checkpoints.make_prompt(cx.now);

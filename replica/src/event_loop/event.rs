@@ -6,8 +6,9 @@ use std::time::Duration;
 use revd_mvcc::internal::DamageReport;
 use revd_raft::{Index, NodeId, Position, RaftError, RaftMessage, ReadId, RoleChange};
 
-use super::{OwnUrlsVerdict, Shortage};
+use super::OwnUrlsVerdict;
 use crate::health::Transfer;
+use crate::space::policy::Shortage;
 use crate::{ApplyResult, Committed, Consensus, Fatal, Machine, Now, RequestId};
 
 /// The member at the time of an [`Event`].

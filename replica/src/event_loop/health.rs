@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use super::admission::Admission;
-use super::{Config, Context, Event, Host};
+use super::{Config, Context, Event, Host, space};
 use crate::health::{Cause, Monitor, Options};
-use crate::{Consensus, Fatal, Now};
+use crate::{AlarmAction, Consensus, Fatal, Now};
 
 /// The monitor, and for how long it has found the disk full.
 #[derive(Debug)]
@@ -50,19 +49,17 @@ pub(super) fn begin_iteration(cx: &Context<impl Host>, deadline: Option<Now>) {
     report_pause(due, cx.now, cx);
 }
 
-pub(super) fn end_iteration(
-    has_calls: bool,
-    admission: &mut Admission,
-    cx: &mut Context<impl Host>,
-) -> Result<(), Fatal> {
+pub(super) fn end_iteration(has_calls: bool, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
     let (actions, ended) = cx.host.health(|health, now| {
-        (health.monitor.end_iteration(&mut cx.consensus, &cx.machine, has_calls, now), now)
+        (health.monitor.finish_iteration(&mut cx.consensus, &cx.machine, has_calls, now), now)
     });
     report_pause(cx.now, ended, cx);
     actions.transfer.into_iter().for_each(|transfer| cx.emit(Event::Resigned(transfer)));
-    actions.cleared_alarm.into_iter().for_each(|member| cx.emit(Event::ClearingAlarmOf(member)));
+    if let Some(owner) = actions.cleared_alarm {
+        space::propose_alarm(AlarmAction::Deactivate, owner, cx);
+    }
     if actions.checks_space {
-        admission.check_own_disk(cx)?;
+        space::check_own_disk(cx)?;
     }
     if actions.shrinks_log {
         cx.consensus.shrink_log()?;

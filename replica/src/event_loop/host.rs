@@ -8,7 +8,7 @@ use crate::v2::Moment;
 use crate::{Job, Now, Outgoing, PrefetchJob, TreeFile};
 
 /// With this much free space, a volume is far from full.
-pub(super) const AMPLE_BYTES: u64 = 256 << 20;
+pub(super) const FAR_FROM_FULL_BYTES: u64 = 256 << 20;
 
 /// The server's threads and sockets, or a simulation of them. A host makes no decisions. The result
 /// of each job returns as a [`Request`](super::Request).
@@ -67,7 +67,7 @@ pub trait Host {
     fn has_leader(&self, peer: NodeId) -> bool;
 }
 
-/// The space of the file systems, in bytes.
+/// The space of the file systems, in bytes. Quotas and copy-on-write make it wrong either way.
 #[derive(Clone, Copy, Debug)]
 pub struct Volumes {
     /// What is free for the database file.
@@ -76,7 +76,7 @@ pub struct Volumes {
     pub wal_free: u64,
     /// The size that the database file can reach. This stays valid while the file grows.
     pub tree_capacity: u64,
-    /// Whether writes have needed the host's own reserve, so that free space is not for new data.
+    /// Whether writes have needed a reserve file, so that free space is not for new data.
     pub uses_reserve: bool,
 }
 
@@ -94,7 +94,7 @@ impl Volumes {
         matches!(job, Job::Checkpoint(_) | Job::Release(_) | Job::LogUpkeep(_))
     }
 
-    pub(super) fn is_ample(self) -> bool {
-        self.tree_free >= AMPLE_BYTES
+    pub(super) fn is_far_from_full(self) -> bool {
+        self.tree_free >= FAR_FROM_FULL_BYTES
     }
 }

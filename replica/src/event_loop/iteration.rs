@@ -11,7 +11,7 @@ use revd_mvcc::ReadError;
 use revd_raft::{Position, RaftError, RaftInput, RaftMessage, RoleChange};
 
 use super::batching::Replication;
-use super::{CallError, Calls, Ended, Event, EventLoop, Host, PeerEvent, Request, health};
+use super::{CallError, Calls, Ended, Event, EventLoop, Host, PeerEvent, Request, health, space};
 use crate::{ApplyResult, Committed, Fatal, Installation, Job, JobDone, NotLeader, Now};
 
 /// How often pending calls are scanned for cancelled ones.
@@ -119,12 +119,12 @@ impl<H: Host> EventLoop<H> {
     }
 
     fn handle(&mut self, request: Request<H::Calls>) -> Result<(), Fatal> {
-        let Self { cx, admission, .. } = self;
+        let cx = &mut self.cx;
         match request {
             // 2. If there is space for the put, Raft appends it, or forwards it to the leader.
-            Request::Propose(proposal) => self.writes.propose(proposal, admission, cx)?,
+            Request::Propose(proposal) => self.writes.propose(proposal, cx)?,
             // 4. Raft commits the entry once the WALs of a quorum have it.
-            Request::Persisted(written) => self.wal_writes.written(written, admission, cx)?,
+            Request::Persisted(written) => self.wal_writes.written(written, cx)?,
             Request::Peer(event) => self.on_peer_event(event)?,
             Request::Barrier(responder) => self.reads.push(responder),
             Request::KeepAlive { id, arrival, responder } => {
@@ -155,7 +155,7 @@ impl<H: Host> EventLoop<H> {
             Request::Hashes(to) => H::Calls::send(to, Ok(cx.machine.hash_history().hashes())),
             Request::PhysicallyCompacted(to) => self.maintenance.sweeps.wait(to, false, cx),
             Request::Defragment(to) => self.maintenance.sweeps.wait(to, true, cx),
-            Request::OutOfSpace { is_over_quota } => admission.on_rejected(is_over_quota, cx)?,
+            Request::OutOfSpace { is_over_quota: true } => space::on_over_quota(cx),
             Request::JobDone(done) => self.on_job_done(done)?,
             // The member can still vote and acknowledge entries. Without peers, that is of no use.
             Request::Prefetched(Err(ReadError::Fatal(error)))
@@ -174,7 +174,7 @@ impl<H: Host> EventLoop<H> {
             Request::Stop => self.shutdown.is_requested = true,
             Request::Configure(change) => change(&mut cx.config),
             Request::Other(request) => cx.host.handle(request),
-            Request::Timer => {}
+            Request::Timer | Request::OutOfSpace { .. } => {}
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl<H: Host> EventLoop<H> {
                 if cx.machine.retry_prefetch() {
                     self.iteration.committed.get_or_insert_default();
                 }
-                maintenance.done(done, &mut self.admission, cx)
+                maintenance.done(done, cx)
             }
             Ok(JobDone::Installed(installation)) => self.on_installed(*installation),
             Err(fatal) => {
@@ -198,7 +198,7 @@ impl<H: Host> EventLoop<H> {
     }
 
     fn submit_waiting_calls(&mut self) -> Result<(), Fatal> {
-        self.writes.propose_queued(&mut self.admission, &mut self.cx)?;
+        self.writes.propose_queued(&mut self.cx)?;
         self.reads.request_index(&mut self.cx);
         Ok(())
     }
@@ -262,7 +262,7 @@ impl<H: Host> EventLoop<H> {
             self.snapshots.install(install.position, cx);
         }
         if let Some(job) = output.persist {
-            self.wal_writes.start(job, &mut self.admission, cx)?;
+            self.wal_writes.start(job, cx)?;
         }
         if !output.committed.is_empty() {
             self.iteration.committed = Some(output.committed);
@@ -289,14 +289,14 @@ impl<H: Host> EventLoop<H> {
     }
 
     fn on_applied(&mut self, batch: AppliedBatch) -> Result<(), Fatal> {
-        let Self { cx, admission, writes, membership, .. } = self;
+        let Self { cx, writes, membership, .. } = self;
         let AppliedBatch { result, start, entries, entry_bytes, put_bytes } = batch;
         let mut result = result?;
         if let Some(job) = cx.machine.prefetch() {
             cx.host.start_prefetch(job);
         }
         self.maintenance.applied(&result, entry_bytes, cx);
-        admission.applied(put_bytes, cx);
+        space::applied(put_bytes, cx)?;
         cx.emit(Event::Applied { result: &result, entries, start, took: cx.host.now() - start });
         let sealed = membership.reconfigured(&mut result, writes, cx);
         cx.consensus.applied(cx.machine.applied().index, result.reconfigured)?;
@@ -308,24 +308,23 @@ impl<H: Host> EventLoop<H> {
             membership.members_changed(cx);
         }
         if result.cluster_changed || begun.is_some() {
-            super::admission::clear_alarms_of_removed(cx);
+            space::on_cluster_changed(cx);
         }
         // 6. The member that has received the put responds.
         let mut reads = result.reads.into_iter().peekable();
         for (id, result) in result.responses {
             let reads = reads.next_if(|(request, _)| *request == id).map(|(_, reads)| reads);
-            if let Some(call) = writes.proposed.applied(id) {
-                admission.release(call.demand);
+            if let Some(call) = writes.applied(id) {
                 call.complete(result, reads);
             } else {
                 self.auto_compaction.applied(id, &result, cx);
             }
         }
         if let Some(begun) = begun {
-            writes.propose_lost(begun.term, admission, cx)?;
+            writes.propose_lost(begun.term, cx)?;
         }
         sealed.into_iter().for_each(|response| response.send());
-        result.stalled_by.inspect(|full| admission.on_disk_full(full, cx));
+        result.stalled_by.inspect(|full| space::on_disk_full(full, cx));
         self.reads.respond(cx);
         Ok(())
     }
@@ -341,23 +340,21 @@ impl<H: Host> EventLoop<H> {
         }
         self.auto_compaction.poll(cx);
         self.membership.promote_learner(cx);
-        self.submit_waiting_calls()?;
-        if self.admission.begin_retry(&mut self.cx) {
+        if space::review(cx)? {
             self.drop_cancelled_calls();
-            self.wal_writes.retry(&mut self.admission, &mut self.cx)?;
+            self.wal_writes.retry(&mut self.cx)?;
             self.iteration.committed = self.cx.machine.is_stalled().then(Vec::new);
         }
-        Ok(())
+        self.submit_waiting_calls()
     }
 
     fn start_jobs(&mut self) -> Result<(), Fatal> {
-        let Self { cx, admission, .. } = self;
+        let cx = &mut self.cx;
         self.snapshots.sample_commit_latency(cx);
-        admission.review(cx)?;
         // 7. Later, a checkpoint makes the put durable in the tree, and its WAL file is reused.
-        self.maintenance.start_due_jobs(admission, cx)?;
-        let has_calls = !self.writes.proposed.is_empty() || self.reads.held() > 0;
-        health::end_iteration(has_calls, admission, cx)
+        self.maintenance.start_due_jobs(cx)?;
+        let has_calls = self.writes.has_proposed() || self.reads.held() > 0;
+        health::end_iteration(has_calls, cx)
     }
 
     fn finish(&mut self) -> Stage {
@@ -399,7 +396,7 @@ impl<H: Host> EventLoop<H> {
     fn drop_cancelled_calls(&mut self) {
         if self.cx.now >= self.iteration.cleanup_at {
             self.iteration.cleanup_at = self.cx.now + CLEANUP_INTERVAL;
-            self.writes.drop_cancelled_calls(&mut self.admission);
+            self.writes.drop_cancelled_calls();
             self.reads.drop_cancelled_calls();
             self.transfers.drop_cancelled_calls();
             self.maintenance.sweeps.drop_cancelled_calls();
@@ -429,7 +426,7 @@ impl<H: Host> EventLoop<H> {
         match event {
             PeerEvent::Message(message) => self.on_message(message)?,
             PeerEvent::Unreachable(id) => {
-                if cx.role.leader == Some(id) && !self.writes.proposed.is_empty() {
+                if cx.role.leader == Some(id) && self.writes.has_proposed() {
                     cx.monitor(|monitor, now| monitor.proposals_lost(now));
                 }
                 cx.input(RaftInput::Unreachable(id));
@@ -446,6 +443,7 @@ impl<H: Host> EventLoop<H> {
             PeerEvent::Snapshot { received, message } => {
                 self.snapshots.received(*received, message, cx)
             }
+            PeerEvent::NoRoomForSnapshot => space::on_no_room_for_snapshot(cx),
             PeerEvent::SnapshotSent { to, outcome } => self.snapshots.sent(to, outcome, cx),
             PeerEvent::Met { id, urls } => {
                 self.membership.on_met(id, cx)?;
@@ -486,11 +484,12 @@ impl<H: Host> EventLoop<H> {
         let installed = cx.machine.installed(installation)?;
         cx.consensus.installed(installed.position)?;
         cx.shared.leases.lock().replace(installed.leases);
-        self.writes.interrupt_proposed(&mut self.admission);
+        self.writes.interrupt_proposed();
         // Dropping a large index here would take longer than the leader waits for a response.
         cx.host.discard(Box::new(installed.retired), None);
         cx.emit(Event::Installed(installed.position));
         self.membership.installed(cx);
+        space::on_cluster_changed(cx);
         self.maintenance.damage.installed(cx);
         cx.publish_status();
         cx.publish_sizes();

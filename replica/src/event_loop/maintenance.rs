@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::admission::Admission;
 use super::checkpoints::CheckpointSchedule;
 use super::damage::Damage;
 use super::reclaim::{limit_spare_space, needs_space_of};
 use super::sweeps::Sweeps;
-use super::{Calls, Config, Context, Event, Host};
+use super::{Calls, Config, Context, Event, Host, space};
+use crate::space::policy::Reclaimable;
 use crate::{ApplyResult, CommandType, Fatal, Now, Reconfigured, TreeDone};
 
 /// How long after a change the reported database size is updated.
@@ -79,11 +79,7 @@ impl<C: Calls> Maintenance<C> {
         self.sizes_at.get_or_insert(cx.now + SIZES_DELAY);
     }
 
-    pub(super) fn start_due_jobs(
-        &mut self,
-        admission: &mut Admission,
-        cx: &mut Context<impl Host>,
-    ) -> Result<(), Fatal> {
+    pub(super) fn start_due_jobs(&mut self, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
         let now = cx.now;
         let is_due = |time: Option<Now>| time.is_some_and(|at| at <= now);
         if let Some(installation) = cx.machine.installation() {
@@ -91,7 +87,7 @@ impl<C: Calls> Maintenance<C> {
         }
         if is_due(self.journal_at) {
             self.journal_at = Some(now + JOURNAL_INTERVAL);
-            limit_journal(admission.margin.current(cx), cx);
+            limit_journal(cx);
         }
         self.sweeps.start(self.damage.is_known(), cx)?;
         self.damage.poll(cx)?;
@@ -106,30 +102,24 @@ impl<C: Calls> Maintenance<C> {
         // A checkpoint that cannot start yet stays due.
         let checkpoints = needs_checkpoint && cx.machine.can_begin_checkpoint();
         if checkpoints || is_due(self.spare_at) {
-            let margin = admission.margin.current(cx);
-            self.spare_at = limit_spare_space(self.sweeps.is_defragmenting(), margin, cx)?;
+            self.spare_at = limit_spare_space(self.sweeps.is_defragmenting(), cx)?;
         }
-        if checkpoints { self.start_checkpoint(admission, cx) } else { Ok(()) }
+        if checkpoints { self.start_checkpoint(cx) } else { Ok(()) }
     }
 
-    fn start_checkpoint(
-        &mut self,
-        admission: &mut Admission,
-        cx: &mut Context<impl Host>,
-    ) -> Result<(), Fatal> {
+    fn start_checkpoint(&mut self, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
         let is_saturated = cx.checkpoints.is_saturated(cx.now);
         cx.checkpoints = CheckpointSchedule::new(cx.now);
         let begun = cx.machine.begin_checkpoint();
         cx.publish_sizes();
         let checkpoint = match begun {
             Err(fatal) if fatal.is_full() => {
-                admission.on_disk_full(&fatal, cx);
+                space::on_disk_full(&fatal, cx);
                 return Ok(());
             }
             begun => begun?,
         };
         self.sweeps.count_checkpoint(checkpoint.is_some(), cx);
-        admission.on_space_available(cx);
         if let Some(mut checkpoint) = checkpoint {
             // Clients and watchers mostly read recent records.
             if !is_saturated {
@@ -144,12 +134,11 @@ impl<C: Calls> Maintenance<C> {
     pub(super) fn done(
         &mut self,
         done: TreeDone,
-        admission: &mut Admission,
         cx: &mut Context<impl Host>,
     ) -> Result<(), Fatal> {
         match done {
             TreeDone::Swept(swept) => return self.sweeps.done(swept, cx),
-            TreeDone::Unwritten(ref full) => admission.on_disk_full(full, cx),
+            TreeDone::Unwritten(ref full) => space::on_disk_full(full, cx),
             TreeDone::Checkpointed { ref written, .. } => {
                 cx.emit(Event::Checkpointed {
                     bytes: written.bytes(),
@@ -169,9 +158,9 @@ impl<C: Calls> Maintenance<C> {
     }
 }
 
-fn limit_journal(margin: u64, cx: &mut Context<impl Host>) {
+fn limit_journal(cx: &mut Context<impl Host>) {
     let bytes = cx.journal.as_ref().map_or(0, |journal| journal.progress().bytes);
-    let is_disk_full = cx.is_disk_full() || needs_space_of(bytes, margin, cx);
+    let is_disk_full = cx.space.gives_up(Reclaimable::Readers) || needs_space_of(bytes, cx);
     if let Some(limit) = cx.machine.limit_journal(cx.config.quota, is_disk_full) {
         cx.emit(Event::JournalDiscarded { limit });
     }

@@ -91,7 +91,7 @@ impl<C: Calls> MembershipChanges<C> {
         let is_deferred = awaits_seal && learns_of_seal && applied.change_has_response;
         // Remove the call from the proposed ones, or a leader change would propose it again.
         let deferred = (applied.responses.pop_if(|_| is_deferred))
-            .and_then(|(id, result)| Some(DeferredResponse(writes.proposed.applied(id)?, result)));
+            .and_then(|(id, result)| Some(DeferredResponse(writes.applied(id)?, result)));
         applied.cluster_changed |= self.is_sealed;
         std::mem::replace(&mut self.deferred, deferred)
     }

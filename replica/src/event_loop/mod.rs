@@ -16,7 +16,6 @@ mod shared;
 mod iteration;
 
 // The parts.
-mod admission;
 mod auto_compaction;
 mod batching;
 mod checkpoints;
@@ -24,13 +23,13 @@ mod damage;
 mod failover;
 mod health;
 mod maintenance;
-mod margin;
 mod membership;
 mod own_urls;
 mod reads;
 mod reclaim;
 mod shutdown;
 mod snapshots;
+mod space;
 mod stand_in;
 mod sweeps;
 mod ticks;
@@ -43,7 +42,6 @@ use std::time::Duration;
 
 use revd_raft::{RaftInput, RoleChange};
 
-pub use self::admission::Shortage;
 pub use self::config::{Config, QUEUE_LEN_MAX, TICK};
 pub use self::context::{Context, Lendable};
 pub use self::event::{Event, State};
@@ -55,12 +53,14 @@ pub use self::outcome::{
     CallError, Interruption, REJECTION_GRACE, WriteError, WriteResult, timed_out,
 };
 pub use self::own_urls::OwnUrlsVerdict;
-pub use self::request::{Calls, PeerEvent, Proposal, Request, Responder, Written, encode_proposal};
+pub use self::request::{Calls, PeerEvent, Proposal, Request, Responder, Written};
 pub use self::shared::Shared;
 pub use self::shutdown::Ended;
 pub use self::stand_in::StandIn;
 
 use crate::consensus::deferral::Deferral;
+use crate::space::margin::Margin;
+use crate::space::policy::Policy;
 use crate::{Consensus, Machine, Now, RevocationDelay, v2};
 
 /// One member. Call [`EventLoop::begin`] when there are requests, and at [`EventLoop::deadline`].
@@ -71,7 +71,6 @@ pub struct EventLoop<H: Host> {
 
     batching: batching::Batching<H::Calls>,
     writes: writes::Writes<H::Calls>,
-    admission: admission::Admission,
     wal_writes: wal_writes::WalWrites,
     deferral: Deferral,
     reads: reads::LinearizableReads<H::Calls>,
@@ -109,7 +108,6 @@ impl<H: Host> EventLoop<H> {
             iteration: iteration::Iteration::default(),
             batching: batching::Batching::new(&config, now),
             writes: writes::Writes::default(),
-            admission: admission::Admission::default(),
             wal_writes: wal_writes::WalWrites::default(),
             deferral: Deferral::new(config.deferral),
             reads: reads::LinearizableReads::default(),
@@ -128,6 +126,8 @@ impl<H: Host> EventLoop<H> {
                 journal: config.journal.then(|| machine.enable_journal()).transpose()?,
                 checkpoints: checkpoints::CheckpointSchedule::new(now),
                 write_credit: sweeps::WriteCredit::default(),
+                space: Policy::new(config.request_timeout),
+                margin: Margin::default(),
                 id: consensus.status().id,
                 consensus: Lendable::new(consensus),
                 role: RoleChange::default(),
@@ -140,6 +140,7 @@ impl<H: Host> EventLoop<H> {
         };
         this.membership.members_changed(&mut this.cx);
         this.cx.publish_sizes();
+        space::on_cluster_changed(&mut this.cx);
         // The only member of a cluster need not wait for an election timeout.
         if this.cx.consensus.is_lone() {
             this.cx.input(RaftInput::Campaign);
@@ -163,7 +164,7 @@ impl<H: Host> EventLoop<H> {
             v2_pause.flatten().map(|pause| cx.host.now() + pause),
             self.batching.deadline(),
             self.deferral.deadline(),
-            self.admission.deadline(cx),
+            space::deadline(cx),
             self.failover.deadline(cx),
             self.membership.deadline(cx),
             self.auto_compaction.deadline(),
@@ -175,6 +176,6 @@ impl<H: Host> EventLoop<H> {
     /// How long the host should collect further reads before the next iteration. `None` if few are
     /// in flight, or if that would delay a write.
     pub fn linger_duration(&self) -> Option<Duration> {
-        self.reads.linger_duration().filter(|_| self.writes.proposed.is_empty())
+        self.reads.linger_duration().filter(|_| !self.writes.has_proposed())
     }
 }

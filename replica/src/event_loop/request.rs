@@ -8,7 +8,7 @@ use revd_raft::{NodeId, RaftMessage, SnapshotOutcome};
 use super::{CallError, Config, WriteResult};
 use crate::job::PersistJob;
 use crate::maintenance::corruption_check::HashAt;
-use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, RaftCommand, Received};
+use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, Received};
 
 /// How responses reach their callers. A caller whose sender is dropped learns that the member
 /// stops.
@@ -89,19 +89,6 @@ pub struct Proposal<C: Calls> {
     pub memory: Option<C::Memory>,
 }
 
-/// Encodes a command for a [`Proposal`], on the caller's thread.
-///
-/// A put's key and value become parts of its entry. The event loop would otherwise allocate a
-/// reference count for each of the three, and free all of them.
-pub fn encode_proposal(decoded: DecodedEntry) -> (Bytes, DecodedEntry) {
-    let entry = decoded.command.encode(decoded.request, &decoded.author);
-    if !matches!(decoded.command, RaftCommand::Put(_)) {
-        return (entry, decoded);
-    }
-    let decoded = DecodedEntry::decode(&entry).expect("an encoded put can be decoded");
-    (entry, decoded)
-}
-
 /// The result of a WAL write.
 pub struct Written {
     /// The job, so that it can be retried if the disk was full.
@@ -126,6 +113,8 @@ pub enum PeerEvent {
         /// The message to pass to Raft on behalf of the leader that sent the snapshot.
         message: RaftMessage,
     },
+    /// The disk had no room for an incoming snapshot.
+    NoRoomForSnapshot,
     /// An outgoing snapshot was delivered, or has failed.
     SnapshotSent {
         /// The recipient.

@@ -7,7 +7,6 @@ use parking_lot::{Mutex, MutexGuard};
 use revd_mvcc::{Lease, Quota};
 
 use super::{Calls, Config, Request, Responder};
-use crate::health::Scope;
 use crate::lease::lessor::by_deadline;
 use crate::planted::{Bug, planted};
 use crate::v2::Moment;
@@ -23,8 +22,8 @@ pub struct Shared<C: Calls> {
     pub(super) quota: Quota,
     pub(super) quota_bytes: AtomicU64,
     pub(super) is_compacting: AtomicBool,
-    /// Writes that can no longer be rejected are waiting for space.
-    pub(super) is_disk_full: AtomicBool,
+    /// Whether the policy for space rejects all writes that need any.
+    pub(super) rejects_writes: AtomicBool,
     pub(super) is_single_member: AtomicBool,
     pub(super) revocations_from: AtomicU64,
     next_request: AtomicU64,
@@ -39,7 +38,7 @@ impl<C: Calls> Shared<C> {
             quota: config.quota.map_or(Quota::UNLIMITED, Quota::new),
             quota_bytes: AtomicU64::new(0),
             is_compacting: AtomicBool::new(false),
-            is_disk_full: AtomicBool::new(false),
+            rejects_writes: AtomicBool::new(false),
             is_single_member: AtomicBool::new(false),
             revocations_from: AtomicU64::new(0),
             next_request: AtomicU64::new(random),
@@ -104,14 +103,11 @@ impl<C: Calls> Shared<C> {
 
     /// If a write of this cost is to be rejected at once for lack of space, returns the request
     /// that reports that. The event loop checks the other writes again.
-    pub fn shortage(&self, cost: u64, scope: impl FnOnce() -> Scope) -> Option<Request<C>> {
-        let is_within_quota = self.quota.admits(self.quota_bytes.load(Relaxed), cost);
-        if cost == 0 || (is_within_quota && !self.is_disk_full.load(Relaxed)) {
-            return None;
-        }
-        // The event loop finds out whether the other members can take over.
-        let may_be_own = is_within_quota || self.is_compacting.load(Relaxed);
-        let is_own = may_be_own && scope() == Scope::Member;
-        (!is_own).then_some(Request::OutOfSpace { is_over_quota: !is_within_quota })
+    pub fn shortage(&self, cost: u64) -> Option<Request<C>> {
+        // The write waits for a compaction that is running.
+        let is_over_quota = !self.quota.admits(self.quota_bytes.load(Relaxed), cost)
+            && !self.is_compacting.load(Relaxed);
+        let is_rejected = cost > 0 && (is_over_quota || self.rejects_writes.load(Relaxed));
+        is_rejected.then_some(Request::OutOfSpace { is_over_quota })
     }
 }

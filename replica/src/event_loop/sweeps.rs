@@ -2,8 +2,8 @@
 //!
 //! The job thread runs each step, and the core thread only plans it and applies its result. A pause
 //! after each step leaves most of the time of both to requests. The pause shrinks when compactions
-//! queue up. There is none while space is short, or while the writes are ahead of the steps. If
-//! they get far ahead regardless, this member proposes only as many bytes as the steps earn.
+//! queue up. There is none while a call waits, space is short, or the writes are ahead of the
+//! steps. If they get far ahead regardless, this member proposes only what the steps earn.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use revd_mvcc::SweepJobResult;
 
 use super::{Calls, Context, Event, Host, Responder};
+use crate::space::policy::Reclaimable;
 use crate::{Fatal, Now, TreeDone};
 
 /// How many more checkpoints it takes until compacted space is reusable, or returned to the file
@@ -82,8 +83,8 @@ impl<C: Calls> Sweeps<C> {
             return None;
         }
         let is_behind = cx.machine.store().sweep_debt() > 0;
-        // Defragmentation jobs often have the default timeout of 5 s.
-        let is_urgent = is_behind || is_short_of_space(cx) || self.is_defragmenting();
+        // The calls that wait often have the default timeout of 5 s.
+        let is_urgent = is_behind || is_short_of_space(cx) || !self.waiters.is_empty();
         let unfinished = cx.machine.store().unfinished_compactions();
         let end = |(since, pause)| match shorten(pause, unfinished, is_urgent) {
             // The last step has ended after `cx.now`. The next one starts in the same iteration.
@@ -107,7 +108,7 @@ impl<C: Calls> Sweeps<C> {
     }
 
     fn start_step(&mut self, is_damaged: bool, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
-        let has_space = cx.host.volumes().is_ample() && !is_short_of_space(cx);
+        let has_space = cx.host.volumes().is_far_from_full() && !is_short_of_space(cx);
         cx.machine.store.postpone_sweeps(has_space && !is_damaged && self.waiters.is_empty());
         let is_compacting = cx.machine.is_compacting();
         cx.shared.is_compacting.store(is_compacting, Relaxed);
@@ -217,7 +218,8 @@ impl<C: Calls> Sweeps<C> {
 
 fn is_short_of_space(cx: &Context<impl Host>) -> bool {
     let with_postponed = cx.machine.store().bytes_in_use();
-    cx.config.quota.is_some_and(|quota| with_postponed > quota / 4 * 3) || cx.is_disk_full()
+    cx.config.quota.is_some_and(|quota| with_postponed > quota / 4 * 3)
+        || cx.space.gives_up(Reclaimable::Garbage)
 }
 
 /// The pause after a step. A non-zero `configured` pause takes precedence.

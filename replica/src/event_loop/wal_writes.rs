@@ -1,8 +1,7 @@
 //! The one write to the WAL that Raft may have outstanding. A single member performs it within the
 //! iteration, because it has nothing else to do meanwhile.
 
-use super::admission::Admission;
-use super::{Context, Event, Host, Written};
+use super::{Context, Event, Host, Written, space};
 use crate::Fatal;
 use crate::job::PersistJob;
 
@@ -18,12 +17,11 @@ impl WalWrites {
     pub(super) fn start(
         &mut self,
         job: PersistJob,
-        admission: &mut Admission,
         cx: &mut Context<impl Host>,
     ) -> Result<(), Fatal> {
         assert!(!self.is_writing && self.stalled.is_none(), "two WAL writes are outstanding");
         if cx.consensus.is_lone() {
-            return self.written(cx.host.write(job), admission, cx);
+            return self.written(cx.host.write(job), cx);
         }
         self.is_writing = true;
         cx.host.start_write(job);
@@ -33,14 +31,13 @@ impl WalWrites {
     pub(super) fn written(
         &mut self,
         Written { job, outcome, took }: Written,
-        admission: &mut Admission,
         cx: &mut Context<impl Host>,
     ) -> Result<(), Fatal> {
         self.is_writing = false;
         match outcome {
             Err(fatal) if fatal.is_full() => {
                 self.stalled = Some(job);
-                admission.on_disk_full(&fatal, cx);
+                space::on_disk_full(&fatal, cx);
             }
             done => {
                 cx.consensus.done(done?)?;
@@ -50,19 +47,8 @@ impl WalWrites {
         Ok(())
     }
 
-    /// Retries after a full disk. To free space, it drops the entries retained for followers, and
-    /// has another checkpoint written so that older segments are no longer needed.
-    pub(super) fn retry(
-        &mut self,
-        admission: &mut Admission,
-        cx: &mut Context<impl Host>,
-    ) -> Result<(), Fatal> {
-        let Some(job) = self.stalled.take() else { return Ok(()) };
-        cx.consensus.give_up_spare()?;
-        match cx.machine.renew_checkpoint() {
-            Err(fatal) if fatal.is_full() => admission.on_disk_full(&fatal, cx),
-            done => done?,
-        }
-        self.start(job, admission, cx)
+    /// Retries after a full disk.
+    pub(super) fn retry(&mut self, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
+        self.stalled.take().map_or(Ok(()), |job| self.start(job, cx))
     }
 }

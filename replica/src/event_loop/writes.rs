@@ -2,24 +2,25 @@
 
 use revd_raft::{RaftError, Role, Term};
 
-use super::admission::Admission;
 use super::membership::check_change;
 use super::outcome::PendingCall;
-use super::{CallError, Calls, Context, Event, Host, Interruption, Proposal, QUEUE_LEN_MAX};
-use crate::health::{Cause, Scope};
-use crate::{Fatal, LostEntry, Proposals, RaftCommand, Rejected, RequestId};
+use super::{CallError, Calls, Context, Event, Host, Interruption, Proposal, QUEUE_LEN_MAX, space};
+use crate::health::Cause;
+use crate::{Demand, Fatal, LostEntry, Proposals, RaftCommand, Rejected, RequestId};
 
 pub(super) struct Writes<C: Calls> {
     /// The writes that Raft has. Their number is bounded by [`QUEUE_LEN_MAX`] per iteration, and by
     /// Raft's limit on uncommitted bytes.
-    pub(super) proposed: Proposals<PendingCall<C>>,
+    proposed: Proposals<PendingCall<C>>,
+    /// Their total demand for space.
+    admitted: Demand,
     /// The writes that wait for a leader, space, sweeps, or an earlier membership change.
     queued: Vec<Proposal<C>>,
 }
 
 impl<C: Calls> Default for Writes<C> {
     fn default() -> Self {
-        Self { proposed: Proposals::default(), queued: Vec::new() }
+        Self { proposed: Proposals::default(), admitted: Demand::default(), queued: Vec::new() }
     }
 }
 
@@ -28,19 +29,20 @@ impl<C: Calls> Writes<C> {
     pub(super) fn propose(
         &mut self,
         proposal: Proposal<C>,
-        admission: &mut Admission,
         cx: &mut Context<impl Host>,
     ) -> Result<(), Fatal> {
         let demand = proposal.decoded.command.demand();
-        if !(can_propose(cx) && cx.write_credit.take(demand.cost, !self.has_queued())) {
+        // Trying each of the writes that wait for space would only repeat a system call.
+        let follows_others = demand.cost > 0 && self.has_queued() && !cx.space.is_normal();
+        if follows_others
+            || !(can_propose(cx) && cx.write_credit.take(demand.cost, !self.has_queued()))
+        {
             self.queue(proposal);
         } else if let Err(error) = check_change(&proposal.decoded.command, cx) {
             proposal.reject(error);
-        } else if admission.admit(demand, cx)? {
-            if !self.submit(proposal, demand, cx) {
-                admission.release(demand);
-            }
-        } else if admission.scope(cx) == Scope::Cluster {
+        } else if space::admit(demand, self.admitted, cx)? {
+            self.submit(proposal, demand, cx);
+        } else if cx.space.rejects_writes() {
             proposal.reject(CallError::Rejected(Rejected::NoSpace));
         } else if cx.host.health(|health, now| health.stays_full(now)) {
             proposal.reject(CallError::NoLeader);
@@ -50,20 +52,18 @@ impl<C: Calls> Writes<C> {
         Ok(())
     }
 
-    /// Returns whether Raft has accepted the write.
-    fn submit(
-        &mut self,
-        proposal: Proposal<C>,
-        demand: crate::Demand,
-        cx: &mut Context<impl Host>,
-    ) -> bool {
+    fn submit(&mut self, proposal: Proposal<C>, demand: Demand, cx: &mut Context<impl Host>) {
+        // A migration's steps cost nothing, and no space is reserved for them.
+        let demand = if demand.cost > 0 { demand } else { Demand::default() };
         let is_in_log = cx.consensus.status().role == Role::Leader;
         let (entry, decoded, call) = proposal.split(demand, is_in_log);
         let is_change = matches!(decoded.command, RaftCommand::Membership(_));
         let (request, retry) =
             (decoded.request, is_change.then(|| (entry.clone(), decoded.clone())));
         let submitted = self.proposed.submit(&mut cx.consensus, entry, decoded, call);
-        let is_accepted = submitted.is_ok();
+        if submitted.is_ok() {
+            self.admitted.add(demand);
+        }
         match (submitted, retry) {
             (Ok(()), _) if is_in_log => cx.emit(Event::Appended(request)),
             (Ok(()), _) => {}
@@ -72,7 +72,6 @@ impl<C: Calls> Writes<C> {
             }
             (Err((error, call)), _) => call.refuse(&error),
         }
-        is_accepted
     }
 
     fn queue(&mut self, proposal: Proposal<C>) {
@@ -83,16 +82,22 @@ impl<C: Calls> Writes<C> {
         }
     }
 
+    /// Whether a call waits for its entry to be applied.
+    pub(super) fn has_proposed(&self) -> bool {
+        !self.proposed.is_empty()
+    }
+
+    /// Takes the call whose entry was applied, if it waits on this member.
+    pub(super) fn applied(&mut self, id: RequestId) -> Option<PendingCall<C>> {
+        self.proposed.applied(id).inspect(|call| self.admitted.subtract(call.demand))
+    }
+
     pub(super) fn has_queued(&self) -> bool {
         !self.queued.is_empty()
     }
 
     /// Rejects the queued writes that have expired, and retries the others in order.
-    pub(super) fn propose_queued(
-        &mut self,
-        admission: &mut Admission,
-        cx: &mut Context<impl Host>,
-    ) -> Result<(), Fatal> {
+    pub(super) fn propose_queued(&mut self, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
         let is_expired =
             |it: &mut Proposal<C>| cx.now >= it.deadline || C::is_cancelled(&it.responder);
         for proposal in self.queued.extract_if(.., is_expired) {
@@ -101,7 +106,7 @@ impl<C: Calls> Writes<C> {
         }
         if self.has_queued() && can_propose(cx) {
             for proposal in std::mem::take(&mut self.queued) {
-                self.propose(proposal, admission, cx)?;
+                self.propose(proposal, cx)?;
             }
         }
         Ok(())
@@ -111,24 +116,23 @@ impl<C: Calls> Writes<C> {
     pub(super) fn propose_lost(
         &mut self,
         term: Term,
-        admission: &mut Admission,
         cx: &mut Context<impl Host>,
     ) -> Result<(), Fatal> {
         let lost: Vec<_> = self.proposed.take_lost(term).collect();
         cx.emit(Event::ProposalsLost(lost.len()));
         for LostEntry { entry, decoded, call } in lost {
-            admission.release(call.demand);
+            self.admitted.subtract(call.demand);
             if !call.is_cancelled() {
-                self.propose(call.into_proposal(entry, decoded), admission, cx)?;
+                self.propose(call.into_proposal(entry, decoded), cx)?;
             }
         }
         Ok(())
     }
 
     /// A snapshot may contain the effects of the proposed writes, but not their results.
-    pub(super) fn interrupt_proposed(&mut self, admission: &mut Admission) {
+    pub(super) fn interrupt_proposed(&mut self) {
         for call in self.proposed.take_all() {
-            admission.release(call.demand);
+            self.admitted.subtract(call.demand);
             call.interrupt(Interruption::Timeout);
         }
     }
@@ -137,10 +141,10 @@ impl<C: Calls> Writes<C> {
         self.proposed.get(id).is_some_and(|call| !call.is_cancelled())
     }
 
-    pub(super) fn drop_cancelled_calls(&mut self, admission: &mut Admission) {
+    pub(super) fn drop_cancelled_calls(&mut self) {
         self.proposed
             .forget(PendingCall::is_obsolete)
-            .for_each(|call| admission.release(call.demand));
+            .for_each(|call| self.admitted.subtract(call.demand));
     }
 }
 

@@ -5,7 +5,7 @@
 use revd_raft::{Index, RaftInput, ReadId, ReadReady};
 
 use crate::consensus::Consensus;
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 /// The ids of [`crate::Reads`] start at 1, and those of [`crate::Leases`] at 2^62.
 const FIRST_ID: u64 = 1 << 63;

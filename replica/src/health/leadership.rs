@@ -23,8 +23,8 @@ use super::timing::{Backoff, Sustained};
 use super::work::STALLED;
 use super::{Actions, Monitor, is_healthier};
 use crate::consensus::Consensus;
-use crate::lease::lessor::Now;
 use crate::planted::{Bug, planted};
+use crate::time::Now;
 
 /// In election timeouts: the first backoff, which is also the time before a failed transfer is
 /// retried, and for which a member that has resigned delays its campaigns.

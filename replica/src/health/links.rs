@@ -4,7 +4,7 @@
 use revd_raft::NodeId;
 
 use super::timing::Backoff;
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 /// For how many election timeouts a member remembers that it was cut off.
 const MEMORY_TIMEOUTS: u64 = 600;

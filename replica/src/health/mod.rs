@@ -23,6 +23,7 @@ mod space;
 mod timing;
 mod work;
 
+use revd_mvcc::Quota;
 use revd_raft::{NodeId, ReadReady, Role, RoleChange};
 
 pub use self::leadership::{Reason, Transfer};
@@ -37,8 +38,8 @@ use self::space::Space;
 use self::timing::Sustained;
 use self::work::{Delay, STALLED, Work};
 use crate::consensus::Consensus;
-use crate::lease::lessor::Now;
 use crate::state::machine::Machine;
+use crate::time::Now;
 
 /// In election timeouts: how long a member that starts may make no progress until it counts as cut
 /// off. The leader must first notice it.
@@ -76,7 +77,7 @@ pub struct Survey {
     pub is_urgent: bool,
 }
 
-/// What [`Monitor::end_iteration`] has done.
+/// What the monitor has done or decided at the end of an iteration.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Actions {
@@ -84,10 +85,10 @@ pub struct Actions {
     pub has_output: bool,
     /// It has started to give up leadership.
     pub transfer: Option<Transfer>,
-    /// It has proposed to clear the NOSPACE alarm of this member, which the quorum does not need.
+    /// The NOSPACE alarm of this member gets cleared, because the quorum does not need it.
     pub cleared_alarm: Option<NodeId>,
-    /// A peer may lack space, and then raises no alarm while this member reports no shortage. Call
-    /// [`Monitor::ran_short`] unless the disk has ample space: equal disks fill up together.
+    /// A peer may lack space, and then raises no alarm while this member reports no shortage. So
+    /// check this member's disk: equal disks fill up together.
     pub checks_space: bool,
     /// A snapshot is arriving, which makes the old entries useless and may need their space. Call
     /// [`Consensus::shrink_log`].
@@ -97,12 +98,13 @@ pub struct Actions {
 /// One member's view of its own health and of its peers'.
 #[derive(Debug)]
 pub struct Monitor {
-    options: Options,
+    pub(crate) options: Options,
     work: Work,
     check: ReadCheck,
     peers: Peers,
     links: Links,
-    space: Space,
+    pub(crate) space: Space,
+    pub(crate) released: crate::compat::monitor::Timers,
     leadership: Leadership,
     role: RoleChange,
     is_catching_up: bool,
@@ -138,6 +140,7 @@ impl Monitor {
             peers: Peers::new(consensus, timeout / 2),
             links: Links::new(timeout),
             space: Space::default(),
+            released: Default::default(),
             leadership: Leadership::new(timeout, now),
             role: RoleChange::default(),
             is_catching_up: false,
@@ -163,7 +166,7 @@ impl Monitor {
 
     /// Reports that the iteration has ended, and acts on the member's health. `has_calls` says
     /// whether clients are waiting.
-    pub fn end_iteration(
+    pub(crate) fn finish_iteration(
         &mut self,
         consensus: &mut Consensus,
         machine: &Machine,
@@ -172,7 +175,8 @@ impl Monitor {
     ) -> Actions {
         self.work.end_iteration(consensus, machine, now);
         self.observe_raft(consensus, now);
-        self.observe_space(consensus, machine, now);
+        let quota = self.options.quota.map_or(Quota::UNLIMITED, Quota::new);
+        self.space.has_ample_quota = quota.is_ample(machine.store().quota_bytes());
         let timeout = self.options.election_timeout;
         if consensus.is_lone() {
             self.check.skip(now);
@@ -186,7 +190,7 @@ impl Monitor {
         self.update(now);
         self.step_leadership(consensus, &mut actions, now);
         self.schedule_space_checks(&mut actions, now);
-        self.clear_needless_alarm(consensus, machine, &mut actions, now);
+        actions.cleared_alarm = self.take_needless_alarm(consensus, machine, now);
         actions
     }
 

@@ -6,7 +6,7 @@ use revd_raft::{Configuration, NodeId};
 
 use super::report::Report;
 use super::work::STALLED;
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 /// A peer is healthier than this member if its delay is smaller by this factor. With a smaller
 /// margin, leadership would move between members that are about equally slow.

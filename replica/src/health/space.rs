@@ -1,8 +1,5 @@
-//! A lack of space on one member, and the NOSPACE alarm, which stops writes on all.
-//!
-//! A member whose disk is full raises the alarm only if the others cannot form a healthy quorum.
-//! The same holds for a member that reaches the quota only because its compaction lags. If such a
-//! quorum exists later, the leader clears the alarm, since its owner may be unable to.
+//! What the other members mean for a lack of space: whether they can continue without this one,
+//! and whether the leader may clear the alarm of a member that is unable to.
 
 use revd_raft::{NodeId, Role};
 
@@ -10,11 +7,11 @@ use super::report::{Cause, Report};
 use super::timing::Sustained;
 use super::work::{Delay, STALLED};
 use super::{Actions, Monitor};
-use crate::command::{AlarmAction, AlarmType, RaftCommand};
+use crate::command::AlarmType;
 use crate::consensus::Consensus;
-use crate::lease::lessor::Now;
 use crate::planted::{Bug, planted};
 use crate::state::machine::Machine;
+use crate::time::Now;
 
 /// A member without space compares as if its work had this delay. Waiting does not end a shortage,
 /// so every member with a smaller delay is healthier, even a slow one.
@@ -35,18 +32,10 @@ pub enum Scope {
     Cluster,
 }
 
-#[derive(Debug)]
-struct Shortage {
-    cause: Cause,
-    /// When it started, or when the others last formed a healthy quorum.
-    since: Now,
-    is_alarm_due: bool,
-    recheck_at: Now,
-}
-
 #[derive(Debug, Default)]
-pub(super) struct Space {
-    shortage: Option<Shortage>,
+pub(crate) struct Space {
+    /// The policy's shortage, and when that began or the others last formed a healthy quorum.
+    pub(crate) shortage: Option<(Cause, Now)>,
     pub(super) has_ample_quota: bool,
     /// On the leader, another member that has a NOSPACE alarm.
     alarm_owner: Option<NodeId>,
@@ -71,75 +60,43 @@ impl Space {
     }
 
     pub(super) fn delay(&self) -> Option<Delay> {
-        let delay = |it: &Shortage| Delay { cause: it.cause, delay: SHORTAGE_DELAY, is_hung: true };
-        self.shortage.as_ref().map(delay)
+        self.shortage.map(|(cause, _)| Delay { cause, delay: SHORTAGE_DELAY, is_hung: true })
     }
 
     /// A pause does not count as time without a healthy quorum.
     pub(super) fn paused(&mut self, time: u64, now: Now) {
-        self.shortage.iter_mut().for_each(|it| it.since = it.since.plus(time).min(now));
+        self.shortage.iter_mut().for_each(|(_, since)| *since = since.plus(time).min(now));
     }
 
     pub(super) fn update(&mut self, are_others_healthy: bool, now: Now) {
-        if let Some(shortage) = self.shortage.as_mut().filter(|_| are_others_healthy) {
-            (shortage.since, shortage.is_alarm_due) = (now, true);
+        if let Some((_, since)) = self.shortage.as_mut().filter(|_| are_others_healthy) {
+            *since = now;
         }
     }
 }
 
 impl Monitor {
-    /// Reports that a write was rejected or has stalled, for [`Cause::DiskFull`] or
-    /// [`Cause::Compaction`]. The shortage lasts until [`Monitor::end_shortage`].
-    pub fn ran_short(&mut self, cause: Cause, now: Now) {
-        let recheck_at = now.plus(self.options.election_timeout / 4);
-        let new = Shortage { cause, since: now, is_alarm_due: true, recheck_at };
-        let shortage = self.space.shortage.get_or_insert(new);
-        (shortage.cause, shortage.is_alarm_due) = (cause, true);
+    /// Sets the shortage that this member reports: [`Cause::DiskFull`] or [`Cause::Compaction`].
+    pub(crate) fn set_shortage(&mut self, cause: Option<Cause>, now: Now) {
+        let since = self.space.shortage.map_or(now, |(_, since)| since);
+        self.space.shortage = cause.map(|cause| (cause, since));
     }
 
-    /// Returns the cause of the shortage, if it is time to check whether it has ended.
-    pub fn shortage_to_recheck(&mut self, now: Now) -> Option<Cause> {
-        let shortage = self.space.shortage.as_mut().filter(|it| it.recheck_at <= now)?;
-        shortage.recheck_at = now.plus(self.options.election_timeout / 4);
-        Some(shortage.cause)
-    }
-
-    /// Reports that the member has ample space again.
-    pub fn end_shortage(&mut self) {
-        self.space.shortage = None;
+    pub(crate) fn can_do_without_me(&self) -> bool {
+        self.peers.can_do_without_me()
     }
 
     /// Whom the shortage concerns, or would if one started now.
     #[must_use]
     pub fn scope(&self, now: Now) -> Scope {
-        let is_needed = |it: &Shortage| now.since(it.since) >= self.options.election_timeout;
+        let is_needed = |(_, since)| now.since(since) >= self.options.election_timeout;
         // Until the alarm, a peer with space admits writes that the others may be unable to apply.
         let is_short =
             |id| self.peers.current(id, now).is_some_and(|it| it.delay >= SHORTAGE_DELAY);
         let is_shared = !self.peers.is_quorum(|id| id != self.peers.me && !is_short(id))
-            || self.space.shortage.as_ref().is_some_and(is_needed)
+            || self.space.shortage.is_some_and(is_needed)
             || planted(Bug::AlarmForOwnDisk);
         if is_shared { Scope::Cluster } else { Scope::Member }
-    }
-
-    /// Whether the member must raise its NOSPACE alarm (`Some(true)`), or must stop trying to
-    /// (`Some(false)`).
-    pub fn take_alarm(&mut self, now: Now) -> Option<bool> {
-        let scope = self.scope(now);
-        let shortage = self.space.shortage.as_mut()?;
-        match scope {
-            Scope::Member => Some(false),
-            Scope::Cluster => std::mem::take(&mut shortage.is_alarm_due).then_some(true),
-        }
-    }
-
-    pub(super) fn observe_space(&mut self, consensus: &Consensus, machine: &Machine, now: Now) {
-        let is_ample = |quota| revd_mvcc::Quota::new(quota).is_ample(machine.store().quota_bytes());
-        self.space.has_ample_quota = self.options.quota.is_none_or(is_ample);
-        // If this member is needed, the alarm must commit while the WAL still has its reserve.
-        if !consensus.has_space(0) && self.peers.can_do_without_me() && !self.space.is_short() {
-            self.ran_short(Cause::DiskFull, now);
-        }
     }
 
     pub(super) fn schedule_space_checks(&mut self, actions: &mut Actions, now: Now) {
@@ -150,13 +107,13 @@ impl Monitor {
         }
     }
 
-    pub(super) fn clear_needless_alarm(
+    /// On the leader, returns the owner of an alarm that the quorum has not needed for a while.
+    pub(super) fn take_needless_alarm(
         &mut self,
-        consensus: &mut Consensus,
+        consensus: &Consensus,
         machine: &Machine,
-        actions: &mut Actions,
         now: Now,
-    ) {
+    ) -> Option<NodeId> {
         let (me, peers) = (self.peers.me, &self.peers);
         let can_clear =
             self.role.role == Role::Leader && self.space.has_ample_quota && !self.space.is_short();
@@ -175,14 +132,10 @@ impl Monitor {
         let is_silent = absent.is_some_and(|owner| peers.current(owner, now).is_none());
         let time = if is_silent { SILENT_TIMEOUTS * timeout } else { timeout / 4 };
         self.space.alarm_owner = first;
-        if self.space.is_alarm_needless.update(is_needless, time, now)
-            && let Some(NodeId(member)) = absent
-        {
-            self.space.is_alarm_needless = Sustained::default();
-            let (action, alarm) = (AlarmAction::Deactivate, AlarmType::NoSpace);
-            if consensus.submit_internal(RaftCommand::Alarm { action, member, alarm }).is_ok() {
-                (actions.has_output, actions.cleared_alarm) = (true, absent);
-            }
+        if !self.space.is_alarm_needless.update(is_needless, time, now) {
+            return None;
         }
+        self.space.is_alarm_needless = Sustained::default();
+        absent
     }
 }

@@ -1,6 +1,6 @@
 //! Timers that keep decisions from flapping.
 
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 const BACKOFF_FACTOR: u64 = 4;
 

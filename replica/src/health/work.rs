@@ -5,8 +5,8 @@
 
 use super::report::Cause;
 use crate::consensus::Consensus;
-use crate::lease::lessor::Now;
 use crate::state::machine::Machine;
+use crate::time::Now;
 
 /// The delay at which work counts as stalled.
 pub(super) const STALLED: u64 = 1_000;

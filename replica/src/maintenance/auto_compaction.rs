@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 const SECOND: u64 = 1_000_000_000;
 const HOUR: u64 = 3_600 * SECOND;

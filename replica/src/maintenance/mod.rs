@@ -3,4 +3,6 @@
 pub mod auto_compaction;
 pub mod backup;
 pub mod corruption_check;
-pub mod space_alarm;
+
+#[doc(hidden)]
+pub use crate::compat::space_alarm;

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use revd_btree::Key;
 use revd_mvcc::internal::{PREFETCH_KEYS, prefetch_keys};
-use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, SpaceEstimate, Store, View};
+use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
 use crate::auth::{Auth, PublishedPermissions};
@@ -353,20 +353,6 @@ impl Machine {
         let quota = quota.map_or(Quota::UNLIMITED, Quota::new);
         Ok(quota.admits(self.store.quota_bytes(), demand.cost)
             && self.store.has_space(demand.growth)?)
-    }
-
-    /// Whether there is enough space to clear a NOSPACE alarm: 10% of the quota is free, and the
-    /// disk has twice the reserve.
-    ///
-    /// # Errors
-    /// [`Fatal`]: the member must stop.
-    pub fn has_ample_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
-        if quota.is_some_and(|quota| !Quota::new(quota).is_ample(self.store.quota_bytes())) {
-            return Ok(false);
-        }
-        self.store.recheck_space();
-        let bytes = self.store.stats().tree.reserve_bytes;
-        Ok(self.store.has_space(SpaceEstimate { bytes, ..SpaceEstimate::default() })?)
     }
 
     /// Makes the next change request space from the file system again, even if the disk was full.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::{HardState, Index, NodeId, Position, SnapshotOutcome, Term};
-use revd_replica::health::Scope;
 use revd_replica::internal::{Config, PeerEvent};
 use revd_replica::{Beginning, Caller, Fatal, NewMember, RaftCommand, Rejected};
 
@@ -49,7 +48,7 @@ fn a_deletion_is_not_rejected_above_the_quota() {
     let disk = Sim::new(1);
     Process::start(&disk, settings(1, 1), config()).execute(&Caller::Anonymous, put()).unwrap();
     let member = Process::start(&disk, settings(1, 1), Config { quota: Some(1_000), ..config() });
-    let is_rejected = |cost| member.shared.shortage(cost, || Scope::Cluster).is_some();
+    let is_rejected = |cost| member.shared.shortage(cost).is_some();
     assert_eq!([0, 1].map(is_rejected), [false, true]);
 }
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
-use revd_replica::health::Scope;
 use revd_replica::internal::Config;
 use revd_replica::{Author, Caller, DecodedEntry, RaftCommand, Rejected};
 use revd_sim::runs::{self, Seeds};
@@ -55,13 +54,9 @@ impl Member {
         let calls = Vec::from_iter(
             commands.iter().map(|it| self.process.submit(&Caller::Anonymous, it.clone())),
         );
-        self.process.settle().unwrap();
-        if self.is_stalled() {
-            self.process.pass(RETRIES);
-        }
         let mut has_space = true;
         for (call, command) in calls.into_iter().zip(commands) {
-            match self.process.host.calls.take_response(call) {
+            match self.process.wait_for(call) {
                 Some(Response::Applied(Ok(_), _)) => self.expect(command),
                 Some(Response::Applied(Err(Rejected::NoSpace), _)) => has_space = false,
                 other => panic!("an admitted command has found no space: {other:?}"),
@@ -255,7 +250,7 @@ fn entries_wait_for_wal_space() {
     let appended = append_until_stalled(&mut member, &mut Chance::new(1));
     let raft = member.process.consensus.status();
     assert!(raft.persisted < raft.last.index && !member.process.machine.is_stalled());
-    let rejects_at_once = |it: &Member| it.process.shared.shortage(1, || Scope::Cluster).is_some();
+    let rejects_at_once = |it: &Member| it.process.shared.shortage(1).is_some();
     assert!(rejects_at_once(&member));
     disk.heal();
     member.process.pass(RETRIES);

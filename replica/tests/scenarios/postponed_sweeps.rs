@@ -6,7 +6,7 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_replica::internal::Config;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Bug, Caller, RaftCommand, with_bug};
 
 use crate::support::{Process, Request, Response, config, settings};
 
@@ -18,9 +18,13 @@ fn put(key: u64, len: u64) -> RaftCommand {
 
 /// A member that has overwritten every fifth key, and compacted.
 fn start() -> Process {
+    start_on(&Sim::new(1))
+}
+
+fn start_on(disk: &Sim) -> Process {
     let config =
         Config { quota: Some(QUOTA), compaction_pause: Duration::from_secs(1), ..config() };
-    let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
+    let mut member = Process::start(disk, settings(1, 1), config);
     let mut revision = 0;
     for key in (0..2_000).chain((0..2_000).step_by(5)) {
         revision = member.execute(&Caller::Anonymous, put(key, 1_000)).unwrap().revision;
@@ -41,12 +45,53 @@ fn they_do_not_count_against_the_quota() {
 }
 
 #[test]
+fn they_do_not_count_against_the_quota_after_a_restart() {
+    let disk = Sim::new(1);
+    let mut member = start_on(&disk);
+    member.checkpoint().unwrap();
+    let quota = Some(member.machine.store().quota_bytes() + 100_000);
+    drop(member);
+    let mut member = Process::start(&disk, settings(1, 1), Config { quota, ..config() });
+    member.execute(&Caller::Anonymous, put(1, 1)).unwrap();
+    assert_eq!(member.machine.alarms().count(), 0);
+}
+
+/// The host reports unlimited space, as under a quota of the file system.
+#[test]
+fn they_are_removed_before_a_full_disk_rejects_a_write() {
+    let accepted_puts = || {
+        let disk = Sim::new(1);
+        let mut member = start_on(&disk);
+        member.config.quota = None;
+        disk.set_capacity(disk.allocated());
+        (0..).take_while(|_| member.execute(&Caller::Anonymous, put(1, 10_000)).is_ok()).count()
+    };
+    let (accepted, with_early_alarm) =
+        (accepted_puts(), with_bug(Bug::AlarmBeforeReclaiming, accepted_puts));
+    assert!(accepted >= with_early_alarm + 30, "{accepted} and {with_early_alarm}");
+}
+
+#[test]
 fn a_defragmentation_removes_them_without_pauses() {
     let mut member = start();
     member.call(0, Request::Defragment);
     member.settle().unwrap();
     assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
     assert_eq!(member.machine.store().postponed_bytes(), 0);
+}
+
+#[test]
+fn a_compaction_for_which_a_request_waits_has_no_pauses() {
+    let mut member = start();
+    let mut revision = 0;
+    for key in 0..2_000 {
+        revision = member.execute(&Caller::Anonymous, put(key, 10)).unwrap().revision;
+    }
+    member.submit(&Caller::Anonymous, RaftCommand::Compact { revision, physical: true });
+    member.iterate(false).unwrap();
+    assert!(member.machine.is_compacting());
+    // This fails unless the response comes before any time has passed.
+    member.checkpoint().unwrap();
 }
 
 /// 32 clients overwrite 10 MB, and compact after each 40 MB. In the time of one write from each,

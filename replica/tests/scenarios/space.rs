@@ -5,8 +5,10 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::NodeId;
-use revd_replica::internal::{CallError, Config, Volumes};
-use revd_replica::{Alarm, AlarmType, Caller, RaftCommand, Rejected};
+use revd_replica::health::Cause;
+use revd_replica::internal::{CallError, Config, PeerEvent, Volumes};
+use revd_replica::raft_log::store::wal_options;
+use revd_replica::{Alarm, AlarmType, Bug, Caller, RaftCommand, Rejected, Settings, with_bug};
 
 use crate::support::{Process, Response, config, settings};
 
@@ -90,20 +92,53 @@ fn a_write_waits_while_a_compaction_may_free_the_quota() {
     assert_eq!(leader.machine.applied(), leader.consensus.status().last);
 }
 
-#[test]
-fn only_a_member_with_peers_keeps_a_margin_on_a_small_volume() {
-    let small = |tree_capacity| Volumes { tree_free: 100 << 20, tree_capacity, ..Volumes::UNKNOWN };
-    for (capacity, is_admitted) in [(100 << 20, true), (0, false)] {
-        let [mut leader, mut follower] = pair(2, [None; 2]);
-        execute(&mut leader, &mut follower, put(1_000));
-        leader.checkpoint().unwrap();
-        leader.host.volumes = small(capacity);
-        let response = execute(&mut leader, &mut follower, put(1_000));
-        assert_eq!(matches!(response, Some(Response::Applied(Ok(_), _))), is_admitted);
+/// Whether a leader of two admits a put on a volume that seems to be full.
+fn admits_without_free_space(is_really_full: bool) -> bool {
+    let (disk, config) = (Sim::new(1), Config { quota: None, ..config() });
+    let mut leader = Process::start(&disk, settings(1, 2), config.clone());
+    let mut follower = Process::start(&Sim::new(2), settings(2, 2), config);
+    leader.campaign();
+    leader.exchange(&mut follower);
+    (0..40).for_each(|_| drop(execute(&mut leader, &mut follower, put(1 << 20))));
+    leader.checkpoint().unwrap();
+    leader.host.volumes = Volumes { tree_free: 0, tree_capacity: 0, ..Volumes::UNKNOWN };
+    if is_really_full {
+        // That is enough for the put, but not for the margin.
+        disk.set_capacity(disk.allocated() + (2 << 20));
     }
-    let mut member = Process::start(&Sim::new(1), settings(1, 1), config());
-    member.host.volumes = small(0);
-    member.execute(&Caller::Anonymous, put(1_000)).unwrap();
+    matches!(execute(&mut leader, &mut follower, put(1_000)), Some(Response::Applied(Ok(_), _)))
+}
+
+#[test]
+fn a_margin_is_missing_only_if_it_cannot_be_allocated() {
+    assert_eq!([false, true].map(admits_without_free_space), [true, false]);
+    assert!(!with_bug(Bug::TrustFreeSpace, || admits_without_free_space(false)));
+}
+
+#[test]
+fn the_alarm_of_a_disk_ends_as_soon_as_it_has_space() {
+    let disk = Sim::new(1);
+    disk.set_capacity(120 << 20);
+    let settings = Settings { log: wal_options(), ..settings(1, 1) };
+    let mut member = Process::start(&disk, settings, Config { quota: None, ..config() });
+    while member.execute(&Caller::Anonymous, put(1 << 20)).is_ok() {}
+    member.pass(Duration::from_secs(10));
+    assert_eq!(member.machine.alarms().count(), 1);
+    disk.set_capacity(u64::MAX);
+    member.pass(Duration::from_millis(500));
+    member.execute(&Caller::Anonymous, put(1 << 20)).unwrap();
+}
+
+#[test]
+fn a_follower_without_room_for_a_snapshot_reports_its_disk_until_it_catches_up() {
+    let [mut leader, mut follower] = pair(3, [None; 2]);
+    let cause = |it: &Process| it.host.monitor(|it, now| it.stall(now));
+    follower.notify(PeerEvent::NoRoomForSnapshot);
+    follower.pass(Duration::from_millis(600));
+    assert_eq!(cause(&follower), Some(Cause::DiskFull));
+    execute(&mut leader, &mut follower, put(1));
+    follower.pass(Duration::from_millis(300));
+    assert_eq!((cause(&follower), leader.machine.alarms().count()), (None, 0));
 }
 
 /// Writes until one write is rejected, and waits for longer than the alarm takes to clear itself.

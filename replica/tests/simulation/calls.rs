@@ -32,9 +32,7 @@ impl World {
             _ if rejects_calls => calls.respond(call, Response::Failed(CallError::NoLeader)),
             What::Read { .. } => process.barrier(call),
             What::Write { write, command } => {
-                let scope = || process.host.monitor(|monitor, now| monitor.scope(now));
-                if let Some(report) = process.shared.shortage(command.cost().unsigned_abs(), scope)
-                {
+                if let Some(report) = process.shared.shortage(command.cost().unsigned_abs()) {
                     process.inbox.push(report);
                     calls.respond(call, Response::Applied(Err(Rejected::NoSpace), None));
                     return Ok(());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_raft::NodeId;
-use revd_replica::internal::Volumes;
+use revd_replica::internal::{ReserveFile, RetryingDisk, Volumes};
 use revd_replica::v2::Moment;
 use revd_replica::{Identity, Now, OpenError, Opened, Settings, recover};
 use revd_sim::{Chance, Life, Time};
@@ -26,9 +26,25 @@ const CLOCK_SYNC_DELAY: Time = 500 * MS;
 /// All member ids end in these 16 bits, so nothing may tell members apart by them.
 const ID_LOW_BITS: u64 = 0x694d;
 
+const RESERVE_FILE_BYTES: u64 = 512 << 10;
+
+/// How a file system misleads its member about space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FileSystem {
+    Exact,
+    /// It never reports a limit, as under a quota.
+    Optimistic,
+    /// It reports no free space once it is limited, as to root in its reserved blocks.
+    Pessimistic,
+    /// Allocated blocks need space again when they are written. The member has a reserve file.
+    CopyOnWrite,
+}
+
 pub(crate) struct Member {
     pub(crate) life: Life,
     pub(crate) disk: Sim,
+    file_system: FileSystem,
+    reserve: Option<Arc<ReserveFile>>,
     /// The initial members; empty if this member joined later.
     pub(crate) founders: Vec<revd_replica::Member>,
     /// `None` while the member is down.
@@ -103,13 +119,25 @@ impl Member {
         plan: &Plan,
         rng: &mut Chance,
     ) -> Member {
-        let disk = Sim::new(rng.next());
+        let seed = rng.next();
+        let disk = Sim::new(seed);
+        let file_system = match seed % 6 {
+            0 => FileSystem::Optimistic,
+            1 => FileSystem::Pessimistic,
+            2 => FileSystem::CopyOnWrite,
+            _ => FileSystem::Exact,
+        };
+        if file_system == FileSystem::CopyOnWrite {
+            disk.copy_on_write();
+        }
         if plan.refuses_direct {
             disk.refuse_direct();
         }
         Member {
             life: Life { member: idx, incarnation: 0 },
             disk,
+            file_system,
+            reserve: None,
             founders,
             process: None,
             tasks: Tasks::default(),
@@ -188,13 +216,23 @@ impl Member {
         self.is_faulty = true;
     }
 
+    /// The free space that the file system reports.
+    fn free_bytes(&self) -> u64 {
+        match (self.capacity, self.file_system) {
+            (None, _) | (_, FileSystem::Optimistic) => u64::MAX,
+            (_, FileSystem::Pessimistic) => 0,
+            (Some(capacity), _) => capacity.saturating_sub(self.disk.allocated()),
+        }
+    }
+
     pub(crate) fn measure_volumes(&mut self) {
-        let free = self.capacity.map_or(u64::MAX, |it| it.saturating_sub(self.disk.allocated()));
+        self.reserve.iter().for_each(|it| it.refill(self.free_bytes()));
+        let (free, uses_reserve) = (self.free_bytes(), self.reserve.iter().any(|it| it.is_used()));
         let process = self.process_mut();
         let tree = process.machine.store().stats().tree;
         let tree_capacity = free.saturating_add(tree.file_bytes - tree.hole_bytes);
         process.host.volumes =
-            Volumes { tree_free: free, wal_free: free, tree_capacity, uses_reserve: false };
+            Volumes { tree_free: free, wal_free: free, tree_capacity, uses_reserve };
     }
 
     pub(crate) fn repair_disk(&mut self) {
@@ -220,7 +258,7 @@ impl Member {
     ///
     /// # Errors
     /// See [`recover::open`].
-    pub(crate) fn open(&self, plan: &Plan, rng: &mut Chance) -> Result<Opened, OpenError> {
+    pub(crate) fn open(&mut self, plan: &Plan, rng: &mut Chance) -> Result<Opened, OpenError> {
         let identity = self.identity();
         let mut log = revd_wal::Options::default();
         log.segment_bytes = plan.segment_bytes;
@@ -236,7 +274,19 @@ impl Member {
             retention: plan.retention,
             seed: rng.next(),
         };
-        recover::open(Arc::new(self.disk.clone()), Path::new(DIR), settings)
+        let open =
+            || ReserveFile::open(&self.disk, Path::new("/"), RESERVE_FILE_BYTES, self.free_bytes());
+        self.reserve = (self.file_system == FileSystem::CopyOnWrite)
+            .then(open)
+            .and_then(Result::ok)
+            .map(Arc::new);
+        let disk = RetryingDisk {
+            disk: Arc::new(self.disk.clone()),
+            reserves: self.reserve.iter().cloned().collect(),
+            volume_of: |_| None,
+            backoff: |_| {},
+        };
+        recover::open(Arc::new(disk), Path::new(DIR), settings)
     }
 
     pub(crate) fn identity(&self) -> Identity {

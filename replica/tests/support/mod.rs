@@ -16,7 +16,6 @@ use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage};
 use revd_replica::internal::{
     Config, Context, Ended, EventLoop, Host as _, PeerEvent, Proposal, Shared, StandIn, Step,
-    encode_proposal,
 };
 use revd_replica::v2::Moment;
 use revd_replica::{
@@ -192,8 +191,9 @@ impl Process {
         let (author, responder) =
             (Author::from(caller), self.host.calls.open(call, Response::of_write));
         self.host.calls.set_cost(call, request, command.demand().cost);
-        let (entry, decoded) = encode_proposal(DecodedEntry { request, author, command });
-        let deadline = self.host.now + self.config.request_timeout;
+        let (entry, deadline) =
+            (command.encode(request, &author), self.host.now + self.config.request_timeout);
+        let decoded = DecodedEntry { request, author, command };
         self.inbox.push(Request::Propose(Proposal {
             entry: entry.clone(),
             decoded,
@@ -324,6 +324,18 @@ impl Process {
         request.0 as CallId
     }
 
+    /// Lets up to a second pass until a call has its response. A write waits while the member
+    /// reclaims space for it.
+    pub(crate) fn wait_for(&mut self, call: CallId) -> Option<Response> {
+        self.settle().unwrap();
+        self.host.calls.take_response(call).or_else(|| {
+            (0..100).find_map(|_| {
+                self.pass(Duration::from_millis(10));
+                self.host.calls.take_response(call)
+            })
+        })
+    }
+
     /// Has the only voter of a cluster apply a command.
     pub(crate) fn execute(
         &mut self,
@@ -331,8 +343,7 @@ impl Process {
         command: RaftCommand,
     ) -> Result<Applied, Rejected> {
         let call = self.submit(caller, command);
-        self.settle().unwrap();
-        match self.host.calls.take_response(call) {
+        match self.wait_for(call) {
             Some(Response::Applied(result, _)) => result,
             other => panic!("the command was not applied: {other:?}"),
         }

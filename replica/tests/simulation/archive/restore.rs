@@ -121,7 +121,7 @@ impl Archiving {
 }
 
 fn restore(world: &mut World, timeline: &Timeline, position: &Position) -> Checked<Machine> {
-    let member = Member::new(0, Vec::new(), &world.plan, &mut world.rng);
+    let mut member = Member::new(0, Vec::new(), &world.plan, &mut world.rng);
     let new = NewMember::begin(Arc::new(member.disk.clone()), Path::new(DIR), member.identity());
     let (revision, founders) = (position.moment().revision, vec![member_record(0)]);
     timeline.restore(position, revision, new.unwrap(), founders).map_err(violation)?;

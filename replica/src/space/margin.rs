@@ -2,12 +2,12 @@
 //!
 //! It must apply those until the NOSPACE alarm is in the log. If a majority could not, the
 //! deletions after them would wait too. So the margin is what the database has recently gained in
-//! about that time. It is not preallocated, because the WAL or a snapshot may need it.
+//! about that time. It is preallocated only if the free space seems too small for it, because the
+//! WAL or a snapshot may need it.
 
 use std::time::Duration;
 
-use super::{Context, Host};
-use crate::Now;
+use crate::time::Now;
 
 /// The margin is the growth in the current window and in the one before.
 const WINDOW: Duration = Duration::from_millis(500);
@@ -16,18 +16,16 @@ const WINDOW: Duration = Duration::from_millis(500);
 const BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Margin {
+pub(crate) struct Margin {
     window_end: Option<Now>,
     /// The bytes in use at the start of the previous window, and of the current one.
     starts: [u64; 2],
     bytes: u64,
-    /// During a shortage, only the alarm stops the growth. So the margin does not expire then.
-    pub(super) is_held: bool,
 }
 
 impl Margin {
     /// Records that puts have changed the bytes in use.
-    pub(super) fn record(&mut self, before: u64, after: u64, now: Now) {
+    pub(crate) fn record(&mut self, before: u64, after: u64, now: Now) {
         if self.window_end.is_none_or(|end| now >= end) {
             let is_adjacent = self.window_end.is_some_and(|end| now < end + WINDOW);
             self.starts = [if is_adjacent { self.starts[1] } else { before }, before];
@@ -36,27 +34,15 @@ impl Margin {
         self.bytes = after.saturating_sub(self.starts[0].min(self.starts[1])).min(BYTES_MAX);
     }
 
-    pub(super) fn expire(&mut self, now: Now) {
-        if !self.is_held && self.window_end.is_some_and(|end| now >= end + WINDOW) {
+    pub(crate) fn expire(&mut self, now: Now) {
+        if self.window_end.is_some_and(|end| now >= end + WINDOW) {
             self.bytes = 0;
         }
     }
 
     /// Even on a tiny volume, most of the space is left to the data.
-    fn bytes(&self, in_use: u64) -> u64 {
+    pub(crate) fn bytes(&self, in_use: u64) -> u64 {
         self.bytes.min(in_use / 2)
-    }
-
-    pub(super) fn current(&self, cx: &Context<impl Host>) -> u64 {
-        if cx.consensus.is_lone() { 0 } else { self.bytes(cx.quota_bytes()) }
-    }
-
-    /// Whether the margin and the reserve would remain if the database grew by `bytes`.
-    pub(super) fn remains_after(&self, bytes: u64, cx: &Context<impl Host>) -> bool {
-        let (store, volumes) = (cx.machine.store(), cx.host.volumes());
-        let needed = || store.bytes_in_use() + store.stats().tree.reserve_bytes + self.current(cx);
-        let is_unneeded = volumes.is_ample() || cx.consensus.is_lone();
-        !volumes.uses_reserve && (is_unneeded || needed() + bytes <= volumes.tree_capacity)
     }
 }
 
@@ -76,9 +62,8 @@ mod tests {
             [after(9, 115, 116), after(9, 80, 90), after(9, 90, 1 << 30)],
             [1, 0, BYTES_MAX]
         );
-        for (is_held, bytes) in [(true, BYTES_MAX), (false, 0)] {
-            margin.is_held = is_held;
-            margin.expire(start + WINDOW * 11);
+        for (windows, bytes) in [(10, BYTES_MAX), (11, 0)] {
+            margin.expire(start + WINDOW * windows);
             assert_eq!(margin.bytes(u64::MAX), bytes);
         }
     }

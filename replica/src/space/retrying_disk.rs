@@ -6,37 +6,40 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Error, File, Lock, Mapping, Open};
-use revd_replica::recovery::recover::TREE_FILE;
 
 use super::reserve_file::ReserveFile;
+use crate::recovery::recover::TREE_FILE;
 
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
+/// Wraps the disk of a member.
 #[derive(Debug)]
-pub(super) struct RetryingDisk {
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) reserves: Vec<Arc<ReserveFile>>,
+pub struct RetryingDisk {
+    pub disk: Arc<dyn Disk>,
+    pub reserves: Vec<Arc<ReserveFile>>,
+    /// Identifies the volume of a directory.
+    pub volume_of: fn(&Path) -> Option<u64>,
+    /// Returns when an operation that has found no descriptor is to be retried.
+    pub backoff: fn(&Error),
 }
 
-fn retry<T>(operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-    loop {
-        match operation() {
-            Err(error) if error.is_out_of_descriptors() => {
-                super::logging::no_descriptor(&error, Instant::now())
+impl RetryingDisk {
+    fn retry<T>(&self, operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+        loop {
+            match operation() {
+                Err(error) if error.is_out_of_descriptors() => (self.backoff)(&error),
+                result => return result,
             }
-            result => return result,
         }
-        std::thread::sleep(RETRY_INTERVAL);
     }
 }
 
 impl Disk for RetryingDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>, Error> {
-        let open = || retry(|| self.disk.open(path, how));
-        let Some(reserve) = self.reserves.iter().find(|it| it.is_on_volume_of(path)) else {
+        let open = || self.retry(|| self.disk.open(path, how));
+        let volume = || path.parent().and_then(self.volume_of);
+        let Some(reserve) = self.reserves.iter().find(|it| (self.volume_of)(&it.dir) == volume())
+        else {
             return open();
         };
         // The event loop retries the writes of these two itself.
@@ -47,19 +50,19 @@ impl Disk for RetryingDisk {
     }
 
     fn create_dir(&self, path: &Path) -> Result<(), Error> {
-        retry(|| self.disk.create_dir(path))
+        self.retry(|| self.disk.create_dir(path))
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<String>, Error> {
-        retry(|| self.disk.list(dir))
+        self.retry(|| self.disk.list(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
-        retry(|| self.disk.sync_dir(dir))
+        self.retry(|| self.disk.sync_dir(dir))
     }
 
     fn lock(&self, path: &Path) -> Result<Lock, Error> {
-        retry(|| self.disk.lock(path))
+        self.retry(|| self.disk.lock(path))
     }
 
     fn absolute(&self, path: &Path) -> Result<PathBuf, Error> {

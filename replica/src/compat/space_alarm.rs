@@ -1,12 +1,6 @@
-//! Decides when a member raises and clears its own NOSPACE alarm, given the current time and the
-//! free space.
-//!
-//! All members must apply a committed entry in the same way, so a member cannot reject one because
-//! its own disk is full. Instead, the member that is out of space raises the alarm through the Raft
-//! log, and all members then reject the same entries. In etcd an operator must clear the alarm;
-//! here the member that raised it proposes to clear it, once it has had enough free space for 60 s.
+//! When a driver with its own policy for a lack of space raises and clears its NOSPACE alarm.
 
-use crate::lease::lessor::Now;
+use crate::time::Now;
 
 const SECOND: u64 = 1_000_000_000;
 /// How long there must be ample space before the alarm is cleared.
@@ -28,6 +22,7 @@ pub enum Verdict {
 }
 
 /// Decides when to raise and clear this member's NOSPACE alarm.
+#[deprecated(note = "the event loop does this")]
 #[derive(Clone, Debug, Default)]
 pub struct SpaceAlarm {
     /// Whether a write ran out of space, and the alarm has not been raised since.
