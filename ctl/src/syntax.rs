@@ -40,7 +40,7 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
 
 /// Parses a duration such as `500ms` or `1m30s`.
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = revd_member::auto_compaction::duration(text).map(Duration::from_nanos);
+    let duration = revd_net::fields::parse_duration(text).map(Duration::from_nanos);
     duration.ok_or("expected a number with a unit, such as 500ms, 5s or 1m30s")
 }
 

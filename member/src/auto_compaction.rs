@@ -5,6 +5,7 @@
 //! revision mode, a duration retains one revision per nanosecond. That is rarely intended, but
 //! existing scripts may rely on it.
 
+pub use revd_net::fields::parse_duration as duration;
 use revd_replica::Retain;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
@@ -80,36 +81,6 @@ impl AutoCompaction {
     pub fn retain(&self) -> Option<Retain> {
         self.retain
     }
-}
-
-/// Parses a Go duration, such as `1h30m` or `1.5s`, into nanoseconds. Returns `None` if it is
-/// malformed, negative, or overflows Go's `time.Duration`.
-#[must_use]
-pub fn duration(text: &str) -> Option<u64> {
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if rest == "0" {
-        return Some(0);
-    }
-    let mut total = 0_f64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, tail) = rest.split_at(digits);
-        let units = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(units);
-        let nanoseconds = match unit {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3_600e9,
-            _ => return None,
-        };
-        total += number.parse::<f64>().ok()? * nanoseconds;
-        rest = tail;
-    }
-    let is_valid = !text.is_empty() && text != "+" && total < i64::MAX as f64;
-    is_valid.then_some(total as u64)
 }
 
 #[cfg(test)]

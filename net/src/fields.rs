@@ -67,6 +67,36 @@ pub fn took(time: Duration) -> String {
     }
 }
 
+/// Parses a Go duration, such as `1h30m` or `1.5s`, into nanoseconds. Returns `None` if it is
+/// malformed, negative, or overflows Go's `time.Duration`.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<u64> {
+    let mut rest = text.strip_prefix('+').unwrap_or(text);
+    if rest == "0" {
+        return Some(0);
+    }
+    let mut total = 0_f64;
+    while !rest.is_empty() {
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let (number, tail) = rest.split_at(digits);
+        let units = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
+        let (unit, tail) = tail.split_at(units);
+        let nanoseconds = match unit {
+            "ns" => 1.0,
+            "us" | "µs" | "μs" => 1e3,
+            "ms" => 1e6,
+            "s" => 1e9,
+            "m" => 60e9,
+            "h" => 3_600e9,
+            _ => return None,
+        };
+        total += number.parse::<f64>().ok()? * nanoseconds;
+        rest = tail;
+    }
+    let is_valid = !text.is_empty() && text != "+" && total < i64::MAX as f64;
+    is_valid.then_some(total as u64)
+}
+
 /// `value / unit` as a decimal fraction without trailing zeros.
 fn scaled(value: u128, unit: u128) -> String {
     let digits = unit.ilog10() as usize;

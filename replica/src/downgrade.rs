@@ -1,4 +1,4 @@
-//! The replicated part of a downgrade, and the check of a stopped member.
+//! Checks whether a stopped member can be downgraded.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,22 +7,13 @@ use revd_btree::{Key, ReadOnly};
 use revd_disk::Disk;
 
 use crate::auth::{AUTH, Auth};
+use crate::checkpoint_meta::CheckpointMeta;
 use crate::command::RaftCommand;
+pub use crate::command::cluster::DowngradeChange;
+use crate::error::OpenError;
 use crate::recovery::recover::TREE_FILE;
 use crate::recovery::stopped;
 use crate::state::members::{CLUSTER, SOURCE_KEY};
-use crate::{CheckpointMeta, OpenError};
-
-/// Enables or cancels a downgrade. It is rejected during a live migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum DowngradeChange {
-    /// Records the target version, and returns from token keys to a shared secret, which revokes
-    /// all tokens. The next login creates the secret.
-    Enable([u32; 3]),
-    /// Removes the target version.
-    Cancel,
-}
 
 /// What a member uses that release 0.1.1 lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

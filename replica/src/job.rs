@@ -13,8 +13,8 @@ use revd_mvcc::internal::{DamageReport, KnownDamage};
 use revd_raft::{Fetch, Fetched, Index, Persist, PersistNumber};
 
 use crate::error::Fatal;
+use crate::peer_recovery::PeerRecovery;
 use crate::raft_log::store::LogStore;
-use crate::recovery::from_peers::PeerRecovery;
 use crate::snapshot::{InstallJob, Installation};
 
 /// Work that may block its thread.

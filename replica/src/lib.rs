@@ -1,36 +1,55 @@
-//! One member of a replicated key-value store as a sans-I/O state machine: Raft with its log, the
-//! apply loop, and leases.
+//! One member of a replicated key-value store as a sans-I/O state machine. It owns no thread, opens
+//! no socket and reads no clock, so revd's server and its simulation run the same code.
 //!
-//! A member consists of three objects. None of them owns a thread, opens a socket or reads a clock:
+//! # The event loop
 //!
-//! * [`Consensus`]: Raft and its log. It accepts proposals, messages and ticks, and returns entries
-//!   to persist, messages to send, and committed entries.
-//! * [`Machine`]: the state machine. It applies committed entries to the key space, leases, members
-//!   and alarms.
-//! * [`Lessor`]: the lease deadlines. It accepts the time and leadership changes, and returns
-//!   expiries to propose.
-//!
-//! The code that connects them is the *driver*. Blocking work is returned to the driver as a
-//! [`Job`], and the driver feeds the result ([`JobDone`]) back. A server runs jobs on threads of
-//! its choice; a deterministic simulation runs them at times chosen by its seed.
+//! `event_loop` makes all of a member's decisions. Its *host* has the clock, the threads and the
+//! network, and decides nothing. In each *iteration*, the loop takes all waiting requests, passes
+//! them through three objects, and tells the host what to write, send and respond:
 //!
 //! ```text
-//!              propose                committed                 results
-//! API layer ───────────► Consensus ──────────────► Machine ───────────────► API layer
-//!                         │     ▲                   │  │  ▲
-//!                 persist │     │ persisted         │  │  │ checkpoint, compaction
-//!                         ▼     │           leases  │  ▼  │
-//!                          a Job                    │   a Job
-//!                                                   ▼
-//!                        expiries to propose ◄─── Lessor ◄─── time, leadership
+//!            calls, messages, results of jobs
+//!   host ───────────────────────────────────────► event loop
+//!     ▲                                               │ proposals
+//!     │ entries to persist, messages                  ▼
+//!     ├────────────────────────────────────────── Consensus ◄──────────┐
+//!     │                                               │ committed      │ expiries
+//!     │ responses, checkpoints, sweeps                ▼ entries        │
+//!     └─────────────────────────────────────────── Machine ────────► Lessor
+//!                                                            leases
 //! ```
 //!
-//! The driver reports two things back to consensus: which entries are applied
-//! ([`Consensus::applied`]), and which entries the checkpoints no longer need
-//! ([`Consensus::checkpointed`]). The *tree* is the copy-on-write B-tree file that holds the state
-//! machine's data, and a *checkpoint* makes it durable up to a log index.
+//! * [`Consensus`] is Raft with its log.
+//! * [`Machine`] applies committed entries to the keys, leases, users, members and alarms. They are
+//!   stored in the *tree*, a copy-on-write B+tree that a *checkpoint* makes durable up to an entry.
+//! * [`Lessor`] has the deadlines of the leases.
+//!
+//! Work that blocks is a [`Job`]. The host runs it on any thread, and returns its [`JobDone`] as a
+//! request. To follow a put, read the numbered steps in `event_loop/iteration.rs`.
+//!
+//! # Layers
+//!
+//! A module imports only those that follow it here. `cargo xtask tidy` checks that.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `event_loop` | connects all others |
+//! | `self_managed`, `downgrade`, `recovery` | prepare a data directory, and open it |
+//! | `maintenance`, `space`, `health`, `identity`, `lease` | decide what the loop does unasked |
+//! | `state` | applies entries |
+//! | `consensus` | commits entries |
+//! | `job`, `peer_recovery`, `snapshot`, `raft_log` | read and write files |
+//! | `error`, `corruption_check`, `checkpoint_meta` | what the modules above exchange |
+//! | `command` | the entries, and their encoding |
+//! | `migration`, `v2`, `auth` | parts of the state, with their own commands |
+//! | `changes`, `time`, `planted` | basic types, and bugs that the simulation must find |
+//!
+//! `compat` has the adapters for earlier releases. Nothing else uses it.
 //!
 //! # Supported API
+//!
+//! The event loop may change in any release. A program connects the objects itself, as the README
+//! shows.
 //!
 //! | to | use |
 //! |---|---|
@@ -47,57 +66,51 @@
 //! Items that are hidden from this documentation are public for revd's other crates. This crate
 //! uses etcd's protobuf messages, but neither gRPC nor HTTP.
 
-// The event loop, which connects all of the following.
 #[doc(hidden)]
-mod event_loop;
-
-// Commands, and their encoding as log entries.
+pub mod auth;
+mod changes;
+#[doc(hidden)]
+mod checkpoint_meta;
 #[doc(hidden)]
 pub mod command;
-
-// Raft: pending proposals and reads, member health, and the storage for entries, term and vote.
 #[doc(hidden)]
 pub mod consensus;
 #[doc(hidden)]
-pub mod health;
-#[doc(hidden)]
-pub mod raft_log;
-
-// The state machine, and the parts of the replicated state that have their own modules.
-#[doc(hidden)]
-pub mod auth;
-#[doc(hidden)]
-pub mod lease;
-#[doc(hidden)]
-pub mod migration;
-#[doc(hidden)]
-pub mod state;
-#[doc(hidden)]
-pub mod v2;
-
-// Startup, recovery, snapshots and maintenance.
+mod corruption_check;
 #[doc(hidden)]
 pub mod downgrade;
 #[doc(hidden)]
-pub mod identity;
+pub mod error;
 #[doc(hidden)]
-pub mod journal;
+mod event_loop;
+#[doc(hidden)]
+pub mod health;
+#[doc(hidden)]
+pub mod identity;
+pub mod job;
+#[doc(hidden)]
+pub mod lease;
 #[doc(hidden)]
 pub mod maintenance;
+#[doc(hidden)]
+pub mod migration;
+#[doc(hidden)]
+mod peer_recovery;
+mod planted;
+#[doc(hidden)]
+pub mod raft_log;
 #[doc(hidden)]
 pub mod recovery;
 #[doc(hidden)]
 pub mod self_managed;
 pub mod snapshot;
-
-// Shared by all of the above.
-#[doc(hidden)]
-pub mod error;
-pub mod job;
-mod planted;
 #[doc(hidden)]
 mod space;
+#[doc(hidden)]
+pub mod state;
 mod time;
+#[doc(hidden)]
+pub mod v2;
 
 #[doc(hidden)]
 mod compat;
@@ -105,6 +118,7 @@ mod compat;
 // The supported API.
 #[doc(inline)]
 pub use self::{
+    checkpoint_meta::CheckpointMeta,
     command::caller::Caller,
     command::entry::{self, Author, DecodedEntry, EntryError},
     command::{
@@ -120,19 +134,24 @@ pub use self::{
     lease::leader::{Leases, NotLeader, Renewed},
     lease::lessor::{self, Due, Lessor, Renewal},
     lease::trust::RevocationDelay,
+    peer_recovery::Lost,
     raft_log::store::LogStore,
     raft_log::vote::Identity,
-    recovery::from_peers::Lost,
     recovery::recover::{self, Opened, Report, Settings},
     snapshot::{Incoming, Installation, Installed, Outgoing, ReceiveError, Received, TreeFile},
     state::apply::Demand,
-    state::checkpoint_meta::CheckpointMeta,
     state::machine::{Applications, ApplyResult, LeaseChange, Machine, Reconfigured},
     state::members::{Member, Members},
     state::prefetch::PrefetchJob,
     state::responses::BatchReads,
     time::Now,
 };
+
+/// What a member has applied and the archive does not have yet.
+#[doc(hidden)]
+pub mod journal {
+    pub use crate::state::journal::*;
+}
 
 /// What only revd's other crates use. Any release may change it.
 #[doc(hidden)]
@@ -154,10 +173,10 @@ pub use self::{
     auth::{Auth, PublishedPermissions},
     compat::*,
     maintenance::auto_compaction::{AutoCompaction, Retain},
-    maintenance::backup::Backup,
     migration::state::{MigrationPhase, MigrationState},
     migration::step::Follow,
     recovery::import::{Beginning, NewMember},
+    state::backup::Backup,
 };
 
 #[cfg(feature = "planted-bugs")]

@@ -195,3 +195,11 @@ pub(crate) fn planted(bug: Bug) -> bool {
 pub(crate) const fn planted(_: Bug) -> bool {
     false
 }
+
+/// Whether any bug is enabled.
+pub(crate) fn is_any_planted() -> bool {
+    #[cfg(feature = "planted-bugs")]
+    return PLANTED.get().is_some();
+    #[cfg(not(feature = "planted-bugs"))]
+    false
+}

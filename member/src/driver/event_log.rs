@@ -48,6 +48,8 @@ impl ServerHost {
                 log::damage(report.map(|it| &**it), state.machine.members().iter().len())
             }
             Event::OldEntriesDamaged(error) => log::old_entries_damaged(error),
+            Event::Diverged(difference) => log::diverged(state.consensus.status().id, difference),
+            Event::NoAgreement { index, hashes } => log::no_agreement(index, hashes),
             Event::Promoting(id) => log::promoting(id.0),
             Event::Removed => log::own_removal(state.consensus.status().id),
             Event::OwnUrls(verdict) => self.log_own_urls(verdict, state),

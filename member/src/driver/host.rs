@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use revd_raft::{NodeId, RaftMessage};
-use revd_replica::internal::{Event, Health, Host, Lendable, Pulse, State, Volumes, Written};
+use revd_replica::internal::{
+    Effect, Event, Health, Host, Lendable, Pulse, State, Volumes, Written,
+};
 use revd_replica::job::PersistJob;
 use revd_replica::v2::Moment;
 use revd_replica::{Incoming, Job, Now, Outgoing, PrefetchJob, RequestId, TreeFile};
@@ -67,6 +69,27 @@ impl Host for ServerHost {
         super::meters::count(&event, state, &self.shared);
         self.log(&event, state);
         self.publish(event, state);
+    }
+
+    fn perform(&mut self, effect: Effect, State { consensus, machine, .. }: State<'_>) {
+        match effect {
+            Effect::ConnectPeers { is_sealed } => {
+                self.peers.set(machine.members());
+                if is_sealed {
+                    self.peers.part();
+                }
+            }
+            Effect::MeetPeer { id, urls } => self.peers.meet(id.0, urls, machine.members()),
+            Effect::ReviewPeers => {
+                self.peers.close_if_locked_out();
+                self.record.maintain(consensus, machine, Instant::now());
+            }
+            Effect::StoreCommit(at) => self.commit_writer.update(at, consensus.is_lone()),
+            Effect::StoreDamage(is_damaged) => self.damage_marker.set(is_damaged),
+            Effect::OverlapWrite => self.delegate_write(),
+            Effect::ThrottleSnapshots(latency) => self.peers.committed(latency),
+            Effect::ReleaseMemory => self.jobs.spawn_background(revd_disk::release_free_memory),
+        }
     }
 
     fn handle(&mut self, (request, trace): (RequestId, RequestTrace)) {

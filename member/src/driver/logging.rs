@@ -9,6 +9,7 @@ use revd_net::fields::{causes, list, took};
 use revd_raft::{Index, NodeId, Position, RaftError, Role, RoleChange};
 use revd_replica::health::{Reason, Transfer};
 use revd_replica::internal::Shortage;
+use revd_replica::maintenance::corruption_check::Difference;
 use revd_replica::recovery::force_new_cluster::Survival;
 use revd_replica::recovery::from_peers;
 use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
@@ -69,6 +70,22 @@ pub(super) fn image(written: Result<u64, revd_disk::Error>, elapsed: Duration) {
             "failed to save an image of the key index; the next start may read the whole database"
         ),
     }
+}
+
+pub(super) fn diverged(own: NodeId, difference: &Difference) {
+    tracing::error!(
+        "local-member-id" = %format_args!("{:x}", own.0),
+        index = difference.index,
+        "agreeing-member-names" = names::list(&difference.by).as_slice(),
+        "this member has diverged: {difference}"
+    );
+}
+
+pub(super) fn no_agreement(index: u64, hashes: &[(u64, u64)]) {
+    let hashes =
+        list(hashes.iter().map(|(id, hash)| format!("{}: {hash:016x}", names::label(*id))));
+    let hashes = hashes.as_slice();
+    tracing::error!(index, hashes, "members have diverged, and no majority agrees");
 }
 
 /// Tells the operator why a member that has lost data cannot restart.

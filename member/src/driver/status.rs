@@ -1,8 +1,7 @@
-//! Passes the events of the event loop on to handles, traces, the peer transport and side files.
+//! Passes the events of the event loop on to handles and traces.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
 
 use revd_replica::Machine;
 use revd_replica::internal::{Event, State};
@@ -10,53 +9,21 @@ use revd_replica::internal::{Event, State};
 use super::host::ServerHost;
 use crate::handle::Status;
 
-/// Applying more entries or bytes than this takes longer than waking a thread, so the next WAL
-/// write then runs concurrently instead of afterwards.
-const SHORT_APPLY_ENTRIES_MAX: usize = 8;
-const SHORT_APPLY_BYTES_MAX: usize = 64 << 10;
-
 impl ServerHost {
     #[inline]
     pub(super) fn publish(&mut self, event: Event<'_>, state: State<'_>) {
         let State { consensus, machine, .. } = state;
         match event {
             Event::Status => self.publish_status(state),
-            Event::Members { is_sealed } => {
-                self.publish_members(machine, is_sealed);
-                self.peers.set(machine.members());
-                if is_sealed {
-                    self.peers.part();
-                }
-            }
-            Event::Met { id, urls } => self.peers.meet(id.0, urls, machine.members()),
-            Event::Damage(report) => {
-                self.damage_marker.set(report.is_some());
-                self.shared.cluster.write().damage = report.cloned();
-            }
-            Event::Scrubbed { is_complete: true, .. } => {
-                let is_damaged = self.shared.cluster.read().damage.is_some();
-                self.damage_marker.set(is_damaged);
-            }
-            Event::Committed(position) => self.commit_writer.update(position, consensus.is_lone()),
-            Event::Ticked => {
-                self.peers.close_if_locked_out();
-                self.record.maintain(consensus, machine, Instant::now());
-            }
+            Event::Members { is_sealed } => self.publish_members(machine, is_sealed),
+            Event::Damage(report) => self.shared.cluster.write().damage = report.cloned(),
             Event::Appended(id) => self.traces.proposed(id, || consensus.status().last.index),
             Event::Written { took, .. } => {
                 self.traces.written(|| consensus.status().persisted, took)
             }
-            Event::Applying(entries) => {
-                let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
-                if entries.len() > SHORT_APPLY_ENTRIES_MAX || bytes > SHORT_APPLY_BYTES_MAX {
-                    self.delegate_write();
-                }
-            }
             Event::Applied { result, start, took, .. } => {
                 self.traces.applied(result, self.shared.clock.instant(start), took)
             }
-            Event::CommitLatency(took) => self.peers.committed(took),
-            Event::MemoryFreed => self.jobs.spawn_background(revd_disk::release_free_memory),
             _ => {}
         }
     }

@@ -103,6 +103,13 @@ impl Handle {
         self.call(Request::Hashes).await
     }
 
+    pub(crate) async fn compare_hashes(
+        &self,
+        others: Vec<(u64, Vec<HashAt>)>,
+    ) -> Result<bool, CallError> {
+        self.call(|responder| Request::Compare { others, responder }).await
+    }
+
     /// Reports corruption that a read has found. If the member can recover from its peers, it stops
     /// with [`Ended::Lost`](crate::Ended::Lost). Otherwise it keeps serving the data that it has.
     pub fn damaged(&self, error: revd_mvcc::Fatal) {

@@ -1,4 +1,4 @@
-//! SIGTERM and SIGINT, which stop the server, the proxies and a restore; and SIGXFSZ, which must not.
+//! SIGTERM and SIGINT, which stop the server, the proxies and a restore; and SIGXFSZ.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

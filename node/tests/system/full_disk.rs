@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 
 use crate::support::cluster::{Cluster, eventually};
 use crate::support::disk::SmallDisk;
-use crate::support::{Server, scratch};
+use crate::support::{Server, command, scratch};
 
 /// The timeout for space to become available again.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -197,4 +197,41 @@ async fn a_write_that_fits_on_no_member_is_rejected_and_does_not_time_out() {
         }
     }
     panic!("no write is rejected for its size");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_limit_on_the_size_of_files_is_a_full_disk_until_it_is_raised() {
+    use rustix::process::{Pid, Resource, getrlimit, prlimit};
+    let dir = scratch();
+    let mut server = Server::start(dir.path());
+    let mut kv = KvClient::new(server.connect().await);
+    let (pid, unlimited) = (Pid::from_raw(server.id() as i32), getrlimit(Resource::Fsize));
+    let limit = rustix::process::Rlimit { current: Some(100 << 20), ..unlimited };
+    prlimit(pid, Resource::Fsize, limit).unwrap();
+    for n in 0.. {
+        if let Err(status) = put(&mut kv, format!("k{n}"), 1_000_000).await {
+            assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+            break;
+        }
+        assert!(n < 110, "the file exceeds its limit");
+    }
+    prlimit(pid, Resource::Fsize, unlimited).unwrap();
+    eventually(async || put(&mut kv, "k".to_owned(), 1_000_000).await).await;
+}
+
+#[requires(strace)]
+#[tokio::test]
+async fn interrupted_allocations_are_repeated() {
+    let (dir, mut strace) = (scratch(), command("strace"));
+    let trace = dir.path().join("trace");
+    strace.args(["-D", "-f", "-qq", "--seccomp-bpf", "-e", "trace=fallocate,flock"]);
+    strace.args(["-e", "inject=fallocate,flock:error=EINTR:when=1+2", "-o"]);
+    strace.arg(&trace).arg(env!("CARGO_BIN_EXE_revd"));
+    let mut server = Server::start_with(strace, dir.path(), &[]);
+    let mut kv = KvClient::new(server.connect().await);
+    for n in 0..30 {
+        put(&mut kv, format!("k{n}"), 1_000_000).await.unwrap();
+    }
+    assert!(std::fs::read_to_string(trace).unwrap().contains("INJECTED"));
 }

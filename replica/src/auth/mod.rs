@@ -18,6 +18,7 @@
 //! * `rows` stores the state in the database.
 //! * `token_keys` holds the public keys for verifying tokens.
 
+pub(crate) mod caller;
 mod change;
 mod coverage;
 mod grants;
@@ -37,8 +38,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revd_api::authpb::Permission;
 
-use crate::command::caller::Caller;
 use crate::planted::{Bug, planted};
+use caller::Caller;
 use grants::Access;
 use leased::{LeaseCheck, LeaseChecks};
 use permissions::Permissions;

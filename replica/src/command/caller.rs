@@ -1,26 +1,10 @@
-//! The identity of a request's sender, carried from the API layer to the state machine.
+//! How a log entry records the sender of its request.
 
+pub use crate::auth::caller::Caller;
 use crate::command::entry::Author;
 
 /// The auth revision that marks [`Caller::Internal`] in an entry. No real auth store reaches it.
 const INTERNAL_AUTH_REVISION: u64 = u64::MAX;
-
-/// The identity of a request's sender.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Caller {
-    /// No identity: authentication is disabled, or the call has no credentials.
-    #[default]
-    Anonymous,
-    /// An authenticated user.
-    User {
-        /// The user's name.
-        name: String,
-        /// The auth revision at which the API layer authenticated the user.
-        auth_revision: u64,
-    },
-    /// The cluster itself, when it expires a lease or cleans up after an abandoned call.
-    Internal,
-}
 
 impl From<&Caller> for Author {
     fn from(caller: &Caller) -> Self {

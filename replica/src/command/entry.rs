@@ -9,19 +9,18 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_raft::EntryKind;
 
+use crate::command::cluster::Member;
 use crate::command::{AlarmAction, AlarmType, Membership, RaftCommand, RequestId};
 use crate::command::{convert, shared_tags};
 use crate::migration::step;
 use crate::migration::step::Follow;
-use crate::state::members::Member;
 use crate::{auth, v2};
 
 #[doc(hidden)]
 pub use crate::compat::entry::*;
 
 /// The maximum entry size: the WAL's limit minus the Raft entry header.
-pub const ENTRY_BYTES_MAX: usize =
-    revd_wal::ENTRY_BYTES_MAX - crate::raft_log::store::RECORD_HEADER_BYTES;
+pub const ENTRY_BYTES_MAX: usize = revd_wal::ENTRY_BYTES_MAX - revd_raft::Entry::HEADER_BYTES;
 
 /// The maximum size of a member change, or of a migration source's name. A member's row in the
 /// store holds the contents of at most two such changes, and is limited to 16 MiB.

@@ -5,6 +5,7 @@
 //! to the minimum, a password hash. A command therefore has the same result on every member.
 
 pub mod caller;
+pub(crate) mod cluster;
 pub mod convert;
 pub mod entry;
 pub(crate) mod shared_tags;
@@ -12,10 +13,10 @@ pub(crate) mod shared_tags;
 use revd_mvcc as mvcc;
 use revd_raft::{ChangeStep, ConfChange, NodeId};
 
-use crate::downgrade::DowngradeChange;
+use crate::command::cluster::DowngradeChange;
+use crate::command::cluster::Member;
 use crate::migration::state::MigrationState;
 use crate::migration::step;
-use crate::state::members::Member;
 use crate::{auth, v2};
 
 #[doc(hidden)]

@@ -5,8 +5,9 @@
 
 use super::RaftCommand;
 use crate::auth::{KeyChange, TokenKey};
-use crate::downgrade::DowngradeChange;
-use crate::{Follow, MigrationState};
+use crate::command::cluster::DowngradeChange;
+use crate::migration::state::MigrationState;
+use crate::migration::step::Follow;
 
 /// A lease checkpoint takes effect only in the term that it names, and no leader has this term.
 const NO_TERM: u64 = 0;

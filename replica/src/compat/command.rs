@@ -4,8 +4,8 @@ use revd_mvcc as mvcc;
 use revd_raft::Position;
 
 pub use crate::CommandResponse as Answer;
+use crate::command::cluster::DowngradeChange;
 use crate::command::shared_tags;
-use crate::downgrade::DowngradeChange;
 use crate::migration::step;
 use crate::recovery::import::NewLog;
 use crate::{

@@ -6,6 +6,7 @@
 pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod consensus;
+mod driver;
 pub(crate) mod entry;
 pub(crate) mod monitor;
 pub mod slow_disk;
@@ -29,7 +30,7 @@ pub use crate::state::{hash as state_hash, machine, members};
 
 use revd_mvcc::{Quota, SpaceEstimate};
 
-use crate::maintenance::corruption_check::HashHistory;
+use crate::corruption_check::HashHistory;
 use crate::{Consensus, Demand, Fatal, Machine};
 
 /// Former path of [`crate::consensus::single_member`].
@@ -41,18 +42,18 @@ pub mod alone {
     pub type Alone = SingleMemberReads;
 }
 
-/// Former path of [`crate::maintenance::corruption_check`].
+/// Former path of [`crate::corruption_check`].
 pub mod comparison {
-    pub use crate::maintenance::corruption_check::*;
+    pub use crate::corruption_check::*;
 
     /// Former name of [`HashHistory`].
     #[deprecated(note = "renamed to `HashHistory`")]
     pub type HashTrail = HashHistory;
 }
 
-/// Former path of [`crate::state::checkpoint_meta`].
+/// Former path of [`crate::checkpoint_meta`].
 pub mod note {
-    pub use crate::state::checkpoint_meta::{CheckpointMetaError as NoteError, *};
+    pub use crate::checkpoint_meta::{CheckpointMetaError as NoteError, *};
 
     /// Former name of [`CheckpointMeta`].
     #[deprecated(note = "renamed to `CheckpointMeta`")]
@@ -168,3 +169,7 @@ pub(crate) mod stopped {
 // Release 0.1.0 had these. The error that a later variant holds is only moved or displayed.
 impl std::panic::UnwindSafe for crate::TreeDone {}
 impl std::panic::RefUnwindSafe for crate::TreeDone {}
+
+pub(crate) mod peer_recovery {
+    pub use crate::peer_recovery::is_dispensable as is_spare;
+}

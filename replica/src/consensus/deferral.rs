@@ -18,9 +18,7 @@ const LOAD_WINDOW: u64 = 100 * MS;
 const PROBE_INTERVAL: u64 = 1_000 * MS;
 const PROBE_DURATION: u64 = 10 * MS;
 
-/// How long a follower applies only durable entries, so that a checkpoint can start. After a
-/// timeout it does not try again for a while, because a hanging disk must not stop its reads.
-const CATCH_UP_TIMEOUT: u64 = 50 * MS;
+/// The pause after a follower has waited for its WAL in vain: a hanging disk must not stop reads.
 const CATCH_UP_BACKOFF: u64 = 1_000 * MS;
 
 /// The limits of deferral. Times are in nanoseconds.
@@ -50,8 +48,8 @@ pub struct Deferral {
     is_loaded: bool,
     deadline: Option<Now>,
     /// The timeout of the current wait for the WAL, and the earliest start of the next one.
-    catch_up_until: Option<Now>,
-    next_catch_up: u64,
+    pub(crate) catch_up_until: Option<Now>,
+    pub(crate) next_catch_up: u64,
 }
 
 impl Deferral {
@@ -83,19 +81,6 @@ impl Deferral {
     #[must_use]
     pub fn deadline(&self) -> Option<Now> {
         self.deadline.or(self.catch_up_until)
-    }
-
-    /// Reports whether a checkpoint is due, so that a follower lets its WAL catch up. Only a driver
-    /// that uses [`Machine::checkpoint`](crate::Machine::checkpoint) needs this.
-    pub fn set_checkpoint_due(&mut self, is_due: bool, status: &Status, now: Now) {
-        let must_catch_up = is_due
-            && status.role == Role::Follower
-            && status.applied > status.persisted
-            && now.0 >= self.next_catch_up;
-        if must_catch_up != self.catch_up_until.is_some() {
-            self.catch_up_until = must_catch_up.then_some(Now(now.0 + CATCH_UP_TIMEOUT));
-            self.flush();
-        }
     }
 
     /// Makes the next [`Deferral::take_output`] return all deferred messages and writes.

@@ -8,35 +8,37 @@
 //! decoding. A cached command is used only if both index *and* term match the committed entry,
 //! because another leader may have put a different entry at the same index.
 
+pub(crate) mod committed;
 pub mod deferral;
 pub mod failover;
 pub mod proposals;
 pub mod reads;
+mod retention;
 pub mod single_member;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_raft::{
-    Configuration, Entry, EntryKind, Index, Install, NodeId, PeerStatus, Position, ProgressState,
-    Raft, RaftError, RaftInput, RaftMessage, ReadId, ReadReady, Role, RoleChange, Rpc,
-    SnapshotOutcome, SnapshotRequest, Status,
+    Configuration, Entry, Index, Install, NodeId, PeerStatus, Position, ProgressState, Raft,
+    RaftError, RaftInput, RaftMessage, ReadId, ReadReady, Role, RoleChange, Rpc, SnapshotRequest,
+    Status,
 };
 
 use crate::command::caller::Caller;
-use crate::command::entry::{self, Author, DecodedEntry, EntryError};
+use crate::command::entry::{self, Author, DecodedEntry};
 use crate::command::{RaftCommand, RequestId, shared_tags};
 use crate::error::Fatal;
 use crate::job::{
     CheckpointJob, EndRefillJob, FetchJob, Job, LogDone, LogUpkeepJob, PersistJob, Prepared,
-    ReleaseJob,
 };
+use crate::peer_recovery::PeerRecovery;
 use crate::planted::{Bug, planted};
 use crate::raft_log::store::LogStore;
-use crate::recovery::from_peers::PeerRecovery;
-use crate::snapshot::Outgoing;
-use crate::state::machine::Reconfigured;
+pub use committed::Committed;
+use committed::Reconfigured;
+use retention::Retained;
 
 #[doc(hidden)]
 pub use crate::compat::{consensus::*, slow_disk};
@@ -63,67 +65,8 @@ impl Default for Retention {
     }
 }
 
-/// A snapshot being sent to a peer. The entries after the snapshot are retained until the peer has
-/// installed it.
-#[derive(Clone, Copy, Debug)]
-struct SnapshotTransfer {
-    index: Index,
-    bytes: u64,
-}
-
 /// The bytes of the WAL that are reserved for deletions and compactions when the disk is full.
 const LOG_RESERVE_BYTES: u64 = 4 << 20;
-
-/// A committed entry, to be applied.
-#[derive(Debug)]
-pub struct Committed {
-    /// The index and term of the entry.
-    pub position: Position,
-    /// The Raft entry kind.
-    pub kind: EntryKind,
-    /// The encoded command.
-    pub data: Bytes,
-    /// The cached command, if this member proposed it.
-    decoded: Option<DecodedEntry>,
-}
-
-impl Committed {
-    /// Wraps an entry that was read from the log.
-    pub(crate) fn read(entry: Entry) -> Self {
-        Self { position: entry.position(), kind: entry.kind, data: entry.data, decoded: None }
-    }
-
-    /// Returns the cached command if there is one, and otherwise decodes the entry.
-    ///
-    /// # Errors
-    /// [`EntryError`] if this version cannot decode the entry.
-    pub fn take_decoded(&mut self) -> Result<DecodedEntry, EntryError> {
-        match self.decoded.take() {
-            Some(mut kept) => {
-                if let RaftCommand::Put(put) = &mut kept.command
-                    && planted(Bug::ForgetLeaseOfOwn)
-                {
-                    put.lease = 0;
-                }
-                if !planted(Bug::KeepAcrossTerms) && !planted(Bug::ForgetLeaseOfOwn) {
-                    debug_assert_eq!(
-                        DecodedEntry::decode(&self.data).map(|d| d.command).as_ref(),
-                        Ok(&kept.command),
-                        "the cached command for {:?} differs from the one in the log",
-                        self.position
-                    );
-                }
-                Ok(kept)
-            }
-            None => DecodedEntry::decode(&self.data),
-        }
-    }
-
-    /// Caches a decoded command for the next [`Committed::take_decoded`].
-    pub(crate) fn keep(&mut self, decoded: DecodedEntry) {
-        self.decoded = Some(decoded);
-    }
-}
 
 /// Work for the driver. The parts may be handled concurrently and in any order.
 #[derive(Debug, Default)]
@@ -180,15 +123,7 @@ pub struct Consensus {
     prepare_hit_full_disk: bool,
     /// Whether the next preallocation job first removes unused WAL files.
     trims_spares: bool,
-    /// See [`Consensus::limit_retention`].
-    spare_bytes_max: u64,
-    retained_bytes_max: u64,
-    /// The first entry that was retained when the log was last truncated.
-    released: Index,
-    /// The last entry that no checkpoint needs any more.
-    checkpointed: Index,
-    /// Members that are receiving or installing a snapshot.
-    transfers: BTreeMap<NodeId, SnapshotTransfer>,
+    retained: Retained,
     /// Set while this member is recovering from its peers.
     peer_recovery: Option<PeerRecovery>,
     jobs: Vec<Job>,
@@ -205,7 +140,7 @@ impl Consensus {
         retention: Retention,
         peer_recovery: Option<PeerRecovery>,
     ) -> Self {
-        let released = Index(log.wal().bounds().0);
+        let retained = Retained::new(Index(log.wal().bounds().0));
         // Makes the first `take` schedule preallocation, so that space is ready from the start.
         // A new WAL has its first segment, and zero-filling it would delay the first writes.
         let is_new = log.wal().bounds().1 <= 1;
@@ -218,11 +153,7 @@ impl Consensus {
             bytes_since_prepare,
             prepare_hit_full_disk: false,
             trims_spares: false,
-            spare_bytes_max: u64::MAX,
-            retained_bytes_max: u64::MAX,
-            released,
-            checkpointed: Index(0),
-            transfers: BTreeMap::new(),
+            retained,
             peer_recovery,
             jobs: Vec::new(),
             checkpoint: None,
@@ -358,19 +289,14 @@ impl Consensus {
         })
     }
 
-    /// Returns a checkpoint's job if the WAL has all of its entries. Otherwise a later
-    /// [`Consensus::take_output`] does, because the tree must never be ahead of the WAL.
-    pub fn schedule_checkpoint(&mut self, job: CheckpointJob) -> Option<Job> {
-        self.queue_checkpoint(job);
-        self.take_checkpoint()
-    }
-
+    /// [`Consensus::take_output`] returns the job once the WAL has all of its entries, because the
+    /// tree must never be ahead of the WAL.
     pub(crate) fn queue_checkpoint(&mut self, job: CheckpointJob) {
         assert!(self.checkpoint.is_none(), "two checkpoints are in flight");
         self.checkpoint = Some(job);
     }
 
-    fn take_checkpoint(&mut self) -> Option<Job> {
+    pub(crate) fn take_checkpoint(&mut self) -> Option<Job> {
         let raft = &self.raft;
         let is_durable = |job: &mut CheckpointJob| {
             let status = raft.status();
@@ -391,73 +317,9 @@ impl Consensus {
         (self.writes, self.fetches)
     }
 
-    /// Reports that no checkpoint on disk needs the entries up to `index` any more. They are
-    /// removed from the log unless they are retained for followers.
-    ///
-    /// # Errors
-    /// [`Fatal`] if the entry is not applied.
-    pub fn checkpointed(&mut self, index: Index) -> Result<(), Fatal> {
-        self.checkpointed = index;
-        let spare = if self.prepare_hit_full_disk { 0 } else { self.retention.entries };
-        let kept = self.first_retained(spare);
-        self.release(kept)
-    }
-
-    /// Limits the log that [`Retention::entries`] retains to `spare_bytes`, and all that is
-    /// retained for followers to `bytes`. The newest segment is exempt, because it exists anyway.
-    ///
-    /// # Errors
-    /// As [`Consensus::checkpointed`].
-    pub fn limit_retention(&mut self, spare_bytes: u64, bytes: u64) -> Result<(), Fatal> {
-        (self.spare_bytes_max, self.retained_bytes_max) = (spare_bytes, bytes);
-        self.checkpointed(self.checkpointed)
-    }
-
     /// Removes the unused WAL files beyond those for a full disk.
     pub fn trim_spare_files(&mut self) {
         self.trims_spares = true;
-    }
-
-    /// The first entry to retain, for followers or for a checkpoint, and at least `spare` entries.
-    fn first_retained(&mut self, spare: u64) -> Index {
-        let peers: Vec<PeerStatus> = self.raft.peers().collect();
-        // The entries that arrived during a long transfer may exceed the usual limit.
-        let usual = Index(self.log.wal().first_within(self.retention.bytes));
-        let has_caught_up = |id, transfer: &SnapshotTransfer| {
-            peers.iter().find(|peer| peer.id == id).is_none_or(|peer| {
-                peer.matched >= transfer.index && (!peer.active || peer.matched.next() >= usual)
-            })
-        };
-        self.transfers.retain(|id, transfers| !has_caught_up(*id, transfers));
-        let replicating =
-            peers.iter().filter(|peer| peer.active && peer.state == ProgressState::Replicate);
-        let needed = replicating
-            .map(|peer| peer.matched)
-            .chain(self.transfers.values().map(|transfers| transfers.index));
-        let before_limit = self.log.wal().first_within(self.spare_bytes_max).saturating_sub(1);
-        let spare = Index(self.checkpointed.0.saturating_sub(spare).max(before_limit));
-        let wanted = needed.chain([spare]).min().unwrap_or(spare).next();
-        let largest = self.transfers.values().map(|transfers| transfers.bytes).max();
-        let bytes = self.retention.bytes.max(largest.unwrap_or(0)).min(self.retained_bytes_max);
-        let bounded = Index(self.log.wal().first_within(bytes));
-        wanted.max(bounded).min(self.checkpointed.next())
-    }
-
-    /// Reports that a snapshot is being sent to a member, so that the entries after it are
-    /// retained.
-    pub fn sending(&mut self, outgoing: &Outgoing) {
-        let transfers =
-            SnapshotTransfer { index: outgoing.position().index, bytes: outgoing.bytes() };
-        self.transfers.insert(outgoing.to(), transfers);
-    }
-
-    /// Reports whether a snapshot has reached the member that needed it.
-    pub fn sent(&mut self, to: NodeId, outcome: SnapshotOutcome) {
-        if outcome == SnapshotOutcome::Failed {
-            self.transfers.remove(&to);
-        }
-        let reported = self.raft.handle(RaftInput::SnapshotReport { to, outcome });
-        debug_assert!(reported.is_ok(), "Raft always accepts a snapshot transfer's result");
     }
 
     /// Reports that the received snapshot is installed, and that the log now starts after it.
@@ -467,8 +329,7 @@ impl Consensus {
     pub fn installed(&mut self, position: Position) -> Result<(), Fatal> {
         self.handle_internal(RaftInput::Installed(position))?;
         self.proposed.clear();
-        self.checkpointed = position.index;
-        self.released = position.index.next();
+        self.retained.restart_after(position.index);
         Ok(())
     }
 
@@ -482,25 +343,6 @@ impl Consensus {
         }
     }
 
-    /// Releases the entries that are retained only for followers, to free space for new entries.
-    ///
-    /// # Errors
-    /// [`Fatal`] if the reported checkpoint is ahead of the applied entries.
-    pub fn give_up_spare(&mut self) -> Result<(), Fatal> {
-        self.release(self.checkpointed.next())
-    }
-
-    /// Returns the disk space of the entries that no checkpoint and no responsive follower needs,
-    /// and of unused WAL files, to the file system.
-    ///
-    /// # Errors
-    /// As [`Consensus::give_up_spare`].
-    pub fn shrink_log(&mut self) -> Result<(), Fatal> {
-        self.trims_spares = true;
-        let kept = self.first_retained(0);
-        self.release(kept)
-    }
-
     /// Whether the WAL has space for `bytes` of entries, in addition to the reserve for deletions
     /// and compactions. Always true unless the last preallocation found the disk full.
     pub fn has_space(&self, bytes: u64) -> bool {
@@ -508,37 +350,6 @@ impl Consensus {
             return true;
         }
         self.log.wal().stats().available_bytes >= bytes.saturating_add(LOG_RESERVE_BYTES)
-    }
-
-    /// The highest index at which a fetch starts that has failed.
-    pub(crate) fn last_failed_fetch(&self) -> Option<Index> {
-        self.log.failed_fetches.lock().iter().map(|fetch| fetch.first).max()
-    }
-
-    /// Releases the entries that a follower needs and the WAL cannot read, so that it gets a
-    /// snapshot instead. Returns whether that waits for a checkpoint of the `applied` entries.
-    pub(crate) fn drop_unreadable_entries(&mut self, applied: Index) -> Result<bool, Fatal> {
-        let Some(first) = self.last_failed_fetch() else { return Ok(false) };
-        if first > self.checkpointed {
-            return Ok(first <= applied);
-        }
-        self.release(self.checkpointed.next())?;
-        let failed =
-            Vec::from_iter(self.log.failed_fetches.lock().extract_if(.., |it| it.first <= first));
-        for revd_raft::Fetch { number, .. } in failed {
-            self.done(LogDone::Fetched(revd_raft::Fetched { number, entries: Vec::new() }))?;
-        }
-        Ok(false)
-    }
-
-    fn release(&mut self, keep_from: Index) -> Result<(), Fatal> {
-        if keep_from > self.released {
-            self.handle_internal(RaftInput::Checkpointed(keep_from.previous()))?;
-            self.released = keep_from;
-            let log = Arc::clone(&self.log);
-            self.jobs.push(Job::Release(ReleaseJob { log, before: keep_from }));
-        }
-        Ok(())
     }
 
     /// Returns all work that has become due since the last call.

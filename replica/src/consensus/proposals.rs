@@ -104,6 +104,10 @@ impl<C> Proposals<C> {
         self.0.is_empty()
     }
 
+    pub(crate) fn calls(&self) -> impl Iterator<Item = &C> {
+        self.0.iter().map(|proposed| &proposed.call)
+    }
+
     /// The call that waits for this request, if any.
     #[must_use]
     pub fn get(&self, id: RequestId) -> Option<&C> {

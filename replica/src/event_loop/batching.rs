@@ -126,6 +126,12 @@ impl<C: Calls> Batching<C> {
     }
 
     /// When [`Batching::filter`] must be called again.
+    pub(super) fn check_invariants(&self) {
+        let (count, bytes) = size(&self.waiting);
+        assert!(count < BATCH_PROPOSALS_MAX && bytes < BATCH_BYTES_MAX, "a full batch waits");
+        assert!(self.waiting.is_empty() || self.deadline().is_some());
+    }
+
     pub(super) fn deadline(&self) -> Option<Now> {
         (!self.waiting.is_empty()).then_some(self.next_at)
     }

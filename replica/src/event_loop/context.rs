@@ -8,11 +8,11 @@ use revd_raft::{NodeId, RaftInput, Role, RoleChange};
 
 use super::checkpoints::CheckpointSchedule;
 use super::sweeps::WriteCredit;
-use super::{Config, Event, Host, Shared, State};
+use super::{Config, Effect, Event, Host, Shared, State};
 use crate::health::Monitor;
-use crate::journal::Journal;
 use crate::space::margin::Margin;
 use crate::space::policy::Policy;
+use crate::state::journal::Journal;
 use crate::{Consensus, Machine, Now, RaftCommand};
 
 /// A member's Raft, its state machine and its host.
@@ -82,6 +82,11 @@ impl<H: Host> Context<H> {
     pub(super) fn emit(&mut self, event: Event<'_>) {
         let Self { consensus, machine, role, now, .. } = self;
         self.host.observe(event, State { consensus, machine, role: *role, now: *now });
+    }
+
+    pub(super) fn perform(&mut self, effect: Effect) {
+        let Self { consensus, machine, role, now, .. } = self;
+        self.host.perform(effect, State { consensus, machine, role: *role, now: *now });
     }
 
     pub(super) fn publish_status(&mut self) {

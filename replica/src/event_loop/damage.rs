@@ -20,7 +20,7 @@ use revd_btree::ReadFaults;
 use revd_mvcc::ScrubPosition;
 use revd_mvcc::internal::{DamageReport, KnownDamage};
 
-use super::{Context, Event, Host};
+use super::{Context, Effect, Event, Host};
 use crate::job::{ScrubStep, Scrubbed};
 use crate::planted::{Bug, planted};
 use crate::{Fatal, Now};
@@ -68,6 +68,12 @@ impl Damage {
 
     pub(super) fn deadline(&self) -> Option<Now> {
         self.job.is_none().then(|| self.recheck_at.map_or(self.step_at, |at| at.min(self.step_at)))
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context<impl Host>) {
+        let is_reported = cx.monitor(|monitor, now| monitor.report(now).is_damaged);
+        assert_eq!(self.report.is_some(), is_reported, "peers would count on a damaged member");
+        assert!(self.job.is_some() || !cx.machine.is_scrubbing(), "a scrub has no owner");
     }
 
     pub(super) fn is_known(&self) -> bool {
@@ -163,6 +169,10 @@ impl Damage {
         if !is_recheck {
             let is_complete = done.next.is_none();
             cx.emit(Event::Scrubbed { bytes: done.bytes, is_complete });
+            if is_complete {
+                // What was stored before a restart is now confirmed or outdated.
+                cx.perform(Effect::StoreDamage(self.report.is_some()));
+            }
             self.position = done.next.unwrap_or_default();
             self.urgent_passes = self.urgent_passes.saturating_sub(is_complete.into());
             let usual = if is_complete { cx.config.scrub_interval } else { STEP_DELAY };
@@ -189,6 +199,7 @@ impl Damage {
         if report.as_ref() != self.report.as_deref() {
             self.report = report.map(Arc::new);
             cx.monitor(|monitor, now| monitor.set_damaged(self.report.is_some(), now));
+            cx.perform(Effect::StoreDamage(self.report.is_some()));
             cx.emit(Event::Damage(self.report.as_ref()));
         }
     }

@@ -1,4 +1,4 @@
-//! What the event loop tells its host. It expects nothing in return.
+//! What the event loop tells its host, and what it has the host do. It expects nothing in return.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use revd_mvcc::internal::DamageReport;
 use revd_raft::{Index, NodeId, Position, RaftError, RaftMessage, ReadId, RoleChange};
 
 use super::OwnUrlsVerdict;
+use crate::corruption_check::Difference;
 use crate::health::Transfer;
 use crate::space::policy::Shortage;
 use crate::{ApplyResult, Committed, Consensus, Fatal, Machine, Now, RequestId};
@@ -21,7 +22,30 @@ pub struct State<'a> {
     pub now: Now,
 }
 
-/// Something to publish, log or count.
+/// A change outside the event loop that has no result.
+///
+/// Exhaustive, because a host must carry out each of them.
+#[derive(Debug)]
+pub enum Effect {
+    /// Connect to the current members. Once a removal `is_sealed`, disconnect the removed ones.
+    ConnectPeers { is_sealed: bool },
+    /// A peer has completed a handshake. Connect to it, even if it is not yet a member here.
+    MeetPeer { id: NodeId, urls: Vec<String> },
+    /// Close the streams of peers that are now rejected, and store what is known of the others.
+    ReviewPeers,
+    /// Store that a restart may apply the entries up to this one without a leader.
+    StoreCommit(Position),
+    /// Store whether the tree is damaged, so that a restart verifies it at once.
+    StoreDamage(bool),
+    /// Run the next WAL write on another thread, because this one is about to be busy.
+    OverlapWrite,
+    /// Adapt the rate of outgoing snapshots to this commit latency.
+    ThrottleSnapshots(Duration),
+    /// Return freed memory to the system.
+    ReleaseMemory,
+}
+
+/// Something to publish, log or count. A host that ignores it changes no file and no connection.
 #[derive(Debug)]
 pub enum Event<'a> {
     // State to publish. Callers get their responses only afterwards.
@@ -32,17 +56,10 @@ pub enum Event<'a> {
     Members {
         is_sealed: bool,
     },
-    /// A peer has completed a handshake.
-    Met {
-        id: NodeId,
-        urls: Vec<String>,
-    },
     Sizes {
         size: u64,
         in_use: u64,
     },
-    /// A restart may apply the entries up to this one without a leader.
-    Committed(Position),
 
     // Iterations.
     Ticked,
@@ -101,8 +118,6 @@ pub enum Event<'a> {
     OwnUrls(OwnUrlsVerdict),
 
     // Snapshots.
-    /// A sample for the throttle of the transfers.
-    CommitLatency(Duration),
     SnapshotSent {
         took: Duration,
     },
@@ -124,8 +139,6 @@ pub enum Event<'a> {
     JournalDiscarded {
         limit: &'static str,
     },
-    /// Enough memory was freed to return it to the system.
-    MemoryFreed,
 
     // Damage.
     /// Reads have found this many more damaged parts of the tree.
@@ -137,6 +150,14 @@ pub enum Event<'a> {
     Damage(Option<&'a Arc<DamageReport>>),
     /// The entries are dropped, and a follower that needs them gets a snapshot.
     OldEntriesDamaged(&'a Fatal),
+
+    /// A majority agrees on another state hash than this member's, so it stops.
+    Diverged(&'a Difference),
+    /// No majority agrees on the hash after this entry, so the leader raises the CORRUPT alarm.
+    NoAgreement {
+        index: u64,
+        hashes: &'a [(u64, u64)],
+    },
 
     // Maintenance.
     LogReleased(Index),

@@ -2,7 +2,7 @@
 
 use revd_raft::{NodeId, RaftMessage};
 
-use super::{Calls, Event, Health, Pulse, State, Written};
+use super::{Calls, Effect, Event, Health, Pulse, State, Written};
 use crate::job::PersistJob;
 use crate::v2::Moment;
 use crate::{Job, Now, Outgoing, PrefetchJob, TreeFile};
@@ -24,6 +24,8 @@ pub trait Host {
     fn health<T>(&self, access: impl FnOnce(&mut Health, Now) -> T) -> T;
     /// Logs, counts or publishes what has happened.
     fn observe(&mut self, event: Event<'_>, state: State<'_>);
+    /// Carries out an effect.
+    fn perform(&mut self, effect: Effect, state: State<'_>);
     /// Handles a [`Request::Other`](super::Request::Other).
     fn handle(&mut self, request: <Self::Calls as Calls>::Other);
 

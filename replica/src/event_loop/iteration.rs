@@ -11,11 +11,18 @@ use revd_mvcc::ReadError;
 use revd_raft::{Position, RaftError, RaftInput, RaftMessage, RoleChange};
 
 use super::batching::Replication;
-use super::{CallError, Calls, Ended, Event, EventLoop, Host, PeerEvent, Request, health, space};
+use super::{
+    CallError, Calls, Effect, Ended, Event, EventLoop, Host, PeerEvent, Request, monitoring,
+    shortage,
+};
 use crate::{ApplyResult, Committed, Fatal, Installation, Job, JobDone, NotLeader, Now};
 
 /// How often pending calls are scanned for cancelled ones.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Applying more entries or bytes than this takes longer than waking a thread.
+const SHORT_APPLY_ENTRIES_MAX: usize = 8;
+const SHORT_APPLY_BYTES_MAX: usize = 64 << 10;
 
 /// What the host does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +56,17 @@ pub(super) struct Iteration {
     applied: Option<AppliedBatch>,
     pub(super) deadline: Option<Now>,
     cleanup_at: Now,
-    /// The last [`Event::Committed`].
+    /// The last [`Effect::StoreCommit`].
     stored_commit: Position,
+}
+
+impl Iteration {
+    pub(super) fn check_invariants(&self, cx: &super::Context<impl Host>) {
+        assert_eq!(self.stage, Stage::Waiting);
+        assert!(self.committed.is_none() && self.applied.is_none(), "entries were left behind");
+        assert!(self.stored_commit.index <= cx.machine.applied().index);
+        assert!(self.deadline.is_some() || cx.is_sole_leader(), "Raft would get no more ticks");
+    }
 }
 
 struct AppliedBatch {
@@ -103,7 +119,7 @@ impl<H: Host> EventLoop<H> {
             return Ok(());
         }
         self.iteration.stage = Stage::Timers;
-        health::begin_iteration(&self.cx, self.iteration.deadline);
+        monitoring::begin_iteration(&self.cx, self.iteration.deadline);
         if self.ticks.advance(&mut self.cx) {
             self.own_urls.check(&mut self.cx);
             self.reads.retry_overdue(&mut self.cx);
@@ -153,23 +169,26 @@ impl<H: Host> EventLoop<H> {
                 H::Calls::send(responder, cx.machine.backup()?.ok_or(CallError::TooManyRequests));
             }
             Request::Hashes(to) => H::Calls::send(to, Ok(cx.machine.hash_history().hashes())),
-            Request::PhysicallyCompacted(to) => self.maintenance.sweeps.wait(to, false, cx),
-            Request::Defragment(to) => self.maintenance.sweeps.wait(to, true, cx),
-            Request::OutOfSpace { is_over_quota: true } => space::on_over_quota(cx),
+            Request::Compare { others, responder } => {
+                H::Calls::send(responder, Ok(self.consistency.compare(&others, cx)));
+            }
+            Request::PhysicallyCompacted(to) => self.tree_jobs.sweeps.wait(to, false, cx),
+            Request::Defragment(to) => self.tree_jobs.sweeps.wait(to, true, cx),
+            Request::OutOfSpace { is_over_quota: true } => shortage::on_over_quota(cx),
             Request::JobDone(done) => self.on_job_done(done)?,
             // The member can still vote and acknowledge entries. Without peers, that is of no use.
             Request::Prefetched(Err(ReadError::Fatal(error)))
                 if error.is_unreadable() && !cx.consensus.is_lone() =>
             {
                 cx.machine.prefetch_failed();
-                self.maintenance.damage.found(error.into(), cx)?;
-                self.maintenance.damage.recheck_soon(cx.now);
+                self.tree_jobs.damage.found(error.into(), cx)?;
+                self.tree_jobs.damage.recheck_soon(cx.now);
             }
             Request::Prefetched(done) => {
                 cx.machine.prefetched(done.ok());
                 self.iteration.committed.get_or_insert_default();
             }
-            Request::Corrupted(error) => self.maintenance.damage.found(error.into(), cx)?,
+            Request::Corrupted(error) => self.tree_jobs.damage.found(error.into(), cx)?,
             Request::Failed(fatal) => return Err(fatal),
             Request::Stop => self.shutdown.is_requested = true,
             Request::Configure(change) => change(&mut cx.config),
@@ -180,19 +199,19 @@ impl<H: Host> EventLoop<H> {
     }
 
     fn on_job_done(&mut self, done: Result<JobDone, Fatal>) -> Result<(), Fatal> {
-        let Self { cx, maintenance, .. } = self;
+        let Self { cx, tree_jobs, .. } = self;
         match done {
             Ok(JobDone::Log(done)) => cx.consensus.done(done),
             Ok(JobDone::Tree(done)) => {
                 if cx.machine.retry_prefetch() {
                     self.iteration.committed.get_or_insert_default();
                 }
-                maintenance.done(done, cx)
+                tree_jobs.done(done, cx)
             }
             Ok(JobDone::Installed(installation)) => self.on_installed(*installation),
             Err(fatal) => {
-                maintenance.sweeps.job_failed(cx);
-                maintenance.damage.found(fatal, cx)
+                tree_jobs.sweeps.job_failed(cx);
+                tree_jobs.damage.found(fatal, cx)
             }
         }
     }
@@ -214,6 +233,9 @@ impl<H: Host> EventLoop<H> {
             let may_have_more = self.take_output()?;
             if let Some(committed) = &self.iteration.committed {
                 self.cx.emit(Event::Applying(committed));
+                if is_long_apply(committed) {
+                    self.cx.perform(Effect::OverlapWrite);
+                }
                 return Ok(Step::Apply);
             }
             if may_have_more {
@@ -295,8 +317,8 @@ impl<H: Host> EventLoop<H> {
         if let Some(job) = cx.machine.prefetch() {
             cx.host.start_prefetch(job);
         }
-        self.maintenance.applied(&result, entry_bytes, cx);
-        space::applied(put_bytes, cx)?;
+        self.tree_jobs.applied(&result, entry_bytes, cx);
+        shortage::applied(put_bytes, cx)?;
         cx.emit(Event::Applied { result: &result, entries, start, took: cx.host.now() - start });
         let sealed = membership.reconfigured(&mut result, writes, cx);
         cx.consensus.applied(cx.machine.applied().index, result.reconfigured)?;
@@ -308,7 +330,7 @@ impl<H: Host> EventLoop<H> {
             membership.members_changed(cx);
         }
         if result.cluster_changed || begun.is_some() {
-            space::on_cluster_changed(cx);
+            shortage::on_cluster_changed(cx);
         }
         // 6. The member that has received the put responds.
         let mut reads = result.reads.into_iter().peekable();
@@ -324,7 +346,7 @@ impl<H: Host> EventLoop<H> {
             writes.propose_lost(begun.term, cx)?;
         }
         sealed.into_iter().for_each(|response| response.send());
-        result.stalled_by.inspect(|full| space::on_disk_full(full, cx));
+        result.stalled_by.inspect(|full| shortage::on_disk_full(full, cx));
         self.reads.respond(cx);
         Ok(())
     }
@@ -332,15 +354,16 @@ impl<H: Host> EventLoop<H> {
     /// Proposes what is due, and retries what has found the disk full.
     fn run_timers(&mut self) -> Result<(), Fatal> {
         let cx = &mut self.cx;
+        self.consistency.check(cx)?;
         cx.shared.leases.lock().expire_by_keys(&mut cx.consensus, cx.machine.store(), cx.now);
         if cx.expires_v2_nodes()
-            && let Some(command) = self.v2_expiry.poll(cx.machine.v2(), cx.host.wall_clock())
+            && let Some(change) = self.v2_expiry.take_due(cx.machine.v2(), cx.host.wall_clock())
         {
-            cx.propose_internal(command);
+            cx.propose_internal(crate::RaftCommand::V2(change));
         }
         self.auto_compaction.poll(cx);
         self.membership.promote_learner(cx);
-        if space::review(cx)? {
+        if shortage::review(cx)? {
             self.drop_cancelled_calls();
             self.wal_writes.retry(&mut self.cx)?;
             self.iteration.committed = self.cx.machine.is_stalled().then(Vec::new);
@@ -352,12 +375,13 @@ impl<H: Host> EventLoop<H> {
         let cx = &mut self.cx;
         self.snapshots.sample_commit_latency(cx);
         // 7. Later, a checkpoint makes the put durable in the tree, and its WAL file is reused.
-        self.maintenance.start_due_jobs(cx)?;
+        self.tree_jobs.start_due_jobs(cx)?;
         let has_calls = self.writes.has_proposed() || self.reads.held() > 0;
-        health::end_iteration(has_calls, cx)
+        monitoring::end_iteration(has_calls, cx)
     }
 
     fn finish(&mut self) -> Stage {
+        super::invariants::check_positions(&self.cx);
         let (cx, stored) = (&mut self.cx, &mut self.iteration.stored_commit);
         let applied = cx.machine.applied();
         // A start ignores a position if the WAL has no entry of its term.
@@ -365,7 +389,7 @@ impl<H: Host> EventLoop<H> {
             applied.term == stored.term || applied.index <= cx.consensus.status().persisted;
         if applied != *stored && is_usable {
             *stored = applied;
-            cx.emit(Event::Committed(applied));
+            cx.perform(Effect::StoreCommit(applied));
         }
         self.failover.update_pulse(cx);
         self.ticks.plan_sleep(self.writes.has_queued(), cx);
@@ -399,7 +423,7 @@ impl<H: Host> EventLoop<H> {
             self.writes.drop_cancelled_calls();
             self.reads.drop_cancelled_calls();
             self.transfers.drop_cancelled_calls();
-            self.maintenance.sweeps.drop_cancelled_calls();
+            self.tree_jobs.sweeps.drop_cancelled_calls();
         }
     }
 
@@ -443,11 +467,11 @@ impl<H: Host> EventLoop<H> {
             PeerEvent::Snapshot { received, message } => {
                 self.snapshots.received(*received, message, cx)
             }
-            PeerEvent::NoRoomForSnapshot => space::on_no_room_for_snapshot(cx),
+            PeerEvent::NoRoomForSnapshot => shortage::on_no_room_for_snapshot(cx),
             PeerEvent::SnapshotSent { to, outcome } => self.snapshots.sent(to, outcome, cx),
             PeerEvent::Met { id, urls } => {
                 self.membership.on_met(id, cx)?;
-                cx.emit(Event::Met { id, urls });
+                cx.perform(Effect::MeetPeer { id, urls });
             }
             PeerEvent::Removed => self.membership.on_removed(cx.now),
         }
@@ -489,8 +513,8 @@ impl<H: Host> EventLoop<H> {
         cx.host.discard(Box::new(installed.retired), None);
         cx.emit(Event::Installed(installed.position));
         self.membership.installed(cx);
-        space::on_cluster_changed(cx);
-        self.maintenance.damage.installed(cx);
+        shortage::on_cluster_changed(cx);
+        self.tree_jobs.damage.installed(cx);
         cx.publish_status();
         cx.publish_sizes();
         cx.checkpoints.reclaim(cx.now);
@@ -501,4 +525,9 @@ impl<H: Host> EventLoop<H> {
 /// Whether a member that is stopping waits for this request.
 fn is_result<C: Calls>(request: &Request<C>) -> bool {
     matches!(request, Request::JobDone(_) | Request::Persisted(_) | Request::Prefetched(_))
+}
+
+fn is_long_apply(entries: &[Committed]) -> bool {
+    entries.len() > SHORT_APPLY_ENTRIES_MAX
+        || entries.iter().map(|entry| entry.data.len()).sum::<usize>() > SHORT_APPLY_BYTES_MAX
 }

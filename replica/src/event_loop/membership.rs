@@ -14,7 +14,7 @@ use revd_raft::{NodeId, RaftError, Role};
 
 use super::outcome::{PendingCall, to_call_error};
 use super::writes::Writes;
-use super::{CallError, Calls, Context, Event, Host};
+use super::{CallError, Calls, Context, Effect, Event, Host};
 use crate::{
     Applied, ApplyResult, Consensus, Fatal, Membership, Now, RaftCommand, Reconfigured, Rejected,
 };
@@ -106,6 +106,7 @@ impl<C: Calls> MembershipChanges<C> {
     /// Handles a change to the members, the alarms or the cluster version.
     pub(super) fn members_changed(&mut self, cx: &mut Context<impl Host>) {
         cx.emit(Event::Members { is_sealed: self.is_sealed });
+        cx.perform(Effect::ConnectPeers { is_sealed: self.is_sealed });
         if !cx.machine.members().was_removed(cx.id.0) {
             return;
         }
@@ -132,6 +133,12 @@ impl<C: Calls> MembershipChanges<C> {
             && !cx.config.recover_lost_entries
             && self.unknown_peer.replace(peer).is_some_and(|first| first != peer);
         if is_second { Err(Fatal::Emptied) } else { Ok(()) }
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context<impl Host>) {
+        assert!(self.deferred.is_none() || !self.is_sealed, "a response waits for a past seal");
+        assert_eq!(self.is_removed, cx.machine.members().was_removed(cx.id.0));
+        assert!(!(self.is_removed && self.is_sealed) || self.stop_at.is_some());
     }
 
     /// A peer reports that this member was removed.

@@ -13,27 +13,29 @@ mod outcome;
 mod request;
 mod shared;
 
+mod invariants;
 mod iteration;
 
 // The parts.
-mod auto_compaction;
+mod auto_compactor;
 mod batching;
 mod checkpoints;
+mod consistency;
 mod damage;
-mod failover;
-mod health;
-mod maintenance;
 mod membership;
+mod monitoring;
 mod own_urls;
+mod pulses;
 mod reads;
 mod reclaim;
+mod shortage;
 mod shutdown;
 mod snapshots;
-mod space;
 mod stand_in;
 mod sweeps;
 mod ticks;
 mod transfers;
+mod tree_jobs;
 mod wal_writes;
 mod writes;
 
@@ -44,15 +46,15 @@ use revd_raft::{RaftInput, RoleChange};
 
 pub use self::config::{Config, QUEUE_LEN_MAX, TICK};
 pub use self::context::{Context, Lendable};
-pub use self::event::{Event, State};
-pub use self::failover::Pulse;
-pub use self::health::Health;
+pub use self::event::{Effect, Event, State};
 pub use self::host::{Host, Volumes};
 pub use self::iteration::Step;
+pub use self::monitoring::Health;
 pub use self::outcome::{
     CallError, Interruption, REJECTION_GRACE, WriteError, WriteResult, timed_out,
 };
 pub use self::own_urls::OwnUrlsVerdict;
+pub use self::pulses::Pulse;
 pub use self::request::{Calls, PeerEvent, Proposal, Request, Responder, Written};
 pub use self::shared::Shared;
 pub use self::shutdown::Ended;
@@ -78,14 +80,15 @@ pub struct EventLoop<H: Host> {
     v2_expiry: v2::Expiry,
 
     ticks: ticks::Ticks,
-    failover: failover::Failover,
+    failover: pulses::Failover,
     transfers: transfers::Transfers<H::Calls>,
     membership: membership::MembershipChanges<H::Calls>,
     own_urls: own_urls::OwnUrls,
     snapshots: snapshots::Snapshots,
 
-    auto_compaction: auto_compaction::AutoCompactor,
-    maintenance: maintenance::Maintenance<H::Calls>,
+    auto_compaction: auto_compactor::AutoCompactor,
+    tree_jobs: tree_jobs::TreeJobs<H::Calls>,
+    consistency: consistency::Consistency,
     shutdown: shutdown::Shutdown,
 }
 
@@ -114,13 +117,14 @@ impl<H: Host> EventLoop<H> {
             revocation_delay: RevocationDelay::default(),
             v2_expiry: v2::Expiry::default(),
             ticks: ticks::Ticks::new(config.tick, now),
-            failover: failover::Failover::new(&config, now),
+            failover: pulses::Failover::new(&config, now),
             transfers: transfers::Transfers::default(),
             membership: membership::MembershipChanges::new(&consensus, now),
             own_urls: own_urls::OwnUrls::new(now),
             snapshots: snapshots::Snapshots::default(),
-            auto_compaction: auto_compaction::AutoCompactor::new(&config, now),
-            maintenance: maintenance::Maintenance::new(&config, now),
+            auto_compaction: auto_compactor::AutoCompactor::new(&config, now),
+            tree_jobs: tree_jobs::TreeJobs::new(&config, now),
+            consistency: consistency::Consistency::default(),
             shutdown: shutdown::Shutdown::default(),
             cx: Context {
                 journal: config.journal.then(|| machine.enable_journal()).transpose()?,
@@ -140,7 +144,7 @@ impl<H: Host> EventLoop<H> {
         };
         this.membership.members_changed(&mut this.cx);
         this.cx.publish_sizes();
-        space::on_cluster_changed(&mut this.cx);
+        shortage::on_cluster_changed(&mut this.cx);
         // The only member of a cluster need not wait for an election timeout.
         if this.cx.consensus.is_lone() {
             this.cx.input(RaftInput::Campaign);
@@ -164,11 +168,11 @@ impl<H: Host> EventLoop<H> {
             v2_pause.flatten().map(|pause| cx.host.now() + pause),
             self.batching.deadline(),
             self.deferral.deadline(),
-            space::deadline(cx),
+            shortage::deadline(cx),
             self.failover.deadline(cx),
             self.membership.deadline(cx),
             self.auto_compaction.deadline(),
-            self.maintenance.deadline(cx),
+            self.tree_jobs.deadline(cx),
         ];
         deadlines.into_iter().flatten().min()
     }

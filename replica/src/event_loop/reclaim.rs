@@ -8,7 +8,7 @@ use std::time::Duration;
 use revd_mvcc::ImageTime;
 
 use super::host::FAR_FROM_FULL_BYTES;
-use super::{Context, Event, Host};
+use super::{Context, Effect, Event, Host};
 use crate::raft_log::store::wal_options;
 use crate::space::policy::Reclaimable;
 use crate::{Fatal, Now};
@@ -75,7 +75,7 @@ pub(super) fn limit_spare_space(
         cancel_slow_readers(cx);
     }
     if idle_at.is_none() && cx.machine.take_freed_memory() {
-        cx.emit(Event::MemoryFreed);
+        cx.perform(Effect::ReleaseMemory);
     }
     update_image(ImageTime::Running, cx)?;
     limit_wal(idle_at.is_none(), cx)?;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use revd_raft::{NodeId, RaftMessage, SnapshotOutcome};
 
 use super::{CallError, Config, WriteResult};
+use crate::corruption_check::HashAt;
 use crate::job::PersistJob;
-use crate::maintenance::corruption_check::HashAt;
 use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, Received};
 
 /// How responses reach their callers. A caller whose sender is dropped learns that the member
@@ -48,9 +48,11 @@ pub enum Request<C: Calls> {
     /// Return the remaining and the granted TTL of a lease.
     TimeToLive { id: i64, responder: Responder<C, Option<(i64, i64)>> },
     /// Return the published state for a backup.
-    Backup(Responder<C, crate::maintenance::backup::Source>),
+    Backup(Responder<C, crate::state::backup::Source>),
     /// Return the state hashes for the consistency check.
     Hashes(Responder<C, Vec<HashAt>>),
+    /// Compare them with those of these peers. The response is false if that is inconclusive.
+    Compare { others: Vec<(u64, Vec<HashAt>)>, responder: Responder<C, bool> },
     /// A read found corrupt data.
     Corrupted(revd_mvcc::Fatal),
     /// Another thread hit a fatal error, so the member must stop.

@@ -9,7 +9,7 @@ use revd_raft::{
     Index, NodeId, Position, RaftInput, RaftMessage, SnapshotOutcome, SnapshotRequest,
 };
 
-use super::{Context, Event, Host};
+use super::{Context, Effect, Event, Host};
 use crate::{Fatal, Now, Received};
 
 /// The first and the longest wait after a failed transfer.
@@ -78,6 +78,12 @@ impl Snapshots {
         Ok(())
     }
 
+    pub(super) fn check_invariants(&self, cx: &Context<impl Host>) {
+        let installing = cx.consensus.status().installing;
+        assert!(self.received.as_ref().is_none_or(|it| Some(it.position()) == installing));
+        assert!(installing.is_some() || !cx.machine.is_installing(), "Raft ignores a snapshot");
+    }
+
     /// A new leader may need the recipient for its quorum, and would resign during a long backoff.
     pub(super) fn stop(&mut self, cx: &mut Context<impl Host>) {
         self.backoffs = SnapshotBackoffs::default();
@@ -96,7 +102,7 @@ impl Snapshots {
             probe.entry.get_or_insert((last, cx.now));
         }
         if let Some((_, since)) = probe.entry.take_if(|(index, _)| *index <= status.commit) {
-            cx.emit(Event::CommitLatency(cx.host.now() - since));
+            cx.perform(Effect::ThrottleSnapshots(cx.host.now() - since));
         }
     }
 

@@ -165,6 +165,13 @@ impl<C: Calls> Sweeps<C> {
         Ok(())
     }
 
+    pub(super) fn check_invariants(&self, cx: &Context<impl Host>) {
+        // The store forgets a step as soon as that has failed, which is before its result arrives.
+        assert!(self.step.is_some() || !cx.machine.is_sweeping(), "a step has no owner");
+        assert!(cx.write_credit.0.is_none() || cx.machine.is_compacting(), "writes wait in vain");
+        assert!(self.waiters.is_sorted_by_key(|it| it.floor), "only the first waiter is polled");
+    }
+
     /// Called when any job has failed. If that was the running step, it is repeated later.
     pub(super) fn job_failed(&mut self, cx: &Context<impl Host>) {
         if self.step.take_if(|_| !cx.machine.is_sweeping()).is_some() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use revd_raft::{NodeId, RaftInput};
 
-use super::{Context, Event, Host};
+use super::{Context, Effect, Event, Host};
 use crate::Now;
 
 #[derive(Debug)]
@@ -26,6 +26,11 @@ impl Ticks {
 
     pub(super) fn deadline(&self) -> Now {
         self.counted + self.tick * self.planned
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context<impl Host>) {
+        assert!(self.counted <= cx.now && self.planned > 0);
+        assert!(cx.role.leader.is_some() || self.planned == 1, "an election would be late");
     }
 
     /// Decides for how many ticks the event loop may sleep.
@@ -57,6 +62,7 @@ impl Ticks {
             self.advance_first_election(cx);
         }
         cx.emit(Event::Ticked);
+        cx.perform(Effect::ReviewPeers);
         true
     }
 

@@ -15,16 +15,14 @@ impl<C: Calls> Default for Transfers<C> {
 }
 
 impl<C: Calls> Transfers<C> {
-    /// Starts a transfer to `to`, or else to the connected voter that is best suited to lead.
+    /// Starts a transfer to `to`, or else to the [`best_voter`].
     pub(super) fn start(
         &mut self,
         to: Option<NodeId>,
         responder: Responder<C, ()>,
         cx: &mut Context<impl Host>,
     ) {
-        let best =
-            || cx.monitor(|it, _| it.successor(&cx.consensus, |id| cx.host.is_connected(id)));
-        let Some(to) = to.or_else(best).filter(|_| cx.leads()) else {
+        let Some(to) = to.or_else(|| best_voter(cx)).filter(|_| cx.leads()) else {
             return C::send(responder, Err(CallError::NotLeader));
         };
         if to == cx.id {
@@ -40,6 +38,11 @@ impl<C: Calls> Transfers<C> {
             Err(RaftError::NotVoter { .. }) => C::send(responder, Err(CallError::BadTransferee)),
             Err(error) => C::send(responder, Err(to_call_error(&error))),
         }
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context<impl Host>) {
+        let is_done = |(to, _): &(NodeId, _)| Some(*to) == cx.role.leader;
+        assert!(!self.0.iter().any(is_done), "a call waits for a transfer that is complete");
     }
 
     pub(super) fn leader_changed(&mut self, cx: &mut Context<impl Host>) {
@@ -59,4 +62,9 @@ impl<C: Calls> Transfers<C> {
     pub(super) fn drop_cancelled_calls(&mut self) {
         self.0.retain(|(_, responder)| !C::is_cancelled(responder));
     }
+}
+
+/// On the leader, the connected voter that is best suited to succeed it.
+pub(super) fn best_voter(cx: &Context<impl Host>) -> Option<NodeId> {
+    cx.monitor(|it, _| it.successor(&cx.consensus, |id| cx.host.is_connected(id)))
 }

@@ -1,7 +1,7 @@
 //! The one write to the WAL that Raft may have outstanding. A single member performs it within the
 //! iteration, because it has nothing else to do meanwhile.
 
-use super::{Context, Event, Host, Written, space};
+use super::{Context, Event, Host, Written, shortage};
 use crate::Fatal;
 use crate::job::PersistJob;
 
@@ -37,7 +37,7 @@ impl WalWrites {
         match outcome {
             Err(fatal) if fatal.is_full() => {
                 self.stalled = Some(job);
-                space::on_disk_full(&fatal, cx);
+                shortage::on_disk_full(&fatal, cx);
             }
             done => {
                 cx.consensus.done(done?)?;
@@ -45,6 +45,13 @@ impl WalWrites {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context<impl Host>) {
+        let outstanding = u8::from(self.is_writing) + u8::from(self.stalled.is_some());
+        let (awaited, _) = cx.consensus.log_jobs();
+        assert_eq!(outstanding, u8::from(awaited.is_running()), "Raft waits for another write");
+        assert!(self.stalled.is_none() || cx.space.is_stalled(), "nothing would retry the write");
     }
 
     /// Retries after a full disk.

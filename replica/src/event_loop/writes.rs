@@ -4,7 +4,9 @@ use revd_raft::{RaftError, Role, Term};
 
 use super::membership::check_change;
 use super::outcome::PendingCall;
-use super::{CallError, Calls, Context, Event, Host, Interruption, Proposal, QUEUE_LEN_MAX, space};
+use super::{
+    CallError, Calls, Context, Event, Host, Interruption, Proposal, QUEUE_LEN_MAX, shortage,
+};
 use crate::health::Cause;
 use crate::{Demand, Fatal, LostEntry, Proposals, RaftCommand, Rejected, RequestId};
 
@@ -40,7 +42,7 @@ impl<C: Calls> Writes<C> {
             self.queue(proposal);
         } else if let Err(error) = check_change(&proposal.decoded.command, cx) {
             proposal.reject(error);
-        } else if space::admit(demand, self.admitted, cx)? {
+        } else if shortage::admit(demand, self.admitted, cx)? {
             self.submit(proposal, demand, cx);
         } else if cx.space.rejects_writes() {
             proposal.reject(CallError::Rejected(Rejected::NoSpace));
@@ -80,6 +82,15 @@ impl<C: Calls> Writes<C> {
         } else {
             proposal.reject(CallError::TooManyRequests);
         }
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let mut sum = Demand::default();
+        self.proposed.calls().for_each(|call| sum.add(call.demand));
+        assert_eq!(self.admitted, sum, "space is reserved exactly for the proposed writes");
+        assert!(self.queued.len() <= QUEUE_LEN_MAX);
+        let is_proposed = |it: &Proposal<C>| self.proposed.get(it.decoded.request).is_some();
+        assert!(!self.queued.iter().any(is_proposed), "a write would be applied twice");
     }
 
     /// Whether a call waits for its entry to be applied.

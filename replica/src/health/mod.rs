@@ -19,7 +19,7 @@ mod leadership;
 mod links;
 mod peers;
 mod report;
-mod space;
+mod scope;
 mod timing;
 mod work;
 
@@ -28,13 +28,13 @@ use revd_raft::{NodeId, ReadReady, Role, RoleChange};
 
 pub use self::leadership::{Reason, Transfer};
 pub use self::report::{Cause, Fault, Report};
-pub use self::space::Scope;
+pub use self::scope::Scope;
 
 use self::check::ReadCheck;
 use self::leadership::Leadership;
 use self::links::Links;
 use self::peers::Peers;
-use self::space::Space;
+use self::scope::Space;
 use self::timing::Sustained;
 use self::work::{Delay, STALLED, Work};
 use crate::consensus::Consensus;

@@ -45,7 +45,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn new(consensus: &crate::Consensus, lifetime: u64) -> Self {
+    pub(super) fn new(consensus: &crate::consensus::Consensus, lifetime: u64) -> Self {
         let (me, configuration) = (consensus.status().id, consensus.configuration().clone());
         Self { me, configuration, lifetime, reports: BTreeMap::new(), silent: BTreeSet::new() }
     }

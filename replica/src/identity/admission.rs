@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Addresses, Claim, Incarnations, Placement, Record};
-use crate::Now;
 use crate::planted::{Bug, planted};
+use crate::time::Now;
 
 /// For how long after its last request a connected process keeps its member's id, in nanoseconds.
 /// Peers probe each other every 3 s. A connection alone proves nothing: its machine may be gone.

@@ -86,6 +86,23 @@ pub struct Opening {
     pub random: u64,
 }
 
+/// Where a directory starts, compared with its record and with the member list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    /// In the deployment in which it has run, or for the first time.
+    InPlace,
+    /// In another deployment.
+    Moved,
+    /// The member is joining, or is a copy for which an earlier release kept no record. The member
+    /// list `is_foreign` if it has no address of this self-managed deployment.
+    Unregistered { is_foreign: bool },
+}
+
+/// etcd ignores `--initial-cluster` after the first start, so that flag alone proves no move.
+const fn has_stayed(placement: &Placement, opening: &Opening) -> bool {
+    opening.is_at_listed_address && !placement.is_self_managed
+}
+
 /// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -100,57 +117,65 @@ impl Record {
     /// The record with which a member starts. `stored` is that of its previous start.
     #[must_use]
     pub fn open(stored: Option<Self>, placement: &Placement, opening: &Opening) -> Self {
-        let (is_first, configured) = (stored.is_none(), placement.addresses());
+        let is_first = stored.is_none();
         let mut record = stored.unwrap_or_default();
-        let is_elsewhere = |it: &Incarnation| {
-            it.deployment.as_ref().is_some_and(|(is_self_managed, addresses)| {
-                *is_self_managed == placement.is_self_managed && !addresses.overlaps(&configured)
-            })
-        };
-        let former = record.former.take().filter(|_| opening.term <= record.current.term);
-        // etcd ignores `--initial-cluster` after the first start, so it alone proves no move.
-        let has_stayed = opening.is_at_listed_address && !placement.is_self_managed;
-        let names_former =
-            !placement.is_self_managed && record.current.foreign.overlaps(&configured);
-        match former {
-            Some(former) if is_elsewhere(&record.current) || names_former => {
-                record.current = former
-            }
-            former => record.former = former,
-        }
-        let listed = opening.listed.without(&record.current.foreign);
-        let is_unlisted = !configured.is_empty() && !listed.overlaps(&configured);
-        let has_moved = is_elsewhere(&record.current)
-            && (placement.is_self_managed || is_unlisted)
-            && !has_stayed;
-        // Either a member that is joining, or a copy for which an earlier release kept no record.
-        let is_unregistered = record.current.deployment.is_none()
-            && !listed.overlaps(&Addresses::of(&placement.own_urls));
+        record.resume_former(placement, opening.term);
+        let (start, configured) = (record.classify(placement, opening), placement.addresses());
         // The same flags would give an emptied directory the same ids.
         let has_derived_ids =
             opening.is_restored || (opening.is_founder && !placement.is_self_managed);
-        if has_moved || (is_first && has_derived_ids) {
+        if start == Start::Moved || (is_first && has_derived_ids) {
             let known = Incarnations::new(opening.random.max(1));
             let next = Incarnation { known, term: opening.term, ..Incarnation::default() };
-            record.former = Some(std::mem::replace(&mut record.current, next));
-            record.former.take_if(|_| !has_moved);
+            let former = std::mem::replace(&mut record.current, next);
+            record.former = (start == Start::Moved).then_some(former);
         }
-        if has_moved || (is_unregistered && is_unlisted && placement.is_self_managed) {
-            record.current.foreign = opening.listed.without(&configured);
-        } else if has_stayed {
+        let Incarnation { foreign, deployment, .. } = &mut record.current;
+        if matches!(start, Start::Moved | Start::Unregistered { is_foreign: true }) {
+            *foreign = opening.listed.without(&configured);
+        } else if has_stayed(placement, opening) {
             // It is back before the member list had its URLs from elsewhere.
-            record.current.foreign = record.current.foreign.without(&configured);
+            *foreign = foreign.without(&configured);
         }
-        if !configured.is_empty() || record.current.deployment.is_none() {
-            record.current.deployment = Some((placement.is_self_managed, configured));
+        if !configured.is_empty() || deployment.is_none() {
+            *deployment = Some((placement.is_self_managed, configured));
         }
-        let key = placement.history_key(opening.generation);
-        record.history = match opening.is_forced || has_moved || is_unregistered {
+        record.history = match start == Start::InPlace && !opening.is_forced {
+            true => record.history.or(Some((placement.history_key(opening.generation), 0))),
             // No real key is 0, so `history_start` begins a new history.
-            true => Some((0, 0)),
-            false => record.history.or(Some((key, 0))),
+            false => Some((0, 0)),
         };
         record
+    }
+
+    /// Undoes a move that has had no effect, if the directory has left its new place again.
+    fn resume_former(&mut self, placement: &Placement, term: u64) {
+        let names_former =
+            !placement.is_self_managed && self.current.foreign.overlaps(&placement.addresses());
+        if self.has_effect(term) {
+            self.former = None;
+        } else if (names_former || self.current.is_elsewhere(placement))
+            && let Some(former) = self.former.take()
+        {
+            self.current = former;
+        }
+    }
+
+    fn classify(&self, placement: &Placement, opening: &Opening) -> Start {
+        let (configured, is_self_managed) = (placement.addresses(), placement.is_self_managed);
+        let listed = opening.listed.without(&self.current.foreign);
+        let is_unlisted = !configured.is_empty() && !listed.overlaps(&configured);
+        let is_own_listed = listed.overlaps(&Addresses::of(&placement.own_urls));
+        if self.current.is_elsewhere(placement)
+            && (is_self_managed || is_unlisted)
+            && !has_stayed(placement, opening)
+        {
+            Start::Moved
+        } else if self.current.deployment.is_none() && !is_own_listed {
+            Start::Unregistered { is_foreign: is_unlisted && is_self_managed }
+        } else {
+            Start::InPlace
+        }
     }
 
     /// Whether a self-managed member with this term would begin a new incarnation.
@@ -271,6 +296,14 @@ fn pair(text: &str) -> Option<(u64, u64)> {
 }
 
 impl Incarnation {
+    /// Whether it has run in a deployment of the same kind that has none of these addresses.
+    fn is_elsewhere(&self, placement: &Placement) -> bool {
+        self.deployment.as_ref().is_some_and(|(is_self_managed, addresses)| {
+            *is_self_managed == placement.is_self_managed
+                && !addresses.overlaps(&placement.addresses())
+        })
+    }
+
     /// Release 0.1.2 reads the lines with two numbers, and ignores the others.
     fn lines(&self) -> impl Iterator<Item = String> {
         let numbers = [(&0, &self.known.own)].into_iter().chain(&self.known.peers);

@@ -17,7 +17,7 @@ use revd_btree::{Key, SpaceEstimate, Table};
 use revd_mvcc::{self as mvcc, Change, LeaseId, ReplicatedBatch, Store};
 
 use crate::auth;
-use crate::journal::{Grant, KeyChange};
+use crate::changes::{Grant, KeyChange};
 
 /// The staging table for the parts of an incomplete revision, keyed by (part number, row number,
 /// 0). All rows concatenated in key order form one protobuf message with the changes.

@@ -22,7 +22,7 @@ use crate::raft_log::vote::{Identity, VoteFile};
 pub const FOLDER: &str = "wal";
 
 /// The size of the header in front of an entry's data.
-pub(crate) const RECORD_HEADER_BYTES: usize = Entry::HEADER_BYTES;
+const RECORD_HEADER_BYTES: usize = Entry::HEADER_BYTES;
 
 /// One member's WAL and vote file.
 #[derive(Debug)]

@@ -18,6 +18,7 @@ use revd_wal::Wal;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::auth::{AUTH, Accounts};
+use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::{self, Author};
 use crate::command::{Alarm, RaftCommand, RequestId};
 use crate::error::OpenError;
@@ -26,7 +27,6 @@ use crate::raft_log::vote::{Identity, VoteFile};
 use crate::recovery::force_new_cluster;
 use crate::recovery::recover::{self, TREE_FILE};
 use crate::snapshot::TreeFile;
-use crate::state::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::state::hash::StateHash;
 use crate::state::machine::{Machine, alarm_key};
 use crate::state::members::{self, ALARMS, Member};

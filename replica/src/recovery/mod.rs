@@ -7,8 +7,13 @@
 //! - [`stopped`] reads a copy of a stopped member, for offline tools.
 
 pub mod force_new_cluster;
-pub mod from_peers;
 pub mod import;
 pub mod recover;
 pub(crate) mod salvage;
 pub mod stopped;
+
+/// Recovery from peers.
+pub mod from_peers {
+    pub use crate::compat::peer_recovery::is_spare;
+    pub use crate::peer_recovery::*;
+}

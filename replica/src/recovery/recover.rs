@@ -42,24 +42,24 @@ use revd_raft::{
     Raft, StartError, Term,
 };
 
+use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::Author;
 use crate::command::{Membership, RaftCommand, RequestId};
 use crate::consensus::{Committed, Consensus, Retention};
 use crate::error::OpenError;
 use crate::job::{JobDone, TreeDone};
+use crate::peer_recovery::{self, Lost, PeerRecovery};
 use crate::planted::{Bug, planted};
 use crate::raft_log::commit::{self, CommitFile};
 use crate::raft_log::store::{self, LogStore, Record};
 use crate::raft_log::vote::{self, Identity, VoteFile};
-use crate::recovery::from_peers::{self, Lost, PeerRecovery};
 use crate::snapshot::{Incoming, TreeFile};
-use crate::state::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::state::hash::StateHash;
 use crate::state::machine::Machine;
 use crate::state::members::{Member, Members};
 
 /// The name of the tree file in the data directory.
-pub const TREE_FILE: &str = "tree";
+pub const TREE_FILE: &str = crate::snapshot::TREE_FILE;
 
 /// The temporary name of a new tree that replaces a quarantined one.
 const FRESH_FILE: &str = "tree.fresh";
@@ -126,13 +126,13 @@ pub struct Opened {
 /// # Errors
 /// [`OpenError`]; corrupt files are left unchanged. If the tree is corrupt ([`OpenError::lost`]),
 /// this function cannot tell whether the other members form a quorum. A caller that knows they do
-/// calls [`from_peers::begin`] and opens the member again.
+/// calls [`peer_recovery::begin`] and opens the member again.
 pub fn open(disk: Arc<dyn Disk>, dir: &Path, settings: Settings) -> Result<Opened, OpenError> {
     // The path must stay valid while the member runs, even if the working directory changes.
     let dir = &*disk.absolute(dir)?;
     match open_once(&disk, dir, settings.clone()) {
         Err(error) if error.lost() == Some(Lost::Log) => {
-            from_peers::begin(&*disk, dir, Lost::Log)?;
+            peer_recovery::begin(&*disk, dir, Lost::Log)?;
             let mut opened = open_once(&disk, dir, settings)?;
             opened.report.damage = Some(error.to_string());
             Ok(opened)
@@ -215,7 +215,9 @@ fn initial_meta(configuration: Configuration) -> CheckpointMeta {
 
 /// Makes WAL corruption unrecoverable if the other members have no quorum without this one.
 fn require_peer_quorum(error: OpenError, settings: &Settings, meta: &CheckpointMeta) -> OpenError {
-    if error.lost().is_none() || from_peers::is_spare(&meta.configuration, settings.raft.id) {
+    if error.lost().is_none()
+        || peer_recovery::is_dispensable(&meta.configuration, settings.raft.id)
+    {
         return error;
     }
     OpenError::Alone { source: Box::new(error) }

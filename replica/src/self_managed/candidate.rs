@@ -6,7 +6,8 @@
 use super::report::{MemberView, Process, Report, State, cluster_id};
 use super::survey::{Reason, Survey, list_ordinals};
 use crate::planted::{Bug, planted};
-use crate::{Identity, Member};
+use crate::raft_log::vote::Identity;
+use crate::state::members::Member;
 
 /// What a process without data does next.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,8 +8,10 @@ use super::candidate::record;
 use super::report::{MemberView, Process, Report, State, ordinal};
 use super::standing::Comparison;
 use super::survey::{Reason, Survey, duplicate, list_ordinals};
+use crate::command::Membership;
 use crate::planted::{Bug, planted};
-use crate::{Member, Membership, Now};
+use crate::state::members::Member;
+use crate::time::Now;
 
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]

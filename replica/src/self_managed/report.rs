@@ -4,7 +4,8 @@ use revd_raft::{Index, Position, Term};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::identity::Incarnations;
-use crate::{Identity, Member};
+use crate::raft_log::vote::Identity;
+use crate::state::members::Member;
 
 /// The number at the end of a name: 2 for `etcd-2`.
 #[must_use]

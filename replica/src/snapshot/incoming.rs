@@ -4,22 +4,8 @@ use revd_mvcc::{Import, ImportError, ImportedSnapshot, SnapshotPosition};
 use revd_raft::{NodeId, Position, RaftMessage, Rpc, Term};
 
 use super::{Claim, TreeFile};
-use crate::state::checkpoint_meta::{CheckpointMeta, CheckpointMetaError, Origin};
-
-/// Why a snapshot could not be received.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ReceiveError {
-    /// Another snapshot is being received or waits to be installed.
-    #[error("another snapshot is being received or installed")]
-    Busy,
-    /// The stream is invalid, or the snapshot file could not be written.
-    #[error(transparent)]
-    Import(#[from] ImportError),
-    /// The stream is complete, but its checkpoint metadata is invalid.
-    #[error("the received snapshot is invalid: {0}")]
-    Note(#[from] CheckpointMetaError),
-}
+use crate::checkpoint_meta::{CheckpointMeta, Origin};
+use crate::error::causes::ReceiveError;
 
 /// A snapshot being received into a file next to the tree. All methods may block on disk I/O.
 #[derive(Debug)]

@@ -6,9 +6,9 @@ use revd_mvcc::{Lease, OpenError, ReplacedStore, Store};
 use revd_raft::Position;
 
 use super::{Received, TreeFile};
+use crate::checkpoint_meta::CheckpointMeta;
 use crate::error::Fatal;
 use crate::raft_log::store::LogStore;
-use crate::state::checkpoint_meta::CheckpointMeta;
 
 /// Installs and opens a snapshot. The run time grows with the number of keys.
 #[derive(Debug)]

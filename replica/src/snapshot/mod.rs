@@ -36,9 +36,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use revd_disk::Disk;
 
-pub use incoming::{Incoming, ReceiveError, Received};
+pub use crate::error::causes::ReceiveError;
+pub use incoming::{Incoming, Received};
 pub use install::{InstallJob, Installation, Installed};
 pub use outgoing::{Outgoing, Start};
+
+/// The name of the tree's file in the data directory.
+pub(crate) const TREE_FILE: &str = "tree";
 
 /// The location of a member's tree, and the options to open it. All clones refer to the same file.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use revd_disk::{Disk, Error, File, Lock, Mapping, Open};
 
 use super::reserve_file::ReserveFile;
-use crate::recovery::recover::TREE_FILE;
+use crate::snapshot::TREE_FILE;
 
 /// Wraps the disk of a member.
 #[derive(Debug)]

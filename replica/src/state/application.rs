@@ -1,8 +1,9 @@
 //! What applying entries returns to the driver.
 
-use revd_raft::{Configuration, Position};
+use revd_raft::Position;
 
 use crate::command::{Applied, CommandType, Rejected, RequestId};
+use crate::consensus::committed::Reconfigured;
 use crate::error::Fatal;
 use crate::state::responses::BatchReads;
 
@@ -79,15 +80,6 @@ impl ApplyResult {
         }
         Ok(self)
     }
-}
-
-/// The result of a configuration change, the same on every member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reconfigured {
-    /// The new configuration.
-    To(Configuration),
-    /// The change was rejected, and the configuration stays the same.
-    Rejected,
 }
 
 /// Counts of the operations applied since startup, for metrics.

@@ -25,24 +25,25 @@ use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
 use crate::auth::{Auth, PublishedPermissions};
+use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::{self, DecodedEntry, EntryError};
 use crate::command::{
     Alarm, AlarmType, Applied, CommandResponse, RaftCommand, Rejected, RequestId,
 };
 use crate::consensus::Committed;
+pub use crate::consensus::committed::Reconfigured;
+use crate::corruption_check::HashHistory;
 use crate::error::Fatal;
 use crate::job::{CheckpointJob, Job, ScrubJob, ScrubStep, Scrubbed, TreeDone};
-use crate::journal::{self, Recorder};
-use crate::maintenance::backup;
-use crate::maintenance::corruption_check::HashHistory;
+use crate::peer_recovery::{self, Lost};
 use crate::planted::{Bug, planted};
 use crate::raft_log::store::LogStore;
-use crate::recovery::from_peers::{self, Lost};
 use crate::snapshot::{InstallJob, Installation, Installed, Outgoing, Received, TreeFile};
-pub use crate::state::application::{Applications, ApplyResult, LeaseChange, Reconfigured};
+pub use crate::state::application::{Applications, ApplyResult, LeaseChange};
 use crate::state::apply::{self, Demand};
-use crate::state::checkpoint_meta::{CheckpointMeta, Origin};
+use crate::state::backup;
 use crate::state::hash::{Effects, StateHash};
+use crate::state::journal::{Recorder, replicated_row};
 use crate::state::members::{ALARMS, Members};
 use crate::state::prefetch::Prefetching;
 use crate::state::responses::Responses;
@@ -84,8 +85,8 @@ pub struct Machine {
     backups: Arc<()>,
     /// The same for the snapshots that are being sent.
     transfers: Arc<()>,
-    /// Where the next scrub step starts.
-    scrub_at: ScrubPosition,
+    /// Where the next step of [`Machine::scrub`] starts.
+    pub(crate) scrub_at: ScrubPosition,
     /// Upgradable while a scrub step is in flight.
     scrubbing: Weak<()>,
     installing: Option<Installing>,
@@ -456,12 +457,6 @@ impl Machine {
         Ok(self.store.plan_image(time, free_bytes, token)?)
     }
 
-    /// Returns the next step of the scrub, which re-reads and verifies the whole tree. `None` while
-    /// a step is in flight. After the last step the scrub starts over.
-    pub fn scrub(&mut self, max_bytes: u64) -> Option<Job> {
-        self.scrub_job(ScrubStep::Strict(self.scrub_at, max_bytes))
-    }
-
     pub(crate) fn scrub_job(&mut self, step: ScrubStep) -> Option<Job> {
         if self.is_scrubbing() || self.installing.is_some() {
             return None;
@@ -469,11 +464,6 @@ impl Machine {
         let in_flight = Arc::new(());
         self.scrubbing = Arc::downgrade(&in_flight);
         Some(Job::Scrub(ScrubJob { view: self.view(), step, in_flight }))
-    }
-
-    /// Whether the scrub is between two passes, so that its next step is the first.
-    pub fn has_scrubbed_all(&self) -> bool {
-        self.scrub_at == ScrubPosition::default()
     }
 
     /// Reports the result of a tree job. After a checkpoint, returns the last log index that no
@@ -536,7 +526,7 @@ impl Machine {
             saved => saved?,
         }
         let export = self.store.export(&self.checkpoint_meta(Origin::Installed).encode())?;
-        Ok(Some(export.with_row_editor(journal::replicated_row)))
+        Ok(Some(export.with_row_editor(replicated_row)))
     }
 
     /// The number of backups in progress.
@@ -569,11 +559,11 @@ impl Machine {
     pub fn begin_refill(&self, own: NodeId, lost: Lost) -> Result<bool, revd_disk::Error> {
         let TreeFile { disk, path, .. } = &self.file;
         let dir = path.parent().expect("the database path has a parent directory");
-        let is_spare = from_peers::is_spare(&self.configuration, own);
-        if is_spare {
-            from_peers::begin(&**disk, dir, lost)?;
+        let is_dispensable = peer_recovery::is_dispensable(&self.configuration, own);
+        if is_dispensable {
+            peer_recovery::begin(&**disk, dir, lost)?;
         }
-        Ok(is_spare)
+        Ok(is_dispensable)
     }
 
     /// Starts replacing the store and the log with a received snapshot, as requested by
@@ -668,7 +658,7 @@ impl Machine {
         self.store.is_sweeping()
     }
 
-    fn is_scrubbing(&self) -> bool {
+    pub(crate) fn is_scrubbing(&self) -> bool {
         self.scrubbing.strong_count() > 0
     }
 

@@ -19,7 +19,8 @@ use revd_btree::internal::row_space;
 use revd_btree::{Key, Table};
 use revd_mvcc::{Fatal, SpaceEstimate, Store};
 
-use crate::MigrationState;
+pub use crate::command::cluster::Member;
+use crate::migration::state::MigrationState;
 use crate::planted::{Bug, planted};
 
 /// The table of members.
@@ -37,21 +38,6 @@ const GENERATION_KEY: Key = Key { main: 0, sub: 0, kind: 1 };
 pub(crate) const SOURCE_KEY: Key = Key { main: 0, sub: 0, kind: 2 };
 const MIGRATION_KEY: Key = Key { main: 0, sub: 0, kind: 3 };
 const DOWNGRADE_KEY: Key = Key { main: 0, sub: 0, kind: 4 };
-
-/// One member of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
-    /// The id of the member. It never changes.
-    pub id: u64,
-    /// The name; empty until the member has started for the first time.
-    pub name: String,
-    /// The URLs at which other members reach this one.
-    pub peer_urls: Vec<String>,
-    /// The URLs at which clients reach this member; empty until it has started for the first time.
-    pub client_urls: Vec<String>,
-    /// Whether the member is a learner: it receives the log but does not vote.
-    pub is_learner: bool,
-}
 
 /// The members by id, with the cluster version and the live migration state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -276,30 +262,6 @@ pub(crate) fn rows(
         .into_iter()
         .map(|id| (MEMBERS, Key { main: id, sub: 0, kind: REMOVED }, Vec::new()));
     members.chain(removed)
-}
-
-impl From<pb::Member> for Member {
-    fn from(m: pb::Member) -> Self {
-        Self {
-            id: m.id,
-            name: m.name,
-            peer_urls: m.peer_urls,
-            client_urls: m.client_urls,
-            is_learner: m.is_learner,
-        }
-    }
-}
-
-impl From<Member> for pb::Member {
-    fn from(m: Member) -> Self {
-        Self {
-            id: m.id,
-            name: m.name,
-            peer_urls: m.peer_urls,
-            client_urls: m.client_urls,
-            is_learner: m.is_learner,
-        }
-    }
 }
 
 #[cfg(test)]

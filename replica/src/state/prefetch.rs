@@ -119,6 +119,10 @@ impl Machine {
             Prefetching::Done => self.prefetching = Prefetching::Idle,
             _ => {}
         }
+        self.awaits_prefetch()
+    }
+
+    pub(crate) fn awaits_prefetch(&self) -> bool {
         matches!(self.prefetching, Prefetching::Due(_) | Prefetching::Running | Prefetching::Failed)
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::{Change, Moment, Operation, Path, Store};
-use crate::command::RaftCommand;
 
 /// The interval after which a proposal that had no effect is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -19,8 +18,8 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// The command that the leader must propose now, if any.
-    pub fn poll(&mut self, store: &Store, now: Moment) -> Option<RaftCommand> {
+    /// The change that the leader must propose now, if any.
+    pub(crate) fn take_due(&mut self, store: &Store, now: Moment) -> Option<Box<Change>> {
         let next = store.next_expiry().filter(|(due, _)| *due <= now)?;
         let is_pending = |(node, at): &(_, Moment)| {
             node == next && Duration::from_nanos(now.0.abs_diff(at.0)) < RETRY_INTERVAL
@@ -29,11 +28,11 @@ impl Expiry {
             return None;
         }
         self.last_proposal = Some((next.clone(), now));
-        Some(RaftCommand::V2(Box::new(Change { at: now, operation: Operation::Expire })))
+        Some(Box::new(Change { at: now, operation: Operation::Expire }))
     }
 
-    /// How long the leader may wait before calling [`Expiry::poll`] again. `None` if no node has a
-    /// TTL.
+    /// How long the leader may wait before it looks for expired nodes again. `None` if no node
+    /// has a TTL.
     #[must_use]
     pub fn pause(&self, store: &Store, now: Moment) -> Option<Duration> {
         let (due, _) = store.next_expiry()?;

@@ -212,13 +212,11 @@ fn expired_nodes_are_removed_one_by_one_on_the_leaders_proposal() {
     fixture.request(timed(write("/d/inside", "1"), 4));
     fixture.request(timed(write("/later", "2"), 9));
     fixture.request(timed(write("/a", "3"), 2));
-    assert!(expiry.poll(&fixture.store, now).is_none());
+    assert!(expiry.take_due(&fixture.store, now).is_none());
     assert_eq!(expiry.pause(&fixture.store, now), Some(std::time::Duration::from_secs(1)));
     let then = now.after(5).unwrap();
-    let Some(RaftCommand::V2(change)) = expiry.poll(&fixture.store, then) else {
-        panic!("it is due")
-    };
-    assert!(expiry.poll(&fixture.store, then).is_none(), "it was proposed a moment ago");
+    let Some(change) = expiry.take_due(&fixture.store, then) else { panic!("it is due") };
+    assert!(expiry.take_due(&fixture.store, then).is_none(), "it was proposed a moment ago");
     let all = WatchOptions { is_recursive: true, is_stream: true, ..WatchOptions::default() };
     let mut watch = fixture.watch(all).unwrap();
     assert_eq!(fixture.at(change.at, change.operation.clone()).unwrap().index, 9);

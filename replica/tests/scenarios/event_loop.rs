@@ -8,9 +8,10 @@ use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::{HardState, Index, NodeId, Position, SnapshotOutcome, Term};
 use revd_replica::internal::{Config, PeerEvent};
+use revd_replica::maintenance::corruption_check::HashAt;
 use revd_replica::{Beginning, Caller, Fatal, NewMember, RaftCommand, Rejected};
 
-use crate::support::{DIR, Process, Response, config, settings};
+use crate::support::{DIR, Process, Request, Response, config, settings};
 
 fn put() -> RaftCommand {
     RaftCommand::Put(Put::new("key", vec![7; 50_000]))
@@ -179,4 +180,49 @@ fn the_event_loop_does_not_allocate_for_each_put() {
     println!("allocations in each round: {rounds:?}");
     // What remains is the growth of the index's leaves and of the tree.
     assert!(rounds[2] < PUTS / 2, "{rounds:?}");
+}
+
+/// The leader and a follower among three founders. The first one compares its hashes with those of
+/// both peers, which differ from them by these numbers.
+fn compare(differences: [u64; 2]) -> (Result<(), Fatal>, [Process; 2]) {
+    let [mut leader, mut follower] =
+        [1, 2].map(|id| Process::start(&Sim::new(id), settings(id, 3), config()));
+    leader.campaign();
+    leader.exchange(&mut follower);
+    let own = leader.machine.hash_history().hashes();
+    let changed = |by| own.iter().map(|it| HashAt { hash: it.hash ^ by, ..*it }).collect();
+    let others = vec![(2, changed(differences[0])), (3, changed(differences[1]))];
+    let responder = leader.host.calls.open(0, |_| Response::Done);
+    leader.inbox.push(Request::Compare { others, responder });
+    let mut run = || {
+        for _ in 0..10 {
+            leader.settle()?;
+            follower.receive_from(&mut leader, |_| true);
+            follower
+                .host
+                .out
+                .messages
+                .drain(..)
+                .filter(|it| it.to.0 == 1)
+                .for_each(|it| leader.receive(it));
+        }
+        Ok(())
+    };
+    (run(), [leader, follower])
+}
+
+#[test]
+fn a_leader_that_differs_from_the_majority_stops_once_it_has_a_successor() {
+    let (result, [_, follower]) = compare([1, 1]);
+    assert!(matches!(result, Err(Fatal::Differs(it)) if it.by == [2, 3]));
+    assert!(follower.leads());
+}
+
+#[test]
+fn the_leader_raises_the_corrupt_alarm_only_if_no_majority_agrees() {
+    for (differences, alarms) in [([0, 1], 0), ([1, 2], 1)] {
+        let (result, [leader, _]) = compare(differences);
+        result.unwrap();
+        assert_eq!(leader.machine.alarms().count(), alarms);
+    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_raft::{EntryKind, NodeId, Position, RaftMessage, RoleChange, Rpc};
 use revd_replica::health::{Monitor, Transfer};
-use revd_replica::internal::{Config, Event, Health, Host, Pulse, State, Volumes, Written};
+use revd_replica::internal::{Config, Effect, Event, Health, Host, Pulse, State, Volumes, Written};
 use revd_replica::job::PersistJob;
 use revd_replica::v2::Moment;
 use revd_replica::{Consensus, Incoming, Job, Now, Outgoing, PrefetchJob, RequestId, TreeFile};
@@ -159,7 +159,6 @@ impl Host for TestHost {
                     delayed_proposals - std::mem::replace(&mut self.delayed, delayed_proposals);
             }
             Event::Appended(id) => self.check_quota(id, state.machine.store().quota_bytes()),
-            Event::Committed(position) => self.committed = Some(position),
             Event::Damage(report) => self.damage = report.cloned(),
             Event::Members { .. } => out.cluster_changed = true,
             Event::Installed(_) => out.is_replaced = true,
@@ -174,6 +173,13 @@ impl Host for TestHost {
             Event::Sizes { size, .. } => out.size = size,
             Event::ElectionAdvanced(time) => out.election_advanced = Some(time),
             _ => {}
+        }
+    }
+
+    /// The tests have their own network and threads.
+    fn perform(&mut self, effect: Effect, _: State<'_>) {
+        if let Effect::StoreCommit(position) = effect {
+            self.committed = Some(position);
         }
     }
 

@@ -124,7 +124,7 @@ impl Process {
         match step {
             Step::Apply => self.stand_in = Some(StandIn::new(&self.config, self.host.now)),
             Step::End(ended) => self.ended = Some(ended),
-            Step::Wait => {}
+            Step::Wait => self.event_loop.check_invariants(),
         }
         Ok(())
     }

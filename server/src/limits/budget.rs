@@ -21,7 +21,7 @@ use revd_replica::Caller;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
 
-use super::fairness::{Admission, Capacity, ClientId, FairSemaphore, Permit};
+use super::fairness::{Acquisition, Capacity, ClientId, FairSemaphore, Permit};
 use super::read_class::ReadClass;
 
 /// The fixed charge for the buffers and state of one connection.
@@ -199,9 +199,9 @@ impl Account {
         let own = Arc::clone(&self.0.reads[class as usize]);
         let own = own.acquire_owned().await.expect("the semaphore is never closed");
         let global = match self.0.budget.0.reads[class as usize].acquire(self.client(), 1) {
-            Admission::Admitted(permit) => permit,
-            Admission::Queued(waiter) => waiter.await,
-            Admission::Rejected => unreachable!("a fixed capacity does not limit the queue"),
+            Acquisition::Admitted(permit) => permit,
+            Acquisition::Queued(waiter) => waiter.await,
+            Acquisition::Rejected => unreachable!("a fixed capacity does not limit the queue"),
         };
         ReadPermit { _connection: own, _global: global }
     }

@@ -56,7 +56,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 pub use budget::{Account, Budget, Charge, Exhausted, ReadPermit};
-pub(crate) use fairness::{Admission, Capacity, FairSemaphore, Permit, Waiter};
+pub(crate) use fairness::{Acquisition, Capacity, FairSemaphore, Permit, Waiter};
 pub(crate) use free_space::FreeSpace;
 pub use memory::machine_memory;
 pub(crate) use read_class::ReadClass;

@@ -15,7 +15,7 @@ use revd_mvcc::{DeferredReads, Op, Txn};
 use revd_replica::{Applied, Caller, RaftCommand};
 
 use crate::grpc::Traffic;
-use crate::limits::{Account, Admission, Capacity, FairSemaphore, Permit, Waiter};
+use crate::limits::{Account, Acquisition, Capacity, FairSemaphore, Permit, Waiter};
 
 /// The cost of a write is its size in bytes, plus this for each operation and comparison.
 const OPERATION_COST_BYTES: u64 = 1 << 10;
@@ -66,11 +66,11 @@ impl WriteQueue {
         let operations = if let RaftCommand::Txn(txn) = &command { operations(txn) } else { 1 };
         let cost = bytes as u64 + operations * OPERATION_COST_BYTES;
         let waiter = match self.semaphore.acquire(account.client(), cost) {
-            Admission::Admitted(permit) => {
+            Acquisition::Admitted(permit) => {
                 return Left(self.propose(permit, caller, command, memory, Instant::now()));
             }
-            Admission::Queued(waiter) => Some(waiter),
-            Admission::Rejected => None,
+            Acquisition::Queued(waiter) => Some(waiter),
+            Acquisition::Rejected => None,
         };
         Right(Box::pin(self.propose_later(waiter, caller.clone(), command, memory)))
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::command::cluster::DowngradeChange;
 use crate::command::{Alarm, AlarmAction, AlarmType, CommandResponse, Rejected};
-use crate::downgrade::DowngradeChange;
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, Machine, alarm_key};

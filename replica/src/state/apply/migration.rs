@@ -3,9 +3,9 @@
 use revd_btree::internal::row_space;
 
 use super::{auth, changes_keys_or_leases};
-use crate::MigrationState;
 use crate::command::{CommandResponse, RaftCommand, Rejected};
 use crate::error::Fatal;
+use crate::migration::state::MigrationState;
 use crate::migration::step::{self, Batch, Follow};
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, LeaseChange, Machine};

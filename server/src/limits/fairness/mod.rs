@@ -70,7 +70,7 @@ struct State {
 
 /// The result of [`FairSemaphore::acquire`].
 #[derive(Debug)]
-pub(crate) enum Admission {
+pub(crate) enum Acquisition {
     Admitted(Permit),
     Queued(Waiter),
     /// The queue is full.
@@ -85,23 +85,23 @@ impl FairSemaphore {
     }
 
     /// Requests a permit for `cost`, which must not be 0.
-    pub(crate) fn acquire(&self, client: ClientId, cost: u64) -> Admission {
+    pub(crate) fn acquire(&self, client: ClientId, cost: u64) -> Acquisition {
         let now = Instant::now().into_std();
         let mut state = self.0.lock();
         state.window.advance(now);
         if state.queue.len() >= state.queued_max && state.queue.has_items_of(client) {
-            return Admission::Rejected;
+            return Acquisition::Rejected;
         }
         let is_only = state.window.add_demand(client, cost);
         let admission = if state.queue.len() == 0 && state.window.is_open() {
-            Admission::Admitted(self.permit(client, cost, Some(state.window.enter(cost, now))))
+            Acquisition::Admitted(self.permit(client, cost, Some(state.window.enter(cost, now))))
         } else if is_only && cost <= state.reserve {
             state.reserve -= cost;
-            Admission::Admitted(self.permit(client, cost, None))
+            Acquisition::Admitted(self.permit(client, cost, None))
         } else {
             let (sender, permit) = oneshot::channel();
             let ticket = Some(state.queue.push(client, cost, sender));
-            Admission::Queued(Waiter { semaphore: self.clone(), client, ticket, permit })
+            Acquisition::Queued(Waiter { semaphore: self.clone(), client, ticket, permit })
         };
         self.admit_queued(state, now);
         admission

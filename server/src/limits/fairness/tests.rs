@@ -36,9 +36,9 @@ impl Load {
     fn send(&mut self, client: u64, cost: u64, count: usize) {
         for _ in 0..count {
             match self.semaphore.acquire(ClientId(client), cost) {
-                Admission::Admitted(permit) => self.permits.push(permit),
-                Admission::Queued(waiter) => self.waiters.push(waiter),
-                Admission::Rejected => self.rejected += 1,
+                Acquisition::Admitted(permit) => self.permits.push(permit),
+                Acquisition::Queued(waiter) => self.waiters.push(waiter),
+                Acquisition::Rejected => self.rejected += 1,
             }
         }
     }

@@ -40,8 +40,8 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     (
         "ctl",
         &[
-            "api", "client", "net", "etcd", "archive", "member", "replica", "mvcc", "wal", "bolt",
-            "disk", "admin", "files",
+            "api", "client", "net", "etcd", "archive", "replica", "mvcc", "wal", "bolt", "disk",
+            "admin", "files",
         ],
     ),
     // Other crates use these two only in tests.

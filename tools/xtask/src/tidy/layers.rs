@@ -1,15 +1,13 @@
-//! Checks that the top-level modules of `revd-server` form layers: a module may import only the
-//! modules listed after it in `ORDER`, so there are no import cycles.
+//! Checks that the top-level modules of `revd-server` and `revd-replica` form layers: a module may
+//! import only the modules listed after it, so there are no import cycles.
 
 use proc_macro2::{TokenStream, TokenTree};
 
 use super::Finding;
 use super::source::Source;
 
-const SOURCES: &str = "server/src";
-
-/// From top to bottom. A module may import only those after it, so there can be no cycle.
-const ORDER: [&str; 22] = [
+/// The modules of `revd-server`, from top to bottom.
+const SERVER: [&str; 22] = [
     "fuzzing",
     "server",
     "restore",
@@ -37,25 +35,43 @@ const ORDER: [&str; 22] = [
 /// What `lib.rs` exports that does not come from one of these modules. `compat` has its own rule.
 const EXTERNAL: [&str; 2] = ["ETCD_VERSION", "compat"];
 
+/// `revd-replica` lists its modules in this order in its `lib.rs`, as a table.
+const REPLICA_ROOT: &str = include_str!("../../../../replica/src/lib.rs");
+
+fn replica_order() -> Vec<&'static str> {
+    let table = REPLICA_ROOT.lines().skip_while(|line| *line != "//! # Layers");
+    let rows = table.filter_map(|line| line.strip_prefix("//! | `")?.split('|').next());
+    rows.flat_map(|names| names.split([',', '`', ' '])).filter(|it| !it.is_empty()).collect()
+}
+
 pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
-    let Ok(path) = source.path.strip_prefix(SOURCES) else { return Vec::new() };
+    let (order, list) = match source.crate_dir.as_str() {
+        "server" => (SERVER.to_vec(), "xtask's tidy/layers.rs"),
+        "replica" => (replica_order(), "the layers of lib.rs"),
+        _ => return Vec::new(),
+    };
+    let Ok(path) = source.path.strip_prefix(format!("{}/src", source.crate_dir)) else {
+        return Vec::new();
+    };
     let module = path.with_extension("");
     let module: Vec<_> = module.iter().filter_map(|part| part.to_str()).collect();
     if module == ["lib"] || module[0] == "compat" {
         return Vec::new();
     }
-    let Some(rank) = ORDER.iter().position(|name| *name == module[0]) else {
-        return vec![source.finding(1, "a new module: add it to xtask's tidy/layers.rs")];
+    let Some(rank) = order.iter().position(|name| *name == module[0]) else {
+        return vec![source.finding(1, format!("a new module: add it to {list}"))];
     };
     let depth = module.iter().filter(|part| **part != "mod").count();
     let mut imports = Vec::new();
     collect(source.text.parse().unwrap_or_default(), depth, &mut imports);
-    let is_allowed = |name: &str| ORDER[rank..].contains(&name) || EXTERNAL.contains(&name);
+    // Whatever the crate's root exports is below the top module.
+    let is_allowed =
+        |name: &str| rank == 0 || order[rank..].contains(&name) || EXTERNAL.contains(&name);
     imports.retain(|(name, line)| !is_allowed(name) && !source.is_test(*line));
     let finding = |(name, line)| {
         let advice = format!(
-            "`{}` must not import `{name}`, which is not below it in xtask's tidy/layers.rs; move \
-             the item down, or let the lower module own a trait",
+            "`{}` must not import `{name}`, which is not below it in {list}; name the item's \
+             module, move the item down, or let the lower module own a trait",
             module[0]
         );
         source.finding(line, advice)
@@ -111,7 +127,7 @@ mod tests {
     use super::*;
 
     fn findings(file: &str, text: &str) -> usize {
-        let path = Path::new(SOURCES).join(file);
+        let path = Path::new("server/src").join(file);
         inspect(&Source::parse("server", &path, text.to_owned()).unwrap()).len()
     }
 
@@ -138,6 +154,16 @@ mod tests {
                     pub(crate) fn f() {}\n\
                     #[cfg(test)] mod tests { use crate::Server; }";
         assert_eq!(findings("grpc/call.rs", text), 0);
+    }
+
+    #[test]
+    fn the_layers_of_the_replica_come_from_its_front_page() {
+        let findings = |file: &str, text: &str| {
+            let path = Path::new("replica/src").join(file);
+            inspect(&Source::parse("replica", &path, text.to_owned()).unwrap()).len()
+        };
+        assert_eq!(findings("state/mod.rs", "use crate::{command, consensus};"), 0);
+        assert_eq!(findings("command/mod.rs", "use crate::{Machine, state, time};"), 2);
     }
 
     #[test]

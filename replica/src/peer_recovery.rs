@@ -32,7 +32,7 @@
 //!    once that removal is durable. Only then may the member help others to recover.
 //!
 //! Only data that a majority also has is discarded. A member is never recovered this way if it is
-//! the only member, or if the others need it for a quorum ([`is_spare`]).
+//! the only member, or if the others need it for a quorum ([`is_dispensable`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,24 +40,16 @@ use std::sync::Arc;
 use revd_disk::{Access, Disk, Kind, Open};
 use revd_raft::{Configuration, NodeId};
 
+pub use crate::error::causes::Lost;
 use crate::raft_log::store;
-use crate::recovery::recover::TREE_FILE;
+use crate::snapshot::TREE_FILE;
 
 /// The name of the marker file in the data directory.
 const MARKER_FILE: &str = "refill";
 /// The name of the quarantine directory for corrupt files.
 pub const DAMAGED: &str = "damaged";
 /// The suffix of a corrupt file that is quarantined in place.
-pub(super) const QUARANTINE_SUFFIX: &str = ".damaged";
-
-/// The part of its data that a member has lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
-    /// The WAL, or part of it. The tree is intact.
-    Log,
-    /// The tree: it is corrupt, or its state has diverged.
-    Tree,
-}
+pub(crate) const QUARANTINE_SUFFIX: &str = ".damaged";
 
 impl Lost {
     const fn text(self) -> &'static str {
@@ -71,13 +63,13 @@ impl Lost {
 /// Whether the other members form a quorum without this one, which recovery from peers requires. A
 /// member whose configuration has no voters has joined a cluster that worked without it.
 #[must_use]
-pub fn is_spare(configuration: &Configuration, member: NodeId) -> bool {
-    let is_spare = |voters: &[NodeId]| {
+pub fn is_dispensable(configuration: &Configuration, member: NodeId) -> bool {
+    let is_quorum = |voters: &[NodeId]| {
         let others = voters.iter().filter(|voter| **voter != member).count();
         2 * others > voters.len() || voters.is_empty()
     };
     let (voters, outgoing) = (configuration.voters(), configuration.outgoing());
-    is_spare(voters) && is_spare(outgoing)
+    is_quorum(voters) && is_quorum(outgoing)
 }
 
 /// Marks a stopped member for recovery from peers at its next start.

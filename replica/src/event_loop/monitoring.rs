@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Config, Context, Event, Host, space};
+use super::{Config, Context, Event, Host, shortage};
 use crate::health::{Cause, Monitor, Options};
 use crate::{AlarmAction, Consensus, Fatal, Now};
 
@@ -56,10 +56,10 @@ pub(super) fn end_iteration(has_calls: bool, cx: &mut Context<impl Host>) -> Res
     report_pause(cx.now, ended, cx);
     actions.transfer.into_iter().for_each(|transfer| cx.emit(Event::Resigned(transfer)));
     if let Some(owner) = actions.cleared_alarm {
-        space::propose_alarm(AlarmAction::Deactivate, owner, cx);
+        shortage::propose_alarm(AlarmAction::Deactivate, owner, cx);
     }
     if actions.checks_space {
-        space::check_own_disk(cx)?;
+        shortage::check_own_disk(cx)?;
     }
     if actions.shrinks_log {
         cx.consensus.shrink_log()?;

@@ -6,7 +6,7 @@ use super::checkpoints::CheckpointSchedule;
 use super::damage::Damage;
 use super::reclaim::{limit_spare_space, needs_space_of};
 use super::sweeps::Sweeps;
-use super::{Calls, Config, Context, Event, Host, space};
+use super::{Calls, Config, Context, Event, Host, shortage};
 use crate::space::policy::Reclaimable;
 use crate::{ApplyResult, CommandType, Fatal, Now, Reconfigured, TreeDone};
 
@@ -16,7 +16,7 @@ const SIZES_DELAY: Duration = Duration::from_millis(100);
 /// How often an idle member looks for history that its archiver has released.
 const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Maintenance<C: Calls> {
+pub(super) struct TreeJobs<C: Calls> {
     pub(super) sweeps: Sweeps<C>,
     pub(super) damage: Damage,
     /// When to update the reported database size.
@@ -26,7 +26,7 @@ pub(super) struct Maintenance<C: Calls> {
     spare_at: Option<Now>,
 }
 
-impl<C: Calls> Maintenance<C> {
+impl<C: Calls> TreeJobs<C> {
     pub(super) fn new(config: &Config, now: Now) -> Self {
         let mut damage = Damage::new(now + config.scrub_delay);
         if config.was_damaged {
@@ -114,7 +114,7 @@ impl<C: Calls> Maintenance<C> {
         cx.publish_sizes();
         let checkpoint = match begun {
             Err(fatal) if fatal.is_full() => {
-                space::on_disk_full(&fatal, cx);
+                shortage::on_disk_full(&fatal, cx);
                 return Ok(());
             }
             begun => begun?,
@@ -138,7 +138,7 @@ impl<C: Calls> Maintenance<C> {
     ) -> Result<(), Fatal> {
         match done {
             TreeDone::Swept(swept) => return self.sweeps.done(swept, cx),
-            TreeDone::Unwritten(ref full) => space::on_disk_full(full, cx),
+            TreeDone::Unwritten(ref full) => shortage::on_disk_full(full, cx),
             TreeDone::Checkpointed { ref written, .. } => {
                 cx.emit(Event::Checkpointed {
                     bytes: written.bytes(),

@@ -124,6 +124,19 @@ pub(super) fn review(cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
     Ok(is_due && cx.space.is_stalled())
 }
 
+pub(super) fn check_invariants(cx: &Context<impl Host>) {
+    let (space, reported) = (&cx.space, cx.monitor(|monitor, _| monitor.space.shortage));
+    assert_eq!(reported.map(|(cause, _)| cause), space.shortage().and_then(cause));
+    assert_eq!(
+        cx.shared.rejects_writes.load(Relaxed),
+        space.is_stalled() && space.rejects_writes()
+    );
+    assert!(space.shortage().is_none() || deadline(cx).is_some(), "a shortage would never end");
+    assert!(!(has_alarm(cx) && space.is_normal()), "nothing would clear the alarm");
+    let is_retried = space.is_stalled() || cx.machine.awaits_prefetch();
+    assert!(is_retried || !cx.machine.is_stalled(), "nothing would retry the entry");
+}
+
 pub(super) fn deadline(cx: &Context<impl Host>) -> Option<Now> {
     cx.space.deadline(has_alarm(cx))
 }

@@ -25,8 +25,8 @@ use revd_mvcc::{Export, ExportError, Fatal, Key, Lease, LeaseId, Table, Version}
 
 use crate::auth::{self, AUTH, Auth};
 use crate::command::AlarmType;
-use crate::journal::JOURNAL;
 use crate::migration::step::PARTS;
+use crate::state::journal::JOURNAL;
 use crate::state::members::{ALARMS, CLUSTER, MEMBERS};
 
 const LEASE_BUCKET: &[u8] = b"lease";

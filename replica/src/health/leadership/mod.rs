@@ -1,18 +1,11 @@
-//! Decides when a leader gives up leadership, and to whom. The reasons, in order:
+//! Carries out the transfers of leadership for which there are [`reasons`], and limits their rate.
 //!
-//! 1. It has a fault. If a transfer cannot complete, the leader resigns: a healthy majority has
-//!    every committed entry, so it can elect one of its own.
-//! 2. Its own work has stalled, but the quorum needs it. It transfers leadership to a healthy voter
-//!    once that has its log, and keeps acknowledging entries.
-//! 3. A healthy voter is cut off from it, and another voter reaches both.
-//! 4. A healthy voter has a higher priority.
-//!
-//! A leader with damaged files can send no snapshot, so any intact voter is preferred to it.
-//!
-//! A member that has given up leadership for one of the first three backs off: for a growing time,
+//! A member that has given up leadership other than for priority backs off: for a growing time,
 //! it takes over only from a degraded leader, or from one that reaches fewer voters. That
 //! backoff may stem from faults that have ended, and last for hours. So a leader *overrides* it for
 //! a voter that stays cut off, and has a backoff of its own for doing that again.
+
+mod reasons;
 
 use std::collections::BTreeMap;
 
@@ -21,7 +14,7 @@ use revd_raft::{Index, NodeId, PeerStatus, ProgressState, RaftInput, Role};
 use super::report::{Cause, Report};
 use super::timing::{Backoff, Sustained};
 use super::work::STALLED;
-use super::{Actions, Monitor, is_healthier};
+use super::{Actions, Monitor};
 use crate::consensus::Consensus;
 use crate::planted::{Bug, planted};
 use crate::time::Now;
@@ -324,134 +317,10 @@ impl Monitor {
             return Some(transfer);
         }
         let may_try = self.leadership.failed.is_none_or(|(_, retry_at)| now >= retry_at);
-        let is_better = |it: &Report| self.is_preferred(it, now) || self.reaches_more(it, now);
-        let is_candidate =
-            |peer: PeerStatus| peer.active && self.peers.last(peer.id).is_some_and(is_better);
-        self.leadership.has_candidate = may_try && consensus.successors().any(is_candidate);
-        let wanted =
-            self.transfer_for_stall(consensus, now).or_else(|| self.better(consensus, now));
+        self.leadership.has_candidate = may_try && self.has_candidate(consensus, now);
+        let wanted = self.wanted_transfer(consensus, now);
         let time = self.options.election_timeout / 4;
         let is_due = self.leadership.is_wanted.update(may_try && wanted.is_some(), time, now);
         wanted.filter(|_| is_due)
     }
-
-    /// The first reason. The successor must win an election, so it has the longest log.
-    fn transfer_for_fault(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
-        let cause = self.fault.filter(|_| self.options.resigns)?.cause;
-        let work = self.stalled_work(now);
-        let is_spare = match work {
-            Some(work) => self.are_others_healthier(work, now) && !planted(Bug::LeadWhileStalled),
-            None => self.is_replication_stalled(now),
-        };
-        let is_able = |report: &Report| match work {
-            Some(work) => is_healthier(report, work),
-            None => !report.is_catching_up,
-        };
-        let rank = |(peer, report): &(PeerStatus, Report)| {
-            (report.is_healthy(), peer.matched, !report.is_backing_off, report.priority)
-        };
-        let able =
-            self.candidates(consensus, now).filter(|(_, report)| is_spare && is_able(report));
-        let to = able.max_by_key(rank)?.0.id;
-        Some(Transfer { to, reason: Reason::Stalled(cause) })
-    }
-
-    /// The second reason. A leader whose WAL is slow stays: it is needed for every commit anyway,
-    /// and might take long to store its vote for the successor.
-    fn transfer_for_stall(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
-        let work = self.stalled_work(now).filter(|_| self.options.resigns)?;
-        if self.work.is_wal_slow(now) || planted(Bug::LeadWhileStalled) {
-            return None;
-        }
-        let to = self.best(consensus, now, |report| is_healthier(report, work))?;
-        Some(Transfer { to, reason: Reason::Stalled(work.cause) })
-    }
-
-    /// The third and the fourth reason.
-    fn better(&self, consensus: &Consensus, now: Now) -> Option<Transfer> {
-        if self.damaged_since.is_some() {
-            return self
-                .best(consensus, now, is_fit)
-                .map(|to| Transfer { to, reason: Reason::Damage });
-        }
-        if self.sends_snapshot(now) {
-            return None;
-        }
-        let reached = self.peers.voters(now).count() as u32;
-        // With a small MTU, the leader gets the reports of voters to which it cannot replicate.
-        let served = self.peers.voters(now).filter(|it| !it.is_stranded()).count() as u32;
-        let needed = reached.min(served + 1);
-        let overrides = !self.leadership.overrides.is_active(now)
-            && self.peers.voters(now).any(|it| it.is_stranded() && it.is_degraded);
-        let connects = |it: &Report| {
-            (is_fit(&Report { is_backing_off: it.is_backing_off && !overrides, ..*it })
-                && it.reached >= needed
-                && it.stranded > 0
-                && self.is_leader_established(now))
-                || (it.reached > reached && self.reaches_more(it, now))
-        };
-        if let Some(to) =
-            self.best(consensus, now, connects).filter(|_| !planted(Bug::IgnoreStranded))
-        {
-            return Some(Transfer { to, reason: Reason::Connectivity });
-        }
-        let is_better =
-            |it: &Report| it.reached >= reached && it.is_served && self.is_preferred(it, now);
-        let to = self.best(consensus, now, is_better)?;
-        Some(Transfer { to, reason: Reason::Priority })
-    }
-
-    /// Whether a member reaches more voters than this leader has for a while. Such a transfer needs
-    /// no backoff, because it cannot be undone for the same reason.
-    fn reaches_more(&self, report: &Report, now: Now) -> bool {
-        let Replication { active, incomplete_since, .. } = self.leadership.replication;
-        let time = INCOMPLETE_TIMEOUTS * self.options.election_timeout;
-        incomplete_since.is_some_and(|since| now.since(since) >= time)
-            && report.reached > active
-            && report.is_healthy()
-            && !(report.is_cut_off || report.is_damaged)
-    }
-
-    fn is_preferred(&self, report: &Report, now: Now) -> bool {
-        report.priority > self.options.priority
-            && report.is_settled
-            && is_fit(report)
-            && !self.leadership.suspends_priorities(now)
-            && !self.peers.any_last(|it| it.suspends_priorities)
-    }
-
-    /// The best of the voters that receive entries normally, and whose report passes `test`.
-    fn best(
-        &self,
-        consensus: &Consensus,
-        now: Now,
-        test: impl Fn(&Report) -> bool,
-    ) -> Option<NodeId> {
-        let failed = self.leadership.failed.map(|(id, _)| id);
-        let able = self.candidates(consensus, now).filter(|(peer, report)| {
-            peer.active && peer.state == ProgressState::Replicate && test(report)
-        });
-        let rank = |(peer, report): &(PeerStatus, Report)| {
-            (Some(peer.id) != failed, !report.is_backing_off, report.priority, peer.matched)
-        };
-        able.max_by_key(rank).map(|(peer, _)| peer.id)
-    }
-
-    fn candidates(
-        &self,
-        consensus: &Consensus,
-        now: Now,
-    ) -> impl Iterator<Item = (PeerStatus, Report)> {
-        let with_report = move |peer: PeerStatus| Some((peer, *self.peers.current(peer.id, now)?));
-        consensus.successors().filter_map(with_report)
-    }
-}
-
-/// Whether a member may take over from a leader that has no fault.
-fn is_fit(report: &Report) -> bool {
-    report.is_healthy()
-        && !report.is_degraded
-        && !report.is_cut_off
-        && !report.is_backing_off
-        && !report.is_damaged
 }

@@ -1,5 +1,4 @@
 //! The records of the journal and of the archive. `archive/FORMAT.md` specifies their encoding.
-//! The log entries of a live migration also contain [`KeyChange`] and [`Grant`].
 
 use std::collections::BTreeMap;
 
@@ -7,9 +6,10 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key};
 use revd_api::authpb;
-use revd_mvcc::{Change, KeyValue};
+use revd_mvcc::Change;
 
 use crate::auth::{self, Accounts, Auth, Payload, Secret};
+pub use crate::changes::{Grant, KeyChange};
 
 /// A change, or an item of a complete state. Each is one protobuf field.
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -42,34 +42,6 @@ pub enum Record {
     AuthState(AuthState),
 }
 
-/// etcd's `mvccpb.KeyValue` with the sub-revision. A deletion has version 0.
-#[derive(Clone, PartialEq, Message)]
-pub struct KeyChange {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(int64, tag = "2")]
-    create_revision: i64,
-    #[prost(int64, tag = "3")]
-    mod_revision: i64,
-    #[prost(int64, tag = "4")]
-    version: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
-    #[prost(int64, tag = "6")]
-    lease: i64,
-    #[prost(uint64, tag = "7")]
-    sub: u64,
-}
-
-/// A lease and its granted TTL.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Grant {
-    #[prost(int64, tag = "1")]
-    pub(crate) id: i64,
-    #[prost(int64, tag = "2")]
-    pub(crate) ttl: i64,
-}
-
 /// Whether authentication is enabled, and the auth revision.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AuthState {
@@ -82,21 +54,6 @@ pub struct AuthState {
 impl From<Change> for Record {
     fn from(change: Change) -> Self {
         Self::Key(Box::new(change.into()))
-    }
-}
-
-impl From<Change> for KeyChange {
-    fn from(Change { sub, kv, .. }: Change) -> Self {
-        let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;
-        Self { key, create_revision, mod_revision, version, value, lease, sub }
-    }
-}
-
-impl From<KeyChange> for Change {
-    fn from(change: KeyChange) -> Self {
-        let KeyChange { key, create_revision, mod_revision, version, value, lease, sub } = change;
-        let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
-        Self { is_put: version != 0, sub, kv }
     }
 }
 

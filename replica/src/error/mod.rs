@@ -1,11 +1,13 @@
 //! Errors that prevent a member from starting ([`OpenError`]) or force it to stop ([`Fatal`]).
 
+pub(crate) mod causes;
+
 use std::path::PathBuf;
 
+use self::causes::{Lost, ReceiveError};
+use crate::checkpoint_meta::CheckpointMetaError;
 use crate::command::entry::EntryError;
-use crate::maintenance::corruption_check::Difference;
-use crate::recovery::from_peers::Lost;
-use crate::state::checkpoint_meta::CheckpointMetaError;
+use crate::corruption_check::Difference;
 
 /// The remedy for a damaged member that has no peers to recover from.
 pub const RESTORE_OR_SALVAGE: &str = "restore the data directory from a backup, or copy what is \
@@ -34,7 +36,7 @@ pub enum OpenError {
     LogUse(#[from] revd_wal::Error),
     /// A partially received snapshot could not be removed.
     #[error("cannot remove a partially received snapshot: {0}")]
-    Leftover(#[from] crate::snapshot::ReceiveError),
+    Leftover(#[from] ReceiveError),
     /// The key space could not be opened.
     #[error("cannot open the key space: {0}")]
     KeySpace(#[from] revd_mvcc::OpenError),
