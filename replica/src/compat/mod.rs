@@ -42,7 +42,7 @@ pub mod alone {
     pub type Alone = SingleMemberReads;
 }
 
-/// Former path of [`crate::corruption_check`].
+/// Former path of [`crate::maintenance::corruption_check`].
 pub mod comparison {
     pub use crate::corruption_check::*;
 
@@ -51,7 +51,7 @@ pub mod comparison {
     pub type HashTrail = HashHistory;
 }
 
-/// Former path of [`crate::checkpoint_meta`].
+/// Former path of [`crate::state::checkpoint_meta`].
 pub mod note {
     pub use crate::checkpoint_meta::{CheckpointMetaError as NoteError, *};
 
