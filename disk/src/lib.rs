@@ -89,7 +89,7 @@ pub use compat::take_short_turns;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::mapping::has_address_space;
-    pub use crate::system::{prefetch_line, shares_blocks};
+    pub use crate::system::{can_change_scheduling, prefetch_line, shares_blocks};
 }
 
 /// The unit of direct writes, in bytes: the size of a file system block. A memory page may be

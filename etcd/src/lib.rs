@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use revd_disk::{Access, Disk, Open};
-use revd_raft::{HardState, Index, Position, Term};
+use revd_raft::{Index, Position, Term};
 use revd_replica::command::AlarmType;
 use revd_replica::v2::V2Import;
 use revd_replica::{Beginning, Identity, Member, NewMember, RaftCommand};
@@ -354,7 +354,8 @@ pub fn restore_with(
         accounts: source.accounts()?,
         compactions: source.copy(bump, member.keys(), progress, handle)?,
     };
-    Ok(member.log(beginning)?.finish(HardState::default())?)
+    let state = revd_replica::internal::restored_state(bump.and(beginning.compactions.scheduled));
+    Ok(member.log(beginning)?.finish(state)?)
 }
 
 /// Calls `visit` for each current entry in the WAL of a stopped etcd member, with the revd command

@@ -8,7 +8,6 @@ use revd_disk::{Disk, File, Open};
 use revd_mvcc::{
     ChunkError, ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len, snapshot_revision,
 };
-use revd_raft::HardState;
 use revd_replica::{Beginning, NewMember, OpenError};
 
 use crate::{Error, NewCluster, RestoreHandle, position};
@@ -73,5 +72,6 @@ pub(crate) fn restore(
     }
     let (applied, members) = (position(1, 1), cluster.founders);
     let beginning = Beginning { applied, members, compactions, ..Beginning::default() };
-    Ok(member.log(beginning)?.finish(HardState::default())?)
+    let state = revd_replica::internal::restored_state(cluster.bump.and(compactions.scheduled));
+    Ok(member.log(beginning)?.finish(state)?)
 }

@@ -49,7 +49,9 @@ fn spawn<T: Send + 'static>(
 ) -> std::io::Result<(JoinHandle<()>, oneshot::Receiver<T>)> {
     let (sender, done) = oneshot::channel();
     let thread = std::thread::Builder::new().name("revd-snapshot".into()).spawn(move || {
-        revd_net::system::lower_thread_priority(NICE_INCREMENT);
+        if revd_disk::internal::can_change_scheduling() {
+            revd_net::system::lower_thread_priority(NICE_INCREMENT);
+        }
         // Fails if the caller was cancelled.
         let _ = sender.send(work());
     })?;

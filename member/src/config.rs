@@ -51,6 +51,8 @@ pub struct MemberConfig {
     pub max_learners: u32,
     /// Whether the leader automatically promotes learners that have caught up.
     pub promote_learners: bool,
+    /// Whether this member, as a learner, serves clients and is never promoted automatically.
+    pub read_replica: bool,
     /// Whether the leader gives up leadership when it makes less progress than its peers.
     pub transfer_leadership_if_slow: bool,
     /// Whether to remove all other members at startup and continue as a single-member cluster with
@@ -111,6 +113,7 @@ impl Default for MemberConfig {
             strict_reconfig_check: true,
             max_learners: 1,
             promote_learners: false,
+            read_replica: false,
             transfer_leadership_if_slow: true,
             force_new_cluster: false,
             checkpoint_entries: 10_000,
@@ -164,6 +167,7 @@ impl MemberConfig {
             checkpoint_entries: self.checkpoint_entries,
             max_learners: self.max_learners,
             promote_learners: self.promote_learners,
+            read_replica: self.read_replica,
             leader_priority: self.leader_priority,
             transfer_leadership_if_slow: self.transfer_leadership_if_slow,
             fast_failover: self.fast_failover,

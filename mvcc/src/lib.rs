@@ -142,7 +142,7 @@ pub mod internal {
     pub use crate::error::{is_file_lost, is_postponement};
     pub use crate::index::PREFETCH_KEYS;
     pub use crate::snapshot::salvage::{salvage, salvaged_rows};
-    pub use crate::store::prefetch_keys;
+    pub use crate::store::{prefetch_keys, take_put_rejection};
 
     /// Counts and limits the work of a thread.
     pub mod work {

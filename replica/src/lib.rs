@@ -158,6 +158,7 @@ pub mod journal {
 pub mod internal {
     pub use crate::error::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE};
     pub use crate::event_loop::*;
+    pub use crate::recovery::restored_term::{is_restored_term, restored_state};
     pub use crate::recovery::salvage::{
         Salvaged, quarantined_files, salvage, salvaged_members, table_contents,
     };

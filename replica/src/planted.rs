@@ -162,6 +162,8 @@ pub enum Bug {
     AlarmBeforeReclaiming,
     /// A member rejects writes because the file system reports too little free space.
     TrustFreeSpace,
+    /// A learner serves linearizable reads without a read index.
+    ReadLocallyAtLearner,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -213,6 +213,11 @@ impl Member {
         self.listed.as_ref().is_some_and(|listed| listed.is_learner)
     }
 
+    /// Whether it is a learner that is not meant to stay one.
+    pub(super) fn awaits_promotion(&self) -> bool {
+        self.is_learner() && self.metric("revd_is_read_replica") != Ok(1)
+    }
+
     /// Its name, or else its ID or URL.
     pub fn name(&self) -> String {
         match &self.listed {

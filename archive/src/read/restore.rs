@@ -1,7 +1,7 @@
 //! Creates a member of a new cluster from a state in the archive.
 
 use revd_mvcc::{CompactionProgress, Lease, LeaseId};
-use revd_raft::{HardState, Index, Term};
+use revd_raft::{Index, Term};
 use revd_replica::{Beginning, Member, NewMember};
 
 use super::replay::Fingerprint;
@@ -51,7 +51,8 @@ impl Timeline {
             compactions: CompactionProgress { scheduled: Some(revision), finished: Some(revision) },
             ..Beginning::default()
         };
-        member.log(beginning)?.finish(HardState::default())?;
+        let bumped = (revision > position.moment.revision).then_some(revision);
+        member.log(beginning)?.finish(revd_replica::internal::restored_state(bumped))?;
         Ok(fingerprint.finish(&tables, revision))
     }
 }

@@ -21,7 +21,9 @@ pub(crate) use platform::{
     BUS_FAULTS, Mark, allocate, keep_in_place, lock_holder, memory_file, open_direct, punch_hole,
     sync, use_huge_pages, write_durably,
 };
-pub use platform::{request_default_time_slices, request_short_time_slices, shares_blocks};
+pub use platform::{
+    can_change_scheduling, request_default_time_slices, request_short_time_slices, shares_blocks,
+};
 #[cfg(any(not(target_os = "linux"), revd_portable))]
 use portable as platform;
 

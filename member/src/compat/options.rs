@@ -113,5 +113,5 @@ impl Handle {
 
 fn configure(handle: &Handle, change: fn(&mut revd_replica::internal::Config)) {
     // Fails only if the member is stopping.
-    let _ = handle.shared.inbox.push_urgent(Request::Configure(change));
+    let _ = handle.shared.inbox.push_urgent(Request::Configure(Box::new(change)));
 }

@@ -1,6 +1,7 @@
 //! Chooses the [log line](super::logging) for each event of the event loop.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -58,7 +59,8 @@ impl ServerHost {
     }
 
     fn log_storage(&mut self, event: &Event<'_>, state: State<'_>) {
-        let (config, store) = (&self.shared.config, state.machine.store());
+        let (config, store) =
+            (|| Arc::clone(&self.shared.current_config.read()), state.machine.store());
         match *event {
             Event::SnapshotIgnored(position) => log::ignored_snapshot(position),
             Event::Installing(position) => {
@@ -70,9 +72,9 @@ impl ServerHost {
             }
             Event::WritesResumed => log::writes_resumed(),
             Event::RaisingAlarm(why) => {
-                log::raising_space_alarm(why, self.directory(why), config, store.quota_bytes())
+                log::raising_space_alarm(why, self.directory(why), &config(), store.quota_bytes())
             }
-            Event::ClearingAlarm => log::clearing_space_alarm(config),
+            Event::ClearingAlarm => log::clearing_space_alarm(&config()),
             Event::ClearingAlarmOf(id) => log::clearing_alarm_of(id),
             Event::SlowReadsCancelled { ranges, snapshots, bytes } => {
                 log::cancelled_slow_reads(ranges, snapshots, bytes)
@@ -94,13 +96,13 @@ impl ServerHost {
             }
             Event::Scrubbed { is_complete: true, .. } => log::scrubbed(),
             Event::AutoCompactionStarted { revision } => {
-                log::auto_compaction_starts(config, revision)
+                log::auto_compaction_starts(&config(), revision)
             }
             Event::AutoCompactionRejected { revision, error } => {
-                log::auto_compaction_failed(config, revision, error)
+                log::auto_compaction_failed(&config(), revision, error)
             }
             Event::AutoCompactionEnded { is_compacted, took } => {
-                log::auto_compaction_done(config, is_compacted, took)
+                log::auto_compaction_done(&config(), is_compacted, took)
             }
             _ => {}
         }

@@ -21,6 +21,9 @@ const GAUGES: &[Gauge<Handle>] = &[
     ("etcd_server_proposals_pending", "Proposals waiting for a response.", |member| {
         member.sizes().proposals_pending
     }),
+    ("revd_is_read_replica", "Whether this member is a learner that serves clients.", |member| {
+        (member.status().is_learner && member.member_config().read_replica).into()
+    }),
     ("etcd_server_quota_backend_bytes", "Storage quota in bytes.", |member| member.sizes().quota),
     ("etcd_mvcc_db_total_size_in_bytes", "Size of the database file in bytes.", |member| {
         member.sizes().db_size

@@ -61,6 +61,28 @@ impl Handle {
         let _ = self.shared.inbox.push_urgent(Request::Failed(fatal));
     }
 
+    /// Adopts the quota, the automatic compaction, the compaction pause and the limit on learners
+    /// from `config`. The other settings need a restart. A raised quota ends its NOSPACE alarm.
+    pub fn reconfigure(&self, config: &MemberConfig) {
+        let mut current = self.shared.current_config.write();
+        let changed = Arc::make_mut(&mut current);
+        changed.quota_backend_bytes = config.quota_backend_bytes;
+        changed.auto_compaction.clone_from(&config.auto_compaction);
+        changed.compaction_pause = config.compaction_pause;
+        changed.max_learners = config.max_learners;
+        let new = changed.event_loop();
+        // Fails only if the member is stopping.
+        let _ = self.shared.inbox.push_urgent(Request::Configure(Box::new(move |old| {
+            (old.quota, old.auto_compaction) = (new.quota, new.auto_compaction);
+            (old.compaction_pause, old.max_learners) = (new.compaction_pause, new.max_learners);
+        })));
+    }
+
+    /// Returns the configuration, with the changes of [`Handle::reconfigure`].
+    pub fn current_config(&self) -> Arc<MemberConfig> {
+        Arc::clone(&self.shared.current_config.read())
+    }
+
     /// Returns the configuration with which the member was started.
     pub fn member_config(&self) -> &MemberConfig {
         &self.shared.config

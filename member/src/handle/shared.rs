@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     pub(crate) fast_paths: Arc<internal::Shared<Channels>>,
     pub(crate) health: Health,
     pub(crate) config: MemberConfig,
+    /// The same, after [`Handle::reconfigure`](super::Handle::reconfigure).
+    pub(crate) current_config: RwLock<Arc<MemberConfig>>,
     pub(crate) view: View,
     pub(crate) hub: Hub,
     pub(crate) long_reads: LongReads,
@@ -126,6 +128,7 @@ impl Shared {
             health,
             fast_paths,
             config: config.clone(),
+            current_config: RwLock::new(Arc::new(config.clone())),
             view: machine.view(),
             hub: machine.hub(),
             permissions: machine.permissions(),

@@ -50,6 +50,7 @@ pub use retain::RetainedHistory;
 pub use revd_btree::{Checkpoint, CheckpointResult};
 pub use tables::FIRST_APPLICATION_TABLE;
 pub(crate) use tables::{IMAGE_ROW, LEASES, META, write_meta_rows};
+pub use txn::take_put_rejection;
 pub use write::prefetch_keys;
 
 use std::borrow::Cow;
@@ -103,6 +104,8 @@ pub struct Store {
     /// The slot that the next publish fills with a pin, for deferred reads.
     next_pin: Option<PinSlot>,
     prefetched: Option<PrefetchResult>,
+    /// See [`take_put_rejection`].
+    put_rejection: Option<crate::Rejected>,
     hub: Hub,
     is_poisoned: bool,
     /// A buffer for encoding heads.

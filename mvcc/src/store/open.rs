@@ -174,6 +174,7 @@ impl Store {
             view,
             next_pin: None,
             prefetched: None,
+            put_rejection: None,
             is_poisoned: false,
             head: Vec::new(),
             next_checkpoint_at: std::time::Duration::ZERO,

@@ -13,6 +13,12 @@ use crate::request::{Op, Txn};
 use crate::response::{OpResponse, RangeResponse, TxnResponse};
 use crate::view::{self, Branch, DeferredReads, Read};
 
+/// Takes the rejection of the first invalid put of the last rejected transaction, even if a range
+/// came before it. Releases up to 0.1.4 returned that one, so a replica's state hash covers it.
+pub fn take_put_rejection(store: &mut Store) -> Option<Rejected> {
+    store.put_rejection.take()
+}
+
 impl Store {
     /// Runs a transaction. It may be read-only, although [`View::txn`](crate::View::txn) can run
     /// those on any thread.
@@ -61,22 +67,23 @@ impl Store {
         })
     }
 
-    /// Checks all puts that would run, then all ranges.
-    fn check_branch(&self, branch: &Branch<'_>) -> Result<(), Rejected> {
-        self.check_puts(branch)?;
-        view::check_ranges(branch, self.revision, self.compaction.floor)
+    /// Returns the rejection of the first operation that cannot run.
+    fn check_branch(&mut self, branch: &Branch<'_>) -> Result<(), Rejected> {
+        let Err(first) = self.check_ops(branch, true) else { return Ok(()) };
+        self.put_rejection = self.check_ops(branch, false).err();
+        Err(first)
     }
 
-    fn check_puts(&self, branch: &Branch<'_>) -> Result<(), Rejected> {
+    fn check_ops(&self, branch: &Branch<'_>, with_ranges: bool) -> Result<(), Rejected> {
         let mut nested = branch.nested.iter();
-        for op in branch.ops {
-            match op {
-                Op::Put(put) => self.check_put(put)?,
-                Op::Txn(_) => self.check_puts(next_branch(&mut nested))?,
-                _ => {}
+        branch.ops.iter().try_for_each(|op| match op {
+            Op::Put(put) => self.check_put(put),
+            Op::Range(range) if with_ranges => {
+                view::check_range(range, self.revision, self.compaction.floor)
             }
-        }
-        Ok(())
+            Op::Txn(_) => self.check_ops(next_branch(&mut nested), with_ranges),
+            _ => Ok(()),
+        })
     }
 
     fn run(

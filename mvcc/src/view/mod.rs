@@ -41,7 +41,7 @@ pub use prefetch::{Prefetch, PrefetchResult};
 use published::Published;
 pub(crate) use published::{SharedKeys, Snapshot};
 pub(crate) use range::ReadContext;
-pub(crate) use txn::{Branch, branch, check_ranges, revision_of};
+pub(crate) use txn::{Branch, branch, check_range, revision_of};
 
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::key_value::{LeaseId, Revision};

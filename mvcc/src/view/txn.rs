@@ -47,6 +47,14 @@ pub(super) fn select<'t>(
     Ok(Branch { succeeded, ops, nested })
 }
 
+pub(crate) fn check_range(range: &Range, revision: i64, compacted: i64) -> Result<(), Rejected> {
+    match range.revision {
+        wanted if wanted > revision => Err(Rejected::FutureRevision),
+        wanted if wanted != 0 && wanted < compacted => Err(Rejected::Compacted),
+        _ => Ok(()),
+    }
+}
+
 /// Checks that no selected range reads a future or compacted revision.
 pub(crate) fn check_ranges(
     branch: &Branch<'_>,
@@ -56,10 +64,7 @@ pub(crate) fn check_ranges(
     let mut nested = branch.nested.iter();
     for op in branch.ops {
         match op {
-            Op::Range(range) if range.revision > revision => return Err(Rejected::FutureRevision),
-            Op::Range(range) if range.revision != 0 && range.revision < compacted => {
-                return Err(Rejected::Compacted);
-            }
+            Op::Range(range) => check_range(range, revision, compacted)?,
             Op::Txn(_) => {
                 let inner = nested.next().expect("every nested txn has a selected branch");
                 check_ranges(inner, revision, compacted)?;

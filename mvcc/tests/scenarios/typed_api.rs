@@ -100,3 +100,21 @@ fn malformed_requests_are_rejected_and_change_nothing() {
     assert_eq!(store.revision(), Revision(3));
     assert_eq!(store.put(&Put::new("fruit", "plum")).unwrap().unwrap().revision, Revision(4));
 }
+
+#[test]
+fn the_first_operation_that_cannot_run_rejects_a_transaction() {
+    use revd_mvcc::internal::take_put_rejection;
+    use revd_mvcc::{Op, Options, Put, Range, Rejected, Store, Txn};
+    let disk = std::sync::Arc::new(revd_disk::Sim::new(1));
+    let (mut store, _) = Store::open(disk, "tree".as_ref(), Options::new([0; 16])).unwrap();
+    let put = Op::Put(Put { lease: 7, ..Put::new("key", "value") });
+    let range = Op::Range(Range { key: "key".into(), revision: 9, ..Range::default() });
+    for (success, rejected) in [
+        (vec![range.clone(), put.clone()], Rejected::FutureRevision),
+        (vec![put, range], Rejected::LeaseNotFound),
+    ] {
+        assert_eq!(store.txn(&Txn { success, ..Txn::default() }).unwrap().err(), Some(rejected));
+        // Members of earlier releases must get the same state hash.
+        assert_eq!(take_put_rejection(&mut store), Some(Rejected::LeaseNotFound));
+    }
+}

@@ -9,9 +9,9 @@ use std::time::Duration;
 use revd_server::{Server, StartError};
 use tokio::runtime::Builder;
 
-use super::signals::{self, ShutdownSignals};
+use super::signals::{self, Reloads, ShutdownSignals};
 use super::{help, memory_lock, process};
-use crate::config::{self, Config, Parsed, Stop};
+use crate::config::{self, Config, Parsed, Reloader, Stop};
 use crate::{log, readiness};
 
 /// The fatal log message of a member that has started, and then failed.
@@ -32,8 +32,9 @@ enum Outcome {
 
 /// Parses the server flags in `arguments`, and runs the server.
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
-    match Config::read(arguments.iter().cloned(), process::environment()) {
-        Ok(parsed) => run(parsed),
+    match Config::read_reloadable(arguments.iter().cloned(), Vec::from_iter(process::environment()))
+    {
+        Ok((parsed, reloader)) => run(parsed, reloader),
         Err(Stop::Refused(config::Error::Positional(word))) => {
             let error: Box<dyn Error> = help::describe_stray_word(&word).into();
             process::reject_config(&*error)
@@ -42,7 +43,7 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
     }
 }
 
-fn run(Parsed { config, notices }: Parsed) -> ExitCode {
+fn run(Parsed { config, notices }: Parsed, reloader: Option<Reloader>) -> ExitCode {
     let log_queue = match log::start_queued(config.log, &config.log_outputs) {
         Ok(queue) => queue,
         Err(error) => return process::reject_config(&error),
@@ -65,7 +66,7 @@ fn run(Parsed { config, notices }: Parsed) -> ExitCode {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    let outcome = runtime.block_on(serve(config.server));
+    let outcome = runtime.block_on(serve(config.server, reloader));
     log_queue.inspect(|queue| queue.flush());
     match outcome {
         Outcome::Signal(number) => signals::reraise(number),
@@ -74,9 +75,10 @@ fn run(Parsed { config, notices }: Parsed) -> ExitCode {
     }
 }
 
-async fn serve(config: revd_server::Config) -> Outcome {
-    let mut signals = match ShutdownSignals::install() {
-        Ok(signals) => signals,
+async fn serve(config: revd_server::Config, reloader: Option<Reloader>) -> Outcome {
+    let handlers = ShutdownSignals::install().and_then(|it| Ok((it, Reloads::install(reloader)?)));
+    let (mut signals, mut reloads) = match handlers {
+        Ok(handlers) => handlers,
         Err(error) => {
             process::fail("cannot install signal handlers", &error);
             return Outcome::Failure;
@@ -84,8 +86,16 @@ async fn serve(config: revd_server::Config) -> Outcome {
     };
     let data_dir = config.data_dir.display().to_string();
     let mut start = Box::pin(Server::start(config));
+    // A member without a quorum may never finish its start.
+    let mut reloaded = None;
+    let early_reloads = async {
+        loop {
+            reloaded = Some(reloads.next().await);
+        }
+    };
     let started = tokio::select! {
         started = &mut start => started,
+        never = early_reloads => never,
         number = signals.recv() => {
             // The server may be serving clients already, and then it must shut down gracefully.
             match tokio::time::timeout(STARTUP_GRACE, &mut start).await {
@@ -98,7 +108,7 @@ async fn serve(config: revd_server::Config) -> Outcome {
             return Outcome::Signal(number);
         }
     };
-    let mut server = match started {
+    let server = match started {
         Ok(server) => server,
         Err(StartError::Removed) => {
             log_removal(&data_dir);
@@ -114,24 +124,33 @@ async fn serve(config: revd_server::Config) -> Outcome {
             return Outcome::Failure;
         }
     };
+    reloaded.into_iter().for_each(|config| server.reconfigure(config));
     readiness::notify();
-    tokio::select! {
-        number = signals.recv() => {
-            server.stop().await;
-            Outcome::Signal(number)
-        }
-        ended = server.ended() => match ended {
-            Ok(_) => {
-                log_removal(&data_dir);
-                server.stop().await;
-                Outcome::Removed
+    run_until_stopped(server, signals, reloads, &data_dir).await
+}
+
+async fn run_until_stopped(
+    mut server: Server,
+    mut signals: ShutdownSignals,
+    mut reloads: Reloads,
+    data_dir: &str,
+) -> Outcome {
+    let outcome = loop {
+        tokio::select! {
+            config = reloads.next() => server.reconfigure(config),
+            number = signals.recv() => break Outcome::Signal(number),
+            ended = server.ended() => {
+                if let Err(reason) = ended {
+                    process::fail_with_text(MEMBER_FAILED, &reason);
+                    return Outcome::Failure;
+                }
+                log_removal(data_dir);
+                break Outcome::Removed;
             }
-            Err(reason) => {
-                process::fail_with_text(MEMBER_FAILED, &reason);
-                Outcome::Failure
-            }
         }
-    }
+    };
+    server.stop().await;
+    outcome
 }
 
 /// Logs etcd's messages for a member that was removed from the cluster.

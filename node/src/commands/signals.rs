@@ -1,4 +1,4 @@
-//! SIGTERM and SIGINT, which stop the server, the proxies and a restore; and SIGXFSZ.
+//! SIGTERM and SIGINT, which stop the server, the proxies and a restore; SIGHUP; SIGXFSZ.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use revd_files::PartialFile;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::config::Reloader;
 
 /// Receives the signals that request a shutdown.
 pub(super) struct ShutdownSignals {
@@ -28,6 +30,29 @@ impl ShutdownSignals {
         };
         tracing::info!(signal = name, "received signal; shutting down");
         number
+    }
+}
+
+/// Reloads the configuration file at each SIGHUP. Without one, the signal keeps its default effect.
+pub(super) struct Reloads(Option<(Signal, Reloader)>);
+
+impl Reloads {
+    /// Must be called within a Tokio runtime.
+    pub(super) fn install(reloader: Option<Reloader>) -> std::io::Result<Self> {
+        let hangup = reloader.as_ref().map(|_| signal(SignalKind::hangup())).transpose()?;
+        Ok(Self(hangup.zip(reloader)))
+    }
+
+    /// Waits for a valid configuration. Cancel safe.
+    pub(super) async fn next(&mut self) -> revd_server::Config {
+        while let Some((hangup, reloader)) = &mut self.0
+            && hangup.recv().await.is_some()
+        {
+            if let Some(config) = reloader.reload() {
+                return config;
+            }
+        }
+        std::future::pending().await
     }
 }
 

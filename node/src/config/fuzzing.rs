@@ -33,5 +33,5 @@ pub fn read(
         validate::complete(&mut config.server, &values, &mut notices);
     }
     validate::check(&config.server)?;
-    Ok(report::table(&config.server, &values))
+    Ok(report::table(report::rows(&config.server, &values)))
 }

@@ -32,6 +32,7 @@ mod migration;
 pub(crate) mod no_effect;
 mod option_values;
 pub(crate) mod options;
+mod reload;
 mod report;
 mod self_managed;
 pub(crate) mod table;
@@ -46,6 +47,7 @@ pub(crate) use archive::is_archive_url;
 pub use error::{Error, Notice, Stop};
 pub(crate) use flags::{argument, command};
 pub use flags::{usage, version, visible};
+pub(crate) use reload::Reloader;
 pub use revd_server::config::{
     AutoCompaction, ClusterError, ClusterState, CompactionMode, DEFAULT_QUOTA, Discovery,
     InitialCluster, Invalid, Registry, RegistryUser, Scheme, Srv, Url, UrlError, Urls,
@@ -99,15 +101,23 @@ impl Config {
         arguments: impl IntoIterator<Item = OsString>,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Parsed, Stop> {
+        Self::read_reloadable(arguments, environment.into_iter().collect()).map(|it| it.0)
+    }
+
+    /// As [`Config::read`]. With a configuration file, also returns what reads that again.
+    pub(crate) fn read_reloadable(
+        arguments: impl IntoIterator<Item = OsString>,
+        environment: Vec<(String, String)>,
+    ) -> Result<(Parsed, Option<Reloader>), Stop> {
         let mut values = flags::parse(arguments)?;
         let is_check_only = values.take_bool("check-config");
-        let environment: Vec<(String, String)> = environment.into_iter().collect();
         let name_server = name_server(&environment).map_err(Stop::Refused)?;
         let mut notices = Vec::new();
         let variables = environment::variables(environment.clone(), &mut notices);
-        if let Some(path) = config_file(&values, &variables) {
+        let path = config_file(&values, &variables);
+        if let Some(path) = &path {
             let ignored = ignored(&values, &variables);
-            values = file::read(&path)?;
+            values = file::read(path)?;
             notices.clear();
             if !ignored.is_empty() {
                 notices.push(Notice::NotCounted(ignored));
@@ -129,10 +139,18 @@ impl Config {
                 validate::source_address(&config.server.initial_advertise_peer_urls);
         }
         validate::check(&config.server)?;
+        let rows = || report::rows(&config.server, &values);
         if is_check_only {
-            return Err(Stop::Checked { report: report::table(&config.server, &values), notices });
+            return Err(Stop::Checked { report: report::table(rows()), notices });
         }
-        Ok(Parsed { config, notices })
+        // A pipe would be empty the next time, and so would reset every setting.
+        let reloader = path.filter(|path| path.is_file()).map(|path| Reloader {
+            is_empty: values.iter().next().is_none(),
+            running: rows(),
+            path,
+            environment,
+        });
+        Ok((Parsed { config, notices }, reloader))
     }
 }
 

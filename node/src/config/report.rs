@@ -6,11 +6,13 @@ use revd_server::fields::redact;
 use super::option_values::OptionValues;
 use super::table;
 
-/// Formats one line for each option: its name, value and origin.
-pub(crate) fn table(config: &Config, values: &OptionValues) -> String {
+/// The name of an option, its effective value, which may have a secret, and its origin.
+pub(super) type Row = (&'static str, String, String);
+
+pub(super) fn rows(config: &Config, values: &OptionValues) -> Vec<Row> {
     let mut config = config.clone();
     let default = &mut Config::default();
-    let rows: Vec<(&str, String, String)> = table::options()
+    table::options()
         .filter(|option| !matches!(option.name, "check-config" | "version" | "config-file"))
         .map(|option| {
             let shown = option.field.show(&mut config);
@@ -29,11 +31,15 @@ pub(crate) fn table(config: &Config, values: &OptionValues) -> String {
                 None if is_default => "default".to_owned(),
                 None => "derived from other options".to_owned(),
             };
-            let shown = shown.unwrap_or_else(custom);
-            (option.name, redact::value(option.name, &shown).into_owned(), origin)
+            (option.name, shown.unwrap_or_else(custom), origin)
         })
-        .collect();
-    let width = |of: fn(&(&str, String, String)) -> usize| rows.iter().map(of).max().unwrap_or(0);
+        .collect()
+}
+
+/// Formats one line for each option.
+pub(super) fn table(mut rows: Vec<Row>) -> String {
+    rows.iter_mut().for_each(|(name, value, _)| *value = redact::value(name, value).into_owned());
+    let width = |of: fn(&Row) -> usize| rows.iter().map(of).max().unwrap_or(0);
     let (names, values) = (width(|row| row.0.len()), width(|row| row.1.len()).min(50));
     rows.iter()
         .map(|(name, value, origin)| format!("{name:<names$}  {value:<values$}  {origin}\n"))

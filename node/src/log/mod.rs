@@ -42,7 +42,7 @@ mod subscriber;
 
 use std::io::Write;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use outputs::Sinks;
 use queue::Queue;
@@ -159,7 +159,16 @@ pub(crate) fn start_queued(
     Ok(queue)
 }
 
+/// The level of the installed subscriber.
+static LEVEL: OnceLock<Arc<Mutex<Level>>> = OnceLock::new();
+
+pub(crate) fn set_level(level: Level) {
+    LEVEL.get().inspect(|current| *subscriber::lock(current) = level);
+    tracing::callsite::rebuild_interest_cache();
+}
+
 fn install<W: Write + Send + 'static>(log: Log<W>) {
+    LEVEL.get_or_init(|| Arc::clone(&log.level));
     // An error means that a subscriber is already installed, and remains in use.
     drop(tracing::subscriber::set_global_default(tracing_subscriber::registry().with(log)));
 }

@@ -15,7 +15,7 @@ use super::encode::{self, Fields};
 use super::journal::Journal;
 use super::queue::{Line, Queue};
 use super::sampling::Sampler;
-use super::{FATAL, Level, Settings};
+use super::{FATAL, Format, Level, Settings};
 
 /// A `tracing-subscriber` layer that writes each event to a sink as one line.
 ///
@@ -23,7 +23,8 @@ use super::{FATAL, Level, Settings};
 /// as in etcd. If a write fails, only that line is lost.
 #[derive(Debug)]
 pub struct Log<W> {
-    settings: Settings,
+    format: Format,
+    pub(super) level: Arc<Mutex<Level>>,
     sampler: Mutex<Sampler<Identifier>>,
     destination: Arc<Mutex<Destination<W>>>,
     queue: Option<Arc<Queue>>,
@@ -48,7 +49,7 @@ impl<W: Write> Destination<W> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -56,7 +57,8 @@ impl<W: Write + Send + 'static> Log<W> {
     /// Creates a layer that writes to `sink`.
     pub fn new(settings: Settings, sink: W) -> Log<W> {
         let destination = Arc::new(Mutex::new(Destination { sink, journal: None }));
-        Log { settings, sampler: Mutex::new(Sampler::new()), destination, queue: None }
+        let (format, level) = (settings.format, Arc::new(Mutex::new(settings.level)));
+        Log { format, level, sampler: Mutex::new(Sampler::new()), destination, queue: None }
     }
 
     /// Also sends the lines to the systemd journal.
@@ -74,8 +76,7 @@ impl<W: Write + Send + 'static> Log<W> {
 
     fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
         let is_own = metadata.target() == FATAL || is_revd(metadata.target());
-        let threshold =
-            if is_own { self.settings.level } else { self.settings.level.max(Level::Warn) };
+        let threshold = (*lock(&self.level)).max(if is_own { Level::Debug } else { Level::Warn });
         metadata.is_event()
             && *metadata.level() <= tracing::Level::DEBUG
             && (level(metadata) >= threshold || is_audit(metadata))
@@ -131,7 +132,7 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(match self.settings.level {
+        Some(match *lock(&self.level) {
             Level::Debug => LevelFilter::DEBUG,
             // Audit lines are written at every level.
             _ => LevelFilter::INFO,
@@ -141,7 +142,7 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let fields = Fields::of(event);
-        let (format, level, caller) = (self.settings.format, level(metadata), caller(metadata));
+        let (format, level, caller) = (self.format, level(metadata), caller(metadata));
         if is_sampled(metadata, &fields)
             && !lock(&self.sampler).admits(metadata.callsite(), Instant::now())
         {
@@ -158,7 +159,7 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Format, list, took};
+    use super::super::{list, took};
     use super::*;
     use std::time::Duration;
     use tracing_subscriber::layer::SubscriberExt;

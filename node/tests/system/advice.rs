@@ -1,5 +1,7 @@
 //! Provokes a refusal to start or to join, does what its message says, and expects all data.
 
+use revd_api::etcdserverpb::PutRequest;
+use revd_api::etcdserverpb::kv_client::KvClient;
 use std::path::Path;
 
 use crate::support::cluster::{Cluster, eventually, get, put_with_retry};
@@ -510,4 +512,28 @@ async fn a_member_finds_what_was_restored_without_a_data_directory() {
     command.current_dir(&member.dir);
     member.start(command, &["--data-dir="]).unwrap();
     assert_eq!(get(&mut cluster.kv(0).await, "key", false).await.as_deref(), Some("saved"));
+}
+
+#[tokio::test]
+async fn a_restore_takes_effect_and_its_bump_covers_the_term() {
+    let dir = scratch();
+    let mut server = Server::start(dir.path());
+    put_with_retry(&mut KvClient::new(server.connect().await), "key", "value").await;
+    let restore = "revctl snapshot restore backup.db --bump-revision 1000000000 --mark-compacted";
+    let mut last_term = 0;
+    for name in ["first", "second"] {
+        let (url, data_dir) = (&server.client_url, dir.path().join(name));
+        let script = format!(
+            "revctl --endpoints {url} snapshot save backup.db; mkdir -p default.revd
+            {restore} 2>&1 || {restore} --data-dir {name}"
+        );
+        assert!(shell(dir.path(), &script).contains("default.revd exists"));
+        server.terminate();
+        let flag = format!("--data-dir={}", data_dir.display());
+        server = Server::start_with(revd(), dir.path(), &[&flag]);
+        let put = PutRequest { key: "key".into(), ..PutRequest::default() };
+        let response = KvClient::new(server.connect().await).put(put).await.unwrap();
+        let term = response.into_inner().header.unwrap().raft_term;
+        assert!(term > std::mem::replace(&mut last_term, term) + 900_000_000, "{term}");
+    }
 }

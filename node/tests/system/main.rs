@@ -39,6 +39,7 @@ mod membership;
 mod migration;
 mod monitoring;
 mod operations;
+mod reload;
 mod robustness;
 mod self_managed;
 mod small_quota;

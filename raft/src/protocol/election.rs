@@ -63,6 +63,13 @@ impl Raft {
     /// a leader for an election timeout, or when an election has been undecided for that long.
     pub(crate) fn tick_election(&mut self) -> Result<(), RaftError> {
         self.election_elapsed = self.election_elapsed.saturating_add(1);
+        // A voter forgets a silent leader when it campaigns. Clients need that of a learner too.
+        if self.leader.is_some()
+            && self.election_elapsed >= self.election_timeout
+            && self.configuration.is_learner(self.config.id)
+        {
+            self.become_follower(self.hard_state.term, None);
+        }
         if self.election_elapsed < self.campaign_timeout() || !self.can_campaign() {
             return Ok(());
         }

@@ -5,7 +5,7 @@
 //! agrees, the correct state is unknown. The leader then raises the CORRUPT alarm, which rejects
 //! all writes until an operator intervenes.
 
-use revd_raft::RaftInput;
+use revd_raft::{NodeId, RaftInput};
 
 use super::transfers::best_voter;
 use super::{Context, Event, Host};
@@ -23,12 +23,17 @@ impl Consistency {
     /// Returns whether enough members have a hash for the same entry.
     pub(super) fn compare(
         &mut self,
-        others: &[(u64, Vec<HashAt>)],
+        mut others: Vec<(u64, Vec<HashAt>)>,
         cx: &mut Context<impl Host>,
     ) -> bool {
         let own = cx.machine.hash_history().hashes();
-        let members = cx.machine.members().iter().len();
-        match judge((cx.id.0, &own), others, members) {
+        // Three voters have a majority of their own. Learners would outvote them, or by their
+        // absence keep them from deciding.
+        let voters = cx.machine.configuration().voters();
+        let counts = |id| voters.len() < 3 || id == cx.id.0 || voters.contains(&NodeId(id));
+        let members = cx.machine.members().iter().filter(|it| counts(it.id)).count();
+        others.retain(|(id, _)| counts(*id));
+        match judge((cx.id.0, &own), &others, members) {
             Judgement::Unknown => return false,
             Judgement::Differs(difference) if self.0.is_none() => {
                 cx.emit(Event::Diverged(&difference));

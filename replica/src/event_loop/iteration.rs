@@ -10,6 +10,7 @@ use std::time::Duration;
 use revd_mvcc::ReadError;
 use revd_raft::{Position, RaftError, RaftInput, RaftMessage, RoleChange};
 
+use super::auto_compactor::AutoCompactor;
 use super::batching::Replication;
 use super::{
     CallError, Calls, Effect, Ended, Event, EventLoop, Host, PeerEvent, Request, monitoring,
@@ -142,7 +143,7 @@ impl<H: Host> EventLoop<H> {
             // 4. Raft commits the entry once the WALs of a quorum have it.
             Request::Persisted(written) => self.wal_writes.written(written, cx)?,
             Request::Peer(event) => self.on_peer_event(event)?,
-            Request::Barrier(responder) => self.reads.push(responder),
+            Request::Barrier(responder) => self.reads.barrier(responder, cx),
             Request::KeepAlive { id, arrival, responder } => {
                 let waited = arrival..cx.now;
                 cx.shared.leases.lock().renew_since(&mut cx.consensus, id, responder, waited);
@@ -170,7 +171,7 @@ impl<H: Host> EventLoop<H> {
             }
             Request::Hashes(to) => H::Calls::send(to, Ok(cx.machine.hash_history().hashes())),
             Request::Compare { others, responder } => {
-                H::Calls::send(responder, Ok(self.consistency.compare(&others, cx)));
+                H::Calls::send(responder, Ok(self.consistency.compare(others, cx)));
             }
             Request::PhysicallyCompacted(to) => self.tree_jobs.sweeps.wait(to, false, cx),
             Request::Defragment(to) => self.tree_jobs.sweeps.wait(to, true, cx),
@@ -191,7 +192,14 @@ impl<H: Host> EventLoop<H> {
             Request::Corrupted(error) => self.tree_jobs.damage.found(error.into(), cx)?,
             Request::Failed(fatal) => return Err(fatal),
             Request::Stop => self.shutdown.is_requested = true,
-            Request::Configure(change) => change(&mut cx.config),
+            Request::Configure(change) => {
+                let before = cx.config.auto_compaction;
+                change(&mut cx.config);
+                shortage::update_quota(cx);
+                if cx.config.auto_compaction != before {
+                    self.auto_compaction = AutoCompactor::new(&cx.config, cx.now);
+                }
+            }
             Request::Other(request) => cx.host.handle(request),
             Request::Timer | Request::OutOfSpace { .. } => {}
         }

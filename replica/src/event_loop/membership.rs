@@ -163,7 +163,10 @@ impl<C: Calls> MembershipChanges<C> {
         }
         self.promote_at = cx.now + AUTO_PROMOTE_INTERVAL;
         let mut learners = cx.consensus.configuration().learners().iter().copied();
-        if let Some(id) = learners.find(|id| cx.consensus.check_promotion(*id).is_ok()) {
+        let is_due = |id: &NodeId| {
+            cx.consensus.check_promotion(*id).is_ok() && cx.monitor(|it, _| it.may_promote(*id))
+        };
+        if let Some(id) = learners.find(is_due) {
             cx.emit(Event::Promoting(id));
             cx.propose_internal(RaftCommand::Membership(Membership::Promote(id.0)));
         }

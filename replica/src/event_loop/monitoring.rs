@@ -23,6 +23,7 @@ impl Health {
             priority: config.leader_priority,
             resigns: config.transfer_leadership_if_slow,
             quota: config.quota,
+            is_read_replica: config.read_replica,
         };
         let monitor = Monitor::new(options, consensus, now);
         Self { monitor, request_timeout: config.request_timeout, full_since: None }

@@ -35,7 +35,10 @@ impl<C: Calls> Default for LinearizableReads<C> {
 }
 
 impl<C: Calls> LinearizableReads<C> {
-    pub(super) fn push(&mut self, responder: Responder<C, ()>) {
+    pub(super) fn barrier(&mut self, responder: Responder<C, ()>, cx: &Context<impl Host>) {
+        if planted(Bug::ReadLocallyAtLearner) && cx.consensus.configuration().is_learner(cx.id) {
+            return C::send(responder, Ok(()));
+        }
         self.reads.push(responder);
     }
 
@@ -82,7 +85,7 @@ impl<C: Calls> LinearizableReads<C> {
         for responder in responders {
             match planted(Bug::ServeFailedReads) {
                 true => C::send(responder, Ok(())),
-                false => self.push(responder),
+                false => self.reads.push(responder),
             }
         }
     }

@@ -72,7 +72,7 @@ pub enum Request<C: Calls> {
     /// The pages that the next committed entry reads are loaded.
     Prefetched(Result<revd_mvcc::PrefetchResult, revd_mvcc::ReadError>),
     /// Change the event loop's configuration.
-    Configure(fn(&mut Config)),
+    Configure(Box<dyn FnOnce(&mut Config) + Send>),
     /// Write a final checkpoint and stop.
     Stop,
     /// The timer has fired.

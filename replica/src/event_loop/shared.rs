@@ -19,7 +19,7 @@ const LOOKUP_LEASES_MAX: usize = 1024;
 pub struct Shared<C: Calls> {
     /// The event loop expires leases, but any thread may renew them.
     pub leases: Mutex<Leases<Responder<C, Option<i64>>>>,
-    pub(super) quota: Quota,
+    pub(super) quota: AtomicU64,
     pub(super) quota_bytes: AtomicU64,
     pub(super) is_compacting: AtomicBool,
     /// Whether the policy for space rejects all writes that need any.
@@ -35,7 +35,7 @@ impl<C: Calls> Shared<C> {
     pub fn new(config: &Config, leases: Vec<(i64, Lease)>, random: u64) -> Self {
         Self {
             leases: Mutex::new(Leases::new(config.lessor, leases)),
-            quota: config.quota.map_or(Quota::UNLIMITED, Quota::new),
+            quota: AtomicU64::new(config.quota.unwrap_or(Quota::UNLIMITED.bytes())),
             quota_bytes: AtomicU64::new(0),
             is_compacting: AtomicBool::new(false),
             rejects_writes: AtomicBool::new(false),
@@ -101,11 +101,15 @@ impl<C: Calls> Shared<C> {
         Now(self.revocations_from.load(Relaxed))
     }
 
+    pub(super) fn quota(&self) -> Quota {
+        Quota::new(self.quota.load(Relaxed))
+    }
+
     /// If a write of this cost is to be rejected at once for lack of space, returns the request
     /// that reports that. The event loop checks the other writes again.
     pub fn shortage(&self, cost: u64) -> Option<Request<C>> {
         // The write waits for a compaction that is running.
-        let is_over_quota = !self.quota.admits(self.quota_bytes.load(Relaxed), cost)
+        let is_over_quota = !self.quota().admits(self.quota_bytes.load(Relaxed), cost)
             && !self.is_compacting.load(Relaxed);
         let is_rejected = cost > 0 && (is_over_quota || self.rejects_writes.load(Relaxed));
         is_rejected.then_some(Request::OutOfSpace { is_over_quota })

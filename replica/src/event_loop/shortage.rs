@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use revd_mvcc::SpaceEstimate;
+use revd_mvcc::{Quota, SpaceEstimate};
 use revd_raft::NodeId;
 
 use super::reclaim::reclaim;
@@ -34,7 +34,7 @@ pub(super) fn admit(
     let cost = if planted(Bug::AdmitBeyondQuota) { demand.cost } else { sum.cost };
     // Each peer may have admitted as much as this member.
     let peers = cx.machine.members().iter().count().saturating_sub(1) as u64;
-    let shortage = if !cx.shared.quota.admits(cx.quota_bytes(), cost) {
+    let shortage = if !cx.shared.quota().admits(cx.quota_bytes(), cost) {
         of_quota(cx)
     } else if !cx.consensus.has_space(sum.cost) {
         Shortage::WalDisk
@@ -60,7 +60,7 @@ pub(super) fn applied(put_bytes: u64, cx: &mut Context<impl Host>) -> Result<(),
     if !has_margin(0, cx)? {
         report(Input::Overrun(of_tree(cx)), cx);
     }
-    if cx.shared.quota.admits(before, put_bytes) {
+    if cx.shared.quota().admits(before, put_bytes) {
         return Ok(());
     }
     // A running compaction, or later entries of a replay, may free the space again.
@@ -77,6 +77,16 @@ pub(super) fn applied(put_bytes: u64, cx: &mut Context<impl Host>) -> Result<(),
 pub(super) fn on_over_quota(cx: &mut Context<impl Host>) {
     report(Input::Lacks(of_quota(cx)), cx);
     propose_own_alarm(cx);
+}
+
+/// Adopts the configured quota. An operator who raises it means to end the alarm.
+pub(super) fn update_quota(cx: &mut Context<impl Host>) {
+    let quota = cx.config.quota.map_or(Quota::UNLIMITED, Quota::new);
+    cx.monitor(|monitor, _| monitor.options.quota = cx.config.quota);
+    let is_raised = quota.bytes() > cx.shared.quota.swap(quota.bytes(), Relaxed);
+    if is_raised && cx.quota_bytes() < quota.bytes() {
+        report(Input::QuotaRaised, cx);
+    }
 }
 
 /// Work that can no longer be rejected has found the disk full. [`review`] has it retried.
@@ -104,7 +114,7 @@ pub(super) fn check_own_disk(cx: &mut Context<impl Host>) -> Result<(), Fatal> {
 pub(super) fn review(cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
     let is_due = cx.space.is_due(cx.now);
     if is_due {
-        let has_ample_quota = cx.shared.quota.is_ample(cx.quota_bytes());
+        let has_ample_quota = cx.shared.quota().is_ample(cx.quota_bytes());
         let is_busy = cx.machine.is_compacting() || cx.machine.is_checkpointing();
         report(Input::Measured { lacks: measure(cx)?, has_ample_quota, is_busy }, cx);
         reclaim(cx)?;
@@ -144,8 +154,9 @@ pub(super) fn deadline(cx: &Context<impl Host>) -> Option<Now> {
 /// Steps the policy, and passes its state on to the threads that cannot wait for the event loop.
 fn report(input: Input, cx: &mut Context<impl Host>) {
     let (has_alarm, was_stalled) = (has_alarm(cx), cx.space.is_stalled());
+    let is_learner = cx.consensus.configuration().is_learner(cx.id);
     cx.host.health(|health, now| {
-        let is_needed = health.monitor.scope(now) == Scope::Cluster;
+        let is_needed = !is_learner && health.monitor.scope(now) == Scope::Cluster;
         cx.space.step(input, Cluster { has_alarm, is_needed }, cx.now);
         health.monitor.set_shortage(cx.space.shortage().and_then(cause), now);
     });
@@ -170,7 +181,7 @@ fn measure(cx: &mut Context<impl Host>) -> Result<Option<Shortage>, Fatal> {
     let is_ongoing = |shortage: &Shortage| match *shortage {
         Shortage::Snapshot { applied } => cx.machine.applied().index <= applied,
         Shortage::Compaction => {
-            cx.machine.is_compacting() && !cx.shared.quota.is_ample(cx.quota_bytes())
+            cx.machine.is_compacting() && !cx.shared.quota().is_ample(cx.quota_bytes())
         }
         // The stalled work needs all the space that there is.
         _ => cx.space.is_stalled(),

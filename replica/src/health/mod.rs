@@ -57,13 +57,15 @@ pub struct Options {
     pub resigns: bool,
     /// The storage quota in bytes.
     pub quota: Option<u64>,
+    /// See [`Report::is_read_replica`].
+    pub is_read_replica: bool,
 }
 
 impl Options {
     /// The default settings for this election timeout.
     #[must_use]
     pub fn new(election_timeout: u64) -> Self {
-        Self { election_timeout, priority: 0, resigns: true, quota: None }
+        Self { election_timeout, priority: 0, resigns: true, quota: None, is_read_replica: false }
     }
 }
 
@@ -333,6 +335,7 @@ impl Monitor {
             is_backing_off: self.leadership.is_backing_off(now),
             is_settled: self.leadership.is_settled(now) && self.check.passed().is_some(),
             suspends_priorities: self.leadership.suspends_priorities(now),
+            is_read_replica: self.options.is_read_replica,
             reached: self.peers.voters(now).count() as u32,
             stranded: self.peers.voters(now).filter(counts).count() as u32,
         }
@@ -342,6 +345,11 @@ impl Monitor {
     #[must_use]
     pub fn is_degraded(&self, peer: NodeId) -> bool {
         self.peers.last(peer).is_some_and(|report| report.is_degraded)
+    }
+
+    /// Whether a learner has reported, and is no read replica.
+    pub(crate) fn may_promote(&self, learner: NodeId) -> bool {
+        self.peers.last(learner).is_some_and(|report| !report.is_read_replica)
     }
 
     /// The member's own work that has stalled, whether or not the others share the problem.

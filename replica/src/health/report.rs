@@ -97,6 +97,8 @@ pub struct Report {
     pub is_settled: bool,
     /// It has recently transferred leadership on request, so no priority counts.
     pub suspends_priorities: bool,
+    /// It is meant to stay a learner.
+    pub is_read_replica: bool,
     /// The number of other voters whose reports it receives.
     pub reached: u32,
     /// How many of those are cut off, although their own work is on time. Those with bad links

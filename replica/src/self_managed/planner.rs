@@ -56,8 +56,8 @@ impl Planner {
         Self { silence, heard_at: BTreeMap::new(), leader, successor: None, replaced_at: None }
     }
 
-    /// The leader as of [`Planner::observe`], or 0 if that is silent. A learner never campaigns,
-    /// and so never gives up a leader by itself.
+    /// The leader as of [`Planner::observe`], or 0 if that is silent. A member that is
+    /// recovering never campaigns, and so never gives up a leader by itself.
     #[must_use]
     pub const fn live_leader(&self, now: Now) -> u64 {
         if now.0 < self.leader.1.0 + self.silence { self.leader.0 } else { 0 }

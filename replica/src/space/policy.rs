@@ -98,6 +98,8 @@ pub(crate) enum Input {
     Overrun(Shortage),
     /// A write of accepted entries has failed.
     Failed(Shortage),
+    /// The quota has been raised above the bytes in use.
+    QuotaRaised,
     /// The measurement that was [due](Policy::is_due).
     Measured {
         /// What has less than *ample* space: enough for the largest write, beyond all reserves.
@@ -184,6 +186,7 @@ impl Policy {
                 }
             }
             (Full(Quota) | Normal, Measured { .. }) => self.state,
+            (Full(Quota) | Alarmed { shortage: Quota, .. }, QuotaRaised) => Recovered,
             (_, Measured { lacks: None, .. }) => Recovered,
             (Reclaiming { shortage, rounds, until }, Measured { is_busy, .. }) => {
                 let rounds = rounds + u32::from(!is_busy);

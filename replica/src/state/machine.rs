@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use revd_btree::Key;
-use revd_mvcc::internal::{PREFETCH_KEYS, prefetch_keys};
+use revd_mvcc::internal::{PREFETCH_KEYS, prefetch_keys, take_put_rejection};
 use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
@@ -329,7 +329,8 @@ impl Machine {
         }
         result.commands[decoded.command.kind() as usize][usize::from(done.is_ok())] += 1;
         let changes_only_keys = apply::changes_only_keys(&decoded.command);
-        let rejected = done.as_ref().map(drop).map_err(|rejected| *rejected);
+        let hashed = take_put_rejection(&mut self.store).map(Rejected::KeySpace);
+        let rejected = done.as_ref().map(drop).map_err(|rejected| hashed.unwrap_or(*rejected));
         let v2 = matches!(done, Ok(CommandResponse::V2(_))).then(|| self.v2.effect());
         let drops_response = done.is_err() && planted(Bug::ForgetRejected);
         if decoded.request != RequestId(0) && !drops_response {

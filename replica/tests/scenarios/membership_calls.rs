@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use revd_disk::Sim;
+use revd_mvcc::Put;
 use revd_raft::NodeId;
-use revd_replica::internal::{CallError, Config, Ended, PeerEvent};
+use revd_replica::internal::{CallError, Config, Ended, PeerEvent, Volumes};
 use revd_replica::{Alarm, AlarmAction, AlarmType, Caller, Fatal, Member, Membership, RaftCommand};
 
 use crate::support::{Process, Response, config, settings};
@@ -27,13 +28,32 @@ fn pass_together(leader: &mut Process, other: &mut Process, seconds: u32) {
 }
 
 #[test]
-fn a_learner_is_promoted_automatically_only_if_that_is_enabled() {
-    for promote_learners in [false, true] {
+fn a_learner_is_promoted_automatically_only_if_that_is_enabled_and_it_is_no_read_replica() {
+    for (promote_learners, read_replica) in [(false, false), (true, false), (true, true)] {
         let mut leader = start(1, 1, Config { promote_learners, ..config() });
+        let mut learner = start(2, 0, Config { read_replica, ..config() });
         add_learner(&mut leader);
-        pass_together(&mut leader, &mut start(2, 0, config()), 3);
-        assert_eq!(leader.machine.configuration().is_voter(NodeId(2)), promote_learners);
+        pass_together(&mut leader, &mut learner, 3);
+        let is_voter = |it: &Process| it.machine.configuration().is_voter(NodeId(2));
+        assert!(!is_voter(&leader), "it has not reported yet");
+        let report = learner.host.monitor(|it, now| it.report(now));
+        leader.host.monitor(|it, now| it.record(NodeId(2), Some(report), now));
+        pass_together(&mut leader, &mut learner, 3);
+        assert_eq!(is_voter(&leader), promote_learners && !read_replica);
     }
+}
+
+#[test]
+fn a_learner_forgets_a_silent_leader_and_raises_no_alarm_for_its_disk() {
+    let (mut leader, mut learner) = (start(1, 1, config()), start(2, 0, config()));
+    add_learner(&mut leader);
+    pass_together(&mut leader, &mut learner, 1);
+    learner.host.volumes = Volumes { tree_free: 0, uses_reserve: true, ..Volumes::UNKNOWN };
+    learner.submit(&Caller::Anonymous, RaftCommand::Put(Put::new("key", "value")));
+    pass_together(&mut leader, &mut learner, 5);
+    assert_eq!((learner.role.leader, leader.machine.alarms().count()), (Some(NodeId(1)), 0));
+    learner.pass(Duration::from_secs(3));
+    assert_eq!(learner.role.leader, None);
 }
 
 #[test]

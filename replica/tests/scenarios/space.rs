@@ -10,7 +10,7 @@ use revd_replica::internal::{CallError, Config, PeerEvent, Volumes};
 use revd_replica::raft_log::store::wal_options;
 use revd_replica::{Alarm, AlarmType, Bug, Caller, RaftCommand, Rejected, Settings, with_bug};
 
-use crate::support::{Process, Response, config, settings};
+use crate::support::{Process, Request, Response, config, settings};
 
 fn put(len: usize) -> RaftCommand {
     RaftCommand::Put(Put::new("key", vec![7; len]))
@@ -155,6 +155,18 @@ fn assert_alarm_stays(member: &mut Process) {
 fn the_alarm_stays_while_the_quota_is_used_up() {
     let config = Config { quota: Some(1 << 20), ..config() };
     assert_alarm_stays(&mut Process::start(&Sim::new(1), settings(1, 1), config));
+}
+
+#[test]
+fn a_quota_that_is_raised_above_the_data_ends_the_alarm() {
+    let config = Config { quota: Some(1 << 20), ..config() };
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
+    assert_alarm_stays(&mut member);
+    for (quota, is_accepted) in [(100, false), (200, false), (2 << 20, true)] {
+        member.inbox.push(Request::Configure(Box::new(move |it| it.quota = Some(quota))));
+        member.settle().unwrap();
+        assert_eq!(member.execute(&Caller::Anonymous, put(1)).is_ok(), is_accepted, "{quota}");
+    }
 }
 
 #[test]

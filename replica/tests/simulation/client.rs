@@ -670,6 +670,8 @@ impl World {
         if linearizable {
             self.totals.reads += 1;
             self.totals.reads_by_followers += u64::from(!self.members[idx].leads());
+            let configuration = self.members[idx].process().machine.configuration();
+            self.totals.reads_by_learners += u64::from(configuration.is_learner(member::id(idx)));
         } else {
             self.totals.serializable += 1;
         }

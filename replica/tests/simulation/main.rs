@@ -103,6 +103,7 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.writes, 300_000, "writes"),
         (totals.reads, 130_000, "linearizable reads"),
         (totals.reads_by_followers, 90_000, "linearizable reads by followers"),
+        (totals.reads_by_learners, 1_000, "linearizable reads by learners"),
         (totals.suspicions, 3_800, "suspicions"),
         (totals.prefetches, 1_000, "prefetches"),
         (totals.deferrals, 500_000, "deferrals"),

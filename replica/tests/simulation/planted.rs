@@ -38,7 +38,7 @@ impl Bug {
 
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
-const PLANTED: [(Bug, u64, &str); 53] = [
+const PLANTED: [(Bug, u64, &str); 54] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 100, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
@@ -90,6 +90,7 @@ const PLANTED: [(Bug, u64, &str); 53] = [
     (KeySpace(ForgetToWake), 5, "a watch that sleeps although there are events"),
     (KeySpace(ReadBelowFloor), 20, "a read of a compacted revision"),
     (Consensus(ReadWithoutRound), 60, "a stale read at a leader that was paused or disconnected"),
+    (Replica(ReadLocallyAtLearner), 60, "a stale read at a learner"),
     (Replica(ReadBeforeApplied), 10, "a read older than a write before it"),
     (Replica(ReadByOwnCommit), 10, "a read older than a write before it"),
 ];

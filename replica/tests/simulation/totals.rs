@@ -9,6 +9,7 @@ revd_sim::totals! {
     rejected: "writes rejected",
     reads: "linearizable reads",
     reads_by_followers: "linearizable reads by followers",
+    reads_by_learners: "linearizable reads by learners",
     suspicions: "times that a leader was suspected",
     prefetches: "entries that waited for evicted pages",
     deferrals: "iterations that left work deferred",

@@ -65,7 +65,9 @@ impl ArchiveTask {
         let (flush, requests) = sync_channel(1);
         let ((jobs, queued), (finished, results)) = (sync_channel::<Job>(1), sync_channel(1));
         spawn("revd-archive-bg", status, move |_| {
-            revd_net::system::lower_thread_priority(NICE_INCREMENT);
+            if revd_disk::internal::can_change_scheduling() {
+                revd_net::system::lower_thread_priority(NICE_INCREMENT);
+            }
             let log = |bytes: u64| tracing::info!(bytes, "still writing a base to the archive");
             queued.iter().try_for_each(|job| finished.send(job.run_with_progress(log)).ok());
         });

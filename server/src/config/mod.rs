@@ -119,6 +119,8 @@ pub struct Config {
     pub max_learners: u32,
     /// Whether the leader automatically promotes learners that have caught up.
     pub promote_learners: bool,
+    /// Whether this member, as a learner, serves clients and is never promoted automatically.
+    pub read_replica: bool,
     /// Whether the leader gives up leadership if it makes less progress than its peers.
     pub hand_over_if_slow: bool,
     /// Leadership goes to a healthy voter with the highest priority.
@@ -260,6 +262,7 @@ impl Default for Config {
             strict_reconfig_check: true,
             max_learners: 1,
             promote_learners: false,
+            read_replica: false,
             hand_over_if_slow: true,
             leader_priority: 0,
             initial_cluster_token: "etcd-cluster".to_owned(),
@@ -307,6 +310,16 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Copies the settings that can change while the server runs.
+    pub(crate) fn adopt(&mut self, other: &Self) {
+        self.quota_backend_bytes = other.quota_backend_bytes;
+        self.auto_compaction.clone_from(&other.auto_compaction);
+        self.compaction_pause = other.compaction_pause;
+        self.max_learners = other.max_learners;
+        self.max_txn_ops = other.max_txn_ops;
+        self.max_client_bytes = other.max_client_bytes;
+    }
+
     /// The configuration of a single-member cluster without listeners. Unless the application adds
     /// listen URLs, it calls the server through [`Server::channel`](crate::Server::channel).
     pub fn new(name: impl Into<String>, data_dir: impl Into<PathBuf>) -> Config {
@@ -349,6 +362,7 @@ impl Config {
             None => self.max_learners,
         };
         member.promote_learners = self.promote_learners;
+        member.read_replica = self.read_replica;
         member.transfer_leadership_if_slow = self.hand_over_if_slow;
         member.leader_priority = self.leader_priority;
         member.force_new_cluster = self.force_new_cluster;

@@ -157,6 +157,11 @@ impl SelfManaged {
                         `revd force-new-cluster` once"
                 .to_owned());
         }
+        if config.read_replica {
+            return Err(
+                "--cluster-peers makes each member a voter; remove --read-replica".to_owned()
+            );
+        }
         if config.discovery.is_some() {
             return Err("--cluster-peers replaces discovery; remove one of them".to_owned());
         }

@@ -201,8 +201,8 @@ pub(crate) fn write_failed(why: WriteError) -> Status {
     }
 }
 
-/// The status for a write that may take effect. No client library repeats a write after one of
-/// these by default, whereas etcd's Go client does after `DEADLINE_EXCEEDED` and `CANCELLED`.
+/// The status for a write that may take effect. etcd's Go client repeats no write after one of
+/// these, whereas it does after `DEADLINE_EXCEEDED` and `CANCELLED`.
 pub(crate) fn interrupted(why: Interruption) -> Status {
     match why {
         Interruption::Stopped => EtcdError::Stopped.into(),

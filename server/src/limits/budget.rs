@@ -51,7 +51,7 @@ pub struct Budget(Arc<Pool>);
 
 #[derive(Debug)]
 struct Pool {
-    limit: i64,
+    limit: AtomicI64,
     held: AtomicI64,
     reads: [FairSemaphore; ReadClass::ALL.len()],
 }
@@ -60,11 +60,17 @@ impl Budget {
     /// Creates a budget of `bytes`.
     #[must_use]
     pub fn new(bytes: u64) -> Self {
-        // Capped, so that adding two amounts cannot overflow.
-        let limit = i64::try_from(bytes).unwrap_or(i64::MAX).min(i64::MAX / 4);
         let reads = ReadClass::ALL
             .map(|class| FairSemaphore::new(Capacity::fixed(2 * class.reads_max() as u64)));
-        Self(Arc::new(Pool { limit, held: AtomicI64::new(0), reads }))
+        let budget = Self(Arc::new(Pool { limit: 0.into(), held: 0.into(), reads }));
+        budget.set_limit(bytes);
+        budget
+    }
+
+    /// What is held beyond a lowered limit stays until its clients release it.
+    pub(crate) fn set_limit(&self, bytes: u64) {
+        // Capped, so that adding two amounts cannot overflow.
+        self.0.limit.store(bytes.min(i64::MAX as u64 / 4) as i64, Relaxed);
     }
 
     /// A budget without a limit, for connections that are trusted and bounded in number.
@@ -154,7 +160,7 @@ impl Account {
         }
         let all = pool.held.fetch_add(bytes, Relaxed) + bytes;
         let own = self.0.held.fetch_add(bytes, Relaxed) + bytes;
-        if own <= pool.limit - all {
+        if own <= pool.limit.load(Relaxed) - all {
             return Ok(());
         }
         self.refund(bytes);
@@ -174,7 +180,7 @@ impl Account {
     /// The largest charge that would succeed now.
     pub(crate) fn available(&self) -> usize {
         let pool = &self.0.budget.0;
-        let unused = pool.limit - pool.held.load(Relaxed) - self.0.held.load(Relaxed);
+        let unused = pool.limit.load(Relaxed) - pool.held.load(Relaxed) - self.0.held.load(Relaxed);
         usize::try_from(unused.max(0) / 2).unwrap_or(usize::MAX)
     }
 

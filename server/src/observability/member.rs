@@ -42,6 +42,11 @@ pub trait Member: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Whether the member serves clients even as a learner.
+    fn is_read_replica(&self) -> bool {
+        false
+    }
+
     /// What self-managed membership waits for, if anything.
     fn waits_for(&self) -> Option<Reason> {
         None

@@ -110,7 +110,9 @@ async fn perform(member: &impl Member, check: Check) -> Result<(), String> {
         Check::DataCorruption if facts.alarms.iter().any(|(_, alarm)| *alarm == 2) => {
             Err("alarm activated: CORRUPT".to_owned())
         }
-        Check::NonLearner if facts.is_learner => Err("not supported for learner".to_owned()),
+        Check::NonLearner if facts.is_learner && !member.is_read_replica() => {
+            Err("not supported for learner".to_owned())
+        }
         Check::DataCorruption | Check::NonLearner => Ok(()),
         Check::SerializableRead => member.read(true).await.map_err(failed),
         // The read would wait for longer than a kubelet does, which would then not show the reason.

@@ -108,9 +108,10 @@ fn imported_origin(layout: &Layout, staging: &Path) -> Result<Origin, OpenError>
     import::fingerprint(layout.disk().clone(), staging).map(Origin::Snapshot)
 }
 
-/// Whether the member in `dir` has left term 1, in which a restore leaves it.
+/// Whether the member in `dir` has left the term in which a restore leaves it.
 pub(super) fn has_seen_election(layout: &Layout, dir: &Path) -> Result<bool, OpenError> {
-    Ok(VoteFile::open(&**layout.disk(), dir)?.state().term.0 > 1)
+    let term = VoteFile::open(&**layout.disk(), dir)?.state().term;
+    Ok(!revd_replica::internal::is_restored_term(term))
 }
 
 /// In the flat layout, etcd's files stay in `member` after the import. Moving them aside must not

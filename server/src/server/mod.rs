@@ -29,7 +29,7 @@ use hyper::body::Body as HttpBody;
 use parking_lot::RwLock;
 use revd_disk::{Disk, Real};
 use revd_member::{Ended, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tower_service::Service;
 
 use crate::config::Config;
@@ -49,6 +49,7 @@ pub struct Server {
     client_addresses: Vec<SocketAddr>,
     peer_addresses: Vec<SocketAddr>,
     console_addresses: Vec<SocketAddr>,
+    reload: watch::Sender<Config>,
     stop: oneshot::Sender<()>,
     stopped: oneshot::Receiver<()>,
     ended: oneshot::Receiver<Result<Ended, String>>,
@@ -128,12 +129,13 @@ impl Server {
         let console_addresses = ports.console_addresses();
         ports.store_listen_urls(&mut supervisor.config);
         let current = Arc::new(RwLock::new(CurrentInstance::of(&instance)));
+        let (reload, reloads) = watch::channel(supervisor.config.clone());
         let (stop, stopping) = oneshot::channel();
         let (has_stopped, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel();
         let current_instance = Arc::clone(&current);
         net_thread.spawn(async move {
-            supervisor.run(instance, &current_instance, stopping, end).await;
+            supervisor.run(instance, &current_instance, stopping, reloads, end).await;
             // Sending fails if the server was dropped.
             let _ = has_stopped.send(());
         });
@@ -142,6 +144,7 @@ impl Server {
             client_addresses,
             peer_addresses,
             console_addresses,
+            reload,
             stop,
             stopped,
             ended,
@@ -180,6 +183,13 @@ impl Server {
     #[must_use]
     pub fn console_addresses(&self) -> &[SocketAddr] {
         &self.console_addresses
+    }
+
+    /// Has the server adopt these settings of `config`, without waiting for that:
+    /// `quota_backend_bytes`, `auto_compaction`, `compaction_pause`, `max_learners`, `max_txn_ops`
+    /// and `max_client_bytes`. It ignores the others. A raised quota ends its NOSPACE alarm.
+    pub fn reconfigure(&self, config: Config) {
+        self.reload.send_replace(config);
     }
 
     /// Resolves when the server stops on its own, because the member was removed from the cluster

@@ -59,6 +59,8 @@ pub(super) struct Ports {
     urls: BoundUrls,
     backend: Arc<Backend>,
     gate: Gate,
+    /// The memory that all client listeners share.
+    budget: Budget,
     /// Set while HTTP/2 waits at the gate. A probe over TLS usually offers both protocols.
     prefers_http1: Arc<AtomicBool>,
     /// What `/metrics` reports about the archive.
@@ -113,6 +115,7 @@ impl Ports {
             },
             backend: Arc::new(Backend::new(start)),
             gate: Gate::default(),
+            budget: Budget::new(config.client_bytes().unwrap_or(u64::MAX)),
             prefers_http1: Arc::new(AtomicBool::new(true)),
             archive: ArchiveStatus::default(),
             stopper: Stopper::default(),
@@ -151,6 +154,7 @@ impl Ports {
         let (tls, migration) = (Some(self.tls.clone()), Some(migration));
         let (tracer, archive) = (None, self.archive.clone());
         let context = ServerContext {
+            max_txn_ops: Arc::new(config.max_txn_ops.into()),
             member,
             config,
             verdicts,
@@ -310,12 +314,15 @@ impl Ports {
         }
     }
 
+    /// Adopts the limits for clients.
+    pub(super) fn reconfigure(&self, config: &Config) {
+        self.budget.set_limit(config.client_bytes().unwrap_or(u64::MAX));
+        self.backend.context().inspect(|it| it.max_txn_ops.store(config.max_txn_ops, Relaxed));
+    }
+
     /// The connection limit and the memory budget that all client listeners share.
     fn bounds(&self, connections: usize) -> Bounds {
-        Bounds {
-            connections: Arc::new(Semaphore::new(connections)),
-            budget: self.config.client_bytes().map_or_else(Budget::unlimited, Budget::new),
-        }
+        Bounds { connections: Arc::new(Semaphore::new(connections)), budget: self.budget.clone() }
     }
 
     /// Serves metrics and health checks on the runtime that accepts connections, so that monitoring

@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 use revd_disk::Disk;
 use revd_member::Ended;
 use revd_net::fields::causes;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::instance::ServerInstance;
 use super::{CurrentInstance, StartError};
@@ -67,6 +67,7 @@ impl Supervisor {
         mut instance: ServerInstance,
         current_instance: &RwLock<CurrentInstance>,
         mut stopping: oneshot::Receiver<()>,
+        mut reloads: watch::Receiver<Config>,
         end: oneshot::Sender<Result<Ended, String>>,
     ) {
         let outcome = loop {
@@ -76,6 +77,13 @@ impl Supervisor {
                     // The server was dropped. Dropping the instance unlocks the data directory.
                     Err(_) => drop(instance),
                 },
+                Ok(()) = reloads.changed() => {
+                    // A later instance starts with them too.
+                    self.config.adopt(&reloads.borrow_and_update());
+                    instance.member().reconfigure(&self.config.member_config());
+                    instance.ports().reconfigure(&self.config);
+                    continue;
+                }
                 ended = instance.ended() => ended,
             };
             match (&ended, &self.participant) {

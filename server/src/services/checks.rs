@@ -45,6 +45,11 @@ const LEASE_CHECK_UNITS: usize = 2048;
 /// An authorization that continues on a blocking thread.
 pub(super) type PendingCheck = BoxFuture<'static, Result<(), Status>>;
 
+/// Whether a member rejects most calls, as etcd's learners do. Clients then try another member.
+fn is_plain_learner(member: &Handle) -> bool {
+    member.status().is_learner && !member.member_config().read_replica
+}
+
 /// The state that all services share: the member, the response header and the admission checks.
 #[derive(Clone)]
 pub struct ServiceContext {
@@ -77,7 +82,7 @@ impl ServiceContext {
     ///
     /// One of the admission checks in the module documentation fails.
     pub fn admit<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
-        if self.member.status().is_learner {
+        if is_plain_learner(&self.member) {
             return Err(EtcdError::NotSupportedForLearner.into());
         }
         self.admit_to_learner(call)
@@ -101,7 +106,7 @@ impl ServiceContext {
     ///
     /// The same as [`ServiceContext::admit`].
     pub fn admit_stream<T>(&self, call: &Call<T>) -> Result<LeaderLoss, Status> {
-        if self.member.status().is_learner {
+        if is_plain_learner(&self.member) {
             return Err(EtcdError::NotSupportedForLearner.into());
         }
         let requirement = self.check(call, true)?;

@@ -1,5 +1,7 @@
 //! The `etcdserverpb.KV` service: ranges, puts, deletions, transactions and compaction.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 
 use prost::Message;
@@ -41,12 +43,11 @@ const TXN: &str = "Txn";
 /// The handlers of the KV service.
 pub(crate) struct KvService {
     context: ServiceContext,
-    max_txn_ops: usize,
+    max_txn_ops: Arc<AtomicU32>,
 }
 
 impl KvService {
-    pub(super) fn new(context: ServiceContext) -> Self {
-        let max_txn_ops = context.config.max_txn_ops as usize;
+    pub(super) fn new(context: ServiceContext, max_txn_ops: Arc<AtomicU32>) -> Self {
         Self { context, max_txn_ops }
     }
 
@@ -63,7 +64,7 @@ impl KvService {
         match command {
             RaftCommand::Put(put) => put.check(),
             RaftCommand::DeleteRange(delete) => delete.check(),
-            RaftCommand::Txn(txn) => txn.check(self.max_txn_ops),
+            RaftCommand::Txn(txn) => txn.check(self.max_txn_ops.load(Relaxed) as usize),
             _ => Ok(()),
         }
         .map_err(errors::invalid)?;

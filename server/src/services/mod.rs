@@ -70,11 +70,11 @@ pub(crate) struct ServiceSet {
 impl ServiceSet {
     /// Lock and Election use `services` to call the other services in process.
     pub(crate) fn new(server: ServerContext, services: WeakServices) -> Self {
-        let migration = server.migration.clone();
+        let (migration, max_txn_ops) = (server.migration.clone(), server.max_txn_ops.clone());
         let context = ServiceContext::new(server);
         let queues = wait_queues::WaitQueues::new(context.clone(), services);
         Self {
-            kv: kv::KvService::new(context.clone()),
+            kv: kv::KvService::new(context.clone(), max_txn_ops),
             watch: watch::WatchService::new(context.clone()),
             lease: lease::LeaseService::new(context.clone()),
             cluster: cluster::ClusterService::new(context.clone()),

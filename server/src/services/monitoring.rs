@@ -79,6 +79,10 @@ impl Member for ServerContext {
         all
     }
 
+    fn is_read_replica(&self) -> bool {
+        self.config.read_replica
+    }
+
     fn waits_for(&self) -> Option<Reason> {
         self.membership.as_ref()?.reason()
     }

@@ -166,13 +166,17 @@ pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
                 "start the members that are missing, or if none is, set `--cluster-size` to 3"
                     .into()
             }
-            true => match cluster.members.iter().find(|it| it.is_learner() && it.responds()) {
-                Some(learner) => {
-                    let promote = format!("member promote {:x}", learner.id().unwrap_or(0));
-                    format!("make {} a voter with {}", learner.name(), cluster.revctl(&promote))
+            true => {
+                match cluster.members.iter().find(|it| it.awaits_promotion() && it.responds()) {
+                    Some(learner) => {
+                        let promote = format!("member promote {:x}", learner.id().unwrap_or(0));
+                        format!("make {} a voter with {}", learner.name(), cluster.revctl(&promote))
+                    }
+                    None => {
+                        "grow to three voters, one at a time; see `revctl help member add`".into()
+                    }
                 }
-                None => "grow to three voters, one at a time; see `revctl help member add`".into(),
-            },
+            }
             false => format!(
                 "stop no other member until {} is back, and {} succeeds",
                 failed.join(", "),

@@ -79,7 +79,7 @@ impl Restore {
             return Err(Failure::bad_arguments(message));
         }
         let data_dir = given_directory(self.data_dir.as_deref());
-        let data_dir = data_dir.unwrap_or_else(|| format!("{}.etcd", unquote(&self.name)).into());
+        let data_dir = data_dir.map_or_else(|| default_directory(unquote(&self.name)), Ok)?;
         let wal_dir = given_directory(self.wal_dir.as_deref());
         check_unused(&data_dir, wal_dir.as_deref())?;
         // The server copies a stream to the data directory's volume, which has room for it.
@@ -133,6 +133,17 @@ impl Restore {
         }
         arguments
     }
+}
+
+/// etcdutl's default. A server without `--data-dir` prefers its own, and would serve the old data.
+fn default_directory(name: &str) -> Result<PathBuf, Failure> {
+    if Path::new(&format!("{name}.revd")).exists() {
+        return Err(Failure::error(format!(
+            "{name}.revd exists, so a server without --data-dir would not use the restored data; \
+             move that directory away, or set --data-dir to a new directory"
+        )));
+    }
+    Ok(format!("{name}.etcd").into())
 }
 
 /// Reads a flag as the server does, so that the checks apply to the directory that it will write.

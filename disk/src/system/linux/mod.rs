@@ -16,7 +16,9 @@ use rustix::fs::{
 use rustix::io::{Errno, ReadWriteFlags, pwritev2, retry_on_intr};
 
 pub(crate) use self::marks::Mark;
-pub use self::time_slice::{request_default_time_slices, request_short_time_slices};
+pub use self::time_slice::{
+    can_change_scheduling, request_default_time_slices, request_short_time_slices,
+};
 use crate::BLOCK;
 
 pub(super) const COARSE_CLOCK: rustix::time::ClockId = rustix::time::ClockId::MonotonicCoarse;

@@ -8,6 +8,7 @@
 #![expect(unsafe_code, reason = "no crate wraps sched_setattr for SCHED_OTHER threads")]
 
 use std::io;
+use std::sync::OnceLock;
 
 /// The shortest time slice that Linux grants, in nanoseconds.
 const SLICE_NS_MIN: u64 = 100_000;
@@ -33,7 +34,41 @@ pub fn request_default_time_slices() -> io::Result<()> {
     request(0)
 }
 
+/// Whether this process survives the system calls that change priorities and time slices.
+///
+/// A seccomp filter may kill it for them, as systemd's `SystemCallFilter=~@resources` does, or allow
+/// them, as those of container runtimes do. Only a child process can find that out.
+#[must_use]
+pub fn can_change_scheduling() -> bool {
+    static IS_SURVIVED: OnceLock<bool> = OnceLock::new();
+    *IS_SURVIVED.get_or_init(|| {
+        let mut status = 0;
+        // SAFETY: the child only makes system calls, which is allowed after a fork of a process
+        // with threads. Their arguments are invalid, so they change nothing and access no memory.
+        unsafe {
+            if libc::prctl(libc::PR_GET_SECCOMP) <= 0 {
+                return true;
+            }
+            let child = libc::fork();
+            if child == 0 {
+                libc::prctl(libc::PR_SET_DUMPABLE, 0_u64);
+                libc::syscall(libc::SYS_sched_setattr, CALLER, 0_usize, NO_FLAGS);
+                libc::syscall(libc::SYS_setpriority, -1, 0, 0);
+                libc::_exit(0);
+            }
+            let wait = || match libc::waitpid(child, &raw mut status, 0) {
+                -1 => Err(io::Error::last_os_error()),
+                _ => Ok(libc::WIFEXITED(status)),
+            };
+            child > 0 && crate::system::uninterrupted(wait).unwrap_or(false)
+        }
+    })
+}
+
 fn request(slice_ns: u64) -> io::Result<()> {
+    if !can_change_scheduling() {
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, "a seccomp filter forbids it"));
+    }
     let mut attributes = attributes()?;
     if attributes.sched_policy != libc::SCHED_OTHER as u32 {
         return Ok(());

@@ -123,6 +123,12 @@ impl Mark {
     }
 }
 
+/// Only Linux has filters that kill a process for that.
+#[must_use]
+pub fn can_change_scheduling() -> bool {
+    true
+}
+
 /// Requests shorter time slices for the calling thread on Linux. Does nothing on this platform.
 ///
 /// # Errors

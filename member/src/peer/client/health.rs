@@ -44,6 +44,7 @@ pub(crate) fn encode(member: u64, report: &Report) -> Value {
         "backing_off": report.is_backing_off,
         "settled": report.is_settled,
         "suspends_priorities": report.suspends_priorities,
+        "read_replica": report.is_read_replica,
         "reached": report.reached,
         "stranded": report.stranded,
     })
@@ -70,6 +71,7 @@ fn decode(response: &Value) -> Report {
     report.is_backing_off = response["backing_off"] == true;
     report.is_settled = response["settled"] == true;
     report.suspends_priorities = response["suspends_priorities"] == true;
+    report.is_read_replica = response["read_replica"] == true;
     report.reached = number(&response["reached"]);
     report.stranded = number(&response["stranded"]);
     report

@@ -73,6 +73,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     .revd_only(),
     option(
         CLUSTERING,
+        "read-replica",
+        Field::Bool(|c| &mut c.read_replica),
+        "false",
+        "While this member is a learner, serve clients as a voter does, and do not get promoted \
+         automatically.",
+    )
+    .revd_only(),
+    option(
+        CLUSTERING,
         "experimental-hand-over-if-slow",
         Field::Bool(|c| &mut c.hand_over_if_slow),
         "true",

@@ -61,6 +61,7 @@ fn every_flag_is_read() {
         "--strict-reconfig-check=false",
         "--max-learners=2",
         "--experimental-promote-learners",
+        "--read-replica",
         "--experimental-hand-over-if-slow=false",
         "--leader-priority=-3",
         "--log-level=debug",
@@ -121,6 +122,7 @@ fn every_flag_is_read() {
     expected.strict_reconfig_check = false;
     expected.max_learners = 2;
     expected.promote_learners = true;
+    expected.read_replica = true;
     expected.enable_v2 = true;
     expected.hand_over_if_slow = false;
     expected.leader_priority = -3;

@@ -185,6 +185,31 @@ impl<'a> ApiServer<'a> {
     }
 }
 
+#[requires(kubernetes)]
+#[test]
+#[ignore = "long tier: cargo xtask long revctl"]
+fn an_api_server_works_with_a_read_replica_as_its_only_endpoint() {
+    let mut cluster = crate::deployment::Plan::new(Kind::Revd, 1).start();
+    let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
+    let added = cluster.succeed(&["member", "add", "replica", "--learner", "--peer-urls", &peer]);
+    let members = added.lines().find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER=")).unwrap();
+    let mut command = cluster.command(env!("CARGO_BIN_EXE_revd"));
+    command.args(["--name=replica", "--read-replica", "--initial-cluster-state=existing"]);
+    command.args(["--listen-client-urls", &client, "--listen-peer-urls", &peer]);
+    let _replica = Process::start(command.args(["--initial-cluster", members]), cluster.dir());
+    cluster.endpoints = vec![client];
+    let api = ApiServer::start(&cluster);
+    api.create_crd("Widget", "widgets");
+    wait_until("the CRD is served", || api.list(WIDGETS).is_some());
+    let watcher = api.watch(CONFIG_MAPS);
+    (0..OBJECTS).for_each(|n| api.create_objects(&format!("object-{n}")));
+    let created = api.list(CONFIG_MAPS).unwrap();
+    assert_eq!(created.len(), OBJECTS);
+    wait_until("the watcher has all objects", || watcher.seen("ADDED") == created);
+    assert!(api.kubectl("delete", CONFIG_MAPS).output().unwrap().status.success());
+    wait_until("all are deleted", || watcher.seen("DELETED") == created);
+}
+
 #[requires(newest_etcd, kubernetes)]
 #[test]
 #[ignore = "long tier: cargo xtask long revctl"]

@@ -148,7 +148,7 @@ const OTHER_FLAGS: &str = "
     name data-dir wal-dir socket-reuse-port heartbeat-interval election-timeout quota-backend-bytes
     max- grpc-keepalive- experimental-max-client-bytes snapshot- feature-gates
     experimental-enable-lease-checkpoint initial-advertise-peer-urls initial-cluster
-    initial-cluster-token force-new-cluster strict-reconfig-check pre-vote
+    initial-cluster-token force-new-cluster strict-reconfig-check pre-vote read-replica
     experimental-promote-learners experimental-hand-over-if-slow discovery- advertise-client-urls
     client-crl-file client-cert-allowed- client-cert-file client-key-file auto-tls
     peer-client-cert-auth peer-crl-file peer-cert-allowed- peer-skip-client-san-verification

@@ -5,6 +5,7 @@ mod degraded;
 mod failover;
 mod outcomes;
 mod passwords;
+mod read_replicas;
 mod storage;
 mod tokens;
 

@@ -49,8 +49,6 @@ pub fn rows(release: Release) -> &'static [Row] {
 const NEWEST: &[Row] = rows! {
     "2.13 3.7 leaves out the lease if only keys are asked for", "KV/Range", "2.13", "kvs[*].lease":
         "" => "*";
-    "TO MEND 4.8 the first operation that cannot be done counts; revd checks all puts first",
-        "KV/Txn", "", "status": "11 *" => "* not found";
     "5.23 a header covers no later event, so that a client can resume after it", "/Watch",
         "5.37 a thousand", "header.revision": "*" => "*";
     "7.17 once it was compacted at 0, 3.7 has the hash of that revision for 0, not the present one",
@@ -106,8 +104,6 @@ pub const GATEWAY: &[Row] = rows! {
 pub const KEYS_IN_JSON: &[Row] = rows! {
     "2.13 3.7 leaves out the lease if only keys are asked for", "KV/Range", "2.13", "kvs[*].lease":
         "" => "*";
-    "TO MEND 4.8 the first operation that cannot be done counts; revd checks all puts first",
-        "KV/Txn", "", "status": "11 *" => "* not found";
 };
 
 /// The same for locks and elections in JSON.
@@ -125,6 +121,7 @@ const DEBIAN: &[Row] = rows! {
         "12" => "12 RangeStream does not support *";
     "4.8 3.4 looks for the key before the lease", "KV/Txn", "", "status":
         "3 etcdserver: key not found" => "5 etcdserver: requested lease not found";
+    "4.8 3.4 checks all puts before the ranges", "KV/Txn", "", "status": "* not found" => "11 *";
     "5.7 3.4 removes a tombstone at the floor", "/Watch", "5.7", "status": "silence" => "0 OK";
     "5.8 3.4 takes a negative start for now", "/Watch", "5.8 a negative", "canceled": "" => "true";
     "5.8 3.4 takes a negative start for now", "/Watch", "5.8 a negative", "watch_id": "900" => "-1";

@@ -119,6 +119,12 @@ fn clustering() {
 
 #[requires(curl)]
 #[test]
+fn read_replicas() {
+    run("guides/read-replicas.md");
+}
+
+#[requires(curl)]
+#[test]
 fn self_managed() {
     run("guides/self-managed.md");
 }

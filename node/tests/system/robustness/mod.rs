@@ -22,6 +22,7 @@ fn a_history_of_etcds_traffic_is_valid_after_a_stall_a_partition_and_a_crash() {
         // the leader ends proposed writes with an error, and the client decides whether to retry.
         (Fault::PauseFollowers, 9, Variant::Plain, "etcd-put"),
         (Fault::IsolateLeader, 3, Variant::TlsAndUsers, "kubernetes"),
+        (Fault::IsolateReplica, 4, Variant::ReadReplicas, "kubernetes"),
         (Fault::KillLeader, 1, Variant::Proxy, "etcd-put-delete-lease"),
     ];
     let plans = rounds.map(|(fault, seconds, variant, traffic)| Plan {

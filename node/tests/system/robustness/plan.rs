@@ -20,6 +20,8 @@ pub enum Fault {
     IsolateFollower,
     /// Only the link between the leader and one follower.
     CutLink,
+    /// Cuts a read replica off from all others, until it needs a snapshot.
+    IsolateReplica,
     KillLeader,
     KillFollower,
     KillAll,
@@ -48,7 +50,10 @@ const FAULTS: [Fault; 14] = [
 
 impl Fault {
     pub fn cuts_links(self) -> bool {
-        matches!(self, Self::IsolateLeader | Self::IsolateFollower | Self::CutLink)
+        matches!(
+            self,
+            Self::IsolateLeader | Self::IsolateFollower | Self::CutLink | Self::IsolateReplica
+        )
     }
 }
 
@@ -60,6 +65,8 @@ pub enum Variant {
     TlsAndUsers,
     Proxy,
     Batching,
+    /// Two learners serve clients too.
+    ReadReplicas,
 }
 
 /// The names of etcd's request mixes in the Go program.
@@ -88,6 +95,7 @@ impl Plan {
                 3 => Variant::Users,
                 5 => Variant::TlsAndUsers,
                 7 | 9 => Variant::Proxy,
+                10 => Variant::ReadReplicas,
                 11 => Variant::Batching,
                 _ => Variant::Plain,
             },

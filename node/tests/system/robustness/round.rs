@@ -19,6 +19,7 @@ use crate::support::proxies::Proxy;
 use crate::support::{self, free_port, http};
 
 const MEMBERS: [usize; 3] = [0, 1, 2];
+const REPLICAS: [usize; 2] = [3, 4];
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs a round and prints its result. Only a failed round leaves its directory.
@@ -66,6 +67,10 @@ impl<'a> Round<'a> {
         let mut flags = vec!["--watch-progress-notify-interval=200ms", "--bcrypt-cost=4"];
         if plan.variant == Variant::Batching && revd.is_some() {
             flags.push("--write-batch-interval=4ms");
+        }
+        if plan.variant == Variant::ReadReplicas && revd.is_some() {
+            flags.extend(["--read-replica", "--max-learners=2", "--strict-reconfig-check=false"]);
+            flags.extend(["--snapshot-count=20", "--snapshot-catchup-entries=5"]);
         }
         let mut cluster = Cluster::configure(MEMBERS.len(), None, Some(server), &flags);
         for n in MEMBERS {
@@ -133,9 +138,18 @@ impl<'a> Round<'a> {
             batching = format!(", {} delayed proposals", self.wait_for_batching().await?);
         }
         self.inject_fault().await;
+        if self.plan.fault == Fault::IsolateReplica {
+            self.cluster
+                .member_mut(REPLICAS[0])
+                .server
+                .as_mut()
+                .unwrap()
+                .logs("applied snapshot")
+                .await;
+        }
         checker.signal(Signal::USR1)?;
         loop {
-            if let Some(n) = MEMBERS.into_iter().find(|n| !self.cluster.is_running(*n)) {
+            if let Some(n) = (0..self.cluster.size()).find(|n| !self.cluster.is_running(*n)) {
                 return Err(format!("m{n} has exited"));
             }
             match checker.exit_status() {
@@ -147,18 +161,31 @@ impl<'a> Round<'a> {
     }
 
     async fn start_members(&mut self) {
+        for n in MEMBERS {
+            self.start_member(n).await;
+        }
+        if self.plan.variant == Variant::ReadReplicas && self.revd.is_some() {
+            for n in REPLICAS {
+                self.cluster.add_learner().await;
+                self.cluster.member_mut(n).log = self.dir.join(format!("m{n}.log"));
+                self.start_member(n).await;
+                self.urls.push(self.cluster.member(n).client_url());
+                eventually(async || self.cluster.status(n).await.ok_or("it is starting")).await;
+            }
+        }
+    }
+
+    async fn start_member(&mut self, n: usize) {
         // Relays cost CPU time, and would accept connections for a member that is down.
         if !self.plan.fault.cuts_links() {
-            return MEMBERS.into_iter().for_each(|n| self.cluster.start_member(n));
+            return self.cluster.start_member(n);
         }
-        for n in MEMBERS {
-            let (member, port) = (self.cluster.member_mut(n), free_port());
-            let url = format!("{}://127.0.0.1:{port}", member.peer_scheme);
-            member.flags.push(format!("--listen-peer-urls={url}"));
-            self.cluster.start_member(n);
-            let member = self.cluster.member(n);
-            self.links.add(member.server.as_ref().unwrap().id(), member.ports.1, port).await;
-        }
+        let (member, port) = (self.cluster.member_mut(n), free_port());
+        let url = format!("{}://127.0.0.1:{port}", member.peer_scheme);
+        member.flags.push(format!("--listen-peer-urls={url}"));
+        self.cluster.start_member(n);
+        let member = self.cluster.member(n);
+        self.links.add(member.server.as_ref().unwrap().id(), member.ports.1, port).await;
     }
 
     fn start_proxy(&mut self) -> Proxy {
@@ -182,6 +209,7 @@ impl<'a> Round<'a> {
             Fault::IsolateLeader => return cut(&[[leader, follower], [leader, other]]).await,
             Fault::IsolateFollower => return cut(&[[follower, leader], [follower, other]]).await,
             Fault::CutLink => return cut(&[[leader, follower]]).await,
+            Fault::IsolateReplica => return cut(&[0, 1, 2, 4].map(|n| [REPLICAS[0], n])).await,
             Fault::KillLeader => cluster.kill(leader),
             Fault::KillFollower => cluster.kill(follower),
             Fault::KillAll => cluster.kill_all(),
@@ -189,7 +217,7 @@ impl<'a> Round<'a> {
             Fault::StopFollower => cluster.stop(follower),
         }
         sleep(self.plan.duration).await;
-        for n in MEMBERS {
+        for n in 0..cluster.size() {
             match cluster.member(n).server {
                 Some(_) => cluster.thaw(n),
                 None => cluster.start_member(n),

@@ -96,7 +96,9 @@ impl Pool {
             let sender = sender;
             // The thread keeps the permit, because it continues when its caller has cancelled.
             let permit = permit;
-            revd_net::system::lower_thread_priority(NICE_INCREMENT);
+            if revd_disk::internal::can_change_scheduling() {
+                revd_net::system::lower_thread_priority(NICE_INCREMENT);
+            }
             let result = work();
             drop(permit);
             // Sending fails if the caller was canceled.

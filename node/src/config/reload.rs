@@ -1,0 +1,75 @@
+//! Reads the configuration file again, and reports what has changed.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use revd_server::fields::{causes, redact};
+
+use super::report::Row;
+use super::{Config, Stop};
+use crate::log;
+
+/// The options that the running process adopts: the log level, and those of
+/// [`Server::reconfigure`](revd_server::Server::reconfigure).
+const RELOADED: [&str; 8] = [
+    "log-level",
+    "quota-backend-bytes",
+    "auto-compaction-mode",
+    "auto-compaction-retention",
+    "compaction-sleep-interval",
+    "max-learners",
+    "max-txn-ops",
+    "experimental-max-client-bytes",
+];
+
+pub(crate) struct Reloader {
+    pub(super) path: PathBuf,
+    pub(super) environment: Vec<(String, String)>,
+    /// The options that are in effect.
+    pub(super) running: Vec<Row>,
+    pub(super) is_empty: bool,
+}
+
+impl Reloader {
+    /// Adopts the file's log level, and returns the server's settings, unless the file is invalid.
+    pub(crate) fn reload(&mut self) -> Option<revd_server::Config> {
+        let (read, path) = (self.read(), self.path.display());
+        let (config, rows) = read
+            .inspect_err(|error| {
+                tracing::error!(%path, error, "failed to reload the configuration; nothing changed");
+            })
+            .ok()?;
+        // The next lines must show, whatever the old and the new level are.
+        log::set_level(config.log.level.min(log::Level::Info));
+        let mut changes = 0;
+        for ((setting, running, _), (_, new, _)) in self.running.iter_mut().zip(rows) {
+            if *running == new {
+                continue;
+            }
+            let [from, to] = [&*running, &new].map(|it| redact::value(setting, it).into_owned());
+            if RELOADED.contains(setting) {
+                tracing::warn!(setting, from, to, "changed a setting");
+                (*running, changes) = (new, changes + 1);
+            } else {
+                tracing::warn!(setting, from, to, "a changed setting needs a restart");
+            }
+        }
+        tracing::warn!(%path, changes, "reloaded the configuration");
+        log::set_level(config.log.level);
+        Some(config.server)
+    }
+
+    fn read(&self) -> Result<(Config, Vec<Row>), String> {
+        let arguments = [OsString::from("--config-file"), self.path.clone().into()];
+        match Config::read_reloadable(arguments, self.environment.clone()) {
+            // An editor may be about to write it.
+            Ok((_, Some(new))) if new.is_empty && !self.is_empty => {
+                Err("the file has no settings".to_owned())
+            }
+            Ok((parsed, Some(new))) => Ok((parsed.config, new.running)),
+            Ok((_, None)) => Err("it is no longer a regular file".to_owned()),
+            Err(Stop::Refused(error)) => Err(causes(&error)),
+            Err(_) => Err("it has an option that does not start a server".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! SIGHUP, which reloads the configuration file.
+
+use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_api::etcdserverpb::request_op::Request;
+use rustix::process::Signal;
+use tonic::transport::Channel;
+
+use crate::support::cluster::{eventually, put};
+use crate::support::{Server, free_port, revd, scratch};
+
+struct Configured {
+    server: Server,
+    kv: KvClient<Channel>,
+    file: PathBuf,
+    /// The lines that place the member.
+    base: String,
+    _dir: tempfile::TempDir,
+}
+
+impl Configured {
+    async fn start(more: &str) -> Self {
+        let (dir, ports) = (scratch(), (free_port(), free_port()));
+        let base = format!(
+            "data-dir: {}/data\nlisten-client-urls: http://127.0.0.1:{}\n\
+             listen-peer-urls: http://127.0.0.1:{}\n",
+            dir.path().display(),
+            ports.0,
+            ports.1
+        );
+        let file = dir.path().join("revd.yaml");
+        std::fs::write(&file, format!("{base}{more}")).unwrap();
+        let flag = format!("--config-file={}", file.display());
+        let mut server = Server::start_on(ports, revd(), dir.path(), &[&flag]);
+        let mut kv = KvClient::new(server.connect().await);
+        put(&mut kv, "key", "value").await.unwrap();
+        Self { server, kv, file, base, _dir: dir }
+    }
+
+    fn reload(&self, more: &str) {
+        std::fs::write(&self.file, format!("{}{more}", self.base)).unwrap();
+        self.server.signal(Signal::HUP);
+    }
+
+    async fn put_large(&mut self) -> Result<(), tonic::Status> {
+        put(&mut self.kv, "large", &"v".repeat(600_000)).await
+    }
+}
+
+#[tokio::test]
+async fn a_raised_quota_ends_the_alarm_and_an_invalid_file_changes_nothing() {
+    let mut it = Configured::start("quota-backend-bytes: 1MB").await;
+    it.put_large().await.unwrap();
+    assert!(it.put_large().await.unwrap_err().message().contains("space exceeded"));
+    it.reload("quota-backend-bytes: 10MB\nlog-level: loud");
+    assert!(it.server.logs("nothing changed").await.contains("log-level"));
+    std::fs::write(&it.file, "").unwrap();
+    it.server.signal(Signal::HUP);
+    it.server.logs("the file has no settings").await;
+    put(&mut it.kv, "key", "value").await.unwrap_err();
+
+    it.reload("quota-backend-bytes: 10MB\nsnapshot-count: 5");
+    let changed = it.server.logs("changed a setting").await;
+    assert!(
+        changed.contains(r#""quota-backend-bytes","from":"1000000","to":"10000000""#),
+        "{changed}"
+    );
+    assert!(it.server.logs("needs a restart").await.contains("snapshot-count"));
+    it.server.logs("clearing alarm").await;
+    eventually(async || it.put_large().await).await;
+}
+
+#[tokio::test]
+async fn compaction_the_log_level_and_the_limits_for_clients_change() {
+    let mut it = Configured::start("log-level: error\nmax-txn-ops: 1").await;
+    let get = pb::RangeRequest { key: "key".into(), ..Default::default() };
+    let get = pb::RequestOp { request: Some(Request::RequestRange(get)) };
+    let txn = pb::TxnRequest { success: vec![get; 2], ..Default::default() };
+    it.kv.txn(txn.clone()).await.unwrap_err();
+    it.reload("max-txn-ops: 2\nauto-compaction-retention: 100ms");
+    it.server.logs("completed auto periodic compaction").await;
+    it.server.logs("changed a setting").await;
+    it.kv.txn(txn).await.unwrap();
+
+    it.put_large().await.unwrap();
+    it.reload("experimental-max-client-bytes: 1MB");
+    let rejection = eventually(async || it.put_large().await.err().ok_or("it is accepted")).await;
+    assert!(rejection.message().contains("too much memory"), "{rejection}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: GNU env")]
+async fn without_a_configuration_file_the_signal_ends_the_process() {
+    let dir = scratch();
+    // The tests may have been started with this signal ignored.
+    let mut command = crate::support::command("env");
+    command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_revd")]);
+    let mut server = Server::start_with(command, dir.path(), &[]);
+    server.logs("ready to serve client requests").await;
+    server.signal(Signal::HUP);
+    assert_eq!(server.ended().await.0.signal(), Some(Signal::HUP.as_raw()));
+}
