@@ -443,7 +443,8 @@ pub(super) fn writes_resumed() {
     tracing::info!("disk space is available again; stalled writes have resumed");
 }
 
-const FREE_SPACE: &str = "free up space on the file system of this path, or enlarge it";
+const FREE_SPACE: &str =
+    "free up space on the file system of this path, enlarge it, or raise `ulimit -f`";
 const AT_SIZE_LIMIT: &str =
     "the database cannot grow: it has reached 64 GiB, or the address-space limit of the process";
 const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, LimitAS)";
@@ -594,8 +595,8 @@ pub(super) fn ignored_snapshot(position: Position) {
 pub(super) fn clearing_alarm_of(member: NodeId) {
     tracing::warn!(
         "alarm-member-id" = %format_args!("{:x}", member.0),
-        "clearing the NOSPACE alarm of a degraded or silent member, because the other \
-         members form a quorum and have space"
+        "clearing the NOSPACE alarm of a removed, degraded or silent member, because the other \
+         members form a quorum without it"
     );
 }
 

@@ -116,6 +116,16 @@ impl SnapshotReceiver {
                 && error.is_full()
             {
                 listener(PeerEvent::NoRoomForSnapshot);
+                // It cannot be resumed, and would keep the disk full until the next attempt. If
+                // this fails, that attempt removes it.
+                let file = self.file.clone();
+                let _ = background::run_to_completion(move || Incoming::clear(&file)).await;
+                return tracing::warn!(
+                    "remote-snapshot-sender-id" = from,
+                    error = %error,
+                    "failed to receive database snapshot: not enough disk space for the leader's \
+                     whole database beside this member's files"
+                );
             }
             tracing::warn!(
                 "remote-snapshot-sender-id" = from,

@@ -51,6 +51,12 @@ pub(super) fn reclaim(cx: &mut Context<impl Host>) -> Result<(), Fatal> {
     Ok(())
 }
 
+/// Whether readers keep space that they will release, or lose once they count as slow.
+pub(super) fn awaits_readers(cx: &Context<impl Host>) -> bool {
+    cx.space.gives_up(Reclaimable::Readers)
+        && cx.machine.store().stats().tree.pinned_bytes >= PINNED_BYTES_MIN
+}
+
 /// Makes the next checkpoint replace the one before the last, which still needs old entries.
 fn renew_checkpoint(cx: &mut Context<impl Host>) -> Result<(), Fatal> {
     cx.machine.renew_checkpoint().or_else(|fatal| if fatal.is_full() { Ok(()) } else { Err(fatal) })

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use revd_mvcc::{Quota, SpaceEstimate};
 use revd_raft::NodeId;
 
-use super::reclaim::reclaim;
+use super::reclaim::{awaits_readers, reclaim};
 use super::{Context, Event, Host};
 use crate::health::{Cause, Scope};
 use crate::planted::{Bug, planted};
@@ -115,7 +115,8 @@ pub(super) fn review(cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
     let is_due = cx.space.is_due(cx.now);
     if is_due {
         let has_ample_quota = cx.shared.quota().is_ample(cx.quota_bytes());
-        let is_busy = cx.machine.is_compacting() || cx.machine.is_checkpointing();
+        let is_busy =
+            cx.machine.is_compacting() || cx.machine.is_checkpointing() || awaits_readers(cx);
         report(Input::Measured { lacks: measure(cx)?, has_ample_quota, is_busy }, cx);
         reclaim(cx)?;
     } else if !cx.space.is_normal() {

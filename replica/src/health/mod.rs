@@ -377,7 +377,9 @@ impl Monitor {
             && self.check.overdue(now) >= timeout
             && self.peers.is_quorum_silent();
         let stalled = self.stalled_work(now);
-        let own = stalled.filter(|work| self.are_others_healthier(*work, now));
+        // A member without room for its first snapshot knows no others, and they do without it.
+        let is_new = self.space.is_short() && self.peers.knows_no_voter();
+        let own = stalled.filter(|work| is_new || self.are_others_healthier(*work, now));
         let are_others_served = self.peers.voters(now).any(|report| report.is_served);
         let is_left_out = self.check.overdue(now) >= timeout && are_others_served;
         if self.is_cut_off(now) && are_others_served && stalled.is_none() {

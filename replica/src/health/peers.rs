@@ -97,6 +97,10 @@ impl Peers {
     }
 
     /// Whether the other voters could form a quorum, if all of them were healthy.
+    pub(super) fn knows_no_voter(&self) -> bool {
+        self.configuration.voters().is_empty()
+    }
+
     pub(super) fn can_do_without_me(&self) -> bool {
         self.is_quorum(|id| id != self.me)
     }

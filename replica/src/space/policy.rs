@@ -105,7 +105,7 @@ pub(crate) enum Input {
         /// What has less than *ample* space: enough for the largest write, beyond all reserves.
         lacks: Option<Shortage>,
         has_ample_quota: bool,
-        /// Whether a sweep or a checkpoint may still free space.
+        /// Whether a sweep, a checkpoint or a reader may still free space.
         is_busy: bool,
     },
 }

@@ -141,6 +141,15 @@ fn a_follower_without_room_for_a_snapshot_reports_its_disk_until_it_catches_up()
     assert_eq!((cause(&follower), leader.machine.alarms().count()), (None, 0));
 }
 
+#[test]
+fn a_new_member_without_room_for_its_first_snapshot_reports_its_disk() {
+    let mut member = Process::start(&Sim::new(1), settings(2, 0), config());
+    member.notify(PeerEvent::NoRoomForSnapshot);
+    member.pass(Duration::from_secs(2));
+    let fault = member.host.monitor(|it, _| it.fault()).unwrap();
+    assert!(fault.cause == Cause::DiskFull && fault.is_unavailable);
+}
+
 /// Writes until one write is rejected, and waits for longer than the alarm takes to clear itself.
 fn assert_alarm_stays(member: &mut Process) {
     let rejection = (0..200).find_map(|_| member.execute(&Caller::Anonymous, put(50_000)).err());

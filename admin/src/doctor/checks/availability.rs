@@ -127,7 +127,8 @@ fn stalled_quorum(cluster: &Cluster, verdict: &mut Verdict) {
     let (stalled, working): (Vec<_>, Vec<_>) =
         voters().filter(|it| cluster.may_run(it)).partition(|it| is_stalled(it));
     let (count, quorum) = (voters().count(), voters().count() / 2 + 1);
-    if working.len() < quorum && working.len() + stalled.len() >= quorum {
+    // The check `lag` says all that there is to say about a single voter.
+    if count > 1 && working.len() < quorum && working.len() + stalled.len() >= quorum {
         let names = list(stalled.into_iter().map(Member::name));
         verdict.report(
             Critical,
@@ -228,7 +229,7 @@ fn degraded(cluster: &Cluster, member: &Member, verdict: &mut Verdict) -> Option
             (cause, "its calls wait or fail, and it does not lead")
         }
         Some(cause) => (cause, "it does not lead"),
-        None => (cause("revd_member_stalled")?, "the other members cannot take over"),
+        None => (cause("revd_member_stalled")?, "no other member can take over"),
     };
     let (problem, remedy) = match cause {
         "wal_write" | "wal_read" | "checkpoint" => ("its disk is slow or hangs", "check its disk"),
