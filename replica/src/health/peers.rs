@@ -96,11 +96,11 @@ impl Peers {
         self.configuration.voters().iter().filter_map(move |id| self.current(*id, now))
     }
 
-    /// Whether the other voters could form a quorum, if all of them were healthy.
     pub(super) fn knows_no_voter(&self) -> bool {
         self.configuration.voters().is_empty()
     }
 
+    /// Whether the other voters could form a quorum, if all of them were healthy.
     pub(super) fn can_do_without_me(&self) -> bool {
         self.is_quorum(|id| id != self.me)
     }
