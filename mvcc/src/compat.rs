@@ -330,5 +330,7 @@ impl ReplicatedBatch<'_> {
 
 impl crate::Export {
     /// Does nothing, because an export keeps only the blocks of its own state.
+    #[doc(hidden)]
+    #[deprecated(note = "it does nothing")]
     pub fn drop_tables(&self) {}
 }

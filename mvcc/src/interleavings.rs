@@ -21,8 +21,8 @@ use crate::lock::exploring;
 use crate::planted::{Bug, with_bug};
 use crate::watch::LiveLimits;
 use crate::{
-    Export, ExportError, Import, Op, Options, Put, Range, ReadError, Rejected, Store, Txn, View,
-    Watch, WatchOptions, WatchResponse, WatchStream,
+    Export, ExportError, Import, Op, Put, Range, ReadError, Rejected, Store, StoreOptions, Txn,
+    View, Watch, WatchOptions, WatchResponse, WatchStream,
 };
 
 const SCHEDULES: u64 = 2_000;
@@ -57,7 +57,7 @@ fn explore(threads: impl Fn() + Send + Sync + 'static) {
 }
 
 fn store() -> Store {
-    let mut options = Options::new([5; 16]);
+    let mut options = StoreOptions::new([5; 16]);
     options.map_bytes = 64 << 20;
     options.reserve_bytes = 1 << 20;
     options.sweep_bytes = 200;
@@ -273,7 +273,7 @@ fn watchers_are_created_and_cancelled_while_their_stream_is_polled() {
 /// released earlier.
 fn copy(mut export: Export, expected: &Bytes) {
     let disk = Arc::new(Sim::new(2));
-    let (path, options) = (Path::new("copy"), Options::new([6; 16]));
+    let (path, options) = (Path::new("copy"), StoreOptions::new([6; 16]));
     let mut import = Import::begin(disk.clone(), path, options.clone()).unwrap();
     loop {
         match export.next_chunk(1) {

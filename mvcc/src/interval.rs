@@ -78,6 +78,23 @@ impl Interval {
         Self::starting_at("")
     }
 
+    /// The same keys, each after `prefix`.
+    #[cfg(feature = "db")]
+    pub(crate) fn within(&self, prefix: &Bytes) -> Self {
+        let join = |key: &Bytes| Bytes::from([&prefix[..], key].concat());
+        let end = match self.end() {
+            _ if self.is_single() => Bytes::new(),
+            Some(end) => join(end),
+            None => Self::prefix(prefix.clone()).end,
+        };
+        // The empty key stays invalid.
+        if self.is_single() && self.start.is_empty() {
+            self.clone()
+        } else {
+            Self { start: join(&self.start), end }
+        }
+    }
+
     /// The `key` and the `range_end` of a request for these keys.
     pub(crate) fn into_request(self) -> (Bytes, Bytes) {
         (self.start, self.end)
@@ -136,6 +153,19 @@ macro_rules! from_keys {
 }
 
 from_keys!(&'static str, &'static [u8], String, Vec<u8>, Bytes);
+
+/// A copy of a single key.
+macro_rules! from_borrowed_keys {
+    ($($key:ty),+) => {
+        $(impl From<&$key> for Interval {
+            fn from(key: &$key) -> Self {
+                Self::one(Bytes::copy_from_slice(key.as_ref()))
+            }
+        })+
+    };
+}
+
+from_borrowed_keys!(String, Vec<u8>, Bytes);
 
 impl<const N: usize> From<&[u8; N]> for Interval {
     fn from(key: &[u8; N]) -> Self {

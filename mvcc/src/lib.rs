@@ -1,58 +1,42 @@
-//! An embeddable MVCC key-value store with etcd's semantics: revisions, transactions, watches,
-//! leases and compaction.
-//!
-//! **Start with `Db`**, in the module `db`: a durable store that threads can share, and that
-//! maintains itself. The rest of this page describes [`Store`], the deterministic core below it,
-//! for applications that have their own log, such as a replicated one.
-//!
-//! The crate keeps every version of every key, under the revision that wrote it. The versions
-//! (*records*) are in one [`revd_btree`] file, and an index of all keys is in memory. A `Store` has
-//! no consensus, sockets, clocks, threads or protobuf dependency. It is deterministic: the same
-//! requests have the same effect on every replica.
-//!
-//! A [`Store`] is the only writer. [`Store::publish`] makes its writes visible to readers, and
-//! [`Store::checkpoint`] makes them durable. Until a write is in a checkpoint, the application must
-//! keep it in a write-ahead log. Each checkpoint stores opaque metadata from the application, such
-//! as its log position. A [`View`] reads the published state on any thread, concurrently with the
-//! writer. A [`Hub`] creates watch streams, which deliver every change from a given revision on,
-//! once and in order. [`Store::compact`] raises the *compaction floor*, the oldest readable
-//! revision (etcd's compact revision), and background jobs called *sweeps* then remove the
-//! compacted records.
+//! An embedded, durable key-value store with etcd's semantics: revisions, transactions, watches
+//! and leases. It recovers after a crash, and maintains itself.
 //!
 //! ```
-//! # use std::{path::Path, sync::Arc};
-//! use revd_mvcc::{Compare, Interval, Options, Put, Range, Store, Txn};
+//! # #[cfg(not(feature = "db"))] fn main() {}
+//! # #[cfg(feature = "db")] fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let dir = tempfile::tempdir()?;
+//! let db = revd_mvcc::Db::open(&dir)?;
+//! let revision = db.put("greeting", "hello")?; // durable when it returns
+//! assert_eq!(db.get("greeting")?.unwrap(), "hello");
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let disk = Arc::new(revd_disk::Sim::new(1));
-//! let mut store = Store::create(disk, Path::new("tree"), Options::new([7; 16]), b"")?;
-//! let view = store.view();
-//!
-//! let response = store.put(&Put::new("fruit", "pear"))??;
-//! assert!(view.get("fruit")?.is_none(), "not published yet");
-//! store.publish();
-//! assert_eq!(view.get("fruit")?.expect("it was put").value, "pear");
-//!
-//! let txn = Txn::new().when(Compare::value("fruit", "pear")).then(Put::new("fruit", "plum"));
-//! assert!(store.txn(&txn)??.succeeded);
-//! store.publish();
-//! for record in view.scan(&Range::new(Interval::prefix("fr")))? {
-//!     assert_eq!(record?.value, "plum");
+//! let users = db.table("users");
+//! db.transact(|txn| {
+//!     txn.table(&users).put("ann", "admin")?;
+//!     txn.delete("greeting")?;
+//!     Ok(())
+//! })?;
+//! for user in users.iter() {
+//!     assert_eq!(user?.key, "ann");
 //! }
-//! assert_eq!(view.get_at("fruit", response.revision)?.expect("it is kept").value, "pear");
-//!
-//! if let Some(checkpoint) = store.checkpoint(b"applied: 1")? {
-//!     store.finish_checkpoint(checkpoint.write()?);
-//! }
+//! assert!(db.snapshot_at(revision)?.contains_key("greeting"));
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Writes return two nested results. The inner error, [`Rejected`], is the store's response to the
-//! request, and nothing was changed. One such response is [`Invalid`]: the request is malformed,
-//! which each request type's `check` method detects without a store. The outer error, [`Fatal`],
-//! makes the store unusable unless [`Fatal::is_recoverable`] is true. In that case nothing was
-//! changed, for example because the disk is full.
+//! | to | use |
+//! |---|---|
+//! | read and write keys | [`Db`], [`Iter`] |
+//! | keep kinds of keys apart | [`db::Table`] |
+//! | write several keys atomically | [`WriteBatch`]; [`Transaction`] if you read them first |
+//! | read one state, or an earlier one | [`Snapshot`] |
+//! | follow the changes, and resume after a restart | [`Watcher`] |
+//! | set the quota, or how much history to keep | [`db::Options`], [`Retention`] |
+//! | build a replicated store, with a log of your own | the module [`store`] |
+//!
+//! All keys must fit in memory; the values need not. The README has the guarantees and the limits.
+
+// Without `Db`, the links above have no targets.
+#![cfg_attr(not(feature = "db"), allow(rustdoc::broken_intra_doc_links))]
 
 // Requests and responses.
 mod compat;
@@ -82,7 +66,7 @@ mod damage;
 mod image;
 mod scrub;
 mod snapshot;
-mod store;
+pub mod store;
 mod view;
 mod watch;
 
@@ -100,40 +84,20 @@ pub use compat::{
     TxnDone, Written,
 };
 #[cfg(feature = "db")]
-pub use db::Db;
-pub use encode::{encode_event, encode_key_value, encode_range_element, event_len, key_value_len};
-pub use error::{Fatal, Invalid, OpenError, ReadError, Rejected};
-pub use events::{Change, Event};
-pub use image::{ImageJob, ImageTime};
+#[doc(inline)]
+pub use db::{Db, Error, Iter, Retention, Snapshot, Transaction, Watcher, WriteBatch};
+pub use events::Event;
 pub use interval::Interval;
-pub use key_value::{KeyValue, KeyValueRef, LeaseId, Revision};
-pub use leases::{LEASE_TTL_MAX, Lease};
-pub use options::Options;
+pub use key_value::{KeyValue, LeaseId};
 #[cfg(any(test, feature = "planted-bugs"))]
+#[doc(hidden)]
 pub use planted::{Bug, with_bug};
-pub use quota::Quota;
-pub use record::RECORD_BYTES_MAX;
-pub use request::{Compare, DeleteRange, Op, Operand, Put, Range, SortOrder, SortTarget, Txn};
-pub use response::{DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse};
-pub use revd_btree::{Key, ScrubPosition, ScrubProgress, SpaceEstimate, Table};
-pub use scrub::ScrubJob;
 pub use snapshot::salvage::Losses;
-pub use snapshot::{
-    BulkLoader, ChunkError, CompactionProgress, EditRow, Export, ExportError, Import, ImportError,
-    ImportedSnapshot, SNAPSHOT_HEADER_BYTES, SnapshotPosition, Version, snapshot_chunk_len,
-    snapshot_revision,
-};
-pub use store::{
-    Checkpoint, CheckpointResult, FIRST_APPLICATION_TABLE, LeaseChange, OpenReport, ReplacedStore,
-    ReplicatedBatch, RetainedHistory, Stats, Store, SweepJob, SweepJobResult,
-};
-pub use view::{DeferredReads, KvHash, Prefetch, PrefetchResult, ReadCost, RemainingRecords, View};
-pub use watch::{
-    Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
-    WatchStream,
-};
+// The paths of earlier releases.
 /// Dependencies whose types appear in the API.
-pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};
+pub use {bytes::Bytes, revd_disk as disk};
+#[doc(hidden)]
+pub use {store::StoreOptions as Options, store::*};
 
 /// For revd's other crates. Not a stable API.
 #[doc(hidden)]
@@ -142,7 +106,8 @@ pub mod internal {
     pub use crate::error::{is_file_lost, is_postponement};
     pub use crate::index::PREFETCH_KEYS;
     pub use crate::snapshot::salvage::{salvage, salvaged_rows};
-    pub use crate::store::{prefetch_keys, take_put_rejection};
+    pub use crate::store::txn::take_put_rejection;
+    pub use crate::store::write::prefetch_keys;
 
     /// Counts and limits the work of a thread.
     pub mod work {

@@ -1,9 +1,9 @@
 //! The settings of a store.
 
-/// Settings of a [`Store`](crate::Store).
+/// Settings of a [`Store`](crate::Store). Those of a `Db` are `db::Options`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Options {
+pub struct StoreOptions {
     /// The store ID. Opening a file that was created with another ID fails.
     pub owner: [u8; 16],
     /// Address space to reserve for the tree, which limits the size of its file. Unused address
@@ -48,7 +48,7 @@ pub struct Options {
     pub tests_images: bool,
 }
 
-impl Default for Options {
+impl Default for StoreOptions {
     fn default() -> Self {
         Self {
             owner: [0; 16],
@@ -70,7 +70,7 @@ impl Default for Options {
     }
 }
 
-impl Options {
+impl StoreOptions {
     /// The default settings for the store with this ID.
     #[must_use]
     pub fn new(store_id: [u8; 16]) -> Self {

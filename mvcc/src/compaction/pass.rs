@@ -13,7 +13,7 @@ use super::sizes::{Amount, Sizes};
 use super::{Spans, Step};
 use crate::index::RecordPos;
 use crate::key_value::KeyValueRef;
-use crate::options::Options;
+use crate::options::StoreOptions;
 use crate::view::{COMPACTION_HASHES_MAX, KvHash, View};
 
 /// The spans list up to this many dead records per key. Beyond that, lookups in the index are
@@ -200,7 +200,7 @@ impl Compaction {
         self.pass.as_ref().map(|pass| (pass.request.floor, &pass.phase))
     }
 
-    pub(crate) fn plan(&mut self, limits: &Options) -> Option<Step> {
+    pub(crate) fn plan(&mut self, limits: &StoreOptions) -> Option<Step> {
         let Pass { request, phase, progress, has_complete_lists, .. } = self.pass.as_mut()?;
         Some(match phase {
             Phase::StartHash(previous) => Step::StartHash(*previous, request.floor),

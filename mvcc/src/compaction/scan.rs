@@ -10,7 +10,7 @@ use super::checksum::Checksum;
 use super::spans::{Span, Spans, space};
 use crate::error::Fatal;
 use crate::index::RecordPos;
-use crate::options::Options;
+use crate::options::StoreOptions;
 use crate::planted::{Bug, planted};
 use crate::record::{self, tree_key};
 use crate::view::{HashState, Snapshot, View, hash_record, hashed_len};
@@ -90,7 +90,7 @@ impl Scan {
         spans: &Spans,
         (floor, share, has_complete_lists): (i64, usize, bool),
         progress: Progress,
-        limits: &Options,
+        limits: &StoreOptions,
     ) -> Self {
         let (mut planned, mut bytes) = (Vec::new(), 0);
         for span in spans.unscanned(floor) {

@@ -12,7 +12,7 @@ use super::sizes::Amount;
 use crate::encode::{put_varint, take_varint};
 use crate::index::{PackedPos, RecordPos};
 use crate::key_value::KeyValueRef;
-use crate::options::Options;
+use crate::options::StoreOptions;
 use crate::view::{hash_record, hashed_len};
 
 /// The size limit of a span with several records. Removing one record reads its whole span, and
@@ -134,7 +134,7 @@ pub(crate) struct Spans {
 }
 
 impl Spans {
-    pub(crate) fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &StoreOptions) -> Self {
         Self { has_checksums: options.records_hashes, ..Self::default() }
     }
 
@@ -271,7 +271,7 @@ impl Spans {
         }
     }
 
-    pub(crate) fn decode(rest: &mut &[u8], options: &Options) -> Option<Self> {
+    pub(crate) fn decode(rest: &mut &[u8], options: &StoreOptions) -> Option<Self> {
         let (mut spans, mut base) = (Self::new(options), 0);
         for _ in 0..take_varint(rest)? {
             let first = RecordPos::decode(base, rest)?;

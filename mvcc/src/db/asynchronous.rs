@@ -45,7 +45,7 @@ impl Db {
     /// Like [`Db::write`].
     pub fn write_async(&self, batch: WriteBatch) -> Pending<i64> {
         let (bytes, writes) = (batch.bytes(), batch.into_writes());
-        self.shared.inbox.submit(bytes, move |writer| writer.write_all(&mut writes?))
+        self.shared.inbox.submit(bytes, move |writer| writes?.apply(writer))
     }
 
     /// Like [`Db::transact`], but `body` runs on the store's thread. A panic in it is

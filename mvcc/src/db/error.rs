@@ -181,6 +181,23 @@ impl Error {
     }
 }
 
+/// For functions that return [`std::io::Result`]. `downcast` gets the `Error` back.
+impl From<Error> for std::io::Error {
+    fn from(error: Error) -> Self {
+        use std::io::ErrorKind;
+        let kind = match error {
+            Error::DiskFull(_) => ErrorKind::StorageFull,
+            Error::QuotaExceeded { .. } => ErrorKind::QuotaExceeded,
+            Error::NotFound(_) | Error::LeaseNotFound(_) => ErrorKind::NotFound,
+            Error::Locked(_) | Error::QueueFull => ErrorKind::ResourceBusy,
+            Error::Corrupt(_) => ErrorKind::InvalidData,
+            Error::Invalid(_) | Error::FutureRevision { .. } => ErrorKind::InvalidInput,
+            _ => ErrorKind::Other,
+        };
+        Self::new(kind, error)
+    }
+}
+
 impl From<revd_disk::Error> for Error {
     fn from(error: revd_disk::Error) -> Self {
         let text = error.to_string();

@@ -300,7 +300,7 @@ pub(super) fn run(shared: Arc<Shared>) {
 fn apply(jobs: Vec<Job>, writer: &mut Writer, completions: &mut Vec<Completion>) {
     let mut jobs = jobs.into_iter();
     while jobs.len() > 0 {
-        crate::store::prefetch_keys(
+        crate::store::write::prefetch_keys(
             &writer.store,
             jobs.as_slice().iter().map_while(|job| match job {
                 Job::Put(put, _) => Some(&put.key[..]),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::iter::FusedIterator;
 use std::marker::PhantomData;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::error::{Error, Result};
 use super::overlay::Overlay;
@@ -37,6 +37,8 @@ pub struct Iter<'a> {
     /// What was read at each end, in the order in which that end returns it.
     read: [VecDeque<KeyValue>; 2],
     chunk_keys: usize,
+    /// The length of a table's prefix, which the returned keys lack.
+    pub(super) hidden: usize,
 }
 
 /// The keys of an [`Iter`] without their values. They are in memory, so it cannot fail. At the
@@ -57,6 +59,7 @@ impl<'a> Iter<'a> {
             unread,
             read: Default::default(),
             chunk_keys: 1,
+            hidden: 0,
         }
     }
 
@@ -81,7 +84,9 @@ impl<'a> Iter<'a> {
                 return Some(Err(error));
             }
         }
-        self.read[near].pop_front().or_else(|| self.read[1 - near].pop_back()).map(Ok)
+        let mut kv = self.read[near].pop_front().or_else(|| self.read[1 - near].pop_back())?;
+        kv.key.advance(self.hidden);
+        Some(Ok(kv))
     }
 
     fn read_chunk(&mut self, start: Bytes, end: Option<Bytes>, is_reverse: bool) -> Result<()> {

@@ -1,17 +1,15 @@
-//! [`Db`]: a durable store that any number of threads share.
-//!
-//! It adds to a [`Store`](crate::Store) what that leaves to the application: a write-ahead log
-//! (WAL), a quota, and two threads. One of them runs the asynchronous writes and expires leases.
-//! The other one writes checkpoints and compacts the history.
-//!
-//! ```text
-//! put, delete, transact ──────────────┐
-//!                                     ▼
-//! put_async, … ──► inbox ──► thread ──► writer ──► WAL, one entry per group ──► publish
-//!                                     ▲                                            │
-//! maintenance thread ─────────────────┘              get, range, snapshot, watch ◄─┘
-//! ```
+//! [`Db`], a durable store that any number of threads share, and all types that its calls use.
 
+// It adds to a `Store` what that leaves to the application: a write-ahead log (WAL), a quota, and
+// two threads. One of them runs the asynchronous writes and expires leases. The other one writes
+// checkpoints and compacts the history.
+//
+// put, delete, transact ──────────────┐
+//                                     ▼
+// put_async, … ──► inbox ──► thread ──► writer ──► WAL, one entry per group ──► publish
+//                                     ▲                                            │
+// maintenance thread ─────────────────┘              get, range, snapshot, watch ◄─┘
+//
 // Read `writer` and `shared` first, and then `open` and `maintenance`.
 
 mod asynchronous;
@@ -32,6 +30,7 @@ mod salvage;
 mod shared;
 mod snapshot;
 mod space;
+mod table;
 mod transaction;
 mod verification;
 mod watcher;
@@ -51,10 +50,13 @@ pub use open::RepairReport;
 pub use options::{Options, Retention};
 pub use pending::Pending;
 pub use snapshot::Snapshot;
+pub use table::Table;
 pub use transaction::Transaction;
 pub use watcher::Watcher;
 
-use crate::{DeleteRange, Interval, KeyValue, LeaseId, Put};
+use crate::{DeleteRange, Put};
+#[doc(no_inline)]
+pub use crate::{Event, Interval, KeyValue, LeaseId, Losses};
 use error::Call;
 use shared::{Shared, Threads};
 use writer::Writer;
@@ -133,8 +135,25 @@ impl Db {
     /// # Errors
     /// As [`Db::open`]; [`Error::Invalid`] if there is no store.
     pub fn open_read_only(dir: impl AsRef<Path>) -> Result<Snapshot> {
-        open::read_only(dir.as_ref(), &Options::default())
-            .map_err(|it| it.of_call(Call::OpenReadOnly))
+        Self::open_read_only_with(dir, Options::default())
+    }
+
+    /// Like [`Db::open_read_only`], on the [disk](Options::disk) of `options`.
+    ///
+    /// # Errors
+    /// As [`Db::open_read_only`].
+    pub fn open_read_only_with(dir: impl AsRef<Path>, options: Options) -> Result<Snapshot> {
+        open::read_only(dir.as_ref(), &options).map_err(|it| it.of_call(Call::OpenReadOnly))
+    }
+
+    /// Checks the checksums of all data that the store in `dir` needs. Like
+    /// [`Db::open_read_only`], it changes and locks nothing. [`Db::verify`] also checks the
+    /// structure.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] for the first damage, and as [`Db::open_read_only`].
+    pub fn verify_with(dir: impl AsRef<Path>, options: Options) -> Result<()> {
+        Self::open_read_only_with(dir, options)?.verify()
     }
 
     /// Makes a closed store with a corrupt WAL usable again. **It drops all writes from the first
@@ -143,7 +162,15 @@ impl Db {
     /// # Errors
     /// As [`Db::open`]. [`Error::Corrupt`] if the file `tree` is damaged: use [`Db::salvage`].
     pub fn repair(dir: impl AsRef<Path>) -> Result<RepairReport> {
-        open::repair(dir.as_ref(), Options::default()).map_err(|it| it.of_call(Call::Repair))
+        Self::repair_with(dir, Options::default())
+    }
+
+    /// Like [`Db::repair`], with the options that the store is opened with.
+    ///
+    /// # Errors
+    /// As [`Db::repair`].
+    pub fn repair_with(dir: impl AsRef<Path>, options: Options) -> Result<RepairReport> {
+        open::repair(dir.as_ref(), options).map_err(|it| it.of_call(Call::Repair))
     }
 
     /// Copies all that is intact in a closed, damaged store to the new or empty directory `to`, and
@@ -152,9 +179,20 @@ impl Db {
     /// # Errors
     /// As [`Db::open`] and [`Db::backup`]. [`Error::Corrupt`] if no checkpoint can be found, which
     /// may happen if the file `tree` was cut off. Only a backup helps then.
-    pub fn salvage(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<crate::Losses> {
-        salvage::write(from.as_ref(), to.as_ref(), &Options::default())
-            .map_err(|it| it.of_call(Call::Salvage))
+    pub fn salvage(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<Losses> {
+        Self::salvage_with(from, to, Options::default())
+    }
+
+    /// Like [`Db::salvage`], with the options that the store is opened with.
+    ///
+    /// # Errors
+    /// As [`Db::salvage`].
+    pub fn salvage_with(
+        from: impl AsRef<Path>,
+        to: impl AsRef<Path>,
+        options: Options,
+    ) -> Result<Losses> {
+        salvage::write(from.as_ref(), to.as_ref(), &options).map_err(|it| it.of_call(Call::Salvage))
     }
 }
 
@@ -178,6 +216,17 @@ impl Db {
     /// If the file cannot be read.
     pub fn get_key_value(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
         self.snapshot().get_key_value(key)
+    }
+
+    /// Whether a key exists. This reads nothing from the disk.
+    #[must_use]
+    pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
+        self.snapshot().contains_key(key)
+    }
+
+    /// Iterates over all keys, from either end. Those of [tables](Table) come last.
+    pub fn iter(&self) -> Iter<'static> {
+        self.range(..)
     }
 
     /// Iterates over a range of keys, such as `"a".."b"`, `"a"..` or `..`, from either end.
@@ -325,10 +374,44 @@ impl Db {
     /// ```
     ///
     /// # Errors
-    /// As [`Db::put`]. Nothing is written then.
+    /// As [`Db::put_with_lease`]. Nothing is written then.
     pub fn write(&self, batch: WriteBatch) -> Result<i64> {
-        let mut writes = batch.into_writes()?;
-        self.shared.write_queued(move |writer| writer.write_all(&mut writes))
+        let writes = batch.into_writes()?;
+        self.shared.write_queued(move |writer| writes.apply(writer))
+    }
+
+    /// Sets a key to `new` if its value is `expected`, atomically, and returns whether it was.
+    /// `None` stands for a key that does not exist.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let dir = tempfile::tempdir()?;
+    /// # let db = revd_mvcc::Db::open(&dir)?;
+    /// assert!(db.compare_and_swap("owner", None, Some(b"ann"))?);
+    /// assert!(!db.compare_and_swap("owner", None, Some(b"bob"))?);
+    /// assert!(db.compare_and_swap("owner", Some(b"ann"), None)?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Db::put`].
+    pub fn compare_and_swap(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<bool> {
+        writer::check(key.as_ref(), new.unwrap_or_default())?;
+        self.try_transact(|txn| {
+            let is_expected = txn.get(&key)?.as_deref() == expected;
+            match new {
+                Some(value) if is_expected => txn.put(key, value)?,
+                None if is_expected => _ = txn.delete(key)?,
+                _ => {}
+            }
+            Ok(is_expected)
+        })
     }
 
     /// Runs `body` once, on the latest state. If it succeeds, all its writes take effect

@@ -33,7 +33,7 @@ pub struct Options {
     pub(super) versions: u64,
     pub(super) maintains_in_background: bool,
     pub(super) disk: Arc<dyn Disk>,
-    pub(super) store: crate::Options,
+    pub(super) store: crate::StoreOptions,
 }
 
 /// How much history a store keeps, for watches and for reads of earlier revisions. Compaction runs
@@ -133,21 +133,21 @@ impl Options {
         Self { disk: Arc::new(disk), ..self }
     }
 
-    /// For revd's tests; see the field of this name in [`crate::Options`].
+    /// For revd's tests; see the field of this name in [`crate::StoreOptions`].
     #[doc(hidden)]
     pub fn tests_images(self) -> Self {
-        Self { store: crate::Options { tests_images: true, ..self.store }, ..self }
+        Self { store: crate::StoreOptions { tests_images: true, ..self.store }, ..self }
     }
 }
 
-pub(super) fn for_store() -> crate::Options {
-    crate::Options {
+pub(super) fn for_store() -> crate::StoreOptions {
+    crate::StoreOptions {
         // Each step of compaction waits for a commit, so small ones would not keep up.
         sweep_keys: 8192,
         records_hashes: false,
         counts_recent_revisions: false,
         cancels_readers: false,
-        ..crate::Options::new(STORE_ID)
+        ..crate::StoreOptions::new(STORE_ID)
     }
 }
 

@@ -11,7 +11,7 @@ use super::error::{Error, Result};
 use super::iter::Iter;
 use crate::record::Records;
 use crate::view::{self, ReadContext};
-use crate::{Change, Interval, KeyValue, KeyValueRef, View};
+use crate::{Change, Interval, KeyValue, KeyValueRef, ScrubPosition, View};
 
 /// The keys at one revision. Later writes and compactions do not change it, and it stays readable
 /// after the [`Db`](super::Db) is closed. Cheap to take and to clone.
@@ -78,6 +78,17 @@ impl Snapshot {
         self.read(key.as_ref(), |kv| kv.to_owned())
     }
 
+    /// As [`Db::contains_key`](super::Db::contains_key).
+    #[must_use]
+    pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
+        self.range(super::copy(key)).keys().next().is_some()
+    }
+
+    /// As [`Db::iter`](super::Db::iter).
+    pub fn iter(&self) -> Iter<'static> {
+        self.range(..)
+    }
+
     /// As [`Db::range`](super::Db::range).
     pub fn range(&self, keys: impl Into<Interval>) -> Iter<'static> {
         Iter::new(self.clone(), None, &keys.into())
@@ -86,6 +97,15 @@ impl Snapshot {
     /// As [`Db::prefix`](super::Db::prefix).
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Iter<'static> {
         self.range(Interval::prefix(super::copy(prefix)))
+    }
+
+    pub(super) fn verify(&self) -> Result<()> {
+        let mut next = Some(ScrubPosition::default());
+        while let Some(at) = next {
+            let scrubbed = self.pin.scrub(at, u64::MAX);
+            next = scrubbed.map_err(|it| Error::of_store(it.into(), &self.path))?.next;
+        }
+        Ok(())
     }
 
     fn read<T>(&self, key: &[u8], copy: impl FnOnce(KeyValueRef<'_>) -> T) -> Result<Option<T>> {

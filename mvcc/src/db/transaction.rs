@@ -112,6 +112,18 @@ impl<'a> Transaction<'a> {
         self.base.get_key_value(key)
     }
 
+    /// As [`Db::contains_key`](super::Db::contains_key).
+    #[must_use]
+    pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
+        let written = self.effects.writes.get(key.as_ref());
+        written.map_or_else(|| self.base.contains_key(&key), Option::is_some)
+    }
+
+    /// As [`Db::iter`](super::Db::iter). You can write while you iterate.
+    pub fn iter(&self) -> Iter<'a> {
+        self.range(..)
+    }
+
     /// As [`Db::range`](super::Db::range). You can write while you iterate.
     pub fn range(&self, keys: impl Into<Interval>) -> Iter<'a> {
         let new = || {

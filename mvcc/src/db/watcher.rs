@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
+use bytes::Buf;
+
 use super::error::{Error, Result};
 use super::shared::Shared;
 use crate::watch::ThreadWaker;
@@ -21,6 +23,30 @@ const KEPT_EVENTS: usize = 64;
 /// or after an error. A slow watcher delays nothing, because it reads the history. If that is
 /// compacted first, the watcher returns [`Error::Compacted`]; it never skips a change. Events have
 /// no `prev_kv`: read that with [`Db::snapshot_at`](super::Db::snapshot_at).
+///
+/// A consumer that continues after a restart stores its position:
+///
+/// ```
+/// # use std::time::Duration;
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let dir = tempfile::tempdir()?;
+/// # let db = revd_mvcc::Db::open(&dir)?;
+/// # let mut position = db.revision();
+/// # db.put("other", "value")?;
+/// let mut watcher = db.watch_prefix("orders/", position + 1)?;
+/// loop {
+///     if let Some(event) = watcher.next_timeout(Duration::from_millis(100))? {
+///         println!("{:?}", event.kv);
+///     }
+///     position = watcher.complete_revision(); // store it with the results
+/// #   break;
+/// }
+/// # assert_eq!(position, 2);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// The [`Retention`](super::Retention) must also cover the time for which it is stopped.
 #[derive(Debug)]
 #[must_use = "a watcher does nothing unless it is read"]
 pub struct Watcher {
@@ -29,6 +55,10 @@ pub struct Watcher {
     events: VecDeque<Event>,
     /// No earlier revision is needed.
     next_revision: i64,
+    /// The last result of [`Watcher::complete_revision`].
+    complete: i64,
+    /// The length of a table's prefix, which the returned keys lack.
+    pub(super) hidden: usize,
     failure: Arc<OnceLock<Error>>,
     path: Arc<Path>,
 }
@@ -50,6 +80,8 @@ impl Watcher {
             stream: Some(shared.hub.watch(Watch { start_revision: from, ..Watch::new(keys) })),
             events: VecDeque::new(),
             next_revision,
+            complete: next_revision - 1,
+            hidden: 0,
             failure: Arc::clone(&shared.failure),
             path: Arc::clone(&shared.tree_path),
         })
@@ -79,6 +111,23 @@ impl Watcher {
         self.events.front().is_some_and(|next| next.kv.mod_revision < self.next_revision)
     }
 
+    /// The revision up to which this watcher has returned all changes. To resume later, store it
+    /// and watch from the next one.
+    ///
+    /// It follows the store while only other keys change. So store it also when no change has
+    /// come, or the stored one will get compacted.
+    pub fn complete_revision(&mut self) -> i64 {
+        let complete = match self.events.front() {
+            Some(next) => next.kv.mod_revision - 1,
+            None => {
+                let synced = self.stream.as_ref().and_then(WatchStream::synced_revision);
+                synced.unwrap_or(self.next_revision - 1)
+            }
+        };
+        self.complete = self.complete.max(complete);
+        self.complete
+    }
+
     /// Polls for the next change, like `Stream::poll_next`.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Event>>> {
         while let (None, Some(stream)) = (self.events.front(), &self.stream) {
@@ -97,7 +146,8 @@ impl Watcher {
             self.stream = None;
             return Poll::Ready(error.map(Err));
         }
-        let event = self.events.pop_front();
+        let mut event = self.events.pop_front();
+        event.iter_mut().for_each(|event| event.kv.key.advance(self.hidden));
         if self.events.is_empty() && self.events.capacity() > KEPT_EVENTS {
             self.events = VecDeque::new();
         }

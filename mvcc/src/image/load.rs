@@ -8,7 +8,7 @@ use revd_disk::Disk;
 use super::file::BlockReader;
 use super::job::MAGIC;
 use super::{fingerprints, path_of};
-use crate::Options;
+use crate::StoreOptions;
 use crate::compaction::{Garbage, Spans};
 use crate::encode::take_varint;
 use crate::index::{Entries, EntryDecoder, Map, RecordPos};
@@ -35,7 +35,7 @@ pub(crate) fn load(
     (disk, tree): (&dyn Disk, &Tree),
     (token, floor): (u64, i64),
     leases: &LeaseTable,
-    options: &Options,
+    options: &StoreOptions,
 ) -> Option<Loaded> {
     let mut file = BlockReader::open(disk, &path_of(tree.path()), token)?;
     let (&[has_checksums, kind], mut rest) =

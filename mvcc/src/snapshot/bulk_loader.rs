@@ -9,7 +9,7 @@ use revd_disk::Disk;
 use super::cell::tables;
 use super::error::ImportError;
 use super::staging::StagingTree;
-use crate::Options;
+use crate::StoreOptions;
 use crate::index::RecordPos;
 use crate::key_value::{KeyValueRef, LeaseId};
 use crate::leases::Lease;
@@ -31,11 +31,11 @@ pub struct CompactionProgress {
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
-/// use revd_mvcc::{BulkLoader, CompactionProgress, KeyValueRef, Options, Store};
+/// use revd_mvcc::{BulkLoader, CompactionProgress, KeyValueRef, StoreOptions, Store};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));
-/// let options = Options::new([7; 16]);
+/// let options = StoreOptions::new([7; 16]);
 /// let mut loader = BulkLoader::begin(disk.clone(), Path::new("store"), &options)?;
 /// let mut pear = KeyValueRef { key: b"pear", value: b"green", ..KeyValueRef::default() };
 /// (pear.create_revision, pear.mod_revision, pear.version) = (7, 9, 3);
@@ -61,7 +61,11 @@ impl BulkLoader {
     ///
     /// # Errors
     /// [`ImportError::Create`] or [`ImportError::Disk`] if the file cannot be created.
-    pub fn begin(disk: Arc<dyn Disk>, path: &Path, options: &Options) -> Result<Self, ImportError> {
+    pub fn begin(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        options: &StoreOptions,
+    ) -> Result<Self, ImportError> {
         let path = &*disk.absolute(path)?;
         let staging = StagingTree::create(disk, path, options)?;
         Ok(Self::resume_after(staging, (0, 0)))

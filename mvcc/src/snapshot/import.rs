@@ -14,7 +14,7 @@ use super::error::{ChunkError, ImportError};
 use super::extend_hash;
 use super::position::SnapshotPosition;
 use super::staging::{self, StagedFile, StagingTree};
-use crate::Options;
+use crate::StoreOptions;
 use crate::key_value::Revision;
 use crate::store::write_meta_rows;
 
@@ -46,22 +46,22 @@ enum Stage {
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
-/// use revd_mvcc::{Import, Options, Put, Store};
+/// use revd_mvcc::{Import, StoreOptions, Put, Store};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));
-/// let mut store = Store::create(disk.clone(), Path::new("old"), Options::new([7; 16]), b"")?;
+/// let mut store = Store::create(disk.clone(), Path::new("old"), StoreOptions::new([7; 16]), b"")?;
 /// store.put(&Put { key: "fruit".into(), value: "pear".into(), ..Put::default() })??;
 ///
 /// let mut export = store.export(b"my log up to entry 1")?;
-/// let mut import = Import::begin(disk.clone(), Path::new("new"), Options::new([8; 16]))?;
+/// let mut import = Import::begin(disk.clone(), Path::new("new"), StoreOptions::new([8; 16]))?;
 /// while let Some(chunk) = export.next_chunk(64 << 10)? {
 ///     import.push(&chunk)?;
 /// }
 /// assert_eq!(import.metadata(), Some(&b"my log up to entry 1"[..]));
 /// import.finish(b"installed at entry 1")?.install()?;
 ///
-/// let (copy, _) = Store::open(disk, Path::new("new"), Options::new([8; 16]))?;
+/// let (copy, _) = Store::open(disk, Path::new("new"), StoreOptions::new([8; 16]))?;
 /// assert_eq!(copy.revision(), store.revision());
 /// # Ok(())
 /// # }
@@ -79,7 +79,11 @@ impl Import {
     ///
     /// # Errors
     /// [`ImportError::Create`] or [`ImportError::Disk`] if the file cannot be created.
-    pub fn begin(disk: Arc<dyn Disk>, path: &Path, options: Options) -> Result<Self, ImportError> {
+    pub fn begin(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        options: StoreOptions,
+    ) -> Result<Self, ImportError> {
         let path = &*disk.absolute(path)?;
         let left = StagingTree::reopen(&disk, path, &options)?;
         let unfinished = left.and_then(|staging| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use revd_disk::Real;
 
 use super::{Export, ExportError, Import, ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
-use crate::{Fatal, Options, Store};
+use crate::{Fatal, Store, StoreOptions};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -45,7 +45,7 @@ impl Store {
         let (disk, path) = (Arc::new(Real::new()), dir.as_ref().join(crate::store::FILE_NAME));
         Import::clear(&*disk, &path)?;
         let mut import = || {
-            let mut import = Import::begin(disk.clone(), &path, Options::default())?;
+            let mut import = Import::begin(disk.clone(), &path, StoreOptions::default())?;
             while !import.is_complete() {
                 import.push(&read_chunk(stream)?)?;
             }
@@ -59,9 +59,9 @@ impl Store {
         };
         let imported = import().inspect_err(|_| drop(Import::clear(&*disk, &path)))?;
         imported.install().map_err(io::Error::other)?;
-        drop(
-            self.replace(Self::open(disk, &path, Options::default()).map_err(io::Error::other)?.0),
-        );
+        drop(self.replace(
+            Self::open(disk, &path, StoreOptions::default()).map_err(io::Error::other)?.0,
+        ));
         Ok(())
     }
 }

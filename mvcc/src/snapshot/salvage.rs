@@ -14,7 +14,7 @@ use super::error::ImportError;
 use super::staging::StagingTree;
 use crate::record::{self, TOMBSTONE};
 use crate::store::{IMAGE_ROW, LEASES, META, write_meta_rows};
-use crate::{KeyValueRef, OpenError, Options};
+use crate::{KeyValueRef, OpenError, StoreOptions};
 
 /// What a salvaged store lacks. Its text has a line for each loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub fn salvage(
     disk: &Arc<dyn Disk>,
     from: &Path,
     to: &Path,
-    options: &Options,
+    options: &StoreOptions,
 ) -> Result<Losses, ImportError> {
     copy(disk, &open(&**disk, from, options)?, to, options)
 }
@@ -97,7 +97,7 @@ pub fn salvage(
 pub fn salvaged_rows(
     disk: &dyn Disk,
     from: &Path,
-    options: &Options,
+    options: &StoreOptions,
     table: Table,
 ) -> Vec<Vec<u8>> {
     let mut rows = Vec::new();
@@ -111,7 +111,11 @@ pub fn salvaged_rows(
     rows
 }
 
-pub(crate) fn open(disk: &dyn Disk, from: &Path, options: &Options) -> Result<Salvage, OpenError> {
+pub(crate) fn open(
+    disk: &dyn Disk,
+    from: &Path,
+    options: &StoreOptions,
+) -> Result<Salvage, OpenError> {
     Ok(Salvage::open(disk, from, &options.tree())?)
 }
 
@@ -119,7 +123,7 @@ pub(crate) fn copy(
     disk: &Arc<dyn Disk>,
     source: &Salvage,
     to: &Path,
-    options: &Options,
+    options: &StoreOptions,
 ) -> Result<Losses, ImportError> {
     let mut copy = StagingTree::create(Arc::clone(disk), &disk.absolute(to)?, options)?;
     let mut losses = Losses::default();

@@ -7,7 +7,7 @@ use revd_btree::Tree;
 use revd_disk::Disk;
 
 use super::error::ImportError;
-use crate::Options;
+use crate::StoreOptions;
 use crate::error::OpenError;
 
 /// The tree that an import is writing.
@@ -26,7 +26,7 @@ impl StagingTree {
     pub(super) fn create(
         disk: Arc<dyn Disk>,
         path: &Path,
-        options: &Options,
+        options: &StoreOptions,
     ) -> Result<Self, ImportError> {
         clear(&*disk, path)?;
         let tree = Tree::create(Arc::clone(&disk), &staging_path(path), options.tree());
@@ -37,7 +37,7 @@ impl StagingTree {
     pub(super) fn reopen(
         disk: &Arc<dyn Disk>,
         path: &Path,
-        options: &Options,
+        options: &StoreOptions,
     ) -> Result<Option<Self>, ImportError> {
         let file = staging_path(path);
         if !disk.exists(&file)? {
@@ -50,7 +50,7 @@ impl StagingTree {
         }
     }
 
-    fn new(disk: Arc<dyn Disk>, path: &Path, tree: Tree, options: &Options) -> Self {
+    fn new(disk: Arc<dyn Disk>, path: &Path, tree: Tree, options: &StoreOptions) -> Self {
         let (target, unsaved_max) = (path.to_owned(), options.import_bytes);
         Self { disk, target, tree, unsaved: 0, unsaved_max }
     }

@@ -11,10 +11,10 @@ use super::chunk::{Chunk, Kind, Opening, StreamPos, new_buffer, seal};
 use super::error::{ChunkError, ImportError};
 use super::import::Import;
 use super::{SNAPSHOT_HEADER_BYTES, extend_hash};
-use crate::{LeaseId, Options, Put, Store};
+use crate::{LeaseId, Put, Store, StoreOptions};
 
-fn options() -> Options {
-    let mut options = Options::new([1; 16]);
+fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([1; 16]);
     options.map_bytes = 1 << 30;
     options
 }

@@ -6,7 +6,7 @@ use revd_btree::{Key, Tree};
 use revd_disk::Disk;
 
 use super::tables::{IMAGE_ROW, META};
-use crate::Options;
+use crate::StoreOptions;
 use crate::compaction::{Garbage, Spans};
 use crate::error::Fatal;
 use crate::image::{self, Loaded};
@@ -30,7 +30,7 @@ pub(super) struct Source<'a> {
     pub(super) tree: &'a Tree,
     pub(super) leases: &'a LeaseTable,
     pub(super) floor: i64,
-    pub(super) options: &'a Options,
+    pub(super) options: &'a StoreOptions,
 }
 
 impl Source<'_> {

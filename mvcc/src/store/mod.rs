@@ -1,22 +1,73 @@
-//! [`Store`], the single writer of a key space.
+//! [`Store`], the deterministic core below `Db`, for applications that have their own log, such as
+//! a replicated one.
 //!
-//! A write adds a record (a new version of a key) to the on-disk B+tree, an entry to the in-memory
-//! index, and an event to the list of pending changes. Readers see none of this until
-//! [`Store::publish`] makes it all visible atomically. Until then the writer reads its own
-//! unpublished records from that list.
+//! It keeps every version of every key, under the revision that wrote it. The versions
+//! (*records*) are in one [`revd_btree`] file, and an index of all keys is in memory. A `Store` has
+//! no consensus, sockets, clocks, threads or protobuf dependency. It is deterministic: the same
+//! requests have the same effect on every replica.
 //!
-//! Invariants between calls:
+//! A [`Store`] is the only writer. [`Store::publish`] makes its writes visible to readers, and
+//! [`Store::checkpoint`] makes them durable. Until a write is in a checkpoint, the application must
+//! keep it in a write-ahead log. Each checkpoint stores opaque metadata from the application, such
+//! as its log position. A [`View`] reads the published state on any thread, concurrently with the
+//! writer. A [`Hub`] creates watch streams, which deliver every change from a given revision on,
+//! once and in order. [`Store::compact`] raises the *compaction floor*, the oldest readable
+//! revision (etcd's compact revision), and background jobs called *sweeps* then remove the
+//! compacted records.
 //!
-//! 1. The field `revision` is the revision of the newest record ever written, or 1 if there is
-//!    none. Replaying another store's compaction can raise it further, to the compact revision.
-//! 2. The field `pending` lists, in order, exactly the records written since the last `publish`,
-//!    which readers cannot see yet.
-//! 3. For each key, the index has every record newer than the compact revision, and the newest of
-//!    the key's other records. The B+tree may also have compacted records that have not been
-//!    removed yet.
-//! 4. The keys of a lease are the keys whose newest record names that lease.
-//! 5. After a [`Fatal`] for which [`Fatal::is_recoverable`] is false, every further write returns
-//!    [`Fatal::Poisoned`], because the failed write may have been partly applied.
+//! ```
+//! # use std::{path::Path, sync::Arc};
+//! use revd_mvcc::Interval;
+//! use revd_mvcc::store::{Compare, Put, Range, Store, StoreOptions, Txn};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let disk = Arc::new(revd_disk::Sim::new(1));
+//! let mut store = Store::create(disk, Path::new("tree"), StoreOptions::new([7; 16]), b"")?;
+//! let view = store.view();
+//!
+//! let response = store.put(&Put::new("fruit", "pear"))??;
+//! assert!(view.get("fruit")?.is_none(), "not published yet");
+//! store.publish();
+//! assert_eq!(view.get("fruit")?.expect("it was put").value, "pear");
+//!
+//! let txn = Txn::new().when(Compare::value("fruit", "pear")).then(Put::new("fruit", "plum"));
+//! assert!(store.txn(&txn)??.succeeded);
+//! store.publish();
+//! for record in view.scan(&Range::new(Interval::prefix("fr")))? {
+//!     assert_eq!(record?.value, "plum");
+//! }
+//! assert_eq!(view.get_at("fruit", response.revision)?.expect("it is kept").value, "pear");
+//!
+//! if let Some(checkpoint) = store.checkpoint(b"applied: 1")? {
+//!     store.finish_checkpoint(checkpoint.write()?);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Writes return two nested results. The inner error, [`Rejected`], is the store's response to the
+//! request, and nothing was changed. One such response is [`Invalid`]: the request is malformed,
+//! which each request type's `check` method detects without a store. The outer error, [`Fatal`],
+//! makes the store unusable unless [`Fatal::is_recoverable`] is true. In that case nothing was
+//! changed, for example because the disk is full.
+
+// A write adds a record (a new version of a key) to the on-disk B+tree, an entry to the in-memory
+// index, and an event to the list of pending changes. Readers see none of this until
+// [`Store::publish`] makes it all visible atomically. Until then the writer reads its own
+// unpublished records from that list.
+//
+// Invariants between calls:
+//
+// 1. The field `revision` is the revision of the newest record ever written, or 1 if there is
+//    none. Replaying another store's compaction can raise it further, to the compact revision.
+// 2. The field `pending` lists, in order, exactly the records written since the last `publish`,
+//    which readers cannot see yet.
+// 3. For each key, the index has every record newer than the compact revision, and the newest of
+//    the key's other records. The B+tree may also have compacted records that have not been
+//    removed yet.
+// 4. The keys of a lease are the keys whose newest record names that lease.
+// 5. After a [`Fatal`] for which [`Fatal::is_recoverable`] is false, every further write returns
+//    [`Fatal::Poisoned`], because the failed write may have been partly applied.
 
 mod compact;
 mod export;
@@ -33,8 +84,8 @@ mod replicate;
 mod retain;
 mod space;
 mod tables;
-mod txn;
-mod write;
+pub(crate) mod txn;
+pub(crate) mod write;
 
 pub use crate::compaction::{SweepJob, SweepJobResult};
 #[cfg(feature = "db")]
@@ -50,26 +101,51 @@ pub use retain::RetainedHistory;
 pub use revd_btree::{Checkpoint, CheckpointResult};
 pub use tables::FIRST_APPLICATION_TABLE;
 pub(crate) use tables::{IMAGE_ROW, LEASES, META, write_meta_rows};
-pub use txn::take_put_rejection;
-pub use write::prefetch_keys;
+
+pub use crate::encode::{
+    encode_event, encode_key_value, encode_range_element, event_len, key_value_len,
+};
+pub use crate::error::{Fatal, Invalid, OpenError, ReadError, Rejected};
+pub use crate::events::Change;
+pub use crate::image::{ImageJob, ImageTime};
+pub use crate::key_value::{KeyValueRef, Revision};
+pub use crate::leases::{LEASE_TTL_MAX, Lease};
+pub use crate::options::StoreOptions;
+pub use crate::quota::Quota;
+pub use crate::record::RECORD_BYTES_MAX;
+pub use crate::request::{
+    Compare, DeleteRange, Op, Operand, Put, Range, SortOrder, SortTarget, Txn,
+};
+pub use crate::response::{
+    DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse,
+};
+pub use crate::scrub::ScrubJob;
+pub use crate::snapshot::{
+    BulkLoader, ChunkError, CompactionProgress, EditRow, Export, ExportError, Import, ImportError,
+    ImportedSnapshot, SNAPSHOT_HEADER_BYTES, SnapshotPosition, Version, snapshot_chunk_len,
+    snapshot_revision,
+};
+pub use crate::view::{
+    DeferredReads, KvHash, Prefetch, PrefetchResult, ReadCost, RemainingRecords, View,
+};
+pub use crate::watch::{
+    Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
+    WatchStream,
+};
+pub use revd_btree::{self as btree, Key, ScrubPosition, ScrubProgress, SpaceEstimate, Table};
 
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 
 use crate::compaction::Compaction;
-use crate::error::{Fatal, Rejected};
-use crate::events::{Batch, Change};
+use crate::events::Batch;
 use crate::index::{Entries, Map, RecentChanges};
-use crate::key_value::Revision;
 use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
 use crate::snapshot::ExportPins;
-use crate::view::{
-    KvHash, PinSlot, Prefetch, PrefetchResult, ReadContext, SharedKeys, Snapshot, View,
-};
-use crate::watch::Hub;
+use crate::view::{PinSlot, ReadContext, SharedKeys, Snapshot};
 
-/// A key space, and the only handle that can change it. See the [crate] for an example.
+/// A key space, and the only handle that can change it. See the [module](self) for an example.
 ///
 /// Dropping it closes its watch streams. Its [`View`]s remain readable.
 #[derive(Debug)]
@@ -104,7 +180,7 @@ pub struct Store {
     /// The slot that the next publish fills with a pin, for deferred reads.
     next_pin: Option<PinSlot>,
     prefetched: Option<PrefetchResult>,
-    /// See [`take_put_rejection`].
+    /// See [`txn::take_put_rejection`].
     put_rejection: Option<crate::Rejected>,
     hub: Hub,
     is_poisoned: bool,
@@ -112,7 +188,7 @@ pub struct Store {
     head: Vec<u8>,
     /// When [`Store::maintain`] writes its next checkpoint.
     next_checkpoint_at: std::time::Duration,
-    options: crate::Options,
+    options: crate::StoreOptions,
 }
 
 impl Drop for Store {

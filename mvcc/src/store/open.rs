@@ -12,7 +12,7 @@ use super::tables::{
     FINISHED_COMPACTION_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_COMPACTION_ROW,
 };
 use super::{Store, lease};
-use crate::Options;
+use crate::StoreOptions;
 use crate::compaction::{Compaction, Sizes, Spans};
 use crate::error::{Fatal, OpenError};
 use crate::image::Schedule;
@@ -27,8 +27,8 @@ use crate::watch::Hub;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct OpenReport {
-    /// The newest checkpoint was torn, or corrupt with [`Options::allows_fallback`], so the one
-    /// before it was opened.
+    /// The newest checkpoint was torn, or corrupt with [`StoreOptions::allows_fallback`], so the
+    /// one before it was opened.
     pub fell_back: bool,
     /// How many records were read to build the index.
     pub records: u64,
@@ -64,9 +64,9 @@ impl Store {
         let (disk, dir) = (Arc::new(Real::new()), dir.as_ref());
         disk.create_dir(dir).map_err(revd_btree::OpenError::from)?;
         let path = dir.join(FILE_NAME);
-        match Self::create(disk.clone(), &path, Options::default(), b"") {
+        match Self::create(disk.clone(), &path, StoreOptions::default(), b"") {
             Err(OpenError::Tree(error)) if error.is_existing_file() => {
-                Ok(Self::open(disk, &path, Options::default())?.0)
+                Ok(Self::open(disk, &path, StoreOptions::default())?.0)
             }
             created => created,
         }
@@ -81,7 +81,7 @@ impl Store {
     pub fn create(
         disk: Arc<dyn Disk>,
         path: &Path,
-        options: Options,
+        options: StoreOptions,
         metadata: &[u8],
     ) -> Result<Self, OpenError> {
         let tree = Tree::create_with(Arc::clone(&disk), path, options.tree(), |tree| {
@@ -100,7 +100,7 @@ impl Store {
     pub fn open(
         disk: Arc<dyn Disk>,
         path: &Path,
-        options: Options,
+        options: StoreOptions,
     ) -> Result<(Self, OpenReport), OpenError> {
         let (tree, opened) = Tree::open(Arc::clone(&disk), path, options.tree())?;
         check_format(&tree)?;
@@ -137,7 +137,7 @@ impl Store {
         mut snapshot: Snapshot,
         numbers: LeaseNumbers,
         compaction: Compaction,
-        options: Options,
+        options: StoreOptions,
     ) -> Self {
         if !options.counts_recent_revisions {
             snapshot.recent = RecentChanges::since(i64::MAX);
@@ -243,11 +243,11 @@ mod tests {
     #[test]
     fn opening_reports_its_progress() {
         static REPORTS: Mutex<Vec<(u64, u64)>> = Mutex::new(Vec::new());
-        let options = Options {
+        let options = StoreOptions {
             map_bytes: 1 << 30,
             open_progress: |read, total| REPORTS.lock().unwrap().push((read, total)),
             open_progress_bytes: 4_000,
-            ..Options::default()
+            ..StoreOptions::default()
         };
         let (disk, path) = (Arc::new(revd_disk::Sim::new(1)), Path::new(FILE_NAME));
         let mut store = Store::create(disk.clone(), path, options.clone(), b"").unwrap();

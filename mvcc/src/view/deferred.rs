@@ -34,10 +34,10 @@ pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
-/// # use revd_mvcc::{DeleteRange, Interval, Options, Put, Store};
+/// # use revd_mvcc::{DeleteRange, Interval, StoreOptions, Put, Store};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));
-/// # let mut store = Store::create(disk, Path::new("tree"), Options::new([7; 16]), b"")?;
+/// # let mut store = Store::create(disk, Path::new("tree"), StoreOptions::new([7; 16]), b"")?;
 /// store.put(&Put::new("fruit", "pear"))??;
 /// let delete = DeleteRange { prev_kv: true, ..DeleteRange::new(Interval::all()) };
 /// let (response, reads) = store.delete_range_deferred(&delete)??;

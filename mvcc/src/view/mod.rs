@@ -52,7 +52,7 @@ use crate::request::{Range, Txn};
 use crate::response::{RangeResponse, TxnResponse};
 use crate::work;
 
-/// A handle to read the published state. Cheap to clone; see the [crate] for an example.
+/// A handle to read the published state. Cheap to clone. [`store`](crate::store) has an example.
 #[derive(Clone, Debug)]
 pub struct View {
     shared: Arc<Published>,

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use revd_disk::{Access, Disk, Open, Sim};
 
 use super::*;
-use crate::{DeleteRange, Options, Put, ReadError, Store, View};
+use crate::{DeleteRange, Put, ReadError, Store, StoreOptions, View};
 
 const TREE: &str = "tree";
 
-fn options() -> Options {
-    let mut options = Options::new([3; 16]);
+fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([3; 16]);
     options.map_bytes = 1 << 30;
     options
 }

@@ -421,7 +421,7 @@ impl State {
     }
 
     /// The number of responses and of bytes in the live items of the queue.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "db"))]
     pub(super) fn queue_size(&self) -> (usize, usize) {
         (self.live, self.live_bytes)
     }

@@ -53,10 +53,10 @@ const REMOVED_WATCHERS_MAX: usize = 1024;
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc, time::Duration};
-/// # use revd_mvcc::{Interval, Options, Put, Store, Watch};
+/// # use revd_mvcc::{Interval, StoreOptions, Put, Store, Watch};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));
-/// # let mut store = Store::create(disk, Path::new("tree"), Options::new([7; 16]), b"")?;
+/// # let mut store = Store::create(disk, Path::new("tree"), StoreOptions::new([7; 16]), b"")?;
 /// let stream = store.hub().watch(Watch::new(Interval::prefix("fruit/")));
 /// store.put(&Put::new("fruit/a", "pear"))??;
 /// store.publish();
@@ -158,6 +158,15 @@ impl WatchStream {
             state.push_reply(WatchResponse::empty(super::NO_WATCHER, hub.published))
         };
         wake(waker);
+    }
+
+    /// The published revision, if all its events for this stream have been returned.
+    #[cfg(feature = "db")]
+    pub(crate) fn synced_revision(&self) -> Option<i64> {
+        let hub = self.hub.lock();
+        let state = self.mailbox.lock();
+        let is_synced = state.watchers.have_all_seen(hub.published) && state.queue_size().0 == 0;
+        is_synced.then_some(hub.published)
     }
 
     /// Sends periodic progress notifications. Call this whenever your progress timer fires.

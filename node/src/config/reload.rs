@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use revd_server::fields::{causes, redact};
 
 use super::report::Row;
-use super::{Config, Stop};
+use super::{Config, Notice, Parsed, Stop};
 use crate::log;
 
 /// The options that the running process adopts: the log level, and those of
@@ -34,13 +34,15 @@ impl Reloader {
     /// Adopts the file's log level, and returns the server's settings, unless the file is invalid.
     pub(crate) fn reload(&mut self) -> Option<revd_server::Config> {
         let (read, path) = (self.read(), self.path.display());
-        let (config, rows) = read
+        let (Parsed { config, notices }, rows) = read
             .inspect_err(|error| {
-                tracing::error!(%path, error, "failed to reload the configuration; nothing changed");
+                tracing::error!(%path, error, "cannot reload the configuration; nothing changed");
             })
             .ok()?;
         // The next lines must show, whatever the old and the new level are.
         log::set_level(config.log.level.min(log::Level::Info));
+        // A misspelled key resets its setting.
+        notices.iter().for_each(Notice::log);
         let mut changes = 0;
         for ((setting, running, _), (_, new, _)) in self.running.iter_mut().zip(rows) {
             if *running == new {
@@ -59,14 +61,22 @@ impl Reloader {
         Some(config.server)
     }
 
-    fn read(&self) -> Result<(Config, Vec<Row>), String> {
+    fn identity(&self) -> Vec<&String> {
+        let rows = self.running.iter().filter(|(name, ..)| matches!(*name, "name" | "data-dir"));
+        rows.map(|(_, value, _)| value).collect()
+    }
+
+    fn read(&self) -> Result<(Parsed, Vec<Row>), String> {
         let arguments = [OsString::from("--config-file"), self.path.clone().into()];
         match Config::read_reloadable(arguments, self.environment.clone()) {
             // An editor may be about to write it.
             Ok((_, Some(new))) if new.is_empty && !self.is_empty => {
                 Err("the file has no settings".to_owned())
             }
-            Ok((parsed, Some(new))) => Ok((parsed.config, new.running)),
+            Ok((_, Some(new))) if new.identity() != self.identity() => {
+                Err("it has another name or data-dir, so it may be incomplete".to_owned())
+            }
+            Ok((parsed, Some(new))) => Ok((parsed, new.running)),
             Ok((_, None)) => Err("it is no longer a regular file".to_owned()),
             Err(Stop::Refused(error)) => Err(causes(&error)),
             Err(_) => Err("it has an option that does not start a server".to_owned()),

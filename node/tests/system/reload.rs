@@ -60,9 +60,13 @@ async fn a_raised_quota_ends_the_alarm_and_an_invalid_file_changes_nothing() {
     std::fs::write(&it.file, "").unwrap();
     it.server.signal(Signal::HUP);
     it.server.logs("the file has no settings").await;
+    std::fs::write(&it.file, "name: default").unwrap();
+    it.server.signal(Signal::HUP);
+    it.server.logs("may be incomplete").await;
     put(&mut it.kv, "key", "value").await.unwrap_err();
 
-    it.reload("quota-backend-bytes: 10MB\nsnapshot-count: 5");
+    it.reload("quota-backend-bytes: 10MB\nsnapshot-count: 5\nmax-txn-op: 1");
+    assert!(it.server.logs("unrecognized key").await.contains("max-txn-op"));
     let changed = it.server.logs("changed a setting").await;
     assert!(
         changed.contains(r#""quota-backend-bytes","from":"1000000","to":"10000000""#),

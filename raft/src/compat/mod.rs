@@ -2,8 +2,10 @@
 
 #![allow(deprecated)]
 
+#[doc(hidden)]
 mod messages;
 
+#[doc(hidden)]
 pub use self::messages::{Body, Change, Message, Proposal};
 use crate::*;
 pub use crate::{ProgressState as Feed, RaftError as Refused};

@@ -51,6 +51,10 @@ pub struct LostEntry<C> {
     pub call: C,
 }
 
+// The calls are on the heap. Earlier releases had these bounds.
+impl<C> Unpin for Proposals<C> {}
+impl<C: std::panic::RefUnwindSafe> std::panic::UnwindSafe for Proposals<C> {}
+
 impl<C> Default for Proposals<C> {
     fn default() -> Self {
         Self(VecDeque::new())

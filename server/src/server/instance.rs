@@ -293,6 +293,7 @@ impl Startup<'_> {
         crate::console::check_exposure(config, &services).await?;
         report::alarms(&member);
         report::enabled_downgrade(&member);
+        report::voting_read_replica(&member);
         Ok((member, driver, membership))
     }
 

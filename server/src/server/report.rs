@@ -161,6 +161,15 @@ pub(super) fn alarms(member: &Handle) {
     }
 }
 
+pub(super) fn voting_read_replica(member: &Handle) {
+    if member.member_config().read_replica && !member.status().is_learner {
+        tracing::warn!(
+            "--read-replica has no effect, because this member is a voter and counts towards the \
+             quorum; if that is not intended, remove it and add it again with --learner"
+        );
+    }
+}
+
 /// A downgrade stays enabled after the members are upgraded again, which is easy to forget.
 pub(super) fn enabled_downgrade(member: &Handle) {
     if let Some(target) = member.downgrade_target() {

@@ -83,8 +83,8 @@ pub(super) fn alarms(cluster: &Cluster, verdict: &mut Verdict) {
     for (kind, names) in alarms {
         let remedy = match kind {
             "NOSPACE" => format!(
-                "if a disk is full, free space there. Otherwise {}. The alarm then ends by itself; to \
-                 end it sooner, run {}",
+                "if a disk is full, free space there. Otherwise {}. The alarm then ends by \
+                 itself; to end it sooner, run {}",
                 free_space(cluster),
                 cluster.revctl("alarm disarm")
             ),

@@ -36,8 +36,8 @@ pub fn request_default_time_slices() -> io::Result<()> {
 
 /// Whether this process survives the system calls that change priorities and time slices.
 ///
-/// A seccomp filter may kill it for them, as systemd's `SystemCallFilter=~@resources` does, or allow
-/// them, as those of container runtimes do. Only a child process can find that out.
+/// A seccomp filter may kill it for them, as systemd's `SystemCallFilter=~@resources` does, or
+/// allow them, as those of container runtimes do. Only a child process can find that out.
 #[must_use]
 pub fn can_change_scheduling() -> bool {
     static IS_SURVIVED: OnceLock<bool> = OnceLock::new();

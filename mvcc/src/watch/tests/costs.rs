@@ -8,10 +8,10 @@ use revd_sim::Chance;
 
 use super::*;
 use crate::planted::{Bug, with_bug};
-use crate::{DeleteRange, Fatal, Interval, Op, Options, Put, Store, Txn, work};
+use crate::{DeleteRange, Fatal, Interval, Op, Put, Store, StoreOptions, Txn, work};
 
 fn store() -> Store {
-    let mut options = Options::new([5; 16]);
+    let mut options = StoreOptions::new([5; 16]);
     options.map_bytes = 1 << 30;
     Store::create(Arc::new(Sim::new(1)), Path::new("tree"), options, b"").unwrap()
 }

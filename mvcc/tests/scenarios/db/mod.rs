@@ -7,6 +7,7 @@ mod leases;
 mod reads;
 mod salvage;
 mod space;
+mod tables;
 mod transactions;
 mod writes;
 
