@@ -85,6 +85,31 @@ fn no_fault_of_one_member_interrupts_the_others_for_long() {
 }
 
 #[test]
+fn a_leader_that_hangs_during_a_requested_transfer_is_replaced() {
+    for seed in seeds() {
+        let mut world = world(seed, &[0; 5]);
+        let leader = world.leader().unwrap();
+        let target = (leader + 1) % 5;
+        world.begin_lasting(target, Lasting::Paused);
+        world.pass(200 * MS).unwrap();
+        let status = |world: &World| world.members[leader].process().consensus.status();
+        // The entry that the leader never finishes to apply commits during the transfer.
+        while status(&world).commit == status(&world).last.index {
+            world.pass(MS / 10).unwrap();
+        }
+        world.members[leader].process_mut().transfer(id(target));
+        world.drive_later(leader);
+        world.begin_lasting(leader, Lasting::HungApply);
+        world.continue_lasting(leader);
+        world.pass(100 * MS).unwrap();
+        assert!(world.members[leader].process().is_blocked(), "seed {seed}");
+        assert_eq!(status(&world).transferring, Some(id(target)), "seed {seed}");
+        let longest = world.longest_interruption(10 * SECOND).unwrap();
+        assert!(longest <= 4 * ELECTION_TIMEOUT, "seed {seed}: {} ms", longest / MS);
+    }
+}
+
+#[test]
 fn packet_loss_at_the_leader_rarely_interrupts_the_others_for_two_election_timeouts() {
     let interruption = |seed| {
         let mut world = world(seed, &[0; 3]);

@@ -252,7 +252,9 @@ impl Monitor {
             }
             return;
         }
-        self.leadership.has_requested_transfer = consensus.status().transferring.is_some();
+        // Raft counts no ticks while the event loop is blocked, so such a transfer would never end.
+        self.leadership.has_requested_transfer = consensus.status().transferring.is_some()
+            && self.transfer_for_fault(consensus, now).is_none();
         if self.leadership.has_requested_transfer {
             return;
         }
