@@ -106,7 +106,7 @@ fn the_first_operation_that_cannot_run_rejects_a_transaction() {
     use revd_mvcc::internal::take_put_rejection;
     use revd_mvcc::{Op, Options, Put, Range, Rejected, Store, Txn};
     let disk = std::sync::Arc::new(revd_disk::Sim::new(1));
-    let (mut store, _) = Store::open(disk, "tree".as_ref(), Options::new([0; 16])).unwrap();
+    let mut store = Store::create(disk, "tree".as_ref(), Options::new([0; 16]), b"").unwrap();
     let put = Op::Put(Put { lease: 7, ..Put::new("key", "value") });
     let range = Op::Range(Range { key: "key".into(), revision: 9, ..Range::default() });
     for (success, rejected) in [

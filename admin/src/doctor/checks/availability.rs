@@ -127,8 +127,10 @@ fn stalled_quorum(cluster: &Cluster, verdict: &mut Verdict) {
     let (stalled, working): (Vec<_>, Vec<_>) =
         voters().filter(|it| cluster.may_run(it)).partition(|it| is_stalled(it));
     let (count, quorum) = (voters().count(), voters().count() / 2 + 1);
-    // The check `lag` says all that there is to say about a single voter.
-    if count > 1 && working.len() < quorum && working.len() + stalled.len() >= quorum {
+    // A single voter with a full disk rejects writes at once, as the check `lag` reports.
+    let is_explained =
+        count == 1 && stalled.iter().all(|it| stalls(it).all(|it| it == "disk_full"));
+    if !is_explained && working.len() < quorum && working.len() + stalled.len() >= quorum {
         let names = list(stalled.into_iter().map(Member::name));
         verdict.report(
             Critical,
@@ -214,10 +216,14 @@ fn is_unavailable(member: &Member) -> bool {
 
 /// Whether work has stalled for which the member's clients wait.
 fn is_stalled(member: &Member) -> bool {
-    member.metrics.as_ref().is_ok_and(|metrics| {
-        let mut causes = metrics.samples("revd_member_stalled").filter(|it| it.value > 0.0);
-        causes.any(|it| it.label("cause") != Some("checkpoint"))
-    })
+    stalls(member).next().is_some()
+}
+
+/// The causes for which a member delays writes.
+fn stalls(member: &Member) -> impl Iterator<Item = &str> {
+    let samples = member.metrics.iter().flat_map(|metrics| metrics.samples("revd_member_stalled"));
+    let causes = samples.filter(|it| it.value > 0.0).filter_map(|it| it.label("cause"));
+    causes.filter(|cause| *cause != "checkpoint")
 }
 
 /// Reports a member of revd that has found itself to make no progress.

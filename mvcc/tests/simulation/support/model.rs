@@ -228,8 +228,7 @@ impl Model {
 
     pub(crate) fn txn(&mut self, txn: &Txn) -> Result<(i64, bool, Vec<OpResult>), Rejected> {
         let path = self.decide(self.now.revision, txn);
-        self.check_path(&path, true)?;
-        self.check_path(&path, false)?;
+        self.check_path(&path)?;
         let (main, len) = (self.now.revision + 1, self.written.len());
         let did = self.run(main, len, &path);
         if self.written.len() > len {
@@ -238,12 +237,12 @@ impl Model {
         Ok((self.now.revision, path.succeeded, did))
     }
 
-    fn check_path(&self, path: &Path<'_>, puts: bool) -> Result<(), Rejected> {
+    fn check_path(&self, path: &Path<'_>) -> Result<(), Rejected> {
         for step in &path.steps {
             match step {
-                Step::Nested(path) => self.check_path(path, puts)?,
-                Step::Op(Op::Put(put)) if puts => self.check_put(put)?,
-                Step::Op(Op::Range(range)) if !puts => check_range(&self.now, range)?,
+                Step::Nested(path) => self.check_path(path)?,
+                Step::Op(Op::Put(put)) => self.check_put(put)?,
+                Step::Op(Op::Range(range)) => check_range(&self.now, range)?,
                 Step::Op(_) => {}
             }
         }

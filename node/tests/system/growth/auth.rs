@@ -106,7 +106,9 @@ pub const CASES: &[Case] = &[
     }),
     case!("Auth/AuthEnable", "", AtMostLinear, |w| {
         w.root.call::<()>("Auth/AuthDisable", ()).await;
-        w.measure(w.root.call::<()>("Auth/AuthEnable", ())).await;
+        w.poll_team().await;
+        w.measure(async { (w.root.call::<()>("Auth/AuthEnable", ()).await, w.poll_team().await) })
+            .await;
         assert!(is_on(w).await);
         w.reconnect().await
     }),

@@ -1,7 +1,7 @@
 //! Cuts links between members that all listen on 127.0.0.1, where routes cannot separate them.
 //!
 //! Each member advertises a TCP relay as its peer URL. A cut link delivers nothing and closes
-//! nothing. What was sent arrives when the link is healed, as after TCP's retransmissions.
+//! nothing. When it is healed, [`Sent`] says what becomes of its connections.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -20,8 +20,19 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(200);
 /// The source and destination ports of a connection.
 type Ports = (u16, u16);
 
+/// What happens to the data that was sent during a cut.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub enum Sent {
+    /// As after TCP's retransmissions.
+    #[default]
+    ArrivesLate,
+    /// The connection ends, as when TCP gives up.
+    IsLost,
+}
+
 #[derive(Default)]
 struct State {
+    sent: Sent,
     /// Pairs of members, in any order.
     cut: Vec<[usize; 2]>,
     owners: BTreeMap<Ports, usize>,
@@ -51,14 +62,14 @@ impl Links {
     }
 
     /// Cuts these links in both directions, and heals them after `duration`.
-    pub async fn cut(&self, links: &[[usize; 2]], duration: Duration) {
+    pub async fn cut(&self, links: &[[usize; 2]], duration: Duration, sent: Sent) {
         let scan = async || {
             let processes = self.processes.clone();
             tokio::task::spawn_blocking(move || owners(&processes)).await.unwrap()
         };
         let owners = scan().await;
         assert!(!owners.is_empty(), "/proc shows no socket of any member");
-        self.state.send_replace(State { cut: links.to_vec(), owners });
+        self.state.send_replace(State { sent, cut: links.to_vec(), owners });
         let rescan = async {
             loop {
                 tokio::time::sleep(SCAN_INTERVAL).await;
@@ -79,7 +90,7 @@ struct Connection {
 
 impl Connection {
     async fn serve(self, mut incoming: TcpStream, target: u16) -> io::Result<()> {
-        self.wait_until_intact().await;
+        self.wait_until_intact().await?;
         let mut outgoing = TcpStream::connect((Ipv4Addr::LOCALHOST, target)).await?;
         incoming.set_nodelay(true)?;
         outgoing.set_nodelay(true)?;
@@ -92,7 +103,7 @@ impl Connection {
         let mut buffer = vec![0; 16 << 10];
         loop {
             let read = from.read(&mut buffer).await;
-            self.wait_until_intact().await;
+            self.wait_until_intact().await?;
             match read? {
                 0 => return to.shutdown().await,
                 length => to.write_all(&buffer[..length]).await?,
@@ -100,12 +111,16 @@ impl Connection {
         }
     }
 
-    async fn wait_until_intact(&self) {
-        let is_intact = |State { cut, owners }: &State| match owners.get(&self.ports) {
-            Some(&from) => !cut.contains(&[from, self.to]) && !cut.contains(&[self.to, from]),
-            None => cut.is_empty(),
+    async fn wait_until_intact(&self) -> io::Result<()> {
+        let mut is_lost = false;
+        let is_intact = |State { sent, cut, owners }: &State| {
+            let Some(&from) = owners.get(&self.ports) else { return cut.is_empty() };
+            let is_cut = cut.contains(&[from, self.to]) || cut.contains(&[self.to, from]);
+            is_lost |= is_cut && *sent == Sent::IsLost;
+            !is_cut
         };
         self.state.subscribe().wait_for(is_intact).await.unwrap();
+        if is_lost { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
     }
 }
 

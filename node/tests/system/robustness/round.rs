@@ -9,7 +9,7 @@ use revd_launcher::{Process, initial_cluster, log_tail};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::links::Links;
+use super::links::{Links, Sent};
 use super::plan::{Fault, Plan, Variant};
 use crate::faults::cluster::Cluster;
 use crate::support::certificates::Authority;
@@ -201,7 +201,10 @@ impl<'a> Round<'a> {
         let [follower, other] = [1, 2].map(|offset| (leader + offset) % MEMBERS.len());
         fs::write(self.dir.join("plan"), format!("{}: m{leader} leads\n", self.plan)).unwrap();
         let cluster = &mut self.cluster;
-        let cut = async |links: &[[usize; 2]]| self.links.cut(links, self.plan.duration).await;
+        // Appends that arrive late would let the replica catch up without a snapshot.
+        let sent = if fault == Fault::IsolateReplica { Sent::IsLost } else { Sent::ArrivesLate };
+        let cut =
+            async |links: &[[usize; 2]]| self.links.cut(links, self.plan.duration, sent).await;
         match fault {
             Fault::PauseFollowers => [follower, other].into_iter().for_each(|n| cluster.freeze(n)),
             Fault::PauseFollower => cluster.freeze(follower),
