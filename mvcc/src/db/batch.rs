@@ -58,6 +58,7 @@ impl WriteBatch {
     }
 
     /// Sets a key. It no longer has a lease.
+    #[doc(alias("insert"))]
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         let write = (self.push(key.as_ref()), Some(self.push(value.as_ref()).end));
         self.writes.push(write);
@@ -75,6 +76,7 @@ impl WriteBatch {
     }
 
     /// Deletes a key, if it exists.
+    #[doc(alias("remove"))]
     pub fn delete(&mut self, key: impl AsRef<[u8]>) {
         let write = (self.push(key.as_ref()), None);
         self.writes.push(write);

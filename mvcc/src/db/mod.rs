@@ -118,12 +118,12 @@ impl Db {
     /// cannot report an error.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if another clone keeps it open. Otherwise it is closed, and the error is
-    /// that which had stopped its writes, or that of its last checkpoint.
+    /// [`Error::Invalid`] if a clone or a [`Table`] keeps it open. Otherwise it is closed, and the
+    /// error is that which had stopped its writes, or that of its last checkpoint.
     pub fn close(self) -> Result<()> {
         // Queued transactions may own clones.
         let finished = self.shared.write(|_| Ok(()));
-        let text = "the store stays open, because it has other clones; drop them first";
+        let text = "the store stays open, because it has other clones or tables; drop them first";
         drop(Arc::into_inner(self.threads).ok_or_else(|| Error::Invalid(text.to_owned()))?);
         finished.and(self.shared.between_writes(Writer::save))
     }
@@ -225,6 +225,7 @@ impl Db {
     }
 
     /// Iterates over all keys, from either end. Those of [tables](Table) come last.
+    #[doc(alias("first", "last"))]
     pub fn iter(&self) -> Iter<'static> {
         self.range(..)
     }
@@ -269,6 +270,7 @@ impl Db {
     }
 
     /// The number of keys.
+    #[doc(alias("len", "is_empty"))]
     #[must_use]
     pub fn key_count(&self) -> u64 {
         self.transaction_base()
@@ -328,6 +330,7 @@ impl Db {
     ///
     /// # Errors
     /// [`Error::Invalid`] for an empty key, or a value over 64 MiB.
+    #[doc(alias("insert"))]
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<i64> {
         self.put_with_lease(key, value, LeaseId(0))
     }
@@ -336,11 +339,13 @@ impl Db {
     ///
     /// # Errors
     /// [`Error::Invalid`] for an empty key.
+    #[doc(alias("remove"))]
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         Ok(self.delete_range(copy(key))? > 0)
     }
 
-    /// Deletes a range of keys atomically. Returns their number.
+    /// Deletes a range of keys atomically. Returns their number. **A range without an end includes
+    /// all [tables](Table#tables-and-plain-keys).**
     ///
     /// # Errors
     /// [`Error::DiskFull`] if the disk is full and there are more than about a million keys.
@@ -381,7 +386,8 @@ impl Db {
     }
 
     /// Sets a key to `new` if its value is `expected`, atomically, and returns whether it was.
-    /// `None` stands for a key that does not exist.
+    /// `None` stands for a key that does not exist. Like [`Db::put`], it detaches the key from its
+    /// lease; to keep that, use [`Transaction::put_with_lease`].
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -78,7 +78,7 @@ fn open_files(dir: &Path, options: &Options) -> Result<(Store, Wal, Arc<Path>)> 
         return Err(Error::missing(&wal_dir));
     }
     // The WAL's lock covers the rest.
-    let opened = Wal::open(Arc::clone(disk), &wal_dir, options::for_wal());
+    let opened = Wal::open(Arc::clone(disk), &wal_dir, options::for_wal_in(&**disk, dir));
     let (wal, _) = opened.map_err(Error::of_wal_open)?;
     let (disk, is_created) = (Arc::clone(disk), !wal.metadata().is_empty());
     let store = if disk.exists(&path)? {

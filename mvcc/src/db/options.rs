@@ -1,5 +1,6 @@
 //! The settings of a [`Db`](super::Db).
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,6 +150,15 @@ pub(super) fn for_store() -> crate::StoreOptions {
         cancels_readers: false,
         ..crate::StoreOptions::new(STORE_ID)
     }
+}
+
+/// The WAL keeps several segments, which must leave a small disk to the data.
+pub(super) fn for_wal_in(disk: &dyn Disk, dir: &Path) -> revd_wal::Options {
+    let mut options = for_wal();
+    if let Some(free) = dir.ancestors().find_map(|dir| disk.free_bytes(dir)) {
+        options.segment_bytes = options.segment_bytes.min((free / 32) >> 20 << 20).max(1 << 20);
+    }
+    options
 }
 
 pub(super) fn for_wal() -> revd_wal::Options {

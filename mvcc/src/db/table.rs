@@ -14,7 +14,9 @@ const MARK: u8 = 0xff;
 ///
 /// `S` is what it was taken from: a [`Db`], a [`Snapshot`], a [`Transaction`] or a [`WriteBatch`].
 /// It has their calls, with keys that are relative to the table. All tables share the store's
-/// revisions, leases and quota, so one transaction or batch can change several.
+/// revisions, leases and quota, so one transaction or batch can change several. Call their `table`
+/// for each access, because its result borrows them. It takes a name; of a `Table` that is passed
+/// instead, only the name counts.
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -33,12 +35,23 @@ const MARK: u8 = 0xff;
 /// # }
 /// ```
 ///
+/// # Familiar calls
+///
+/// | in redb or fjall | here |
+/// |---|---|
+/// | `insert`, `remove` | `put`, `delete` |
+/// | `len` | `key_count` |
+/// | `first`, `last` | `iter().next()`, `iter().next_back()` |
+/// | `clear`, `delete_table` | `delete_range(..)` |
+/// | a `u64` as the key | `key.to_be_bytes()`, which sorts as the number does |
+///
 /// # Tables and plain keys
 ///
 /// A table's keys are plain keys with a prefix: the byte `0xff`, the name, and `0xff` again. So no
 /// two tables overlap, and no plain key that is text is in a table. Calls on the `Db` itself see
-/// these keys with their prefix. To leave them out, end a range at `[0xff]`. If your plain keys are
-/// binary and may start with that byte, put them in a table too.
+/// these keys with their prefix, so `db.delete_range("p"..)` also removes all tables. To leave them
+/// out, end a range at `[0xff]`. If your plain keys are binary and may start with that byte, put
+/// them in a table too.
 #[derive(Clone)]
 pub struct Table<S = Db> {
     source: S,
@@ -90,9 +103,22 @@ impl Db {
     /// The names of the tables that have keys, in order.
     #[must_use]
     pub fn table_names(&self) -> Vec<String> {
-        let (snapshot, mut names) = (self.snapshot(), Vec::new());
+        self.snapshot().table_names()
+    }
+}
+
+impl Snapshot {
+    /// A table in this state.
+    pub fn table(&self, name: impl AsRef<str>) -> Table<Self> {
+        Table::new(self.clone(), name.as_ref())
+    }
+
+    /// As [`Db::table_names`].
+    #[must_use]
+    pub fn table_names(&self) -> Vec<String> {
+        let mut names = Vec::new();
         let mut unread = Some(Bytes::from_static(&[MARK]));
-        while let Some(key) = unread.and_then(|from| snapshot.range(from..).keys().next()) {
+        while let Some(key) = unread.and_then(|from| self.range(from..).keys().next()) {
             let end = key[1..].iter().position(|byte| *byte == MARK).map(|len| len + 1);
             names.extend(end.and_then(|end| String::from_utf8(key[1..end].to_vec()).ok()));
             unread = match end {
@@ -102,13 +128,6 @@ impl Db {
         }
         names.sort_unstable();
         names
-    }
-}
-
-impl Snapshot {
-    /// A table in this state.
-    pub fn table(&self, name: impl AsRef<str>) -> Table<Self> {
-        Table::new(self.clone(), name.as_ref())
     }
 }
 
@@ -165,11 +184,13 @@ macro_rules! reads {
         }
 
         /// Iterates over the table, from either end.
+        #[doc(alias("first", "last"))]
         pub fn iter(&self) -> Iter<$iter> {
             self.range(..)
         }
 
         /// The number of keys in the table. At the latest revision, this takes logarithmic time.
+        #[doc(alias("len", "is_empty"))]
         #[must_use]
         pub fn key_count(&self) -> u64 {
             self.iter().keys().count() as u64
@@ -181,6 +202,7 @@ macro_rules! reads {
 macro_rules! writes {
     ($receiver:ty: $put:ty, $delete:ty, $delete_range:ty) => {
         /// As [`Db::put`].
+        #[doc(alias("insert"))]
         pub fn put(self: $receiver, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> $put {
             let key = self.key(key);
             self.source.put(key, value)
@@ -198,12 +220,14 @@ macro_rules! writes {
         }
 
         /// As [`Db::delete`].
+        #[doc(alias("remove"))]
         pub fn delete(self: $receiver, key: impl AsRef<[u8]>) -> $delete {
             let key = self.key(key);
             self.source.delete(key)
         }
 
         /// As [`Db::delete_range`]. With `..`, it removes the table.
+        #[doc(alias = "clear")]
         pub fn delete_range(self: $receiver, keys: impl Into<Interval>) -> $delete_range {
             let keys = self.interval(keys);
             self.source.delete_range(keys)

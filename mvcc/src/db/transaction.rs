@@ -120,6 +120,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// As [`Db::iter`](super::Db::iter). You can write while you iterate.
+    #[doc(alias("first", "last"))]
     pub fn iter(&self) -> Iter<'a> {
         self.range(..)
     }
@@ -147,6 +148,7 @@ impl<'a> Transaction<'a> {
     ///
     /// # Errors
     /// [`Error::Invalid`] for an empty key, or a value over 64 MiB.
+    #[doc(alias("insert"))]
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         self.put_with_lease(key, value, LeaseId(0))
     }
@@ -178,6 +180,7 @@ impl<'a> Transaction<'a> {
     ///
     /// # Errors
     /// [`Error::Invalid`] for an empty key.
+    #[doc(alias("remove"))]
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<bool> {
         let (key, writes) = (key.as_ref(), &mut self.effects.writes);
         check(key, b"")?;

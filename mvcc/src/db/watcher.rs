@@ -35,10 +35,14 @@ const KEPT_EVENTS: usize = 64;
 /// # db.put("other", "value")?;
 /// let mut watcher = db.watch_prefix("orders/", position + 1)?;
 /// loop {
-///     if let Some(event) = watcher.next_timeout(Duration::from_millis(100))? {
-///         println!("{:?}", event.kv);
+///     // Without changes, this stores the position once per timeout.
+///     let mut events = Vec::from_iter(watcher.next_timeout(Duration::from_secs(1))?);
+///     // A position cannot lie between two changes of one transaction.
+///     while watcher.is_within_revision() {
+///         events.extend(watcher.next().transpose()?);
 ///     }
-///     position = watcher.complete_revision(); // store it with the results
+///     position = watcher.complete_revision();
+///     println!("store {events:?} together with {position}");
 /// #   break;
 /// }
 /// # assert_eq!(position, 2);
@@ -46,7 +50,9 @@ const KEPT_EVENTS: usize = 64;
 /// # }
 /// ```
 ///
-/// The [`Retention`](super::Retention) must also cover the time for which it is stopped.
+/// The [`Retention`](super::Retention) must cover the time for which the consumer is stopped.
+/// Otherwise it gets [`Error::Compacted`], and starts as a new consumer does: it reads its keys
+/// from a [`Db::snapshot`](super::Db::snapshot), and takes that one's revision as its position.
 #[derive(Debug)]
 #[must_use = "a watcher does nothing unless it is read"]
 pub struct Watcher {

@@ -58,6 +58,21 @@ fn a_full_disk_allows_deleting_everything_and_gets_its_space_back() {
 }
 
 #[test]
+fn a_small_disk_holds_as_much_each_time_that_it_is_filled() {
+    let disk = Sim::new(1);
+    disk.set_capacity(16 << 20);
+    let db = open(&disk, Options::default());
+    let counts = [(); 4].map(|()| {
+        assert!(matches!(fill(&db), Error::DiskFull(_)));
+        let count = db.delete_prefix("jobs/").unwrap();
+        db.compact(db.revision()).unwrap();
+        db.maintain().unwrap();
+        count
+    });
+    assert!(counts.iter().all(|count| count * VALUE.len() as u64 > 7 << 20), "{counts:?}");
+}
+
+#[test]
 fn deleting_the_few_large_values_that_fill_a_disk_makes_room_for_another() {
     for (disk_bytes, value_bytes) in [(10 << 20, 2_000_000), (30 << 20, 10_000_000)] {
         let (disk, value) = (Sim::new(1), vec![7; value_bytes]);
