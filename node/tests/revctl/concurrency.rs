@@ -286,6 +286,7 @@ fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn leases_are_renewed_while_the_output_is_stalled() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let grant =

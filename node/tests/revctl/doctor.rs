@@ -185,6 +185,7 @@ fn a_single_member_on_loopback_is_healthy_and_is_not_written_to() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_loaded_cluster_is_healthy_until_members_fail() {
     for kind in kinds() {
         let mut cluster = Plan::new(kind, 3).start();

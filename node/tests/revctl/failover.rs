@@ -20,6 +20,7 @@ fn a_frozen_first_endpoint_delays_neither_the_login_nor_the_request() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn refused_connections_do_not_hide_the_lost_quorum() {
     let mut cluster = Plan::new(Kind::Revd, 3).start();
     cluster.kill_member(0);

@@ -161,6 +161,7 @@ fn self_managed(members: usize) -> Plan {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_forgotten_learner_is_removed_and_a_lost_member_is_replaced() {
     for has_users in [false, true] {
         let mut it = Operator::start(Plan::new(Kind::Revd, 3), has_users);
@@ -200,6 +201,7 @@ fn a_full_quota_is_cleared_and_a_downgrade_is_cancelled() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_lost_quorum_continues_from_the_survivor_that_has_the_last_write() {
     for has_users in [false, true] {
         let mut it = Operator::start(Plan::new(Kind::Revd, 5), has_users);
@@ -224,6 +226,7 @@ fn a_lost_quorum_continues_from_the_survivor_that_has_the_last_write() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_self_managed_cluster_gets_its_own_commands() {
     for has_users in [false, true] {
         let mut it = Operator::start(self_managed(3), has_users);

@@ -250,6 +250,7 @@ fn an_import_that_exceeds_the_quota_says_how_far_it_got() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn an_import_continues_after_ctrl_c_and_after_the_loss_of_quorum() {
     // Single puts make the import slow enough to be stopped.
     let mut cluster =

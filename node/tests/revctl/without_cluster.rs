@@ -52,6 +52,7 @@ fn a_snapshot_a_data_directory_and_an_archive_are_read_like_the_cluster() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_restarted_member_without_a_quorum_is_read_with_a_password() {
     let mut cluster = Plan { has_users: true, ..Plan::new(Kind::Revd, 3) }.start();
     run(&cluster, WRITES);

@@ -25,6 +25,7 @@ fn log(cluster: &Cluster, n: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_member_with_a_new_address_takes_part_and_updates_its_peer_urls() {
     let mut cluster = Cluster::start(3);
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;

@@ -100,6 +100,7 @@ async fn events(stream: &mut Streaming<WatchResponse>, count: usize) -> Vec<Stri
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_frozen_member_gets_a_snapshot_and_keeps_its_watchers() {
     let mut cluster = start();
     let victim = (cluster.leader().await + 1) % 3;

@@ -177,6 +177,7 @@ async fn offset_of_value(dir: &Path, byte: u8) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_read_that_finds_corruption_starts_recovery_once_the_peers_form_a_quorum() {
     let mut cluster = cluster_with_keys().await;
     let value = "v".repeat(LONG);
@@ -242,6 +243,7 @@ async fn a_single_member_with_corrupt_files_does_not_start() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_diverged_member_detects_it_and_recovers_from_peers() {
     let mut cluster = cluster_with_keys().await;
     let diverges = cluster.leader().await;

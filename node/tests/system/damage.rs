@@ -66,6 +66,7 @@ fn revctl(cluster: &Cluster, arguments: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_wrong_byte_in_a_leaf_is_repaired_and_counted() {
     let mut cluster = damaged(9_000, 1).await;
     for count in [1, 0] {
@@ -76,6 +77,7 @@ async fn a_wrong_byte_in_a_leaf_is_repaired_and_counted() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_damaged_value_is_reported_until_the_remedy_has_removed_it() {
     let mut cluster = damaged(LARGE, 1).await;
     cluster.start_member_with(0, &["--strict-reconfig-check=true"]);
@@ -137,6 +139,7 @@ async fn a_damaged_leaf_costs_only_its_own_revisions() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_running_member_drops_a_damaged_leaf_once_its_keys_are_replaced() {
     let mut cluster = filled(7_500).await;
     cluster.start_member(0);

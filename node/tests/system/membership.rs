@@ -20,6 +20,7 @@ const UNCHECKED: &[&str] = &["--strict-reconfig-check=false"];
 const REMOVED_MESSAGE: &str = "the member has been permanently removed from the cluster";
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_cluster_grows_from_one_to_five_under_load() {
     let mut cluster = Cluster::start(1);
     put_with_retry(&mut cluster.kv(0).await, "before", "x").await;
@@ -243,6 +244,7 @@ async fn rejection_without_data(cluster: &Cluster, n: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn common_join_mistakes_each_have_a_specific_error() {
     let mut cluster = Cluster::start_with(1, UNCHECKED);
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;

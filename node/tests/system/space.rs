@@ -40,6 +40,7 @@ fn disk_usage(path: &Path) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_stalled_snapshot_fills_no_quota_and_an_idle_member_returns_the_space() {
     let dir = scratch();
     let mut server = Server::start_with(revd(), dir.path(), &["--quota-backend-bytes=64000000"]);

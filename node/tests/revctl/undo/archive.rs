@@ -56,6 +56,7 @@ fn an_intact_archive_fails_the_check_once_it_exceeds_the_maximum_age() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_gap_is_reported_and_the_states_around_it_can_be_used() {
     let (archive, mut cluster) = start_archiving();
     let url = url(archive.path());
@@ -119,6 +120,7 @@ fn an_encrypted_archive_is_listed_without_its_key_but_read_only_with_it() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn writes_lost_by_a_forced_recovery_return_and_later_ones_stay() {
     let (archive, mut plan) = (scratch(), crate::deployment::Plan::new(Kind::Revd, 3));
     let url = url(archive.path());

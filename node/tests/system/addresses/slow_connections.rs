@@ -50,6 +50,7 @@ async fn forms_a_cluster(scheme: &'static str, flag: &str, delay: Duration) {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_tls_handshake_may_take_longer_than_the_dial_timeout() {
     forms_a_cluster("https", "--peer-auto-tls", Duration::from_millis(4_000)).await;
 }

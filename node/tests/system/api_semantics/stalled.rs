@@ -147,6 +147,7 @@ async fn rule_1_16_headers_show_the_term_of_the_last_applied_entry() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn rule_2_23_errors_are_checked_in_the_order_fields_leader_revision() {
     let member = Member::start().await;
     let member = member.restart_before_election().await;
@@ -184,6 +185,7 @@ async fn rule_2_23_errors_are_checked_in_the_order_fields_leader_revision() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn rule_6_17_and_6_27_lease_calls_fail_without_a_leader() {
     let member = Member::start().await;
     member.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 1000 }).await.unwrap();

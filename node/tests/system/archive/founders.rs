@@ -18,6 +18,7 @@ fn configure(store: &Store, size: usize) -> Cluster {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn the_same_flags_found_an_empty_cluster_and_restore_it_after_each_loss() {
     let store = Store::new();
     let mut cluster = configure(&store, 1);
@@ -38,6 +39,7 @@ async fn the_same_flags_found_an_empty_cluster_and_restore_it_after_each_loss() 
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn three_founders_restore_a_revision_and_a_replacement_needs_no_archive() {
     let store = Store::new();
     let mut source = store.cluster(1, &[]).await;
@@ -60,6 +62,7 @@ async fn three_founders_restore_a_revision_and_a_replacement_needs_no_archive() 
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_cluster_that_started_empty_is_not_restored_in_place_of_its_predecessor() {
     let store = Store::new();
     for values in [&["first", "second"][..], &["by mistake"]] {
@@ -75,6 +78,7 @@ async fn a_cluster_that_started_empty_is_not_restored_in_place_of_its_predecesso
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn founders_with_archives_of_their_own_restore_the_newest_one() {
     let (store, newer) = (Store::new(), Store::new());
     for (store, values) in [(&store, &["old"][..]), (&newer, &["old", "new"])] {
@@ -97,6 +101,7 @@ async fn founders_with_archives_of_their_own_restore_the_newest_one() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn founders_do_not_take_the_timeline_of_a_copy_for_their_own() {
     let store = Store::new();
     fs::create_dir_all(store.path("archive/monday")).unwrap();
@@ -116,6 +121,7 @@ async fn founders_do_not_take_the_timeline_of_a_copy_for_their_own() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_timeline_without_a_base_is_skipped_unless_it_has_writes() {
     let store = Store::new();
     fs::create_dir_all(store.path("archive")).unwrap();

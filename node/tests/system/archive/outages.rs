@@ -84,6 +84,7 @@ async fn a_long_outage_leaves_a_gap_and_does_not_fill_the_quota() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_hanging_store_shows_as_lag_and_does_not_block_shutdown() {
     let ((_listener, url), mut command) = (silent_store(), revd());
     let mut cluster = Cluster::configure(1, "http", &[]);

@@ -109,6 +109,7 @@ async fn an_encrypted_archive_needs_its_key_and_a_failed_restore_can_be_repeated
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn two_clusters_with_the_same_id_do_not_mix() {
     let (store, mut clusters) = (Store::new(), Vec::new());
     let url = format!("http://127.0.0.1:{}", crate::support::free_port());
@@ -195,6 +196,7 @@ async fn a_mistaken_restore_says_what_to_do_and_creates_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_copy_of_a_quiet_cluster_writes_a_timeline_of_its_own() {
     let store = Store::new();
     let mut original = store.cluster(1, &[]).await;

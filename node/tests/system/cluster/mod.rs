@@ -137,6 +137,7 @@ async fn defragmentation_finishes_under_write_load() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn without_a_quorum_only_serializable_reads_are_served() {
     let mut cluster = Cluster::start(3);
     put(&mut cluster.kv(0).await, "k", "v").await.expect("a quorum is there");

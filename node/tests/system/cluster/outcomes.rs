@@ -46,6 +46,7 @@ async fn version(cluster: &mut Cluster, n: usize, key: &'static str) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn only_a_write_that_was_never_proposed_gets_an_error_that_clients_retry() {
     // The first writes must reach the leader before it steps down.
     let (mut cluster, n) = with_paused_followers(2_000).await;

@@ -27,6 +27,7 @@ async fn is_ready(cluster: &Cluster, n: usize) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn eight_replicas_serve_reads_are_not_promoted_and_are_not_needed_for_writes() {
     let mut cluster =
         Cluster::start_with(1, &["--max-learners=9", "--experimental-promote-learners"]);
@@ -48,6 +49,7 @@ async fn eight_replicas_serve_reads_are_not_promoted_and_are_not_needed_for_writ
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_replica_without_its_leader_ends_watches_that_require_one_and_is_not_ready() {
     let mut cluster = Cluster::start(1);
     let replica = add_learner(&mut cluster, &["--read-replica"]).await;

@@ -27,6 +27,7 @@ async fn a_follower_reports_on_its_peers_and_forwards_a_leadership_transfer() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn logins_and_reads_work_without_a_quorum_and_after_a_restart() {
     let (mut cluster, [console, _]) = start(&[WRITES]).await;
     console.create("app/k").await;

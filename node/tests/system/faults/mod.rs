@@ -77,6 +77,7 @@ async fn kill_and_freeze(size: usize, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier: cargo xtask full"]
 async fn three_members_lose_nothing_when_killed_and_frozen() {
     kill_and_freeze(3, "3 members, killed and frozen").await;
 }

@@ -29,6 +29,7 @@ async fn every_restore_that_replaces_member_takes_effect() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_member_whose_directory_was_deleted_joins_again() {
     let mut cluster = Cluster::start(2);
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;

@@ -56,16 +56,19 @@ async fn a_copy_stays_apart_from_its_original(is_self_managed: bool) {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_self_managed_copy_stays_apart_from_its_original() {
     a_copy_stays_apart_from_its_original(true).await;
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_copy_with_its_own_initial_cluster_stays_apart_from_its_original() {
     a_copy_stays_apart_from_its_original(false).await;
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_volume_that_was_copied_later_than_the_others_recovers_from_them() {
     let (mut original, mut copy) = (Pods::new(3, 3), Pods::new(3, 3));
     original.found().await;
@@ -105,11 +108,13 @@ async fn members_exchange_their_addresses(is_self_managed: bool) {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn members_that_have_exchanged_their_addresses_find_each_other() {
     tokio::join!(members_exchange_their_addresses(true), members_exchange_their_addresses(false));
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_member_keeps_its_data_when_the_others_were_emptied_and_have_founded_again() {
     let mut pods = Pods::three(false);
     pods.found().await;
@@ -139,6 +144,7 @@ async fn an_empty_member_of_another_deployment_at_a_members_address_replaces_nob
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn of_two_processes_with_one_members_data_the_later_one_stays_out() {
     let (mut pods, mut clone) = (Pods::three(false), Pods::three(false));
     let before = pods.found().await;
@@ -181,6 +187,7 @@ async fn roll(pods: &mut Pods, restart: impl Fn(&mut Pods, usize)) {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn the_secret_can_change_one_member_at_a_time_and_a_stranger_is_rejected() {
     let mut pods = Pods::new(3, 3);
     let before = pods.found().await;

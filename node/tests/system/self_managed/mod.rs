@@ -20,6 +20,7 @@ use pods::Pods;
 const REVD: &str = env!("CARGO_BIN_EXE_revd");
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn silence_founds_no_cluster_and_a_lost_volume_is_replaced() {
     let mut pods = Pods::new(3, 3);
     pods.start(0..2);
@@ -39,6 +40,7 @@ async fn silence_founds_no_cluster_and_a_lost_volume_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn the_cluster_follows_its_size_and_a_removed_member_starts_over() {
     let mut pods = Pods::new(3, 1);
     let wal_dir = pods.cluster.members[2].dir.join("wal");
@@ -93,6 +95,7 @@ async fn the_cluster_follows_its_size_and_a_removed_member_starts_over() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn empty_members_do_not_outvote_the_data_and_only_an_operator_forces_a_cluster() {
     let mut pods = Pods::new(3, 3);
     pods.found().await;
@@ -120,6 +123,7 @@ async fn empty_members_do_not_outvote_the_data_and_only_an_operator_forces_a_clu
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_misconfigured_process_is_reported_and_replaces_nobody() {
     let mut pods = Pods::new(3, 3);
     let before = pods.found().await;
@@ -201,6 +205,7 @@ async fn the_removed_volumes_of_an_earlier_cluster_do_not_outnumber_a_working_me
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn an_old_copy_recovers_from_its_peers() {
     let mut pods = Pods::new(3, 3);
     // A new leader would not know what the member has acknowledged.
@@ -358,6 +363,7 @@ async fn with_a_root_password_no_anonymous_request_ever_succeeds() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn with_a_root_password_the_survivor_is_found_and_forced_without_a_login() {
     let mut pods = Pods::new(3, 3);
     let flag = format!("--root-password-file={}", pods.write("password", "pa55"));
@@ -377,6 +383,7 @@ async fn with_a_root_password_the_survivor_is_found_and_forced_without_a_login()
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_root_password_protects_existing_data_even_without_a_quorum() {
     let mut pods = Pods { cluster: Cluster::start(2), shared: scratch() };
     pods.put("k").await;

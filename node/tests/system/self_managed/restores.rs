@@ -157,6 +157,7 @@ async fn check_all(tool: Tool) {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn revd_restore_of_a_snapshot_gives_one_cluster_or_an_error() {
     check_all(Tool::RevdSnapshot).await;
 }

@@ -111,6 +111,7 @@ fn restart(cluster: &mut Cluster, n: usize, more: &[String], clients: &str) {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_rolling_restart_enables_tls_in_a_running_cluster() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");

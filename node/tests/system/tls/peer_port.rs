@@ -54,6 +54,7 @@ async fn add_learner(cluster: &mut Cluster, through: usize) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn headers_that_name_root_change_nothing_unless_a_member_confirms_them() {
     let mut cluster = Cluster::start_with(3, &FLAGS);
     let leader = cluster.leader().await;

@@ -192,6 +192,7 @@ async fn a_server_continues_with_the_certificate_that_etcd_made() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn cve_2026_73500_silent_connections_are_closed_on_every_port() {
     let (plain, both, metrics, peers) = (free_port(), free_port(), free_port(), free_port());
     let more = [
