@@ -11,9 +11,11 @@ pub(super) fn server() -> Result<PathBuf, String> {
     build(&["--bin=revd"], "revd")
 }
 
-/// Builds this binary with all its benchmarks.
+/// Builds this binary with all its benchmarks. With the storage crates selected, the features of
+/// their tests would make Cargo compile the server again.
 pub(super) fn all_benchmarks() -> Result<PathBuf, String> {
-    build(&["--bench=parts", "--features=revd-benches/server"], "parts")
+    let packages = ["--package=revd", "--package=revd-benches", "--features=revd-benches/server"];
+    build(&[&["--bench=parts"][..], &packages].concat(), "parts")
 }
 
 /// The Cargo profile of this binary, whose path is `TARGET/PROFILE/deps/NAME`.

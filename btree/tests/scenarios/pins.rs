@@ -115,6 +115,7 @@ fn blocks_that_other_threads_borrow_are_not_reused() {
 }
 
 /// The planted bug reuses blocks that a pin needs. The borrowed values must show it.
+#[cfg(feature = "planted-bugs")]
 #[test]
 fn planted_reuse_is_found() {
     let mut tree = create();

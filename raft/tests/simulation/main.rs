@@ -1,8 +1,8 @@
 //! Deterministic simulation of whole clusters with fault injection. A seed determines each run, and
 //! an independent checker (the *oracle*) verifies Raft's invariants after every step.
 //!
-//! - `cargo test -p revd-raft --test simulation` runs a subset of the seeds; `REVD_LONG=1` runs
-//!   all.
+//! - `cargo test -p revd-raft --all-features --test simulation` runs a subset of the seeds;
+//!   `REVD_LONG=1` runs all.
 //! - `REVD_SOAK_SECONDS=n` tries new seeds for n seconds, as `cargo xtask soak` does.
 //! - `SEED=n` reproduces one run. A failing run is shrunk to the requests and faults that it needs
 //!   in order to fail. Those are printed as `ONLY=…`; set that variable to replay only those.

@@ -1,5 +1,6 @@
 //! Checks that `cargo bench` reuses what `cargo run --release` has compiled. One additional feature
-//! of a dependency makes Cargo compile it again, with everything that depends on it.
+//! of a dependency makes Cargo compile it again, with everything that depends on it. Also
+//! checks that neither has a feature that it must not have.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -15,8 +16,10 @@ pub(crate) fn inspect(workspace: &Workspace) -> Result<Vec<Finding>> {
         let tree = output(cargo.args(selection).current_dir(&workspace.root))?;
         Ok(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
     };
-    let server = packages(&["--package=revd", "--edges=no-dev"])?;
-    let benchmarks = packages(&["--features=revd-benches/server"])?;
+    let mut server = packages(&["--edges=no-dev"])?;
+    server.retain(|package| !package.starts_with("revd-benches "));
+    let benchmarks =
+        packages(&["--package=revd", "--package=revd-benches", "--features=revd-benches/server"])?;
     let finding = |package| Finding {
         path: "node/Cargo.toml".into(),
         line: 1,
@@ -25,5 +28,17 @@ pub(crate) fn inspect(workspace: &Workspace) -> Result<Vec<Finding>> {
              it again; drop the feature, or enable it for the server too"
         ),
     };
-    Ok(server.difference(&benchmarks).map(finding).collect())
+    let mut findings = Vec::from_iter(server.difference(&benchmarks).map(finding));
+    let mut forbid = |selection: &[&str], feature: &str, advice: &str| -> Result<()> {
+        let has_feature = |line: &&String| line.split(['[', ',', ']']).any(|it| it == feature);
+        findings.extend(packages(selection)?.iter().filter(has_feature).map(|package| Finding {
+            path: "Cargo.toml".into(),
+            line: 1,
+            advice: format!("{package}: {advice}"),
+        }));
+        Ok(())
+    };
+    forbid(&[], "planted-bugs", "`cargo bench` would measure this build; let `replica` enable it")?;
+    forbid(&["--package=revd", "--edges=no-dev"], "db", "the server does not need `Db`")?;
+    Ok(findings)
 }

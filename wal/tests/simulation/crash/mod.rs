@@ -4,9 +4,9 @@
 //! The tests count crash *points*. A point is a distinct combination of a workload, the operation
 //! that the power cut interrupted, and the unsynced changes that survived. If a run has several
 //! power cuts, the point includes the operation and the surviving changes of each. `SEED=n` repeats
-//! a workload. `cargo test -p revd-wal --test simulation crash:: -- --nocapture` prints the
-//! number of points for each phase, that is, for each thing that the WAL was doing when the power
-//! failed.
+//! a workload. `cargo test -p revd-wal --all-features --test simulation crash:: -- --nocapture`
+//! prints the number of points for each phase, that is, for each thing that the WAL was doing when
+//! the power failed.
 
 mod explore;
 mod phase;
