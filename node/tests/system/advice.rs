@@ -520,11 +520,12 @@ async fn a_restore_takes_effect_and_its_bump_covers_the_term() {
     let mut server = Server::start(dir.path());
     put_with_retry(&mut KvClient::new(server.connect().await), "key", "value").await;
     let restore = "revctl snapshot restore backup.db --bump-revision 1000000000 --mark-compacted";
+    std::fs::create_dir(dir.path().join("default.revd")).unwrap();
     let mut last_term = 0;
     for name in ["first", "second"] {
         let (url, data_dir) = (&server.client_url, dir.path().join(name));
         let script = format!(
-            "revctl --endpoints {url} snapshot save backup.db; mkdir -p default.revd
+            "revctl --endpoints {url} snapshot save backup.db
             {restore} 2>&1 || {restore} --data-dir {name}"
         );
         assert!(shell(dir.path(), &script).contains("default.revd exists"));

@@ -7,6 +7,7 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::request_op::Request;
 use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::Channel;
 
 use crate::support::cluster::{eventually, put};
@@ -96,13 +97,11 @@ async fn compaction_the_log_level_and_the_limits_for_clients_change() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: GNU env")]
 async fn without_a_configuration_file_the_signal_ends_the_process() {
     let dir = scratch();
-    // The tests may have been started with this signal ignored.
-    let mut command = crate::support::command("env");
-    command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_revd")]);
-    let mut server = Server::start_with(command, dir.path(), &[]);
+    // A child inherits an ignored signal, as under `nohup`, but not a handler.
+    let _handler = signal(SignalKind::hangup()).unwrap();
+    let mut server = Server::start(dir.path());
     server.logs("ready to serve client requests").await;
     server.signal(Signal::HUP);
     assert_eq!(server.ended().await.0.signal(), Some(Signal::HUP.as_raw()));
