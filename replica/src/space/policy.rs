@@ -124,7 +124,8 @@ pub(crate) struct Policy {
     state: State,
     /// How long writes wait while the member reclaims space.
     reclaim_time: Duration,
-    measured_at: Now,
+    /// `None` makes the next measurement due at once.
+    measured_at: Option<Now>,
     /// The last proposal for the alarm, until it has taken effect.
     proposed: Option<(AlarmAction, Now)>,
 }
@@ -132,12 +133,16 @@ pub(crate) struct Policy {
 impl Policy {
     pub(crate) fn new(request_timeout: Duration) -> Self {
         let reclaim_time = request_timeout / 2;
-        Self { state: State::Normal, reclaim_time, measured_at: Now(0), proposed: None }
+        Self { state: State::Normal, reclaim_time, measured_at: None, proposed: None }
     }
 
     pub(crate) fn step(&mut self, input: Input, cluster: Cluster, now: Now) {
-        if self.shortage().is_none() || matches!(input, Input::Measured { .. }) {
-            self.measured_at = now;
+        if matches!(input, Input::Measured { .. }) {
+            self.measured_at = Some(now);
+        } else if self.shortage().is_none() {
+            // A full disk explains an alarm from before a restart, but only while it is full.
+            let finds_alarm = cluster.has_alarm && matches!(input, Input::Observed);
+            self.measured_at = (!finds_alarm).then_some(now);
         }
         let done = if cluster.has_alarm { AlarmAction::Activate } else { AlarmAction::Deactivate };
         self.proposed.take_if(|(action, _)| *action == done);
@@ -262,7 +267,7 @@ impl Policy {
             State::Stalled { .. } => RETRY_INTERVAL,
             _ => CHECK_INTERVAL,
         };
-        Some(self.measured_at + interval)
+        Some(self.measured_at.map_or(Now(0), |at| at + interval))
     }
 
     /// What to propose for this member's alarm, and when.

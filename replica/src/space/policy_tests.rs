@@ -72,12 +72,21 @@ fn an_alarm_for_the_disk_is_cleared_at_once_also_if_it_arrives_late() {
 
 #[test]
 fn an_alarm_for_the_quota_or_of_unknown_cause_stays_for_a_minute() {
-    for input in [Input::Lacks(Shortage::Quota), Input::Observed] {
+    for (input, millis) in [(Input::Lacks(Shortage::Quota), 60_250), (Input::Observed, 60_000)] {
         let mut member = Member::new(false);
         member.step(input);
         member.set_alarm(true);
-        assert_eq!(member.measure(None, false), Some((AlarmAction::Deactivate, 60_250)));
+        assert_eq!(member.measure(None, false), Some((AlarmAction::Deactivate, millis)));
     }
+}
+
+#[test]
+fn an_alarm_from_before_a_restart_is_attributed_to_a_full_disk_at_once() {
+    let mut member = Member::new(true);
+    member.set_alarm(true);
+    assert!(member.policy.is_due(member.now));
+    member.step(Input::Measured { lacks: Some(DISK), has_ample_quota: true, is_busy: false });
+    assert_eq!(member.measure(None, false), Some((AlarmAction::Deactivate, 250)));
 }
 
 #[test]
