@@ -150,7 +150,8 @@ impl World {
 
     fn check_steady(&mut self) -> Checked {
         let timeout = self.plan.config.lessor.election_timeout;
-        let longest = self.longest_interruption(STEADY_TIMEOUTS * timeout)?;
+        let longest =
+            self.longest_interruption_unless(STEADY_TIMEOUTS * timeout, Self::awaits_third_leader)?;
         ensure!(
             longest <= INTERRUPTION_TIMEOUTS_MAX * timeout + SECOND,
             "a healthy member has served nothing for {} ms; members {:#?}",
@@ -163,19 +164,37 @@ impl World {
     /// Runs for `time`. Returns the longest time for which calls have waited at a healthy voter
     /// while it completed no write, or no linearizable read.
     pub(crate) fn longest_interruption(&mut self, time: Time) -> Checked<Time> {
+        self.longest_interruption_unless(time, |_, _| false)
+    }
+
+    fn longest_interruption_unless(
+        &mut self,
+        time: Time,
+        is_excused: fn(&Self, usize) -> bool,
+    ) -> Checked<Time> {
         let (end, mut longest) = (self.time + time, 0);
         self.clients.waiting_since.clear();
         // A read fails when the leader changes, and counts as waiting until one is retried.
         self.clients.awaited = Some(Operation::Read);
         while self.time < end {
             self.pass(10 * MS)?;
-            let serving = self.serving();
+            let mut serving = self.serving();
+            serving.retain(|idx| !is_excused(self, *idx));
             self.clients.waiting_since.retain(|(idx, _), _| serving.contains(idx));
             let waits = self.clients.waiting_since.values().map(|since| self.time - since);
             longest = waits.fold(longest, Time::max);
         }
         self.clients.awaited = None;
         Ok(longest)
+    }
+
+    /// A member that was cut off from two leaders gets a third one only after a backoff. For other
+    /// faults, [`Self::check_operations`] waits for that, but this one needs a large message.
+    fn awaits_third_leader(&self, idx: usize) -> bool {
+        let member = &self.members[idx];
+        self.leader().is_some_and(|leader| self.members[leader].lasting == Some(Lasting::SmallMtu))
+            && member.is_up()
+            && member.process().host.monitor(|monitor, now| monitor.report(now).has_bad_links)
     }
 
     /// Compacts, and waits until the history and the WAL before it are gone. A member whose only
