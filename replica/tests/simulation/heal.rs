@@ -18,6 +18,9 @@ const WATCH_DEADLINE: Time = 5 * SECOND;
 const SERVE_DEADLINE: Time = 60 * SECOND;
 const IDLE_DEADLINE: Time = 90 * SECOND;
 
+/// How long a new member may take for each entry of the log, with the lowest limits for appends.
+const SLOWEST_REPLAY: Time = 5 * MS;
+
 impl World {
     pub(crate) fn end_faults(&mut self) {
         note!(self, "all faults end");
@@ -53,7 +56,10 @@ impl World {
         // A leadership transfer in flight may still start an election.
         self.pass(2 * self.plan.config.lessor.election_timeout)?;
         self.clients.served.clear();
-        self.until("every member serves", SERVE_DEADLINE, World::is_served)?;
+        let raft = &self.plan.raft;
+        let is_slowest = raft.max_append_bytes <= 500 && raft.max_inflight_appends <= 2;
+        let replay = if is_slowest { self.oracle.committed() * SLOWEST_REPLAY } else { 0 };
+        self.until("every member serves", SERVE_DEADLINE + replay, World::is_served)?;
         self.totals.heal_milliseconds += (self.time - begun) / MS;
         self.serve()?;
         self.clients.quiet = true;
