@@ -38,6 +38,8 @@ pub struct SnapshotReceiver {
     in_progress: Arc<Counter>,
     /// The term of the sender that has connected last.
     sender_term: watch::Sender<Term>,
+    /// Held by the transfer that receives chunks.
+    receiving: Arc<tokio::sync::Mutex<()>>,
     /// Called when a chunk has arrived.
     on_chunk: Option<OnPartial>,
 }
@@ -80,8 +82,8 @@ impl SnapshotReceiver {
     /// Creates a receiver that stores snapshots next to this database file.
     #[must_use]
     pub fn new(file: TreeFile) -> Self {
-        let (partial, in_progress, sender_term) = Default::default();
-        Self { file, partial, in_progress, sender_term, on_chunk: None }
+        let (partial, in_progress, sender_term, receiving) = Default::default();
+        Self { file, partial, in_progress, sender_term, receiving, on_chunk: None }
     }
 
     pub(crate) fn on_chunk(self, on_chunk: OnPartial) -> Self {
@@ -143,7 +145,10 @@ impl SnapshotReceiver {
         listener: &EventHandler,
     ) -> Result<(), TransferError> {
         let term = Term(with_timeout(stream.read_u64_le()).await?);
-        self.sender_term.send_replace(term);
+        if self.sender_term.send_replace(term) < term {
+            // The superseded transfer must release the file first.
+            drop(with_timeout(async { Ok(self.receiving.lock().await) }).await?);
+        }
         let partial = self.partial.lock().incoming.take();
         let at = partial.as_ref().and_then(Incoming::position);
         let mut resume_offer = [0; 1 + SnapshotPosition::BYTES];
@@ -193,6 +198,7 @@ impl SnapshotReceiver {
         term: Term,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<Incoming, TransferError> {
+        let _receiving = self.receiving.lock().await;
         let (mut progress, mut terms) = (Progress::start(), self.sender_term.subscribe());
         while !incoming.is_complete() {
             // A deposed leader may hang, and would keep its successor waiting until the timeout.

@@ -366,7 +366,11 @@ mod tests {
 
     /// Sends `chunks` chunks, and then closes the connection.
     async fn send_partial(transfer: &Transfer, mut stream: DuplexStream, chunks: usize) {
-        stream.write_u64_le(9).await.unwrap();
+        send_chunks(transfer, 9, &mut stream, chunks).await;
+    }
+
+    async fn send_chunks(transfer: &Transfer, term: u64, stream: &mut DuplexStream, chunks: usize) {
+        stream.write_u64_le(term).await.unwrap();
         stream.read_exact(&mut [0; 1 + SnapshotPosition::BYTES]).await.unwrap();
         stream.write_u8(0).await.unwrap();
         for _ in 0..chunks {
@@ -411,6 +415,20 @@ mod tests {
         let lost = transfer.exchange(stream).await.unwrap_err();
         assert!(matches!(lost, SendError::CannotResume) && lost.is_permanent(), "{lost}");
         assert!(!task.await.unwrap());
+    }
+
+    /// A leader that needs the recipient for its quorum may resign before a second attempt.
+    #[tokio::test]
+    async fn the_first_attempt_of_a_later_leader_replaces_a_hanging_transfer() {
+        let (mut leader, joiner) = (leader(), open(2, &[]));
+        let (receiver, older) = (Receiver::new(&joiner), transfer(&mut leader));
+        let (mut hanging, superseded) = receiver.listen();
+        send_chunks(&older, 8, &mut hanging, 5).await;
+        put(&mut leader, 0);
+        let (stream, task) = receiver.listen();
+        transfer(&mut leader).exchange(stream).await.unwrap();
+        assert!(task.await.unwrap() && !superseded.await.unwrap());
+        assert_eq!(receiver.message().term, Term(9));
     }
 
     #[tokio::test]

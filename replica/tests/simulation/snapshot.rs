@@ -31,6 +31,7 @@ pub(crate) struct Transfer {
 
 impl World {
     pub(crate) fn begin_transfer(&mut self, from: usize, outgoing: Outgoing) {
+        self.supersede(&outgoing);
         let receiver = self.members.get(idx_of(outgoing.to())).filter(|member| member.is_up());
         let begun = receiver.map(|it| (it.life, Incoming::begin(it.process().machine.file())));
         let Some((to, Ok(incoming))) = begun else {
@@ -41,6 +42,18 @@ impl World {
         let (number, from) = (self.totals.snapshots_sent, self.members[from].life);
         self.transfers.push(Transfer { number, from, to, outgoing, incoming, begun: self.time });
         self.queue.push(self.time + 1, Event::Chunk(number));
+    }
+
+    /// As in the server, a later leader need not wait for a transfer that a fault delays.
+    fn supersede(&mut self, later: &Outgoing) {
+        let is_superseded = |it: &Transfer| {
+            it.outgoing.to() == later.to() && it.outgoing.term() < later.term() && self.gives_up(it)
+        };
+        let Some(at) = self.transfers.iter().position(is_superseded) else { return };
+        let Transfer { from, .. } = self.transfers.swap_remove(at);
+        if self.lives(from) {
+            self.snapshot_failed(from.member, later.to());
+        }
     }
 
     fn snapshot_failed(&mut self, from: usize, to: NodeId) {
