@@ -137,23 +137,23 @@ impl Policy {
     }
 
     pub(crate) fn step(&mut self, input: Input, cluster: Cluster, now: Now) {
-        if matches!(input, Input::Measured { .. }) {
+        if matches!(input, Input::Measured { .. }) || self.shortage().is_none() {
             self.measured_at = Some(now);
-        } else if self.shortage().is_none() {
-            // A full disk explains an alarm from before a restart, but only while it is full.
-            let finds_alarm = cluster.has_alarm && matches!(input, Input::Observed);
-            self.measured_at = (!finds_alarm).then_some(now);
         }
         let done = if cluster.has_alarm { AlarmAction::Activate } else { AlarmAction::Deactivate };
         self.proposed.take_if(|(action, _)| *action == done);
-        self.state = self.next(input, cluster, now);
+        self.enter(self.next(input, cluster, now));
         // For example, a member that is short is full at once if the cluster needs it.
-        loop {
-            let next = self.next(Input::Observed, cluster, now);
-            if std::mem::replace(&mut self.state, next) == next {
-                return;
-            }
+        while self.enter(self.next(Input::Observed, cluster, now)) {}
+    }
+
+    /// Returns whether the state has changed.
+    fn enter(&mut self, next: State) -> bool {
+        if let (State::Normal, State::Alarmed { .. }) = (self.state, next) {
+            // A full disk explains an alarm from before a restart, but only while it is full.
+            self.measured_at = None;
         }
+        std::mem::replace(&mut self.state, next) != next
     }
 
     /// The transition function. The first rule that matches applies.
