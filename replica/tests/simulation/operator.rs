@@ -110,10 +110,12 @@ impl World {
 
     /// A removed member stops immediately, even if others still need its vote. A removed leader
     /// stays until its removal is sealed (the next empty configuration entry is committed). So does
-    /// any member while another has lost data: a cluster of four does not survive the loss of two.
+    /// any member while another has lost data or has a lasting fault: a cluster of four does not
+    /// survive the loss of two.
     pub(crate) fn leave_if_removed(&mut self, idx: usize) {
         let is_removed = self.oracle.model.removed.contains(&id(idx).0);
-        let stays = self.members[idx].leads() || !self.members.iter().all(Member::has_all_data);
+        let is_intact = |member: &Member| member.has_all_data() && member.lasting.is_none();
+        let stays = self.members[idx].leads() || !self.members.iter().all(is_intact);
         let is_needed = stays && !self.oracle.is_sealed();
         if !is_removed || is_needed || self.members[idx].retired {
             return;
