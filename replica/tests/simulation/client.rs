@@ -364,17 +364,11 @@ impl World {
     fn clear_alarm(&mut self) -> Option<RaftCommand> {
         let is_full = |member: &Member| member.is_faulty && member.lasting.is_none();
         let full = self.members.iter().any(is_full);
-        // The alarm of a member with a lasting fault is the leader's to clear, unless the fault
-        // is too mild to be noticed. An alarm from before a restart then lasts for a minute.
-        let is_available = |member: &Member| {
-            let report = || member.process().host.monitor(|monitor, now| monitor.report(now));
-            member.is_up() && report().is_served && !report().is_degraded
-        };
+        // The alarm of a member with a lasting fault is the cluster's to clear.
         let mut alarms = self.oracle.model.alarms.iter().copied();
         let standing = alarms.find(|it| {
             let owner = NodeId(it.member);
             self.is_healthy(member::idx_of(owner))
-                || self.members.get(member::idx_of(owner)).is_some_and(is_available)
                 || !self.oracle.model.configuration.contains(owner)
         });
         let Alarm { member, alarm } = standing.filter(|_| !full && self.rng.permille(300))?;

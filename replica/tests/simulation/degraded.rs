@@ -18,7 +18,7 @@ const CHOICE_DEADLINE: Time = 20 * SECOND;
 /// The deadline for each step. It allows for the backoffs that the chaotic phase has caused.
 const STEP_DEADLINE: Time = 60 * SECOND;
 
-/// For how long a member keeps its NOSPACE alarm after its quota was raised.
+/// For how long a member keeps a NOSPACE alarm from before its restart.
 const ALARM_DELAY: Time = 60 * SECOND;
 
 /// For how many election timeouts interruptions are measured, and the longest one allowed. The
@@ -38,7 +38,9 @@ impl World {
                 None => return Ok(()),
             }
         };
-        let alarm_end = self.time + self.plan.config.quota.map_or(0, |_| ALARM_DELAY);
+        let may_be_alarmed =
+            self.plan.config.quota.is_some() || !self.oracle.model.alarms.is_empty();
+        let alarm_end = self.time + if may_be_alarmed { ALARM_DELAY } else { 0 };
         self.heal_only(&healthy);
         self.check_operations(alarm_end)
             .and_then(|()| self.check_steady())
@@ -194,7 +196,7 @@ impl World {
         let member = &self.members[idx];
         self.leader().is_some_and(|leader| self.members[leader].lasting == Some(Lasting::SmallMtu))
             && member.is_up()
-            && member.process().host.monitor(|monitor, now| monitor.report(now).has_bad_links)
+            && member.report().has_bad_links
     }
 
     /// Compacts, and waits until the history and the WAL before it are gone. A member whose only

@@ -56,8 +56,7 @@ impl World {
         // A leadership transfer in flight may still start an election.
         self.pass(2 * self.plan.config.lessor.election_timeout)?;
         self.clients.served.clear();
-        let raft = &self.plan.raft;
-        let is_slowest = raft.max_append_bytes <= 500 && raft.max_inflight_appends <= 2;
+        let is_slowest = self.plan.has_lowest_append_limits();
         let replay = if is_slowest { self.oracle.committed() * SLOWEST_REPLAY } else { 0 };
         self.until("every member serves", SERVE_DEADLINE + replay, World::is_served)?;
         self.totals.heal_milliseconds += (self.time - begun) / MS;

@@ -287,9 +287,7 @@ fn a_leader_with_bad_links_gives_way_for_a_follower_with_bad_links() {
             cut_off_for_a_while(&mut world, follower);
             transfer(&mut world, next);
         }
-        let has_bad_links = |idx: usize| {
-            world.members[idx].process().host.monitor(|it, now| it.report(now).has_bad_links)
-        };
+        let has_bad_links = |idx: usize| world.members[idx].report().has_bad_links;
         assert_eq!([a, b, c].map(has_bad_links), [false, true, true], "seed {seed}");
         transfer(&mut world, b);
         assert_leader_gives_way(&mut world, c, &format!("seed {seed}: a new leader"));
@@ -330,8 +328,7 @@ fn with_long_backoff(world: &mut World) -> [usize; 3] {
         transfer(world, successor);
         stall_leader(world);
     }
-    let host = &world.members[successor].process().host;
-    assert!(host.monitor(|it, now| it.report(now).is_backing_off));
+    assert!(world.members[successor].report().is_backing_off);
     let leader = world.leader().unwrap();
     [leader, 3 - leader - successor, successor]
 }

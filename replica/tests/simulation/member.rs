@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_raft::NodeId;
+use revd_replica::health::Report;
 use revd_replica::internal::{ReserveFile, RetryingDisk, Volumes};
 use revd_replica::v2::Moment;
 use revd_replica::{Identity, Now, OpenError, Opened, Settings, recover};
@@ -184,6 +185,11 @@ impl Member {
 
     pub(crate) fn leads(&self) -> bool {
         self.process.as_ref().is_some_and(|it| it.leads())
+    }
+
+    /// What the running member would tell its peers about its health.
+    pub(crate) fn report(&self) -> Report {
+        self.process().host.monitor(|monitor, now| monitor.report(now))
     }
 
     /// The time on the member's own clock.
