@@ -190,11 +190,12 @@ impl World {
         Ok(longest)
     }
 
-    /// A member that was cut off from two leaders gets a third one only after a backoff. For other
-    /// faults, [`Self::check_operations`] waits for that, but this one needs a large message.
+    /// A member that was cut off from two leaders gets a third one only after a backoff.
+    /// [`Self::check_operations`] waits for that, unless the leader loses only some packets.
     fn awaits_third_leader(&self, idx: usize) -> bool {
         let member = &self.members[idx];
-        self.leader().is_some_and(|leader| self.members[leader].lasting == Some(Lasting::SmallMtu))
+        let fault = self.leader().and_then(|leader| self.members[leader].lasting);
+        matches!(fault, Some(Lasting::SmallMtu | Lasting::PacketLoss(_)))
             && member.is_up()
             && member.report().has_bad_links
     }
