@@ -155,9 +155,9 @@ pub(super) fn deadline(cx: &Context<impl Host>) -> Option<Now> {
 /// Steps the policy, and passes its state on to the threads that cannot wait for the event loop.
 fn report(input: Input, cx: &mut Context<impl Host>) {
     let (has_alarm, was_stalled) = (has_alarm(cx), cx.space.is_stalled());
-    let is_learner = cx.consensus.configuration().is_learner(cx.id);
+    let is_voter = cx.consensus.configuration().is_voter(cx.id);
     cx.host.health(|health, now| {
-        let is_needed = !is_learner && health.monitor.scope(now) == Scope::Cluster;
+        let is_needed = is_voter && health.monitor.scope(now) == Scope::Cluster;
         cx.space.step(input, Cluster { has_alarm, is_needed }, cx.now);
         health.monitor.set_shortage(cx.space.shortage().and_then(cause), now);
     });

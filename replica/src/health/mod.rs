@@ -379,7 +379,8 @@ impl Monitor {
         let stalled = self.stalled_work(now);
         // A member without room for its first snapshot knows no others, and they do without it.
         let is_new = self.space.is_short() && self.peers.knows_no_voter();
-        let own = stalled.filter(|work| is_new || self.are_others_healthier(*work, now));
+        let is_dispensable = is_new || self.does_leader_do_without_me(now);
+        let own = stalled.filter(|work| is_dispensable || self.are_others_healthier(*work, now));
         let are_others_served = self.peers.voters(now).any(|report| report.is_served);
         let is_left_out = self.check.overdue(now) >= timeout && are_others_served;
         if self.is_cut_off(now) && are_others_served && stalled.is_none() {

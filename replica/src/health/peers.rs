@@ -100,6 +100,10 @@ impl Peers {
         self.configuration.voters().is_empty()
     }
 
+    pub(super) fn is_member(&self, id: NodeId) -> bool {
+        self.configuration.contains(id)
+    }
+
     /// Whether the other voters could form a quorum, if all of them were healthy.
     pub(super) fn can_do_without_me(&self) -> bool {
         self.is_quorum(|id| id != self.me)

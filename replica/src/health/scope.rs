@@ -36,6 +36,7 @@ pub enum Scope {
 pub(crate) struct Space {
     /// The policy's shortage, and when that began or the others last formed a healthy quorum.
     pub(crate) shortage: Option<(Cause, Now)>,
+    short_since: Now,
     pub(super) has_ample_quota: bool,
     /// On the leader, another member that has a NOSPACE alarm.
     alarm_owner: Option<NodeId>,
@@ -78,12 +79,26 @@ impl Space {
 impl Monitor {
     /// Sets the shortage that this member reports: [`Cause::DiskFull`] or [`Cause::Compaction`].
     pub(crate) fn set_shortage(&mut self, cause: Option<Cause>, now: Now) {
+        if !self.space.is_short() {
+            self.space.short_since = now;
+        }
         let since = self.space.shortage.map_or(now, |(_, since)| since);
         self.space.shortage = cause.map(|cause| (cause, since));
     }
 
     pub(crate) fn can_do_without_me(&self) -> bool {
         self.peers.can_do_without_me()
+    }
+
+    /// Whether the leader has a quorum without this member, which is short. Without space, a member
+    /// may be unable to apply changes of the membership, and then knows the wrong voters.
+    pub(super) fn does_leader_do_without_me(&self, now: Now) -> bool {
+        // Until it has learned of the shortage, the leader counts this member.
+        let is_known = now.since(self.space.short_since) >= self.options.election_timeout / 2;
+        let has_quorum = |report: &Report| report.has_intact_quorum && report.has_space();
+        let does_without =
+            |id| !self.peers.is_member(id) || self.peers.current(id, now).is_some_and(has_quorum);
+        self.space.is_short() && is_known && self.role.leader.is_some_and(does_without)
     }
 
     /// Whom the shortage concerns, or would if one started now.
@@ -94,9 +109,9 @@ impl Monitor {
         let is_short =
             |id| self.peers.current(id, now).is_some_and(|it| it.delay >= SHORTAGE_DELAY);
         let is_shared = !self.peers.is_quorum(|id| id != self.peers.me && !is_short(id))
-            || self.space.shortage.is_some_and(is_needed)
-            || planted(Bug::AlarmForOwnDisk);
-        if is_shared { Scope::Cluster } else { Scope::Member }
+            || self.space.shortage.is_some_and(is_needed);
+        let is_shared = is_shared && !self.does_leader_do_without_me(now);
+        if is_shared || planted(Bug::AlarmForOwnDisk) { Scope::Cluster } else { Scope::Member }
     }
 
     pub(super) fn schedule_space_checks(&mut self, actions: &mut Actions, now: Now) {

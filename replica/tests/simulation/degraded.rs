@@ -258,7 +258,11 @@ impl World {
     }
 
     /// Has the operator send a command to healthy members until it has its effect.
-    fn require_call(&mut self, command: RaftCommand, is_done: impl Fn(&World) -> bool) -> Checked {
+    pub(crate) fn require_call(
+        &mut self,
+        command: RaftCommand,
+        is_done: impl Fn(&World) -> bool,
+    ) -> Checked {
         let deadline = self.time + STEP_DEADLINE;
         while !is_done(self) {
             ensure!(

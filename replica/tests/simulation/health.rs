@@ -1,13 +1,13 @@
 //! Experiments with default timeouts, in which only one fault or a priority disturbs a cluster.
 
-use revd_replica::{Bug, RaftCommand, with_bug};
+use revd_replica::{Bug, Membership, RaftCommand, with_bug};
 use revd_sim::{Chance, Checked, Time};
 
 use crate::event::{Event, MS, SECOND};
 use crate::lasting::{Connection, Lasting};
 use crate::member::id;
 use crate::plan::Plan;
-use crate::world::World;
+use crate::world::{World, member_record};
 
 const ELECTION_TIMEOUT: Time = SECOND;
 
@@ -391,6 +391,43 @@ fn the_alarms_of_two_full_disks_end_when_one_has_space() {
         world.members[0].lasting = None;
         world.free_space(0);
         world.until("the alarms are cleared", 3 * SECOND, |world| !has_alarm(world)).unwrap();
+    }
+}
+
+#[test]
+fn a_member_whose_full_disk_hides_a_change_of_voters_raises_no_alarm() {
+    for (seed, is_leader_new) in seeds().flat_map(|seed| [(seed, false), (seed, true)]) {
+        let mut world = world(seed, &[0; 3]);
+        world.plan.compactions = 0;
+        let leader = world.leader().unwrap();
+        let (sick, old, new) = ((leader + 1) % 3, (leader + 2) % 3, 3);
+        world.begin_lasting(sick, Lasting::FullDisk);
+        let lags = |world: &World| {
+            let applied = world.members[sick].process().machine.applied().index.0;
+            applied + 200 < world.oracle.committed()
+        };
+        world.until("it applies no more entries", 300 * SECOND, lags).unwrap();
+        let learner = revd_replica::Member { is_learner: true, ..member_record(new) };
+        for (change, voters_and_learners) in [
+            (Membership::Add(learner), (3, 1)),
+            (Membership::Promote(id(new).0), (4, 0)),
+            (Membership::Remove(id(old).0), (3, 0)),
+        ] {
+            let is_done = |world: &World| {
+                let members = &world.oracle.model.configuration;
+                (members.voters().len(), members.learners().len()) == voters_and_learners
+                    && world.oracle.is_sealed()
+            };
+            world.require_call(RaftCommand::Membership(change), is_done).unwrap();
+        }
+        if is_leader_new {
+            transfer(&mut world, new);
+        }
+        world.pass(10 * SECOND).unwrap();
+        assert!(world.members[old].retired, "seed {seed}");
+        assert!(!world.members[sick].process().consensus.configuration().contains(id(new)));
+        assert_eq!(world.oracle.model.alarms_raised, 0, "seed {seed}");
+        assert!(is_unavailable(&world, sick), "seed {seed}");
     }
 }
 
