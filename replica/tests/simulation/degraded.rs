@@ -42,7 +42,8 @@ impl World {
             self.plan.config.quota.is_some() || !self.oracle.model.alarms.is_empty();
         let alarm_end = self.time + if may_be_alarmed { ALARM_DELAY } else { 0 };
         self.heal_only(&healthy);
-        self.check_operations(alarm_end)
+        self.await_replay(|world, idx| world.serving().contains(&idx))
+            .and_then(|()| self.check_operations(alarm_end))
             .and_then(|()| self.check_steady())
             .and_then(|()| self.check_compaction())
             .and_then(|()| self.check_membership())

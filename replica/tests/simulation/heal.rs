@@ -18,8 +18,8 @@ const WATCH_DEADLINE: Time = 5 * SECOND;
 const SERVE_DEADLINE: Time = 60 * SECOND;
 const IDLE_DEADLINE: Time = 90 * SECOND;
 
-/// How long a new member may take for each entry of the log, with the lowest limits for appends.
-const SLOWEST_REPLAY: Time = 5 * MS;
+/// By how many entries a member that is far behind must catch up within each `SERVE_DEADLINE`.
+const REPLAY_ENTRIES: u64 = 1_000;
 
 impl World {
     pub(crate) fn end_faults(&mut self) {
@@ -55,10 +55,9 @@ impl World {
         let begun = self.time;
         // A leadership transfer in flight may still start an election.
         self.pass(2 * self.plan.config.lessor.election_timeout)?;
+        self.await_replay(World::is_member)?;
         self.clients.served.clear();
-        let is_slowest = self.plan.has_lowest_append_limits();
-        let replay = if is_slowest { self.oracle.committed() * SLOWEST_REPLAY } else { 0 };
-        self.until("every member serves", SERVE_DEADLINE + replay, World::is_served)?;
+        self.until("every member serves", SERVE_DEADLINE, World::is_served)?;
         self.totals.heal_milliseconds += (self.time - begun) / MS;
         self.serve()?;
         self.clients.quiet = true;
@@ -68,6 +67,22 @@ impl World {
                 self.compare_member(idx)?;
                 self.compare_hash(idx)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Waits until no member that `counts` is far behind. With low limits for appends, a new member
+    /// may need longer for the whole log than any fixed deadline allows.
+    pub(crate) fn await_replay(&mut self, counts: impl Fn(&World, usize) -> bool) -> Checked {
+        let lag = |world: &World| {
+            let counted = (0..world.members.len()).filter(|idx| counts(world, *idx));
+            let running = counted.filter_map(|idx| world.members[idx].process.as_ref());
+            let applied = running.map(|process| process.machine.applied().index.0).min();
+            applied.map_or(0, |applied| world.oracle.committed().saturating_sub(applied))
+        };
+        while lag(self) > REPLAY_ENTRIES {
+            let goal = (lag(self) - REPLAY_ENTRIES).max(REPLAY_ENTRIES);
+            self.until("the members catch up", SERVE_DEADLINE, |world| lag(world) <= goal)?;
         }
         Ok(())
     }

@@ -19,10 +19,6 @@ pub(crate) const KEYS_MAX: u64 = 100;
 /// The nominal length of a tick.
 pub(crate) const TICK: Time = 10 * MS;
 
-/// The choices for the limits of appends, in ascending order.
-const APPEND_BYTES: [usize; 3] = [500, 10_000, 1 << 20];
-const INFLIGHT_APPENDS: [usize; 3] = [2, 16, 512];
-
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     /// How long faults and calls continue before the cluster is healed.
@@ -116,11 +112,6 @@ pub(crate) struct Weights {
 }
 
 impl Plan {
-    pub(crate) fn has_lowest_append_limits(&self) -> bool {
-        self.raft.max_append_bytes == APPEND_BYTES[0]
-            && self.raft.max_inflight_appends == INFLIGHT_APPENDS[0]
-    }
-
     /// The conditions of the network.
     pub(crate) fn conditions(&self) -> Conditions {
         Conditions {
@@ -216,9 +207,9 @@ fn raft(rng: &mut Chance, is_far: bool) -> Config {
     let mut config = Config::new(NodeId(1));
     config.election_ticks = rng.pick(&[20, 50, 100]);
     config.heartbeat_ticks = config.election_ticks / 10;
-    config.max_append_bytes = rng.pick(&APPEND_BYTES);
+    config.max_append_bytes = rng.pick(&[500, 10_000, 1 << 20]);
     // At high latency, a few appends in flight carry less than the clients write.
-    config.max_inflight_appends = if is_far { 512 } else { rng.pick(&INFLIGHT_APPENDS) };
+    config.max_inflight_appends = if is_far { 512 } else { rng.pick(&[2, 16, 512]) };
     config.max_committed_bytes = rng.pick(&[2_000, 1 << 20]);
     config.tail_bytes = rng.pick(&[1_000, 20_000, 1 << 20]);
     config.idle_tail_bytes = rng.pick(&[0, 5_000, usize::MAX]);
