@@ -297,7 +297,7 @@ impl Monitor {
 
     /// Records a peer's report. `None` means that the peer is down.
     pub fn record(&mut self, from: NodeId, report: Option<Report>, now: Now) {
-        self.peers.record(from, report, now);
+        self.peers.record(from, report, self.role.leader, now);
     }
 
     /// Records that a peer has neither responded nor rejected the connection.

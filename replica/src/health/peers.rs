@@ -58,9 +58,18 @@ impl Peers {
         }
     }
 
-    pub(super) fn record(&mut self, id: NodeId, report: Option<Report>, now: Now) {
+    /// Keeps the leader's report even if this member has not yet applied its addition.
+    pub(super) fn record(
+        &mut self,
+        id: NodeId,
+        report: Option<Report>,
+        leader: Option<NodeId>,
+        now: Now,
+    ) {
         self.silent.remove(&id);
-        match report.filter(|_| self.configuration.contains(id)) {
+        let is_kept = |id: NodeId| self.configuration.contains(id) || Some(id) == leader;
+        self.reports.retain(|id, _| is_kept(*id));
+        match report.filter(|_| is_kept(id)) {
             Some(report) => self.reports.insert(id, (report, now)),
             None => self.reports.remove(&id),
         };
@@ -98,10 +107,6 @@ impl Peers {
 
     pub(super) fn knows_no_voter(&self) -> bool {
         self.configuration.voters().is_empty()
-    }
-
-    pub(super) fn is_member(&self, id: NodeId) -> bool {
-        self.configuration.contains(id)
     }
 
     /// Whether the other voters could form a quorum, if all of them were healthy.

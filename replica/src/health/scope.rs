@@ -95,10 +95,9 @@ impl Monitor {
     pub(super) fn does_leader_do_without_me(&self, now: Now) -> bool {
         // Until it has learned of the shortage, the leader counts this member.
         let is_known = now.since(self.space.short_since) >= self.options.election_timeout / 2;
-        let has_quorum = |report: &Report| report.has_intact_quorum && report.has_space();
-        let does_without =
-            |id| !self.peers.is_member(id) || self.peers.current(id, now).is_some_and(has_quorum);
-        self.space.is_short() && is_known && self.role.leader.is_some_and(does_without)
+        let leader = self.role.leader.and_then(|id| self.peers.current(id, now));
+        let has_quorum = leader.is_some_and(|it| it.has_intact_quorum && it.has_space());
+        self.space.is_short() && is_known && has_quorum
     }
 
     /// Whom the shortage concerns, or would if one started now.

@@ -1,5 +1,6 @@
 //! Experiments with default timeouts, in which only one fault or a priority disturbs a cluster.
 
+use revd_replica::health::Scope;
 use revd_replica::{Bug, Membership, RaftCommand, with_bug};
 use revd_sim::{Chance, Checked, Time};
 
@@ -395,7 +396,7 @@ fn the_alarms_of_two_full_disks_end_when_one_has_space() {
 }
 
 #[test]
-fn a_member_whose_full_disk_hides_a_change_of_voters_raises_no_alarm() {
+fn a_member_whose_full_disk_hides_a_change_of_voters_knows_whether_it_is_needed() {
     for (seed, is_leader_new) in seeds().flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut world = world(seed, &[0; 3]);
         world.plan.compactions = 0;
@@ -428,6 +429,12 @@ fn a_member_whose_full_disk_hides_a_change_of_voters_raises_no_alarm() {
         assert!(!world.members[sick].process().consensus.configuration().contains(id(new)));
         assert_eq!(world.oracle.model.alarms_raised, 0, "seed {seed}");
         assert!(is_unavailable(&world, sick), "seed {seed}");
+        world.begin_lasting(if is_leader_new { leader } else { new }, Lasting::Down);
+        let is_needed = |world: &World| {
+            let host = &world.members[sick].process().host;
+            host.monitor(|monitor, now| monitor.scope(now)) == Scope::Cluster
+        };
+        world.until("it is needed", 3 * SECOND, is_needed).unwrap();
     }
 }
 

@@ -25,7 +25,9 @@ impl World {
         });
         let due = survey.filter(|survey| time >= last + survey.interval);
         let Some(survey) = due else { return };
-        let peers = process.consensus.configuration().members();
+        // The server also asks a leader whose addition it has not applied.
+        let mut peers = process.consensus.configuration().members();
+        peers.extend(process.consensus.status().leader.filter(|id| !peers.contains(id)));
         member.tasks.surveyed_at = time;
         for to in peers.into_iter().map(idx_of).filter(|to| *to != idx) {
             let deadline = time + self.plan.config.lessor.election_timeout;
