@@ -408,9 +408,7 @@ async fn serve_without_leader(member: &Handle, ports: &Ports) -> Infallible {
             break;
         }
         // With a full disk, it cannot apply its own publication.
-        if member.fault().is_some_and(|it| it.cause == Cause::DiskFull)
-            || member.damage(false).is_some()
-        {
+        if member.stall() == Some(Cause::DiskFull) || member.damage(false).is_some() {
             break;
         }
     }

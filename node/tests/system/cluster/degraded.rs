@@ -213,6 +213,31 @@ async fn a_member_whose_disk_stays_full_forwards_only_renewals_and_exits_when_re
     assert_eq!(status.code(), Some(0), "{log}");
 }
 
+/// It cannot apply its own publication, and is not degraded, because no other quorum exists.
+#[requires(ext4, loop_devices)]
+#[tokio::test]
+async fn a_needed_member_that_restarts_on_its_full_disk_admits_clients() {
+    let dir = support::scratch();
+    let disk = SmallDisk::new(dir.path(), 100);
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    cluster.members[0].data_dir = disk.data();
+    // With space for its WAL, it still helps to elect a leader and to commit.
+    let wal = format!("--wal-dir={}", dir.path().join("wal").display());
+    cluster.start_member_with(0, &[&wal]);
+    (1..3).for_each(|n| cluster.start_member(n));
+    put_with_retry(&mut cluster.kv(0).await, "before", "x").await;
+    disk.fill();
+    let (mut healthy, value) = (cluster.kv(1).await, "x".repeat(1 << 20));
+    for _ in 0..40 {
+        put_with_retry(&mut healthy, "large", &value).await;
+    }
+    cluster.server(0).logs("writes in progress are stalled").await;
+
+    [2, 0].into_iter().for_each(|n| cluster.kill(n));
+    cluster.start_member_with(0, &[&wal]);
+    assert_eq!(get(&mut cluster.kv(0).await, "before", true).await.as_deref(), Some("x"));
+}
+
 /// Every member applies the transaction on its core thread, for several election timeouts.
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
