@@ -235,7 +235,8 @@ async fn a_needed_member_that_restarts_on_its_full_disk_admits_clients() {
 
     [2, 0].into_iter().for_each(|n| cluster.kill(n));
     cluster.start_member_with(0, &[&wal]);
-    assert_eq!(get(&mut cluster.kv(0).await, "before", true).await.as_deref(), Some("x"));
+    let read = async { get(&mut cluster.kv(0).await, "before", true).await };
+    assert_eq!(timeout(WAIT_TIMEOUT, read).await.unwrap().as_deref(), Some("x"));
 }
 
 /// Every member applies the transaction on its core thread, for several election timeouts.
