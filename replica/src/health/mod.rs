@@ -259,7 +259,7 @@ impl Monitor {
         let is_announced = |timeouts| now.since(since) >= timeouts * self.options.election_timeout;
         // A member that cannot apply an entry does not learn of new voters, so it asks its leader.
         // That report rests on earlier ones, so it counts later.
-        let leader = self.role.leader.and_then(|id| self.peers.current(id, now));
+        let leader = self.leader_report(now);
         (is_announced(2) && self.peers.others_are_quorum(now, Report::is_intact))
             || (is_announced(6) && leader.is_some_and(|it| it.is_intact() && it.has_intact_quorum))
     }
@@ -312,7 +312,7 @@ impl Monitor {
         // Otherwise the leader would blame its links for the time that this member's WAL has taken.
         let last_write = if self.is_cut_off(now) { self.work.previous_wal_write(now) } else { 0 };
         // A leader with bad links explains why others are cut off, even if theirs count as bad.
-        let leader = self.role.leader.and_then(|id| self.peers.current(id, now));
+        let leader = self.leader_report(now);
         let blames_leader = leader.is_some_and(|it| it.has_bad_links);
         let counts = |it: &&Report| it.is_stranded() && (blames_leader || !it.has_bad_links);
         Report {
@@ -429,6 +429,10 @@ impl Monitor {
     /// Whether the delays that the last election has caused are over, and their reports too.
     fn is_leader_established(&self, now: Now) -> bool {
         self.links.leader_age(now) >= self.options.election_timeout / 2 + self.check.allowance()
+    }
+
+    fn leader_report(&self, now: Now) -> Option<&Report> {
+        self.role.leader.and_then(|id| self.peers.current(id, now))
     }
 
     fn own_delay(&self, now: Now) -> Delay {

@@ -95,7 +95,7 @@ impl Monitor {
     pub(super) fn does_leader_do_without_me(&self, now: Now) -> bool {
         // Until it has learned of the shortage, the leader counts this member.
         let is_known = now.since(self.space.short_since) >= self.options.election_timeout / 2;
-        let leader = self.role.leader.and_then(|id| self.peers.current(id, now));
+        let leader = self.leader_report(now);
         let has_quorum = leader.is_some_and(|it| it.has_intact_quorum && it.has_space());
         self.space.is_short() && is_known && has_quorum
     }
