@@ -234,8 +234,9 @@ impl Deployment {
         let added =
             self.call(async |to| ClusterClient::new(to).member_add(request.clone()).await).await?;
         let entry = |it: &pb::Member| {
-            let name = if it.name.is_empty() { &node.flags.name } else { &it.name };
-            (name.clone(), it.peer_urls[0].rsplit(':').next().unwrap().parse().unwrap())
+            let port = it.peer_urls[0].rsplit(':').next().unwrap().parse().unwrap();
+            let known = self.nodes.iter().chain([&node]).find(|it| it.flags.peer_port == port);
+            (known.map_or(&it.name, |it| &it.flags.name).clone(), port)
         };
         node.flags.listed = added.members.iter().map(entry).collect();
         self.nodes.push(node);

@@ -189,9 +189,11 @@ impl Cluster {
         let added = client.member_add(pb::MemberAddRequest { peer_urls, is_learner }).await?;
         let added = added.into_inner();
         let id = added.member.expect("the new member").id;
-        let name = |listed: &pb::Member| match listed.id == id {
-            true => format!("m{n}"),
-            false => listed.name.clone(),
+        // The list has no name for a member that has not yet published it, even an initial one.
+        let name = |listed: &pb::Member| {
+            let mut all = self.members.iter().chain([&member]);
+            let known = all.find(|it| it.peer_url() == listed.peer_urls[0]);
+            known.map_or(&listed.name, |it| &it.name).clone()
         };
         let entry = |listed: &pb::Member| format!("{}={}", name(listed), listed.peer_urls[0]);
         let initial: Vec<String> = added.members.iter().map(entry).collect();
