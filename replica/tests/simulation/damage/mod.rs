@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Put, Txn};
+use revd_raft::{Index, RaftMessage, Rpc, Term};
+use revd_replica::health::Report;
 use revd_replica::{Bug, RaftCommand, with_bug};
 use revd_sim::files::files;
 use revd_sim::runs::{Seeds, each};
 use revd_sim::{Chance, Checked, ensure};
 
 use self::cluster::Cluster;
+use crate::member::id;
 use crate::support::DIR;
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -211,4 +214,29 @@ fn a_follower_that_needs_damaged_wal_entries_gets_a_snapshot() {
         run.flip_bits(n, "wal", ".wal");
     }
     assert_eq!(run.finish().unwrap().recoveries, 0);
+}
+
+/// A member that cannot apply an entry does not learn of the voters that were added after it.
+#[test]
+fn a_damaged_member_leaves_on_the_word_of_a_leader_that_it_does_not_know() {
+    let mut run = Run::new(1).unwrap();
+    run.flip_bits(1, "", "tree");
+    run.cluster.start(1);
+    run.cluster.until("damage", |it| it.member(1).host.damage.is_some()).unwrap();
+    let mut member = run.cluster.members[1].take().unwrap();
+    let (from, to, term) = (id(7), id(1), Term(member.consensus.status().term.0 + 1));
+    let mut leaves_within = |seconds: u64, has_intact_quorum| {
+        let mut report = Report::default();
+        report.has_intact_quorum = has_intact_quorum;
+        (0..10 * seconds).any(|round| {
+            member.host.now = member.host.now + Duration::from_millis(100);
+            let body = Rpc::Heartbeat { commit: Index(0), round };
+            member.receive(RaftMessage { from, to, term, body });
+            member.host.monitor(|it, now| it.record(from, Some(report), now));
+            member.settle().is_err_and(|fatal| fatal.lost().is_some())
+        })
+    };
+    assert!(!leaves_within(5, true), "the leader's report may predate the damage");
+    assert!(!leaves_within(20, false), "the leader needs it");
+    assert!(leaves_within(1, true));
 }
