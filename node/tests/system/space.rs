@@ -129,6 +129,19 @@ fn on_small_disks(dir: &Path, megabytes: [u64; 3]) -> ([SmallDisk; 3], Cluster) 
     (disks, cluster)
 }
 
+/// The margin is for the writes that its peers admit. Here they admit none.
+#[requires(mounts)]
+#[tokio::test]
+async fn a_member_that_alone_is_short_of_its_margin_resumes_once_the_growth_has_stopped() {
+    let (dir, value) = (scratch(), "x".repeat(MB as usize));
+    let (_disks, mut cluster) = on_small_disks(dir.path(), [100, 300, 300]);
+    let mut kv = cluster.kv(0).await;
+    // The disk holds 49 values, and 27 with the largest margin.
+    for number in 0..40 {
+        put_with_retry(&mut kv, &format!("k{number}"), &value).await;
+    }
+}
+
 #[requires(mounts)]
 #[tokio::test]
 async fn disks_that_fill_up_together_raise_the_alarm_and_then_allow_a_deletion() {

@@ -17,7 +17,7 @@ enum Keep {
     /// The last [`Retention::entries`](super::Retention::entries), for any follower that may
     /// return, and what the active ones need.
     AllFollowers,
-    /// The followers that are receiving entries or a snapshot.
+    /// The followers that are receiving entries or a snapshot, from this member or from another.
     ActiveFollowers,
     Nobody,
 }
@@ -40,12 +40,20 @@ pub(super) struct Retained {
     catch_up_bytes_max: u64,
     bytes_max: u64,
     transfers: BTreeMap<NodeId, SnapshotTransfer>,
+    /// See [`Consensus::keep_for_peers`].
+    peer_commit: Option<Index>,
 }
 
 impl Retained {
     pub(super) fn new(first: Index) -> Self {
-        let (checkpointed, transfers) = (Index(0), BTreeMap::new());
-        Self { first, checkpointed, catch_up_bytes_max: u64::MAX, bytes_max: u64::MAX, transfers }
+        Self {
+            first,
+            checkpointed: Index(0),
+            catch_up_bytes_max: u64::MAX,
+            bytes_max: u64::MAX,
+            transfers: BTreeMap::new(),
+            peer_commit: None,
+        }
     }
 
     pub(super) fn restart_after(&mut self, snapshot: Index) {
@@ -92,6 +100,15 @@ impl Consensus {
     /// [`Fatal`] if the reported checkpoint is ahead of the applied entries.
     pub fn give_up_spare(&mut self) -> Result<(), Fatal> {
         self.shorten(Keep::Nobody)
+    }
+
+    /// Retains the entries after these commit indexes of peers, and all for one that is unknown.
+    /// Only an established leader learns from Raft what its peers lack, but any member may be the
+    /// next leader, and a peer on a full disk has no room for a snapshot.
+    pub(crate) fn keep_for_peers(&mut self, commits: impl IntoIterator<Item = Option<Index>>) {
+        let oldest = self.retained.first.previous();
+        let commits = commits.into_iter().map(|commit| commit.unwrap_or(oldest));
+        self.retained.peer_commit = commits.filter(|commit| *commit >= oldest).min();
     }
 
     /// Reports that a snapshot is being sent to a member, so that the entries after it are
@@ -165,6 +182,7 @@ impl Consensus {
         let needless = replicating
             .map(|peer| peer.matched)
             .chain(retained.transfers.values().map(|transfer| transfer.index))
+            .chain(retained.peer_commit)
             .fold(absent, Index::min);
         let bytes =
             retained.transfers.values().map(|it| it.bytes).fold(self.retention.bytes, u64::max);

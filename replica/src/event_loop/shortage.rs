@@ -115,8 +115,10 @@ pub(super) fn review(cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
     let is_due = cx.space.is_due(cx.now);
     if is_due {
         let has_ample_quota = cx.shared.quota().is_ample(cx.quota_bytes());
-        let is_busy =
-            cx.machine.is_compacting() || cx.machine.is_checkpointing() || awaits_readers(cx);
+        let is_busy = cx.machine.is_compacting()
+            || cx.machine.is_checkpointing()
+            || awaits_readers(cx)
+            || cx.monitor(|monitor, now| monitor.awaits_peers(now));
         report(Input::Measured { lacks: measure(cx)?, has_ample_quota, is_busy }, cx);
         reclaim(cx)?;
     } else if !cx.space.is_normal() {
@@ -127,8 +129,7 @@ pub(super) fn review(cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
     if is_wal_full && cx.monitor(|monitor, _| monitor.can_do_without_me()) {
         report(Input::Overrun(Shortage::WalDisk), cx);
     }
-    if cx.space.shortage().is_none() {
-        // During a shortage, only the alarm stops the growth.
+    if !cx.space.holds_margin() {
         cx.margin.expire(cx.now);
     }
     propose_own_alarm(cx);

@@ -24,7 +24,7 @@ mod timing;
 mod work;
 
 use revd_mvcc::Quota;
-use revd_raft::{NodeId, ReadReady, Role, RoleChange};
+use revd_raft::{Index, NodeId, ReadReady, Role, RoleChange};
 
 pub use self::leadership::{Reason, Transfer};
 pub use self::report::{Cause, Fault, Report};
@@ -109,6 +109,7 @@ pub struct Monitor {
     pub(crate) released: crate::compat::monitor::Timers,
     leadership: Leadership,
     role: RoleChange,
+    commit: Index,
     is_catching_up: bool,
     damaged_since: Option<Now>,
     /// Until when a large message counts as arriving.
@@ -145,6 +146,7 @@ impl Monitor {
             released: Default::default(),
             leadership: Leadership::new(timeout, now),
             role: RoleChange::default(),
+            commit: Index(0),
             is_catching_up: false,
             damaged_since: None,
             receiving_until: Now(0),
@@ -180,6 +182,7 @@ impl Monitor {
         let quota = self.options.quota.map_or(Quota::UNLIMITED, Quota::new);
         self.space.has_ample_quota = quota.is_ample(machine.store().quota_bytes());
         let timeout = self.options.election_timeout;
+        self.keep_entries_for_peers(consensus, now);
         if consensus.is_lone() {
             self.check.skip(now);
             (self.fault, self.leadership) = (None, Leadership::new(timeout, now));
@@ -210,6 +213,7 @@ impl Monitor {
     fn observe_raft(&mut self, consensus: &Consensus, now: Now) {
         let status = consensus.status();
         self.peers.set_configuration(consensus.configuration());
+        self.commit = status.commit;
         self.is_catching_up = status.recovering || status.installing.is_some();
         let role = RoleChange { term: status.term, role: status.role, leader: status.leader };
         if std::mem::replace(&mut self.role, role) != role {
@@ -338,6 +342,7 @@ impl Monitor {
             is_read_replica: self.options.is_read_replica,
             reached: self.peers.voters(now).count() as u32,
             stranded: self.peers.voters(now).filter(counts).count() as u32,
+            commit: self.commit.0,
         }
     }
 

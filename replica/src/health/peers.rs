@@ -105,6 +105,10 @@ impl Peers {
         self.configuration.voters().iter().filter_map(move |id| self.current(*id, now))
     }
 
+    pub(super) fn others(&self) -> impl Iterator<Item = NodeId> {
+        self.configuration.members().into_iter().filter(|id| *id != self.me)
+    }
+
     pub(super) fn knows_no_voter(&self) -> bool {
         self.configuration.voters().is_empty()
     }

@@ -104,4 +104,6 @@ pub struct Report {
     /// How many of those are cut off, although their own work is on time. Those with bad links
     /// count only if the leader has bad links too.
     pub stranded: u32,
+    /// Its commit index.
+    pub commit: u64,
 }

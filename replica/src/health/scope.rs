@@ -1,7 +1,8 @@
 //! What the other members mean for a lack of space: whether they can continue without this one,
-//! and whether the leader may clear the alarm of a member that is unable to.
+//! which entries they still need, and whether the leader may clear the alarm of a member that is
+//! unable to.
 
-use revd_raft::{NodeId, Role};
+use revd_raft::{Index, NodeId, Role};
 
 use super::report::{Cause, Report};
 use super::timing::Sustained;
@@ -42,6 +43,8 @@ pub(crate) struct Space {
     alarm_owner: Option<NodeId>,
     is_alarm_needless: Sustained,
     next_check: Now,
+    /// While this member surveys its peers, by when the first reports are due.
+    reports_due: Option<Now>,
 }
 
 impl Report {
@@ -111,6 +114,26 @@ impl Monitor {
             || self.space.shortage.is_some_and(is_needed);
         let is_shared = is_shared && !self.does_leader_do_without_me(now);
         if is_shared || planted(Bug::AlarmForOwnDisk) { Scope::Cluster } else { Scope::Member }
+    }
+
+    /// Whether the surveys have just begun, and a peer has yet to say which entries it needs.
+    pub(crate) fn awaits_peers(&self, now: Now) -> bool {
+        self.space.reports_due.is_some_and(|due| now < due)
+            && self.peers.others().any(|id| self.peers.current(id, now).is_none())
+    }
+
+    /// Any member's shortage makes all survey their peers, so reports are there when they matter.
+    pub(super) fn keep_entries_for_peers(&mut self, consensus: &mut Consensus, now: Now) {
+        if !self.is_surveying(now) {
+            self.space.reports_due = None;
+            return consensus.keep_for_peers([]);
+        }
+        self.space.reports_due.get_or_insert(now.plus(self.options.election_timeout / 2));
+        let reports = self.peers.others().filter_map(|id| self.peers.last(id));
+        // A peer will need the entries after its snapshot, wherever that ends.
+        let awaits_snapshot = |it: &Report| it.is_receiving_snapshot || it.is_catching_up;
+        let commits = reports.map(|it| (!awaits_snapshot(it)).then_some(Index(it.commit)));
+        consensus.keep_for_peers(commits.chain(self.awaits_peers(now).then_some(None)));
     }
 
     pub(super) fn schedule_space_checks(&mut self, actions: &mut Actions, now: Now) {

@@ -105,7 +105,7 @@ pub(crate) enum Input {
         /// What has less than *ample* space: enough for the largest write, beyond all reserves.
         lacks: Option<Shortage>,
         has_ample_quota: bool,
-        /// Whether a sweep, a checkpoint or a reader may still free space.
+        /// Whether a sweep, a checkpoint, a reader or a peer's report may still free space.
         is_busy: bool,
     },
 }
@@ -237,6 +237,12 @@ impl Policy {
     pub(crate) fn rejects_writes(&self) -> bool {
         use State::{Alarmed, Full, Stalled};
         matches!(self.state, Full(_) | Alarmed { .. } | Stalled { is_needed: true, .. })
+    }
+
+    /// Whether the database may have stopped growing only because writes wait or are rejected on
+    /// all members. The [margin](super::margin) must then stay, for when they resume.
+    pub(crate) fn holds_margin(&self) -> bool {
+        !matches!(self.state, State::Normal | State::Short(_) | State::Recovered)
     }
 
     pub(crate) fn gives_up(&self, what: Reclaimable) -> bool {

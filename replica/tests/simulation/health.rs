@@ -438,6 +438,30 @@ fn a_member_whose_full_disk_hides_a_change_of_voters_knows_whether_it_is_needed(
     }
 }
 
+/// It may become the leader, and a peer on an equally full disk has no room for a snapshot.
+#[test]
+fn a_follower_that_reclaims_space_keeps_the_entries_that_a_responsive_peer_lacks() {
+    for seed in seeds() {
+        let mut world = world(seed, &[0; 5]);
+        world.plan.compactions = 0;
+        let [full, behind] = [1, 2].map(|offset| (world.leader().unwrap() + offset) % 5);
+        let status = |world: &World, idx: usize| world.members[idx].process().consensus.status();
+        world.begin_lasting(behind, Lasting::SmallMtu);
+        let lags = |it: &World| status(it, behind).commit.0 + 200 < status(it, full).applied.0;
+        world.until("it lacks checkpointed entries", 60 * SECOND, lags).unwrap();
+        world.begin_lasting(full, Lasting::FullDisk);
+        world.until("it is short", 300 * SECOND, |it| is_unavailable(it, full)).unwrap();
+        world.clients.quiet = true;
+        world.pass(3 * SECOND).unwrap();
+        let has_dropped = |it: &World| status(it, full).first > status(it, behind).commit.next();
+        assert!(!has_dropped(&world), "seed {seed}");
+        let lacked = status(&world, behind).commit.next();
+        world.begin_lasting(behind, Lasting::Down);
+        let has_dropped = |world: &World| status(world, full).first > lacked;
+        world.until("it drops them for a peer that is down", 2 * SECOND, has_dropped).unwrap();
+    }
+}
+
 #[test]
 fn a_member_that_has_recovered_from_a_long_fault_counts_as_healthy() {
     for seed in seeds() {

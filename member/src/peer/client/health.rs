@@ -47,6 +47,7 @@ pub(crate) fn encode(member: u64, report: &Report) -> Value {
         "read_replica": report.is_read_replica,
         "reached": report.reached,
         "stranded": report.stranded,
+        "commit": report.commit,
     })
 }
 
@@ -74,6 +75,7 @@ fn decode(response: &Value) -> Report {
     report.is_read_replica = response["read_replica"] == true;
     report.reached = number(&response["reached"]);
     report.stranded = number(&response["stranded"]);
+    report.commit = number(&response["commit"]);
     report
 }
 
