@@ -157,9 +157,10 @@ pub(super) fn deadline(cx: &Context<impl Host>) -> Option<Now> {
 fn report(input: Input, cx: &mut Context<impl Host>) {
     let (has_alarm, was_stalled) = (has_alarm(cx), cx.space.is_stalled());
     let is_voter = cx.consensus.configuration().is_voter(cx.id);
+    let leader_term = cx.role.leader.map(|_| cx.role.term);
     cx.host.health(|health, now| {
         let is_needed = is_voter && health.monitor.scope(now) == Scope::Cluster;
-        cx.space.step(input, Cluster { has_alarm, is_needed }, cx.now);
+        cx.space.step(input, Cluster { has_alarm, is_needed, leader_term }, cx.now);
         health.monitor.set_shortage(cx.space.shortage().and_then(cause), now);
     });
     cx.shared.rejects_writes.store(cx.space.is_stalled() && cx.space.rejects_writes(), Relaxed);

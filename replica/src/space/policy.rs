@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use revd_raft::Index;
+use revd_raft::{Index, Term};
 
 use crate::command::AlarmAction;
 use crate::planted::{Bug, planted};
@@ -117,6 +117,8 @@ pub(crate) struct Cluster {
     pub(crate) has_alarm: bool,
     /// Whether the other members lack a healthy quorum without this one.
     pub(crate) is_needed: bool,
+    /// The current term, if its leader is known.
+    pub(crate) leader_term: Option<Term>,
 }
 
 #[derive(Debug)]
@@ -126,14 +128,21 @@ pub(crate) struct Policy {
     reclaim_time: Duration,
     /// `None` makes the next measurement due at once.
     measured_at: Option<Now>,
-    /// The last proposal for the alarm, until it has taken effect.
+    /// The last proposal for the alarm and when to repeat it, until it has taken effect.
     proposed: Option<(AlarmAction, Now)>,
+    leader_term: Option<Term>,
 }
 
 impl Policy {
     pub(crate) fn new(request_timeout: Duration) -> Self {
         let reclaim_time = request_timeout / 2;
-        Self { state: State::Normal, reclaim_time, measured_at: None, proposed: None }
+        Self {
+            state: State::Normal,
+            reclaim_time,
+            measured_at: None,
+            proposed: None,
+            leader_term: None,
+        }
     }
 
     pub(crate) fn step(&mut self, input: Input, cluster: Cluster, now: Now) {
@@ -142,6 +151,11 @@ impl Policy {
         }
         let done = if cluster.has_alarm { AlarmAction::Activate } else { AlarmAction::Deactivate };
         self.proposed.take_if(|(action, _)| *action == done);
+        // A full disk makes a leader give way, which may lose the proposal just when it is urgent.
+        let before = std::mem::replace(&mut self.leader_term, cluster.leader_term);
+        if cluster.leader_term > before {
+            self.proposed.iter_mut().for_each(|(_, repeat_at)| *repeat_at = now);
+        }
         self.enter(self.next(input, cluster, now));
         // For example, a member that is short is full at once if the cluster needs it.
         while self.enter(self.next(Input::Observed, cluster, now)) {}
@@ -285,13 +299,13 @@ impl Policy {
             State::Recovered if has_alarm => AlarmAction::Deactivate,
             _ => return None,
         };
-        Some((action, self.proposed.map_or(Now(0), |(_, at)| at + PROPOSAL_INTERVAL)))
+        Some((action, self.proposed.map_or(Now(0), |(_, repeat_at)| repeat_at)))
     }
 
     /// Returns what to propose for this member's alarm now.
     pub(crate) fn take_proposal(&mut self, has_alarm: bool, now: Now) -> Option<AlarmAction> {
         let (action, _) = self.proposal(has_alarm).filter(|(_, at)| *at <= now)?;
-        self.proposed = Some((action, now));
+        self.proposed = Some((action, now + PROPOSAL_INTERVAL));
         Some(action)
     }
 

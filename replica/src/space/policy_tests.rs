@@ -12,7 +12,7 @@ struct Member {
 
 impl Member {
     fn new(is_needed: bool) -> Self {
-        let cluster = Cluster { has_alarm: false, is_needed };
+        let cluster = Cluster { has_alarm: false, is_needed, leader_term: Some(Term(1)) };
         Self { policy: Policy::new(TIMEOUT), cluster, now: Now(0) }
     }
 
@@ -94,6 +94,17 @@ fn a_lost_proposal_is_repeated() {
     let mut member = Member::new(true);
     member.step(Input::Overrun(DISK));
     assert_eq!(member.measure(Some(DISK), false), Some((AlarmAction::Activate, 5_000)));
+}
+
+#[test]
+fn a_proposal_is_repeated_at_once_under_a_new_leader() {
+    let mut member = Member::new(true);
+    member.step(Input::Overrun(DISK));
+    let proposals = [Some(1), None, Some(2), Some(2), Some(3)].map(|term| {
+        member.cluster.leader_term = term.map(Term);
+        member.step(Input::Observed).is_some()
+    });
+    assert_eq!(proposals, [false, false, true, false, true]);
 }
 
 #[test]
