@@ -145,25 +145,49 @@ async fn a_member_that_alone_is_short_of_its_margin_resumes_once_the_growth_has_
 #[requires(mounts)]
 #[tokio::test]
 async fn disks_that_fill_up_together_raise_the_alarm_and_then_allow_a_deletion() {
-    for (megabytes, clients) in [([100; 3], 1), ([160; 3], 9), ([140, 130, 120], 3)] {
+    for (megabytes, clients) in [(100, &[0][..]), (160, &[0, 1, 2, 0, 1, 2, 0, 1, 2])] {
         let dir = scratch();
-        let (_disks, mut cluster) = on_small_disks(dir.path(), megabytes);
-        let mut writers = tokio::task::JoinSet::new();
-        for client in 0..clients {
-            writers.spawn(fill(cluster.kv(client % 3).await, client));
-        }
-        writers.join_all().await;
+        let (_disks, mut cluster) = on_small_disks(dir.path(), [megabytes; 3]);
+        fill_and_delete(&mut cluster, clients).await;
+        accept_puts(&mut cluster, 0..3).await;
+    }
+}
 
-        let mut kv = cluster.kv(0).await;
-        let (key, range_end) = ("k".into(), "l".into());
-        let all = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
-        let deleted = eventually(async || kv.delete_range(all.clone()).await).await;
-        let revision = deleted.into_inner().header.unwrap().revision;
-        kv.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
-        for n in 0..3 {
-            let mut kv = cluster.kv(n).await;
-            eventually(async || put(&mut kv, "after", "x").await).await;
-        }
+/// The others continue without the member on the smallest disk, which may then be unable to apply
+/// the puts before the deletion.
+#[requires(mounts)]
+#[tokio::test]
+async fn disks_that_fill_up_in_turn_allow_a_deletion_and_the_smallest_catches_up_with_more_space() {
+    let dir = scratch();
+    let (disks, mut cluster) = on_small_disks(dir.path(), [140, 130, 160]);
+    let other_file = disks[2].path().join("other");
+    std::fs::write(&other_file, vec![1; 40 << 20]).unwrap();
+    fill_and_delete(&mut cluster, &[0, 1, 0]).await;
+    accept_puts(&mut cluster, 0..2).await;
+    std::fs::remove_file(other_file).unwrap();
+    accept_puts(&mut cluster, 2..3).await;
+}
+
+/// Has a client of each of these members write until it is rejected, and then frees all the space.
+async fn fill_and_delete(cluster: &mut Cluster, members: &[usize]) {
+    let mut writers = tokio::task::JoinSet::new();
+    for (client, member) in members.iter().enumerate() {
+        writers.spawn(fill(cluster.kv(*member).await, client));
+    }
+    writers.join_all().await;
+
+    let mut kv = cluster.kv(0).await;
+    let (key, range_end) = ("k".into(), "l".into());
+    let all = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
+    let deleted = eventually(async || kv.delete_range(all.clone()).await).await;
+    let revision = deleted.into_inner().header.unwrap().revision;
+    kv.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+}
+
+async fn accept_puts(cluster: &mut Cluster, members: std::ops::Range<usize>) {
+    for n in members {
+        let mut kv = cluster.kv(n).await;
+        eventually(async || put(&mut kv, "after", "x").await).await;
     }
 }
 
