@@ -116,9 +116,10 @@ impl Monitor {
         if is_shared || planted(Bug::AlarmForOwnDisk) { Scope::Cluster } else { Scope::Member }
     }
 
-    /// Whether the surveys have just begun, and a peer has yet to say which entries it needs.
+    /// Whether a shortage has just started the surveys, and a peer has yet to say what it needs.
     pub(crate) fn awaits_peers(&self, now: Now) -> bool {
-        self.space.reports_due.is_some_and(|due| now < due)
+        self.space.is_short()
+            && self.space.reports_due.is_some_and(|due| now < due)
             && self.peers.others().any(|id| self.peers.current(id, now).is_none())
     }
 
