@@ -66,9 +66,10 @@ impl Deferral {
         if self.catch_up_until.take_if(|until| *until <= now).is_some() {
             self.next_catch_up = now.0 + CATCH_UP_BACKOFF;
         }
-        let is_catching_up = self.catch_up_until.is_some();
-        consensus.raft.apply_only_persisted(is_catching_up);
-        consensus.raft.defer(!is_catching_up && self.may_defer(&status, now));
+        // Only a checkpoint frees space in a full WAL, and it needs all applied entries there.
+        let awaits_wal = self.catch_up_until.is_some() || consensus.prepare_hit_full_disk;
+        consensus.raft.apply_only_persisted(awaits_wal);
+        consensus.raft.defer(!awaits_wal && self.may_defer(&status, now));
         let output = consensus.take_output();
         let deadline = self.deadline.unwrap_or(Now(now.0 + self.delay(status.role)));
         self.deadline = consensus.raft.has_deferred().then_some(deadline);

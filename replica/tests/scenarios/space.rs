@@ -186,6 +186,30 @@ fn the_alarm_stays_while_the_wal_cannot_allocate_its_next_file() {
     assert_alarm_stays(&mut Process::start(&disk, settings, config()));
 }
 
+/// A checkpoint must not be ahead of the WAL, and only checkpoints free space in the WAL.
+#[test]
+fn a_follower_that_learns_of_commits_before_it_has_written_them_can_reuse_its_full_wal() {
+    let [mut leader, mut follower] = pair(3, [None; 2]);
+    let disk = Sim::new(3);
+    let settings = Settings { log: wal_options(), ..settings(3, 3) };
+    let mut late = Process::start(&disk, settings, config());
+    // These entries fail, so they take space only in the WAL.
+    let entry = RaftCommand::Put(Put { lease: 1, ..Put::new("k", vec![0; 1 << 20]) });
+    for number in 0..80 {
+        if number == 5 {
+            disk.set_capacity(disk.allocated());
+        }
+        execute(&mut leader, &mut follower, entry.clone());
+        leader.pass(Duration::from_millis(100));
+        leader.host.out.messages.extract_if(.., |it| it.to.0 == 3).for_each(|it| late.receive(it));
+        late.pass(Duration::from_millis(100));
+        leader.receive_from(&mut late, |_| true);
+    }
+    late.pass(Duration::from_secs(1));
+    leader.exchange(&mut late);
+    assert_eq!(late.consensus.status().persisted, leader.consensus.status().last.index);
+}
+
 #[test]
 fn a_member_that_alone_is_full_lets_writes_wait_for_one_request_timeout() {
     let [mut leader, mut follower] = pair(3, [None; 2]);
