@@ -9,6 +9,7 @@ use revd_sim::{Checked, Time, ensure};
 
 use super::Archiving;
 use crate::event::{self, MS};
+use crate::support::Request;
 use crate::world::{World, by, note};
 
 const STEP_INTERVAL: Time = 50 * MS;
@@ -91,12 +92,17 @@ impl Archiving {
     ) -> Checked {
         let (member, history) = (&mut world.members[idx], &mut self.members[idx]);
         history.had_disk_fault |= member.is_faulty || !member.has_all_data();
-        let machine = &mut member.process_mut().machine;
-        let exceeded = machine.limit_journal(self.quota, false);
+        let process = member.process_mut();
+        let was_compacting = process.machine.is_compacting();
+        let exceeded = process.machine.limit_journal(self.quota, false);
+        if process.machine.is_compacting() != was_compacting {
+            // The event loop has not seen this, and an iteration that only delays writes would not.
+            process.inbox.push(Request::Timer);
+        }
         ensure!(exceeded.is_none() || self.quota.is_some(), "a journal exceeds {exceeded:?}");
         ensure!(!out.has_discarded_journal || history.had_disk_fault, "a journal is discarded");
         self.totals.discarded += u64::from(exceeded.is_some());
-        let applied = machine.applied().index.0;
+        let applied = process.machine.applied().index.0;
         history.applied_at.resize(applied as usize + 1, world.time);
         if out.is_replaced || out.has_discarded_journal || exceeded.is_some() {
             history.discarded = history.discarded.max(applied);
