@@ -89,7 +89,9 @@ fn runner(name: &OsStr) -> Option<Runner> {
 pub fn dispatch() -> ExitCode {
     revd_net::system::raise_open_file_limit();
     signals::survive_file_size_limit();
-    dispatch_arguments(&std::env::args_os().skip(1).collect::<Vec<_>>())
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    signals::continue_shutdown(&arguments);
+    dispatch_arguments(&arguments)
 }
 
 /// Runs `revctl` with the arguments of this process. This is the whole `revctl` binary.
@@ -98,7 +100,9 @@ pub fn revctl() -> ExitCode {
     revd_server::config::name_flags_in_errors();
     signals::survive_file_size_limit();
     let server = revd_ctl::ServerCommands::new(dispatch_arguments, restore::silently);
-    revd_ctl::run(&std::env::args_os().collect::<Vec<_>>(), server)
+    let arguments: Vec<_> = std::env::args_os().collect();
+    signals::continue_shutdown(arguments.get(1..).unwrap_or_default());
+    revd_ctl::run(&arguments, server)
 }
 
 fn dispatch_arguments(arguments: &[OsString]) -> ExitCode {

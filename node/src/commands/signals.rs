@@ -1,13 +1,18 @@
 //! SIGTERM and SIGINT, which stop the server, the proxies and a restore; SIGHUP; SIGXFSZ.
 
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use revd_files::PartialFile;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::Reloader;
+
+/// The first argument with which the program continues a shutdown; see [`remove_on_shutdown`].
+const REMOVE: &str = "--internal-remove-after-signal";
 
 /// Receives the signals that request a shutdown.
 pub(super) struct ShutdownSignals {
@@ -72,12 +77,32 @@ pub(super) fn remove_on_shutdown(dir: PathBuf, output: &Path) {
     let Ok(mut signals) = runtime.block_on(async { ShutdownSignals::install() }) else { return };
     std::thread::spawn(move || {
         let number = runtime.block_on(signals.recv());
-        // Another thread may still add a file.
-        (0..3).for_each(|_| drop(std::fs::remove_dir_all(&dir)));
-        drop(partial.map(std::fs::remove_file));
-        reraise(number);
-        std::process::exit(1)
+        let paths: Vec<_> = partial.into_iter().chain([dir]).collect();
+        // The working thread could create these again, and may be blocked, so it cannot be asked to
+        // stop. `exec` ends it.
+        if let Ok(program) = std::env::current_exe() {
+            drop(Command::new(program).args([REMOVE, &number.to_string()]).args(&paths).exec());
+        }
+        remove_and_reraise(number, &paths)
     });
+}
+
+/// Does not return if [`remove_on_shutdown`] has started this process.
+pub(super) fn continue_shutdown(arguments: &[OsString]) {
+    if let [first, number, paths @ ..] = arguments
+        && first == REMOVE
+        && let Some(number @ (SIGINT | SIGTERM)) = number.to_str().and_then(|it| it.parse().ok())
+    {
+        remove_and_reraise(number, paths);
+    }
+}
+
+fn remove_and_reraise(number: i32, paths: &[impl AsRef<Path>]) -> ! {
+    for path in paths {
+        drop(std::fs::remove_file(path).or_else(|_| std::fs::remove_dir_all(path)));
+    }
+    reraise(number);
+    std::process::exit(1)
 }
 
 /// Terminates the process with the signal that it received, so that its parent sees the cause.

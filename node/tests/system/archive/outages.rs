@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::process::ExitStatusExt;
 
 use revd_server::config::{ArchiveLocation, ArchiveSettings};
 
@@ -156,14 +157,19 @@ async fn an_interrupted_conversion_to_a_snapshot_leaves_no_temporary_member() {
     fs::remove_file(&base).unwrap();
     #[cfg(target_os = "linux")]
     rustix::fs::mkfifoat(rustix::fs::CWD, &base, rustix::fs::Mode::RWXU).unwrap();
-    let mut restore = store.command("--at latest --to-snapshot a.db").spawn().unwrap();
-    let (entries, start) = (|| store.0.path().read_dir().unwrap().count(), Instant::now());
-    while entries() == 1 {
-        assert!(start.elapsed() < WAIT_TIMEOUT && restore.try_wait().unwrap().is_none());
-        tokio::time::sleep(Duration::from_millis(10)).await;
+    let entries = || store.0.path().read_dir().unwrap().count();
+    // The signal arrives while the files are being created, each time at another point.
+    for _ in 0..100 {
+        let mut command = store.command("--at latest --to-snapshot a.db");
+        let mut restore = command.stderr(std::process::Stdio::null()).spawn().unwrap();
+        let start = Instant::now();
+        while entries() == 1 {
+            assert!(start.elapsed() < WAIT_TIMEOUT && restore.try_wait().unwrap().is_none());
+            tokio::task::yield_now().await;
+        }
+        let pid = rustix::process::Pid::from_child(&restore);
+        rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+        assert_eq!(restore.wait().unwrap().signal(), Some(rustix::process::Signal::INT.as_raw()));
+        assert_eq!(entries(), 1);
     }
-    let pid = rustix::process::Pid::from_child(&restore);
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-    assert!(!restore.wait().unwrap().success());
-    assert_eq!(entries(), 1);
 }
