@@ -182,14 +182,14 @@ impl Monitor {
         let quota = self.options.quota.map_or(Quota::UNLIMITED, Quota::new);
         self.space.has_ample_quota = quota.is_ample(machine.store().quota_bytes());
         let timeout = self.options.election_timeout;
-        self.keep_entries_for_peers(consensus, now);
+        let is_surveying = !consensus.is_lone() && self.is_surveying(now);
+        self.keep_entries_for_peers(consensus, is_surveying, now);
         if consensus.is_lone() {
             self.check.skip(now);
             (self.fault, self.leadership) = (None, Leadership::new(timeout, now));
             return Actions::default();
         }
-        let is_hurried = has_calls || self.is_surveying(now);
-        let interval = timeout / if is_hurried { 4 } else { 1 };
+        let interval = timeout / if has_calls || is_surveying { 4 } else { 1 };
         let has_output = self.check.step(consensus, interval, now);
         let mut actions = Actions { has_output, ..Actions::default() };
         self.update(now);

@@ -124,8 +124,13 @@ impl Monitor {
     }
 
     /// Any member's shortage makes all survey their peers, so reports are there when they matter.
-    pub(super) fn keep_entries_for_peers(&mut self, consensus: &mut Consensus, now: Now) {
-        if !self.is_surveying(now) {
+    pub(super) fn keep_entries_for_peers(
+        &mut self,
+        consensus: &mut Consensus,
+        is_surveying: bool,
+        now: Now,
+    ) {
+        if !is_surveying {
             self.space.reports_due = None;
             return consensus.keep_for_peers([]);
         }

@@ -453,11 +453,10 @@ fn a_follower_that_reclaims_space_keeps_the_entries_that_a_responsive_peer_lacks
         world.until("it is short", 300 * SECOND, |it| is_unavailable(it, full)).unwrap();
         world.clients.quiet = true;
         world.pass(3 * SECOND).unwrap();
-        let has_dropped = |it: &World| status(it, full).first > status(it, behind).commit.next();
-        assert!(!has_dropped(&world), "seed {seed}");
         let lacked = status(&world, behind).commit.next();
+        let has_dropped = |it: &World| status(it, full).first > lacked;
+        assert!(!has_dropped(&world), "seed {seed}");
         world.begin_lasting(behind, Lasting::Down);
-        let has_dropped = |world: &World| status(world, full).first > lacked;
         world.until("it drops them for a peer that is down", 2 * SECOND, has_dropped).unwrap();
     }
 }
