@@ -136,10 +136,14 @@ async fn a_member_that_alone_is_short_of_its_margin_resumes_once_the_growth_has_
     let (dir, value) = (scratch(), "x".repeat(MB as usize));
     let (_disks, mut cluster) = on_small_disks(dir.path(), [100, 300, 300]);
     let mut kv = cluster.kv(0).await;
-    // The disk holds 49 values, and 27 with the largest margin.
-    for number in 0..40 {
-        put_with_retry(&mut kv, &format!("k{number}"), &value).await;
-    }
+    // The disk holds 49 values, and 27 with the largest margin. One timeout covers all puts,
+    // because a member that keeps its margin still admits one now and then.
+    let puts = async {
+        for number in 0..47 {
+            put_with_retry(&mut kv, &format!("k{number}"), &value).await;
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, puts).await.unwrap();
 }
 
 #[requires(mounts)]
