@@ -19,7 +19,7 @@ use self::table::Table;
 
 const PAGES: [&str; 2] = ["docs/reference/benchmarks.md", "README.md"];
 
-/// Builds revd, etcd and the crates' rivals, measures them for about an hour, and replaces the
+/// Builds revd, etcd and the crates' rivals, measures them for about 90 min, and replaces the
 /// tables and charts of docs/reference/benchmarks.md and the README. Run it in the repository's
 /// root.
 #[derive(Parser)]
@@ -52,7 +52,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let mut report = Report { blocks: vec![("machine", runner.machine()?)], ..Report::default() };
     let mut errors = Vec::new();
     for table in &tables {
-        // One table that needs root must not cost the hour of the others.
+        // One table that needs root must not discard the results of the others.
         let text = report.measure(table, &mut runner).unwrap_or_else(|error| {
             errors.push(format!("{}: {error}", table.name));
             report.charts.extend(table.has_chart.then(|| (table.name, chart::svg(MISSING, &[]))));
