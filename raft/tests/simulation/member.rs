@@ -127,9 +127,12 @@ impl Member {
     /// Whether the log has an entry of `term` at `index`, or had one that was applied and
     /// compacted.
     pub(crate) fn agrees(&self, index: Index, term: Term) -> bool {
+        let Status { first, applied, .. } = self.status();
         match self.term_at(index) {
             Some(found) => found == term,
-            None => index < self.status().first && index <= self.status().applied,
+            None if index > applied => false,
+            // After a start, the core knows no term before the checkpoint, but the disk does.
+            None => index < first || self.disk.term_at(index) == Some(term),
         }
     }
 
