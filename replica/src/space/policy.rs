@@ -172,7 +172,7 @@ impl Policy {
 
     /// The transition function. The first rule that matches applies.
     fn next(&self, input: Input, cluster: Cluster, now: Now) -> State {
-        use {Input::*, Shortage::Quota, State::*};
+        use {Input::*, Shortage::Quota, Shortage::Snapshot, State::*};
         let alarmed = |shortage, ample_since| Alarmed { shortage, ample_since };
         let stalled = |shortage, has_failed| Stalled {
             shortage,
@@ -185,6 +185,11 @@ impl Policy {
             (Stalled { shortage, .. }, Measured { .. }) => stalled(shortage, false),
             (Stalled { shortage, has_failed, .. }, _) => stalled(shortage, has_failed),
 
+            // A member that cannot catch up has an outdated size, and does not see its own alarm.
+            (Full(Quota) | Alarmed { shortage: Quota, .. }, Lacks(it @ Snapshot { .. })) => {
+                Short(it)
+            }
+            (Short(Snapshot { .. }), Lacks(Quota)) => self.state,
             (Full(_) | Alarmed { .. }, Lacks(_) | Overrun(_)) => self.state,
             (_, Lacks(Quota) | Overrun(Quota)) => Full(Quota),
             (Reclaiming { rounds, until, .. }, Lacks(shortage)) => {

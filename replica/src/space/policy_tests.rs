@@ -130,6 +130,20 @@ fn a_member_raises_the_alarm_only_once_it_is_needed_and_never_for_a_snapshot() {
 }
 
 #[test]
+fn a_member_without_room_for_a_snapshot_reports_that_instead_of_its_outdated_quota() {
+    let snapshot = Shortage::Snapshot { applied: Index(1) };
+    for has_alarm in [false, true] {
+        let mut member = Member::new(false);
+        member.step(Input::Lacks(Shortage::Quota));
+        member.set_alarm(has_alarm);
+        member.step(Input::Lacks(snapshot));
+        assert_eq!(member.step(Input::Lacks(Shortage::Quota)), None);
+        assert_eq!(member.measure(Some(snapshot), false), None);
+        assert_eq!(member.policy.shortage(), Some(snapshot));
+    }
+}
+
+#[test]
 fn a_stall_ends_when_a_retry_has_not_failed() {
     let measured = Input::Measured { lacks: None, has_ample_quota: true, is_busy: false };
     let (mut member, failed) = (Member::new(false), Input::Failed(Shortage::WalDisk));

@@ -2,7 +2,7 @@
 
 use revd_raft::{NodeId, SnapshotOutcome};
 use revd_replica::internal::PeerEvent;
-use revd_replica::{Incoming, Outgoing};
+use revd_replica::{Incoming, Outgoing, ReceiveError};
 use revd_sim::{Checked, Life, Time};
 
 use crate::event::{Event, MS, SECOND};
@@ -34,8 +34,10 @@ impl World {
         self.supersede(&outgoing);
         let receiver = self.members.get(idx_of(outgoing.to())).filter(|member| member.is_up());
         let begun = receiver.map(|it| (it.life, Incoming::begin(it.process().machine.file())));
-        let Some((to, Ok(incoming))) = begun else {
-            return self.snapshot_failed(from, outgoing.to());
+        let (to, incoming) = match begun {
+            Some((to, Ok(incoming))) => (to, incoming),
+            Some((to, Err(error))) => return self.receive_failed(from, to.member, &error),
+            None => return self.snapshot_failed(from, outgoing.to()),
         };
         note!(self, "{}: sends a snapshot to {}", from + 1, outgoing.to());
         self.totals.snapshots_sent += 1;
@@ -54,6 +56,18 @@ impl World {
         if self.lives(from) {
             self.snapshot_failed(from.member, later.to());
         }
+    }
+
+    /// As in the server, a receiver without room tells its event loop, and frees what has arrived.
+    fn receive_failed(&mut self, from: usize, to: usize, error: &ReceiveError) {
+        if matches!(error, ReceiveError::Import(error) if error.is_full()) {
+            let process = self.members[to].process_mut();
+            process.notify(PeerEvent::NoRoomForSnapshot);
+            // If this fails, the next transfer removes the file.
+            let _ = Incoming::clear(process.machine.file());
+            self.drive_later(to);
+        }
+        self.snapshot_failed(from, id(to));
     }
 
     fn snapshot_failed(&mut self, from: usize, to: NodeId) {
@@ -115,19 +129,22 @@ impl World {
             return Ok(());
         };
         let pushed = match transfer.outgoing.next_chunk(CHUNK) {
-            Ok(Some(chunk)) => transfer.incoming.push(&chunk).is_ok(),
+            Ok(Some(chunk)) => transfer.incoming.push(&chunk).map_err(Some),
             Ok(None) => return self.arrived(transfer),
-            Err(_) => false,
+            Err(_) => Err(None),
         };
-        if pushed {
+        let Err(error) = pushed else {
             self.members[to].at(self.time).host.monitor(|it, now| it.receiving_snapshot(now));
             self.transfers.push(transfer);
             // The next chunk does not wait until this one has arrived, if that takes long.
             self.queue.push(arrival.min(self.time + CHUNK_PAUSE), Event::Chunk(number));
             return Ok(());
-        }
+        };
         drop(transfer);
-        self.snapshot_failed(from, id(to));
+        match error {
+            Some(error) => self.receive_failed(from, to, &error.into()),
+            None => self.snapshot_failed(from, id(to)),
+        }
         // The receiver may have stopped because its disk failed to write the chunk.
         self.after(to, Ok(()))
     }
@@ -136,9 +153,12 @@ impl World {
     fn arrived(&mut self, transfer: Transfer) -> Checked {
         let (from, to) = (transfer.from.member, transfer.to.member);
         let (term, position) = (transfer.outgoing.term(), transfer.outgoing.position());
-        let Ok(received) = transfer.incoming.finish() else {
-            self.snapshot_failed(from, id(to));
-            return self.after(to, Ok(()));
+        let received = match transfer.incoming.finish() {
+            Ok(received) => received,
+            Err(error) => {
+                self.receive_failed(from, to, &error);
+                return self.after(to, Ok(()));
+            }
         };
         let message = received.raft_message(id(from), id(to), term);
         let received = Box::new(received);
