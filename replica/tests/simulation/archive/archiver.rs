@@ -133,7 +133,7 @@ impl Archiving {
         let compacted = member.process().machine.store().compacted();
         let MemberArchiver { journal, archiver, job } = member.tasks.archiver.as_mut().unwrap();
         let before = journal.progress();
-        self.members[idx].check_journal(&before, archived, world.time)?;
+        self.members[idx].check_journal(&before, archived, view.is_current, world.time)?;
         let (events, attempts) = self.store.serve(idx, || {
             let mut events = archiver.step(&view);
             if let Some((_, job)) = job.take_if(|(due, _)| *due <= world.time) {

@@ -37,6 +37,7 @@ impl MemberHistory {
         &mut self,
         journal: &Progress,
         archived: u64,
+        is_current: bool,
         time: Time,
     ) -> Checked {
         let (start, end) = (journal.start.index, journal.end.index);
@@ -44,7 +45,9 @@ impl MemberHistory {
             start <= archived.max(self.discarded).max(1),
             "has dropped its journal up to {start}, but the archive ends at {archived}"
         );
-        if !(start..end).contains(&archived) {
+        // A segment without changes claims that nothing has changed, which needs a current member.
+        let can_write = journal.pending_since.is_some() || is_current;
+        if !(start..end).contains(&archived) || !can_write {
             self.able_since = time;
         }
         Ok(())
