@@ -1,12 +1,12 @@
 # A cluster of three members for development, without TLS or authentication. This machine reaches
 # them on 127.0.0.1:2379, :22379 and :32379.
 #
-#   docker load --input revd-0.1.5-linux-amd64.oci.tar
+#   docker load --input revd-0.1.6-linux-amd64.oci.tar
 #   docker compose --file compose.yaml up --detach --wait
 name: revd
 
 x-member: &member
-  image: ${REVD_IMAGE:-localhost/revd:0.1.5}
+  image: ${REVD_IMAGE:-localhost/revd:0.1.6}
   pull_policy: never
   user: "65534:65534"
   read_only: true

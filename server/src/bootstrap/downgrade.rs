@@ -7,7 +7,7 @@ use revd_replica::downgrade::{NewerFeatures, newer_features};
 use super::{Contents, DirectoryError, Layout};
 
 /// The release before this one. It reads the same files and entries, so it needs no downgrade.
-pub const PREVIOUS_RELEASE: &str = "0.1.4";
+pub const PREVIOUS_RELEASE: &str = "0.1.5";
 
 /// The oldest release that can replace a member, and the one that a downgrade prepares for.
 pub const DOWNGRADE_RELEASE: &str = "0.1.1";

@@ -100,7 +100,7 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     // A copy of the sources without their git history cannot build it.
     optional(
         "last_release",
-        &[Built("revd-0.1.1/revd"), Built("revd-0.1.4/revd")],
+        &[Built("revd-0.1.1/revd"), Built("revd-0.1.5/revd")],
         "run cargo xtask last-release",
     ),
     optional("all_releases", &[Built("revd-0.1.2/revd")], "run cargo xtask last-release --all"),
