@@ -1,4 +1,4 @@
-//! Runs `console/browser-tests`, which drive the web console in Chromium.
+//! Runs `node/crates/console/browser-tests`, which drive the web console in Chromium.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use revd_requires::requires;
 fn every_page_and_action_of_the_console_works_in_chromium() {
     let output = Command::new("npm")
         .arg("test")
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../console"))
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/crates/console"))
         .env("REVD", env!("CARGO_BIN_EXE_revd"))
         .env("REVCTL", env!("CARGO_BIN_EXE_revctl"))
         .output()

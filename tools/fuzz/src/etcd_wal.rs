@@ -30,7 +30,7 @@ use crate::data_dir::{self, Buckets, DIR};
 use crate::input::{bytes_field, join, number_field, tagged, tagged_parts};
 
 /// The WAL of a real etcd 3.4 member.
-const REAL_WAL: &[u8] = include_bytes!("../../../etcd/tests/data/etcd-3.4.23.wal");
+const REAL_WAL: &[u8] = include_bytes!("../../../node/crates/etcd/tests/data/etcd-3.4.23.wal");
 
 const METADATA: u8 = 1;
 const ENTRY: u8 = 2;

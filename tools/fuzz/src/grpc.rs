@@ -8,7 +8,7 @@
 //! | `f` | HTTP/2 frames as parts: type, flags, stream ID (one byte each) and payload |
 //! | `c` | bytes that choose the actions of the random client from the tests of `revd-http2` |
 
-#[path = "../../../http2/tests/scenarios/hostile/frames.rs"]
+#[path = "../../../node/crates/http2/tests/scenarios/hostile/frames.rs"]
 mod frames;
 
 use std::io::Write;

@@ -36,7 +36,7 @@ fn every_console_call_is_in_the_matrix() {
 
 /// The crates that serve HTTP. Any string in them that starts with a slash may be a route.
 const CRATES: [&str; 5] =
-    ["server/src", "member/src", "proxy/src", "node/src", "console/src/web/mod.rs"];
+    ["server/src", "member/src", "proxy/src", "../src", "console/src/web/mod.rs"];
 
 /// The routers that split paths. Any string that they compare with may be a path segment.
 const ROUTERS: [&str; 9] = [
@@ -112,12 +112,12 @@ fn every_http_route_is_in_the_matrix() {
         tested.iter().any(|path| format!("{path}/").contains(&segments))
     };
 
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
     assert!(ROUTERS.iter().all(|router| root.join(router).exists()), "a router has moved");
     let (mut files, mut missing) = (Vec::new(), BTreeSet::new());
     CRATES.iter().for_each(|name| rust_files(&root.join(name), &mut files));
     for file in files {
-        let name = file.strip_prefix(root).unwrap();
+        let name = file.strip_prefix(&root).unwrap();
         let is_router = ROUTERS.iter().any(|router| name.starts_with(router));
         for literal in path_literals(&std::fs::read_to_string(&file).unwrap(), is_router) {
             if !is_tested(literal) && !NOT_ROUTES.iter().any(|it| literal.starts_with(it)) {

@@ -76,7 +76,7 @@ fn transcript(output: &std::process::Output) -> String {
 
 /// The directory of the .proto files.
 fn protos() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("api").join("proto")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/api/proto")
 }
 
 /// clientv3.

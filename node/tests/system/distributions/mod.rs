@@ -43,7 +43,7 @@ const PKI_DIRS: &[&str] = &[
 
 /// A key for signing JSON Web Tokens.
 const TOKEN_KEY: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../server/src/auth/jwt/examples/rsa.pem");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/crates/server/src/auth/jwt/examples/rsa.pem");
 
 /// One server process of a distribution.
 struct Process {

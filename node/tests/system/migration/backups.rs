@@ -2,7 +2,7 @@
 //! bbolt branch page, or a whole level of branch pages. etcd restores each backup, modifies the
 //! last pages, and restarts. The tests of the `bolt` crate check the other sizes without etcd.
 
-#[path = "../../../../bolt/tests/structure/mod.rs"]
+#[path = "../../../crates/bolt/tests/structure/mod.rs"]
 mod structure;
 
 use std::io::Write;

@@ -245,10 +245,10 @@ fn having(text: &str, directory: &Path, found: &mut Vec<String>) {
 
 #[test]
 fn tob_17_one_place_decides_about_certificates() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
     for text in ["ClientCertVerifier for", "ServerCertVerifier for", ".dangerous()"] {
         let mut found = Vec::new();
-        for package in ["net", "client", "member", "server", "proxy", "node"] {
+        for package in ["net", "client", "member", "server", "proxy", ".."] {
             having(text, &root.join(package).join("src"), &mut found);
         }
         let expected = if text == ".dangerous()" { "context.rs" } else { "verifier.rs" };

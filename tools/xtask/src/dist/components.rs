@@ -38,15 +38,17 @@ struct Script {
 
 impl Script {
     fn find_all(root: &Path) -> Result<Vec<Self>> {
-        let lock: Value = fs::read_to_string(root.join("console/package-lock.json"))?.parse()?;
+        let lock: Value =
+            fs::read_to_string(root.join("node/crates/console/package-lock.json"))?.parse()?;
         let mut scripts = Vec::new();
-        for entry in fs::read_dir(root.join("console/assets"))? {
+        for entry in fs::read_dir(root.join("node/crates/console/assets"))? {
             let (file, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
             let file = file.to_string_lossy();
             let Some(name) = file.strip_suffix(".LICENSE.txt") else { continue };
             let field = |field: &str| {
                 let value = lock["packages"][format!("node_modules/{name}")][field].as_str();
-                let missing = || format!("console/package-lock.json has no {field} for {name}");
+                let missing =
+                    || format!("node/crates/console/package-lock.json has no {field} for {name}");
                 value.map(str::to_owned).ok_or_else(missing)
             };
             scripts.push(Self {

@@ -1,7 +1,7 @@
 //! Checks that each crate depends only on the crates that it is allowed to depend on.
 
 use super::Finding;
-use super::workspace::{Crate, Workspace};
+use super::workspace::{Crate, Workspace, short_name};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
 const ALLOWED: [(&str, &[&str]); 28] = [
@@ -67,14 +67,15 @@ pub(crate) fn inspect(workspace: &Workspace) -> Vec<Finding> {
 
 fn inspect_crate(workspace: &Workspace, member: &Crate) -> Vec<Finding> {
     let Some((crate_dir, allowed)) =
-        ALLOWED.iter().find(|(crate_dir, _)| *crate_dir == member.crate_dir)
+        ALLOWED.iter().find(|(crate_dir, _)| *crate_dir == short_name(&member.crate_dir))
     else {
         let advice = "new crate: list its allowed dependencies in xtask's tidy/dependencies.rs";
         return vec![member.finding_in_manifest("[package]", advice.to_owned())];
     };
-    let forbidden = member.uses.iter().filter(|package| {
-        workspace.directory_of(package).is_none_or(|used| !allowed.contains(&used))
-    });
+    let forbidden = member
+        .uses
+        .iter()
+        .filter(|package| workspace.name_of(package).is_none_or(|used| !allowed.contains(&used)));
     forbidden
         .map(|package| {
             let advice = format!(

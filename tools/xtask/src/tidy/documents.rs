@@ -10,7 +10,7 @@ use syn::{Attribute, ItemMod};
 
 use super::Finding;
 use super::source::Source;
-use super::workspace::{Crate, Workspace};
+use super::workspace::{Crate, Workspace, short_name};
 
 /// Crates that are useful without the others. Each must have an example.
 const REUSABLE: [&str; 6] = ["disk", "wal", "btree", "raft", "mvcc", "http2"];
@@ -66,7 +66,11 @@ fn missing_files(member: &Crate, exists: impl Fn(&str) -> bool) -> Vec<Finding> 
             member.is_published,
             "what it is, how to use it, guarantees and limits",
         ),
-        ("FORMAT.md", WITH_FORMAT.contains(&member.crate_dir.as_str()), "the bytes that it writes"),
+        (
+            "FORMAT.md",
+            WITH_FORMAT.contains(&short_name(&member.crate_dir)),
+            "the bytes that it writes",
+        ),
     ];
     required
         .into_iter()
@@ -137,7 +141,7 @@ fn inspect_examples(member: &Crate) -> Vec<Finding> {
     let directory: PathBuf = Path::new(&member.crate_dir).join("examples");
     let examples = || member.sources.iter().filter(|source| source.path.starts_with(&directory));
     let mut findings = Vec::new();
-    if REUSABLE.contains(&member.crate_dir.as_str()) && examples().next().is_none() {
+    if REUSABLE.contains(&short_name(&member.crate_dir)) && examples().next().is_none() {
         let advice = "missing: a runnable example that shows one idea".to_owned();
         findings.push(Finding { path: directory.clone(), line: 1, advice });
     }

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::process::Command;
 
 use super::Finding;
-use super::workspace::{Crate, Workspace};
+use super::workspace::{Crate, Workspace, short_name};
 
 /// Crates without an async runtime, sockets, metrics and random numbers.
 const SANS_IO: [&str; 9] =
@@ -38,7 +38,7 @@ const NOT_IN_MEMBER: [&str; 2] = ["clap", "tonic"];
 pub(crate) fn inspect(workspace: &Workspace) -> Result<Vec<Finding>, Box<dyn Error>> {
     let mut findings = Vec::new();
     for member in &workspace.crates {
-        let unwanted = unwanted_in(&member.crate_dir);
+        let unwanted = unwanted_in(short_name(&member.crate_dir));
         if !unwanted.is_empty() {
             let tree = tree_of(workspace, member)?;
             findings.extend(inspect_tree(member, &unwanted, &tree));

@@ -76,16 +76,16 @@ const EMBEDDED: [&str; 18] = [
 
 /// The part of the server that must not use the libraries for gRPC and HTTP, so that they can be
 /// replaced.
-const SERVICES: &str = "server/src/services";
+const SERVICES: &str = "node/crates/server/src/services";
 
 /// The part of `mvcc` that has threads and a clock.
 const DB: &str = "mvcc/src/db";
 
 /// The one service module that is a gRPC client: it forwards calls during a live migration.
-const FORWARDING: &str = "server/src/services/forward.rs";
+const FORWARDING: &str = "node/crates/server/src/services/forward.rs";
 
 /// It shows the command line at `/debug/vars`, as Go programs do, and takes no setting from it.
-const SHOWS_ARGUMENTS: &str = "server/src/observability/vars.rs";
+const SHOWS_ARGUMENTS: &str = "node/crates/server/src/observability/vars.rs";
 
 /// The crates below the server, except the one that reaches the file system for all others.
 const ABOVE_DISK: [&str; 8] = ["wal", "btree", "raft", "mvcc", "replica", "api", "bolt", DB];
@@ -98,7 +98,7 @@ pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
     let crate_dir = match is_service {
         true => SERVICES,
         false if source.path.starts_with(DB) => DB,
-        false => &source.crate_dir,
+        false => super::workspace::short_name(&source.crate_dir),
     };
     let mut visitor = Visitor { source, crate_dir, findings: Vec::new() };
     if source.is_production() && FORBIDDEN.iter().any(|rule| rule.crates.contains(&crate_dir)) {
@@ -219,7 +219,7 @@ mod tests {
             let text = "use tonic::Status;".to_owned();
             inspect(&Source::parse("server", path.as_ref(), text).unwrap()).len()
         };
-        assert_eq!(found_in("server/src/services/kv.rs"), 1);
+        assert_eq!(found_in("node/crates/server/src/services/kv.rs"), 1);
         assert_eq!(found_in(FORWARDING), 0);
         assert!(crate::root().join(FORWARDING).is_file());
     }

@@ -36,7 +36,7 @@ const SERVER: [&str; 22] = [
 const EXTERNAL: [&str; 2] = ["ETCD_VERSION", "compat"];
 
 /// `revd-replica` lists its modules in this order in its `lib.rs`, as a table.
-const REPLICA_ROOT: &str = include_str!("../../../../replica/src/lib.rs");
+const REPLICA_ROOT: &str = include_str!("../../../../node/crates/replica/src/lib.rs");
 
 fn replica_order() -> Vec<&'static str> {
     let table = REPLICA_ROOT.lines().skip_while(|line| *line != "//! # Layers");
@@ -46,8 +46,8 @@ fn replica_order() -> Vec<&'static str> {
 
 pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
     let (order, list) = match source.crate_dir.as_str() {
-        "server" => (SERVER.to_vec(), "xtask's tidy/layers.rs"),
-        "replica" => (replica_order(), "the layers of lib.rs"),
+        "node/crates/server" => (SERVER.to_vec(), "xtask's tidy/layers.rs"),
+        "node/crates/replica" => (replica_order(), "the layers of lib.rs"),
         _ => return Vec::new(),
     };
     let Ok(path) = source.path.strip_prefix(format!("{}/src", source.crate_dir)) else {
@@ -127,8 +127,8 @@ mod tests {
     use super::*;
 
     fn findings(file: &str, text: &str) -> usize {
-        let path = Path::new("server/src").join(file);
-        inspect(&Source::parse("server", &path, text.to_owned()).unwrap()).len()
+        let path = Path::new("node/crates/server/src").join(file);
+        inspect(&Source::parse("node/crates/server", &path, text.to_owned()).unwrap()).len()
     }
 
     #[test]
@@ -159,8 +159,8 @@ mod tests {
     #[test]
     fn the_layers_of_the_replica_come_from_its_front_page() {
         let findings = |file: &str, text: &str| {
-            let path = Path::new("replica/src").join(file);
-            inspect(&Source::parse("replica", &path, text.to_owned()).unwrap()).len()
+            let path = Path::new("node/crates/replica/src").join(file);
+            inspect(&Source::parse("node/crates/replica", &path, text.to_owned()).unwrap()).len()
         };
         assert_eq!(findings("state/mod.rs", "use crate::{command, consensus};"), 0);
         assert_eq!(findings("command/mod.rs", "use crate::{Machine, state, time};"), 2);

@@ -58,7 +58,8 @@ fn check_link(page: &Path, link: &str) -> Option<String> {
 
 fn check_source_path(root: &Path, code: &str) -> Option<String> {
     let path = PathBuf::from(code);
-    let mut components = code.strip_prefix("tools/").unwrap_or(code).split('/').skip(1);
+    let nested = ["tools/", "node/crates/"].iter().find_map(|parent| code.strip_prefix(parent));
+    let mut components = nested.unwrap_or(code).split('/').skip(1);
     let is_source_path = components.next().is_some_and(|name| SOURCE_DIRECTORIES.contains(&name))
         && code.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
     // A module may be named without its extension.

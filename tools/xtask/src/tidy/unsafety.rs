@@ -11,7 +11,7 @@ use super::source::{Source, arguments};
 /// The crates and files in which `unsafe` is allowed. A file that is named alone has the argument
 /// why it is safe.
 const ALLOWED_PATHS: [&str; 4] =
-    ["disk", "btree/src/pages.rs", "wal/src/sealed.rs", "net/src/static_libc.rs"];
+    ["disk", "btree/src/pages.rs", "wal/src/sealed.rs", "node/crates/net/src/static_libc.rs"];
 
 pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
     let mut visitor = Visitor { source, statements: Vec::new(), findings: Vec::new() };

@@ -25,7 +25,7 @@ pub(crate) struct Workspace {
 /// One crate of the workspace.
 #[derive(Default)]
 pub(crate) struct Crate {
-    /// The name of the crate's directory: disk, wal, …
+    /// The crate's directory: disk, node/crates/server, …
     pub(crate) crate_dir: String,
     /// The name of the crate's package: revd-disk, revd-wal, …
     pub(crate) package: String,
@@ -91,11 +91,16 @@ impl Workspace {
         self.crates.iter().flat_map(|member| &member.sources)
     }
 
-    /// The directory of a package, if it is in this workspace.
-    pub(crate) fn directory_of(&self, package: &str) -> Option<&str> {
+    /// The short name of a package, if it is in this workspace.
+    pub(crate) fn name_of(&self, package: &str) -> Option<&str> {
         let found = self.crates.iter().find(|member| member.package == package);
-        found.map(|member| member.crate_dir.as_str())
+        found.map(|member| short_name(&member.crate_dir))
     }
+}
+
+/// The name by which the rules know the crate in `crate_dir`.
+pub(super) fn short_name(crate_dir: &str) -> &str {
+    crate_dir.strip_prefix("node/crates/").unwrap_or(crate_dir)
 }
 
 impl Crate {

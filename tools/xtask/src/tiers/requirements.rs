@@ -126,8 +126,8 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     tool("node", &[Program("node"), Program("npm")], "apt-get install npm"),
     tool(
         "browser",
-        &[Program("chromium"), Source("console/node_modules/.package-lock.json")],
-        "apt-get install chromium, and run npm ci in console/",
+        &[Program("chromium"), Source("node/crates/console/node_modules/.package-lock.json")],
+        "apt-get install chromium, and run npm ci in node/crates/console",
     ),
     tool("python", &[Program("python3"), Program("pip3")], "apt-get install python3-pip"),
     tool(
