@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Outcome, api};
+use crate::Outcome;
 
 /// The steps: name, and arguments for cargo.
-const STEPS: [(&str, &[&str]); 11] = [
+const STEPS: [(&str, &[&str]); 10] = [
     ("format", &["fmt", "--all", "--check"]),
     // All targets include the tests, the examples and the benches.
     (
@@ -56,8 +56,6 @@ const STEPS: [(&str, &[&str]); 11] = [
         &["clippy", "--package", "revd-server", "--no-default-features", "--", "-D", "warnings"],
     ),
     ("documentation", &["doc", "--workspace", "--no-deps"]),
-    // After the documentation, whose compiled dependencies it uses.
-    ("API", &["run", "--quiet", "--package", "xtask", "--", "api"]),
     ("project rules", &["run", "--quiet", "--package", "xtask", "--", "tidy"]),
     ("etcd behaviour coverage", &["run", "--quiet", "--package", "xtask", "--", "rules"]),
     ("tests", &["test", "--workspace", "--no-fail-fast"]),
@@ -65,8 +63,7 @@ const STEPS: [(&str, &[&str]); 11] = [
 
 /// Runs all steps in order, the quick ones first. Stops at the first step that fails.
 pub(crate) fn run(root: &Path, with_tests: bool) -> Outcome {
-    let can_compare = api::can_check_releases(root);
-    let is_wanted = |name| (can_compare || name != "API") && (with_tests || name != "tests");
+    let is_wanted = |name| with_tests || name != "tests";
     for (name, arguments) in STEPS.into_iter().filter(|(name, _)| is_wanted(*name)) {
         let command = format!("cargo {}", arguments.join(" "));
         eprintln!("check: {name}: {command}");
@@ -80,11 +77,6 @@ pub(crate) fn run(root: &Path, with_tests: bool) -> Outcome {
         }
         eprintln!("check: {name} passed in {:.0?}", begun.elapsed());
     }
-    match can_compare {
-        true => eprintln!("check: all passed"),
-        false => eprintln!(
-            "check: SKIPPED the API comparison, which needs a full git clone with this Rust"
-        ),
-    }
+    eprintln!("check: all passed");
     Ok(true)
 }

@@ -1,6 +1,5 @@
 //! Development tasks for contributors, run as `cargo xtask <command>`.
 
-mod api;
 mod check;
 mod cluster;
 mod dist;
@@ -25,14 +24,12 @@ usage: cargo xtask <command>
 
   cluster           run a local three-member cluster until Ctrl-C
   check             run `lint` and the standard test tier
-  lint              check the format, lints, documentation, API and project rules
+  lint              check the format, lints, documentation and project rules
   full [<args>]     run the full test tier; takes --without-standard and `cargo test`'s arguments
   long [<part>...]  run the long test tier, or only these parts of it
   tidy              check the project conventions that rustfmt and clippy do not cover
   package           package all crates, and build and run samples against the packages
   dist --out <dir>  build the tarballs, packages and container images of a release
-  api [<commit>]    compare the public API of all crates with every release, or with <commit>
-  api --record      save the public API of every release in tools/xtask/api
   last-release      build earlier releases for the mixed-version tests; --all for the long tier
   soak --hours <n>  run all simulations with new seeds on all cores (or --minutes <n>)
   fuzz [<target>]   run one fuzz target, or all, for 10 minutes each (or --minutes <n>)
@@ -60,9 +57,6 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
         ["dist", ref options @ ..] => dist::run(root(), options),
-        ["api"] => api::check_releases(root()),
-        ["api", "--record"] => api::record_releases(root()),
-        ["api", commit] => api::check_commit(root(), commit),
         ["last-release"] => release::build_for_tests(root(), false),
         ["last-release", "--all"] => release::build_for_tests(root(), true),
         ["rules"] => rules::run(root()),

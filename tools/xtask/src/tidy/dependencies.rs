@@ -4,7 +4,7 @@ use super::Finding;
 use super::workspace::{Crate, Workspace, short_name};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
-const ALLOWED: [(&str, &[&str]); 28] = [
+const ALLOWED: [(&str, &[&str]); 27] = [
     ("disk", &[]),
     // Only with the feature `storage`.
     ("raft", &["wal"]),
@@ -49,7 +49,6 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     ("tools/sim", &["disk"]),
     // The load tests run the server only as a process.
     ("tools/loadtest", &["api", "tools/launcher", "tools/measure"]),
-    ("tools/loadtest/compat", &[]),
     ("tools/launcher", &[]),
     ("tools/measure", &[]),
     // xtask writes the descriptor set of the API, and runs a local cluster.

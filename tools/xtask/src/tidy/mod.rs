@@ -4,7 +4,6 @@
 //! [`Workspace`], which is loaded once. A finding says where the problem is, what it is, and what
 //! to do about it.
 
-mod compat;
 mod dependencies;
 mod documents;
 mod features;
@@ -65,7 +64,6 @@ fn inspect(root: &Path) -> Result<Vec<Finding>, Box<dyn Error>> {
     findings.extend(forbidden_packages::inspect(&workspace)?);
     findings.extend(features::inspect(&workspace)?);
     findings.extend(crate::tiers::catalog::inspect(workspace.sources()));
-    findings.extend(compat::inspect(workspace.sources()));
     findings.extend(documents::inspect(&workspace));
     findings.extend(links::inspect(&workspace)?);
     for source in workspace.sources() {

@@ -16,7 +16,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 28] = [
+const PARTS: [Part; 27] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
@@ -162,12 +162,6 @@ const PARTS: [Part; 28] = [
         name: "soak",
         what: "all simulations with new seeds, for ten minutes",
         command: "cargo xtask soak --minutes 10",
-    },
-    // Last, because its build replaces the test binaries that the other parts run.
-    Part {
-        name: "released-programs",
-        what: "the tests and examples of earlier releases compile against the current crates",
-        command: "bash .ci/released-programs",
     },
 ];
 

@@ -1,5 +1,0 @@
-//! Forwards to `cargo bench`.
-
-fn main() {
-    benches::bench(&[]);
-}

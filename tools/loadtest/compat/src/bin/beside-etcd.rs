@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest single`.
-
-fn main() {
-    benches::loadtest("single");
-}

@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest clusters`.
-
-fn main() {
-    benches::loadtest("clusters");
-}

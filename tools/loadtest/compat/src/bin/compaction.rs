@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest compaction`.
-
-fn main() {
-    benches::loadtest("compaction");
-}

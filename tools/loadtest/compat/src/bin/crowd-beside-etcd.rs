@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest crowd`.
-
-fn main() {
-    benches::loadtest("crowd");
-}

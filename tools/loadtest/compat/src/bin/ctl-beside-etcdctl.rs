@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest ctl`.
-
-fn main() {
-    benches::loadtest("ctl");
-}

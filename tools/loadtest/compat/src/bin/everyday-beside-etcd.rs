@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest everyday`.
-
-fn main() {
-    benches::loadtest("everyday");
-}

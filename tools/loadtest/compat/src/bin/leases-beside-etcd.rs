@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest leases`.
-
-fn main() {
-    benches::loadtest("leases");
-}

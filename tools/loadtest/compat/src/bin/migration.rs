@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest migration`.
-
-fn main() {
-    benches::loadtest("migration");
-}

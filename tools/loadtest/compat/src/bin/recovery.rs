@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest recovery`.
-
-fn main() {
-    benches::loadtest("recovery");
-}

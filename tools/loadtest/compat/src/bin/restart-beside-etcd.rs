@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest restart`.
-
-fn main() {
-    benches::loadtest("restart");
-}

@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest scale`.
-
-fn main() {
-    benches::loadtest("scale");
-}

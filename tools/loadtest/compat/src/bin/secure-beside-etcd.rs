@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest secure`.
-
-fn main() {
-    benches::loadtest("secure");
-}

@@ -1,5 +1,0 @@
-//! Forwards to `cargo loadtest watches`.
-
-fn main() {
-    benches::loadtest("watches");
-}
