@@ -19,16 +19,15 @@ const CHECKED: [&[&str]; 4] = [
     &["--workspace"],
     &["--package", "revd"],
     &["--package", "revd-client"],
-    &["--package", "revd-http2"],
+    &["--package", "revd-server"],
 ];
 
 /// A sample application for each of these crates. It covers the crate's main use, with only that
 /// crate and its documented API.
-const PROGRAMS: [(&str, &str); 5] = [
+const PROGRAMS: [(&str, &str); 4] = [
     ("wal", "tools/xtask/outside/wal.rs"),
     ("btree", "tools/xtask/outside/btree.rs"),
     ("mvcc", "tools/xtask/outside/mvcc.rs"),
-    ("bolt", "tools/xtask/outside/bolt.rs"),
     ("raft", "raft/examples/restart.rs"),
 ];
 

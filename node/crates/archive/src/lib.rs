@@ -109,8 +109,3 @@ impl fmt::Debug for Archive {
         f.write_str(&self.store.url())
     }
 }
-
-/// Compiles the examples of the README.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -41,8 +41,3 @@ pub use {bytes::Bytes, revd_disk as disk};
 
 /// The length in bytes of the SHA-256 hash at the end of a snapshot.
 pub const HASH: usize = 32;
-
-/// Compiles the examples of the README.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

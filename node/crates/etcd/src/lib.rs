@@ -409,8 +409,3 @@ pub fn has_changed_since_import(
     let end = Wal::find(Arc::clone(disk), &from.wal)?.end()?;
     Ok(found != mark_text(end).as_bytes())
 }
-
-/// Compiles the examples of the README.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -81,8 +81,3 @@ pub use revd_replica::health::{Cause, Fault};
 pub use compat::*;
 #[doc(hidden)]
 pub use revd_net::{connection, fields, tls, url};
-
-/// Compiles the examples of the README.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -34,8 +34,3 @@ pub mod tls;
 pub mod url;
 
 pub use static_libc::use_builtin_name_lookup;
-
-/// Compiles the examples of the README.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -26,8 +26,3 @@ pub use listener::ListenError;
 
 #[cfg(test)]
 mod tests;
-
-/// Compiles the examples of the README.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -183,7 +183,3 @@ pub use self::{
 #[cfg(feature = "planted-bugs")]
 #[doc(hidden)]
 pub use planted::{Bug, with_bug};
-
-#[doc = include_str!("../README.md")]
-#[cfg(doctest)]
-struct Readme;

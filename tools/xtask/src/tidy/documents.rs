@@ -13,7 +13,10 @@ use super::source::Source;
 use super::workspace::{Crate, Workspace, short_name};
 
 /// Crates that are useful without the others. Each must have an example.
-const REUSABLE: [&str; 6] = ["disk", "wal", "btree", "raft", "mvcc", "http2"];
+const REUSABLE: [&str; 7] = ["disk", "wal", "btree", "raft", "mvcc", "client", "server"];
+
+/// The crates below `node/crates` whose API is for users. The others have no README.
+const PUBLIC: [&str; 3] = ["api", "client", "server"];
 
 /// Crates that write files or messages, and must describe their format.
 const WITH_FORMAT: [&str; 5] = ["wal", "btree", "mvcc", "raft", "replica"];
@@ -60,15 +63,17 @@ fn inspect_links(path: &Path, text: &str) -> Vec<Finding> {
 fn missing_files(member: &Crate, exists: impl Fn(&str) -> bool) -> Vec<Finding> {
     // The crate that most people see first may show the README of the workspace.
     let readme = setting(&member.manifest, "[package]", "readme").unwrap_or("README.md");
+    let name = short_name(&member.crate_dir);
+    let is_private = name != member.crate_dir && !PUBLIC.contains(&name);
     let required = [
         (
             readme.trim_matches('"'),
-            member.is_published,
+            member.is_published && !is_private,
             "what it is, how to use it, guarantees and limits",
         ),
         (
             "FORMAT.md",
-            WITH_FORMAT.contains(&short_name(&member.crate_dir)),
+            WITH_FORMAT.contains(&name),
             "the bytes that it writes",
         ),
     ];
@@ -172,6 +177,8 @@ mod tests {
         assert_eq!(missing(&member("wal", true)), 2);
         assert_eq!(missing(&member("disk", true)), 1);
         assert_eq!(missing(&member("xtask", false)), 0);
+        assert_eq!(missing(&member("node/crates/client", true)), 1);
+        assert_eq!(missing(&member("node/crates/net", true)), 0);
         assert_eq!(missing_files(&member("wal", true), |_| true), []);
 
         let manifest = "[package]\nreadme = \"../README.md\"\n".to_owned();
