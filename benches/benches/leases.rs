@@ -8,7 +8,8 @@ use std::sync::Arc;
 use criterion::Criterion;
 use revd_disk::Real;
 use revd_loadtest::servers::process::anonymous_memory;
-use revd_mvcc::{Lease, LeaseId, Options, Put, Store};
+use revd_mvcc::store::{Lease, StoreOptions};
+use revd_mvcc::{LeaseId, Put, Store};
 use revd_replica::lease::lessor::{self, Lessor, Now};
 
 use crate::Bench;
@@ -68,7 +69,8 @@ fn grant(store: &mut Store, id: i64) {
 
 fn a_million_records(path: &Path) -> Store {
     let disk = Arc::new(Real::new());
-    let mut store = Store::create(disk, path, Options::new([1; 16]), b"note").expect("a store");
+    let mut store =
+        Store::create(disk, path, StoreOptions::new([1; 16]), b"note").expect("a store");
     (1..=LEASES).for_each(|id| grant(&mut store, id));
     store.publish();
     store

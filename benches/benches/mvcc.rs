@@ -12,7 +12,8 @@ use criterion::Criterion;
 use revd_disk::Real;
 use revd_measure::space::SpaceMeter;
 use revd_mvcc::db::{self, Retention, WriteBatch};
-use revd_mvcc::{Db, Options, Put, Range, Store};
+use revd_mvcc::store::StoreOptions;
+use revd_mvcc::{Db, Put, Range, Store};
 use tempfile::TempDir;
 
 use crate::Bench;
@@ -25,7 +26,7 @@ pub(crate) const WRITES: &[Bench] = &[durable_puts, durable_batches, puts];
 pub(crate) const BENCHES: &[Bench] = &[gets, db_gets];
 
 pub(crate) fn new_store(dir: &Path) -> Store {
-    Store::create(Arc::new(Real::new()), &dir.join("tree"), Options::new([1; 16]), b"note")
+    Store::create(Arc::new(Real::new()), &dir.join("tree"), StoreOptions::new([1; 16]), b"note")
         .expect("a store")
 }
 

@@ -52,7 +52,6 @@
 // The public API. The three groups of modules are best read in this order.
 mod admission;
 mod checkpoint;
-mod compat;
 mod cursor;
 mod damage;
 mod error;
@@ -89,9 +88,6 @@ mod view;
 
 pub use admission::{Reserve, SpaceEstimate};
 pub use checkpoint::{Checkpoint, CheckpointResult};
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports former names")]
-pub use compat::{Growth, NOTE_BYTES_MAX, Opened, ScrubAt, Scrubbed, Swept, Verified, Written};
 pub use cursor::{Cursor, Record, Rows};
 pub use damage::ReadFaults;
 pub use error::{Corruption, Error, OpenError};

@@ -67,8 +67,6 @@ mod real;
 
 mod sim;
 
-mod compat;
-
 pub use buffer::Buffer;
 pub use disk::{Access, Create, Disk, Lock, Open};
 pub use error::{Error, Kind, Operation};
@@ -80,10 +78,6 @@ pub use sim::{Chances, Effect, Fault, Sim, Survivors};
 pub use system::{
     free_bytes, release_free_memory, request_default_time_slices, request_short_time_slices,
 };
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the former name importable")]
-pub use compat::take_short_turns;
 
 /// For revd's other crates. Not a stable API.
 #[doc(hidden)]

@@ -39,7 +39,6 @@
 #![cfg_attr(not(feature = "db"), allow(rustdoc::broken_intra_doc_links))]
 
 // Requests and responses.
-mod compat;
 mod error;
 mod interval;
 mod key_value;
@@ -76,13 +75,6 @@ pub mod db;
 #[cfg(test)]
 mod interleavings;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports former names")]
-pub use compat::{
-    Compactions, Deleted, Fill, Growth, Hashed, Imported, LeaseRepeated, OWNER_TABLES, OpDone,
-    Opened, PutDone, Ranged, Repeat, Rest, Retained, Retired, ScrubAt, Scrubbed, SweepDone,
-    TxnDone, Written,
-};
 #[cfg(feature = "db")]
 #[doc(inline)]
 pub use db::{Db, Error, Iter, Retention, Snapshot, Transaction, Watcher, WriteBatch};
@@ -93,11 +85,13 @@ pub use key_value::{KeyValue, LeaseId};
 #[doc(hidden)]
 pub use planted::{Bug, with_bug};
 pub use snapshot::salvage::Losses;
-// The paths of earlier releases.
+pub use store::{
+    Compare, DeleteRange, Hub, Put, Quota, Range, Store, StoreOptions as Options, Txn, View, Watch,
+};
 /// Dependencies whose types appear in the API.
 pub use {bytes::Bytes, revd_disk as disk};
-#[doc(hidden)]
-pub use {store::StoreOptions as Options, store::*};
+
+use store::*;
 
 /// For revd's other crates. Not a stable API.
 #[doc(hidden)]

@@ -9,20 +9,6 @@
 //! - [`readiness`]: notifies systemd that the process is ready.
 
 pub mod commands;
-mod compat;
 pub mod config;
 pub mod log;
 pub mod readiness;
-
-#[doc(no_inline)]
-pub use revd_server::ETCD_VERSION;
-
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use commands::{proxies, restore};
-#[doc(hidden)]
-pub use compat::{asking, http, peer, rpc};
-#[doc(hidden)]
-pub use revd_server::member::{comparing, driver};
-#[doc(hidden)]
-pub use revd_server::{bootstrap, limits, server};

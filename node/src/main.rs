@@ -10,7 +10,7 @@ fn main() -> ExitCode {
         return revd::commands::revctl();
     }
     revd_server::report_bus_errors();
-    revd_server::use_builtin_name_lookup();
+    revd_net::use_builtin_name_lookup();
     revd_server::config::name_flags_in_errors();
     revd::commands::dispatch()
 }

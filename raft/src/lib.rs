@@ -181,14 +181,9 @@ mod planted;
 #[cfg(feature = "planted-bugs")]
 mod normalize;
 
-#[doc(hidden)]
-mod compat;
-
 /// The type of payloads and of decoder input. `Vec<u8>` and `&'static str` convert into it.
 pub use bytes::Bytes;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use config::Config;
 pub use configuration::{ChangeStep, ConfChange, Configuration};
 pub use entry::{Entry, EntryKind};

@@ -153,8 +153,6 @@ impl Progress {
             matched: self.matched,
             next: self.next,
             state: self.state,
-            #[expect(deprecated, reason = "a released field cannot move to `compat`")]
-            feed: self.state,
             // Each quorum check clears `active` until the follower's next response.
             active: self.active || self.was_heard(now, election_ticks),
         }

@@ -62,9 +62,6 @@ pub struct PeerStatus {
     pub next: Index,
     /// The replication state.
     pub state: ProgressState,
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `state`")]
-    pub feed: ProgressState,
     /// Whether the leader has heard from the member within the last election timeout.
     pub active: bool,
 }

@@ -76,14 +76,10 @@ mod repair;
 mod replay;
 mod sealed;
 
-mod compat;
 mod error;
 mod options;
 
 pub use append::Payload;
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports former names")]
-pub use compat::Verified;
 pub use error::{Corruption, Error, OpenError};
 pub use format::{BATCH_BYTES_MAX, BatchKind, ENTRY_BYTES_MAX};
 pub use inspect::{Part, inspect};

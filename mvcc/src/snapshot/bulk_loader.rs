@@ -31,7 +31,8 @@ pub struct CompactionProgress {
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
-/// use revd_mvcc::{BulkLoader, CompactionProgress, KeyValueRef, StoreOptions, Store};
+/// use revd_mvcc::store::{BulkLoader, CompactionProgress, KeyValueRef, StoreOptions};
+/// use revd_mvcc::{Store};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));

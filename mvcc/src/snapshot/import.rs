@@ -46,7 +46,8 @@ enum Stage {
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
-/// use revd_mvcc::{Import, StoreOptions, Put, Store};
+/// use revd_mvcc::store::{Import, StoreOptions};
+/// use revd_mvcc::{Put, Store};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use revd_disk::{Disk, Effect, Fault, Open, Operation, Sim};
-use revd_mvcc::{
-    Compare, Fatal, Interval, LeaseId, Options, Prefetch, Put, Range, ReadError, Store, Txn, Watch,
-};
+use revd_mvcc::store::{Fatal, Prefetch, ReadError, StoreOptions};
+use revd_mvcc::{Compare, Interval, LeaseId, Put, Range, Store, Txn, Watch};
 
 const KEYS: usize = 2_000;
 const LEAF_BYTES: u64 = 16 << 10;
@@ -29,7 +28,7 @@ fn evict(disk: &Sim) {
 /// All pages were verified once before they were evicted.
 fn evicted() -> (Sim, Store) {
     let disk = Sim::new(1);
-    let options = Options::new([7; 16]);
+    let options = StoreOptions::new([7; 16]);
     let mut store = Store::create(Arc::new(disk.clone()), Path::new("tree"), options, b"").unwrap();
     store.grant(LEASE, 60).unwrap().unwrap();
     for n in (0..KEYS).map(|n| n * 737 % KEYS) {
@@ -201,7 +200,7 @@ fn a_watcher_loses_no_event_to_a_page_cache_miss() {
 
 #[test]
 fn compactions_after_a_restart_read_the_large_values_a_part_at_a_time() {
-    let (disk, path, options) = (Sim::new(1), Path::new("tree"), Options::new([7; 16]));
+    let (disk, path, options) = (Sim::new(1), Path::new("tree"), StoreOptions::new([7; 16]));
     let mut running = Store::create(Arc::new(disk.clone()), path, options.clone(), b"").unwrap();
     for n in 0..50 {
         running.put(&Put::new(key(n), vec![n as u8; 1 << 20])).unwrap().unwrap();

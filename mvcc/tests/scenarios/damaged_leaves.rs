@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_mvcc::internal::KnownDamage;
-use revd_mvcc::{DeleteRange, Options, Put, Range, ScrubPosition, Store};
+use revd_mvcc::store::{ScrubPosition, StoreOptions};
+use revd_mvcc::{DeleteRange, Put, Range, Store};
 use revd_sim::Chance;
 use revd_sim::runs::{Seeds, each};
 
 const PATH: &str = "/tree";
 
 fn open(disk: &Sim) -> Store {
-    let mut options = Options::new([1; 16]);
+    let mut options = StoreOptions::new([1; 16]);
     options.sweep_bytes = 40_000;
     let (disk, path) = (Arc::new(disk.clone()), Path::new(PATH));
     match disk.exists(path).unwrap() {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_disk::{Disk, Sim};
-use revd_mvcc::{DeleteRange, Fatal, Op, Options, Put, Range, SpaceEstimate, Store, Txn};
+use revd_mvcc::store::{Fatal, Op, SpaceEstimate, StoreOptions};
+use revd_mvcc::{DeleteRange, Put, Range, Store, Txn};
 
 const PATH: &str = "/tree";
 
@@ -47,7 +48,7 @@ fn a_full_disk_changes_nothing_and_the_store_stays_usable() {
     disk.set_capacity(12 << 20);
     let path = Path::new(PATH);
     let mut store =
-        Store::create(Arc::new(disk.clone()), path, Options::new([7; 16]), b"").unwrap();
+        Store::create(Arc::new(disk.clone()), path, StoreOptions::new([7; 16]), b"").unwrap();
     let count = fill(&mut store);
     store.publish();
     let revision = store.revision();
@@ -79,7 +80,7 @@ fn a_full_disk_changes_nothing_and_the_store_stays_usable() {
 
     checkpoint(&mut store);
     drop(store);
-    let (store, _) = Store::open(Arc::new(disk), path, Options::new([7; 16])).unwrap();
+    let (store, _) = Store::open(Arc::new(disk), path, StoreOptions::new([7; 16])).unwrap();
     assert_eq!(store.view().range(&all()).unwrap().count, 1);
 }
 
@@ -88,7 +89,7 @@ fn other_storage_failures_poison_the_store() {
     let disk = Sim::new(2);
     let path = Path::new(PATH);
     let mut store =
-        Store::create(Arc::new(disk.clone()), path, Options::new([7; 16]), b"").unwrap();
+        Store::create(Arc::new(disk.clone()), path, StoreOptions::new([7; 16]), b"").unwrap();
     store.put(&put(1, 10)).unwrap().unwrap();
     disk.cut_power();
     let failed = (0..100_000).find_map(|n| store.put(&put(n, 30_000)).err()).unwrap();
@@ -102,7 +103,7 @@ fn a_full_store_can_delete_all_its_keys_at_once() {
     let disk = Sim::new(3);
     disk.set_capacity(24 << 20);
     let mut store =
-        Store::create(Arc::new(disk), Path::new(PATH), Options::default(), b"").unwrap();
+        Store::create(Arc::new(disk), Path::new(PATH), StoreOptions::default(), b"").unwrap();
     // Their tombstones take more than the smallest reserve.
     let small = |n: i64| Put::new(format!("k{n:0200}"), "v");
     let mut count = 0;

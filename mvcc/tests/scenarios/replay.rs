@@ -8,10 +8,10 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use revd_disk::Sim;
-use revd_mvcc::{
-    Change, DeleteRange, KeyValue, LEASE_TTL_MAX, LeaseChange, LeaseId, Op, Options, Put, Range,
-    Rejected, ReplicatedBatch, Store, Txn, Watch, WatchOptions,
+use revd_mvcc::store::{
+    Change, LEASE_TTL_MAX, LeaseChange, Op, Rejected, ReplicatedBatch, StoreOptions, WatchOptions,
 };
+use revd_mvcc::{DeleteRange, KeyValue, LeaseId, Put, Range, Store, Txn, Watch};
 use revd_sim::Chance;
 
 const PATH: &str = "tree";
@@ -23,8 +23,8 @@ fn create() -> (Sim, Store) {
     (disk, store)
 }
 
-fn options() -> Options {
-    let mut options = Options::new([7; 16]);
+fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([7; 16]);
     (options.map_bytes, options.reserve_bytes) = (1 << 30, 1 << 20);
     options
 }

@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_disk::{Disk, Real, Sim};
-use revd_mvcc::{
-    Fatal, Import, Invalid, Key, Op, Options, Put, RECORD_BYTES_MAX, Range, Store, Table, Txn,
-    Watch, WatchOptions, WatchResponse, WatchStream,
+use revd_mvcc::store::{
+    Fatal, Import, Invalid, Key, Op, RECORD_BYTES_MAX, StoreOptions, Table, WatchOptions,
+    WatchResponse, WatchStream,
 };
+use revd_mvcc::{Put, Range, Store, Txn, Watch};
 
 const PATH: &str = "tree";
 
 fn store() -> Store {
-    Store::create(Arc::new(Sim::new(1)), Path::new(PATH), Options::new([7; 16]), b"").unwrap()
+    Store::create(Arc::new(Sim::new(1)), Path::new(PATH), StoreOptions::new([7; 16]), b"").unwrap()
 }
 
 fn put(key: impl Into<Bytes>, len: usize) -> Put {
@@ -59,7 +60,7 @@ fn oversized_data_is_rejected_and_changes_nothing() {
 fn everything_that_passes_the_checks_is_stored_and_read_back() {
     let folder = tempfile::tempdir().unwrap();
     let (disk, path) = (Arc::new(Real::new()), folder.path().join(PATH));
-    let options = Options::new([7; 16]);
+    let options = StoreOptions::new([7; 16]);
     let mut store = Store::create(disk.clone(), &path, options.clone(), b"").unwrap();
     let stream = store.hub().stream(WatchOptions::default());
     stream.create(Watch { key: "\0".into(), range_end: "\0".into(), ..Watch::default() });
@@ -155,7 +156,7 @@ fn a_dropped_step_of_compaction_is_offered_again() {
 #[test]
 fn a_step_of_maintenance_that_finds_corruption_poisons_the_store() {
     let (disk, path) = (Arc::new(Sim::new(1)), Path::new(PATH));
-    let mut store = Store::create(disk.clone(), path, Options::new([7; 16]), b"").unwrap();
+    let mut store = Store::create(disk.clone(), path, StoreOptions::new([7; 16]), b"").unwrap();
     for n in 0..3_000 {
         // Each leaf keeps a record, so compaction must read it.
         let key = if n % 8 == 0 { n.to_string() } else { "k".to_owned() };
@@ -247,7 +248,7 @@ fn streams_end_with_their_store_after_their_last_responses() {
 fn streams_continue_with_the_store_that_replaces_theirs() {
     let disk: Arc<dyn Disk> = Arc::new(Sim::new(1));
     let create = |path: &str| {
-        Store::create(disk.clone(), Path::new(path), Options::new([7; 16]), b"").unwrap()
+        Store::create(disk.clone(), Path::new(path), StoreOptions::new([7; 16]), b"").unwrap()
     };
     let (mut store, mut other) = (create("one"), create("other"));
     let stream = store.hub().stream(WatchOptions::default());

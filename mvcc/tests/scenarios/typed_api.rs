@@ -4,13 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::Sim;
-use revd_mvcc::{
-    Compare, DeleteRange, Interval, Invalid, LeaseId, Op, OpResponse, Options, Put, Range,
-    Rejected, Revision, Store, Txn,
-};
+use revd_mvcc::store::{Invalid, Op, OpResponse, Rejected, Revision, StoreOptions};
+use revd_mvcc::{Compare, DeleteRange, Interval, LeaseId, Put, Range, Store, Txn};
 
 fn new_store() -> Store {
-    let mut options = Options::new([3; 16]);
+    let mut options = StoreOptions::new([3; 16]);
     options.map_bytes = 1 << 30;
     Store::create(Arc::new(Sim::new(1)), Path::new("tree"), options, b"").unwrap()
 }
@@ -104,9 +102,10 @@ fn malformed_requests_are_rejected_and_change_nothing() {
 #[test]
 fn the_first_operation_that_cannot_run_rejects_a_transaction() {
     use revd_mvcc::internal::take_put_rejection;
-    use revd_mvcc::{Op, Options, Put, Range, Rejected, Store, Txn};
+    use revd_mvcc::store::{Op, Rejected, StoreOptions};
+    use revd_mvcc::{Put, Range, Store, Txn};
     let disk = std::sync::Arc::new(revd_disk::Sim::new(1));
-    let mut store = Store::create(disk, "tree".as_ref(), Options::new([0; 16]), b"").unwrap();
+    let mut store = Store::create(disk, "tree".as_ref(), StoreOptions::new([0; 16]), b"").unwrap();
     let put = Op::Put(Put { lease: 7, ..Put::new("key", "value") });
     let range = Op::Range(Range { key: "key".into(), revision: 9, ..Range::default() });
     for (success, rejected) in [

@@ -15,10 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revd_disk::Sim;
-use revd_mvcc::{
-    DeleteRange, Hub, KeyValue, Op, Options, Put, Store, Txn, Watch, WatchOptions, WatchResponse,
-    WatchStream, encode_event,
-};
+use revd_mvcc::store::{Op, StoreOptions, WatchOptions, WatchResponse, WatchStream, encode_event};
+use revd_mvcc::{DeleteRange, Hub, KeyValue, Put, Store, Txn, Watch};
 
 const PATH: &str = "tree";
 
@@ -133,8 +131,8 @@ impl KeySpace {
     }
 }
 
-fn options() -> Options {
-    let mut options = Options::new([7; 16]);
+fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([7; 16]);
     options.map_bytes = 1 << 30;
     options.sweep_bytes = 1 << 16;
     options

@@ -7,14 +7,15 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use revd_disk::Sim;
-use revd_mvcc::{Fatal, Options, Put, Store, Watch, WatchStream};
+use revd_mvcc::store::{Fatal, StoreOptions, WatchStream};
+use revd_mvcc::{Put, Store, Watch};
 
 /// Long enough to expire only if a wakeup is lost.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A store in which `fruit` was put at revisions 2 and 3.
 fn fruit() -> Store {
-    let mut options = Options::new([3; 16]);
+    let mut options = StoreOptions::new([3; 16]);
     options.map_bytes = 1 << 30;
     let disk = Arc::new(Sim::new(1));
     let mut store = Store::create(disk, Path::new("tree"), options, b"").unwrap();

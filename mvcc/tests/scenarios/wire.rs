@@ -4,7 +4,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message;
 use revd_api::mvccpb;
-use revd_mvcc::{KeyValue, encode_event, encode_key_value, event_len, key_value_len};
+use revd_mvcc::KeyValue;
+use revd_mvcc::store::{encode_event, encode_key_value, event_len, key_value_len};
 
 fn record() -> impl Strategy<Value = KeyValue> {
     let bytes = || proptest::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from);

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
-use revd_mvcc::{DeleteRange, Options, Put, Range, Store};
+use revd_mvcc::store::StoreOptions;
+use revd_mvcc::{DeleteRange, Put, Range, Store};
 use revd_sim::Chance;
 use revd_sim::runs::{self, Seeds};
 
@@ -51,8 +52,8 @@ struct Run {
     swept_bytes: u64,
 }
 
-fn options() -> Options {
-    let mut options = Options::new([7; 16]);
+fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([7; 16]);
     (options.map_bytes, options.reserve_bytes) = (1 << 28, 1 << 20);
     options
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_disk::{Disk, Open, Operation, Sim};
-use revd_mvcc::{DeleteRange, Export, Options, Put, Store};
+use revd_mvcc::store::{Export, StoreOptions};
+use revd_mvcc::{DeleteRange, Put, Store};
 use revd_sim::Chance;
 use revd_sim::disk::{Call, HookedDisk};
 use revd_sim::runs::{self, Seeds};
@@ -86,8 +87,8 @@ struct Run {
     peak: u64,
 }
 
-fn options() -> Options {
-    let mut options = Options::new([7; 16]);
+fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([7; 16]);
     (options.map_bytes, options.reserve_bytes) = (LIMIT, MIB);
     options
 }

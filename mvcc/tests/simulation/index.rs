@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::Sim;
-use revd_mvcc::{DeleteRange, Options, Put, Range, SortOrder, Store, View};
+use revd_mvcc::store::{SortOrder, StoreOptions};
+use revd_mvcc::{DeleteRange, Put, Range, Store, View};
 use revd_sim::Chance;
 use revd_sim::runs::{self, Seeds};
 
@@ -43,7 +44,7 @@ fn check(view: &View, revision: i64, keys: &Keys, rng: &mut Chance) {
 
 fn run(seed: u64) -> u64 {
     let (mut rng, disk) = (Chance::new(seed), Arc::new(Sim::new(seed)));
-    let mut store = Store::create(disk, Path::new("/tree"), Options::default(), b"").unwrap();
+    let mut store = Store::create(disk, Path::new("/tree"), StoreOptions::default(), b"").unwrap();
     let (mut keys, mut published, mut reads) = (Keys::new(), vec![(1, Keys::new())], 0);
     for _ in 0..400 {
         let numbers = numbers(&mut rng);

@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_disk::Sim;
-use revd_mvcc::{
-    Checkpoint, CheckpointResult, DeleteRange, Fatal, Op, Options, Put, Range, ReadError, Rejected,
-    Store, SweepJob, SweepJobResult, Txn, View, Watch, WatchOptions,
+use revd_mvcc::store::{
+    Checkpoint, CheckpointResult, Fatal, Op, ReadError, Rejected, StoreOptions, SweepJob,
+    SweepJobResult, WatchOptions,
 };
+use revd_mvcc::{DeleteRange, Put, Range, Store, Txn, View, Watch};
 
 use crate::support::wire;
 
@@ -28,8 +29,8 @@ const KEYS: u64 = 300;
 /// A thread that sleeps longer than this has missed a wakeup.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
 
-fn options() -> Options {
-    let mut options = Options::new([5; 16]);
+fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([5; 16]);
     options.map_bytes = 1 << 32;
     options.sweep_bytes = 64 * 1024;
     options.sweep_keys = 50;

@@ -19,7 +19,7 @@ use std::time::Instant;
 
 use client::Client;
 use revd::config::Config;
-use revd::server::Server;
+use revd_server::Server;
 use stanzas::Packages;
 
 type Failure = Box<dyn Error + Send + Sync>;

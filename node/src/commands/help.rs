@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command};
-use revd_server::fields::redact;
+use revd_net::fields::redact;
 
 use super::{process, tree};
 

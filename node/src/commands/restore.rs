@@ -205,7 +205,7 @@ mod tests {
             "a.db --name m0 -bump-revision 5 --mark-compacted --data-dir=/d --skip-hash-check";
         let (parsed, snapshot) = parse(line).unwrap();
         assert_eq!(
-            (parsed.config.name.as_str(), parsed.config.data_dir.to_str()),
+            (parsed.config.server.name.as_str(), parsed.config.server.data_dir.to_str()),
             ("m0", Some("/d"))
         );
         assert_eq!((snapshot.file.to_str(), snapshot.bump_revision), (Some("a.db"), Some(5)));

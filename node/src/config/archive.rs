@@ -89,11 +89,11 @@ mod tests {
         assert!(!format!("{expected:?}").contains("s3cret"));
         let (url, key) = (("ETCD_ARCHIVE_URL", "file:///a"), ("ETCD_ARCHIVE_KEY_FILE", "k"));
         let config = read("", &[secret, url, key, ("ETCD_ARCHIVE_RETENTION", "48h")]);
-        assert_eq!(config.unwrap().archive.as_ref(), Some(&expected));
+        assert_eq!(config.unwrap().server.archive.as_ref(), Some(&expected));
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, flags.replace("--", "\n").replace('=', ": ")).unwrap();
         let config = read("", &[secret, ("ETCD_CONFIG_FILE", file.path().to_str().unwrap())]);
-        assert_eq!(config.unwrap().archive, Some(expected));
+        assert_eq!(config.unwrap().server.archive, Some(expected));
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use revd_server::auto_compaction::duration;
+use revd_net::fields::parse_duration as duration;
+use revd_net::tls::TlsRole;
 use revd_server::config::{Discovery, Registry, RegistryUser, Service, Srv, TlsSettings};
-use revd_server::member::tls::TlsRole;
 
 use super::Error;
 use super::option_values::OptionValues;

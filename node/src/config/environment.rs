@@ -1,7 +1,7 @@
 //! The `ETCD_*` environment variables, which set the same options as the flags.
 
 use revd_files::internal::unquote;
-use revd_server::fields::redact;
+use revd_net::fields::redact;
 
 use super::option_values::{AddError, OptionValues, Origin};
 use super::{Error, Notice, Stop, options};

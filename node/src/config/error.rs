@@ -36,17 +36,6 @@ pub enum Error {
     /// A proxy subcommand appears after server flags.
     #[error("the command '{0}' must be the first argument, as in 'revd {0} start'")]
     Command(String),
-    /// A security option is not implemented.
-    #[deprecated(
-        note = "revd now implements all of etcd's security options, so this error never occurs"
-    )]
-    #[error("this feature is not implemented; remove {origin}")]
-    NotBuilt {
-        /// The name of the first such option.
-        name: &'static str,
-        /// The flags, variables or file keys that the operator must remove.
-        origin: String,
-    },
     /// Two sources give the same option different values.
     #[error("{first} and {second} contradict each other; keep one of them")]
     Contradiction {
@@ -157,18 +146,6 @@ pub enum Error {
     /// A URL is invalid.
     #[error(transparent)]
     Url(#[from] UrlError),
-    #[doc(hidden)]
-    #[deprecated(note = "only release 0.1.0 reported this")]
-    #[error("--{name} was removed from etcd; start without {origin}")]
-    Removed { name: &'static str, origin: String },
-    #[doc(hidden)]
-    #[deprecated(note = "only release 0.1.0 reported this")]
-    #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
-    NoAdvertisedClientUrls,
-    #[doc(hidden)]
-    #[deprecated(note = "only release 0.1.0 reported this")]
-    #[error("--{name} {url}: cannot listen on {scheme} URLs")]
-    ListenScheme { name: &'static str, scheme: super::Scheme, url: super::Url },
 }
 
 /// A warning or an informational message about the configuration, to be logged at startup.
@@ -216,9 +193,6 @@ pub enum Notice {
     DefaultName,
     /// `--max-request-bytes` is above the recommended 10 MiB.
     LargeRequests(u32),
-    #[doc(hidden)]
-    #[deprecated(note = "only release 0.1.0 reported this")]
-    LargeQuota(i64),
     /// A flag has no effect with the other settings.
     Overridden {
         /// The flag.
@@ -283,8 +257,6 @@ impl Notice {
             Notice::DefaultName => {
                 tracing::warn!(name = "default", "it isn't recommended to use default name");
             }
-            #[expect(deprecated, reason = "an application can still construct it")]
-            Notice::LargeQuota(bytes) => tracing::warn!(bytes, "the quota is larger than usual"),
             Notice::LargeRequests(bytes) => tracing::warn!(
                 "max-request-bytes" = *bytes,
                 "recommended-request-bytes" = 10 * 1024 * 1024,

@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use revd_files::internal::unquote;
-use revd_server::fields::redact;
+use revd_net::fields::redact;
 use serde_json::{Map, Number, Value};
 
 use super::option_values::{AddError, OptionValues, Origin};

@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
-use revd_server::fields::redact;
+use revd_net::fields::redact;
 
 use super::option_values::{AddError, OptionValues, Origin};
 use super::options::{self, OptionSpec, Support};
@@ -208,7 +208,7 @@ pub fn version() -> String {
         "revd {}\netcd Version: {}\nGit SHA: Not provided\nGo Version: none (Rust)\n\
          Go OS/Arch: {}/{}\n",
         env!("CARGO_PKG_VERSION"),
-        crate::ETCD_VERSION,
+        revd_server::ETCD_VERSION,
         std::env::consts::OS,
         match std::env::consts::ARCH {
             "x86_64" => "amd64",

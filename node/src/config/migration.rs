@@ -1,7 +1,7 @@
 //! The `--follow*` options, which configure a live migration from an etcd cluster.
 
+use revd_net::tls::TlsRole;
 use revd_server::config::{Source, SourceUser, TlsSettings};
-use revd_server::member::tls::TlsRole;
 
 use super::Error;
 use super::option_values::OptionValues;
@@ -62,7 +62,7 @@ mod tests {
             Stop::Refused(error) => error.to_string(),
             other => panic!("{other:?}"),
         })?;
-        Ok(parsed.config.follow.clone().map_or_else(Vec::new, |source| source.endpoints))
+        Ok(parsed.config.server.follow.clone().map_or_else(Vec::new, |source| source.endpoints))
     }
 
     #[test]

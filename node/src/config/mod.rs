@@ -25,7 +25,6 @@ mod file;
 mod file_text;
 mod flags;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 pub(crate) mod legacy;
 mod migration;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use revd_server::fields::redact;
+use revd_net::fields::redact;
 
 use super::options::{self, Replacement, Support};
 use super::value;

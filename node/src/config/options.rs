@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use revd_net::fields::parse_duration as duration;
 use revd_server::Config;
-use revd_server::auto_compaction::duration;
 use revd_server::config::{UrlError, Urls};
 
 use super::legacy::{DEBUG_FLAG, IGNORED, LEGACY_GATE_FLAGS, RENAMED};
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn exactly_the_secret_options_are_redacted() {
         for name in names() {
-            let is_redacted = revd_server::fields::redact::is_secret(name);
+            let is_redacted = revd_net::fields::redact::is_secret(name);
             assert_eq!(is_redacted, kind(name) == Kind::Secret, "{name}");
         }
     }

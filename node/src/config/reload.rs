@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use revd_server::fields::{causes, redact};
+use revd_net::fields::{causes, redact};
 
 use super::report::Row;
 use super::{Config, Notice, Parsed, Stop};

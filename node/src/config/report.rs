@@ -1,7 +1,7 @@
 //! The `--check-config` report: the effective value of each option, and where it comes from.
 
+use revd_net::fields::redact;
 use revd_server::Config;
-use revd_server::fields::redact;
 
 use super::option_values::OptionValues;
 use super::table;

@@ -111,7 +111,10 @@ mod tests {
         let advertised = |more: &str| {
             let config = read(&format!("{VALID} --listen-client-urls=http://0.0.0.0:7 {more}"));
             let config = config.unwrap();
-            format!("{} {}", config.initial_advertise_peer_urls, config.advertise_client_urls)
+            format!(
+                "{} {}",
+                config.server.initial_advertise_peer_urls, config.server.advertise_client_urls
+            )
         };
         assert_eq!(advertised(""), "http://db-1.x:2380 http://db-1.x:7");
         let list = "--cluster-peers=http://a:1,http://[fd00::2]:2,http://c:3";
@@ -131,9 +134,10 @@ mod tests {
                 (crate::config::options::variable(name), value.into())
             });
             let parsed = Config::read(["--name=db-1".into()], variables).unwrap();
-            let expected = read(&format!("--name=db-1 {flags}")).unwrap().self_managed.clone();
+            let expected =
+                read(&format!("--name=db-1 {flags}")).unwrap().server.self_managed.clone();
             assert_eq!(expected.as_ref().unwrap().restore_bump_revision, 7);
-            assert_eq!(format!("{:?}", parsed.config.self_managed), format!("{expected:?}"));
+            assert_eq!(format!("{:?}", parsed.config.server.self_managed), format!("{expected:?}"));
         }
     }
 

@@ -6,7 +6,7 @@
 //! example.
 
 use revd_files::internal::unquote;
-use revd_server::auto_compaction::duration;
+use revd_net::fields::parse_duration as duration;
 use revd_server::config::Urls;
 
 use crate::log::Level;

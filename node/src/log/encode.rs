@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::SystemTime;
 
-use revd_server::fields::{redact, timestamp, truncated};
+use revd_net::fields::{redact, timestamp, truncated};
 use revd_server::member::names;
 use serde_json::Value;
 use tracing::field::{Field, Visit};

@@ -50,7 +50,7 @@ use tracing_subscriber::layer::SubscriberExt;
 
 pub use outputs::{InvalidOutputs, Outputs, Unusable};
 #[doc(inline)]
-pub use revd_server::fields::{causes, list, took};
+pub use revd_net::fields::{causes, list, took};
 pub use rotation::InvalidRotation;
 pub use subscriber::Log;
 
@@ -174,12 +174,10 @@ fn install<W: Write + Send + 'static>(log: Log<W>) {
 }
 
 /// The target that marks fatal lines, because the highest level of `tracing` is error.
-#[doc(hidden)]
 pub const FATAL: &str = "fatal";
 
 /// Logs a fatal error, with the syntax of `tracing::error!`. It does not exit the process.
 #[macro_export]
-#[doc(hidden)]
 macro_rules! __fatal {
     ($($line:tt)+) => { ::tracing::event!(target: "fatal", ::tracing::Level::ERROR, $($line)+) };
 }

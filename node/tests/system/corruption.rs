@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_disk::Real;
-use revd_mvcc::{Options, Put, Store};
+use revd_mvcc::store::StoreOptions;
+use revd_mvcc::{Put, Store};
 use revd_replica::raft_log::vote::VoteFile;
 use revd_wal::Part;
 
@@ -253,7 +254,7 @@ async fn a_diverged_member_detects_it_and_recovers_from_peers() {
     // Changes a key without an entry in the log.
     let (disk, data) = (Arc::new(Real::new()), data(&dir));
     let identity = VoteFile::open(&*disk, &data).expect("the vote file").identity();
-    let options = Options::new(identity.owner());
+    let options = StoreOptions::new(identity.owner());
     let (mut store, _) = Store::open(disk, &data.join("tree"), options).expect("the tree");
     let wrong = Put { key: "key 1".into(), value: "wrong".into(), ..Put::default() };
     store.put(&wrong).expect("storage").expect("a put");

@@ -8,8 +8,8 @@ use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{MemberListRequest, PutRequest, RangeRequest};
 use revd_requires::requires;
-use revd_server::bootstrap::{self, DiscoveryError};
 use revd_server::config::{Discovery, Service, Urls};
+use revd_server::internal::{self, DiscoveryError};
 use tonic::transport::Channel;
 
 use crate::support::cluster::WAIT_TIMEOUT;
@@ -133,7 +133,7 @@ async fn discover(url: &str, name: &str) -> Result<revd_server::Config, Discover
     config.initial_advertise_peer_urls = Urls::parse(&format!("http://{name}:2380")).unwrap();
     let (url, proxy) = (url.to_owned(), String::new());
     config.discovery = Some(Discovery::Service(Service { url, proxy }));
-    bootstrap::discover(&mut config).await.map(|()| config)
+    internal::discover(&mut config).await.map(|()| config)
 }
 
 #[requires(etcd)]
@@ -165,7 +165,7 @@ async fn find_each_other_by_v2(mut server: Server) {
     let (first, second) = (first.unwrap(), second.unwrap());
     assert_eq!(first.initial_cluster, second.initial_cluster);
     assert_eq!(&first.initial_cluster_token, url);
-    assert_eq!(bootstrap::found(&first).unwrap().founders.len(), 2);
+    assert_eq!(internal::found(&first).unwrap().founders.len(), 2);
     assert_eq!(discover(url, "m3").await.unwrap_err(), DiscoveryError::Full);
     // A member that has lost its data directory must not bootstrap the cluster again.
     let again = discover(url, "m1").await.unwrap_err();

@@ -15,7 +15,6 @@ mod catch_up;
 mod client_port;
 mod clients;
 mod cluster;
-mod compat;
 mod console;
 mod corruption;
 mod damage;

@@ -20,8 +20,8 @@ use revd_api::{authpb, etcdserverpb as pb, mvccpb};
 use revd_bolt::{Database, Error};
 use revd_disk::File;
 use revd_etcd::NewCluster;
-use revd_mvcc::SNAPSHOT_HEADER_BYTES;
-use revd_replica::maintenance::backup::LeaseRow;
+use revd_mvcc::store::SNAPSHOT_HEADER_BYTES;
+use revd_replica::backup::LeaseRow;
 use revd_replica::{Identity, Member, Opened};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -58,7 +58,7 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, identity: Identity) -> Option<Opened> {
         founders: vec![Member { id: identity.member, ..Member::default() }],
         raft: Config::new(NodeId(identity.member)),
         log: revd_wal::Options::default(),
-        store: revd_mvcc::Options::new(identity.owner()),
+        store: revd_mvcc::store::StoreOptions::new(identity.owner()),
         retention: Retention::default(),
         seed: 1,
     };

@@ -18,7 +18,7 @@ use flate2::write::GzEncoder;
 use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_server::fuzzing::{grpc_message_trailer, grpc_messages, http2_requests, request_cost};
-use revd_server::grpc::RequestHead;
+use revd_server::internal::RequestHead;
 
 use crate::input::{bytes_field, headers, join, parts, split_step, tagged, tagged_parts};
 

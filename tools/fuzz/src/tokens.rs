@@ -26,14 +26,18 @@ use crate::input::{first_parts, join, tagged};
 
 const NOW_SECONDS: u64 = 1_800_000_000;
 const SECRET: Secret = Secret([7; 32]);
-const JWT_SECRET: &[u8] = include_bytes!("../../../node/crates/server/src/auth/jwt/examples/secret.txt");
+const JWT_SECRET: &[u8] =
+    include_bytes!("../../../node/crates/server/src/auth/jwt/examples/secret.txt");
 const CERTIFICATE: &str =
     include_str!("../../../node/crates/server/src/auth/jwt/examples/p256-certificate.pem");
 const HEADER: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
 const PAYLOAD: &str = r#"{"username":"root","revision":7.0,"nbf":1,"exp":4102444800,"aud":["a"]}"#;
 
 static JWT: LazyLock<JwtVerifier> = LazyLock::new(|| {
-    let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/crates/server/src/auth/jwt/examples/secret.txt");
+    let key = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../node/crates/server/src/auth/jwt/examples/secret.txt"
+    );
     JwtVerifier::open(&format!("sign-method=HS256,priv-key={key}")).expect("the key is readable")
 });
 

@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 
 use revd_disk::Real;
 use revd_measure::statistics::{Latencies, median};
-use revd_mvcc::{DeleteRange, Options, Put, Range, Store, View};
+use revd_mvcc::store::StoreOptions;
+use revd_mvcc::{DeleteRange, Put, Range, Store, View};
 
 const VALUE_BYTES: usize = 256;
 /// The keys per page of a paginated range.
@@ -60,8 +61,8 @@ impl Drawn {
     }
 }
 
-fn options() -> Options {
-    Options::new([1; 16])
+fn options() -> StoreOptions {
+    StoreOptions::new([1; 16])
 }
 
 fn key(number: u64) -> Vec<u8> {
@@ -187,9 +188,9 @@ fn rates(keys: u64, order: Order) {
             target: 0,
             key,
             range_end: bytes::Bytes::new(),
-            operand: revd_mvcc::Operand::Version(0),
+            operand: revd_mvcc::store::Operand::Version(0),
         };
-        let success = vec![revd_mvcc::Op::Put(put)];
+        let success = vec![revd_mvcc::store::Op::Put(put)];
         let txn = revd_mvcc::Txn { compare: vec![compare], success, failure: Vec::new() };
         assert!(store.txn(&txn).expect("storage").expect("a txn").succeeded);
         store.publish();

@@ -20,9 +20,6 @@ pub(crate) const RELEASES: [(&str, &str); 6] = [
     ("0.1.5", "bf09590058147579391a2a9c926304868805e23e"),
 ];
 
-/// The commit of the last release.
-pub(crate) const LAST: &str = RELEASES[RELEASES.len() - 1].1;
-
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Builds the oldest and the newest release to which a cluster can be rolled back, or `all` of

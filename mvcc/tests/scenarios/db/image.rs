@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
+use revd_mvcc::Store;
 use revd_mvcc::db::{Error, Options};
-use revd_mvcc::{OpenReport, Store};
+use revd_mvcc::store::OpenReport;
 
 use super::{eventually, open};
 
@@ -37,7 +38,8 @@ fn a_store_with_an_image_reads_only_the_later_records() {
     for key in 0..KEYS + 10 {
         if key == KEYS {
             store.save(b"").unwrap();
-            let job = store.plan_image(revd_mvcc::ImageTime::Running, u64::MAX, || 1).unwrap();
+            let job =
+                store.plan_image(revd_mvcc::store::ImageTime::Running, u64::MAX, || 1).unwrap();
             assert!(job.unwrap().run().unwrap() < 30 * KEYS);
         }
         store.put(&revd_mvcc::Put::new(key.to_string(), vec![7; 6_000])).unwrap().unwrap();

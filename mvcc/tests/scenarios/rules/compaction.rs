@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use revd_mvcc::{Range, ReadError, Rejected, Revision};
+use revd_mvcc::Range;
+use revd_mvcc::store::{ReadError, Rejected, Revision};
 
 use crate::rules::key_space::{KeySpace, all, options, put, range, rejected};
 

@@ -4,10 +4,11 @@
 use std::cell::Cell;
 use std::task::{Poll, Waker};
 
-use revd_mvcc::{
-    DeleteRange, Interval, OpResponse, Put, Range, RangeResponse, ReadCost, ReadError, SortOrder,
-    SortTarget, Txn, Watch, WatchOptions, WatchStream,
+use revd_mvcc::store::{
+    OpResponse, RangeResponse, ReadCost, ReadError, SortOrder, SortTarget, WatchOptions,
+    WatchStream,
 };
+use revd_mvcc::{DeleteRange, Interval, Put, Range, Txn, Watch};
 
 use crate::rules::key_space::KeySpace;
 

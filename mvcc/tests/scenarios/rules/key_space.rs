@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_disk::Sim;
-use revd_mvcc::{
-    Compare, DeleteRange, DeleteRangeResponse, KeyValue, LeaseId, Op, Operand, Options, Put,
-    PutResponse, Range, RangeResponse, ReadError, Rejected, Revision, Store, Txn, TxnResponse,
-    View,
+use revd_mvcc::store::{
+    DeleteRangeResponse, Op, Operand, PutResponse, RangeResponse, ReadError, Rejected, Revision,
+    StoreOptions, TxnResponse,
 };
+use revd_mvcc::{Compare, DeleteRange, KeyValue, LeaseId, Put, Range, Store, Txn, View};
 
 use crate::rules::wire;
 
@@ -21,8 +21,8 @@ pub(crate) struct KeySpace {
 
 pub(crate) const TREE: &str = "tree";
 
-pub(crate) fn options() -> Options {
-    let mut options = Options::new([3; 16]);
+pub(crate) fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([3; 16]);
     options.map_bytes = 1 << 30;
     options.reserve_bytes = 1 << 20;
     options.sweep_bytes = 64 * 1024;
@@ -34,7 +34,7 @@ impl KeySpace {
         Self::with(options())
     }
 
-    pub(crate) fn with(options: Options) -> Self {
+    pub(crate) fn with(options: StoreOptions) -> Self {
         let disk = Sim::new(1);
         let files = Arc::new(disk.clone());
         let store = Store::create(files, Path::new(TREE), options, b"").unwrap();

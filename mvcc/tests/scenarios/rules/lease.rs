@@ -1,6 +1,7 @@
 //! etcd's semantics for leases and their keys.
 
-use revd_mvcc::{LEASE_TTL_MAX, LeaseId, Put, Rejected, Revision};
+use revd_mvcc::store::{LEASE_TTL_MAX, Rejected, Revision};
+use revd_mvcc::{LeaseId, Put};
 
 use crate::rules::key_space::{KeySpace, all, put};
 

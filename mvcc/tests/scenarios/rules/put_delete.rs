@@ -1,6 +1,7 @@
 //! etcd's semantics for Put and DeleteRange.
 
-use revd_mvcc::{DeleteRange, Invalid, LeaseId, Put, Range, Rejected, Revision};
+use revd_mvcc::store::{Invalid, Rejected, Revision};
+use revd_mvcc::{DeleteRange, LeaseId, Put, Range};
 
 use crate::rules::key_space::{KeySpace, all, bytes, delete, put, range};
 

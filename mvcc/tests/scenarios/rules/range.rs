@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use revd_mvcc::{
-    Invalid, Op, OpResponse, Put, Range, ReadError, Rejected, SortOrder, SortTarget, Txn,
-};
+use revd_mvcc::store::{Invalid, Op, OpResponse, ReadError, Rejected, SortOrder, SortTarget};
+use revd_mvcc::{Put, Range, Txn};
 
 use crate::rules::key_space::{KeySpace, all, put, range};
 use crate::rules::wire;

@@ -1,6 +1,7 @@
 //! etcd's semantics for revisions and key versions.
 
-use revd_mvcc::{LeaseId, Op, Put, Range, Revision};
+use revd_mvcc::store::{Op, Revision};
+use revd_mvcc::{LeaseId, Put, Range};
 
 use crate::rules::key_space::{KeySpace, all, delete, put, range, success};
 use crate::rules::wire;
@@ -194,7 +195,7 @@ fn rule_1_20_a_nested_response_has_no_revision() {
     let mut space = KeySpace::new();
     let nested = success(vec![Op::Put(put("b", ""))]);
     let done = space.txn(&success(vec![Op::Txn(nested)])).unwrap();
-    let revd_mvcc::OpResponse::Txn(inner) = &done.responses[0] else { panic!("{done:?}") };
+    let revd_mvcc::store::OpResponse::Txn(inner) = &done.responses[0] else { panic!("{done:?}") };
     assert_eq!((done.revision, inner.revision), (Revision(2), Revision(0)));
 }
 

@@ -2,10 +2,8 @@
 
 use std::task::{Poll, Waker};
 
-use revd_mvcc::{
-    Compare, Op, OpResponse, Operand, Put, Range, Rejected, Revision, Txn, TxnResponse, Watch,
-    WatchOptions,
-};
+use revd_mvcc::store::{Op, OpResponse, Operand, Rejected, Revision, TxnResponse, WatchOptions};
+use revd_mvcc::{Compare, Put, Range, Txn, Watch};
 
 use crate::rules::key_space::{
     KeySpace, all, bytes, compare, delete, keys, put, range, rejected, success,
@@ -30,7 +28,7 @@ fn holds(space: &mut KeySpace, compare: Compare) -> bool {
     read
 }
 
-fn ranged(done: &TxnResponse, at: usize) -> &revd_mvcc::RangeResponse {
+fn ranged(done: &TxnResponse, at: usize) -> &revd_mvcc::store::RangeResponse {
     let OpResponse::Range(ranged) = &done.responses[at] else { panic!("{done:?}") };
     ranged
 }

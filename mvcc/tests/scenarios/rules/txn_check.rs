@@ -1,7 +1,8 @@
 //! etcd's semantics for validating transactions, which needs no store.
 
 use bytes::Bytes;
-use revd_mvcc::{Invalid, Op, Operand, Put, Range, Txn};
+use revd_mvcc::store::{Invalid, Op, Operand};
+use revd_mvcc::{Put, Range, Txn};
 
 use crate::rules::key_space::{compare, delete, put, range, success};
 

@@ -1,7 +1,8 @@
 //! A decoder for `mvccpb.KeyValue`, written independently of the encoder that it tests.
 
 use bytes::Bytes;
-use revd_mvcc::{KeyValue, RangeResponse};
+use revd_mvcc::KeyValue;
+use revd_mvcc::store::RangeResponse;
 
 /// Decodes the records of a range response.
 pub(crate) fn records(ranged: &RangeResponse) -> Vec<KeyValue> {

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
-use revd_mvcc::{Export, Import, Options, Store};
+use revd_mvcc::Store;
+use revd_mvcc::store::{Export, Import, StoreOptions};
 
 use crate::model::world;
 use crate::support::model::{Mark, Model};
@@ -24,7 +25,7 @@ pub(crate) struct SnapshotCopy {
     mark: Mark,
 }
 
-fn options() -> Options {
+fn options() -> StoreOptions {
     // Save often, so that an interrupted import can resume.
     let mut options = world::options();
     options.import_bytes = 2_000;

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Wake, Waker};
 
-use revd_mvcc::{
-    Hub, Interval, KeyValue, NO_WATCHER, Watch, WatchOptions, WatchResponse, WatchStream,
-};
+use revd_mvcc::store::{NO_WATCHER, WatchOptions, WatchResponse, WatchStream};
+use revd_mvcc::{Hub, Interval, KeyValue, Watch};
 
 use crate::support::model::{KeyVersion, Mark, Model};
 use crate::support::random::Random;

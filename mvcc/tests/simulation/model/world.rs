@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::Sim;
-use revd_mvcc::{
-    Checkpoint, ImageJob, ImageTime, LeaseId, OpResponse, Options, RangeResponse, ReadError,
-    Rejected, ScrubJob, ScrubPosition, Store, SweepJob, TxnResponse, View,
+use revd_mvcc::store::{
+    Checkpoint, ImageJob, ImageTime, OpResponse, RangeResponse, ReadError, Rejected, ScrubJob,
+    ScrubPosition, StoreOptions, SweepJob, TxnResponse,
 };
+use revd_mvcc::{LeaseId, Store, View};
 
 use crate::model::snapshot_copy::SnapshotCopy;
 use crate::model::watch_client::{Counts, WatchClient};
@@ -21,8 +22,8 @@ const TREE: &str = "tree";
 /// The maximum number of open watch streams.
 const STREAMS: usize = 5;
 
-pub(crate) fn options() -> Options {
-    let mut options = Options::new([5; 16]);
+pub(crate) fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([5; 16]);
     options.map_bytes = 1 << 30;
     options.reserve_bytes = 1 << 20;
     options.sweep_bytes = 16 * 1024;
@@ -179,7 +180,7 @@ impl World {
     fn read_txn(&mut self, view: &View) -> &'static str {
         let mut txn = self.random.txn(self.published.revision, 0);
         for ops in [&mut txn.success, &mut txn.failure] {
-            ops.retain(|op| matches!(op, revd_mvcc::Op::Range(_)));
+            ops.retain(|op| matches!(op, revd_mvcc::store::Op::Range(_)));
         }
         txn.check(128).unwrap();
         let done = view.txn(&txn).map_err(rejection);

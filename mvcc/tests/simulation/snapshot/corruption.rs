@@ -1,6 +1,6 @@
 //! An import rejects every kind of corrupt chunk, and then continues with the correct one.
 
-use revd_mvcc::{ChunkError, Import, ImportError};
+use revd_mvcc::store::{ChunkError, Import, ImportError};
 
 use crate::snapshot::world::{Random, begin, install};
 use crate::snapshot::{seeds, small};

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_disk::{Disk as _, Sim};
-use revd_mvcc::{ExportError, Import, ImportError, Put, SnapshotPosition, Store};
+use revd_mvcc::store::{ExportError, Import, ImportError, SnapshotPosition};
+use revd_mvcc::{Put, Store};
 
 use crate::snapshot::world::{
     COPY, ExpectedSnapshot, Random, World, begin, install, open, options,
@@ -133,7 +134,7 @@ fn an_installation_is_atomic() {
         let mut import = begin(&disk);
         stream.iter().for_each(|chunk| import.push(chunk).unwrap());
         disk.crash_at(disk.operations() + step);
-        let done = import.finish(b"new").and_then(revd_mvcc::ImportedSnapshot::install);
+        let done = import.finish(b"new").and_then(revd_mvcc::store::ImportedSnapshot::install);
         disk.recover(step);
         let store = open(&disk);
         match store.checkpoint_metadata() {

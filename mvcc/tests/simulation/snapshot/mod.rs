@@ -11,7 +11,8 @@ mod world;
 use std::path::Path;
 
 use revd_disk::Disk as _;
-use revd_mvcc::{Export, ExportError, SNAPSHOT_HEADER_BYTES, Store, snapshot_chunk_len};
+use revd_mvcc::Store;
+use revd_mvcc::store::{Export, ExportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
 
 use world::{ExpectedSnapshot, Random, World, begin, install};
 

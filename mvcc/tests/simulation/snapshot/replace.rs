@@ -2,7 +2,8 @@
 
 use std::task::{Poll, Waker};
 
-use revd_mvcc::{ExportError, Store, Watch, WatchOptions, WatchResponse, WatchStream};
+use revd_mvcc::store::{ExportError, WatchOptions, WatchResponse, WatchStream};
+use revd_mvcc::{Store, Watch};
 
 use crate::snapshot::world::{ExpectedSnapshot, World, begin, install};
 use crate::snapshot::{chunks, seeds};

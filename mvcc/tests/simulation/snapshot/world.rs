@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_disk::Sim;
-use revd_mvcc::{
-    DeleteRange, Import, ImportedSnapshot, Key, KeyValue, KvHash, LeaseId, Options, Put, Range,
-    ReadError, Rejected, Store, SweepJob, Table,
+use revd_mvcc::store::{
+    Import, ImportedSnapshot, Key, KvHash, ReadError, Rejected, StoreOptions, SweepJob, Table,
 };
+use revd_mvcc::{DeleteRange, KeyValue, LeaseId, Put, Range, Store};
 
 use crate::support::wire;
 
 pub(crate) const TREE: &str = "tree";
 const ROWS: Table = Table(9);
 
-pub(crate) fn options() -> Options {
-    let mut options = Options::new([6; 16]);
+pub(crate) fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([6; 16]);
     options.map_bytes = 1 << 30;
     options.reserve_bytes = 1 << 20;
     options.sweep_bytes = 16 * 1024;

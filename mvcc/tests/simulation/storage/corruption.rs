@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_disk::{Disk, Effect, Fault, Open, Operation, Sim};
-use revd_mvcc::{Fatal, Put, ReadError, ScrubJob, ScrubPosition, View};
+use revd_mvcc::store::{Fatal, ReadError, ScrubJob, ScrubPosition};
+use revd_mvcc::{Put, View};
 
 use crate::storage::number;
 use crate::storage::workload::{self, Durable, Workload};

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Effect, Fault, Operation, Sim};
-use revd_mvcc::{DeleteRange, Fatal};
+use revd_mvcc::DeleteRange;
+use revd_mvcc::store::Fatal;
 
 use crate::storage::workload::{self, Workload};
 

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::Disk;
-use revd_mvcc::{
-    Checkpoint, Fatal, ImageJob, ImageTime, LeaseId, OpenError, OpenReport, Options, Put, Rejected,
-    Store, SweepJob,
+use revd_mvcc::store::{
+    Checkpoint, Fatal, ImageJob, ImageTime, OpenError, OpenReport, Rejected, StoreOptions, SweepJob,
 };
+use revd_mvcc::{LeaseId, Put, Store};
 
 use crate::support::model::{Granted, Mark, Model};
 use crate::support::random::{ROWS, Random, TABLES, row};
@@ -15,8 +15,8 @@ use crate::support::verify;
 
 pub(crate) const TREE: &str = "/data/tree";
 
-pub(crate) fn options() -> Options {
-    let mut options = Options::new([5; 16]);
+pub(crate) fn options() -> StoreOptions {
+    let mut options = StoreOptions::new([5; 16]);
     options.map_bytes = 1 << 26;
     options.reserve_bytes = 1 << 20;
     options.sweep_bytes = 16 * 1024;

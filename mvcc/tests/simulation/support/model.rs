@@ -7,9 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use revd_mvcc::{
-    Compare, Interval, KeyValue, Op, Operand, Put, Range, Rejected, SortOrder, SortTarget, Txn,
-};
+use revd_mvcc::store::{Op, Operand, Rejected, SortOrder, SortTarget};
+use revd_mvcc::{Compare, Interval, KeyValue, Put, Range, Txn};
 
 /// One version. `kv` is `None` in a deletion.
 #[derive(Clone, Debug)]

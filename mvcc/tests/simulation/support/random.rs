@@ -1,7 +1,8 @@
 //! Generates random requests from a seed.
 
 use bytes::Bytes;
-use revd_mvcc::{Compare, DeleteRange, Key, Op, Operand, Put, Range, Table, Txn};
+use revd_mvcc::store::{Key, Op, Operand, Table};
+use revd_mvcc::{Compare, DeleteRange, Put, Range, Txn};
 
 /// The ids of leases in the test; 0 means none.
 pub(crate) const LEASES: std::ops::Range<i64> = -2..3;

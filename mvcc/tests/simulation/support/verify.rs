@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use prost::Message;
 use revd_api::mvccpb;
-use revd_mvcc::{Interval, KeyValue, Lease, LeaseId, Range, ReadError, Store};
+use revd_mvcc::store::{Lease, ReadError};
+use revd_mvcc::{Interval, KeyValue, LeaseId, Range, Store};
 
 use crate::support::model::{Granted, Mark, Model};
 use crate::support::random::{LEASES, ROWS, TABLES, row};

@@ -7,9 +7,6 @@ use revd_client::{ConnectError, Status, StatusKind};
 
 use crate::diagnosis::describe;
 
-#[doc(hidden)]
-pub use crate::compat::says;
-
 /// The result of an operation.
 pub type Outcome<T = ()> = Result<T, Failure>;
 

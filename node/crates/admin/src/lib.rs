@@ -3,7 +3,6 @@
 //! They reach a revd or etcd cluster through any [`revd_client::Channel`], read no flags and print
 //! nothing. An operation that fails returns a [`failure::Failure`].
 
-mod compat;
 mod diagnosis;
 pub mod doctor;
 pub mod du;

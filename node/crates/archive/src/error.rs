@@ -2,7 +2,7 @@
 
 use std::io;
 
-use revd_mvcc::{ExportError, ImportError};
+use revd_mvcc::store::{ExportError, ImportError};
 use revd_replica::OpenError;
 
 use crate::{Archive, Moment, Target};

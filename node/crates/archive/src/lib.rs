@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 pub use error::Error;
 pub use format::Keys;
 pub use read::{Moment, Position, Span, Timeline, Verification};
-pub use revd_mvcc::Change;
+pub use revd_mvcc::store::Change;
 pub use revd_replica::journal::Tables;
 pub use store::{Directory, Location, Store};
 pub use target::{Target, Time, parse_duration};
@@ -91,7 +91,6 @@ impl Archive {
     }
 
     /// Replaces the source of salts, for simulations. A repeated salt breaks the encryption.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_random(self, random: impl Fn(&mut [u8]) + Send + Sync + 'static) -> Self {
         Self { random: Arc::new(random), ..self }

@@ -27,7 +27,7 @@ use http_body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use revd_api::etcdserverpb as pb;
 use revd_disk::Sim;
-use revd_server::server::Channel as InProcess;
+use revd_server::Channel as InProcess;
 use revd_server::{Config, Server};
 use revd_sim::Chance;
 use revd_sim::runs::{self, Seeds};

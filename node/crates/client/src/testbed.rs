@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use revd_net::tls::{Protocol, TlsContext, TlsRole};
 use revd_server::config::{TlsSettings, Urls};
-use revd_server::member::tls::{Protocol, TlsContext, TlsRole};
 use revd_server::restore::{self, restore};
 use revd_server::{Config, Server};
 use tempfile::TempDir;

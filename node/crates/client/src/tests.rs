@@ -9,7 +9,7 @@ use std::time::Duration;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{CompactionRequest, PutRequest};
 use revd_disk::Sim;
-use revd_server::server::Channel;
+use revd_server::Channel;
 use revd_server::{Config, Server};
 
 use crate::{Client, Error, Keys};

@@ -7,7 +7,6 @@
 mod cli;
 mod command_line;
 mod commands;
-mod compat;
 mod connect;
 mod context;
 mod globals;
@@ -18,10 +17,6 @@ mod syntax;
 use revd_admin::failure;
 
 pub use cli::run;
-#[doc(hidden)]
 pub use commands::migration::operations as migration;
-#[doc(hidden)]
 pub use commands::offline::download_snapshot;
-#[doc(hidden)]
-pub use compat::main;
 pub use context::ServerCommands;

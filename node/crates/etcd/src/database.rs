@@ -10,10 +10,11 @@ use revd_api::etcdserverpb::AlarmMember;
 use revd_api::mvccpb::KeyValue;
 use revd_bolt::{Database, Record};
 use revd_disk::{Disk, Open};
-use revd_mvcc::{BulkLoader, Change, CompactionProgress, Lease, LeaseId};
+use revd_mvcc::LeaseId;
+use revd_mvcc::store::{BulkLoader, Change, CompactionProgress, Lease};
 use revd_replica::auth::Accounts;
+use revd_replica::backup::LeaseRow;
 use revd_replica::command::{Alarm, AlarmType};
-use revd_replica::maintenance::backup::LeaseRow;
 
 use crate::members::Roster;
 use crate::replay::Version;
@@ -219,7 +220,7 @@ impl EtcdDatabase {
                 true => keys.put(sub, kv.as_ref()),
                 false => keys.deletion((kv.mod_revision as u64, sub), &kv.key),
             };
-            if let Err(error @ revd_mvcc::ImportError::Record { .. }) = added {
+            if let Err(error @ revd_mvcc::store::ImportError::Record { .. }) = added {
                 return Err(self.corrupt("key", record, &error));
             }
             copied += 1;

@@ -58,7 +58,7 @@ pub enum Error {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
-        error: revd_mvcc::ImportError,
+        error: revd_mvcc::store::ImportError,
     },
     /// Entries are missing between the database and the WAL.
     #[error(
@@ -95,7 +95,7 @@ pub enum Error {
     Watch(String),
     /// Reading this cluster's own keys failed.
     #[error("cannot read this cluster's keys: {0}")]
-    Here(#[from] revd_mvcc::ReadError),
+    Here(#[from] revd_mvcc::store::ReadError),
     /// The caller aborted the operation, for example after a leader change.
     #[error("replication from the source cluster was aborted: {0}")]
     Ended(String),
@@ -107,8 +107,8 @@ pub enum Error {
     Write(#[from] revd_replica::OpenError),
 }
 
-impl From<revd_mvcc::ImportError> for Error {
-    fn from(error: revd_mvcc::ImportError) -> Self {
+impl From<revd_mvcc::store::ImportError> for Error {
+    fn from(error: revd_mvcc::store::ImportError) -> Self {
         Self::Write(error.into())
     }
 }

@@ -25,8 +25,6 @@
 //! be applied before the first election. Otherwise the election could need the vote of a member
 //! that was already removed, and that will never vote again.
 
-#[doc(hidden)]
-mod compat;
 mod database;
 mod entry;
 mod error;
@@ -48,8 +46,6 @@ use revd_replica::command::AlarmType;
 use revd_replica::v2::V2Import;
 use revd_replica::{Beginning, Identity, Member, NewMember, RaftCommand};
 
-#[doc(hidden)]
-pub use compat::*;
 pub use error::Error;
 pub use handle::RestoreHandle;
 
@@ -354,7 +350,7 @@ pub fn restore_with(
         accounts: source.accounts()?,
         compactions: source.copy(bump, member.keys(), progress, handle)?,
     };
-    let state = revd_replica::internal::restored_state(bump.and(beginning.compactions.scheduled));
+    let state = revd_replica::restored_state(bump.and(beginning.compactions.scheduled));
     Ok(member.log(beginning)?.finish(state)?)
 }
 

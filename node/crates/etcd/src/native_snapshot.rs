@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, File, Open};
-use revd_mvcc::{
+use revd_mvcc::store::{
     ChunkError, ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len, snapshot_revision,
 };
 use revd_replica::{Beginning, NewMember, OpenError};
@@ -72,6 +72,6 @@ pub(crate) fn restore(
     }
     let (applied, members) = (position(1, 1), cluster.founders);
     let beginning = Beginning { applied, members, compactions, ..Beginning::default() };
-    let state = revd_replica::internal::restored_state(cluster.bump.and(compactions.scheduled));
+    let state = revd_replica::restored_state(cluster.bump.and(compactions.scheduled));
     Ok(member.log(beginning)?.finish(state)?)
 }

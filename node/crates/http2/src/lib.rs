@@ -44,7 +44,6 @@
 
 #![forbid(unsafe_code)]
 
-mod compat;
 mod connection;
 mod drain;
 mod error;
@@ -62,8 +61,6 @@ mod output;
 mod request;
 mod stream;
 
-#[doc(hidden)]
-pub use compat::Spread;
 pub use connection::{Connection, Event, PREFACE};
 pub use error::{Code, Fatal};
 pub use fields::{Field, Fields};

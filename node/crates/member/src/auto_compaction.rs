@@ -5,7 +5,7 @@
 //! revision mode, a duration retains one revision per nanosecond. That is rarely intended, but
 //! existing scripts may rely on it.
 
-pub use revd_net::fields::parse_duration as duration;
+use revd_net::fields::parse_duration as duration;
 use revd_replica::Retain;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;

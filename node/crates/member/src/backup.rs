@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use revd_mvcc::ExportError;
+use revd_mvcc::store::ExportError;
 
 use crate::background::{self, BackgroundError};
 use crate::error::CallError;
@@ -23,7 +23,7 @@ pub struct Backup {
 #[derive(Debug)]
 enum Format {
     Etcd(Box<revd_replica::Backup>),
-    Native(revd_replica::maintenance::backup::Stream),
+    Native(revd_replica::backup::Stream),
 }
 
 /// Why a backup failed.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use revd_net::tls::Dialler;
-use revd_replica::{internal, lessor};
+use revd_replica::{event_loop, lessor};
 
 use crate::auto_compaction::AutoCompaction;
 use crate::peer::Deployment;
@@ -136,7 +136,7 @@ impl Default for MemberConfig {
 
 impl MemberConfig {
     /// The longest time for which the leader delays a proposal to batch it.
-    pub const WRITE_BATCH_INTERVAL_MAX: Duration = internal::Config::WRITE_BATCH_INTERVAL_MAX;
+    pub const WRITE_BATCH_INTERVAL_MAX: Duration = event_loop::Config::WRITE_BATCH_INTERVAL_MAX;
 
     /// Returns the effective storage quota in bytes, or `None` if it is disabled.
     #[must_use]
@@ -150,16 +150,16 @@ impl MemberConfig {
     /// Returns the timeout for writes and linearizable reads: 5 s plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
-        internal::Config::request_timeout(Duration::from_millis(self.election_timeout.into()))
+        event_loop::Config::request_timeout(Duration::from_millis(self.election_timeout.into()))
     }
 
-    pub(crate) fn event_loop(&self) -> internal::Config {
+    pub(crate) fn event_loop(&self) -> event_loop::Config {
         let ms = |time: u32| Duration::from_millis(time.into());
         let mut base =
-            internal::Config::new(ms(self.heartbeat_interval), ms(self.election_timeout));
+            event_loop::Config::new(ms(self.heartbeat_interval), ms(self.election_timeout));
         base.lessor.checkpoint_interval =
             self.lease_checkpoint.then_some(lessor::CHECKPOINT_INTERVAL);
-        internal::Config {
+        event_loop::Config {
             quota: self.quota(),
             peer_urls: self.peer_urls.clone(),
             auto_compaction: self.auto_compaction.retain(),

@@ -1,5 +1,5 @@
 //! The periodic consistency check. It fetches the state hashes of this member's peers, which the
-//! event loop compares with its own (`revd_replica::maintenance::corruption_check`).
+//! event loop compares with its own (`revd_replica::corruption_check`).
 
 use std::time::Duration;
 

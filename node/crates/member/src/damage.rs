@@ -1,7 +1,7 @@
 //! Describes the damage in a member's files to operators.
 
 use revd_mvcc::internal::DamageReport;
-use revd_replica::internal::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE};
+use revd_replica::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE};
 
 use crate::Handle;
 

@@ -2,7 +2,7 @@
 
 use revd_replica::Rejected;
 use revd_replica::auth::Refused;
-pub use revd_replica::internal::{CallError, Interruption, WriteError};
+pub use revd_replica::event_loop::{CallError, Interruption, WriteError};
 
 /// Classifies the error of a change that was forwarded to the leader.
 pub(crate) fn of_forwarded(error: CallError) -> WriteError {

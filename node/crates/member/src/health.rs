@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use revd_replica::health::{Cause, Fault, Monitor};
-use revd_replica::{Consensus, Now, internal};
+use revd_replica::{Consensus, Now, event_loop};
 use tokio::sync::watch;
 
 use crate::clock::Clock;
@@ -32,13 +32,13 @@ struct Inner {
 }
 
 struct State {
-    health: internal::Health,
+    health: event_loop::Health,
     fault: Option<(Fault, Outage)>,
 }
 
 impl Health {
-    pub(crate) fn new(config: &internal::Config, consensus: &Consensus, clock: Clock) -> Self {
-        let health = internal::Health::new(config, consensus, clock.now());
+    pub(crate) fn new(config: &event_loop::Config, consensus: &Consensus, clock: Clock) -> Self {
+        let health = event_loop::Health::new(config, consensus, clock.now());
         Self(Arc::new(Inner {
             member: consensus.status().id.0,
             clock,
@@ -59,7 +59,7 @@ impl Health {
     }
 
     /// Calls `change`, and then publishes and logs a change of the member's fault.
-    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut internal::Health, Now) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut event_loop::Health, Now) -> T) -> T {
         let (mut state, now) = (self.0.state.lock(), Instant::now());
         let result = change(&mut state.health, self.0.clock.at(now));
         let (before, after) = (state.fault.as_ref().map(|it| it.0), state.health.monitor.fault());

@@ -3,8 +3,6 @@
 //!
 //! The crate has no gRPC, no command line and no listener. Use `revd_server` to serve the etcd API.
 //!
-//! # Supported API
-//!
 //! | to | use |
 //! |---|---|
 //! | start and stop a member | [`Driver::start`], [`MemberConfig`], [`Bootstrap`], [`Ended`] |
@@ -15,13 +13,9 @@
 //! | change the cluster | [`Handle::publish`], [`membership::apply`], [`Handle::transfer`] |
 //! | maintain the data | [`auto_compaction`], [`backup`], [`consistency`] |
 //! | monitor | [`Handle::status`], [`Handle::fault`], [`Handle::metrics`], [`trace`] |
-//!
-//! Modules that are hidden from this documentation are public only for other revd crates and for
-//! compatibility with earlier releases.
 
 // Layering: each module imports only from the lines below its own.
 //
-// - `compat`
 // - `driver`, `consistency`
 // - `port`
 // - `peer_rpc`
@@ -38,25 +32,16 @@ pub mod membership;
 pub mod metric;
 pub mod trace;
 
-#[doc(hidden)]
 pub mod audit;
-#[doc(hidden)]
-pub mod driver;
-#[doc(hidden)]
+mod driver;
 pub mod memory;
-#[doc(hidden)]
 pub mod names;
-#[doc(hidden)]
 pub mod peer;
-#[doc(hidden)]
 pub mod peer_rpc;
-#[doc(hidden)]
 pub mod port;
 
 mod background;
 mod clock;
-#[doc(hidden)]
-mod compat;
 mod config;
 mod damage;
 mod error;
@@ -67,17 +52,10 @@ mod poller;
 mod progress;
 mod waiting;
 
+pub use clock::moment;
 pub use config::{DEFAULT_QUOTA, MemberConfig};
-#[doc(inline)]
 pub use driver::{Bootstrap, Driver, DriverError, Ended};
-#[doc(inline)]
 pub use error::{CallError, Interruption, WriteError};
-pub use handle::{Handle, Leader, LongRead, Sizes, Status};
-#[doc(inline)]
+pub use handle::{Handle, Leader, LongRead, Search, Sizes, Statistics, Status};
 pub use port::Port;
 pub use revd_replica::health::{Cause, Fault};
-
-#[doc(hidden)]
-pub use compat::*;
-#[doc(hidden)]
-pub use revd_net::{connection, fields, tls, url};

@@ -16,9 +16,6 @@ use crate::error::WriteError::{NotApplied, OutcomeUnknown};
 use crate::error::{CallError, Interruption, WriteError};
 use crate::handle::{Handle, Leader};
 
-#[doc(hidden)]
-pub use crate::compat::changes::*;
-
 /// How long a promotion waits for a started learner to catch up. A learner that reports ready has
 /// all entries, but its last acknowledgement may still be in flight, or a new leader may not have
 /// heard from it yet.
@@ -221,7 +218,6 @@ fn count_promotion(handle: &Handle, outcome: &Result<(), WriteError>) {
 
 /// Counts a promotion that failed authorization. As in etcd, the member that the client called
 /// counts it.
-#[doc(hidden)] // Public for `revd_server`.
 pub fn count_denied_promotion(handle: &Handle, reason: Refused) {
     handle.promotion_failures().count(&CallError::Rejected(Rejected::Auth(reason)));
 }

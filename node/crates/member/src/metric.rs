@@ -9,14 +9,10 @@ mod histogram;
 mod promotions;
 pub(crate) mod storage;
 
-#[doc(hidden)]
 pub use counters::{BOUNDS, Counter, Held, Meters};
 pub use durations::{Durations, RequestType};
 pub use histogram::Histogram;
 pub(crate) use promotions::PromotionFailures;
-
-#[doc(hidden)]
-pub use crate::compat::metric::*;
 
 /// A metric without labels.
 #[derive(Clone, Debug, PartialEq)]

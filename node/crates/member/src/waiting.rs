@@ -1,7 +1,7 @@
 //! Tells operators why a member without a leader takes no part in its cluster.
 
+use revd_replica::FORCE_AS_LAST_RESORT;
 use revd_replica::identity::Placement;
-use revd_replica::internal::FORCE_AS_LAST_RESORT;
 
 use crate::Handle;
 
@@ -16,7 +16,6 @@ pub(crate) fn recovering() -> String {
 impl Handle {
     /// If the member has no leader, and knows of a cause other than the network, that cause and
     /// what to do. Anyone may see the text.
-    #[doc(hidden)] // Public for `revd-server`.
     #[must_use]
     pub fn waits(&self) -> Option<String> {
         let cluster = self.shared.cluster.read();

@@ -16,9 +16,6 @@ use tokio_rustls::TlsStream;
 use crate::socket::Socket;
 use crate::tls::Dialler;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "released API")]
-pub use crate::compat::Direct;
 pub use crate::detached::Detached;
 pub use crate::sender::Sender;
 

@@ -16,7 +16,6 @@
 
 pub mod backoff;
 pub mod closing;
-mod compat;
 mod connect;
 pub mod connection;
 mod detached;

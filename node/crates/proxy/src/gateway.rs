@@ -32,9 +32,6 @@ use crate::Config;
 use crate::endpoints::{self, EndpointError};
 use crate::listener::{self, ListenError};
 
-#[doc(hidden)]
-pub use crate::compat::gateway::*;
-
 /// How long a server may take to accept a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -7,20 +7,13 @@
 //! Both are ordinary clients of the cluster and contain no storage or consensus code. They run on
 //! the caller's tokio runtime and log through `tracing`.
 
-#[doc(hidden)]
-mod compat;
 mod config;
 mod endpoints;
 pub mod gateway;
 pub mod grpc;
 mod listener;
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "the old name stays importable")]
-pub use compat::{ExtraOptions, Places};
 pub use config::{Config, ProfileHandler};
-#[doc(hidden)]
-pub use endpoints::EndpointError as PlaceError;
 pub use endpoints::{Discovery, EndpointError, Endpoints};
 pub use listener::ListenError;
 

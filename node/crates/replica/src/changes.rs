@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use prost::Message;
-use revd_mvcc::{Change, KeyValue};
+use revd_mvcc::KeyValue;
+use revd_mvcc::store::Change;
 
 /// etcd's `mvccpb.KeyValue` with the sub-revision. A deletion has version 0.
 #[derive(Clone, PartialEq, Message)]

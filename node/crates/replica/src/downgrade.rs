@@ -35,10 +35,10 @@ pub fn newer_features(disk: &Arc<dyn Disk>, dir: &Path) -> Result<NewerFeatures,
     let log = stopped::open_log(disk, dir)?;
     let options = revd_btree::Options::new(log.identity().owner());
     let (tree, _) = ReadOnly::open(Arc::clone(disk), &dir.join(TREE_FILE), options)
-        .map_err(revd_mvcc::OpenError::from)?;
+        .map_err(revd_mvcc::store::OpenError::from)?;
     let (pin, applied) =
         (tree.pin(), CheckpointMeta::decode(tree.checkpoint_metadata())?.applied.index);
-    let row = |table, key| pin.row(table, key).map_err(revd_mvcc::Fatal::from);
+    let row = |table, key| pin.row(table, key).map_err(revd_mvcc::store::Fatal::from);
     let auth_state = row(AUTH, Key::MIN)?.map(|value| (Key::MIN, value.to_vec()));
     let auth = Auth::from_rows(Vec::from_iter(auth_state))?;
     let mut found = NewerFeatures {

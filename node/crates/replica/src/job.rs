@@ -31,7 +31,7 @@ pub enum Job {
     /// Write the tree's checkpoint.
     Checkpoint(CheckpointJob),
     /// Remove compacted history, one bounded step at a time.
-    Sweep(mvcc::SweepJob),
+    Sweep(mvcc::store::SweepJob),
     /// Re-read part of the tree and verify its checksums.
     Scrub(ScrubJob),
     /// Replace the tree and the log with a snapshot.
@@ -83,7 +83,7 @@ pub enum TreeDone {
     /// The checkpoint is durable.
     Checkpointed {
         /// The tree's completion token, which must be passed back to it.
-        written: mvcc::CheckpointResult,
+        written: mvcc::store::CheckpointResult,
         /// The last entry included in the checkpoint.
         applied: Index,
     },
@@ -91,7 +91,7 @@ pub enum TreeDone {
     /// one first.
     Unwritten(Fatal),
     /// A step of the sweep has rewritten its leaves.
-    Swept(mvcc::SweepJobResult),
+    Swept(mvcc::store::SweepJobResult),
     /// A part of the tree was read and is intact.
     Scrubbed(Scrubbed),
 }
@@ -102,7 +102,7 @@ pub struct Scrubbed {
     /// The number of bytes read.
     pub bytes: u64,
     /// Where the next step starts; `None` after the last step.
-    pub(crate) next: Option<mvcc::ScrubPosition>,
+    pub(crate) next: Option<mvcc::store::ScrubPosition>,
     /// The known damage and its report, if either may have changed.
     pub(crate) damage: Option<Box<(Option<DamageReport>, KnownDamage)>>,
     pub(crate) in_flight: Arc<()>,
@@ -146,25 +146,19 @@ pub struct EndRefillJob {
 #[derive(Debug)]
 pub struct ScrubJob {
     pub(crate) view: mvcc::View,
-    pub(crate) step: ScrubStep,
+    /// The damage that the step adds to.
+    pub(crate) known: KnownDamage,
+    /// A position, and the bytes to read from there. Without it, the known damage is read again.
+    pub(crate) step: Option<(mvcc::store::ScrubPosition, u64)>,
     /// The state machine holds a weak reference to see whether this job or its result still exists.
     pub(crate) in_flight: Arc<()>,
-}
-
-/// A position, and the bytes to read from there.
-#[derive(Debug)]
-pub(crate) enum ScrubStep {
-    /// Fails at any damage, as the released [`Machine::scrub`](crate::Machine::scrub) promises.
-    Strict(mvcc::ScrubPosition, u64),
-    /// Adds to the known damage. Without a position, reads that again instead.
-    Tolerant(KnownDamage, Option<(mvcc::ScrubPosition, u64)>),
 }
 
 /// See [`Job::Checkpoint`].
 #[derive(Debug)]
 pub struct CheckpointJob {
     /// Boxed because it is larger than all other jobs, which share one queue.
-    pub(crate) checkpoint: Box<mvcc::Checkpoint>,
+    pub(crate) checkpoint: Box<mvcc::store::Checkpoint>,
     pub(crate) applied: Index,
 }
 
@@ -202,7 +196,7 @@ impl Job {
             }
             Self::LogUpkeep(job) => job.run().map(JobDone::Log),
             Self::Checkpoint(job) => {
-                let done = match job.checkpoint.write().map_err(mvcc::Fatal::before_change) {
+                let done = match job.checkpoint.write().map_err(mvcc::store::Fatal::before_change) {
                     Ok(written) => TreeDone::Checkpointed { written, applied: job.applied },
                     Err(full) if full.is_full() => TreeDone::Unwritten(full.into()),
                     Err(fatal) => return Err(fatal.into()),
@@ -274,19 +268,16 @@ impl ReleaseJob {
 }
 
 impl ScrubJob {
-    fn run(self) -> Result<Scrubbed, mvcc::Fatal> {
-        let Self { view, step, in_flight } = self;
-        let (mvcc::ScrubProgress { next, bytes }, changed) = match step {
-            ScrubStep::Strict(at, bytes) => {
-                (mvcc::ScrubJob::new(view.clone(), at, bytes).run()?, None)
-            }
-            ScrubStep::Tolerant(before, Some((at, bytes))) => {
-                let mut known = before.clone();
+    fn run(self) -> Result<Scrubbed, mvcc::store::Fatal> {
+        let Self { view, mut known, step, in_flight } = self;
+        let (mvcc::store::ScrubProgress { next, bytes }, changed) = match step {
+            Some((at, bytes)) => {
+                let before = known.clone();
                 (known.scrub(&view, at, bytes)?, Some(known).filter(|known| *known != before))
             }
-            ScrubStep::Tolerant(mut known, None) => {
+            None => {
                 known.recheck(&view)?;
-                (mvcc::ScrubProgress { next: None, bytes: 0 }, Some(known))
+                (mvcc::store::ScrubProgress { next: None, bytes: 0 }, Some(known))
             }
         };
         let damage = changed.map(|known| Box::new((known.report(&view), known)));

@@ -35,7 +35,7 @@
 //! |---|---|
 //! | `event_loop` | connects all others |
 //! | `self_managed`, `downgrade`, `recovery` | prepare a data directory, and open it |
-//! | `maintenance`, `space`, `health`, `identity`, `lease` | decide what the loop does unasked |
+//! | `auto_compaction`, `space`, `health`, `identity`, `lease` | decide what the loop does unasked |
 //! | `state` | applies entries |
 //! | `consensus` | commits entries |
 //! | `job`, `peer_recovery`, `snapshot`, `raft_log` | read and write files |
@@ -44,80 +44,38 @@
 //! | `migration`, `v2`, `auth` | parts of the state, with their own commands |
 //! | `changes`, `time`, `planted` | basic types, and bugs that the simulation must find |
 //!
-//! `compat` has the adapters for earlier releases. Nothing else uses it.
-//!
-//! # Supported API
-//!
-//! The event loop may change in any release. A program connects the objects itself, as the README
-//! shows.
-//!
-//! | to | use |
-//! |---|---|
-//! | open or bootstrap a member | [`recover::open`], [`Settings`], [`Opened`] |
-//! | build a proposal | [`RaftCommand`], [`RaftCommand::encode`] |
-//! | run Raft | [`Consensus`], [`ConsensusOutput`] |
-//! | apply committed entries | [`Machine`], [`ApplyResult`] |
-//! | run blocking work | [`Job`], [`JobDone`] |
-//! | track waiting writes, linearizable reads and renewals | [`Proposals`], [`Reads`], [`Leases`] |
-//! | expire leases | [`Leases`], or [`Lessor`] directly |
-//! | catch up a lagging follower | [`snapshot`] |
-//! | handle errors | [`OpenError`], [`Fatal`], [`Rejected`] |
-//!
-//! Items that are hidden from this documentation are public for revd's other crates. This crate
-//! uses etcd's protobuf messages, but neither gRPC nor HTTP.
+//! This crate uses etcd's protobuf messages, but neither gRPC nor HTTP.
 
-#[doc(hidden)]
 pub mod auth;
+mod auto_compaction;
 mod changes;
-#[doc(hidden)]
-mod checkpoint_meta;
-#[doc(hidden)]
+pub mod checkpoint_meta;
 pub mod command;
-#[doc(hidden)]
 pub mod consensus;
-#[doc(hidden)]
-mod corruption_check;
-#[doc(hidden)]
+pub mod corruption_check;
 pub mod downgrade;
-#[doc(hidden)]
 pub mod error;
-#[doc(hidden)]
-mod event_loop;
-#[doc(hidden)]
+#[allow(missing_docs, reason = "the names of most events and their fields say it all")]
+pub mod event_loop;
 pub mod health;
-#[doc(hidden)]
 pub mod identity;
 pub mod job;
-#[doc(hidden)]
 pub mod lease;
-#[doc(hidden)]
-pub mod maintenance;
-#[doc(hidden)]
 pub mod migration;
-#[doc(hidden)]
-mod peer_recovery;
+pub mod peer_recovery;
 mod planted;
-#[doc(hidden)]
 pub mod raft_log;
-#[doc(hidden)]
 pub mod recovery;
-#[doc(hidden)]
 pub mod self_managed;
 pub mod snapshot;
-#[doc(hidden)]
 mod space;
-#[doc(hidden)]
 pub mod state;
 mod time;
-#[doc(hidden)]
 pub mod v2;
 
-#[doc(hidden)]
-mod compat;
-
-// The supported API.
-#[doc(inline)]
 pub use self::{
+    auth::{Auth, PublishedPermissions},
+    auto_compaction::{AutoCompaction, Retain},
     checkpoint_meta::CheckpointMeta,
     command::caller::Caller,
     command::entry::{self, Author, DecodedEntry, EntryError},
@@ -129,57 +87,35 @@ pub use self::{
     consensus::reads::Reads,
     consensus::single_member::SingleMemberReads,
     consensus::{Committed, Consensus, ConsensusOutput, Retention},
+    error::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE},
     error::{Fatal, OpenError},
     job::{Job, JobDone, JobQueue, LogDone, Prepared, TreeDone},
     lease::leader::{Leases, NotLeader, Renewed},
     lease::lessor::{self, Due, Lessor, Renewal},
     lease::trust::RevocationDelay,
+    migration::state::{MigrationPhase, MigrationState},
+    migration::step::Follow,
     peer_recovery::Lost,
     raft_log::store::LogStore,
     raft_log::vote::Identity,
+    recovery::import::{Beginning, NewMember},
     recovery::recover::{self, Opened, Report, Settings},
+    recovery::restored_term::{is_restored_term, restored_state},
+    recovery::salvage::{Salvaged, quarantined_files, salvage, salvaged_members, table_contents},
     snapshot::{Incoming, Installation, Installed, Outgoing, ReceiveError, Received, TreeFile},
+    space::{policy::Shortage, reserve_file::ReserveFile, retrying_disk::RetryingDisk},
     state::apply::Demand,
     state::machine::{Applications, ApplyResult, LeaseChange, Machine, Reconfigured},
     state::members::{Member, Members},
     state::prefetch::PrefetchJob,
     state::responses::BatchReads,
+    state::{
+        backup::{self, Backup},
+        journal,
+        prefetch::run_prefetch,
+    },
     time::Now,
 };
 
-/// What a member has applied and the archive does not have yet.
-#[doc(hidden)]
-pub mod journal {
-    pub use crate::state::journal::*;
-}
-
-/// What only revd's other crates use. Any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::error::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE};
-    pub use crate::event_loop::*;
-    pub use crate::recovery::restored_term::{is_restored_term, restored_state};
-    pub use crate::recovery::salvage::{
-        Salvaged, quarantined_files, salvage, salvaged_members, table_contents,
-    };
-    pub use crate::space::policy::Shortage;
-    pub use crate::space::reserve_file::ReserveFile;
-    pub use crate::space::retrying_disk::RetryingDisk;
-    pub use crate::state::prefetch::run_prefetch;
-}
-
-// For revd's other crates, and released.
-#[doc(hidden)]
-pub use self::{
-    auth::{Auth, PublishedPermissions},
-    compat::*,
-    maintenance::auto_compaction::{AutoCompaction, Retain},
-    migration::state::{MigrationPhase, MigrationState},
-    migration::step::Follow,
-    recovery::import::{Beginning, NewMember},
-    state::backup::Backup,
-};
-
 #[cfg(feature = "planted-bugs")]
-#[doc(hidden)]
 pub use planted::{Bug, with_bug};

@@ -17,7 +17,7 @@
 //! The server runs on its own threads, so its heartbeats do not depend on the application's
 //! runtime. It reads neither flags nor environment variables, and it logs through `tracing`.
 //!
-//! # Supported API
+//! # API
 //!
 //! | to | use |
 //! | --- | --- |
@@ -28,9 +28,6 @@
 //! | stop | [`Server::stop`] (graceful shutdown), [`Server::ended`] (failure or removal) |
 //! | restore from an archive | [`restore::restore_archive`], [`restore::archive_to_snapshot`] |
 //! | restore a snapshot, or revert to etcd | [`restore::restore`], [`restore::revert_to_etcd`] |
-//!
-//! Modules that are hidden from this documentation are public only for other revd crates and for
-//! compatibility with earlier releases.
 //!
 //! # Cargo features
 //!
@@ -60,55 +57,49 @@
 
 mod archive;
 mod auth;
-#[doc(hidden)]
-pub mod bootstrap;
-#[doc(hidden)]
-mod compat;
+mod bootstrap;
 pub mod config;
 #[cfg(feature = "console")]
 mod console;
 mod errors;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
-#[doc(hidden)]
-pub mod grpc;
-#[doc(hidden)]
-pub mod limits;
+mod grpc;
+mod limits;
 mod migration;
 mod observability;
 pub mod restore;
 mod router;
 mod self_managed;
-pub mod server;
+mod server;
 mod services;
-#[doc(hidden)]
-pub mod status;
+mod status;
 #[cfg(test)]
 mod test_waker;
 mod tls;
 mod transport;
 mod v2;
 
-#[doc(hidden)]
-pub use compat::{call, first_release, hosted, http, rpc};
 pub use config::Config;
 #[doc(inline)]
 pub use revd_api::ETCD_VERSION;
-#[doc(hidden)]
-#[allow(deprecated, reason = "released under this name")]
-pub use revd_disk::take_short_turns;
 #[doc(no_inline)]
 pub use revd_disk::{report_bus_errors, request_short_time_slices};
 pub use revd_member as member;
+pub use server::{Channel, Server, StartError};
+
+/// For revd's binary and its tests. Not a stable API.
 #[doc(hidden)]
-pub use revd_member::auto_compaction;
-#[doc(hidden)]
-pub use revd_net::fields;
-#[doc(hidden)]
-pub use revd_net::use_builtin_name_lookup;
-pub use server::{Server, StartError};
+pub mod internal {
+    pub use crate::bootstrap::{DiscoveryError, cluster_id, discover, member_id};
+    pub use crate::grpc::{RequestHead, Services, Traffic};
+    pub use crate::observability::MemberFacts;
+    pub use crate::observability::health_results::{Check, Kind};
+    pub use crate::observability::profiles::serve as serve_profile;
+    pub use crate::router::Offer;
+    pub use crate::services::routes;
+}
 
 /// Compiles the examples of the README.
 #[cfg(doctest)]

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use revd_client::{Connection, Options};
-use revd_server::fields::redact;
-use revd_server::member::tls::{Protocol, Settings, TlsContext, TlsRole};
+use revd_net::fields::redact;
+use revd_net::tls::{Protocol, Settings, TlsContext, TlsRole};
 use tonic::codegen::http::Uri;
 
 use super::Failure;

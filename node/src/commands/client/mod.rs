@@ -15,7 +15,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, FromArgMatches};
 use revd_client::{ConnectError, Connection, StatusKind};
 use revd_ctl::migration::{Cluster, User};
-use revd_server::fields::redact;
+use revd_net::fields::redact;
 use tokio::runtime::Builder;
 use tonic::{Code, Status};
 

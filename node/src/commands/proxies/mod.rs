@@ -15,10 +15,10 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
+use revd_net::fields::redact;
 use revd_proxy::gateway::Gateway;
 use revd_proxy::grpc::{Keepalive, Proxy};
 use revd_proxy::{Config, Discovery, Endpoints};
-use revd_server::fields::redact;
 use tokio::runtime::Builder;
 
 use super::signals::{self, ShutdownSignals};
@@ -27,18 +27,18 @@ use crate::config::value::{self, Kind};
 use crate::{config, log, readiness};
 use flags::{Flag, GATEWAY, GRPC_PROXY, NO_EFFECT, SHARED, argument};
 
-#[doc(hidden)]
-pub use crate::compat::proxies::{Parsed, Start, read, read_all};
-
 const GATEWAY_NAME: &str = "gateway";
 const GRPC_PROXY_NAME: &str = "grpc-proxy";
 
 /// The keepalive timeout if its flag is 0, as in grpc-go.
 const DEFAULT_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The proxy that a command starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProxyKind {
+pub enum ProxyKind {
+    /// `revd gateway`
     Gateway,
+    /// `revd grpc-proxy`
     Grpc,
 }
 
@@ -233,7 +233,8 @@ impl FlagValues<'_> {
         config.server_keepalive = self.keepalive("dial-keepalive-time", "dial-keepalive-timeout");
         config.client_ping_interval_min = self.nonzero_duration("grpc-keepalive-min-time");
         config.data_dir = self.text("data-dir").into();
-        config.profiles = self.is_on("enable-pprof").then_some(revd_server::http::profiles::serve);
+        config.profiles =
+            self.is_on("enable-pprof").then_some(revd_server::internal::serve_profile);
     }
 
     fn complete_servers(&self, servers: &mut Endpoints, name_server: Option<SocketAddr>) {

@@ -104,57 +104,57 @@ fn every_flag_is_read() {
     ]);
     let urls = |text: &str| Urls::parse(text).unwrap();
     let mut expected = read(&[]);
-    expected.extensive_metrics = true;
-    expected.name = "a".into();
-    expected.data_dir = "/d".into();
-    expected.listen_client_urls = urls("http://127.0.0.1:1");
-    expected.advertise_client_urls = urls("http://example.com:1");
-    expected.listen_peer_urls = urls("http://127.0.0.1:2");
-    expected.listen_console_urls = urls("http://127.0.0.1:44");
-    expected.console_allow_writes = true;
-    expected.listen_metrics_urls = urls("http://127.0.0.1:3");
-    expected.initial_advertise_peer_urls = urls("http://example.com:2");
-    expected.initial_cluster = "a=http://example.com:2".into();
-    expected.is_initial_cluster_set = true;
-    expected.initial_cluster_state = ClusterState::Existing;
-    expected.initial_cluster_token = "t".into();
-    expected.force_new_cluster = true;
-    expected.strict_reconfig_check = false;
-    expected.max_learners = 2;
-    expected.promote_learners = true;
-    expected.read_replica = true;
-    expected.enable_v2 = true;
-    expected.hand_over_if_slow = false;
-    expected.leader_priority = -3;
+    expected.server.extensive_metrics = true;
+    expected.server.name = "a".into();
+    expected.server.data_dir = "/d".into();
+    expected.server.listen_client_urls = urls("http://127.0.0.1:1");
+    expected.server.advertise_client_urls = urls("http://example.com:1");
+    expected.server.listen_peer_urls = urls("http://127.0.0.1:2");
+    expected.server.listen_console_urls = urls("http://127.0.0.1:44");
+    expected.server.console_allow_writes = true;
+    expected.server.listen_metrics_urls = urls("http://127.0.0.1:3");
+    expected.server.initial_advertise_peer_urls = urls("http://example.com:2");
+    expected.server.initial_cluster = "a=http://example.com:2".into();
+    expected.server.is_initial_cluster_set = true;
+    expected.server.initial_cluster_state = ClusterState::Existing;
+    expected.server.initial_cluster_token = "t".into();
+    expected.server.force_new_cluster = true;
+    expected.server.strict_reconfig_check = false;
+    expected.server.max_learners = 2;
+    expected.server.promote_learners = true;
+    expected.server.read_replica = true;
+    expected.server.enable_v2 = true;
+    expected.server.hand_over_if_slow = false;
+    expected.server.leader_priority = -3;
     expected.log = log::Settings { level: log::Level::Debug, format: log::Format::Console };
-    expected.max_request_bytes = 10;
-    expected.max_txn_ops = 11;
-    expected.heartbeat_interval = 12;
-    expected.election_timeout = 60;
-    expected.fast_failover = Some(false);
-    expected.quota_backend_bytes = 14;
-    expected.warning_apply = Duration::from_millis(16);
-    expected.warning_request = Duration::from_millis(17);
-    expected.keepalive_interval = Duration::from_secs(18);
-    expected.keepalive_timeout = Duration::ZERO;
-    expected.max_concurrent_streams = 19;
-    expected.max_client_bytes = 20;
-    expected.auto_compaction = AutoCompaction::new(CompactionMode::Revision, "15").unwrap();
-    expected.catch_up_entries = 16;
-    expected.lease_checkpoint = true;
-    expected.listen_client_http_urls = urls("http://127.0.0.1:4");
-    expected.reuse_port = true;
-    expected.checkpoint_entries = 21;
-    expected.pre_vote = false;
-    expected.compaction_batch = 22;
-    expected.compaction_pause = Duration::from_millis(23);
-    expected.cors = vec!["https://a".into(), "https://b".into()];
-    expected.host_whitelist = vec!["c".into()];
-    expected.profiling = true;
-    expected.watch_progress_interval = Duration::from_secs(24);
-    expected.comparison_interval = Duration::from_secs(25 * 60);
-    expected.without_sync = true;
-    expected.spans = Some(Spans {
+    expected.server.max_request_bytes = 10;
+    expected.server.max_txn_ops = 11;
+    expected.server.heartbeat_interval = 12;
+    expected.server.election_timeout = 60;
+    expected.server.fast_failover = Some(false);
+    expected.server.quota_backend_bytes = 14;
+    expected.server.warning_apply = Duration::from_millis(16);
+    expected.server.warning_request = Duration::from_millis(17);
+    expected.server.keepalive_interval = Duration::from_secs(18);
+    expected.server.keepalive_timeout = Duration::ZERO;
+    expected.server.max_concurrent_streams = 19;
+    expected.server.max_client_bytes = 20;
+    expected.server.auto_compaction = AutoCompaction::new(CompactionMode::Revision, "15").unwrap();
+    expected.server.catch_up_entries = 16;
+    expected.server.lease_checkpoint = true;
+    expected.server.listen_client_http_urls = urls("http://127.0.0.1:4");
+    expected.server.reuse_port = true;
+    expected.server.checkpoint_entries = 21;
+    expected.server.pre_vote = false;
+    expected.server.compaction_batch = 22;
+    expected.server.compaction_pause = Duration::from_millis(23);
+    expected.server.cors = vec!["https://a".into(), "https://b".into()];
+    expected.server.host_whitelist = vec!["c".into()];
+    expected.server.profiling = true;
+    expected.server.watch_progress_interval = Duration::from_secs(24);
+    expected.server.comparison_interval = Duration::from_secs(25 * 60);
+    expected.server.without_sync = true;
+    expected.server.spans = Some(Spans {
         address: "d:1".into(),
         service_name: "e".into(),
         instance_id: "f".into(),
@@ -166,23 +166,23 @@ fn every_flag_is_read() {
 #[test]
 fn one_dash_or_two_with_a_space_or_an_equals_sign() {
     for arguments in [["-name", "x"], ["--name", "x"]] {
-        assert_eq!(read(&arguments).name, "x");
+        assert_eq!(read(&arguments).server.name, "x");
     }
     for argument in ["-name=x", "--name=x"] {
-        assert_eq!(read(&[argument]).name, "x");
+        assert_eq!(read(&[argument]).server.name, "x");
     }
 }
 
 #[test]
 fn a_value_may_look_like_a_flag() {
-    assert_eq!(read(&["--name", "--data-dir"]).name, "--data-dir");
-    assert_eq!(read(&["-quota-backend-bytes", "-1"]).quota_backend_bytes, -1);
-    assert_eq!(read(&["--initial-cluster-token="]).initial_cluster_token, "");
+    assert_eq!(read(&["--name", "--data-dir"]).server.name, "--data-dir");
+    assert_eq!(read(&["-quota-backend-bytes", "-1"]).server.quota_backend_bytes, -1);
+    assert_eq!(read(&["--initial-cluster-token="]).server.initial_cluster_token, "");
 }
 
 #[test]
 fn the_last_of_two_equal_flags_wins() {
-    assert_eq!(read(&["--name=a", "-name", "b"]).name, "b");
+    assert_eq!(read(&["--name=a", "-name", "b"]).server.name, "b");
 }
 
 #[test]
@@ -256,9 +256,9 @@ fn unknown_flags_and_bad_values_are_usage_errors() {
 fn tls_options_come_from_flags_variables_and_file_sections() {
     let flags = ["--cert-file=a", "--key-file=b", "--client-cert-auth", "--tls-min-version=TLS1.3"];
     let parsed = read_with(&flags, &[("ETCD_PEER_AUTO_TLS", "true")]).unwrap();
-    let (client, peer) = (&parsed.config.client_tls, &parsed.config.peer_tls);
+    let (client, peer) = (&parsed.config.server.client_tls, &parsed.config.server.peer_tls);
     assert_eq!((&*client.cert_file, &*client.key_file, client.client_cert_auth), ("a", "b", true));
-    assert!(peer.auto_tls && parsed.config.tls.min_version == "TLS1.3");
+    assert!(peer.auto_tls && parsed.config.server.tls.min_version == "TLS1.3");
     let file = "\
 client-transport-security: {cert-file: a, key-file: b, allowed-cn: [c, d]}
 peer-transport-security: {cert-file: a, key-file: b, allowed-hostname: [e]}
@@ -268,10 +268,13 @@ cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]
 listen-client-urls: https://0.0.0.0:1
 ";
     let config = read_file(file).unwrap().config;
-    assert_eq!(config.client_tls.allowed_cn, ["c", "d"]);
-    assert_eq!(config.peer_tls.allowed_hostname, ["e"]);
-    assert_eq!((&*config.client_tls.crl_file, config.self_signed_cert_validity), ("f", 1));
-    assert!(config.advertise_client_urls.to_string().starts_with("https://"));
+    assert_eq!(config.server.client_tls.allowed_cn, ["c", "d"]);
+    assert_eq!(config.server.peer_tls.allowed_hostname, ["e"]);
+    assert_eq!(
+        (&*config.server.client_tls.crl_file, config.server.self_signed_cert_validity),
+        ("f", 1)
+    );
+    assert!(config.server.advertise_client_urls.to_string().starts_with("https://"));
 }
 
 #[test]
@@ -309,11 +312,11 @@ fn the_discovery_password_is_used_verbatim_and_never_shown() {
     let password = " 'a b' ";
     let variables = [("ETCD_DISCOVERY_PASSWORD", password)];
     let config = read_with(&["--discovery-user=ada"], &variables).unwrap().config;
-    let user = config.registry_user.clone().unwrap();
+    let user = config.server.registry_user.clone().unwrap();
     assert_eq!((user.name.as_str(), user.password.as_str()), ("ada", password));
     assert!(!format!("{config:?}").contains("a b"));
     let file = "discovery-config: {client: {auth: {username: ada, password: 1234}}}";
-    let user = read_file(file).unwrap().config.registry_user.clone().unwrap();
+    let user = read_file(file).unwrap().config.server.registry_user.clone().unwrap();
     assert_eq!(user.password, "1234");
     let twice =
         file_rejection("discovery-password: a\ndiscovery-config: {client: {auth: {password: b}}}");
@@ -377,25 +380,25 @@ fn options_without_effect_are_reported_in_one_notice() {
 
 #[test]
 fn hash_check_time_and_local_address_have_an_effect() {
-    let interval = |flag| read(&[flag]).comparison_interval.as_secs();
+    let interval = |flag| read(&[flag]).server.comparison_interval.as_secs();
     assert_eq!(interval("--experimental-compact-hash-check-time=5s"), 5);
     assert_eq!(interval("--compact-hash-check-time=1h"), 60);
     let urls = "--initial-advertise-peer-urls=http://127.0.0.1:1,http://192.0.2.1:1,http://a:1";
-    assert_eq!(read(&[urls]).peer_source_address, None);
+    assert_eq!(read(&[urls]).server.peer_source_address, None);
     let config = read(&[urls, "--feature-gates=SetMemberLocalAddr=true"]);
-    assert_eq!(config.peer_source_address, Some([192, 0, 2, 1].into()));
+    assert_eq!(config.server.peer_source_address, Some([192, 0, 2, 1].into()));
 }
 
 #[test]
 fn legacy_names_set_their_replacements() {
     let config = read(&["--experimental-watch-progress-notify-interval=5s", "--debug"]);
-    assert_eq!(config.watch_progress_interval, Duration::from_secs(5));
+    assert_eq!(config.server.watch_progress_interval, Duration::from_secs(5));
     assert_eq!(config.log.level, log::Level::Debug);
     let both = ["--experimental-max-learners=2", "--max-learners=3"];
     let message = rejection(&both);
     assert!(message.contains("contradict each other"), "{message}");
     assert!(message.contains("--experimental-max-learners=2"), "{message}");
-    assert_eq!(read(&["--experimental-max-learners=3", both[1]]).max_learners, 3);
+    assert_eq!(read(&["--experimental-max-learners=3", both[1]]).server.max_learners, 3);
     assert!(rejection(&["--proxy=on"]).starts_with("--proxy=on: the v2 proxy"));
     assert_eq!(read(&["--proxy=off"]), Config::default());
 }
@@ -404,12 +407,14 @@ fn legacy_names_set_their_replacements() {
 fn feature_gates_accumulate() {
     let twice =
         ["--feature-gates=LeaseCheckpoint=true", "--feature-gates", "CompactHashCheck=true"];
-    assert!(read(&twice).lease_checkpoint);
+    assert!(read(&twice).server.lease_checkpoint);
     let old = ["--experimental-initial-corrupt-check=true", twice[0]];
     let parsed = read_with(&old, &[("ETCD_FEATURE_GATES", "NewThing=true")]).unwrap();
-    assert!(parsed.config.lease_checkpoint);
+    assert!(parsed.config.server.lease_checkpoint);
     assert!(parsed.notices.contains(&Notice::UnknownGates(vec!["NewThing".into()])));
-    assert!(!read(&["--feature-gates=AllAlpha=true,LeaseCheckpoint=false"]).lease_checkpoint);
+    assert!(
+        !read(&["--feature-gates=AllAlpha=true,LeaseCheckpoint=false"]).server.lease_checkpoint
+    );
     assert!(rejection(&["--feature-gates=LeaseCheckpoint"]).contains("Name=true"));
     assert!(rejection(&["--feature-gates=LeaseCheckpointPersist=true"]).contains("requires"));
 }
@@ -424,16 +429,16 @@ fn flags_that_etcd_ignores_are_ignored_with_a_warning() {
 #[test]
 fn advertised_urls_are_derived_from_the_listeners_and_the_initial_cluster() {
     let config = read(&["--listen-client-urls=http://127.0.0.1:1,http://10.0.0.1:1"]);
-    assert_eq!(config.advertise_client_urls.to_string(), "http://10.0.0.1:1");
+    assert_eq!(config.server.advertise_client_urls.to_string(), "http://10.0.0.1:1");
     let config =
         read(&["--listen-client-urls=http://127.0.0.1:1", "--listen-peer-urls=http://[::1]:2"]);
-    assert_eq!(config.advertise_client_urls.to_string(), "http://127.0.0.1:1");
-    assert_eq!(config.initial_cluster, "default=http://[::1]:2");
+    assert_eq!(config.server.advertise_client_urls.to_string(), "http://127.0.0.1:1");
+    assert_eq!(config.server.initial_cluster, "default=http://[::1]:2");
     let cluster = "--initial-cluster=a=http://a.lan:2380,b=http://b.lan:2380";
     let config = read(&["--name=b", "--listen-peer-urls=http://0.0.0.0:2380", cluster]);
-    assert_eq!(config.initial_advertise_peer_urls.to_string(), "http://b.lan:2380");
+    assert_eq!(config.server.initial_advertise_peer_urls.to_string(), "http://b.lan:2380");
     let listen = "--listen-client-urls=http://127.0.0.1:1";
-    assert!(read(&[listen, "--advertise-client-urls="]).advertise_client_urls.is_empty());
+    assert!(read(&[listen, "--advertise-client-urls="]).server.advertise_client_urls.is_empty());
 }
 
 #[test]
@@ -443,7 +448,7 @@ fn listen_urls_need_an_ip_address_or_a_unix_socket() {
         listen("http://example.com:1"),
         "expected IP in URL for binding (http://example.com:1)"
     );
-    assert_eq!(read(&["--listen-peer-urls=unix://x"]).listen_peer_urls.len(), 1);
+    assert_eq!(read(&["--listen-peer-urls=unix://x"]).server.listen_peer_urls.len(), 1);
     assert_eq!(listen(""), "--listen-peer-urls must not be empty");
 }
 
@@ -452,15 +457,15 @@ fn advertised_urls_need_a_host() {
     let message = rejection(&["--initial-advertise-peer-urls=http://:2380"]);
     assert_eq!(message, "--initial-advertise-peer-urls 'http://:2380' must be \"host:port\"");
     assert!(rejection(&["--advertise-client-urls=http://:2379"]).contains("must be"));
-    assert_eq!(read(&["--advertise-client-urls=unix://x"]).advertise_client_urls.len(), 1);
+    assert_eq!(read(&["--advertise-client-urls=unix://x"]).server.advertise_client_urls.len(), 1);
 }
 
 #[test]
 fn an_election_timeout_turns_the_default_of_fast_failover_off() {
-    assert!(read(&[]).has_fast_failover());
-    assert!(!read(&["--fast-failover=false"]).has_fast_failover());
-    assert!(!read(&["--election-timeout=1000"]).has_fast_failover());
-    assert!(read(&["--election-timeout=5000", "--fast-failover"]).has_fast_failover());
+    assert!(read(&[]).server.has_fast_failover());
+    assert!(!read(&["--fast-failover=false"]).server.has_fast_failover());
+    assert!(!read(&["--election-timeout=1000"]).server.has_fast_failover());
+    assert!(read(&["--election-timeout=5000", "--fast-failover"]).server.has_fast_failover());
 }
 
 #[test]
@@ -473,8 +478,8 @@ fn heartbeat_interval_and_election_timeout_are_validated() {
     assert!(timing("100", "499").contains("at least as 5 times"));
     assert!(timing("100", "50001").contains("is too long"));
     let config = read(&["--heartbeat-interval=100", "--election-timeout=50000"]);
-    assert_eq!(config.election_ticks(), 500);
-    assert_eq!(config.request_timeout(), Duration::from_secs(105));
+    assert_eq!(config.server.election_ticks(), 500);
+    assert_eq!(config.server.request_timeout(), Duration::from_secs(105));
 }
 
 #[test]
@@ -492,27 +497,27 @@ fn invalid_logging_metrics_and_tracing_values_are_rejected() {
 #[test]
 fn the_name_determines_the_default_data_directory_and_initial_cluster() {
     let config = read(&["--name=x", "--initial-advertise-peer-urls=http://a:1,http://a:2"]);
-    assert_eq!(config.data_dir, PathBuf::from("x.revd"));
-    assert_eq!(config.initial_cluster, "x=http://a:1,x=http://a:2");
+    assert_eq!(config.server.data_dir, PathBuf::from("x.revd"));
+    assert_eq!(config.server.initial_cluster, "x=http://a:1,x=http://a:2");
     let config = read(&["--initial-advertise-peer-urls=http://a:1"]);
-    assert_eq!(config.initial_cluster, "default=http://a:1");
+    assert_eq!(config.server.initial_cluster, "default=http://a:1");
 }
 
 #[test]
 fn a_wildcard_listener_advertises_a_routable_address() {
     let config = read(&["--listen-peer-urls=http://0.0.0.0:7"]);
-    let advertised = config.initial_advertise_peer_urls.to_string();
+    let advertised = config.server.initial_advertise_peer_urls.to_string();
     // A machine without a default route keeps the default URL.
     if advertised != "http://localhost:2380" {
         assert!(advertised.ends_with(":7"), "{advertised}");
-        assert_eq!(config.initial_cluster, format!("default={advertised}"));
+        assert_eq!(config.server.initial_cluster, format!("default={advertised}"));
     }
 }
 
 #[test]
 fn rule_7_10_7_11_auto_compaction_retention_depends_on_the_mode() {
     use revd_replica::Retain;
-    let retain = |arguments: &[&str]| read(arguments).auto_compaction.retain();
+    let retain = |arguments: &[&str]| read(arguments).server.auto_compaction.retain();
     assert_eq!(retain(&[]), None);
     assert_eq!(retain(&["--auto-compaction-retention="]), None);
     let hour = 3_600_000_000_000;
@@ -526,21 +531,21 @@ fn rule_7_10_7_11_auto_compaction_retention_depends_on_the_mode() {
 
 #[test]
 fn rule_7_27_a_quota_of_zero_is_the_default_and_a_negative_one_is_unlimited() {
-    assert_eq!(read(&[]).quota(), Some(2_147_483_648));
+    assert_eq!(read(&[]).server.quota(), Some(2_147_483_648));
     for (bytes, quota) in [
         ("0", Some(DEFAULT_QUOTA)),
         ("5", Some(5)),
         ("-1", None),
         ("107374182400", Some(100 << 30)),
     ] {
-        assert_eq!(read(&["--quota-backend-bytes", bytes]).quota(), quota, "{bytes}");
+        assert_eq!(read(&["--quota-backend-bytes", bytes]).server.quota(), quota, "{bytes}");
     }
 }
 
 #[test]
 fn rule_7_27_a_quota_above_8_gib_causes_no_warning() {
     let parsed = read_with(&["--quota-backend-bytes=20GiB"], &[]).unwrap();
-    assert_eq!(parsed.config.quota(), Some(20 << 30));
+    assert_eq!(parsed.config.server.quota(), Some(20 << 30));
     assert_eq!(parsed.notices.len(), 2, "{:?}", parsed.notices);
 }
 
@@ -604,7 +609,9 @@ fn the_report_shows_each_value_and_its_origin() {
 fn the_name_server_is_an_address_with_a_port() {
     let server = |address| [("REVD_NAME_SERVER", address)];
     let found = read_with(&["--discovery-srv=example.com"], &server("127.0.0.1:5353")).unwrap();
-    let Some(Discovery::Srv(srv)) = found.config.discovery.clone() else { panic!("{found:?}") };
+    let Some(Discovery::Srv(srv)) = found.config.server.discovery.clone() else {
+        panic!("{found:?}")
+    };
     assert_eq!(srv.name_server, Some(([127, 0, 0, 1], 5353).into()));
     assert_eq!(
         rejection_with(&[], &server("localhost")),
@@ -617,7 +624,7 @@ fn the_name_server_is_an_address_with_a_port() {
 fn discovery_needs_endpoints_and_a_token_and_excludes_other_methods() {
     let endpoints = "--discovery-endpoints=127.0.0.1:1, http://127.0.0.1:2";
     let (token, time) = ("--discovery-token=t", "--discovery-dial-timeout=7s");
-    let found = read(&[endpoints, token, time]).discovery.clone().unwrap();
+    let found = read(&[endpoints, token, time]).server.discovery.clone().unwrap();
     let expected = Discovery::Registry(Registry {
         endpoints: vec!["127.0.0.1:1".into(), "http://127.0.0.1:2".into()],
         token: "t".into(),
@@ -627,7 +634,7 @@ fn discovery_needs_endpoints_and_a_token_and_excludes_other_methods() {
     });
     assert_eq!(found, expected);
     let tls = ["--discovery-cert=a", "--discovery-key=b", "--discovery-insecure-skip-tls-verify"];
-    let found = read(&[&[endpoints, token], &tls[..]].concat()).discovery.clone().unwrap();
+    let found = read(&[&[endpoints, token], &tls[..]].concat()).server.discovery.clone().unwrap();
     let Discovery::Registry(found) = found else { panic!("{found:?}") };
     assert_eq!(found.endpoints, ["https://127.0.0.1:1", "http://127.0.0.1:2"]);
     assert!(found.tls.cert_file == "a" && found.tls.auto_tls);
@@ -640,12 +647,12 @@ discovery-config:
     endpoints: ['127.0.0.1:1', 'http://127.0.0.1:2']
     dial-timeout: 7000000000
 ";
-    assert_eq!(read_file(file).unwrap().config.discovery, Some(expected));
+    assert_eq!(read_file(file).unwrap().config.server.discovery, Some(expected));
     assert!(rejection(&[endpoints]).contains("--discovery-token is missing"));
     assert!(rejection(&[token]).contains("--discovery-endpoints is missing"));
     let both = [endpoints, token, "--initial-cluster=default=http://localhost:2380"];
     let by_dns = read(&["--discovery-srv=example.com", "--discovery-srv-name=green"]);
-    let by_dns = by_dns.discovery.clone();
+    let by_dns = by_dns.server.discovery.clone();
     let Some(Discovery::Srv(srv)) = by_dns else { panic!("{by_dns:?}") };
     assert_eq!(srv.record("etcd-server"), "_etcd-server-green._tcp.example.com");
     for more in [endpoints, "--initial-cluster=default=http://localhost:2380"] {

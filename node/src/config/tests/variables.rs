@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn variables_set_the_same_options_as_flags() {
     let parsed = read_with(&[], &[("ETCD_NAME", "x"), ("ETCD_MAX_TXN_OPS", "7")]).unwrap();
-    assert_eq!((parsed.config.name.as_str(), parsed.config.max_txn_ops), ("x", 7));
+    assert_eq!((parsed.config.server.name.as_str(), parsed.config.server.max_txn_ops), ("x", 7));
     let used = Notice::UsedVariable { name: "ETCD_NAME".into(), value: "x".into() };
     assert!(parsed.notices.contains(&used));
 }
@@ -13,16 +13,16 @@ fn variables_set_the_same_options_as_flags() {
 #[test]
 fn an_empty_variable_counts_as_unset() {
     let parsed = read_with(&["--name=y"], &[("ETCD_NAME", ""), ("ETCD_CERT_FILE", "")]).unwrap();
-    assert_eq!(parsed.config.name, "y");
+    assert_eq!(parsed.config.server.name, "y");
 }
 
 #[test]
 fn a_flag_and_a_variable_for_one_option_must_agree() {
     let message = rejection_with(&["--name=y"], &[("ETCD_NAME", "x")]);
     assert!(message.contains("conflicting environment variable ETCD_NAME is shadowed"));
-    assert_eq!(read_with(&["--name=y"], &[("ETCD_NAME", "y")]).unwrap().config.name, "y");
+    assert_eq!(read_with(&["--name=y"], &[("ETCD_NAME", "y")]).unwrap().config.server.name, "y");
     let parsed = read_with(&["--quota-backend-bytes=8e9"], &[("ETCD_QUOTA_BACKEND_BYTES", "8GB")]);
-    assert_eq!(parsed.unwrap().config.quota_backend_bytes, 8_000_000_000);
+    assert_eq!(parsed.unwrap().config.server.quota_backend_bytes, 8_000_000_000);
 }
 
 #[test]
@@ -34,8 +34,11 @@ fn variables_may_have_quotes_whitespace_and_a_byte_order_mark() {
         ("ETCD_WAL_DIR", "\"\""),
     ];
     let config = read_with(&[], &environment).unwrap().config;
-    assert_eq!((config.name.as_str(), config.data_dir.clone()), ("n1", PathBuf::from("/d")));
-    assert_eq!(config.listen_metrics_urls.to_string(), "http://127.0.0.1:3");
+    assert_eq!(
+        (config.server.name.as_str(), config.server.data_dir.clone()),
+        ("n1", PathBuf::from("/d"))
+    );
+    assert_eq!(config.server.listen_metrics_urls.to_string(), "http://127.0.0.1:3");
 }
 
 #[test]

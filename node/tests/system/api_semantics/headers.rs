@@ -45,7 +45,7 @@ async fn rule_1_15_1_19_1_20_the_header_of_every_call() {
     let status = MaintenanceClient::new(channel.clone()).status(pb::StatusRequest {}).await;
     let status = status.unwrap().into_inner();
     let identity = pb::ResponseHeader {
-        cluster_id: revd::bootstrap::cluster_id(&[members.members[0].id]),
+        cluster_id: revd_server::internal::cluster_id(&[members.members[0].id]),
         member_id: members.members[0].id,
         revision: 0,
         raft_term: status.raft_term,

@@ -10,7 +10,7 @@ use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_disk::Sim;
 use revd_replica::Identity;
 use revd_server::Config;
-use revd_server::grpc::Services;
+use revd_server::internal::Services;
 use revd_server::member::{Bootstrap, Driver, Handle};
 
 use crate::api_semantics::gated_disk::{Gate, gated};
@@ -63,7 +63,7 @@ impl Member {
             Bootstrap { identity: IDENTITY, founders: vec![founder], ..Bootstrap::default() },
         );
         let (handle, driver, _) = started.unwrap();
-        let services = revd_server::rpc::routes(handle.clone());
+        let services = revd_server::internal::routes(handle.clone());
         Self { handle, gate, reads, services, config, disk, driver: Some(driver) }
     }
 

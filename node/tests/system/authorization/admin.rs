@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use parking_lot::Mutex;
-use revd_server::member::tls::Dialler;
+use revd_net::tls::Dialler;
 use serde_json::Value;
 
 use super::callers::{Credential, DELETED, PASSWORD};

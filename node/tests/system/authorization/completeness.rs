@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use revd::proxies::Start;
-use revd_server::grpc::Traffic;
-use revd_server::http::MemberFacts;
-use revd_server::http::door::Offer;
-use revd_server::http::verdicts::{Check, Kind};
+use revd::commands::proxies::ProxyKind;
+use revd_server::internal::MemberFacts;
+use revd_server::internal::Offer;
+use revd_server::internal::Traffic;
+use revd_server::internal::{Check, Kind};
 
 use super::messages;
 use super::modes::{Mode, Port};
@@ -216,9 +216,9 @@ fn every_port_and_state_has_a_mode() {
         cluster_version: _,
         auth_revision: _,
     } = MemberFacts::default();
-    let _ = |start| match start {
-        Start::GrpcProxy(_) => Some(Mode::Proxy),
+    let _ = |kind| match kind {
+        ProxyKind::Grpc => Some(Mode::Proxy),
         // It forwards TCP connections and has no credentials.
-        Start::Gateway(_) => None,
+        ProxyKind::Gateway => None,
     };
 }

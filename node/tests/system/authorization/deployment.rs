@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use rcgen::DistinguishedName;
-use revd_server::member::tls::Dialler;
+use revd_net::tls::Dialler;
 use tokio::sync::watch;
 
 use super::admin::Admin;

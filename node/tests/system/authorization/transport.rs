@@ -10,7 +10,7 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use prost_reflect::MethodDescriptor;
-use revd_server::member::tls::Dialler;
+use revd_net::tls::Dialler;
 use serde_json::Value;
 
 use super::messages;

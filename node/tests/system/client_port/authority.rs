@@ -94,6 +94,6 @@ async fn calls_are_served_whatever_their_authority_is() {
 }
 
 fn has_version(message: &[u8]) -> bool {
-    let version = revd::ETCD_VERSION.as_bytes();
+    let version = revd_server::ETCD_VERSION.as_bytes();
     message.windows(version.len()).any(|text| text == version)
 }

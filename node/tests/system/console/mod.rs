@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::auth_client::AuthClient;
-use revd_server::member::tls::Dialler;
+use revd_net::tls::Dialler;
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 

@@ -18,8 +18,8 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::{
     AlarmRequest, DefragmentRequest, MemberListRequest, PutRequest, RangeRequest, StatusRequest,
 };
+use revd_net::tls::Dialler;
 use revd_requires::requires;
-use revd_server::member::tls::Dialler;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;

@@ -16,8 +16,8 @@ use revd_api::etcdserverpb::alarm_request::AlarmAction;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::{AlarmRequest, AlarmType, MemberListRequest, StatusRequest};
-use revd_server::bootstrap::member_id;
 use revd_server::config::Urls;
+use revd_server::internal::member_id;
 use tokio::runtime::Runtime;
 use tonic::transport::Endpoint;
 

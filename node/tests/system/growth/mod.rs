@@ -36,7 +36,7 @@ mod world;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
-use revd_server::grpc::Traffic;
+use revd_server::internal::Traffic;
 
 use world::World;
 

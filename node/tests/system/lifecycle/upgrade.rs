@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use revd_disk::{Disk, Error, Kind, Operation, Real};
 use revd_replica::Lost;
-use revd_replica::recovery::from_peers;
+use revd_replica::peer_recovery;
 use revd_requires::requires;
 use revd_sim::disk::HookedDisk;
 
@@ -128,7 +128,7 @@ async fn a_recovery_from_peers_that_release_0_1_1_started_completes() {
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     (0..3).for_each(|n| cluster.kill(n));
     let data = cluster.members[0].data_dir.clone();
-    from_peers::begin(&Real::new(), &data, Lost::Tree).unwrap();
+    peer_recovery::begin(&Real::new(), &data, Lost::Tree).unwrap();
     std::fs::write(data.with_file_name("server.log"), "").unwrap();
     cluster.start_program(0, release_0_1_1());
     cluster.server(0).logs("now serving peer/client/metrics").await;

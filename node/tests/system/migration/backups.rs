@@ -16,7 +16,7 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::mvccpb::KeyValue;
 use revd_bolt::Layout;
 use revd_client::Connection;
-use revd_replica::maintenance::backup::LeaseRow;
+use revd_replica::backup::LeaseRow;
 use revd_requires::requires;
 
 use super::group::{Group, revd, within};

@@ -14,8 +14,8 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
     SerialNumber,
 };
-use revd_server::member::connection::Connection;
-use revd_server::member::tls::{Dialler, Protocol, Settings, TlsContext, TlsRole};
+use revd_net::connection::Connection;
+use revd_net::tls::{Dialler, Protocol, Settings, TlsContext, TlsRole};
 use tonic::transport::{Channel, Endpoint};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

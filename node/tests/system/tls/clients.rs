@@ -3,8 +3,8 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use revd_net::connection::Connection;
 use revd_requires::requires;
-use revd_server::member::connection::Connection;
 
 use crate::support::certificates::{Authority, Pair, expired, openssl, presenting};
 use crate::support::cluster::WAIT_TIMEOUT;

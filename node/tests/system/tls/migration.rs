@@ -12,8 +12,8 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::revdpb::TakeOverRequest;
 use revd_api::revdpb::follow_client::FollowClient;
+use revd_net::tls::{Protocol, Settings, TlsContext, TlsRole};
 use revd_requires::requires;
-use revd_server::member::tls::{Protocol, Settings, TlsContext, TlsRole};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::PutRequest;
 use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_net::connection::Connection;
 use revd_requires::requires;
-use revd_server::member::connection::Connection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::clients::{Secure, start};

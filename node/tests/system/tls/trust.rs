@@ -10,9 +10,9 @@ use rcgen::{
     IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
 use revd_launcher::OwnedChild;
+use revd_net::connection::Connection;
+use revd_net::tls::{Protocol, Settings, TlsContext, TlsRole};
 use revd_requires::requires;
-use revd_server::member::connection::Connection;
-use revd_server::member::tls::{Protocol, Settings, TlsContext, TlsRole};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::certificates::{Authority, Pair, expired};

@@ -7,7 +7,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{
     AuthUserListRequest, AuthenticateRequest, MemberListRequest, RangeRequest,
 };
-use revd_server::member::tls::Dialler;
+use revd_net::tls::Dialler;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Request, Status};

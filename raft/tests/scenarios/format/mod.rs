@@ -1,7 +1,7 @@
 //! Encoding tests for messages, entries, changes and hard states: round trips, compatibility with
 //! earlier releases, and corrupt input, which must fail or decode to another valid value.
 
-mod compat;
+mod golden;
 mod values;
 
 use bytes::Bytes;

@@ -21,6 +21,9 @@ const PUBLIC: [&str; 3] = ["api", "client", "server"];
 /// Crates that write files or messages, and must describe their format.
 const WITH_FORMAT: [&str; 5] = ["wal", "btree", "mvcc", "raft", "replica"];
 
+/// The one file that may exempt a module from `missing_docs`: `event_loop`, which no user sees.
+const EXEMPTING: &str = "node/crates/replica/src/lib.rs";
+
 const EXAMPLE_LINES_MAX: usize = 100;
 
 pub(crate) fn inspect(workspace: &Workspace) -> Vec<Finding> {
@@ -71,11 +74,7 @@ fn missing_files(member: &Crate, exists: impl Fn(&str) -> bool) -> Vec<Finding> 
             member.is_published && !is_private,
             "what it is, how to use it, guarantees and limits",
         ),
-        (
-            "FORMAT.md",
-            WITH_FORMAT.contains(&name),
-            "the bytes that it writes",
-        ),
+        ("FORMAT.md", WITH_FORMAT.contains(&name), "the bytes that it writes"),
     ];
     required
         .into_iter()
@@ -95,6 +94,7 @@ fn inspect_lint(member: &Crate) -> Vec<Finding> {
         findings.push(member.finding_in_manifest("[lints]", advice.to_owned()));
     }
     let sources = member.sources.iter().filter(|source| source.is_production());
+    let sources = sources.filter(|source| source.path != Path::new(EXEMPTING));
     findings.extend(sources.flat_map(inspect_exceptions));
     findings
 }

@@ -32,8 +32,8 @@ const SERVER: [&str; 22] = [
     "test_waker",
 ];
 
-/// What `lib.rs` exports that does not come from one of these modules. `compat` has its own rule.
-const EXTERNAL: [&str; 2] = ["ETCD_VERSION", "compat"];
+/// What `lib.rs` exports that does not come from one of these modules.
+const EXTERNAL: [&str; 1] = ["ETCD_VERSION"];
 
 /// `revd-replica` lists its modules in this order in its `lib.rs`, as a table.
 const REPLICA_ROOT: &str = include_str!("../../../../node/crates/replica/src/lib.rs");
@@ -55,7 +55,7 @@ pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
     };
     let module = path.with_extension("");
     let module: Vec<_> = module.iter().filter_map(|part| part.to_str()).collect();
-    if module == ["lib"] || module[0] == "compat" {
+    if module == ["lib"] {
         return Vec::new();
     }
     let Some(rank) = order.iter().position(|name| *name == module[0]) else {

@@ -1,6 +1,7 @@
 //! Creates a member of a new cluster from a state in the archive.
 
-use revd_mvcc::{CompactionProgress, Lease, LeaseId};
+use revd_mvcc::LeaseId;
+use revd_mvcc::store::{CompactionProgress, Lease};
 use revd_raft::{Index, Term};
 use revd_replica::{Beginning, Member, NewMember};
 
@@ -52,7 +53,7 @@ impl Timeline {
             ..Beginning::default()
         };
         let bumped = (revision > position.moment.revision).then_some(revision);
-        member.log(beginning)?.finish(revd_replica::internal::restored_state(bumped))?;
+        member.log(beginning)?.finish(revd_replica::restored_state(bumped))?;
         Ok(fingerprint.finish(&tables, revision))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use revd_mvcc::ExportError;
+use revd_mvcc::store::ExportError;
 use revd_replica::journal::Journal;
 
 use super::link::{self, Head, Link};

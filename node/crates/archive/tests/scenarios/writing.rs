@@ -79,15 +79,15 @@ fn a_slow_base_keeps_its_state_but_no_later_garbage() {
         let mut values = Vec::new();
         base.read(|record| {
             if let Record::Key(put) = record {
-                values.push(revd_mvcc::Change::from(put.as_ref().clone()).kv.value);
+                values.push(revd_mvcc::store::Change::from(put.as_ref().clone()).kv.value);
             }
-            Ok::<_, revd_mvcc::ExportError>(())
+            Ok::<_, revd_mvcc::store::ExportError>(())
         })
         .map(|()| values)
     };
     assert_eq!(read().unwrap(), ["1"]);
     store.release_exports();
-    assert!(matches!(read(), Err(revd_mvcc::ExportError::Released)));
+    assert!(matches!(read(), Err(revd_mvcc::store::ExportError::Released)));
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use revd_mvcc::{Change, LeaseId};
+use revd_mvcc::LeaseId;
+use revd_mvcc::store::Change;
 use revd_replica::migration::step::Batch;
 
 /// The maximum size of a batch, unless it consists of a single larger change.

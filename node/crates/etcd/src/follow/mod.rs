@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use revd_api::etcdserverpb::WatchResponse;
 use revd_api::mvccpb::{self, Event};
-use revd_mvcc::{Change, KeyValue, LEASE_TTL_MAX, LeaseId, View};
+use revd_mvcc::store::{Change, LEASE_TTL_MAX};
+use revd_mvcc::{KeyValue, LeaseId, View};
 use revd_replica::Follow;
 
 use crate::Error;
@@ -30,9 +31,6 @@ use batches::Batches;
 pub use accounts::{account_difference, account_steps};
 pub use batches::BATCH_BYTES;
 pub use snapshot::Snapshot;
-
-#[doc(hidden)]
-pub use crate::compat::follow::*;
 
 /// The next action that a [`Replicator`] needs from its caller.
 #[derive(Clone, Debug, PartialEq)]

@@ -10,9 +10,8 @@ use revd_api::etcdserverpb::WatchResponse;
 use revd_disk::{Access, Disk, Open, Sim};
 use revd_etcd::Error;
 use revd_etcd::follow::{Next, Replicator, Snapshot, account_steps};
-use revd_mvcc::{
-    DeleteRange, LeaseId, Op, Put, Range, Txn, View, Watch, WatchOptions, WatchStream,
-};
+use revd_mvcc::store::{Op, WatchOptions, WatchStream};
+use revd_mvcc::{DeleteRange, LeaseId, Put, Range, Txn, View, Watch};
 use revd_replica::auth::{Change, PasswordHash};
 use revd_replica::{Caller, CommandResponse, Follow, RaftCommand, Rejected};
 use revd_sim::Chance;

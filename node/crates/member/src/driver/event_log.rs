@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use revd_replica::internal::{Event, OwnUrlsVerdict, Shortage, State};
-use revd_replica::reads::ASK_AGAIN;
+use revd_replica::Shortage;
+use revd_replica::consensus::reads::ASK_AGAIN;
+use revd_replica::event_loop::{Event, OwnUrlsVerdict, State};
 
 use super::host::ServerHost;
 use super::logging as log;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use revd_raft::{NodeId, RaftMessage};
-use revd_replica::internal::{
+use revd_replica::event_loop::{
     Effect, Event, Health, Host, Lendable, Pulse, State, Volumes, Written,
 };
 use revd_replica::job::PersistJob;
@@ -113,7 +113,7 @@ impl Host for ServerHost {
         self.jobs.prefetch(job);
     }
 
-    fn start_image(&mut self, job: revd_mvcc::ImageJob) {
+    fn start_image(&mut self, job: revd_mvcc::store::ImageJob) {
         self.jobs.spawn_background(move || {
             let start = Instant::now();
             super::logging::image(job.run(), start.elapsed());

@@ -16,8 +16,9 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crossbeam::channel::{Receiver, Sender, bounded};
-use revd_replica::internal::{Volumes, Written, run_prefetch};
+use revd_replica::event_loop::{Volumes, Written};
 use revd_replica::job::PersistJob;
+use revd_replica::run_prefetch;
 use revd_replica::{Job, JobQueue, PrefetchJob};
 
 use super::logging;

@@ -4,14 +4,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use revd_mvcc::Revision;
+use revd_mvcc::store::Revision;
 use revd_net::fields::{causes, list, took};
 use revd_raft::{Index, NodeId, Position, RaftError, Role, RoleChange};
+use revd_replica::Shortage;
+use revd_replica::corruption_check::Difference;
 use revd_replica::health::{Reason, Transfer};
-use revd_replica::internal::Shortage;
-use revd_replica::maintenance::corruption_check::Difference;
+use revd_replica::peer_recovery;
 use revd_replica::recovery::force_new_cluster::Survival;
-use revd_replica::recovery::from_peers;
 use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
 
 use crate::config::MemberConfig;
@@ -41,7 +41,7 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
     if let Some(damage) = &report.damage {
         tracing::error!(
             error = damage,
-            aside = from_peers::DAMAGED,
+            aside = peer_recovery::DAMAGED,
             "the WAL is corrupt; its files were moved aside"
         );
     }
@@ -60,7 +60,7 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
     );
 }
 
-/// Reports the result of an [`revd_mvcc::ImageJob`].
+/// Reports the result of an [`revd_mvcc::store::ImageJob`].
 pub(super) fn image(written: Result<u64, revd_disk::Error>, elapsed: Duration) {
     match written {
         Ok(0) => tracing::debug!("removed the image of the key index"),
@@ -98,7 +98,7 @@ pub(super) fn lost(lost: Lost, fatal: &Fatal) {
     tracing::error!(
         error = causes(fatal),
         lost = what,
-        aside = from_peers::DAMAGED,
+        aside = peer_recovery::DAMAGED,
         "this member has lost data; restarting to recover from its peers"
     );
 }
@@ -144,7 +144,7 @@ fn quota(config: &MemberConfig) {
 }
 
 fn settings_above_limits(config: &MemberConfig, identity: Identity) {
-    let database_bytes_max = revd_mvcc::Options::new(identity.owner()).map_bytes;
+    let database_bytes_max = revd_mvcc::store::StoreOptions::new(identity.owner()).map_bytes;
     if config.quota_backend_bytes > database_bytes_max.cast_signed() {
         let gib = database_bytes_max >> 30;
         tracing::warn!("the database cannot exceed {gib} GiB; lower --quota-backend-bytes");

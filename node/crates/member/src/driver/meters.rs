@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use revd_replica::internal::{Event, State};
+use revd_replica::event_loop::{Event, State};
 
 use crate::handle::Shared;
 

@@ -25,7 +25,6 @@ mod stand_in;
 mod status;
 mod threads;
 mod traces;
-pub mod v2;
 mod volumes;
 
 use std::path::Path;
@@ -36,7 +35,7 @@ use std::time::Instant;
 use revd_disk::Disk;
 use revd_net::fields::causes;
 use revd_raft::NodeId;
-use revd_replica::internal::{self, EventLoop, Lendable, TICK};
+use revd_replica::event_loop::{self, EventLoop, Lendable, TICK};
 use revd_replica::raft_log::commit::CommitFile;
 use revd_replica::raft_log::store::FOLDER;
 use revd_replica::recovery::force_new_cluster;
@@ -46,10 +45,8 @@ use revd_replica::{
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 
-pub use crate::error::CallError;
-pub use crate::handle::{Handle, Leader, Search, Sizes, Statistics, Status, WAITING_BOUND};
-pub use crate::metric::{BOUNDS, Counter, Held, Histogram, Meters};
-pub use revd_replica::internal::Ended;
+use crate::handle::{Handle, Status};
+pub use revd_replica::event_loop::Ended;
 
 use self::commit_writer::CommitWriter;
 use self::damage_marker::DamageMarker;
@@ -61,9 +58,6 @@ use crate::handle::{Request, Shared};
 use crate::health::Health;
 use crate::peer::{Origin, PeerServices, Peers, random};
 use crate::port::Port;
-
-#[doc(hidden)]
-pub use crate::compat::driver::*;
 
 type Core = EventLoop<ServerHost>;
 
@@ -153,9 +147,9 @@ impl Driver {
         logging::starting(identity, &config.version, machine.members().version());
         let (clock, damage_marker) = (Clock::new(Instant::now()), DamageMarker::new(&root));
         let loop_config =
-            internal::Config { was_damaged: damage_marker.is_set(), ..config.event_loop() };
+            event_loop::Config { was_damaged: damage_marker.is_set(), ..config.event_loop() };
         let health = Health::new(&loop_config, &consensus, clock);
-        let fast_paths = Arc::new(internal::Shared::new(&loop_config, leases, random()));
+        let fast_paths = Arc::new(event_loop::Shared::new(&loop_config, leases, random()));
         let shared =
             Shared::new(&config, &machine, clock, health, Arc::clone(&fast_paths), identity.member);
         let shared = Arc::new(shared?);
@@ -263,7 +257,7 @@ fn begin_recovery(core: &Core, fatal: &Fatal) -> Result<Ended, String> {
             "{}; {}: {}",
             causes(fatal),
             logging::CANNOT_RECOVER,
-            internal::RESTORE_OR_SALVAGE
+            revd_replica::RESTORE_OR_SALVAGE
         )),
         Err(error) => {
             let (fatal, error) = (causes(fatal), causes(&error));
@@ -347,7 +341,7 @@ fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) ->
     if config.no_sync {
         log.fill_ahead_bytes = 0;
     }
-    let mut store = revd_mvcc::Options::new(identity.owner());
+    let mut store = revd_mvcc::store::StoreOptions::new(identity.owner());
     store.import_bytes = IMPORT_STEP_BYTES;
     store.open_progress = |records, total| tracing::info!(records, total, "building the key index");
     if config.compaction_batch > 0 {

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use revd_net::fields::list;
-use revd_replica::internal::State;
+use revd_replica::event_loop::State;
 
 use super::host::ServerHost;
 use crate::names;

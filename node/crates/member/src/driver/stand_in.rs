@@ -3,7 +3,7 @@
 
 use parking_lot::Mutex;
 use revd_replica::Consensus;
-use revd_replica::internal::{Lendable, StandIn};
+use revd_replica::event_loop::{Lendable, StandIn};
 
 use super::{Core, logging};
 use crate::handle::Shared;

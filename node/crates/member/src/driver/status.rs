@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use revd_replica::Machine;
-use revd_replica::internal::{Event, State};
+use revd_replica::event_loop::{Event, State};
 
 use super::host::ServerHost;
 use crate::handle::Status;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use revd_replica::Fatal;
-use revd_replica::internal::{Ended, StandIn, Step};
+use revd_replica::event_loop::{Ended, StandIn, Step};
 use revd_replica::job::PersistJob;
 
 use super::stand_in::Loan;

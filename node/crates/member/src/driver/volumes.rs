@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use revd_disk::{Disk, free_bytes};
-use revd_replica::internal::{ReserveFile, RetryingDisk, Volumes};
+use revd_replica::event_loop::Volumes;
 use revd_replica::raft_log::store::FOLDER;
 use revd_replica::recovery::recover::TREE_FILE;
+use revd_replica::{ReserveFile, RetryingDisk};
 
 const RESERVE_FILE_BYTES: u64 = 32 << 20;
 

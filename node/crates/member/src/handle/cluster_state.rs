@@ -111,7 +111,6 @@ impl Handle {
 
     /// Returns whether no leader has written to this member's log, which then ends in the term of
     /// the bootstrap or the restore.
-    #[doc(hidden)] // Public for `revd_server`.
     pub fn is_log_unused(&self) -> bool {
         self.shared.cluster.read().is_log_unused
     }

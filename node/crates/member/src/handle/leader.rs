@@ -67,7 +67,6 @@ impl Handle {
     }
 
     /// Starts a search for the leader.
-    #[doc(hidden)]
     pub fn search(&self) -> Search {
         Search { deadline: Instant::now() + self.request_timeout(), is_retry: false }
     }

@@ -1,6 +1,6 @@
 //! Collects a member's metrics: its counters, and gauges that are computed at each scrape.
 
-use revd_mvcc::HubStats;
+use revd_mvcc::store::HubStats;
 use revd_replica::Member;
 use revd_replica::health::Cause;
 
@@ -86,7 +86,6 @@ fn by_cause(name: &'static str, help: &'static str, current: Option<Cause>) -> F
 
 impl Handle {
     /// Returns the member's counters.
-    #[doc(hidden)]
     pub fn counters(&self) -> &Meters {
         &self.shared.meters
     }

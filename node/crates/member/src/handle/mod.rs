@@ -27,7 +27,7 @@ use std::time::Duration;
 use revd_replica::{Fatal, RequestId};
 use tokio::sync::oneshot;
 
-pub use crate::clock::moment;
+use crate::clock::moment;
 pub use cluster_state::Status;
 pub(crate) use inbox::{Inbox, PushError};
 pub use leader::{Leader, Search};
@@ -40,10 +40,6 @@ pub use storage::Sizes;
 use crate::config::MemberConfig;
 use crate::error::CallError;
 use timeout::timeout;
-
-/// Backpressure limit: the maximum number of requests queued for the core thread. Further requests
-/// fail with [`CallError::TooManyRequests`].
-pub const WAITING_BOUND: usize = revd_replica::internal::QUEUE_LEN_MAX;
 
 /// A handle to a running member. Cheap to clone.
 ///

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use revd_mvcc::DeferredReads;
-use revd_replica::internal::{Proposal, REJECTION_GRACE, WriteResult, timed_out};
+use revd_mvcc::store::DeferredReads;
+use revd_replica::event_loop::{Proposal, REJECTION_GRACE, WriteResult, timed_out};
 use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, entry};
 use tokio::sync::oneshot;
 

@@ -1,17 +1,17 @@
 //! The requests that a `Handle` sends to the event loop, and the channels for their responses.
 
-use revd_replica::{RequestId, internal};
+use revd_replica::{RequestId, event_loop};
 use tokio::sync::oneshot;
 
 use crate::memory::MemoryGuard;
 use crate::trace::RequestTrace;
 
-pub(crate) type Request = internal::Request<Channels>;
-pub(crate) type Responder<T> = internal::Responder<Channels, T>;
+pub(crate) type Request = event_loop::Request<Channels>;
+pub(crate) type Responder<T> = event_loop::Responder<Channels, T>;
 
 pub(crate) struct Channels;
 
-impl internal::Calls for Channels {
+impl event_loop::Calls for Channels {
     type Sender<T> = oneshot::Sender<T>;
     type Memory = MemoryGuard;
     /// The trace for the proposal with this ID, which is sent next.

@@ -7,11 +7,11 @@ use std::time::Instant;
 use parking_lot::RwLock;
 use revd_mvcc::{Hub, View};
 use revd_replica::identity::Placement;
-use revd_replica::{Alarm, Machine, Member, PublishedPermissions, internal, v2};
+use revd_replica::{Alarm, Machine, Member, PublishedPermissions, event_loop, v2};
 use tokio::runtime::Handle as Runtime;
 
 use super::long_reads::LongReads;
-use super::{Channels, Inbox, Request, Statistics, Status, WAITING_BOUND};
+use super::{Channels, Inbox, Request, Statistics, Status};
 use crate::clock::Clock;
 use crate::config::MemberConfig;
 use crate::health::Health;
@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     pub(crate) inbox: Inbox<Request>,
     pub(crate) poller: Arc<Poller>,
     pub(crate) clock: Clock,
-    pub(crate) fast_paths: Arc<internal::Shared<Channels>>,
+    pub(crate) fast_paths: Arc<event_loop::Shared<Channels>>,
     pub(crate) health: Health,
     pub(crate) config: MemberConfig,
     /// The same, after [`Handle::reconfigure`](super::Handle::reconfigure).
@@ -59,7 +59,6 @@ pub(crate) struct Shared {
     pub(crate) has_had_leader: AtomicBool,
     /// Whether the core thread runs fast failover, for a metric.
     pub(crate) has_fast_failover: AtomicBool,
-    pub(crate) compat: crate::compat::OptionsCache,
     pub(crate) journal: std::sync::OnceLock<revd_replica::journal::Journal>,
     /// In nanoseconds; see [`Handle::failover_threshold`](super::Handle::failover_threshold).
     pub(crate) failover_threshold: Counter,
@@ -111,7 +110,7 @@ impl Shared {
         machine: &Machine,
         clock: Clock,
         health: Health,
-        fast_paths: Arc<internal::Shared<Channels>>,
+        fast_paths: Arc<event_loop::Shared<Channels>>,
         member_id: u64,
     ) -> std::io::Result<Self> {
         let poller = Arc::new(Poller::new()?);
@@ -123,7 +122,7 @@ impl Shared {
         Ok(Self {
             member_id,
             poller: Arc::clone(&poller),
-            inbox: Inbox::new(WAITING_BOUND, move || poller.notify()),
+            inbox: Inbox::new(event_loop::QUEUE_LEN_MAX, move || poller.notify()),
             clock,
             health,
             fast_paths,
@@ -155,7 +154,6 @@ impl Shared {
             opened_at: Instant::now(),
             has_had_leader: AtomicBool::new(false),
             has_fast_failover: AtomicBool::new(config.fast_failover),
-            compat: Default::default(),
             journal: std::sync::OnceLock::new(),
             failover_threshold: Counter::default(),
             leader_suspicions: Counter::default(),

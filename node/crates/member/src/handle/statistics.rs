@@ -48,7 +48,6 @@ const fn is_append(message: &RaftMessage) -> bool {
 impl Handle {
     /// Returns the statistics for the v2 API.
     #[must_use]
-    #[doc(hidden)]
     pub fn statistics(&self) -> &Statistics {
         &self.shared.statistics
     }

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use revd_replica::maintenance::corruption_check::HashAt;
+use revd_replica::corruption_check::HashAt;
 use tokio::sync::oneshot;
 
 use super::{Handle, Request};
@@ -83,15 +83,12 @@ impl Handle {
     }
 
     /// Returns the journal, if the member was started with one.
-    #[doc(hidden)]
     pub fn journal(&self) -> Option<&revd_replica::journal::Journal> {
         self.shared.journal.get()
     }
 
     /// Returns the published state for a backup.
-    pub(crate) async fn backup_source(
-        &self,
-    ) -> Result<revd_replica::maintenance::backup::Source, CallError> {
+    pub(crate) async fn backup_source(&self) -> Result<revd_replica::backup::Source, CallError> {
         self.call(Request::Backup).await
     }
 
@@ -112,7 +109,7 @@ impl Handle {
 
     /// Reports corruption that a read has found. If the member can recover from its peers, it stops
     /// with [`Ended::Lost`](crate::Ended::Lost). Otherwise it keeps serving the data that it has.
-    pub fn damaged(&self, error: revd_mvcc::Fatal) {
+    pub fn damaged(&self, error: revd_mvcc::store::Fatal) {
         if error.is_unreadable() {
             // The report may be dropped: one of many is enough, and a stopping member needs none.
             let _ = self.shared.inbox.push(Request::Corrupted(error));

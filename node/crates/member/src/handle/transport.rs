@@ -42,19 +42,16 @@ impl Handle {
     }
 
     /// Returns the client for peer RPCs.
-    #[doc(hidden)]
     pub fn peer_client(&self) -> &PeerClient {
         &self.shared.rpc_client
     }
 
     /// Returns the set of peers that are connected to this member.
-    #[doc(hidden)]
     pub fn connected_peers(&self) -> &ConnectedPeers {
         &self.shared.connected_peers
     }
 
     /// Returns the per-peer traffic counters.
-    #[doc(hidden)]
     pub fn peer_traffic(&self) -> &Traffic {
         &self.shared.peer_traffic
     }
@@ -65,7 +62,6 @@ impl Handle {
     }
 
     /// Returns the receiver for snapshots from peers.
-    #[doc(hidden)]
     pub fn snapshot_receiver(&self) -> &SnapshotReceiver {
         &self.shared.snapshot_receiver
     }

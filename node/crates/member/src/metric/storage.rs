@@ -1,6 +1,6 @@
 //! The metrics of disk reads and writes, and of compaction's progress.
 
-use revd_mvcc::btree::ColdReads;
+use revd_mvcc::store::btree::ColdReads;
 
 use super::{Counter, Family, Metric, Value};
 

@@ -86,31 +86,27 @@ impl Deployment {
         *self.0.key.lock() = Some(key);
     }
 
-    #[doc(hidden)] // Public for `revd-server`, like the next four.
+    /// Decides which peers belong to this deployment.
     pub fn admission(&self) -> MutexGuard<'_, Admission> {
         self.0.admission.lock()
     }
 
     /// Whether a process that no survey has found has sent a request since the previous call.
-    #[doc(hidden)]
     pub fn take_has_unknown_peer(&self) -> bool {
         self.0.has_unknown_peer.swap(false, Relaxed)
     }
 
     /// The claim in a request or a response, without any proof.
-    #[doc(hidden)]
     pub fn claim_in(headers: &HeaderMap) -> Option<Claim> {
         Claim::parse(headers.get(CLAIM)?.to_str().ok()?)
     }
 
     /// Checks the sender of a request other than a stream's handshake.
-    #[doc(hidden)]
     pub fn check_request(&self, headers: &HeaderMap) -> Result<(), Rejection> {
         self.with_sender(headers, Peer::Earlier(None, None), Admission::check)
     }
 
     /// Adds this process's claim to the response to `request`.
-    #[doc(hidden)]
     pub fn write_response(&self, request: &HeaderMap, response: &mut HeaderMap) {
         self.write_claim(response, self.is_signed(request, REQUEST).then_some(RESPONSE));
     }

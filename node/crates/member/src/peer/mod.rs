@@ -33,7 +33,6 @@ pub(crate) mod client;
 pub(crate) mod deployment;
 mod frame;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod handshake;
 mod incoming;
@@ -72,7 +71,7 @@ pub use incoming::{Arrivals, ConnectedPeers, PATH, accept};
 pub use latency::Latency;
 pub use origin::Origin;
 pub(crate) use polled::Polling;
-pub(crate) use revd_replica::internal::{PeerEvent, Pulse};
+pub(crate) use revd_replica::event_loop::{PeerEvent, Pulse};
 pub(crate) use reverse::RequestHandler;
 pub(crate) use routes::Routes;
 pub use snapshot_receiver::SnapshotReceiver;
@@ -85,9 +84,6 @@ use snapshot_sender::SnapshotTask;
 use throttle::CommitLatency;
 
 use crate::health::Health;
-
-#[doc(hidden)]
-pub use crate::compat::peer::*;
 
 /// The name of the file in the member's directory that has the incarnations of the members.
 pub const INCARNATIONS_FILE: &str = revd_replica::identity::FILE_NAME;

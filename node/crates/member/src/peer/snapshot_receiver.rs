@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use revd_mvcc::{
+use revd_mvcc::store::{
     ChunkError, ImportError, SNAPSHOT_HEADER_BYTES, SnapshotPosition, snapshot_chunk_len,
 };
 use revd_net::task::boxed;

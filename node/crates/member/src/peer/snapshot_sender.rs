@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use revd_mvcc::{ExportError, SnapshotPosition};
+use revd_mvcc::store::{ExportError, SnapshotPosition};
 use revd_net::backoff::Backoff;
 use revd_net::task::boxed;
 use revd_raft::{NodeId, SnapshotOutcome};
@@ -264,7 +264,7 @@ mod tests {
     fn open(member: u64, founders: &[u64]) -> recover::Opened {
         let identity = Identity { cluster: 7, member };
         let founder = |id: &u64| Member { id: *id, ..Member::default() };
-        let mut store = revd_mvcc::Options::new(identity.owner());
+        let mut store = revd_mvcc::store::StoreOptions::new(identity.owner());
         store.map_bytes = 1 << 30;
         let settings = Settings {
             identity,

@@ -43,7 +43,6 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// A request extension that makes a membership change require confirmation even though
 /// authentication is disabled in this cluster. A server adds it when it knows of users that the
 /// member does not have.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct NeedsConfirmation;
@@ -94,7 +93,6 @@ fn write_error(error: &CallError) -> Reply {
 }
 
 /// Returns whether a request is a membership change, or the confirmation of one.
-#[doc(hidden)] // Public for `revd::http`.
 pub fn is_meant<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     let path = path.strip_prefix(confirm::PREFIX).unwrap_or(path);
@@ -104,7 +102,6 @@ pub fn is_meant<B>(request: &Request<B>) -> bool {
 }
 
 /// Handles a membership change request, or the confirmation of one.
-#[doc(hidden)] // Public for `revd::http`.
 pub async fn answer<B: Body>(handle: &Handle, request: Request<B>) -> Reply
 where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,

@@ -21,9 +21,6 @@ use tokio::task::JoinSet;
 use super::reply::{self, Reply};
 use crate::handle::Handle;
 
-#[doc(hidden)]
-pub use crate::compat::entries::*;
-
 const ENTRIES: &str = "/revd/entries";
 
 /// The newest entry kind of the releases that predate this RPC.
@@ -62,10 +59,7 @@ pub enum Unready {
 /// # Errors
 /// [`Unready`] names a member that cannot, or that did not respond.
 pub async fn check_tag(handle: &Handle, tag: Tag) -> Result<(), Unready> {
-    check_tag_number(handle, tag as u8).await
-}
-
-pub(crate) async fn check_tag_number(handle: &Handle, tag: u8) -> Result<(), Unready> {
+    let tag = tag as u8;
     let asks_absent = tag > NEWEST_KIND_OF_ROLLBACK;
     check_all(handle, asks_absent, move |support| {
         support["newest"].as_u64().unwrap_or(NEWEST_KIND_DEFAULT) >= u64::from(tag)

@@ -3,7 +3,7 @@
 //! `POST /revd/hashes` returns `{"algorithm":1,"hashes":[[index,hash],…]}`. Every member serves it.
 
 use http::{Method, Request, StatusCode};
-use revd_replica::maintenance::corruption_check::HashAt;
+use revd_replica::corruption_check::HashAt;
 use revd_replica::state::hash::ALGORITHM;
 use serde_json::{Value, json};
 
@@ -42,7 +42,6 @@ fn write(hashes: &[HashAt]) -> Value {
 }
 
 /// Handles the RPC. Returns `None` if the request is for a different one.
-#[doc(hidden)] // Public for `revd::http`.
 pub async fn answer<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
     if request.uri().path() != HASHES || request.method() != Method::POST {
         return None;

@@ -17,7 +17,6 @@ use crate::handle::Handle;
 use crate::peer::client::lease::{REMAINING, RENEW};
 
 /// Handles a lease RPC. Returns `None` if the request is for a different RPC.
-#[doc(hidden)] // Public for `revd::http`.
 pub async fn answer<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
     let path = request.uri().path();
     if ![RENEW, REMAINING].contains(&path) || request.method() != Method::POST {

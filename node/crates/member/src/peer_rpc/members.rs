@@ -16,9 +16,6 @@ use crate::peer::{GENERATION, Origin};
 
 pub use crate::peer::client::member_json::read_list;
 
-#[doc(hidden)]
-pub use crate::compat::members::*;
-
 pub(crate) const PATH: &str = "/members";
 
 /// The header with the cluster ID, in hex.

@@ -24,7 +24,6 @@ pub mod change;
 mod confirm;
 pub mod entries;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 pub mod hashes;
 mod health;
@@ -44,9 +43,6 @@ use crate::handle::Handle;
 use reply::Reply;
 
 pub use crate::peer::client::{PeerClient, PeerRpcError};
-
-#[doc(hidden)]
-pub use crate::compat::peer_rpc::*;
 
 /// Routes a peer RPC to its handler, and returns the response.
 pub async fn answer<B: Body>(handle: &Handle, request: Request<B>) -> Reply

@@ -32,7 +32,7 @@ pub fn json(body: impl Into<Bytes>) -> Reply {
     with_type(HeaderValue::from_static("application/json"), body)
 }
 
-/// Returns a 200 response with a plain-text body and `X-Content-Type-MemberConfig: nosniff`.
+/// Returns a 200 response with a plain-text body and `X-Content-Type-Options: nosniff`.
 #[must_use]
 pub fn unguessed(body: impl Into<Bytes>) -> Reply {
     let mut reply = text(body);

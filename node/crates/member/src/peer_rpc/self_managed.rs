@@ -10,10 +10,6 @@ use revd_net::tls::Dialler;
 use super::PeerRpcError;
 use crate::peer::{Deployment, client};
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the former name importable")]
-pub use crate::compat::self_managed::request;
-
 /// The path of the RPC.
 pub const PATH: &str = "/revd/self-managed";
 

@@ -4,10 +4,9 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use rustix::net::{SendFlags, sockopt};
+use rustix::net::sockopt;
 
 pub(super) const HAS_PROC: bool = true;
-pub(crate) const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 pub(crate) fn set_delivery_limit(socket: impl AsFd, limit: Duration) -> io::Result<()> {
     let limit = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);

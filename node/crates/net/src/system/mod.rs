@@ -14,7 +14,7 @@ use std::path::Path;
 
 #[cfg(all(target_os = "linux", not(revd_portable)))]
 use linux as platform;
-pub(crate) use platform::{SEND_FLAGS, set_delivery_limit};
+pub(crate) use platform::set_delivery_limit;
 #[cfg(any(not(target_os = "linux"), revd_portable))]
 use portable as platform;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -282,8 +282,6 @@ mod tests {
         matches!(dial(from, to).await, (Ok(_), Some(_)))
     }
 
-    mod compat;
-
     #[tokio::test]
     async fn a_sender_keeps_what_a_full_socket_rejects_and_notices_the_end() {
         let dir = tempfile::tempdir().unwrap();

@@ -28,12 +28,10 @@
 
 mod accept;
 mod address;
-mod compat;
 mod context;
 mod dial;
 mod files;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod hello;
 pub mod keys;
@@ -52,8 +50,6 @@ use std::io;
 use std::time::Duration;
 
 pub use accept::{Acceptor, TLS_FIRST};
-#[doc(hidden)]
-pub use compat::*;
 pub use context::{End, TlsContext, TlsError};
 pub use dial::Dialler;
 pub use protocol::{Protocol, ProtocolError};

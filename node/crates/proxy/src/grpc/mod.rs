@@ -61,8 +61,6 @@ use transport::ConnectionOptions;
 use upstream::{Connector, Upstream};
 use watch::Broadcasts;
 
-#[doc(hidden)]
-pub use crate::compat::grpc::*;
 pub use members::Registration;
 pub use renewals::{CALL_RENEWALS_MAX, IDLE, STREAM_RENEWALS_MAX};
 pub use revd_http2::Keepalive;

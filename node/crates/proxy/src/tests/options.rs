@@ -171,18 +171,3 @@ async fn a_ca_file_for_clients_needs_a_certificate() {
     let error = Proxy::bind(options).await.unwrap_err().to_string();
     assert!(error.contains("--trusted-ca-file needs --cert-file"), "{error}");
 }
-
-#[tokio::test]
-async fn both_parts_of_the_former_options_take_effect() {
-    let cluster = Cluster::start().await;
-    let gateway = Gateway::start(cluster.options().into()).await.unwrap();
-    let mut options = crate::grpc::Options::from(cluster.options());
-    options.places.endpoints = vec![gateway.address().to_string()];
-    let extra = crate::ExtraOptions { send_bytes_max: Some(100), ..Default::default() };
-    let proxy = Proxy::start_with(options, extra).await.unwrap();
-    let endpoints = revd_client::Options::new([format!("http://{}", proxy.address())]);
-    let client = revd_client::Client::new(Connection::open(endpoints).await.unwrap());
-    client.put("small", "value").await.unwrap();
-    let error = client.put("large", "v".repeat(200)).await.unwrap_err();
-    assert!(error.to_string().contains("larger than max"), "{error}");
-}

@@ -46,9 +46,6 @@ use permissions::Permissions;
 use role_index::RoleIndex;
 use rows::Unsaved;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports a deprecated name for compatibility")]
-pub use crate::compat::Rights;
 pub use change::{Change, NAME_BYTES_MAX, Refused};
 pub use needs::{LeaseKeys, LeaseVisitor, Need, Needs};
 pub(crate) use payload::Payload;

@@ -3,9 +3,8 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use revd_mvcc::{
-    Compare, DeleteRange, Fatal, LeaseId, Op, Put, Range, ReadError, Store, Txn, View,
-};
+use revd_mvcc::store::{Fatal, Op, ReadError};
+use revd_mvcc::{Compare, DeleteRange, LeaseId, Put, Range, Store, Txn, View};
 
 use crate::planted::{Bug, planted};
 

@@ -89,12 +89,6 @@ impl PublishedPermissions {
         self.0.stamp.load(Ordering::Acquire)
     }
 
-    /// Returns the [version](Self::version) once it differs from `seen`. `waker` is retained until
-    /// then, so this is meant for a few long-lived tasks.
-    pub fn poll_change(&self, seen: u64, waker: &Waker) -> Poll<u64> {
-        self.poll(&self.0.stamp, seen, waker)
-    }
-
     /// Like [`Self::version`], but changes only if a user may have lost a permission, or
     /// authentication was enabled or disabled.
     #[must_use]
@@ -102,14 +96,11 @@ impl PublishedPermissions {
         self.0.restrictions.load(Ordering::Acquire)
     }
 
-    /// Like [`Self::poll_change`], for [`Self::restrictions`].
+    /// Returns [`Self::restrictions`] once it differs from `seen`. `waker` is retained until then,
+    /// so this is meant for a few long-lived tasks.
     pub fn poll_restriction(&self, seen: u64, waker: &Waker) -> Poll<u64> {
-        self.poll(&self.0.restrictions, seen, waker)
-    }
-
-    fn poll(&self, counter: &AtomicU64, seen: u64, waker: &Waker) -> Poll<u64> {
         let mut waiting = self.0.waiting.lock();
-        let version = counter.load(Ordering::Acquire);
+        let version = self.restrictions();
         if version != seen {
             return Poll::Ready(version);
         }

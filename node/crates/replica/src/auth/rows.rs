@@ -25,7 +25,8 @@ use prost::Message;
 use prost::encoding::encoded_len_varint;
 use revd_api::authpb;
 use revd_btree::{Key, SpaceEstimate, Table};
-use revd_mvcc::{Fatal, Store};
+use revd_mvcc::Store;
+use revd_mvcc::store::Fatal;
 
 use super::change::{Change, Refused};
 use super::{Auth, KeyChange, Map, PasswordHash, Role, Secret, Set, TokenKey, TokenKeys, User};

@@ -3,7 +3,8 @@ use std::path::Path;
 use revd_api::authpb::permission::Type;
 use revd_disk::Sim;
 use revd_mvcc::internal::work;
-use revd_mvcc::{Compare, DeleteRange, Op, Put, Range, Store, Txn};
+use revd_mvcc::store::Op;
+use revd_mvcc::{Compare, DeleteRange, Put, Range, Store, Txn};
 use revd_sim::{Chance, Replay};
 
 use super::*;
@@ -322,7 +323,7 @@ fn a_transaction_is_allowed_exactly_if_each_of_its_operations_is() {
 }
 
 fn store(disk: &Sim) -> Store {
-    let mut options = revd_mvcc::Options::new([0; 16]);
+    let mut options = revd_mvcc::store::StoreOptions::new([0; 16]);
     options.map_bytes = 1 << 30;
     options.reserve_bytes = 64 << 10;
     Store::create(Arc::new(disk.clone()), Path::new("tree"), options, &[]).unwrap()

@@ -8,7 +8,7 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::compare::TargetUnion;
 use revd_api::etcdserverpb::request_op::Request;
 use revd_mvcc as mvcc;
-use revd_mvcc::{Operand, SortOrder, SortTarget};
+use revd_mvcc::store::{Operand, SortOrder, SortTarget};
 
 /// Converts a range request.
 pub fn range(m: pb::RangeRequest) -> mvcc::Range {
@@ -55,13 +55,13 @@ pub fn txn(m: pb::TxnRequest) -> mvcc::Txn {
     }
 }
 
-fn op(m: pb::RequestOp) -> mvcc::Op {
+fn op(m: pb::RequestOp) -> mvcc::store::Op {
     match m.request {
-        Some(Request::RequestRange(m)) => mvcc::Op::Range(range(m)),
-        Some(Request::RequestPut(m)) => mvcc::Op::Put(put(m)),
-        Some(Request::RequestDeleteRange(m)) => mvcc::Op::DeleteRange(delete_range(m)),
-        Some(Request::RequestTxn(m)) => mvcc::Op::Txn(txn(m)),
-        None => mvcc::Op::Empty,
+        Some(Request::RequestRange(m)) => mvcc::store::Op::Range(range(m)),
+        Some(Request::RequestPut(m)) => mvcc::store::Op::Put(put(m)),
+        Some(Request::RequestDeleteRange(m)) => mvcc::store::Op::DeleteRange(delete_range(m)),
+        Some(Request::RequestTxn(m)) => mvcc::store::Op::Txn(txn(m)),
+        None => mvcc::store::Op::Empty,
     }
 }
 
@@ -113,15 +113,15 @@ pub fn txn_to_api(txn: &mvcc::Txn) -> pb::TxnRequest {
     }
 }
 
-fn op_to_api(op: &mvcc::Op) -> pb::RequestOp {
+fn op_to_api(op: &mvcc::store::Op) -> pb::RequestOp {
     let request = match op {
-        mvcc::Op::Range(range) => Some(Request::RequestRange(range_to_api(range))),
-        mvcc::Op::Put(put) => Some(Request::RequestPut(put_to_api(put))),
-        mvcc::Op::DeleteRange(delete) => {
+        mvcc::store::Op::Range(range) => Some(Request::RequestRange(range_to_api(range))),
+        mvcc::store::Op::Put(put) => Some(Request::RequestPut(put_to_api(put))),
+        mvcc::store::Op::DeleteRange(delete) => {
             Some(Request::RequestDeleteRange(delete_range_to_api(delete)))
         }
-        mvcc::Op::Txn(txn) => Some(Request::RequestTxn(txn_to_api(txn))),
-        mvcc::Op::Empty => None,
+        mvcc::store::Op::Txn(txn) => Some(Request::RequestTxn(txn_to_api(txn))),
+        mvcc::store::Op::Empty => None,
     };
     pb::RequestOp { request }
 }

@@ -16,9 +16,6 @@ use crate::migration::step;
 use crate::migration::step::Follow;
 use crate::{auth, v2};
 
-#[doc(hidden)]
-pub use crate::compat::entry::*;
-
 /// The maximum entry size: the WAL's limit minus the Raft entry header.
 pub const ENTRY_BYTES_MAX: usize = revd_wal::ENTRY_BYTES_MAX - revd_raft::Entry::HEADER_BYTES;
 

@@ -19,9 +19,6 @@ use crate::migration::state::MigrationState;
 use crate::migration::step;
 use crate::{auth, v2};
 
-#[doc(hidden)]
-pub use crate::compat::command::*;
-
 /// A request id, unique over the lifetime of a cluster. It matches a result to the waiting call; 0
 /// means that no call is waiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -289,11 +286,11 @@ pub struct Alarm {
 #[derive(Clone, Debug)]
 pub enum CommandResponse {
     /// Result of [`RaftCommand::Put`].
-    Put(mvcc::PutResponse),
+    Put(mvcc::store::PutResponse),
     /// Result of [`RaftCommand::DeleteRange`].
-    Deleted(mvcc::DeleteRangeResponse),
+    Deleted(mvcc::store::DeleteRangeResponse),
     /// Result of [`RaftCommand::Txn`].
-    Txn(mvcc::TxnResponse),
+    Txn(mvcc::store::TxnResponse),
     /// Result of [`RaftCommand::Compact`]. Reads below the compacted revision fail from now on.
     Compacted,
     /// Result of [`RaftCommand::LeaseGrant`].
@@ -331,7 +328,7 @@ pub struct Applied {
 pub enum Rejected {
     /// The key space rejected the command.
     #[error("{0}")]
-    KeySpace(#[from] mvcc::Rejected),
+    KeySpace(#[from] mvcc::store::Rejected),
     /// A NOSPACE alarm is active, and the command needs space.
     #[error("a NOSPACE alarm stands")]
     NoSpace,

@@ -18,9 +18,6 @@ const LOAD_WINDOW: u64 = 100 * MS;
 const PROBE_INTERVAL: u64 = 1_000 * MS;
 const PROBE_DURATION: u64 = 10 * MS;
 
-/// The pause after a follower has waited for its WAL in vain: a hanging disk must not stop reads.
-const CATCH_UP_BACKOFF: u64 = 1_000 * MS;
-
 /// The limits of deferral. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -47,9 +44,6 @@ pub struct Deferral {
     window: (u64, Index),
     is_loaded: bool,
     deadline: Option<Now>,
-    /// The timeout of the current wait for the WAL, and the earliest start of the next one.
-    pub(crate) catch_up_until: Option<Now>,
-    pub(crate) next_catch_up: u64,
 }
 
 impl Deferral {
@@ -63,11 +57,8 @@ impl Deferral {
     pub fn take_output(&mut self, consensus: &mut Consensus, now: Now) -> ConsensusOutput {
         let status = consensus.status();
         self.measure(status.last.index, now);
-        if self.catch_up_until.take_if(|until| *until <= now).is_some() {
-            self.next_catch_up = now.0 + CATCH_UP_BACKOFF;
-        }
         // Only a checkpoint frees space in a full WAL, and it needs all applied entries there.
-        let awaits_wal = self.catch_up_until.is_some() || consensus.prepare_hit_full_disk;
+        let awaits_wal = consensus.prepare_hit_full_disk;
         consensus.raft.apply_only_persisted(awaits_wal);
         consensus.raft.defer(!awaits_wal && self.may_defer(&status, now));
         let output = consensus.take_output();
@@ -81,7 +72,7 @@ impl Deferral {
     /// When [`Deferral::take_output`] must be called again, if work is deferred.
     #[must_use]
     pub fn deadline(&self) -> Option<Now> {
-        self.deadline.or(self.catch_up_until)
+        self.deadline
     }
 
     /// Makes the next [`Deferral::take_output`] return all deferred messages and writes.

@@ -22,9 +22,6 @@ use revd_raft::{NodeId, RaftMessage, Role, RoleChange, Rpc, Term};
 
 use crate::time::Now;
 
-#[doc(hidden)]
-pub use crate::compat::failover::*;
-
 const MS: u64 = 1_000_000;
 
 /// A silence must outlast one timer of this length that fires on time. Pre-votes are repeated at

@@ -40,9 +40,6 @@ pub use committed::Committed;
 use committed::Reconfigured;
 use retention::Retained;
 
-#[doc(hidden)]
-pub use crate::compat::{consensus::*, slow_disk};
-
 /// How much of the Raft log to retain, and how often to preallocate WAL space.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {

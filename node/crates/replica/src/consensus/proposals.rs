@@ -17,9 +17,6 @@ use crate::command::entry::DecodedEntry;
 use crate::consensus::Consensus;
 use crate::planted::{Bug, planted};
 
-#[doc(hidden)]
-pub use crate::compat::lost::*;
-
 /// An idle member keeps the memory for this many calls.
 const CALLS_KEPT: usize = 1024;
 
@@ -50,10 +47,6 @@ pub struct LostEntry<C> {
     /// The waiting call.
     pub call: C,
 }
-
-// The calls are on the heap. Earlier releases had these bounds.
-impl<C> Unpin for Proposals<C> {}
-impl<C: std::panic::RefUnwindSafe> std::panic::UnwindSafe for Proposals<C> {}
 
 impl<C> Default for Proposals<C> {
     fn default() -> Self {

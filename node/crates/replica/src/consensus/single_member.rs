@@ -41,10 +41,4 @@ impl SingleMemberReads {
         self.0 = is_only && (self.0 || has_all);
         self.0
     }
-
-    /// The result of the last [`SingleMemberReads::look`].
-    #[must_use]
-    pub fn is_so(&self) -> bool {
-        self.0
-    }
 }

@@ -1,6 +1,6 @@
 //! What the errors of a member refer to.
 
-use revd_mvcc::ImportError;
+use revd_mvcc::store::ImportError;
 
 use crate::checkpoint_meta::CheckpointMetaError;
 

@@ -39,13 +39,13 @@ pub enum OpenError {
     Leftover(#[from] ReceiveError),
     /// The key space could not be opened.
     #[error("cannot open the key space: {0}")]
-    KeySpace(#[from] revd_mvcc::OpenError),
+    KeySpace(#[from] revd_mvcc::store::OpenError),
     /// The key space was opened, but could not be read.
     #[error("cannot read or write the key space: {0}")]
-    KeySpaceUse(#[from] revd_mvcc::Fatal),
+    KeySpaceUse(#[from] revd_mvcc::store::Fatal),
     /// Importing records into a new tree failed.
     #[error("cannot import the key space: {0}")]
-    Fill(#[from] revd_mvcc::ImportError),
+    Fill(#[from] revd_mvcc::store::ImportError),
     /// The tree's checkpoint metadata cannot be decoded.
     #[error(transparent)]
     Note(#[from] CheckpointMetaError),
@@ -155,7 +155,8 @@ impl OpenError {
             {
                 Some(Lost::Tree)
             }
-            Self::KeySpace(revd_mvcc::OpenError::Rebuild(fatal)) | Self::KeySpaceUse(fatal)
+            Self::KeySpace(revd_mvcc::store::OpenError::Rebuild(fatal))
+            | Self::KeySpaceUse(fatal)
                 if fatal.is_unreadable() =>
             {
                 Some(Lost::Tree)
@@ -178,7 +179,7 @@ impl OpenError {
 pub enum Fatal {
     /// The key space failed.
     #[error("key space storage failed: {0}")]
-    KeySpace(#[from] revd_mvcc::Fatal),
+    KeySpace(#[from] revd_mvcc::store::Fatal),
     /// The WAL failed.
     #[error("WAL operation failed: {0}")]
     Log(#[from] revd_wal::Error),
@@ -199,13 +200,13 @@ pub enum Fatal {
     Refill(#[source] revd_disk::Error),
     /// A snapshot could not be installed.
     #[error("cannot install the received snapshot: {0}")]
-    Install(#[from] revd_mvcc::ImportError),
+    Install(#[from] revd_mvcc::store::ImportError),
     /// A snapshot was installed, but cannot be opened.
     #[error("cannot open the installed snapshot: {0}")]
-    Reopen(#[from] Box<revd_mvcc::OpenError>),
+    Reopen(#[from] Box<revd_mvcc::store::OpenError>),
     /// A snapshot for another member could not be started.
     #[error("cannot start a snapshot: {0}")]
-    Export(#[from] revd_mvcc::ExportError),
+    Export(#[from] revd_mvcc::store::ExportError),
     /// A committed entry cannot be decoded: a newer release wrote it, or it is corrupt.
     #[error(transparent)]
     Entry(#[from] EntryError),
@@ -240,7 +241,7 @@ impl Fatal {
     #[must_use]
     pub fn lost(&self) -> Option<Lost> {
         match self {
-            Self::KeySpace(fatal) | Self::Export(revd_mvcc::ExportError::Fatal(fatal))
+            Self::KeySpace(fatal) | Self::Export(revd_mvcc::store::ExportError::Fatal(fatal))
                 if fatal.is_unreadable() =>
             {
                 Some(Lost::Tree)

@@ -52,8 +52,10 @@ impl AutoCompactor {
     ) {
         let Some((_, since)) = self.pending.take_if(|(request, _)| *request == id) else { return };
         // A client may have compacted the same revision in the meantime.
-        let is_compacted =
-            matches!(result, Ok(_) | Err(Rejected::KeySpace(revd_mvcc::Rejected::Compacted)));
+        let is_compacted = matches!(
+            result,
+            Ok(_) | Err(Rejected::KeySpace(revd_mvcc::store::Rejected::Compacted))
+        );
         cx.emit(Event::AutoCompactionEnded { is_compacted, took: cx.host.now() - since });
         self.policy.iter_mut().for_each(|policy| policy.done(cx.now, is_compacted));
     }

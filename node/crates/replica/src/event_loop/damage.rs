@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_btree::ReadFaults;
-use revd_mvcc::ScrubPosition;
 use revd_mvcc::internal::{DamageReport, KnownDamage};
+use revd_mvcc::store::ScrubPosition;
 
 use super::{Context, Effect, Event, Host};
-use crate::job::{ScrubStep, Scrubbed};
+use crate::job::Scrubbed;
 use crate::planted::{Bug, planted};
 use crate::{Fatal, Now};
 
@@ -84,7 +84,7 @@ impl Damage {
     pub(super) fn found(&mut self, error: Fatal, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
         match &error {
             // The tree has counted it.
-            Fatal::KeySpace(revd_mvcc::Fatal::Tree(cause)) if cause.is_unreadable() => {
+            Fatal::KeySpace(revd_mvcc::store::Fatal::Tree(cause)) if cause.is_unreadable() => {
                 return Ok(());
             }
             Fatal::KeySpace(cause) if cause.is_corruption() => {}
@@ -134,7 +134,7 @@ impl Damage {
         }
         let is_recheck = self.recheck_at.take_if(|at| *at <= cx.now).is_some();
         let from = (!is_recheck).then_some((self.position, STEP_BYTES));
-        match cx.machine.scrub_job(ScrubStep::Tolerant(self.known.clone(), from)) {
+        match cx.machine.scrub_job(self.known.clone(), from) {
             Some(job) => {
                 self.job = Some((cx.now, is_recheck));
                 cx.host.start_job(job);

@@ -39,7 +39,7 @@ pub trait Host {
     fn start_prefetch(&mut self, job: PrefetchJob);
     /// Starts the only job in flight for the image of the key index. Nothing needs its result, but
     /// it must end before the member's files are closed.
-    fn start_image(&mut self, job: revd_mvcc::ImageJob);
+    fn start_image(&mut self, job: revd_mvcc::store::ImageJob);
     /// Drops a value for which that takes long, and then clears the snapshot next to this file.
     fn discard(&mut self, value: Box<dyn Send>, snapshot_of: Option<TreeFile>);
     /// The free space as it was last measured.

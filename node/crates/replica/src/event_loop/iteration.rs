@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::Duration;
 
-use revd_mvcc::ReadError;
+use revd_mvcc::store::ReadError;
 use revd_raft::{Position, RaftError, RaftInput, RaftMessage, RoleChange};
 
 use super::auto_compactor::AutoCompactor;

@@ -103,7 +103,7 @@ impl<H: Host> EventLoop<H> {
         mut machine: Machine,
         shared: Arc<Shared<H::Calls>>,
         host: H,
-    ) -> Result<Self, revd_mvcc::Fatal> {
+    ) -> Result<Self, revd_mvcc::store::Fatal> {
         let now = host.now();
         machine.enable_prefetch();
         shared.plant_request_ids(consensus.status().id.0, host.wall_clock());

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use revd_mvcc::DeferredReads;
+use revd_mvcc::store::DeferredReads;
 use revd_raft::{ChangeError, RaftError};
 
 use super::{Calls, Proposal};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use revd_mvcc::ImageTime;
+use revd_mvcc::store::ImageTime;
 
 use super::host::FAR_FROM_FULL_BYTES;
 use super::{Context, Effect, Event, Host};

@@ -54,7 +54,7 @@ pub enum Request<C: Calls> {
     /// Compare them with those of these peers. The response is false if that is inconclusive.
     Compare { others: Vec<(u64, Vec<HashAt>)>, responder: Responder<C, bool> },
     /// A read found corrupt data.
-    Corrupted(revd_mvcc::Fatal),
+    Corrupted(revd_mvcc::store::Fatal),
     /// Another thread hit a fatal error, so the member must stop.
     Failed(Fatal),
     /// List the lease IDs in order of expiry.
@@ -70,7 +70,7 @@ pub enum Request<C: Calls> {
     /// The job thread finished a job.
     JobDone(Result<JobDone, Fatal>),
     /// The pages that the next committed entry reads are loaded.
-    Prefetched(Result<revd_mvcc::PrefetchResult, revd_mvcc::ReadError>),
+    Prefetched(Result<revd_mvcc::store::PrefetchResult, revd_mvcc::store::ReadError>),
     /// Change the event loop's configuration.
     Configure(Box<dyn FnOnce(&mut Config) + Send>),
     /// Write a final checkpoint and stop.

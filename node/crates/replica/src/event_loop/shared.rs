@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::{Mutex, MutexGuard};
-use revd_mvcc::{Lease, Quota};
+use revd_mvcc::Quota;
+use revd_mvcc::store::Lease;
 
 use super::{Calls, Config, Request, Responder};
 use crate::lease::lessor::by_deadline;

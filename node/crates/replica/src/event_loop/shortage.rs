@@ -6,7 +6,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use revd_mvcc::{Quota, SpaceEstimate};
+use revd_mvcc::Quota;
+use revd_mvcc::store::SpaceEstimate;
 use revd_raft::NodeId;
 
 use super::reclaim::{awaits_readers, reclaim};

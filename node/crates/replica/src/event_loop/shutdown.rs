@@ -3,7 +3,7 @@
 //! In a graceful shutdown it drops new calls, completes deferred work, waits for the running jobs,
 //! and writes a final checkpoint and an image of the key index, so that the next start is fast.
 
-use revd_mvcc::ImageTime;
+use revd_mvcc::store::ImageTime;
 
 use super::reclaim::update_image;
 use super::{Context, Host};

@@ -8,7 +8,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use revd_mvcc::SweepJobResult;
+use revd_mvcc::store::SweepJobResult;
 
 use super::{Calls, Context, Event, Host, Responder};
 use crate::space::policy::Reclaimable;

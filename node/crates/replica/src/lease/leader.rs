@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use revd_mvcc::{Lease, LeaseId, Store};
+use revd_mvcc::store::Lease;
+use revd_mvcc::{LeaseId, Store};
 use revd_raft::{Index, Position, RaftInput, ReadId, Role, RoleChange};
 
 use crate::command::RaftCommand;

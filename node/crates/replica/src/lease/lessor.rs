@@ -28,10 +28,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use revd_mvcc::Lease;
+use revd_mvcc::store::Lease;
 
 use crate::planted::{Bug, planted};
-#[doc(hidden)]
 pub use crate::time::Now;
 
 const SECOND: u64 = 1_000_000_000;

@@ -14,7 +14,8 @@
 use bytes::Bytes;
 use prost::Message;
 use revd_btree::{Key, SpaceEstimate, Table};
-use revd_mvcc::{self as mvcc, Change, LeaseId, ReplicatedBatch, Store};
+use revd_mvcc::store::{Change, ReplicatedBatch};
+use revd_mvcc::{self as mvcc, LeaseId, Store};
 
 use crate::auth;
 use crate::changes::{Grant, KeyChange};
@@ -114,7 +115,7 @@ pub(crate) fn store_part(
     store: &mut Store,
     part: u64,
     changes: &[Change],
-) -> Result<(), mvcc::Fatal> {
+) -> Result<(), mvcc::store::Fatal> {
     let changes = changes.iter().cloned().map(KeyChange::from).collect();
     let bytes = Payload { changes, ..Payload::default() }.encode_to_vec();
     // A part without changes also gets a row, because `has_parts` counts parts by their rows.
@@ -130,7 +131,7 @@ pub(crate) fn store_part(
 }
 
 /// Whether exactly `parts` parts are staged.
-pub(crate) fn has_parts(store: &Store, parts: u64) -> Result<bool, mvcc::Fatal> {
+pub(crate) fn has_parts(store: &Store, parts: u64) -> Result<bool, mvcc::store::Fatal> {
     let mut last = None;
     store.scan_rows(
         PARTS,
@@ -144,20 +145,20 @@ pub(crate) fn has_parts(store: &Store, parts: u64) -> Result<bool, mvcc::Fatal> 
 }
 
 /// The changes in all staged parts.
-pub(crate) fn stored_changes(store: &Store) -> Result<Vec<Change>, mvcc::Fatal> {
+pub(crate) fn stored_changes(store: &Store) -> Result<Vec<Change>, mvcc::store::Fatal> {
     let mut bytes = Vec::new();
     store.scan_rows(PARTS, Key::MIN, &mut |_, row| {
         bytes.extend_from_slice(row);
         true
     })?;
     let unreadable =
-        |_| mvcc::Fatal::corrupt_row("cannot decode a staged migration batch".to_owned());
+        |_| mvcc::store::Fatal::corrupt_row("cannot decode a staged migration batch".to_owned());
     let payload = Payload::decode(Bytes::from(bytes)).map_err(unreadable)?;
     Ok(payload.changes.into_iter().map(Change::from).collect())
 }
 
 /// Deletes all staged parts.
-pub(crate) fn drop_parts(store: &mut Store) -> Result<(), mvcc::Fatal> {
+pub(crate) fn drop_parts(store: &mut Store) -> Result<(), mvcc::store::Fatal> {
     let mut keys = Vec::new();
     store.scan_rows(PARTS, Key::MIN, &mut |key, _| {
         keys.push(key);

@@ -31,9 +31,9 @@ use crate::command::entry::Author;
 use crate::command::{Membership, RaftCommand, RequestId};
 use crate::consensus::Committed;
 use crate::error::OpenError;
+use crate::peer_recovery;
 use crate::raft_log::store::{self, LogStore};
 use crate::raft_log::vote::{self, Identity, VoteFile};
-use crate::recovery::from_peers;
 use crate::recovery::recover::{self, Settings, TREE_FILE};
 use crate::snapshot::TreeFile;
 use crate::state::machine::Machine;
@@ -68,7 +68,7 @@ pub fn survive(
     if !disk.exists(&dir.join(vote::FILE_NAME))? {
         return Ok(None);
     }
-    if from_peers::is_under_way(&*disk, dir)? {
+    if peer_recovery::is_under_way(&*disk, dir)? {
         return Err(OpenError::Refilled);
     }
     let vote = VoteFile::open(&*disk, dir)?;

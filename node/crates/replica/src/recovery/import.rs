@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use revd_btree::Key;
 use revd_disk::Disk;
-use revd_mvcc::{BulkLoader, CompactionProgress, Fatal, Import, ReadError, Store};
+use revd_mvcc::Store;
+use revd_mvcc::store::{BulkLoader, CompactionProgress, Fatal, Import, ReadError};
 use revd_raft::{Configuration, Entry, HardState, Index, NodeId, Position};
 use revd_wal::Wal;
 use xxhash_rust::xxh3::Xxh3;
@@ -59,7 +60,8 @@ pub struct Beginning {
 /// # Errors
 /// [`OpenError`]
 pub fn fingerprint(disk: Arc<dyn Disk>, dir: &Path) -> Result<u64, OpenError> {
-    let options = revd_mvcc::Options::new(VoteFile::open(&*disk, dir)?.identity().owner());
+    let options =
+        revd_mvcc::store::StoreOptions::new(VoteFile::open(&*disk, dir)?.identity().owner());
     let (store, _) = Store::open(disk, &dir.join(TREE_FILE), options)?;
     let view = store.view();
     let keys = view.hash_kv(0).map_err(|error| match error {
@@ -100,7 +102,7 @@ impl NewMember {
     pub fn begin(disk: Arc<dyn Disk>, dir: &Path, identity: Identity) -> Result<Self, OpenError> {
         let dir = disk.absolute(dir)?;
         recover::clear(&*disk, &dir)?;
-        let options = revd_mvcc::Options::new(identity.owner());
+        let options = revd_mvcc::store::StoreOptions::new(identity.owner());
         let keys = BulkLoader::begin(Arc::clone(&disk), &dir.join(TREE_FILE), &options)?;
         Ok(Self { disk, dir, identity, keys })
     }
@@ -119,7 +121,8 @@ impl NewMember {
     ) -> Result<(Self, CompactionProgress), OpenError> {
         let dir = disk.absolute(dir)?;
         recover::clear(&*disk, &dir)?;
-        let (path, options) = (dir.join(TREE_FILE), revd_mvcc::Options::new(identity.owner()));
+        let (path, options) =
+            (dir.join(TREE_FILE), revd_mvcc::store::StoreOptions::new(identity.owner()));
         Import::clear(&*disk, &path)?;
         let mut import = Import::begin(Arc::clone(&disk), &path, options)?;
         while let Some(chunk) = next()? {
@@ -239,7 +242,7 @@ impl NewLog {
     /// [`OpenError`]
     pub fn apply_committed(&mut self, committed: Index) -> Result<(), OpenError> {
         self.flush()?;
-        let options = revd_mvcc::Options::new(self.identity.owner());
+        let options = revd_mvcc::store::StoreOptions::new(self.identity.owner());
         let file = TreeFile::new(Arc::clone(&self.disk), self.dir.join(TREE_FILE), options);
         let (store, _) = Store::open(Arc::clone(&self.disk), &file.path, file.options.clone())?;
         let meta = recover::read_checkpoint_meta(&store)?;

@@ -2,7 +2,6 @@
 //!
 //! - [`recover`] bootstraps a new member, or reopens an existing one after a stop or a crash.
 //! - [`import`] creates a member from an etcd snapshot or data directory.
-//! - [`from_peers`] lets a member with corrupt or missing data recover it from its peers.
 //! - [`force_new_cluster`] restarts one member as a single-member cluster after quorum loss.
 //! - [`stopped`] reads a copy of a stopped member, for offline tools.
 
@@ -12,9 +11,3 @@ pub mod recover;
 pub(crate) mod restored_term;
 pub(crate) mod salvage;
 pub mod stopped;
-
-/// Recovery from peers.
-pub mod from_peers {
-    pub use crate::compat::peer_recovery::is_spare;
-    pub use crate::peer_recovery::*;
-}

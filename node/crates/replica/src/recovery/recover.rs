@@ -79,7 +79,7 @@ pub struct Settings {
     /// The WAL options. Their owner is overridden by the identity.
     pub log: revd_wal::Options,
     /// The key space options. Their owner is overridden by the identity.
-    pub store: revd_mvcc::Options,
+    pub store: revd_mvcc::store::StoreOptions,
     /// How much of the log to retain.
     pub retention: Retention,
     /// The RNG seed.
@@ -115,7 +115,7 @@ pub struct Opened {
     /// The state machine, as of the last checkpoint.
     pub machine: Machine,
     /// The leases, for the [`crate::Lessor`].
-    pub leases: Vec<(i64, revd_mvcc::Lease)>,
+    pub leases: Vec<(i64, revd_mvcc::store::Lease)>,
     /// What was found on disk.
     pub report: Report,
 }
@@ -162,7 +162,7 @@ fn open_once(
     }
     let (store, opened) = Store::open(Arc::clone(disk), &file.path, file.options.clone())?;
     if opened.fell_back && planted(Bug::GiveUpRootBefore) {
-        return Err(revd_mvcc::Fatal::corrupt_row("the newest root".to_owned()).into());
+        return Err(revd_mvcc::store::Fatal::corrupt_row("the newest root".to_owned()).into());
     }
     let leases = store.leases().filter(|_| !planted(Bug::ForgetLeases));
     let leases = leases.map(|(id, lease)| (id.0, lease)).collect();

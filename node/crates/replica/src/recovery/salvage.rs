@@ -6,14 +6,15 @@ use std::sync::Arc;
 use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_disk::Disk;
-use revd_mvcc::{Losses, Store, Table};
+use revd_mvcc::store::Table;
+use revd_mvcc::{Losses, Store};
 use revd_raft::{HardState, Index};
 
 use super::force_new_cluster::{apply_through, remove_others};
-use super::from_peers::{DAMAGED, QUARANTINE_SUFFIX};
 use super::recover::{self, TREE_FILE};
 use crate::error::OpenError;
 use crate::identity::{Opening, Placement, Record};
+use crate::peer_recovery::{DAMAGED, QUARANTINE_SUFFIX};
 use crate::raft_log::commit::{self, CommitFile};
 use crate::raft_log::store::{FOLDER, LogStore, wal_options};
 use crate::raft_log::vote::Identity;
@@ -25,8 +26,11 @@ use crate::state::members::{self, Member};
 /// The result of [`salvage`].
 #[derive(Debug)]
 pub struct Salvaged {
+    /// What could not be read.
     pub losses: Losses,
+    /// The revision of the copy.
     pub revision: i64,
+    /// The number of keys in the copy.
     pub keys: i64,
     /// The revision from which on the WAL's commands were applied again, to the salvaged data.
     pub replayed_after: i64,
@@ -58,7 +62,7 @@ pub fn salvage(
     let file = TreeFile::new(
         Arc::clone(disk),
         to.join(TREE_FILE),
-        revd_mvcc::Options::new(identity.owner()),
+        revd_mvcc::store::StoreOptions::new(identity.owner()),
     );
     let mut losses = revd_mvcc::internal::salvage(disk, tree, &file.path, &file.options)?;
     let (store, _) = Store::open(Arc::clone(disk), &file.path, file.options.clone())?;
@@ -128,7 +132,8 @@ fn owner_of(disk: &dyn Disk, wal: &Path) -> Option<Identity> {
 /// The members that the damaged database in `dir` still names.
 #[must_use]
 pub fn salvaged_members(disk: &dyn Disk, dir: &Path, identity: Identity) -> Vec<Member> {
-    let (tree, options) = (dir.join(TREE_FILE), revd_mvcc::Options::new(identity.owner()));
+    let (tree, options) =
+        (dir.join(TREE_FILE), revd_mvcc::store::StoreOptions::new(identity.owner()));
     let rows = revd_mvcc::internal::salvaged_rows(disk, &tree, &options, members::MEMBERS);
     // The row of a removed member is empty.
     let decode = |row: &Vec<u8>| pb::Member::decode(&row[..]).ok().map(Member::from);

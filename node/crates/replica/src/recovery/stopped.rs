@@ -16,9 +16,6 @@ use crate::recovery::recover::{self, TREE_FILE};
 use crate::snapshot::TreeFile;
 use crate::state::machine::Machine;
 
-#[doc(hidden)]
-pub use crate::compat::stopped::*;
-
 /// A stopped member with its whole log applied.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -39,7 +36,7 @@ pub struct Stopped {
 pub fn replay(disk: Arc<dyn Disk>, dir: &Path) -> Result<Stopped, OpenError> {
     let log = open_log(&disk, dir)?;
     let identity = log.identity();
-    let options = revd_mvcc::Options::new(identity.owner());
+    let options = revd_mvcc::store::StoreOptions::new(identity.owner());
     let file = TreeFile::new(Arc::clone(&disk), dir.join(TREE_FILE), options);
     let (store, opened) = Store::open(disk, &file.path, file.options.clone())?;
     let meta = recover::read_checkpoint_meta(&store)?;

@@ -1,6 +1,6 @@
 //! The receiving side of a snapshot transfer.
 
-use revd_mvcc::{Import, ImportError, ImportedSnapshot, SnapshotPosition};
+use revd_mvcc::store::{Import, ImportError, ImportedSnapshot, SnapshotPosition};
 use revd_raft::{NodeId, Position, RaftMessage, Rpc, Term};
 
 use super::{Claim, TreeFile};

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use revd_mvcc::{Lease, OpenError, ReplacedStore, Store};
+use revd_mvcc::Store;
+use revd_mvcc::store::{Lease, OpenError, ReplacedStore};
 use revd_raft::Position;
 
 use super::{Received, TreeFile};

@@ -14,7 +14,7 @@
 //!                                               Consensus::installed
 //! ```
 //!
-//! [`revd_mvcc::Export`] produces the stream, which includes a
+//! [`revd_mvcc::store::Export`] produces the stream, which includes a
 //! [`CheckpointMeta`](crate::CheckpointMeta) with the log position and the configuration. The
 //! caller transfers the chunks with [`Outgoing`] and [`Incoming`], on any thread, while consensus
 //! and the state machine keep running.
@@ -49,7 +49,7 @@ pub(crate) const TREE_FILE: &str = "tree";
 pub struct TreeFile {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
-    pub(crate) options: revd_mvcc::Options,
+    pub(crate) options: revd_mvcc::store::StoreOptions,
     is_claimed: Arc<AtomicBool>,
 }
 
@@ -58,7 +58,11 @@ pub struct TreeFile {
 struct Claim(Arc<AtomicBool>);
 
 impl TreeFile {
-    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, mut options: revd_mvcc::Options) -> Self {
+    pub(crate) fn new(
+        disk: Arc<dyn Disk>,
+        path: PathBuf,
+        mut options: revd_mvcc::store::StoreOptions,
+    ) -> Self {
         // The WAL keeps the entries since the previous checkpoint, and recovery checks that it
         // does.
         options.allows_fallback = true;

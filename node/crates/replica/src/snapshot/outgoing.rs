@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revd_mvcc::{Export, ExportError, SnapshotPosition};
+use revd_mvcc::store::{Export, ExportError, SnapshotPosition};
 use revd_raft::{NodeId, Position, SnapshotRequest, Term};
 
 /// A snapshot for one member; see [`Machine::export`](crate::Machine::export).

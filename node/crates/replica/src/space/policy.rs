@@ -29,6 +29,7 @@ const PROPOSAL_INTERVAL: Duration = Duration::from_secs(5);
 /// What lacks space. Clients get the same error for each, but the remedies differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
+    /// The quota is reached.
     Quota,
     /// The quota is reached, but a running compaction may free space.
     Compaction,
@@ -38,6 +39,7 @@ pub enum Shortage {
     TreeDisk,
     /// That one has no room for the leader's snapshot, without which the member stays at `applied`.
     Snapshot {
+        /// The last applied entry.
         applied: Index,
     },
     /// The database file has reached the limit of its memory mapping.

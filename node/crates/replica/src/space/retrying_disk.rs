@@ -15,7 +15,9 @@ use crate::snapshot::TREE_FILE;
 /// Wraps the disk of a member.
 #[derive(Debug)]
 pub struct RetryingDisk {
+    /// The wrapped disk.
     pub disk: Arc<dyn Disk>,
+    /// The files whose space is released when their volume is full.
     pub reserves: Vec<Arc<ReserveFile>>,
     /// Identifies the volume of a directory.
     pub volume_of: fn(&Path) -> Option<u64>,

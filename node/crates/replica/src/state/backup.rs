@@ -21,7 +21,8 @@ use std::sync::Arc;
 use prost::Message;
 use revd_api::etcdserverpb::AlarmMember;
 use revd_bolt::{Layout, Writer};
-use revd_mvcc::{Export, ExportError, Fatal, Key, Lease, LeaseId, Table, Version};
+use revd_mvcc::LeaseId;
+use revd_mvcc::store::{Export, ExportError, Fatal, Key, Lease, Table, Version};
 
 use crate::auth::{self, AUTH, Auth};
 use crate::command::AlarmType;

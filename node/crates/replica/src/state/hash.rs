@@ -47,7 +47,7 @@
 //! databases may already contain different numbers of the earlier entries, but all of them apply
 //! this one. Until then, their checkpoint metadata stores the special algorithm number 128.
 
-use revd_mvcc::Change;
+use revd_mvcc::store::Change;
 use revd_raft::{EntryKind, Index};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -183,7 +183,8 @@ impl StateHash {
 
 #[cfg(test)]
 mod tests {
-    use revd_mvcc::{KeyValue, Rejected as KeySpaceRejected};
+    use revd_mvcc::KeyValue;
+    use revd_mvcc::store::Rejected as KeySpaceRejected;
 
     use super::*;
 

@@ -20,8 +20,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use revd_btree::Key;
+use revd_mvcc::internal::KnownDamage;
 use revd_mvcc::internal::{PREFETCH_KEYS, prefetch_keys, take_put_rejection};
-use revd_mvcc::{self as mvcc, Hub, Quota, ScrubPosition, Store, View};
+use revd_mvcc::store::ScrubPosition;
+use revd_mvcc::{self as mvcc, Hub, Quota, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
 use crate::auth::{Auth, PublishedPermissions};
@@ -34,7 +36,7 @@ use crate::consensus::Committed;
 pub use crate::consensus::committed::Reconfigured;
 use crate::corruption_check::HashHistory;
 use crate::error::Fatal;
-use crate::job::{CheckpointJob, Job, ScrubJob, ScrubStep, Scrubbed, TreeDone};
+use crate::job::{CheckpointJob, Job, ScrubJob, Scrubbed, TreeDone};
 use crate::peer_recovery::{self, Lost};
 use crate::planted::{Bug, planted};
 use crate::raft_log::store::LogStore;
@@ -48,9 +50,6 @@ use crate::state::members::{ALARMS, Members};
 use crate::state::prefetch::Prefetching;
 use crate::state::responses::Responses;
 use crate::v2;
-
-#[doc(hidden)]
-pub use crate::compat::apply::*;
 
 /// The replicated state machine: key space, leases, members, alarms, users and the v2 store.
 #[derive(Debug)]
@@ -85,8 +84,6 @@ pub struct Machine {
     backups: Arc<()>,
     /// The same for the snapshots that are being sent.
     transfers: Arc<()>,
-    /// Where the next step of [`Machine::scrub`] starts.
-    pub(crate) scrub_at: ScrubPosition,
     /// Upgradable while a scrub step is in flight.
     scrubbing: Weak<()>,
     installing: Option<Installing>,
@@ -127,7 +124,7 @@ impl Machine {
         store: Store,
         meta: CheckpointMeta,
         file: TreeFile,
-    ) -> Result<Self, revd_mvcc::Fatal> {
+    ) -> Result<Self, revd_mvcc::store::Fatal> {
         let members = Members::load(&store)?;
         let alarms = match planted(Bug::ForgetAlarms) {
             true => BTreeSet::new(),
@@ -155,7 +152,6 @@ impl Machine {
             checkpoints: [meta.applied.index, Index(0)],
             backups: Arc::default(),
             transfers: Arc::default(),
-            scrub_at: ScrubPosition::default(),
             scrubbing: Weak::new(),
             installing: None,
         })
@@ -270,7 +266,7 @@ impl Machine {
         }
         if self.awaits_pages(&decoded.command) {
             entry.keep(decoded);
-            return Err(mvcc::Fatal::from(revd_btree::Error::NotCached).into());
+            return Err(mvcc::store::Fatal::from(revd_btree::Error::NotCached).into());
         }
         self.execute(entry, decoded, result)
     }
@@ -448,23 +444,29 @@ impl Machine {
     /// As [`mvcc::Store::plan_image`].
     pub(crate) fn plan_image(
         &mut self,
-        time: mvcc::ImageTime,
+        time: mvcc::store::ImageTime,
         free_bytes: u64,
         token: impl FnOnce() -> u64,
-    ) -> Result<Option<mvcc::ImageJob>, Fatal> {
+    ) -> Result<Option<mvcc::store::ImageJob>, Fatal> {
         if self.installing.is_some() {
             return Ok(None);
         }
         Ok(self.store.plan_image(time, free_bytes, token)?)
     }
 
-    pub(crate) fn scrub_job(&mut self, step: ScrubStep) -> Option<Job> {
+    /// Returns a step of the scrub, which adds to the `known` damage: the bytes to read from a
+    /// position, or else the known damage again. `None` while a step is in flight.
+    pub fn scrub_job(
+        &mut self,
+        known: KnownDamage,
+        step: Option<(ScrubPosition, u64)>,
+    ) -> Option<Job> {
         if self.is_scrubbing() || self.installing.is_some() {
             return None;
         }
         let in_flight = Arc::new(());
         self.scrubbing = Arc::downgrade(&in_flight);
-        Some(Job::Scrub(ScrubJob { view: self.view(), step, in_flight }))
+        Some(Job::Scrub(ScrubJob { view: self.view(), known, step, in_flight }))
     }
 
     /// Reports the result of a tree job. After a checkpoint, returns the last log index that no
@@ -487,9 +489,8 @@ impl Machine {
                 self.publish_journal();
                 Ok(None)
             }
-            TreeDone::Scrubbed(Scrubbed { next, in_flight, .. }) => {
+            TreeDone::Scrubbed(Scrubbed { in_flight, .. }) => {
                 drop(in_flight);
-                self.scrub_at = next.unwrap_or_default();
                 Ok(None)
             }
         }
@@ -521,7 +522,7 @@ impl Machine {
     }
 
     /// Starts an export. `None` if the disk has no space for the deferred auth rows.
-    fn export_store(&mut self) -> Result<Option<mvcc::Export>, Fatal> {
+    fn export_store(&mut self) -> Result<Option<mvcc::store::Export>, Fatal> {
         match Auth::save(&mut self.auth, &mut self.store) {
             Err(fatal) if fatal.is_full() => return Ok(None),
             saved => saved?,
@@ -638,7 +639,6 @@ impl Machine {
         self.hash = StateHash::from_meta(meta.hash_algorithm, meta.state_hash);
         self.hash_history = HashHistory::default();
         self.checkpoints = [meta.applied.index, Index(0)];
-        self.scrub_at = ScrubPosition::default();
         self.installing = None;
         self.restart_journal();
         Ok(Installed { position: meta.applied, leases, retired })
@@ -761,7 +761,7 @@ pub(crate) fn alarm_key(alarm: Alarm) -> Key {
     Key { main: alarm.member, sub: u64::from(alarm.alarm.number()), kind: 0 }
 }
 
-fn load_alarms(store: &Store) -> Result<BTreeSet<Alarm>, revd_mvcc::Fatal> {
+fn load_alarms(store: &Store) -> Result<BTreeSet<Alarm>, revd_mvcc::store::Fatal> {
     let mut alarms = BTreeSet::new();
     store.scan_rows(ALARMS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, _| {
         let alarm = i32::try_from(key.sub).ok().and_then(AlarmType::from_number);

@@ -17,7 +17,8 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_btree::internal::row_space;
 use revd_btree::{Key, Table};
-use revd_mvcc::{Fatal, SpaceEstimate, Store};
+use revd_mvcc::Store;
+use revd_mvcc::store::{Fatal, SpaceEstimate};
 
 pub use crate::command::cluster::Member;
 use crate::migration::state::MigrationState;
@@ -276,7 +277,7 @@ mod tests {
     #[test]
     fn a_removal_has_no_effect_on_a_full_disk() {
         let disk = Sim::new(1);
-        let mut options = revd_mvcc::Options::new([0; 16]);
+        let mut options = revd_mvcc::store::StoreOptions::new([0; 16]);
         options.map_bytes = 1 << 30;
         options.reserve_bytes = 64 << 10;
         let path = Path::new("tree");

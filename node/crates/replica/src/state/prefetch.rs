@@ -3,7 +3,8 @@
 //! Later entries wait too, because entries are applied in order. The driver continues with Raft
 //! messages, elections and lease renewals.
 
-use revd_mvcc::{LeaseId, Prefetch, PrefetchResult, View};
+use revd_mvcc::store::{Prefetch, PrefetchResult};
+use revd_mvcc::{LeaseId, View};
 
 use super::machine::Machine;
 use crate::command::RaftCommand;
@@ -27,7 +28,7 @@ impl PrefetchJob {
 ///
 /// # Errors
 /// If the pages cannot be read.
-pub fn run_prefetch(job: PrefetchJob) -> Result<PrefetchResult, revd_mvcc::ReadError> {
+pub fn run_prefetch(job: PrefetchJob) -> Result<PrefetchResult, revd_mvcc::store::ReadError> {
     job.view.prefetch(&job.prefetch)
 }
 

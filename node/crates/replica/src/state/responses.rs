@@ -5,7 +5,8 @@
 //! Otherwise a small entry could make every member read an unbounded amount of data, and read it
 //! again whenever the log is replayed. See [`DeferredReads`].
 
-use revd_mvcc::{self as mvcc, DeferredReads, OpResponse};
+use revd_mvcc::store::{DeferredReads, OpResponse};
+use revd_mvcc::{self as mvcc};
 
 use crate::command::{Applied, CommandResponse, Rejected, RequestId};
 
@@ -54,8 +55,8 @@ impl CommandResponse {
     /// memory.
     ///
     /// # Errors
-    /// [`mvcc::Fatal`] if storage fails.
-    pub fn complete(&mut self, reads: &DeferredReads) -> Result<(), mvcc::Fatal> {
+    /// [`mvcc::store::Fatal`] if storage fails.
+    pub fn complete(&mut self, reads: &DeferredReads) -> Result<(), mvcc::store::Fatal> {
         let mut done = match self {
             Self::Put(done) => OpResponse::Put(std::mem::take(done)),
             Self::Deleted(done) => OpResponse::Deleted(std::mem::take(done)),

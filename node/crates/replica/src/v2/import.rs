@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_btree::Key;
-use revd_mvcc::{self as mvcc, Fatal};
+use revd_mvcc::store::Fatal;
+use revd_mvcc::{self as mvcc};
 
 use super::change::Plan;
 use super::rows::{self, StateRow};

@@ -36,7 +36,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Waker;
 
 use parking_lot::{Mutex, RwLock};
-use revd_mvcc::{self as mvcc, Fatal};
+use revd_mvcc::store::Fatal;
+use revd_mvcc::{self as mvcc};
 
 use crate::auth::Auth;
 use crate::planted::{Bug, planted};
@@ -45,9 +46,6 @@ use nodes::{Cursor, Nodes};
 use rows::{Rows, StateRow, Stored};
 use watch::Hub;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports a deprecated name for compatibility")]
-pub use crate::compat::Heritage;
 pub use change::{Change, Delete, Expected, Operation, Reason, Refused, Rule, Write};
 pub use expiry::Expiry;
 pub use import::{Inherited, V2Import};

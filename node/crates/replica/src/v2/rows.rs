@@ -18,7 +18,8 @@ use bytes::Bytes;
 use prost::Message;
 use revd_btree::internal::row_space;
 use revd_btree::{Key, Table};
-use revd_mvcc::{self as mvcc, Fatal, SpaceEstimate};
+use revd_mvcc::store::{Fatal, SpaceEstimate};
+use revd_mvcc::{self as mvcc};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Action, Event, Moment, Node, Path};

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use revd_disk::Sim;
-use revd_mvcc::{DeleteRange, Interval, Op, Put, Range, SortOrder, Txn};
+use revd_mvcc::store::{Op, SortOrder};
+use revd_mvcc::{DeleteRange, Interval, Put, Range, Txn};
 use revd_replica::{RaftCommand, v2};
 
 use crate::support::{Process, Response, config, settings};

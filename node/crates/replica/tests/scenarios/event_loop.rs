@@ -7,8 +7,8 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::{HardState, Index, NodeId, Position, SnapshotOutcome, Term};
-use revd_replica::internal::{Config, PeerEvent};
-use revd_replica::maintenance::corruption_check::HashAt;
+use revd_replica::corruption_check::HashAt;
+use revd_replica::event_loop::{Config, PeerEvent};
 use revd_replica::{Beginning, Caller, Fatal, NewMember, RaftCommand, Rejected};
 
 use crate::support::{DIR, Process, Request, Response, config, settings};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_replica::internal::{Config, TICK};
+use revd_replica::event_loop::{Config, TICK};
 use revd_replica::{Caller, RaftCommand};
 use revd_sim::files::files;
 

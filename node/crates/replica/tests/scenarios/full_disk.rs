@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
-use revd_replica::internal::Config;
+use revd_replica::event_loop::Config;
 use revd_replica::{Author, Caller, DecodedEntry, RaftCommand, Rejected};
 use revd_sim::runs::{self, Seeds};
 use revd_sim::{Chance, Counts};

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use revd_api::authpb::Permission;
 use revd_api::authpb::permission::Type;
 use revd_disk::Sim;
-use revd_mvcc::{Compare, DeleteRange, Op, Put, Txn, Watch, WatchOptions};
+use revd_mvcc::store::{Op, WatchOptions};
+use revd_mvcc::{Compare, DeleteRange, Put, Txn, Watch};
 use revd_replica::auth::{Change, KeyChange, Need, PasswordHash, ROOT, Secret, TokenKey};
 use revd_replica::{Caller, Machine, RaftCommand, v2};
 

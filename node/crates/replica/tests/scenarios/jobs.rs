@@ -3,6 +3,7 @@
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
+use revd_mvcc::internal::KnownDamage;
 use revd_raft::Index;
 use revd_replica::{Caller, Job, JobDone, Machine, RaftCommand};
 
@@ -55,8 +56,8 @@ fn a_dropped_job_does_not_block_the_next() {
         assert!(machine.is_sweeping() && machine.sweep().unwrap().is_none());
         dispose(sweep);
         assert!(!machine.is_sweeping());
-        let scrub = machine.scrub(1).expect("none is in flight");
-        assert!(machine.scrub(1).is_none());
+        let scrub = machine.scrub_job(KnownDamage::default(), None).expect("none is in flight");
+        assert!(machine.scrub_job(KnownDamage::default(), None).is_none());
         dispose(scrub);
     }
     while machine.is_compacting() {

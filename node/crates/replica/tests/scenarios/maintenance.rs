@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_replica::internal::Config;
+use revd_replica::event_loop::Config;
 use revd_replica::v2::Moment;
 use revd_replica::{Caller, Now, RaftCommand, Retain, auth};
 
@@ -48,7 +48,7 @@ fn an_idle_member_wakes_up_to_compact() {
 #[test]
 fn a_malformed_record_is_reported_and_the_member_keeps_serving() {
     let mut member = start(config());
-    let error = revd_mvcc::Fatal::BadRecord { main: 2, sub: 0, reason: "it is too short" };
+    let error = revd_mvcc::store::Fatal::BadRecord { main: 2, sub: 0, reason: "it is too short" };
     member.inbox.push(Request::Corrupted(error));
     member.pass(Duration::from_secs(2));
     assert!(member.host.damage.as_ref().is_some_and(|it| it.cause.contains("too short")));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::{Configuration, NodeId};
-use revd_replica::internal::TICK;
+use revd_replica::event_loop::TICK;
 use revd_replica::recovery::force_new_cluster;
 use revd_replica::{
     Applied, Caller, Member, Membership, OpenError, RaftCommand, Rejected, Settings,

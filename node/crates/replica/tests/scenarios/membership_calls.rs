@@ -5,7 +5,7 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::NodeId;
-use revd_replica::internal::{CallError, Config, Ended, PeerEvent, Volumes};
+use revd_replica::event_loop::{CallError, Config, Ended, PeerEvent, Volumes};
 use revd_replica::{Alarm, AlarmAction, AlarmType, Caller, Fatal, Member, Membership, RaftCommand};
 
 use crate::support::{Process, Response, config, settings};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use revd_disk::{Disk, Open, Sim};
 use revd_mvcc::Store;
 use revd_raft::{Config, Index, NodeId};
+use revd_replica::checkpoint_meta::Origin;
+use revd_replica::peer_recovery;
 use revd_replica::recovery::force_new_cluster;
-use revd_replica::recovery::from_peers;
-use revd_replica::state::checkpoint_meta::Origin;
 use revd_replica::{
     CheckpointMeta, Identity, Lost, Member, Members, OpenError, Opened, Retention, Settings,
     recover,
@@ -22,7 +22,7 @@ fn settings(founders: u64) -> Settings {
     let identity = Identity { cluster: 7, member: 1 };
     let mut log = revd_wal::Options::default();
     log.segment_bytes = 64 << 10;
-    let mut store = revd_mvcc::Options::new(identity.owner());
+    let mut store = revd_mvcc::store::StoreOptions::new(identity.owner());
     store.map_bytes = 1 << 30;
     (store.reserve_bytes, store.allows_fallback) = (1 << 20, true);
     Settings {
@@ -71,7 +71,7 @@ fn quarantine_and_the_recovery_marker_survive_power_loss_at_any_point() {
             let (tree, log) = (read(&disk, "tree"), segment(&disk));
             let as_found = read(&disk, &format!("wal/{log}"));
             disk.crash_at(disk.operations() + moment);
-            let done = from_peers::begin(&disk, Path::new(DIR), lost).map_err(OpenError::from);
+            let done = peer_recovery::begin(&disk, Path::new(DIR), lost).map_err(OpenError::from);
             let done = done.and_then(|()| open(&disk, 3).map(drop));
             if done.is_ok() {
                 disk.cut_power();
@@ -80,7 +80,7 @@ fn quarantine_and_the_recovery_marker_survive_power_loss_at_any_point() {
             disk.recover(moment);
             let opened =
                 open(&disk, 3).unwrap_or_else(|error| panic!("{lost:?} {moment}: {error}"));
-            let is_marked = from_peers::is_under_way(&disk, Path::new(DIR)).unwrap();
+            let is_marked = peer_recovery::is_under_way(&disk, Path::new(DIR)).unwrap();
             assert_eq!(opened.consensus.status().recovering, is_marked, "{lost:?} {moment}");
             assert_eq!(opened.report.is_refilled, is_marked, "{lost:?} {moment}");
             assert!(is_marked || !is_over, "{lost:?} {moment}: the marker is lost");
@@ -103,11 +103,11 @@ fn quarantine_and_the_recovery_marker_survive_power_loss_at_any_point() {
 fn corruption_during_recovery_does_not_overwrite_quarantined_files() {
     let disk = member(3);
     let tree = read(&disk, "tree");
-    from_peers::begin(&disk, Path::new(DIR), Lost::Tree).unwrap();
+    peer_recovery::begin(&disk, Path::new(DIR), Lost::Tree).unwrap();
     drop(open(&disk, 3).unwrap());
-    from_peers::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
-    from_peers::begin(&disk, Path::new(DIR), Lost::Tree).unwrap();
-    from_peers::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
+    peer_recovery::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
+    peer_recovery::begin(&disk, Path::new(DIR), Lost::Tree).unwrap();
+    peer_recovery::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
     drop(open(&disk, 3).unwrap());
     assert!(read(&disk, "damaged/tree") == tree);
 }
@@ -146,7 +146,7 @@ fn a_corrupt_wal_is_quarantined_only_if_the_peers_form_a_quorum() {
 #[test]
 fn a_recovering_member_cannot_force_a_new_cluster() {
     let disk = member(3);
-    from_peers::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
+    peer_recovery::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
     let survived = force_new_cluster::survive(
         Arc::new(disk.clone()),
         Path::new(DIR),
@@ -160,7 +160,7 @@ fn a_recovering_member_cannot_force_a_new_cluster() {
 fn with_a_corrupt_marker_all_files_are_quarantined() {
     let disk = member(3);
     let tree = read(&disk, "tree");
-    from_peers::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
+    peer_recovery::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
     disk.damage(&Path::new(DIR).join("refill"), 0, 1).unwrap();
     let opened = open(&disk, 3).unwrap();
     assert!(opened.consensus.status().recovering);

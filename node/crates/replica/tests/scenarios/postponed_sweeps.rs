@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_replica::internal::Config;
+use revd_replica::event_loop::Config;
 use revd_replica::{Bug, Caller, RaftCommand, with_bug};
 
 use crate::support::{Process, Request, Response, config, settings};

@@ -13,10 +13,11 @@
 use std::time::Duration;
 
 use revd_disk::Sim;
-use revd_mvcc::{Lease, Put};
+use revd_mvcc::Put;
+use revd_mvcc::store::Lease;
 use revd_raft::{RaftMessage, Rpc};
 use revd_replica::consensus::reads::ASK_AGAIN;
-use revd_replica::internal::TICK;
+use revd_replica::event_loop::TICK;
 use revd_replica::{Caller, RaftCommand};
 
 use crate::support::{CallId, Process, Response, config, settings};

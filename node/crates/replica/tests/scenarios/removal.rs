@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use revd_disk::Sim;
-use revd_replica::internal::{Ended, PeerEvent};
+use revd_replica::event_loop::{Ended, PeerEvent};
 use revd_replica::{Caller, Membership, RaftCommand};
 
 use crate::support::{Process, config, settings};

@@ -6,7 +6,7 @@
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::RaftMessage;
-use revd_replica::internal::TICK;
+use revd_replica::event_loop::TICK;
 use revd_replica::{Caller, Member, Membership, RaftCommand};
 use revd_sim::Chance;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::NodeId;
+use revd_replica::event_loop::{CallError, Config, PeerEvent, Volumes};
 use revd_replica::health::Cause;
-use revd_replica::internal::{CallError, Config, PeerEvent, Volumes};
 use revd_replica::raft_log::store::wal_options;
 use revd_replica::{Alarm, AlarmType, Bug, Caller, RaftCommand, Rejected, Settings, with_bug};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage, Rpc};
-use revd_replica::internal::{Config, PeerEvent, StandIn};
+use revd_replica::event_loop::{Config, PeerEvent, StandIn};
 use revd_replica::{Caller, RaftCommand};
 
 use crate::support::{Process, Response, config, settings};

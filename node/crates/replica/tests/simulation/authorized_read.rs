@@ -9,7 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use revd_mvcc::{Range, RangeResponse, ReadError};
+use revd_mvcc::Range;
+use revd_mvcc::store::{RangeResponse, ReadError};
 use revd_replica::auth::Pass;
 use revd_replica::{Auth, Caller};
 use revd_sim::{Checked, Time};

@@ -1,7 +1,7 @@
 //! A call at a member, outside of its event loop: the fast paths, and forwarding to the leader.
 
 use revd_replica::Bug::RequestIdsAsInEtcd;
-use revd_replica::internal::{CallError, REJECTION_GRACE};
+use revd_replica::event_loop::{CallError, REJECTION_GRACE};
 use revd_replica::{RaftCommand, Rejected};
 use revd_sim::{Checked, ensure};
 

@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Range, RangeResponse, ReadError, Txn};
+use revd_mvcc::store::{Op, Operand, RangeResponse, ReadError};
+use revd_mvcc::{Compare, DeleteRange, Put, Range, Txn};
 use revd_raft::NodeId;
 use revd_replica::auth::{Change, Refused};
-use revd_replica::internal::CallError;
+use revd_replica::event_loop::CallError;
 use revd_replica::{Alarm, AlarmAction, Applied, Caller, Membership, RaftCommand, Rejected};
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
@@ -647,7 +648,7 @@ impl World {
         }
     }
 
-    fn found_corruption(&mut self, idx: usize, fatal: revd_mvcc::Fatal) -> Checked {
+    fn found_corruption(&mut self, idx: usize, fatal: revd_mvcc::store::Fatal) -> Checked {
         ensure!(self.members[idx].is_corrupt, "a read fails at member {}: {fatal}", idx + 1);
         self.members[idx].process_mut().inbox.push(Request::Corrupted(fatal));
         Ok(())
@@ -676,7 +677,7 @@ impl World {
             self.totals.serializable += 1;
         }
         self.totals.old_reads += u64::from(range.revision > 0);
-        let compacted = ReadError::Rejected(revd_mvcc::Rejected::Compacted);
+        let compacted = ReadError::Rejected(revd_mvcc::store::Rejected::Compacted);
         self.totals.compacted_reads +=
             u64::from(matches!(&result, Err(error) if error.to_string() == compacted.to_string()));
         let floor = linearizable.then_some(call.floor);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use revd_disk::{BLOCK, Disk, Effect, Fault, Open, Operation};
 use revd_mvcc::Store;
 use revd_raft::{RaftMessage, Rpc};
-use revd_replica::recovery::from_peers;
-use revd_replica::state::checkpoint_meta::{CheckpointMeta, Origin};
+use revd_replica::checkpoint_meta::{CheckpointMeta, Origin};
+use revd_replica::peer_recovery;
 use revd_replica::{Fatal, JobDone, Lost, Machine};
 use revd_sim::{Checked, ensure};
 use revd_wal::Part;
@@ -27,7 +27,7 @@ impl World {
         if self.rng.permille(300) {
             return self.corrupt_newest_root(idx);
         }
-        let is_spare = from_peers::is_spare(&self.oracle.model.configuration, id(idx));
+        let is_spare = peer_recovery::is_spare(&self.oracle.model.configuration, id(idx));
         // The vote of a removed member may still be needed until its removal is sealed.
         if !is_spare || !self.oracle.is_sealed() || !self.members.iter().all(Member::has_all_data) {
             return;
@@ -173,7 +173,7 @@ impl World {
         }
         let member = &mut self.members[idx];
         // If the power fails here, the member finds the corruption again.
-        if from_peers::begin(&member.disk, Path::new(DIR), lost).is_ok() {
+        if peer_recovery::begin(&member.disk, Path::new(DIR), lost).is_ok() {
             member.is_corrupt = false;
             member.is_recovering = true;
             member.needs = Some(self.oracle.committed());

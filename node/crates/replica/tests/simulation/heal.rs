@@ -1,6 +1,6 @@
 //! The liveness check at the end of a run: faults stop, and the cluster must recover.
 
-use revd_replica::internal::Context;
+use revd_replica::event_loop::Context;
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use crate::event::{Event, MS, SECOND};

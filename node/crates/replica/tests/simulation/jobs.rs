@@ -1,6 +1,6 @@
 //! The job queues of a simulated member, and how long its disk takes for each job.
 
-use revd_replica::internal::Volumes;
+use revd_replica::event_loop::Volumes;
 use revd_replica::{Job, JobQueue};
 use revd_sim::Time;
 

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Sim};
 use revd_raft::NodeId;
+use revd_replica::event_loop::Volumes;
 use revd_replica::health::Report;
-use revd_replica::internal::{ReserveFile, RetryingDisk, Volumes};
 use revd_replica::v2::Moment;
 use revd_replica::{Identity, Now, OpenError, Opened, Settings, recover};
+use revd_replica::{ReserveFile, RetryingDisk};
 use revd_sim::{Chance, Life, Time};
 
 use crate::archive::MemberArchiver;
@@ -300,8 +301,8 @@ impl Member {
     }
 
     /// The options for opening the member's tree.
-    pub(crate) fn store_options(&self, plan: &Plan) -> revd_mvcc::Options {
-        let mut store = revd_mvcc::Options::new(self.identity().owner());
+    pub(crate) fn store_options(&self, plan: &Plan) -> revd_mvcc::store::StoreOptions {
+        let mut store = revd_mvcc::store::StoreOptions::new(self.identity().owner());
         store.map_bytes = 1 << 30;
         store.reserve_bytes = plan.reserve_bytes;
         store.sweep_bytes = 16 << 10;

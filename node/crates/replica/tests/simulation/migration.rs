@@ -1,7 +1,8 @@
 //! Simulates live migration, with a source cluster that produces random changes.
 
 use bytes::Bytes;
-use revd_mvcc::{Change, KeyValue, LeaseId};
+use revd_mvcc::store::Change;
+use revd_mvcc::{KeyValue, LeaseId};
 use revd_replica::RaftCommand;
 use revd_replica::migration::step::{Batch, Follow};
 use revd_sim::Chance;

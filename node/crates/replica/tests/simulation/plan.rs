@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use revd_raft::{Config, NodeId};
 use revd_replica::consensus::{deferral, failover};
-use revd_replica::{Retain, Retention, internal};
+use revd_replica::{Retain, Retention, event_loop};
 use revd_sim::{Chance, Conditions, Time};
 
 use crate::event::{MS, SECOND};
@@ -29,7 +29,7 @@ pub(crate) struct Plan {
     pub(crate) raft: Config,
     pub(crate) retention: Retention,
     pub(crate) segment_bytes: u64,
-    pub(crate) config: internal::Config,
+    pub(crate) config: event_loop::Config,
     /// The leader priorities of the first members. The others have 0.
     pub(crate) priorities: Vec<i32>,
     /// True if each job queue runs its jobs in order, as the server's do. A host may also run
@@ -223,12 +223,12 @@ pub(crate) fn quota(rng: &mut Chance) -> u64 {
     rng.between(100 << 10, 200 << 10)
 }
 
-fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> internal::Config {
+fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> event_loop::Config {
     let (ms, ns) = (Duration::from_millis, Duration::from_nanos);
-    let mut base = internal::Config::new(ns(heartbeat), ns(election));
+    let mut base = event_loop::Config::new(ns(heartbeat), ns(election));
     base.lessor.checkpoint_interval = rng.pick(&[None, Some(2 * SECOND)]);
     let scrub = ms(rng.pick(&[1_000, 10_000]));
-    internal::Config {
+    event_loop::Config {
         request_timeout: rng.pick(&[base.request_timeout, 2 * ns(election)]),
         quota: rng.permille(150).then(|| quota(rng)),
         auto_compaction: rng.permille(150).then_some(Retain::Period(5 * SECOND)),

@@ -1,7 +1,7 @@
 //! Transfers Raft snapshots between simulated members, chunk by chunk.
 
 use revd_raft::{NodeId, SnapshotOutcome};
-use revd_replica::internal::PeerEvent;
+use revd_replica::event_loop::PeerEvent;
 use revd_replica::{Incoming, Outgoing, ReceiveError};
 use revd_sim::{Checked, Life, Time};
 

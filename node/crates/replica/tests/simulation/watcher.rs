@@ -12,7 +12,8 @@ use std::task::{Poll, Wake, Waker};
 use bytes::Bytes;
 use prost::Message;
 use revd_api::mvccpb;
-use revd_mvcc::{KeyValue, NO_WATCHER, Watch, WatchOptions, WatchResponse, WatchStream};
+use revd_mvcc::store::{NO_WATCHER, WatchOptions, WatchResponse, WatchStream};
+use revd_mvcc::{KeyValue, Watch};
 use revd_sim::{Chance, Checked, Life, Time, ensure};
 
 use crate::event::{Event, MS, SECOND};

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 
-use revd_mvcc::DeferredReads;
-use revd_replica::internal::{self, CallError, WriteError, WriteResult};
+use revd_mvcc::store::DeferredReads;
+use revd_replica::event_loop::{self, CallError, WriteError, WriteResult};
 use revd_replica::{Applied, Rejected, RequestId};
 
 pub(crate) type CallId = usize;
-pub(crate) type Request = internal::Request<Calls>;
-pub(crate) type Responder<T> = internal::Responder<Calls, T>;
+pub(crate) type Request = event_loop::Request<Calls>;
+pub(crate) type Responder<T> = event_loop::Responder<Calls, T>;
 
 #[derive(Debug)]
 pub(crate) enum Response {
@@ -52,7 +52,7 @@ pub(crate) struct Sender<T> {
     convert: fn(T) -> Response,
 }
 
-impl internal::Calls for Calls {
+impl event_loop::Calls for Calls {
     type Sender<T> = Sender<T>;
     type Memory = Infallible;
     type Other = Infallible;

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revd_raft::{EntryKind, NodeId, Position, RaftMessage, RoleChange, Rpc};
+use revd_replica::event_loop::{
+    Config, Effect, Event, Health, Host, Pulse, State, Volumes, Written,
+};
 use revd_replica::health::{Monitor, Transfer};
-use revd_replica::internal::{Config, Effect, Event, Health, Host, Pulse, State, Volumes, Written};
 use revd_replica::job::PersistJob;
 use revd_replica::v2::Moment;
 use revd_replica::{Consensus, Incoming, Job, Now, Outgoing, PrefetchJob, RequestId, TreeFile};
@@ -203,7 +205,7 @@ impl Host for TestHost {
         assert!(self.prefetch.replace(job).is_none(), "two prefetches are in flight");
     }
 
-    fn start_image(&mut self, job: revd_mvcc::ImageJob) {
+    fn start_image(&mut self, job: revd_mvcc::store::ImageJob) {
         // The disk may be failing.
         let _ = job.run();
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage};
-use revd_replica::internal::{
+use revd_replica::event_loop::{
     Config, Context, Ended, EventLoop, Host as _, PeerEvent, Proposal, Shared, StandIn, Step,
 };
 use revd_replica::v2::Moment;
@@ -43,7 +43,7 @@ pub(crate) fn settings(id: u64, founders: u64) -> Settings {
         founders: (1..=founders).map(|id| Member { id, ..Member::default() }).collect(),
         raft: revd_raft::Config::new(NodeId(id)),
         log: revd_wal::Options::default(),
-        store: revd_mvcc::Options::new(identity.owner()),
+        store: revd_mvcc::store::StoreOptions::new(identity.owner()),
         retention: Retention::default(),
         seed: id,
     }
@@ -166,9 +166,7 @@ impl Process {
         self.host
             .prefetch
             .take()
-            .map(|job| {
-                self.inbox.push(Request::Prefetched(revd_replica::internal::run_prefetch(job)))
-            })
+            .map(|job| self.inbox.push(Request::Prefetched(revd_replica::run_prefetch(job))))
             .is_some()
     }
 

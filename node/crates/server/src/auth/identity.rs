@@ -42,7 +42,7 @@ pub(crate) struct MethodInfo {
 /// The default is the anonymous caller. Other values are boxed, because every pending call holds
 /// one.
 #[derive(Clone, Debug, Default)]
-pub struct CallerIdentity(Option<Box<Result<Caller, EtcdError>>>);
+pub(crate) struct CallerIdentity(Option<Box<Result<Caller, EtcdError>>>);
 
 impl CallerIdentity {
     /// Returns the caller.
@@ -50,7 +50,7 @@ impl CallerIdentity {
     /// # Errors
     ///
     /// The caller's credentials are invalid.
-    pub fn known(&self) -> Result<&Caller, EtcdError> {
+    pub(crate) fn known(&self) -> Result<&Caller, EtcdError> {
         match self.0.as_deref() {
             None => Ok(&Caller::Anonymous),
             Some(Ok(caller)) => Ok(caller),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use revd_disk::{Access, Disk, Open};
 use revd_member::peer::{INCARNATIONS_FILE, Origin};
-use revd_replica::internal::RESTORE_OR_SALVAGE;
+use revd_replica::RESTORE_OR_SALVAGE;
 
 use super::layout::{Contents, ETCD_ASIDE, ETCD_BLOCKER, Layout, is_etcd_wal};
 
@@ -303,7 +303,7 @@ fn remedy(error: &revd_disk::Error) -> &'static str {
 
 /// A data directory that is locked until this value is dropped.
 #[derive(Debug)]
-pub struct DataDir {
+pub(crate) struct DataDir {
     path: PathBuf,
     contents: Contents,
     /// Whether the directory has an etcd member's files.
@@ -314,46 +314,6 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if needed, checks the file names in it, and locks it. Unlike a server
-    /// start, this does not move a member in the flat layout into `member/revd`.
-    ///
-    /// # Errors
-    /// [`DirectoryError`]. The member's data is unchanged.
-    pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<DataDir, DirectoryError> {
-        DataDir::open_with_log(disk, path, None)
-    }
-
-    /// Like [`DataDir::open`], with an optional separate WAL directory.
-    ///
-    /// # Errors
-    /// As [`DataDir::open`].
-    pub fn open_with_log(
-        disk: &Arc<dyn Disk>,
-        path: &Path,
-        log: Option<&Path>,
-    ) -> Result<DataDir, DirectoryError> {
-        let unwritable = |source| DirectoryError::Unwritable { path: path.to_owned(), source };
-        let mut directory = DataDir::lock(disk, path, log)?;
-        let (layout, contents) = (&directory.layout, directory.contents);
-        if layout.is_converted().map_err(unwritable)? {
-            directory.path = layout.resume(contents)?;
-            if contents == Contents::Empty {
-                layout.create(None)?;
-            }
-            return Ok(directory);
-        }
-        let exists = |name| disk.exists(&path.join(name)).map_err(unwritable);
-        directory.has_etcd = exists(MEMBER)? && !contains_wal_dir(path, MEMBER, log);
-        if directory.has_etcd && exists(VOTE)? && !exists(revd_etcd::MARK)? {
-            return Err(DirectoryError::Etcd(path.to_owned()));
-        }
-        check_wal_link(&**disk, &path.join(WAL))?;
-        if let Some(log) = log {
-            link_wal_dir(&**disk, &path.join(WAL), log, directory.has_etcd)?;
-        }
-        Ok(directory)
-    }
-
     /// Creates the directory if needed, locks it, and classifies its contents. The caller continues
     /// with [`DataDir::layout`].
     pub(crate) fn lock(
@@ -379,31 +339,31 @@ impl DataDir {
     /// The directory for the member's files: `member/revd` in a data directory that a server of
     /// this release has used, otherwise the data directory itself.
     #[must_use]
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Whether the directory has no member yet.
     #[must_use]
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         matches!(self.contents, Contents::Empty | Contents::Etcd | Contents::Restoring)
     }
 
     /// Whether the directory has an etcd member's files.
     #[must_use]
-    pub fn has_etcd(&self) -> bool {
+    pub(crate) fn has_etcd(&self) -> bool {
         self.has_etcd
     }
 
     /// Whether the lock excludes other processes. Some file systems do not support locks.
     #[must_use]
-    pub fn excludes_processes(&self) -> bool {
+    pub(crate) fn excludes_processes(&self) -> bool {
         self.layout.excludes_processes()
     }
 
     /// The names of unknown files in the directory, for a warning.
     #[must_use]
-    pub fn strays(&self) -> &[String] {
+    pub(crate) fn strays(&self) -> &[String] {
         &self.strays
     }
 }
@@ -517,7 +477,7 @@ mod tests {
 
     fn open(path: &Path) -> Result<DataDir, DirectoryError> {
         let disk: Arc<dyn Disk> = Arc::new(Real::new());
-        DataDir::open(&disk, path)
+        DataDir::lock(&disk, path, None)
     }
 
     #[test]
@@ -544,7 +504,8 @@ mod tests {
     #[test]
     fn etcd_files_may_coexist_only_with_the_member_that_imported_them() {
         let root = tempfile::tempdir().unwrap();
-        std::fs::create_dir(root.path().join("member")).unwrap();
+        std::fs::create_dir_all(root.path().join("member/snap")).unwrap();
+        std::fs::write(root.path().join("member/snap/db"), "etcd").unwrap();
         let found = open(root.path()).unwrap();
         assert!(found.is_new() && found.has_etcd() && found.strays().is_empty());
         drop(found);
@@ -576,7 +537,13 @@ mod tests {
 
     fn open_with_log(path: &Path, log: &Path) -> Result<DataDir, DirectoryError> {
         let disk: Arc<dyn Disk> = Arc::new(Real::new());
-        DataDir::open_with_log(&disk, path, Some(log))
+        let directory = DataDir::lock(&disk, path, Some(log))?;
+        if directory.is_new() {
+            directory.layout().create(None)?;
+            std::fs::write(path.join("member/revd").join(VOTE), "").unwrap();
+        }
+        directory.layout().resume(directory.contents())?;
+        Ok(directory)
     }
 
     #[test]
@@ -586,7 +553,7 @@ mod tests {
         std::fs::create_dir_all(fast.join("lost+found")).unwrap();
         std::fs::write(fast.join(".DS_Store"), "").unwrap();
         drop(open_with_log(&data, &fast).unwrap());
-        std::fs::write(data.join("wal/segment"), "").unwrap();
+        std::fs::write(data.join("member/revd/wal/segment"), "").unwrap();
         assert!(fast.join("wal/segment").exists());
         drop(open_with_log(&data, &fast).unwrap());
         assert!(open(&data).unwrap().strays().is_empty());
@@ -596,7 +563,8 @@ mod tests {
         let error = open_with_log(&root.path().join("data2"), &fast).unwrap_err();
         assert!(matches!(error, DirectoryError::LogNotEmpty { .. }), "{error}");
         std::fs::rename(&fast, root.path().join("unmounted")).unwrap();
-        for error in [open(&data), open_with_log(&data, &fast)].map(Result::unwrap_err) {
+        let resumed = open(&data).and_then(|it| it.layout().resume(it.contents()).map(|_| it));
+        for error in [resumed, open_with_log(&data, &fast)].map(Result::unwrap_err) {
             assert!(matches!(error, DirectoryError::NoLog(_)), "{error}");
         }
     }
@@ -608,7 +576,6 @@ mod tests {
             for _ in 0..2 {
                 let directory = open_with_log(root.path(), &root.path().join(wal_dir)).unwrap();
                 assert!(directory.strays().is_empty(), "{wal_dir}");
-                std::fs::create_dir_all(root.path().join("wal")).unwrap();
             }
         }
     }

@@ -18,7 +18,7 @@ pub fn member_id(peer_urls: &Urls, token: &str) -> u64 {
 /// The id of a member that is added to a running cluster: a hash of its sorted peer URLs and the
 /// Unix time in seconds.
 #[must_use]
-pub fn added_member_id(peer_urls: &[String], now: SystemTime) -> u64 {
+pub(crate) fn added_member_id(peer_urls: &[String], now: SystemTime) -> u64 {
     let mut urls = peer_urls.to_vec();
     urls.sort_unstable();
     let seconds = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());

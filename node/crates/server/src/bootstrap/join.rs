@@ -161,7 +161,7 @@ pub enum JoinError {
 ///
 /// # Errors
 /// [`JoinError`] if the configuration does not match the cluster, or no peer responds.
-pub async fn join(config: &Config, dialler: &Dialler) -> Result<Bootstrap, JoinError> {
+pub(crate) async fn join(config: &Config, dialler: &Dialler) -> Result<Bootstrap, JoinError> {
     let listed = InitialCluster::parse(&config.initial_cluster)?;
     let has_names = listed.iter().flat_map(|(_, urls)| urls).any(Url::has_dns_name);
     let mut retry = Retry::new(config.dns_wait);
@@ -230,7 +230,10 @@ async fn try_join(
 /// # Errors
 /// [`JoinError::Bootstrapped`], [`JoinError::Etcd`] or [`JoinError::OtherData`]. Peers that do not
 /// respond are ignored.
-pub async fn check_unknown(bootstrap: &Bootstrap, dialler: &Dialler) -> Result<(), JoinError> {
+pub(crate) async fn check_unknown(
+    bootstrap: &Bootstrap,
+    dialler: &Dialler,
+) -> Result<(), JoinError> {
     check_first_start(bootstrap, Origin::Empty, dialler).await
 }
 

@@ -16,17 +16,17 @@ mod names;
 mod spare;
 
 pub(crate) use directory::WITHOUT_VOTE;
-pub use directory::{DataDir, DirectoryError};
+pub(crate) use directory::{DataDir, DirectoryError};
 pub(crate) use directory::{FORCE_REQUEST, FORCE_RESPONSE, lock_layout};
 pub use discovery::{DiscoveryError, discover};
 pub(crate) use downgrade::downgrade;
 pub use downgrade::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
-pub use identity::{added_member_id, cluster_id, member_id};
-pub use join::{JoinError, check_unknown, join};
+pub(crate) use identity::added_member_id;
+pub use identity::{cluster_id, member_id};
+pub(crate) use join::{JoinError, check_unknown, join};
 pub(crate) use join::{check_first_start, check_origin, check_restored_members, identify};
 pub(crate) use layout::{Contents, Layout, SetAside};
 pub(crate) use names::{with_listed_urls, with_listed_urls_blocking};
-pub use spare::check_spare;
 pub(crate) use spare::wait_until_spare;
 
 use revd_member::Bootstrap;
@@ -42,7 +42,7 @@ pub(crate) const SOURCE_SNAPSHOT: &str = "source.snapshot";
 ///
 /// # Errors
 /// [`ClusterError`] if the initial cluster is invalid.
-pub fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
+pub(crate) fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
     let cluster = InitialCluster::parse(&config.initial_cluster)?;
     let own_urls = cluster.own_urls(config)?;
     let id = |urls: &Urls| member_id(urls, &config.initial_cluster_token);

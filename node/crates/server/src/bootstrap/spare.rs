@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use revd_member::peer_rpc::members::MemberList;
 use revd_net::tls::Dialler;
-use revd_replica::internal::FORCE_AS_LAST_RESORT;
+use revd_replica::FORCE_AS_LAST_RESORT;
 use revd_replica::{Identity, Member};
 
 use super::InitialCluster;
@@ -16,21 +16,8 @@ use crate::config::Config;
 const ATTEMPTS_MAX: u32 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Checks that this member can recover from the peers in `--initial-cluster`: it belongs to their
-/// cluster, and the other voters form a quorum without it. The peers may still be starting, so they
-/// are retried for about 30 s.
-///
-/// # Errors
-/// [`JoinError`] if either condition does not hold, or no peer responds.
-pub async fn check_spare(
-    config: &Config,
-    identity: Identity,
-    dialler: &Dialler,
-) -> Result<(), JoinError> {
-    other_voters(config, identity, &[], dialler).await.map(drop)
-}
-
-/// As [`check_spare`], but also asks the `stored` members, and waits until that quorum responds.
+/// Waits until this member can recover from its peers, which are those in `--initial-cluster` and
+/// the `stored` members: it belongs to their cluster, and a quorum of the other voters responds.
 /// Until then, the member may have the only copy of acknowledged writes.
 pub(crate) async fn wait_until_spare(
     config: &Config,

@@ -5,7 +5,7 @@
 //! lists every etcd error that a member can return, in the order in which etcd declares them.
 //! Request validation, the replicated state machine and the member's Raft event loop each have
 //! their own error type, which is mapped to an [`EtcdError`] here. Errors that only revd has
-//! ([`not_built`], a failed storage read) have separate functions, so that they are not mistaken
+//! (such as a failed storage read) have separate functions, so that they are not mistaken
 //! for etcd's.
 
 use revd_member::{CallError, Handle, Interruption, WriteError};
@@ -138,37 +138,37 @@ impl From<EtcdError> for Status {
 }
 
 /// The status for a request that is invalid regardless of the store's state.
-pub fn invalid(why: mvcc::Invalid) -> Status {
+pub(crate) fn invalid(why: mvcc::store::Invalid) -> Status {
     match why {
-        mvcc::Invalid::EmptyKey => EtcdError::EmptyKey.into(),
-        mvcc::Invalid::ValueProvided => EtcdError::ValueProvided.into(),
-        mvcc::Invalid::LeaseProvided => EtcdError::LeaseProvided.into(),
-        mvcc::Invalid::TooManyOps => EtcdError::TooManyOps.into(),
-        mvcc::Invalid::DuplicateKey => EtcdError::DuplicateKey.into(),
+        mvcc::store::Invalid::EmptyKey => EtcdError::EmptyKey.into(),
+        mvcc::store::Invalid::ValueProvided => EtcdError::ValueProvided.into(),
+        mvcc::store::Invalid::LeaseProvided => EtcdError::LeaseProvided.into(),
+        mvcc::store::Invalid::TooManyOps => EtcdError::TooManyOps.into(),
+        mvcc::store::Invalid::DuplicateKey => EtcdError::DuplicateKey.into(),
         // etcd reports an empty transaction operation as "key not found".
-        mvcc::Invalid::EmptyOperation => EtcdError::KeyNotFound.into(),
-        mvcc::Invalid::SortOption => EtcdError::InvalidSortOption.into(),
-        mvcc::Invalid::TooLarge => EtcdError::RequestTooLarge.into(),
+        mvcc::store::Invalid::EmptyOperation => EtcdError::KeyNotFound.into(),
+        mvcc::store::Invalid::SortOption => EtcdError::InvalidSortOption.into(),
+        mvcc::store::Invalid::TooLarge => EtcdError::RequestTooLarge.into(),
         other => Status::new(Code::InvalidArgument, other.to_string()),
     }
 }
 
 /// The status for a request that the key space rejects.
-pub fn rejected(why: mvcc::Rejected) -> Status {
+pub(crate) fn rejected(why: mvcc::store::Rejected) -> Status {
     match why {
-        mvcc::Rejected::KeyNotFound => EtcdError::KeyNotFound.into(),
-        mvcc::Rejected::LeaseNotFound => EtcdError::LeaseNotFound.into(),
-        mvcc::Rejected::LeaseExists => EtcdError::LeaseExists.into(),
-        mvcc::Rejected::LeaseTtlTooLarge => EtcdError::LeaseTtlTooLarge.into(),
-        mvcc::Rejected::Compacted => EtcdError::Compacted.into(),
-        mvcc::Rejected::FutureRevision => EtcdError::FutureRevision.into(),
-        mvcc::Rejected::Invalid(why) => invalid(why),
+        mvcc::store::Rejected::KeyNotFound => EtcdError::KeyNotFound.into(),
+        mvcc::store::Rejected::LeaseNotFound => EtcdError::LeaseNotFound.into(),
+        mvcc::store::Rejected::LeaseExists => EtcdError::LeaseExists.into(),
+        mvcc::store::Rejected::LeaseTtlTooLarge => EtcdError::LeaseTtlTooLarge.into(),
+        mvcc::store::Rejected::Compacted => EtcdError::Compacted.into(),
+        mvcc::store::Rejected::FutureRevision => EtcdError::FutureRevision.into(),
+        mvcc::store::Rejected::Invalid(why) => invalid(why),
         other => Status::new(Code::Unknown, other.to_string()),
     }
 }
 
 /// The etcd error for a denied request or a rejected change to users and roles.
-pub const fn refused(why: Refused) -> EtcdError {
+pub(crate) const fn refused(why: Refused) -> EtcdError {
     match why {
         Refused::Anonymous | Refused::NamelessUser => EtcdError::UserEmpty,
         Refused::OldRevision => EtcdError::AuthOldRevision,
@@ -212,7 +212,7 @@ pub(crate) fn interrupted(why: Interruption) -> Status {
 }
 
 /// The status for a call to the member that has changed nothing.
-pub fn call_failed(why: CallError) -> Status {
+pub(crate) fn call_failed(why: CallError) -> Status {
     match why {
         CallError::Rejected(replica::Rejected::KeySpace(why)) => rejected(why),
         CallError::Rejected(replica::Rejected::NoSpace) => EtcdError::NoSpace.into(),
@@ -253,18 +253,20 @@ pub fn call_failed(why: CallError) -> Status {
 }
 
 /// The status for a failed read.
-pub fn read_failed(handle: &Handle, why: mvcc::ReadError) -> Status {
+pub(crate) fn read_failed(handle: &Handle, why: mvcc::store::ReadError) -> Status {
     match why {
-        mvcc::ReadError::Rejected(why) => rejected(why),
+        mvcc::store::ReadError::Rejected(why) => rejected(why),
         // The client has disconnected or canceled, so it does not see this status.
-        mvcc::ReadError::Abandoned => EtcdError::RequestCanceled.into(),
-        mvcc::ReadError::Fatal(why) => broken(handle, why),
+        mvcc::store::ReadError::Abandoned => EtcdError::RequestCanceled.into(),
+        mvcc::store::ReadError::Fatal(why) => broken(handle, why),
         why => Status::internal(why.to_string()),
     }
 }
 
 /// [`read_failed`] as a closure that can be sent to another thread.
-pub fn of_read(handle: &Handle) -> impl FnOnce(mvcc::ReadError) -> Status + Send + use<> {
+pub(crate) fn of_read(
+    handle: &Handle,
+) -> impl FnOnce(mvcc::store::ReadError) -> Status + Send + use<> {
     let handle = handle.clone();
     move |why| read_failed(&handle, why)
 }
@@ -273,15 +275,15 @@ pub fn of_read(handle: &Handle) -> impl FnOnce(mvcc::ReadError) -> Status + Send
 ///
 /// An I/O error or corruption is logged and returned to the client as `DATA_LOSS`, and is
 /// also reported to the member. A closed key space means that the member has stopped.
-pub fn broken(handle: &Handle, why: mvcc::Fatal) -> Status {
-    if matches!(why, mvcc::Fatal::Closed) {
+pub(crate) fn broken(handle: &Handle, why: mvcc::store::Fatal) -> Status {
+    if matches!(why, mvcc::store::Fatal::Closed) {
         return EtcdError::Stopped.into();
     }
-    if matches!(why, mvcc::Fatal::EventsTooLarge { .. }) {
+    if matches!(why, mvcc::store::Fatal::EventsTooLarge { .. }) {
         return Status::new(Code::ResourceExhausted, format!("revd: {why}"));
     }
     // The caller has set the limit, and repeats the read.
-    if matches!(why, mvcc::Fatal::WorkLimit) {
+    if matches!(why, mvcc::store::Fatal::WorkLimit) {
         return Status::internal(why.to_string());
     }
     tracing::error!(error = %why, "failed to read the key space");
@@ -291,12 +293,12 @@ pub fn broken(handle: &Handle, why: mvcc::Fatal) -> Status {
 }
 
 /// The status for a result whose type does not match the proposed command. This is a bug in revd.
-pub fn misanswered() -> Status {
+pub(crate) fn misanswered() -> Status {
     Status::internal("internal error: the result of the proposal does not match its request type")
 }
 
 /// The status for a call that exceeds the client memory budget.
-pub fn exhausted(why: Exhausted) -> Status {
+pub(crate) fn exhausted(why: Exhausted) -> Status {
     Status::new(Code::ResourceExhausted, format!("revd: {why}"))
 }
 
@@ -304,11 +306,6 @@ pub fn exhausted(why: Exhausted) -> Status {
 /// request has been executed.
 pub(crate) fn response_exhausted(why: Exhausted) -> Status {
     Status::new(Code::ResourceExhausted, format!("revd: {}", why.of_response()))
-}
-
-/// The status for a method that revd does not implement.
-pub fn not_built(what: &str) -> Status {
-    Status::new(Code::Unimplemented, format!("{what} is not supported by this version of revd"))
 }
 
 #[cfg(test)]

@@ -101,7 +101,7 @@ fn assert_status(status: &Status, error: EtcdError) {
 
 #[test]
 fn invalid_requests_map_to_etcd_errors() {
-    use mvcc::Invalid;
+    use mvcc::store::Invalid;
     for (why, error) in [
         (Invalid::EmptyKey, EtcdError::EmptyKey),
         (Invalid::ValueProvided, EtcdError::ValueProvided),
@@ -118,7 +118,7 @@ fn invalid_requests_map_to_etcd_errors() {
 
 #[test]
 fn key_space_rejections_map_to_etcd_errors() {
-    use mvcc::Rejected;
+    use mvcc::store::Rejected;
     for (why, error) in [
         (Rejected::KeyNotFound, EtcdError::KeyNotFound),
         (Rejected::LeaseNotFound, EtcdError::LeaseNotFound),

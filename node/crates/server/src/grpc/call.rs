@@ -18,7 +18,7 @@ use crate::status::Status;
 
 /// A call to a service method.
 #[derive(Debug)]
-pub struct Call<T> {
+pub(crate) struct Call<T> {
     /// The request: one message, or the [`Messages`] of a stream.
     pub message: T,
     /// The caller.
@@ -92,20 +92,12 @@ pub(crate) struct Records {
 }
 
 /// The stream of messages that a client sends in one call.
-pub struct Messages<T>(Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>);
+pub(crate) struct Messages<T>(Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>);
 
 impl<T> Messages<T> {
     /// Wraps `stream`.
-    pub fn new(stream: impl Stream<Item = Result<T, Status>> + Send + 'static) -> Self {
+    pub(crate) fn new(stream: impl Stream<Item = Result<T, Status>> + Send + 'static) -> Self {
         Self(Box::pin(stream))
-    }
-
-    /// The next message, or `None` once the client has closed its side.
-    ///
-    /// # Errors
-    /// The connection has failed, or a message cannot be decoded.
-    pub async fn next(&mut self) -> Option<Result<T, Status>> {
-        std::future::poll_fn(|cx| self.0.as_mut().poll_next(cx)).await
     }
 }
 

@@ -35,7 +35,7 @@ use crate::status::{Code, Status};
 
 /// The next output of a call.
 #[derive(Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// A streaming response has started. Its first message may come much later.
     Begun,
     /// Framed response bytes: one message, part of a large message, or several complete messages of
@@ -49,7 +49,7 @@ pub enum Step {
 
 /// The gRPC status and HTTP status code of a failed call.
 #[derive(Debug)]
-pub struct Failure {
+pub(crate) struct Failure {
     /// 200, unless the request itself was malformed.
     pub http: u16,
     /// The gRPC status.
@@ -134,7 +134,7 @@ impl Work {
 }
 
 /// A gRPC call in progress.
-pub struct Exchange {
+pub(crate) struct Exchange {
     metrics: CallMetrics,
     splitter: MessageSplitter,
     deadline: Option<Instant>,
@@ -166,7 +166,11 @@ pub(crate) struct PendingCall {
 impl Exchange {
     /// Starts a call. Its requests and long reads are charged to `account`.
     #[must_use]
-    pub fn begin(services: &Services, request_head: &RequestHead, account: &Account) -> Self {
+    pub(crate) fn begin(
+        services: &Services,
+        request_head: &RequestHead,
+        account: &Account,
+    ) -> Self {
         Self::begin_with(None, services, request_head, account)
     }
 
@@ -242,7 +246,7 @@ impl Exchange {
 
     /// A call that fails immediately, without reaching a service or the metrics.
     #[must_use]
-    pub fn refused(failure: impl Into<Failure>) -> Self {
+    pub(crate) fn refused(failure: impl Into<Failure>) -> Self {
         Self::without_call(Work::Failed(failure.into()))
     }
 
@@ -261,18 +265,18 @@ impl Exchange {
 
     /// The client's deadline, if it has set one.
     #[must_use]
-    pub const fn deadline(&self) -> Option<Instant> {
+    pub(crate) const fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
     /// The bytes buffered for an incomplete request message and for an unsent part of the response.
     #[must_use]
-    pub fn kept(&self) -> usize {
+    pub(crate) fn kept(&self) -> usize {
         self.splitter.capacity() + self.ready
     }
 
     /// Fails the call, and drops the handler with everything that it holds.
-    pub fn fail(&mut self, failure: Failure) {
+    pub(crate) fn fail(&mut self, failure: Failure) {
         self.metrics.close(failure.status.code());
         self.splitter.clear();
         (self.ready, self.memory, self.unreleased) = (0, None, self.held());
@@ -280,13 +284,13 @@ impl Exchange {
     }
 
     /// Ends a call whose deadline has passed.
-    pub fn expire(&mut self) {
+    pub(crate) fn expire(&mut self) {
         self.fail(deadline_exceeded().into());
     }
 
     /// Passes in request data. `ends` marks the end of the request. Returns how many bytes can be
     /// released to flow control immediately.
-    pub fn receive(&mut self, mut data: Bytes, ends: bool) -> usize {
+    pub(crate) fn receive(&mut self, mut data: Bytes, ends: bool) -> usize {
         let mut free = data.len();
         loop {
             // Once the handler has its single request, further data is ignored.
@@ -356,7 +360,7 @@ impl Exchange {
 
     /// The bytes that the service has consumed since the previous call, which can now be released
     /// to flow control.
-    pub fn taken(&self, cx: &Context<'_>) -> usize {
+    pub(crate) fn taken(&self, cx: &Context<'_>) -> usize {
         match &self.stage {
             Stage::Bidirectional(_, queue) => queue.taken(cx.waker()),
             _ => 0,
@@ -365,7 +369,7 @@ impl Exchange {
 
     /// The bytes that must be released to the connection's flow control if the call ends now.
     #[must_use]
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         match &self.stage {
             Stage::Bidirectional(_, queue) => queue.held(),
             _ => self.unreleased,
@@ -383,7 +387,7 @@ impl Exchange {
 
     /// Whether the response is streamed, so that backpressure from the client paces it.
     #[must_use]
-    pub const fn is_stream(&self) -> bool {
+    pub(crate) const fn is_stream(&self) -> bool {
         match &self.stage {
             Stage::CallInput(_) => false,
             Stage::Running(work) => {
@@ -395,7 +399,7 @@ impl Exchange {
 
     /// Whether the rest of the response pins a state of the store.
     #[must_use]
-    pub const fn is_long(&self) -> bool {
+    pub(crate) const fn is_long(&self) -> bool {
         matches!(self.stage, Stage::Running(Work::Records(_)))
     }
 
@@ -406,13 +410,13 @@ impl Exchange {
 
     /// Whether the call is waiting for its single request message.
     #[must_use]
-    pub const fn waits_for_message(&self) -> bool {
+    pub(crate) const fn waits_for_message(&self) -> bool {
         matches!(self.stage, Stage::CallInput(_))
     }
 
     /// Whether the call ends without action by the client. Graceful shutdown waits for such calls.
     #[must_use]
-    pub fn ends_by_itself(&self) -> bool {
+    pub(crate) fn ends_by_itself(&self) -> bool {
         self.metrics.method.as_ref().is_some_and(|method| method.ends_by_itself())
     }
 
@@ -422,7 +426,7 @@ impl Exchange {
     }
 
     /// Polls for the next step. Must not be called after [`Step::Done`] or [`Step::Failed`].
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         if !self.needs_ticket() {
             return self.step(cx);
         }

@@ -20,10 +20,10 @@
 //! - `schema`, `descriptor`: the message types and HTTP paths from the .proto files;
 //! - [`traffic`], `span`: per-method metrics, and tracing hooks.
 
-pub mod call;
+pub(crate) mod call;
 mod cost;
 mod descriptor;
-pub mod exchange;
+pub(crate) mod exchange;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod in_process;
@@ -32,16 +32,16 @@ pub(crate) mod methods;
 mod request_head;
 mod request_stream;
 pub(crate) mod schema;
-pub mod services;
+pub(crate) mod services;
 pub(crate) mod span;
-pub mod traffic;
+pub(crate) mod traffic;
 pub(crate) mod wire;
 pub(crate) mod work;
 
 pub(crate) use cost::COPIES;
-pub use exchange::{Exchange, Failure, Step};
+pub(crate) use exchange::{Exchange, Failure, Step};
+pub(crate) use in_process::Answer;
 pub(crate) use in_process::InternalChannel;
-pub use in_process::{Answer, Served};
 pub(crate) use in_process::{BodyError, BoxedBody, LocalCall};
 pub(crate) use request_head::GRPC_TIMEOUT;
 pub use request_head::RequestHead;
@@ -50,6 +50,3 @@ pub(crate) use services::WeakServices;
 pub use traffic::Traffic;
 pub(crate) use wire::{PREFIX, append, begin, escaped, messages};
 pub(crate) use work::{BATCH_BYTES, Streamed};
-
-#[doc(hidden)]
-pub use crate::compat::grpc::*;

@@ -42,7 +42,7 @@ impl Shape {
 const CODES: usize = Code::ALL.len();
 
 /// The upper bounds of the handling time histogram's buckets in seconds, as in etcd.
-pub const HANDLING_BOUNDS: [f64; 11] =
+pub(crate) const HANDLING_BOUNDS: [f64; 11] =
     [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 /// The counters of one method.

@@ -33,7 +33,7 @@ const CONNECTION_BYTES: i64 = 32 * 1024;
     "too much memory is held for this connection; read pending responses or close streams and \
      retry, send a smaller request, or raise --experimental-max-client-bytes"
 )]
-pub struct Exhausted;
+pub(crate) struct Exhausted;
 
 impl Exhausted {
     /// The message if the memory was needed for a response, and not for a request.
@@ -47,7 +47,7 @@ impl Exhausted {
 
 /// The memory budget that all clients share. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Budget(Arc<Pool>);
+pub(crate) struct Budget(Arc<Pool>);
 
 #[derive(Debug)]
 struct Pool {
@@ -59,7 +59,7 @@ struct Pool {
 impl Budget {
     /// Creates a budget of `bytes`.
     #[must_use]
-    pub fn new(bytes: u64) -> Self {
+    pub(crate) fn new(bytes: u64) -> Self {
         let reads = ReadClass::ALL
             .map(|class| FairSemaphore::new(Capacity::fixed(2 * class.reads_max() as u64)));
         let budget = Self(Arc::new(Pool { limit: 0.into(), held: 0.into(), reads }));
@@ -75,13 +75,14 @@ impl Budget {
 
     /// A budget without a limit, for connections that are trusted and bounded in number.
     #[must_use]
-    pub fn unlimited() -> Self {
+    pub(crate) fn unlimited() -> Self {
         Self::new(u64::MAX)
     }
 
     /// The bytes that all connections currently hold.
     #[must_use]
-    pub fn held(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn held(&self) -> u64 {
         u64::try_from(self.0.held.load(Relaxed)).unwrap_or(0)
     }
 
@@ -89,7 +90,7 @@ impl Budget {
     ///
     /// # Errors
     /// [`Exhausted`] if there is no memory for another connection.
-    pub fn open(&self) -> Result<Account, Exhausted> {
+    pub(crate) fn open(&self) -> Result<Account, Exhausted> {
         let state = Arc::new(AccountState {
             budget: self.clone(),
             held: AtomicI64::new(0),
@@ -104,7 +105,7 @@ impl Budget {
 
 /// The memory account of one connection, shared by all of its calls. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Account(Arc<AccountState>, ClientId);
+pub(crate) struct Account(Arc<AccountState>, ClientId);
 
 #[derive(Debug)]
 struct AccountState {
@@ -115,7 +116,7 @@ struct AccountState {
 
 /// A permit for one long read. Dropping it lets the next read start.
 #[derive(Debug)]
-pub struct ReadPermit {
+pub(crate) struct ReadPermit {
     _connection: OwnedSemaphorePermit,
     _global: Permit,
 }
@@ -129,7 +130,7 @@ impl Drop for AccountState {
 impl Account {
     /// An account without a limit, for in-process calls.
     #[must_use]
-    pub fn unlimited() -> Self {
+    pub(crate) fn unlimited() -> Self {
         Budget::unlimited().open().expect("an unlimited budget can open an account")
     }
 
@@ -188,7 +189,7 @@ impl Account {
     ///
     /// # Errors
     /// [`Exhausted`] if the connection would exceed its share.
-    pub fn charge(&self, bytes: usize) -> Result<Charge, Exhausted> {
+    pub(crate) fn charge(&self, bytes: usize) -> Result<Charge, Exhausted> {
         let bytes = signed(bytes);
         self.take(bytes)?;
         Ok(Charge { account: self.clone(), bytes })
@@ -197,10 +198,6 @@ impl Account {
     /// Waits for a permit to start a potentially long read. A response can be charged only once its
     /// size is known, so only a few such reads run concurrently. A call queues first within its
     /// connection and then in a fair queue, so a client that sends many delays mainly itself.
-    pub async fn long_read(&self) -> ReadPermit {
-        self.read_permit(ReadClass::LongCached).await
-    }
-
     pub(crate) async fn read_permit(&self, class: ReadClass) -> ReadPermit {
         let own = Arc::clone(&self.0.reads[class as usize]);
         let own = own.acquire_owned().await.expect("the semaphore is never closed");
@@ -226,7 +223,7 @@ impl Account {
 
 /// Memory that is charged to an [`Account`] until this is dropped.
 #[derive(Debug)]
-pub struct Charge {
+pub(crate) struct Charge {
     account: Account,
     bytes: i64,
 }
@@ -236,7 +233,7 @@ impl Charge {
     ///
     /// # Errors
     /// [`Exhausted`] if the connection would exceed its share. The charge is then unchanged.
-    pub fn resize(&mut self, bytes: usize) -> Result<(), Exhausted> {
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Exhausted> {
         let more = signed(bytes) - self.bytes;
         if more > 0 {
             self.account.take(more)?;
@@ -249,7 +246,7 @@ impl Charge {
 
     /// Attaches the charge to `bytes`, so that it is released when their last reference is dropped.
     #[must_use]
-    pub fn tie(self, bytes: Bytes) -> Bytes {
+    pub(crate) fn tie(self, bytes: Bytes) -> Bytes {
         struct Tied(Bytes, #[allow(dead_code, reason = "held until it is dropped")] Charge);
         impl AsRef<[u8]> for Tied {
             fn as_ref(&self) -> &[u8] {
@@ -329,14 +326,14 @@ mod tests {
         let [greedy, other] = [(); 2].map(|()| budget.open().unwrap());
         let mut running = Vec::new();
         for _ in 0..long_reads_max() {
-            running.push(greedy.long_read().await);
+            running.push(greedy.read_permit(ReadClass::LongCached).await);
         }
-        let waiting = greedy.long_read();
+        let waiting = greedy.read_permit(ReadClass::LongCached);
         tokio::pin!(waiting);
         tokio::select! {
             biased;
             _ = &mut waiting => panic!("a connection exceeded its long-read limit"),
-            _permit = other.long_read() => {}
+            _permit = other.read_permit(ReadClass::LongCached) => {}
         }
         running.pop();
         waiting.await;
@@ -349,7 +346,9 @@ mod tests {
         let read = |name: &str| {
             let mut account = budget.open().unwrap();
             account.queue_as(&Caller::User { name: name.to_owned(), auth_revision: 1 });
-            Box::pin(tokio::task::unconstrained(async move { account.long_read().await }))
+            Box::pin(tokio::task::unconstrained(async move {
+                account.read_permit(ReadClass::LongCached).await
+            }))
         };
         let mut greedy: Vec<_> = (0..4 * long_reads_max()).map(|_| read("greedy")).collect();
         let mut running: Vec<_> = greedy.iter_mut().filter_map(FutureExt::now_or_never).collect();

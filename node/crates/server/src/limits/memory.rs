@@ -9,7 +9,7 @@ const FALLBACK_BYTES: u64 = 2 << 30;
 
 /// The machine's memory in bytes, or the process's cgroup limit if that is lower.
 #[must_use]
-pub fn machine_memory() -> u64 {
+pub(crate) fn machine_memory() -> u64 {
     let machine = total(&kernel_file("/proc/meminfo")).unwrap_or(FALLBACK_BYTES);
     let groups = kernel_file("/proc/self/cgroup");
     let limits = limit_files(&groups);

@@ -55,17 +55,14 @@ mod watch_queue;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-pub use budget::{Account, Budget, Charge, Exhausted, ReadPermit};
+pub(crate) use budget::{Account, Budget, Charge, Exhausted};
 pub(crate) use fairness::{Acquisition, Capacity, FairSemaphore, Permit, Waiter};
 pub(crate) use free_space::FreeSpace;
-pub use memory::machine_memory;
+pub(crate) use memory::machine_memory;
 pub(crate) use read_class::ReadClass;
 pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};
 pub(crate) use watch_queue::WatchQueueBudget;
-
-#[doc(hidden)]
-pub use crate::compat::limits::*;
 
 /// The largest revision bump of a restore. It leaves room for later writes below 2^56.
 pub(crate) const REVISION_BUMP_MAX: u64 = 1 << 55;
@@ -89,66 +86,66 @@ pub(crate) const QUOTED_BYTES_MAX: usize = 256;
 
 /// How long a new connection may take to send its first bytes. Real clients send them immediately,
 /// and a silent connection wastes a file descriptor.
-pub const BEGINNING_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const BEGINNING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a client may take to send HTTP/1.1 request headers, as in etcd.
-pub const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The HTTP/2 receive window of a stream, in bytes. Most requests fit into it entirely.
-pub const STREAM_WINDOW: u32 = 1024 * 1024;
+pub(crate) const STREAM_WINDOW: u32 = 1024 * 1024;
 /// The HTTP/2 receive window of a connection, in bytes. It bounds the unconsumed request data of
 /// one client.
-pub const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
+pub(crate) const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
 /// The maximum number of calls that a connection runs concurrently, not counting open-ended ones
 /// such as watches. Further calls wait in a per-connection queue. In the member's shared queue, a
 /// client that sends very many requests would delay all other clients.
-pub const ACTIVE_CALLS_MAX: usize = 2_000;
+pub(crate) const ACTIVE_CALLS_MAX: usize = 2_000;
 
 /// How many calls a client may cancel before their responses start. Each completed call lowers the
 /// count by one, and exceeding it closes the connection. The limit is high because a legitimate
 /// client may cancel many goroutines at once.
-pub const CANCELLED: u32 = 10_000;
+pub(crate) const CANCELLED: u32 = 10_000;
 
 /// The maximum number of consecutive HTTP/2 frames that make no progress.
-pub const IDLE_FRAMES: u32 = 10_000;
+pub(crate) const IDLE_FRAMES: u32 = 10_000;
 
 /// The maximum number of unsent PING and SETTINGS acknowledgements and stream resets.
-pub const OWED_FRAMES: u32 = 1_000;
+pub(crate) const OWED_FRAMES: u32 = 1_000;
 
 /// The maximum size of a call's headers, as in grpc-go. They are charged to the connection's
 /// account.
-pub const METADATA_BYTES: u32 = 16 << 20;
+pub(crate) const METADATA_BYTES: u32 = 16 << 20;
 
 /// How long a client may take to read a large range response. Until then, the store retains the
 /// state that the range reads.
-pub const LARGE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+pub(crate) const LARGE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// The minimum average rate at which a client must read a backup, in bytes per second. It applies
 /// after an allowance of [`LARGE_RESPONSE_TIMEOUT`].
-pub const BACKUP_RATE: u64 = 1 << 20;
+pub(crate) const BACKUP_RATE: u64 = 1 << 20;
 
 /// The size of the HTTP/1.1 read buffer in bytes, which limits the request headers.
-pub const HTTP1_BUFFER: usize = 64 * 1024;
+pub(crate) const HTTP1_BUFFER: usize = 64 * 1024;
 
 /// How long a JSON call waits for a starting member. Startup is faster than this unless the member
 /// is waiting for peers, in which case the client should try another member.
-pub const STARTUP_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const STARTUP_WAIT: Duration = Duration::from_secs(1);
 
 /// The limit for a JSON body, as a multiple of the largest gRPC message. A transaction with many
 /// small operations is this much larger as pretty-printed JSON.
-pub const JSON_SIZE_FACTOR: usize = 8;
+pub(crate) const JSON_SIZE_FACTOR: usize = 8;
 
 /// The maximum size of a websocket request in bytes. Each websocket is charged for two, because one
 /// can be arriving while the previous one is queued.
-pub const WEBSOCKET_MESSAGE: usize = 64 * 1024;
+pub(crate) const WEBSOCKET_MESSAGE: usize = 64 * 1024;
 
 /// How long a client may take to finish a request body that it has started. Streaming requests are
 /// exempt.
-pub const BODY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The maximum size of one read from a connection.
-pub const READ_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const READ_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum number of concurrent long reads per connection: one per CPU. The global limit is
 /// twice that. More would only use memory.

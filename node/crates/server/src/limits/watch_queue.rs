@@ -1,6 +1,6 @@
 //! Charges the queued events of a watch stream to the memory account of its connection.
 
-use revd_mvcc::QueueBudget;
+use revd_mvcc::store::QueueBudget;
 
 use super::{Account, Reservation};
 

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use revd_etcd::follow::account_difference;
-use revd_mvcc::{LEASE_TTL_MAX, LeaseId, View};
+use revd_mvcc::store::LEASE_TTL_MAX;
+use revd_mvcc::{LeaseId, View};
 use revd_net::task::spawn_blocking;
 use revd_replica::MigrationPhase;
 

@@ -1,6 +1,6 @@
 //! Errors of live migration and cutover.
 
-use revd_member::driver::CallError;
+use revd_member::CallError;
 use revd_member::peer_rpc::entries::Unready;
 
 use crate::errors::call_failed;

@@ -48,8 +48,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use revd_member::CallError;
 use revd_member::Handle;
-use revd_member::driver::CallError;
 use revd_net::tls::TlsContext;
 use revd_replica::{Caller, Follow, MigrationPhase, MigrationState, RaftCommand};
 use tokio::sync::mpsc;

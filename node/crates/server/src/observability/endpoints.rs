@@ -10,7 +10,7 @@ use super::{Member, health, metrics, probe, profiles, vars};
 use crate::ETCD_VERSION;
 
 /// Handles a request on the client port.
-pub async fn answer(
+pub(crate) async fn answer(
     member: &impl Member,
     method: &Method,
     path: &str,
@@ -28,7 +28,7 @@ pub async fn answer(
 }
 
 /// Handles a request on a metrics port (`--listen-metrics-urls`).
-pub async fn monitoring(
+pub(crate) async fn monitoring(
     member: &impl Member,
     method: &Method,
     path: &str,

@@ -10,7 +10,7 @@ use crate::transport::reply::{self, Reply};
 /// It checks, in order, that no alarm is active unless excluded, that there is a leader, and that a
 /// read succeeds. The first failure is reported as the reason. A serializable check needs no
 /// leader. A member that has not opened its files yet fails with its current startup step.
-pub async fn answer(member: &impl Member, query: &str) -> Reply {
+pub(crate) async fn answer(member: &impl Member, query: &str) -> Reply {
     let query = Query::parse(query);
     let outcome = check(member, &query).await;
     member.verdicts().health.count(outcome.is_ok());

@@ -2,9 +2,6 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 
-#[doc(hidden)]
-pub use crate::compat::health_results::*;
-
 /// A probe endpoint, which runs one or more checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

@@ -10,7 +10,7 @@ use super::HealthResults;
 use crate::grpc::Traffic;
 
 /// The member state that the endpoints need.
-pub trait Member: Clone + Send + Sync + 'static {
+pub(crate) trait Member: Clone + Send + Sync + 'static {
     /// The member's local status. Does not block.
     fn facts(&self) -> MemberFacts;
 
@@ -102,7 +102,7 @@ pub struct MemberFacts {
 
 /// The connection state and network counters of one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PeerNumbers {
+pub(crate) struct PeerNumbers {
     /// The peer's member id.
     pub id: u64,
     /// Whether the peer is connected to this member.

@@ -9,17 +9,18 @@
 //! The endpoints query a [`Member`], which is a trait. They can therefore respond while the member
 //! is still [`Starting`], and a unit test can present any state of a member.
 
-pub mod endpoints;
-pub mod health;
-pub mod health_results;
-pub mod member;
-pub mod metrics;
-pub mod probe;
-pub mod profiles;
-pub mod starting;
+pub(crate) mod endpoints;
+pub(crate) mod health;
+pub(crate) mod health_results;
+pub(crate) mod member;
+pub(crate) mod metrics;
+pub(crate) mod probe;
+pub(crate) mod profiles;
+pub(crate) mod starting;
 pub(crate) mod traces;
 mod vars;
 
-pub use health_results::HealthResults;
-pub use member::{Member, MemberFacts};
-pub use starting::Starting;
+pub(crate) use health_results::HealthResults;
+pub(crate) use member::Member;
+pub use member::MemberFacts;
+pub(crate) use starting::Starting;

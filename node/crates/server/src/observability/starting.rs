@@ -14,7 +14,7 @@ use crate::self_managed::MembershipStatus;
 /// Stands in for a member whose files are not open yet, and reports only the current startup step.
 /// Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Starting {
+pub(crate) struct Starting {
     /// Health check results. The running member continues these counts.
     pub verdicts: Arc<HealthResults>,
     /// gRPC call counters. The running member continues these counts.
@@ -26,13 +26,13 @@ pub struct Starting {
 impl Starting {
     /// Creates the state with the description of the first startup step.
     #[must_use]
-    pub fn new(traffic: Traffic, step: &'static str) -> Self {
+    pub(crate) fn new(traffic: Traffic, step: &'static str) -> Self {
         let (verdicts, traffic) = (Arc::default(), Arc::new(traffic));
         Self { verdicts, traffic, membership: None, step: Arc::new(RwLock::new(step)) }
     }
 
     /// Sets the description of the current startup step.
-    pub fn goes_on(&self, step: &'static str) {
+    pub(crate) fn goes_on(&self, step: &'static str) {
         *self.step.write() = step;
     }
 }

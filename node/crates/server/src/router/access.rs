@@ -24,7 +24,7 @@ const ALL: &str = "*";
 
 /// The hosts and origins that may use the HTTP endpoints. [`Access::default`] allows all.
 #[derive(Clone, Debug, Default)]
-pub struct Access {
+pub(crate) struct Access {
     /// The allowed values of the `Host` header, or `None` to allow all.
     hosts: Option<Vec<String>>,
     /// The origins whose scripts may read responses, or `None` to allow all.
@@ -34,7 +34,7 @@ pub struct Access {
 impl Access {
     /// The access policy that `config` specifies.
     #[must_use]
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         let listed = |list: &[String]| {
             let is_all = list.is_empty() || list.iter().any(|item| item == ALL);
             (!is_all).then(|| list.to_vec())
@@ -55,7 +55,7 @@ impl Access {
 
     /// Returns `response` with CORS headers, or status 421 if the host is not allowed. An OPTIONS
     /// request (a CORS preflight) always gets an empty response instead.
-    pub async fn answer<B: From<Full<Bytes>>>(
+    pub(crate) async fn answer<B: From<Full<Bytes>>>(
         &self,
         request: &Parts,
         response: impl Future<Output = Response<B>>,

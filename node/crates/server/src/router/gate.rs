@@ -16,18 +16,18 @@ const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A gate that starts closed and opens once. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Gate(Arc<SetOnce<()>>);
+pub(crate) struct Gate(Arc<SetOnce<()>>);
 
 impl Gate {
     /// Opens the gate permanently.
-    pub fn open(&self) {
+    pub(crate) fn open(&self) {
         // An error means that it is open already.
         let _ = self.0.set(());
     }
 
     /// Whether the gate is open.
     #[must_use]
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.0.initialized()
     }
 
@@ -37,7 +37,7 @@ impl Gate {
     }
 
     /// Waits until the gate opens or the client disconnects.
-    pub async fn pass(&self, connection: &Connection) {
+    pub(crate) async fn pass(&self, connection: &Connection) {
         let gone = async {
             while !connection.is_closed().await {
                 tokio::time::sleep(DISCONNECT_CHECK_INTERVAL).await;

@@ -4,10 +4,10 @@
 //! gRPC requires HTTP/2 and is recognized by its content type, because browsers also speak HTTP/2.
 //! A non-gRPC request to the path of a gRPC method is rejected as grpc-go would reject it.
 
-pub mod access;
+pub(crate) mod access;
 pub(crate) mod backend;
 pub(crate) mod connection;
-pub mod gate;
+pub(crate) mod gate;
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::transport::http2::{Handler, Routed};
 use crate::transport::reply::{self, Reply};
 use crate::transport::request::{ConnectionContext, HttpRequest};
 use crate::v2;
-pub use access::Access;
+pub(crate) use access::Access;
 use backend::Backend;
 use gate::Gate;
 

@@ -3,10 +3,10 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use revd_member::driver::DriverError;
+use revd_member::DriverError;
 use revd_net::tls::TlsError;
 use revd_replica::OpenError;
-use revd_replica::internal::RESTORE_OR_SALVAGE;
+use revd_replica::RESTORE_OR_SALVAGE;
 
 use crate::bootstrap::{DirectoryError, DiscoveryError, JoinError};
 use crate::config::setting_names::{self, FlagError};

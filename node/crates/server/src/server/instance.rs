@@ -30,13 +30,13 @@ use futures_util::future::BoxFuture;
 use revd_archive::Archive;
 use revd_disk::Disk;
 use revd_member::consistency;
-use revd_member::driver::{Bootstrap, CallError, Driver, DriverError, Ended, Handle};
 use revd_member::peer::{Deployment, Origin};
+use revd_member::{Bootstrap, CallError, Driver, DriverError, Ended, Handle};
 use revd_net::task::boxed;
 use revd_net::tls::Dialler;
 use revd_replica::health::Cause;
+use revd_replica::peer_recovery;
 use revd_replica::raft_log::vote::VoteFile;
-use revd_replica::recovery::from_peers;
 use revd_replica::{Lost, OpenError, Report};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -368,13 +368,13 @@ impl Startup<'_> {
         let identity = VoteFile::open(disk, files).map_err(DriverError::from)?.identity();
         self.ports
             .set_startup_step("its database is damaged; waiting for a quorum to recover from");
-        let stored = revd_replica::internal::salvaged_members(disk, files, identity);
+        let stored = revd_replica::salvaged_members(disk, files, identity);
         if let Err(why) =
             bootstrap::wait_until_spare(self.config, identity, &stored, self.dialler).await
         {
             return Err(StartError::Damaged { damage, why });
         }
-        from_peers::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
+        peer_recovery::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use revd_api::etcdserverpb::SnapshotResponse;
 use revd_member::Handle;
 use revd_member::backup::{Backup, BackupError};
-use revd_mvcc::{ExportError, Revision};
+use revd_mvcc::store::{ExportError, Revision};
 use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -8,8 +8,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use revd_mvcc::View;
 use revd_mvcc::internal::{is_postponement, work};
-use revd_mvcc::{ReadError, View};
+use revd_mvcc::store::ReadError;
 
 use crate::limits::{Account, ReadClass};
 use crate::status::Status;
@@ -159,13 +160,14 @@ mod tests {
     use std::path::Path;
 
     use revd_disk::Sim;
-    use revd_mvcc::{Options, Range, Store};
+    use revd_mvcc::store::StoreOptions;
+    use revd_mvcc::{Range, Store};
 
     use super::*;
 
     #[tokio::test]
     async fn rule_2_26_canceling_a_call_stops_its_read() {
-        let mut options = Options::new([3; 16]);
+        let mut options = StoreOptions::new([3; 16]);
         options.map_bytes = 1 << 30;
         let disk = Arc::new(Sim::new(1));
         let store = Store::create(disk, Path::new("tree"), options, b"").unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use http::HeaderMap;
 use revd_member::Handle;
-use revd_mvcc::ReadError;
+use revd_mvcc::store::ReadError;
 use revd_net::task::{BoxFuture, boxed};
 use revd_replica::auth::{Needs, Pass, Refused};
 use revd_replica::{Auth, Caller, RaftCommand};
@@ -29,9 +29,7 @@ use crate::grpc::call::Call;
 use crate::limits::Account;
 use crate::status::{Code, Status};
 
-pub use super::leader_required::LeaderLoss;
-#[doc(hidden)]
-pub use crate::compat::checks::*;
+pub(crate) use super::leader_required::LeaderLoss;
 
 /// The maximum number of attempts at a read while users or roles change concurrently.
 const READ_ATTEMPTS_MAX: u32 = 5;
@@ -52,7 +50,7 @@ fn is_plain_learner(member: &Handle) -> bool {
 
 /// The state that all services share: the member, the response header and the admission checks.
 #[derive(Clone)]
-pub struct ServiceContext {
+pub(crate) struct ServiceContext {
     /// The handle to the member.
     pub member: Handle,
     /// The server configuration.
@@ -68,7 +66,7 @@ pub struct ServiceContext {
 impl ServiceContext {
     /// Creates the context for a member. Must be called in a tokio runtime, because it spawns the
     /// task that monitors the leader.
-    pub fn new(server: ServerContext) -> Self {
+    pub(crate) fn new(server: ServerContext) -> Self {
         let ServerContext { member, config, traffic, .. } = server;
         let (header, leader_monitor) = (Header::of(&member), LeaderMonitor::start(&member));
         let authenticator = Arc::new(Authenticator::new(&member, &config.auth));
@@ -81,7 +79,7 @@ impl ServiceContext {
     /// # Errors
     ///
     /// One of the admission checks in the module documentation fails.
-    pub fn admit<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
+    pub(crate) fn admit<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
         if is_plain_learner(&self.member) {
             return Err(EtcdError::NotSupportedForLearner.into());
         }
@@ -93,7 +91,7 @@ impl ServiceContext {
     /// # Errors
     ///
     /// The same as [`ServiceContext::admit`], without the learner check.
-    pub fn admit_to_learner<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
+    pub(crate) fn admit_to_learner<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
         self.check(call, false)?;
         self.check_level(call)
     }
@@ -105,7 +103,7 @@ impl ServiceContext {
     /// # Errors
     ///
     /// The same as [`ServiceContext::admit`].
-    pub fn admit_stream<T>(&self, call: &Call<T>) -> Result<LeaderLoss, Status> {
+    pub(crate) fn admit_stream<T>(&self, call: &Call<T>) -> Result<LeaderLoss, Status> {
         if is_plain_learner(&self.member) {
             return Err(EtcdError::NotSupportedForLearner.into());
         }
@@ -143,7 +141,7 @@ impl ServiceContext {
     ///
     /// [`EtcdError::UserEmpty`] for an anonymous caller, or the reason why its credentials are
     /// invalid.
-    pub fn check_identity(
+    pub(crate) fn check_identity(
         &self,
         caller: &CallerIdentity,
         method: &'static str,
@@ -173,7 +171,7 @@ impl ServiceContext {
     /// # Errors
     ///
     /// The caller is not authenticated or lacks the role.
-    pub fn check_admin(
+    pub(crate) fn check_admin(
         &self,
         caller: &CallerIdentity,
         method: &'static str,
@@ -188,7 +186,7 @@ impl ServiceContext {
     ///
     /// The caller is not authenticated or lacks a permission, or the keys of a lease cannot be
     /// read.
-    pub fn authorize(
+    pub(crate) fn authorize(
         &self,
         caller: &CallerIdentity,
         method: &'static str,
@@ -234,7 +232,7 @@ impl ServiceContext {
     ///
     /// Those of [`ServiceContext::authorize`] and of the read, or [`EtcdError::AuthOldRevision`] if
     /// the retries run out.
-    pub fn read<T>(
+    pub(crate) fn read<T>(
         &self,
         caller: &CallerIdentity,
         method: &'static str,
@@ -302,7 +300,7 @@ impl ServiceContext {
     /// # Errors
     ///
     /// [`EtcdError::NoSpace`].
-    pub fn check_quota(&self, command: &RaftCommand) -> Result<(), Status> {
+    pub(crate) fn check_quota(&self, command: &RaftCommand) -> Result<(), Status> {
         if self.member.has_space(command.cost()) { Ok(()) } else { Err(EtcdError::NoSpace.into()) }
     }
 }

@@ -15,7 +15,7 @@ use prost::{DecodeError, Message};
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
 use revd_mvcc::internal::is_postponement;
-use revd_mvcc::{DeferredReads, OpResponse, RangeResponse, ReadError, RemainingRecords};
+use revd_mvcc::store::{DeferredReads, OpResponse, RangeResponse, ReadError, RemainingRecords};
 
 use super::blocking::{self, Attempt};
 use super::large_response::{self, CHUNK_BYTES, ChunkSource};

@@ -16,20 +16,20 @@ use revd_member::Handle;
 
 /// The header fields that are constant while a member runs.
 #[derive(Clone, Copy, Debug)]
-pub struct Header {
+pub(crate) struct Header {
     cluster_id: u64,
     member_id: u64,
 }
 
 impl Header {
     /// Reads the cluster ID and member ID from a member.
-    pub fn of(handle: &Handle) -> Self {
+    pub(crate) fn of(handle: &Handle) -> Self {
         let status = handle.status();
         Self { cluster_id: status.cluster_id, member_id: status.member_id }
     }
 
     /// A full header with the given revision and term.
-    pub const fn at(self, revision: i64, raft_term: u64) -> Option<ResponseHeader> {
+    pub(crate) const fn at(self, revision: i64, raft_term: u64) -> Option<ResponseHeader> {
         Some(ResponseHeader {
             cluster_id: self.cluster_id,
             member_id: self.member_id,
@@ -39,12 +39,12 @@ impl Header {
     }
 
     /// A full header with the member's current published revision and term.
-    pub fn now(self, handle: &Handle) -> Option<ResponseHeader> {
+    pub(crate) fn now(self, handle: &Handle) -> Option<ResponseHeader> {
         self.at(handle.view().revision().0, handle.status().term)
     }
 
     /// The header of a Cluster response, whose revision is always 0.
-    pub fn without_revision(self, handle: &Handle) -> Option<ResponseHeader> {
+    pub(crate) fn without_revision(self, handle: &Handle) -> Option<ResponseHeader> {
         self.at(0, handle.status().term)
     }
 }

@@ -9,9 +9,10 @@ use revd_api::etcdserverpb as pb;
 use revd_member::memory::MemoryGuard;
 use revd_member::metric::RequestType;
 use revd_member::{CallError, Handle, Interruption};
-use revd_mvcc::{
-    Op, OpResponse, Range, RangeResponse, ReadError, RemainingRecords, SortOrder, SortTarget, View,
+use revd_mvcc::store::{
+    Op, OpResponse, RangeResponse, ReadError, RemainingRecords, SortOrder, SortTarget,
 };
+use revd_mvcc::{Range, View};
 use revd_replica::command::convert;
 use revd_replica::{CommandResponse, RaftCommand};
 use tokio_stream::wrappers::ReceiverStream;

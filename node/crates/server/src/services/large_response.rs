@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 use revd_member::{Handle, LongRead};
-use revd_mvcc::{RangeResponse, ReadError, RemainingRecords};
+use revd_mvcc::store::{RangeResponse, ReadError, RemainingRecords};
 use tokio::task::JoinHandle;
 use tokio_stream::Stream;
 

@@ -119,7 +119,7 @@ async fn monitor_leader(handle: Handle, leader_monitor: Weak<LeaderMonitor>) {
 /// A future that resolves when the member has had no leader for three election timeouts, or sends
 /// the client to other members. It never resolves for a stream without `hasleader`.
 #[derive(Debug)]
-pub struct LeaderLoss(Option<Pin<Box<OwnedNotified>>>);
+pub(crate) struct LeaderLoss(Option<Pin<Box<OwnedNotified>>>);
 
 impl LeaderLoss {
     pub(super) const fn never() -> Self {

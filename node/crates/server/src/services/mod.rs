@@ -11,14 +11,14 @@
 mod auth;
 mod backup;
 pub(crate) mod blocking;
-pub mod checks;
+pub(crate) mod checks;
 pub(crate) mod cluster;
 mod deferred;
 mod dispatch;
 mod downgrade;
 mod election;
 mod forward;
-pub mod header;
+pub(crate) mod header;
 mod health;
 mod kv;
 mod large_response;
@@ -44,7 +44,7 @@ use crate::grpc::{Services, WeakServices};
 use crate::limits::GRPC_OVERHEAD_BYTES;
 use checks::ServiceContext;
 pub(crate) use dispatch::start;
-pub use server_context::ServerContext;
+pub(crate) use server_context::ServerContext;
 
 /// The maximum size of a received message. Watch responses are fragmented at the same size.
 pub(crate) fn receive_bytes_max(member: &Handle) -> usize {

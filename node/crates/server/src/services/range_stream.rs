@@ -10,7 +10,8 @@
 
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
-use revd_mvcc::{Range, RangeResponse, SortOrder, SortTarget};
+use revd_mvcc::Range;
+use revd_mvcc::store::{RangeResponse, SortOrder, SortTarget};
 use revd_net::task::boxed;
 use revd_replica::auth::Pass;
 use tokio::sync::mpsc;

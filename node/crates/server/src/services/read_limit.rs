@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use revd_mvcc::{DeferredReads, RangeResponse, ReadCost, ReadError, RemainingRecords};
+use revd_mvcc::store::{DeferredReads, RangeResponse, ReadCost, ReadError, RemainingRecords};
 
 use super::blocking::Attempt;
 use crate::limits::{Account, Charge, Exhausted};

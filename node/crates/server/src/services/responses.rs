@@ -3,9 +3,8 @@
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::response_op::Response;
 use revd_api::mvccpb;
-use revd_mvcc::{
-    DeleteRangeResponse, KeyValue, OpResponse, PutResponse, RangeResponse, TxnResponse,
-};
+use revd_mvcc::KeyValue;
+use revd_mvcc::store::{DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse};
 
 type Header = Option<pb::ResponseHeader>;
 

@@ -6,7 +6,8 @@ use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_mvcc::{Range, RangeResponse, RemainingRecords};
+use revd_mvcc::Range;
+use revd_mvcc::store::{RangeResponse, RemainingRecords};
 
 use revd_member::metric::RequestType;
 use revd_net::fields::{timestamp, took};

@@ -11,7 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::Either::{Left, Right};
 use revd_member::memory::MemoryGuard;
 use revd_member::{CallError, Handle, WriteError};
-use revd_mvcc::{DeferredReads, Op, Txn};
+use revd_mvcc::Txn;
+use revd_mvcc::store::{DeferredReads, Op};
 use revd_replica::{Applied, Caller, RaftCommand};
 
 use crate::grpc::Traffic;
@@ -27,7 +28,7 @@ const CAPACITY: Capacity = Capacity {
     // stays far below the limit of its inbox. The rest is left to the writes that are not queued.
     window_max: 10 << 20,
     reserve: 64 << 10,
-    queued_max: revd_member::driver::WAITING_BOUND,
+    queued_max: revd_replica::event_loop::QUEUE_LEN_MAX,
 };
 
 type Outcome = Result<(Applied, Option<DeferredReads>), WriteError>;

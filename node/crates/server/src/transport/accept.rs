@@ -21,14 +21,14 @@ use super::shutdown::Stopping;
 use super::workers::Workers;
 use crate::limits::{Account, Budget, turn};
 
-pub use revd_http2::Keepalive;
+pub(crate) use revd_http2::Keepalive;
 
 /// The delay after an accept error that would recur immediately, such as no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The limits that a group of connections shares.
 #[derive(Clone, Debug)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     /// One permit for each concurrent connection.
     pub connections: Arc<Semaphore>,
     /// Their memory budget.
@@ -37,7 +37,7 @@ pub struct Bounds {
 
 /// The runtime on which connections are served.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub(crate) enum Place {
     /// The runtime that accepts them.
     Here,
     /// The dedicated I/O threads.
@@ -56,7 +56,7 @@ impl Place {
 
 /// Serves HTTP/1.1 on `listener` until shutdown, with at most `limit` concurrent connections.
 /// `handler` runs on the current runtime.
-pub async fn serve<F, A, B>(
+pub(crate) async fn serve<F, A, B>(
     listener: impl Into<Listener>,
     limit: Arc<Semaphore>,
     stopping: Stopping,

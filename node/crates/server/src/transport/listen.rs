@@ -40,7 +40,7 @@ pub struct ListenError {
 
 /// A listening socket. The file of a Unix socket is removed when this is dropped.
 #[derive(Debug)]
-pub struct Listener {
+pub(crate) struct Listener {
     socket: Socket,
     /// One URL, or several that differ only in their scheme.
     urls: Vec<Url>,
@@ -56,19 +56,19 @@ enum Socket {
 impl Listener {
     /// The first URL of this listener. Port 0 is replaced by the port that the system chose.
     #[must_use]
-    pub fn url(&self) -> &Url {
+    pub(crate) fn url(&self) -> &Url {
         &self.urls[0]
     }
 
     /// All URLs of this listener. One port can serve both TLS and cleartext.
     #[must_use]
-    pub fn urls(&self) -> &[Url] {
+    pub(crate) fn urls(&self) -> &[Url] {
         &self.urls
     }
 
     /// Enables TLS if one of the URLs requires it.
     #[must_use]
-    pub fn secured(mut self, tls: &TlsContext) -> Self {
+    pub(crate) fn secured(mut self, tls: &TlsContext) -> Self {
         if self.urls.iter().any(Url::is_secure) {
             self.acceptor = tls.acceptor(!self.urls.iter().all(Url::is_secure));
         }
@@ -77,7 +77,7 @@ impl Listener {
 
     /// Also requires each client certificate to match the address that the client connects from.
     #[must_use]
-    pub fn checking_address(mut self) -> Self {
+    pub(crate) fn checking_address(mut self) -> Self {
         self.acceptor = std::mem::take(&mut self.acceptor).checking_address();
         self
     }
@@ -103,7 +103,7 @@ impl Listener {
     ///
     /// # Errors
     /// The socket's errors.
-    pub async fn accept(&self) -> io::Result<Accepted> {
+    pub(crate) async fn accept(&self) -> io::Result<Accepted> {
         Ok(match &self.socket {
             Socket::Tcp(socket) => {
                 Accepted::Tcp(unless_reserved(socket.accept().await?.0)?.into_std()?)
@@ -148,7 +148,7 @@ impl Drop for Listener {
 
 /// Creates the listening sockets of a server.
 #[derive(Debug, Default)]
-pub struct Sockets {
+pub(crate) struct Sockets {
     reuse_port: bool,
     /// All TCP addresses on which the server listens.
     addresses: Vec<SocketAddr>,
@@ -157,7 +157,7 @@ pub struct Sockets {
 impl Sockets {
     /// Takes the socket options and the listen addresses from `config`.
     #[must_use]
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         let urls = config.listen_urls().into_iter().flat_map(|(_, urls)| urls);
         let addresses = urls.filter_map(Url::listen_address).collect();
         Self { reuse_port: config.reuse_port, addresses }
@@ -169,7 +169,7 @@ impl Sockets {
     /// # Errors
     /// [`ListenError`] for the first address that is in use or does not belong to this machine. The
     /// sockets that were already opened are closed.
-    pub async fn listen(&self, urls: &Urls) -> Result<Vec<Listener>, ListenError> {
+    pub(crate) async fn listen(&self, urls: &Urls) -> Result<Vec<Listener>, ListenError> {
         let mut listeners: Vec<Listener> = Vec::new();
         for url in urls {
             let shares = |listener: &&mut Listener| listener.url().shares_place(url);
@@ -263,13 +263,13 @@ async fn unix(path: &str) -> io::Result<UnixListener> {
 
 /// The process's limit on open files, if there is one.
 #[must_use]
-pub fn descriptor_limit() -> Option<u64> {
+pub(crate) fn descriptor_limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }
 
 /// The maximum number of client connections, or `None` if the file descriptor limit allows none.
 #[must_use]
-pub fn client_limit() -> Option<usize> {
+pub(crate) fn client_limit() -> Option<usize> {
     let limit = descriptor_limit().unwrap_or(u64::MAX);
     let clients = limit.checked_sub(RESERVED_DESCRIPTORS).filter(|clients| *clients > 0)?;
     let max = tokio::sync::Semaphore::MAX_PERMITS;

@@ -17,11 +17,11 @@ pub(crate) mod dial;
 pub(crate) mod http1;
 pub(crate) mod http1_memory;
 pub(crate) mod http2;
-pub mod listen;
+pub(crate) mod listen;
 pub(crate) mod request;
 pub(crate) mod shutdown;
 pub(crate) mod upgrade;
 mod wake_queue;
-pub mod workers;
+pub(crate) mod workers;
 
-pub use revd_member::peer_rpc::reply;
+pub(crate) use revd_member::peer_rpc::reply;

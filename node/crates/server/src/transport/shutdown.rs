@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 
 /// Tells listeners to stop, and waits for calls and connections to end.
 #[derive(Debug)]
-pub struct Stopper {
+pub(crate) struct Stopper {
     stop: watch::Sender<bool>,
     calls: Group,
     connections: Group,
@@ -38,7 +38,7 @@ impl Group {
 /// The shutdown signal that a listener and its connections hold. [`Connections::ended`] waits until
 /// all clones are dropped.
 #[derive(Clone, Debug)]
-pub struct Stopping {
+pub(crate) struct Stopping {
     stop: watch::Receiver<bool>,
     calls: mpsc::WeakSender<Infallible>,
     _connection: mpsc::Sender<Infallible>,
@@ -46,14 +46,14 @@ pub struct Stopping {
 
 /// A guard for an in-flight call. Shutdown waits until it is dropped.
 #[derive(Debug)]
-pub struct Call {
+pub(crate) struct Call {
     _member: Option<mpsc::Sender<Infallible>>,
 }
 
 /// The connections that are still open after shutdown has started.
 #[derive(Debug)]
 #[must_use]
-pub struct Connections(Group);
+pub(crate) struct Connections(Group);
 
 impl Default for Stopper {
     fn default() -> Stopper {
@@ -64,7 +64,7 @@ impl Default for Stopper {
 impl Stopper {
     /// Creates the shutdown signal for one listener.
     #[must_use]
-    pub fn share(&self) -> Stopping {
+    pub(crate) fn share(&self) -> Stopping {
         Stopping {
             stop: self.stop.subscribe(),
             calls: self.calls.member.downgrade(),
@@ -73,12 +73,15 @@ impl Stopper {
     }
 
     /// Stops accepting connections and calls, and waits up to `timeout` for in-flight calls.
-    pub async fn stop_accepting(self, timeout: Duration) -> Connections {
+    pub(crate) async fn stop_accepting(self, timeout: Duration) -> Connections {
         self.stop_accepting_until(tokio::time::sleep(timeout)).await
     }
 
     /// As [`Stopper::stop_accepting`], but waits at most until `deadline` resolves.
-    pub async fn stop_accepting_until(self, deadline: impl Future<Output = ()>) -> Connections {
+    pub(crate) async fn stop_accepting_until(
+        self,
+        deadline: impl Future<Output = ()>,
+    ) -> Connections {
         // An error means that there are no receivers left.
         let _ = self.stop.send(true);
         tokio::select! {
@@ -93,7 +96,7 @@ impl Stopper {
 impl Connections {
     /// Waits up to `timeout` for all connections to close, and returns whether they did. Any others
     /// are dropped with their runtime.
-    pub async fn ended(self, timeout: Duration) -> bool {
+    pub(crate) async fn ended(self, timeout: Duration) -> bool {
         tokio::time::timeout(timeout, self.0.ended()).await.is_ok()
     }
 }
@@ -101,7 +104,7 @@ impl Connections {
 impl Stopping {
     /// Registers an in-flight call until the returned guard is dropped.
     #[must_use]
-    pub fn call(&self) -> Call {
+    pub(crate) fn call(&self) -> Call {
         Call { _member: self.calls.upgrade() }
     }
 

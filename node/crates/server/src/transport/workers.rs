@@ -20,13 +20,13 @@ use crate::limits::turn;
 
 /// A fixed pool of I/O threads. Dropping it stops them and closes their connections.
 #[derive(Debug)]
-pub struct Workers {
+pub(crate) struct Workers {
     workers: Vec<Worker>,
 }
 
 /// A thread with its own runtime. Dropping it stops both.
 #[derive(Debug)]
-pub struct Worker {
+pub(crate) struct Worker {
     runtime: Handle,
     /// The number of connections that the thread is serving.
     load: Arc<AtomicUsize>,
@@ -39,7 +39,7 @@ impl Workers {
     ///
     /// # Errors
     /// The system cannot create a thread, or a file descriptor for its runtime.
-    pub fn start(count: usize) -> std::io::Result<Workers> {
+    pub(crate) fn start(count: usize) -> std::io::Result<Workers> {
         let workers = (0..count).map(|_| Worker::start("revd-io")).collect::<Result<_, _>>()?;
         Ok(Workers { workers })
     }
@@ -51,7 +51,7 @@ impl Workers {
     }
 
     /// Runs a connection on the thread with the fewest connections.
-    pub fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let worker = self.workers.iter().min_by_key(|worker| worker.load.load(Relaxed));
         let worker = worker.expect("there is at least one worker");
         let load = Arc::clone(&worker.load);
@@ -68,7 +68,7 @@ impl Worker {
     ///
     /// # Errors
     /// As [`Workers::start`].
-    pub fn start(name: &str) -> std::io::Result<Worker> {
+    pub(crate) fn start(name: &str) -> std::io::Result<Worker> {
         let wake_queue = Arc::new(WakeQueue::default());
         let (before, after) = (Arc::clone(&wake_queue), Arc::clone(&wake_queue));
         let runtime = Builder::new_current_thread()
@@ -94,7 +94,7 @@ impl Worker {
     }
 
     /// Runs a task on the thread. The result can be awaited on any runtime.
-    pub fn spawn<T: Send + 'static>(
+    pub(crate) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 use revd_member::CallError;
-use revd_member::driver::v2::moment;
 use revd_member::memory::MemoryGuard;
+use revd_member::moment;
 use revd_member::peer_rpc::{entries, reply};
 use revd_replica::entry::Tag;
 use revd_replica::v2::{

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::transport::reply;
 use http::StatusCode;
 use http::header::HOST;
-use revd_member::driver::v2::moment;
+use revd_member::moment;
 use revd_replica::v2::{Operation, Path, Rule, Write};
 
 use super::{HttpResponse, callers, keys};

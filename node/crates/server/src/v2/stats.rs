@@ -3,7 +3,7 @@
 use crate::transport::reply;
 use http::{Method, StatusCode};
 use jiff::Timestamp;
-use revd_member::driver::v2::moment;
+use revd_member::moment;
 use revd_member::peer::Latency;
 use revd_replica::v2::{Action, Moment};
 use serde_json::{Map, Value, json};

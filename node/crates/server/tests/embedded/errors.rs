@@ -1,7 +1,7 @@
 //! Tests that the errors of an embedded server name `Config` fields instead of command-line flags.
 
+use revd_net::fields::causes;
 use revd_server::config::Urls;
-use revd_server::fields::causes;
 use revd_server::restore::{Snapshot, restore};
 use revd_server::{Config, Server};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use revd_api::etcdserverpb::LeaseGrantRequest;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_disk::Sim;
-use revd_server::bootstrap::member_id;
+use revd_server::internal::member_id;
 use revd_server::{Config, Server};
 
 use crate::ports::member;

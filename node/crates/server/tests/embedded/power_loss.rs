@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 use revd_disk::Sim;
-use revd_server::server::Channel;
+use revd_server::Channel;
 use revd_server::{Config, Server};
 
 /// The number of concurrent writers.

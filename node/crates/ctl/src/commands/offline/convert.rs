@@ -17,8 +17,8 @@ use std::sync::Arc;
 use revd_bolt::Database;
 use revd_disk::{Disk, Real};
 use revd_etcd::NewCluster;
+use revd_replica::peer_recovery;
 use revd_replica::recover::TREE_FILE;
-use revd_replica::recovery::from_peers;
 use revd_replica::recovery::stopped::{self, Stopped};
 use revd_replica::{Identity, Member};
 use revd_wal::End;
@@ -98,7 +98,7 @@ impl Input {
 }
 
 fn copy_member(state: &Path, wal: &Path, copy: &Path) -> Work {
-    if from_peers::is_under_way(&Real::new(), state)? {
+    if peer_recovery::is_under_way(&Real::new(), state)? {
         return Err("the member is recovering lost data from its peers; use another member".into());
     }
     // Unlike opening the copy, this reports a torn end, and names the original files in errors.

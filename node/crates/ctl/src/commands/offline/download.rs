@@ -7,7 +7,7 @@ use std::path::Path;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use revd_client::Connection;
-use revd_mvcc::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
+use revd_mvcc::store::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
 use sha2::{Digest, Sha256};
 use tonic::metadata::MetadataValue;
 

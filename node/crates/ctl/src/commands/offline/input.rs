@@ -187,7 +187,7 @@ fn is_disk_full(error: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(error), |&error| error.source()).any(|cause| {
         let kind = cause.downcast_ref().map(io::Error::kind);
         matches!(kind, Some(StorageFull | QuotaExceeded | FileTooLarge))
-            || matches!(cause.downcast_ref(), Some(revd_mvcc::Fatal::Full { .. }))
+            || matches!(cause.downcast_ref(), Some(revd_mvcc::store::Fatal::Full { .. }))
     })
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use revd_bolt::Database;
 use revd_client::KeyValue;
-use revd_replica::maintenance::backup::LeaseRow;
+use revd_replica::backup::LeaseRow;
 
 use super::database;
 use super::input::{Access, Input, Kind, Work, with_spinner};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_disk::{Disk, Real};
-use revd_replica::internal::{Salvaged, quarantined_files, salvage, table_contents};
+use revd_replica::peer_recovery;
 use revd_replica::raft_log::{store, vote};
 use revd_replica::recover::TREE_FILE;
-use revd_replica::recovery::from_peers;
+use revd_replica::{Salvaged, quarantined_files, salvage, table_contents};
 
 use super::WalDir;
 use super::input::{Input, Kind, Work, in_background, with_spinner};
@@ -84,7 +84,7 @@ fn copy(state: &Path, wal: &Path, staging: &Path) -> Work<(Salvaged, PathBuf)> {
         Ok((salvage(&disk, tree, wal, &to)?, to))
     };
     let current = copy(&state.join(TREE_FILE), wal, "current");
-    if !from_peers::is_under_way(&*disk, state)? {
+    if !peer_recovery::is_under_way(&*disk, state)? {
         return current;
     }
     // The files that it has set aside may have more than it has received from its peers since.

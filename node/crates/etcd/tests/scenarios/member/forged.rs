@@ -6,7 +6,7 @@ use prost::encoding::{bytes, uint64};
 use revd_api::authpb;
 use revd_api::etcdserverpb::AlarmMember;
 use revd_etcd::{NewCluster, restore};
-use revd_mvcc::ExportError;
+use revd_mvcc::store::ExportError;
 use revd_replica::{Backup, Beginning, Identity, Member, NewMember, Settings, auth, recover};
 
 use super::*;
@@ -43,7 +43,7 @@ pub(super) fn open(disk: Arc<dyn Disk>) -> recover::Opened {
         founders: founders(),
         raft: revd_raft::Config::new(NodeId(1)),
         log: revd_wal::Options::default(),
-        store: revd_mvcc::Options::new(IDENTITY.owner()),
+        store: revd_mvcc::store::StoreOptions::new(IDENTITY.owner()),
         retention: revd_replica::Retention::default(),
         seed: 1,
     };

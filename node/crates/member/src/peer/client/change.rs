@@ -69,7 +69,6 @@ impl PeerClient {
 
 /// Encodes a change as a request path and body. Returns `None` for the kinds of change that are
 /// never forwarded.
-#[doc(hidden)] // Public for `revd::http`.
 pub fn write(change: &Membership) -> Option<(String, Bytes)> {
     match change {
         Membership::Add(member) => {

@@ -10,7 +10,6 @@ pub(crate) fn write_list(members: &[Member]) -> String {
 }
 
 /// Decodes a member list from JSON.
-#[doc(hidden)] // Public for `revd::http`.
 pub fn read_list(text: &[u8]) -> Option<Vec<Member>> {
     serde_json::from_slice::<Vec<Value>>(text).ok()?.iter().map(read).collect()
 }

@@ -32,7 +32,7 @@ pub(super) fn txn(machine: &mut Machine, txn: &mvcc::Txn) -> Done {
 /// Builds the response without its records, and leaves the deferred reads with the state machine.
 fn respond<T>(
     machine: &mut Machine,
-    done: Result<(T, Option<mvcc::DeferredReads>), mvcc::Rejected>,
+    done: Result<(T, Option<mvcc::store::DeferredReads>), mvcc::store::Rejected>,
     respond: fn(T) -> CommandResponse,
 ) -> Done {
     Ok(done.map_err(Rejected::KeySpace).map(|(done, reads)| {
@@ -41,13 +41,13 @@ fn respond<T>(
     }))
 }
 
-fn count(machine: &mut Machine, done: &mvcc::TxnResponse) {
+fn count(machine: &mut Machine, done: &mvcc::store::TxnResponse) {
     for response in &done.responses {
         match response {
-            mvcc::OpResponse::Put(_) => machine.counted.puts += 1,
-            mvcc::OpResponse::Deleted(_) => machine.counted.deletes += 1,
-            mvcc::OpResponse::Txn(nested) => count(machine, nested),
-            mvcc::OpResponse::Range(_) => {}
+            mvcc::store::OpResponse::Put(_) => machine.counted.puts += 1,
+            mvcc::store::OpResponse::Deleted(_) => machine.counted.deletes += 1,
+            mvcc::store::OpResponse::Txn(nested) => count(machine, nested),
+            mvcc::store::OpResponse::Range(_) => {}
         }
     }
 }

@@ -40,7 +40,9 @@ pub(super) fn expire(
         return Ok(Ok(CommandResponse::Done));
     }
     match revoke(machine, id, result)? {
-        Err(Rejected::KeySpace(mvcc::Rejected::LeaseNotFound)) => Ok(Ok(CommandResponse::Done)),
+        Err(Rejected::KeySpace(mvcc::store::Rejected::LeaseNotFound)) => {
+            Ok(Ok(CommandResponse::Done))
+        }
         other => Ok(other),
     }
 }

@@ -126,8 +126,10 @@ fn apply_batch(machine: &mut Machine, batch: &Batch, result: &mut ApplyResult) -
     }
     Ok(repeated.map_err(Rejected::KeySpace).map(|leases| {
         result.leases.extend(leases.into_iter().map(|lease| match lease {
-            revd_mvcc::LeaseChange::Granted(id, ttl) => LeaseChange::Granted { id: id.0, ttl },
-            revd_mvcc::LeaseChange::Gone(id) => LeaseChange::Revoked { id: id.0 },
+            revd_mvcc::store::LeaseChange::Granted(id, ttl) => {
+                LeaseChange::Granted { id: id.0, ttl }
+            }
+            revd_mvcc::store::LeaseChange::Gone(id) => LeaseChange::Revoked { id: id.0 },
         }));
         CommandResponse::Done
     }))

@@ -75,7 +75,7 @@ pub struct Demand {
     /// Bytes that count against the quota; see [`RaftCommand::cost`].
     pub cost: u64,
     /// The disk space needed.
-    pub growth: mvcc::SpaceEstimate,
+    pub growth: mvcc::store::SpaceEstimate,
 }
 
 impl Demand {
@@ -99,10 +99,12 @@ impl RaftCommand {
         let growth = match self {
             Self::Put(put) => put.space_estimate(),
             Self::Txn(txn) => txn.space_estimate(),
-            Self::LeaseGrant { .. } => mvcc::SpaceEstimate { records: 1, ..Default::default() },
+            Self::LeaseGrant { .. } => {
+                mvcc::store::SpaceEstimate { records: 1, ..Default::default() }
+            }
             Self::V2(change) => v2::growth(change),
             Self::Migration(step) => step.growth(),
-            _ => mvcc::SpaceEstimate::default(),
+            _ => mvcc::store::SpaceEstimate::default(),
         };
         let mut demand = Demand { cost: self.cost().unsigned_abs(), growth };
         if let Self::V2(change) = self {
@@ -136,11 +138,11 @@ fn put_cost(put: &mvcc::Put) -> i64 {
 }
 
 fn txn_cost(txn: &mvcc::Txn) -> i64 {
-    let branch = |ops: &[mvcc::Op]| -> i64 {
+    let branch = |ops: &[mvcc::store::Op]| -> i64 {
         ops.iter()
             .map(|op| match op {
-                mvcc::Op::Put(put) => put_cost(put),
-                mvcc::Op::Txn(txn) => txn_cost(txn),
+                mvcc::store::Op::Put(put) => put_cost(put),
+                mvcc::store::Op::Txn(txn) => txn_cost(txn),
                 _ => 0,
             })
             .sum()
@@ -192,22 +194,23 @@ mod tests {
             value: vec![b'v'; len].into(),
             ..mvcc::Put::default()
         };
-        let range = || mvcc::Op::Range(mvcc::Range { key: "key".into(), ..Default::default() });
+        let range =
+            || mvcc::store::Op::Range(mvcc::Range { key: "key".into(), ..Default::default() });
         let txn = |success, failure| mvcc::Txn { success, failure, ..mvcc::Txn::default() };
         assert_eq!(cost(&RaftCommand::Put(put(10))), 256 + 3 + 10);
         assert_eq!(cost(&RaftCommand::LeaseGrant { id: 1, ttl: 60 }), 64);
 
-        let two = || vec![mvcc::Op::Put(put(10)), range(), mvcc::Op::Put(put(20))];
-        let one = || vec![mvcc::Op::Put(put(100))];
+        let two = || vec![mvcc::store::Op::Put(put(10)), range(), mvcc::store::Op::Put(put(20))];
+        let one = || vec![mvcc::store::Op::Put(put(100))];
         let sum = 2 * (256 + 3) + 10 + 20;
         assert_eq!(cost(&RaftCommand::Txn(txn(two(), one()))), sum, "the larger branch");
         assert_eq!(cost(&RaftCommand::Txn(txn(one(), two()))), sum, "whichever it is");
-        let nested = mvcc::Op::Txn(txn(one(), two()));
-        let outer = vec![nested, mvcc::Op::Put(put(0))];
+        let nested = mvcc::store::Op::Txn(txn(one(), two()));
+        let outer = vec![nested, mvcc::store::Op::Put(put(0))];
         assert_eq!(cost(&RaftCommand::Txn(txn(Vec::new(), outer))), sum + 256 + 3);
 
         let delete = || mvcc::DeleteRange { key: "key".into(), ..Default::default() };
-        let deletes = txn(vec![mvcc::Op::DeleteRange(delete())], vec![range()]);
+        let deletes = txn(vec![mvcc::store::Op::DeleteRange(delete())], vec![range()]);
         for free in [
             RaftCommand::DeleteRange(delete()),
             RaftCommand::Txn(deletes),

@@ -1,7 +1,7 @@
 //! Applies changes to the v2 store, and estimates the space that they need.
 
 use revd_btree::internal::row_space;
-use revd_mvcc::SpaceEstimate;
+use revd_mvcc::store::SpaceEstimate;
 
 use crate::command::{CommandResponse, Rejected};
 use crate::error::Fatal;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revd_mvcc::{ExportError, Fatal, RetainedHistory};
+use revd_mvcc::store::{ExportError, Fatal, RetainedHistory};
 
 use super::{Grant, Journal, MARK_INTERVAL_MS, Note, Point, Record};
 use crate::auth::Auth;

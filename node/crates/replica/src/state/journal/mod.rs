@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use revd_mvcc::RetainedHistory;
+use revd_mvcc::store::RetainedHistory;
 
 use crate::auth::Auth;
 pub use cut::{Base, Cut};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key};
 use revd_api::authpb;
-use revd_mvcc::Change;
+use revd_mvcc::store::Change;
 
 use crate::auth::{self, Accounts, Auth, Payload, Secret};
 pub use crate::changes::{Grant, KeyChange};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use revd_mvcc::{Fatal, Key, Table};
+use revd_mvcc::store::{Fatal, Key, Table};
 use revd_raft::Position;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -11,7 +11,8 @@ use std::ops::RangeInclusive;
 
 use prost::Message;
 use revd_btree::internal::row_space;
-use revd_mvcc::{Fatal, Key, Store, Table};
+use revd_mvcc::Store;
+use revd_mvcc::store::{Fatal, Key, Table};
 
 use super::{Entries, Journal, Note, Point, Shared};
 use crate::planted::{Bug, planted};

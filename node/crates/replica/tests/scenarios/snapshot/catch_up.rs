@@ -4,10 +4,11 @@
 use std::path::Path;
 use std::task::{Poll, Waker};
 
-use revd_mvcc::{Put, Watch, WatchOptions, WatchStream};
+use revd_mvcc::store::{WatchOptions, WatchStream};
+use revd_mvcc::{Put, Watch};
 use revd_raft::{Index, NodeId, SnapshotOutcome, SnapshotRequest};
-use revd_replica::internal::{PeerEvent, TICK};
-use revd_replica::recovery::from_peers;
+use revd_replica::event_loop::{PeerEvent, TICK};
+use revd_replica::peer_recovery;
 use revd_replica::{Incoming, Lost, RaftCommand, ReceiveError, snapshot::Start};
 
 use crate::snapshot::replica::Replica;
@@ -195,7 +196,7 @@ fn a_member_that_has_lost_its_log_recovers_and_removes_its_marker() {
     let mut trio = Trio::new();
     trio.work(20);
     let disk = trio.members.pop().unwrap().disk;
-    from_peers::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
+    peer_recovery::begin(&disk, Path::new(DIR), Lost::Log).unwrap();
     trio.members.push(Replica::open(&disk, 3));
     assert!(trio.third().consensus.status().recovering);
     // The third member's new term deposes the leader. The others elect a leader without it.
@@ -204,7 +205,7 @@ fn a_member_that_has_lost_its_log_recovers_and_removes_its_marker() {
         trio.deliver();
     }
     assert!(!trio.third().consensus.status().recovering);
-    assert!(!from_peers::is_under_way(&disk, Path::new(DIR)).unwrap());
+    assert!(!peer_recovery::is_under_way(&disk, Path::new(DIR)).unwrap());
     let leader = trio.leader().state();
     assert_eq!(trio.third().state(), leader);
 }

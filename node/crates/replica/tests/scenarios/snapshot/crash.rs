@@ -4,7 +4,7 @@
 use revd_disk::{Disk as _, Sim};
 use revd_mvcc::Put;
 use revd_raft::{NodeId, Position, RaftMessage, Role};
-use revd_replica::internal::TICK;
+use revd_replica::event_loop::TICK;
 use revd_replica::{Caller, RaftCommand};
 
 use crate::snapshot::replica::{Replica, State};

@@ -7,7 +7,7 @@ mod replica;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::{NodeId, RaftMessage, Role, SnapshotOutcome};
-use revd_replica::internal::{PeerEvent, TICK};
+use revd_replica::event_loop::{PeerEvent, TICK};
 use revd_replica::{AlarmAction, AlarmType, Caller, Outgoing, RaftCommand};
 
 use replica::Replica;

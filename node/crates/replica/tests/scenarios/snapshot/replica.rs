@@ -4,10 +4,10 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use revd_disk::Sim;
-use revd_mvcc::Lease;
+use revd_mvcc::store::Lease;
 use revd_raft::{Configuration, Index, RaftMessage, Rpc};
-use revd_replica::internal::PeerEvent;
-use revd_replica::recovery::from_peers;
+use revd_replica::event_loop::PeerEvent;
+use revd_replica::peer_recovery;
 use revd_replica::{Alarm, Fatal, Incoming, Member, ReceiveError, Received, Retention, Settings};
 
 use crate::support::{self, DIR, Process};
@@ -91,7 +91,7 @@ impl Replica {
             _ => false,
         };
         let is_recovering =
-            || from_peers::is_under_way(&self.disk, Path::new(DIR)).unwrap_or(false);
+            || peer_recovery::is_under_way(&self.disk, Path::new(DIR)).unwrap_or(false);
         assert!(
             !(self.host.out.messages.iter().any(decides) && is_recovering()),
             "a recovering member votes or acknowledges"

@@ -251,7 +251,7 @@ fn migration(rich: &Sim) -> Vec<Case> {
         let (key, mod_revision) = (key.into(), revision + 1);
         let create_revision = version * mod_revision;
         let kv = KeyValue { key, create_revision, mod_revision, version, ..KeyValue::default() };
-        revd_mvcc::Change { is_put: version > 0, sub, kv }
+        revd_mvcc::store::Change { is_put: version > 0, sub, kv }
     };
     let batch = |batch| Migration(Follow::Batch(Batch { after: revision, ..batch }));
     let part = |parts, is_part| {

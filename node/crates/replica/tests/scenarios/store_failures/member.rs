@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{BLOCK, Disk, Effect, Fault, Operation, Sim};
-use revd_mvcc::SpaceEstimate;
+use revd_mvcc::store::SpaceEstimate;
 use revd_raft::{
     Config, Entry, EntryKind, HardState, Index, NodeId, Position, RaftInput, RaftMessage, Rpc, Term,
 };
@@ -56,7 +56,7 @@ impl Member {
     pub(super) fn open(disk: &Sim) -> Self {
         let disk = disk.fork();
         disk.heal();
-        let mut store = revd_mvcc::Options::new(IDENTITY.owner());
+        let mut store = revd_mvcc::store::StoreOptions::new(IDENTITY.owner());
         // With a small reserve, a few rows are enough to exceed an estimate that is too low.
         (store.reserve_bytes, store.map_bytes) = (16 * BLOCK as u64, 64 << 20);
         let settings = Settings {

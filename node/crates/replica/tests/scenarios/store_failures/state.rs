@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 use std::task::{Context, Poll, Waker};
 
-use revd_mvcc::{FIRST_APPLICATION_TABLE, Interval, Key, Range, Table, Watch};
+use revd_mvcc::store::{FIRST_APPLICATION_TABLE, Key, Table};
+use revd_mvcc::{Interval, Range, Watch};
 use revd_replica::{ApplyResult, Machine, v2};
 
 use super::kinds::NOW;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use revd_archive::{Archiver, Cluster, Error, Event, Job, Now};
-use revd_mvcc::ExportError;
+use revd_mvcc::store::ExportError;
 use revd_replica::journal::Journal;
 use revd_sim::{Checked, Time, ensure};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_raft::SnapshotOutcome;
-use revd_replica::internal::{Config, PeerEvent};
-use revd_replica::recovery::from_peers;
+use revd_replica::event_loop::{Config, PeerEvent};
+use revd_replica::peer_recovery;
 use revd_replica::{Caller, Incoming, Outgoing, RaftCommand};
 use revd_sim::{Checked, ensure};
 
@@ -100,7 +100,7 @@ impl Cluster {
             let intact = self.members.iter().flatten().filter(is_intact).count();
             ensure!(intact == 2, "member {n} leaves without a quorum: {fatal}");
             drop(member);
-            from_peers::begin(&self.disks[n], DIR.as_ref(), fatal.lost().unwrap()).unwrap();
+            peer_recovery::begin(&self.disks[n], DIR.as_ref(), fatal.lost().unwrap()).unwrap();
             self.recoveries += 1;
             self.start(n);
             return Ok(());

@@ -2,9 +2,8 @@
 //! the one that the reference model predicts.
 
 use revd_api::etcdserverpb as pb;
-use revd_mvcc::{
-    DeleteRangeResponse, KeyValue, OpResponse, PutResponse, RangeResponse, TxnResponse,
-};
+use revd_mvcc::KeyValue;
+use revd_mvcc::store::{DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse};
 use revd_replica::{Alarm, CommandResponse};
 
 use prost::Message;

@@ -1,6 +1,6 @@
 //! The reference model of a live migration from etcd, against which the members are checked.
 
-use revd_mvcc::Rejected as Refused;
+use revd_mvcc::store::Rejected as Refused;
 use revd_replica::migration::step::{Batch, Follow};
 use revd_replica::{RaftCommand, Rejected};
 
@@ -54,7 +54,7 @@ impl Model {
         }
         let parts = if batch.parts > 0 { self.parts.clone() } else { Vec::new() };
         let changes: Vec<_> = parts.iter().chain(&batch.changes).collect();
-        let position = |change: &revd_mvcc::Change| (change.kv.mod_revision, change.sub);
+        let position = |change: &revd_mvcc::store::Change| (change.kv.mod_revision, change.sub);
         if !changes.is_sorted_by(|a, b| position(a) < position(b)) {
             return Err(Refused::OutOfPlace.into());
         }

@@ -18,10 +18,11 @@ pub(crate) mod v2;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use revd_mvcc::{Range, RangeResponse, ReadError, Rejected as Refused};
+use revd_mvcc::Range;
+use revd_mvcc::store::{RangeResponse, ReadError, Rejected as Refused};
 use revd_raft::{EntryKind, Position, Term};
 use revd_replica::auth;
-use revd_replica::maintenance::corruption_check::HashAt;
+use revd_replica::corruption_check::HashAt;
 use revd_replica::migration::step::Follow;
 use revd_replica::{Applied, Caller, Member, Membership, RaftCommand, Rejected, RequestId};
 use revd_sim::{Checked, Time, Violation, ensure};
@@ -462,7 +463,7 @@ impl Oracle {
 
     /// Checks a member's HashKV. At the same revision and compaction floor it must be the same on
     /// all members.
-    pub(crate) fn hashed(&mut self, hashed: revd_mvcc::KvHash) -> Checked {
+    pub(crate) fn hashed(&mut self, hashed: revd_mvcc::store::KvHash) -> Checked {
         let key = (hashed.hash_revision, hashed.compact_revision);
         let first = *self.hashes.entry(key).or_insert(hashed.hash);
         ensure!(

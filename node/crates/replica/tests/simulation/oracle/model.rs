@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use revd_mvcc::{
-    Change, Compare, DeleteRange, KeyValue, Op, Operand, Put, Rejected as Refused, Txn,
-};
+use revd_mvcc::store::{Change, Op, Operand, Rejected as Refused};
+use revd_mvcc::{Compare, DeleteRange, KeyValue, Put, Txn};
 use revd_raft::Configuration;
 use revd_replica::{
     Alarm, AlarmAction, AlarmType, Caller, Member, Membership, RaftCommand, Rejected,

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use revd_api::authpb::permission::Type;
-use revd_mvcc::{DeleteRange, Op, Put, Range, Txn};
+use revd_mvcc::store::Op;
+use revd_mvcc::{DeleteRange, Put, Range, Txn};
 use revd_replica::auth::{Change, ROOT, Refused};
 use revd_replica::{AlarmAction, Caller, RaftCommand};
 

@@ -1,7 +1,8 @@
 //! The random workload of the power loss test.
 
 use bytes::Bytes;
-use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Txn};
+use revd_mvcc::store::{Op, Operand};
+use revd_mvcc::{Compare, DeleteRange, Put, Txn};
 use revd_replica::RaftCommand;
 use revd_sim::Chance;
 

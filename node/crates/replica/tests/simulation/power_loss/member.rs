@@ -9,7 +9,7 @@ use revd_api::etcdserverpb::RangeResponse;
 use revd_disk::{Disk, Sim};
 use revd_mvcc::Range;
 use revd_raft::NodeId;
-use revd_replica::internal::Config;
+use revd_replica::event_loop::Config;
 use revd_replica::{
     Caller, Fatal, Identity, Job, Now, OpenError, RaftCommand, Retention, Settings, recover,
 };
@@ -170,7 +170,7 @@ fn settings(rng: &mut Chance) -> Settings {
     let mut log = revd_wal::Options::default();
     log.segment_bytes = 64 << 10;
     log.salt_seed = rng.next();
-    let mut store = revd_mvcc::Options::new(identity.owner());
+    let mut store = revd_mvcc::store::StoreOptions::new(identity.owner());
     (store.reserve_bytes, store.tests_images) = (1 << 20, true);
     Settings {
         identity,

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use revd_mvcc::{DeleteRange, Op, Operand, Put, Txn};
+use revd_mvcc::store::{Op, Operand};
+use revd_mvcc::{DeleteRange, Put, Txn};
 use revd_replica::RaftCommand;
 
 use super::load::THIS_TERM;

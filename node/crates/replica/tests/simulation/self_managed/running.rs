@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use revd_raft::{NodeId, SnapshotOutcome};
-use revd_replica::internal::{Config, PeerEvent};
+use revd_replica::event_loop::{Config, PeerEvent};
 use revd_replica::self_managed::{Action, MemberView, Planner, Process, Report};
 use revd_replica::{
     Caller, Fatal, Identity, Incoming, Member, Now, Opened, Outgoing, RaftCommand, RequestId,
@@ -142,7 +142,7 @@ pub(super) fn settings(
     (raft.election_ticks, raft.heartbeat_ticks) = (ELECTION_TICKS, 2);
     let mut log = revd_wal::Options::default();
     (log.segment_bytes, log.fill_ahead_bytes, log.salt_seed) = (64 << 10, 64 << 10, rng.next());
-    let mut store = revd_mvcc::Options::new(identity.owner());
+    let mut store = revd_mvcc::store::StoreOptions::new(identity.owner());
     (store.map_bytes, store.reserve_bytes) = (1 << 26, 16 << 10);
     let retention = Retention {
         entries: retained_entries,

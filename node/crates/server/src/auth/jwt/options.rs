@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use revd_member::auto_compaction::duration;
 use revd_net::fields;
+use revd_net::fields::parse_duration as duration;
 
 use super::JwtError;
 use super::files::KeyFiles;

@@ -5,7 +5,7 @@
 //! does not start, and this one moves everything into `member/revd` again.
 
 use revd_disk::{Error, Kind};
-use revd_replica::recovery::from_peers::DAMAGED;
+use revd_replica::peer_recovery::DAMAGED;
 
 use super::directory::PROBE;
 use super::etcd_files::SNAP;

@@ -43,8 +43,8 @@ use std::sync::{Arc, OnceLock};
 
 use revd_disk::{Disk, Error, Lock};
 use revd_member::peer::Origin;
+use revd_replica::peer_recovery::DAMAGED;
 use revd_replica::recover::TREE_FILE;
-use revd_replica::recovery::from_peers::DAMAGED;
 
 use super::directory::{self, DirectoryError, LOCK, MEMBER, VOTE, WAL};
 

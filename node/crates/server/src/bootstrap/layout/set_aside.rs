@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use revd_disk::{Disk, Error, Open};
-use revd_replica::recovery::from_peers::DAMAGED;
+use revd_replica::peer_recovery::DAMAGED;
 
 use super::{DirectoryError, ETCD_ASIDE, IMPORT, Layout, WAL, files};
 

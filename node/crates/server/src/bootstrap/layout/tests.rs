@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use revd_disk::{Access, Effect, Fault, File, Kind, Open, Operation, Sim};
+use revd_disk::{Effect, Fault, File, Kind, Open, Operation, Sim};
 
 use super::*;
 use crate::bootstrap::{DataDir, lock_layout};
@@ -502,15 +502,4 @@ fn two_data_directories_cannot_share_a_member() {
     let _first = DataDir::lock(&disk, Path::new("/d"), None).unwrap();
     let second = DataDir::lock(&disk, Path::new("/other"), None);
     assert!(matches!(second, Err(DirectoryError::InUse(_))), "{second:?}");
-}
-
-#[test]
-fn the_public_path_leads_to_the_members_files_in_both_layouts() {
-    for (case, dir) in [(Case::flat(None), "/d"), (Case::flat(None).started(), "/d/member/revd")] {
-        let sim = case.create();
-        let directory = DataDir::open(&case.disk(&sim), Path::new("/d")).unwrap();
-        assert!(!directory.is_new() && directory.strays().is_empty());
-        assert_eq!(directory.path(), Path::new(dir));
-        assert!(sim.open(&directory.path().join("tree"), Open::existing(Access::Read)).is_ok());
-    }
 }

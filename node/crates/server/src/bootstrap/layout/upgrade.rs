@@ -11,8 +11,8 @@ use std::path::PathBuf;
 
 use revd_disk::{Error, Kind};
 use revd_member::peer::{INCARNATIONS_FILE, Origin};
+use revd_replica::peer_recovery::DAMAGED;
 use revd_replica::recover::TREE_FILE;
-use revd_replica::recovery::from_peers::DAMAGED;
 
 use super::{DirectoryError, Layout, UPGRADE, VOTE, WAL, directory, files};
 

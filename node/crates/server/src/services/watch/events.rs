@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use revd_mvcc::internal::is_postponement;
-use revd_mvcc::{Fatal, WatchResponse, WatchStream};
+use revd_mvcc::store::{Fatal, WatchResponse, WatchStream};
 
 use crate::grpc::BATCH_BYTES;
 use crate::limits::{Account, Reservation, turn};

@@ -1,6 +1,6 @@
 //! The `etcdserverpb.Watch` service: multiplexes any number of watchers on one gRPC stream.
 //!
-//! `revd_mvcc::WatchStream` does most of the work: it responds to requests in order, and sends each
+//! `revd_mvcc::store::WatchStream` does most of the work: it responds to requests in order, and sends each
 //! watcher the past events that it requested, followed by new events as they are applied. This
 //! module connects it to a gRPC stream and adds what needs a clock: progress notifications, and
 //! failing the stream after a prolonged loss of the leader.
@@ -74,15 +74,15 @@ const NO_DELETE: i32 = pb::watch_create_request::FilterType::Nodelete as i32;
 /// The handler of the Watch service.
 pub(crate) struct WatchService {
     context: ServiceContext,
-    options: mvcc::WatchOptions,
+    options: mvcc::store::WatchOptions,
     auth_changes: AuthChanges,
 }
 
 impl WatchService {
     pub(super) fn new(context: ServiceContext) -> Self {
-        let options = mvcc::WatchOptions {
+        let options = mvcc::store::WatchOptions {
             fragment_bytes: receive_bytes_max(&context.member),
-            ..mvcc::WatchOptions::default()
+            ..mvcc::store::WatchOptions::default()
         };
         Self { auth_changes: AuthChanges::start(context.member.permissions()), context, options }
     }
@@ -138,7 +138,7 @@ struct OpenStream {
     credentials: Call<()>,
     /// `None` after the client has half-closed the stream, which does not cancel its watchers.
     requests: Option<Messages<pb::WatchRequest>>,
-    watchers: Arc<mvcc::WatchStream>,
+    watchers: Arc<mvcc::store::WatchStream>,
     events: EventReader,
     /// The memory reservation for the responses that `watchers` has buffered.
     buffered: Reservation,
@@ -279,7 +279,7 @@ impl OpenStream {
     }
 
     /// Checks a response's unchecked recipients, and cancels those that have lost their permission.
-    fn reauthorize_recipients(&mut self, response: &mvcc::WatchResponse, others: &[i64]) {
+    fn reauthorize_recipients(&mut self, response: &mvcc::store::WatchResponse, others: &[i64]) {
         if !self.registered.has_unchecked() {
             return;
         }
@@ -297,7 +297,7 @@ impl OpenStream {
     /// Drops revoked watchers from a response's recipients. Returns `None` if no recipient is left.
     fn authorized(
         &mut self,
-        mut response: mvcc::WatchResponse,
+        mut response: mvcc::store::WatchResponse,
         mut others: Vec<i64>,
     ) -> Option<SharedResponse> {
         others.retain(|id| !self.registered.is_revoked(*id));
@@ -372,7 +372,7 @@ impl OpenStream {
         }
     }
 
-    fn message(&self, response: mvcc::WatchResponse) -> pb::WatchResponse {
+    fn message(&self, response: mvcc::store::WatchResponse) -> pb::WatchResponse {
         pb::WatchResponse {
             header: self.context.header.at(response.revision, self.context.member.status().term),
             watch_id: response.watch_id,

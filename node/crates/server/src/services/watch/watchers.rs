@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_mvcc::WatchResponse;
 use revd_mvcc::internal::work;
+use revd_mvcc::store::WatchResponse;
 use revd_replica::auth::{Need, User};
 use revd_replica::{Auth, Caller};
 

@@ -15,7 +15,7 @@ use revd_api::v3electionpb::{
 };
 use revd_api::v3lockpb::lock_client::LockClient;
 use revd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use revd_server::server::Channel;
+use revd_server::Channel;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status, Streaming};
 

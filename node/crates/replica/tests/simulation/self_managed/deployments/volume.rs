@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::Sim;
-use revd_mvcc::{CompactionProgress, KeyValue, Range};
+use revd_mvcc::store::CompactionProgress;
+use revd_mvcc::{KeyValue, Range};
 use revd_raft::{HardState, Index, Position, Term};
 use revd_replica::raft_log::vote::VoteFile;
 use revd_replica::{Beginning, Identity, Machine, Member, NewMember};

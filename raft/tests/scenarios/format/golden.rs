@@ -1,20 +1,10 @@
-//! The released types, and the bytes that the first release encoded for them.
-
-#![allow(deprecated)]
+//! The bytes that the first release encoded.
 
 use std::fmt::Debug;
 
 use revd_raft::*;
 
 use super::{INDEX, Rng, Value};
-
-#[test]
-fn a_message_converts_to_the_released_type_and_back() {
-    let mut rng = Rng::new(5);
-    for message in (0..2_000).map(|turn| rng.message(turn)) {
-        assert_eq!(RaftMessage::from(Message::from(message.clone())), message);
-    }
-}
 
 /// Each line of the golden file has a type, the encoded bytes, and the value's `Debug` output. The
 /// encodings must not change: members of different releases exchange them, and logs store them.
@@ -45,9 +35,9 @@ fn encodings_match_the_golden_file() {
 
 fn show(value: &Value) -> String {
     let shown: &dyn Debug = match value {
-        Value::Message(message) => &Message::from(message.clone()),
+        Value::Message(message) => message,
         Value::Entry(entry) => entry,
-        Value::Change(change) => &Change::from(change.clone()),
+        Value::Change(change) => change,
         Value::HardState(state) => state,
     };
     format!("{shown:?}")
