@@ -1,5 +1,6 @@
 //! The pool of segment files: preallocates and zero-fills new ones, and reuses the files of
 //! segments whose entries are no longer needed.
+//! A file that waits for reuse is a *spare*.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
 //! The free blocks of the file, and the disk space that the file system has allocated for them.
+//! A *run* is any range of consecutive blocks.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! How much free disk space the file keeps.
+//! This *spare* space is kept for reuse, and returned when the disk is nearly full.
 
 use std::time::Duration;
 

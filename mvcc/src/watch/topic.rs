@@ -1,4 +1,4 @@
-//! What a watcher wants: a span of keys, and kinds of changes.
+//! A *topic* is what a watcher wants: a span of keys, and kinds of changes.
 
 use bytes::Bytes;
 

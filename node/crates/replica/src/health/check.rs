@@ -1,6 +1,7 @@
 //! The read check: a member makes a linearizable read of its own from time to time. It completes
 //! only if the member reaches the leader, the leader reaches a quorum, and entries arrive and are
 //! applied, so it is overdue whenever the member's clients are not served.
+//! The member is then *cut off*, and also *stranded* if its other work is on time.
 
 use revd_raft::{Index, RaftInput, ReadId, ReadReady};
 

@@ -1,5 +1,7 @@
 //! Resource limits for clients, and the backpressure or error that applies at each limit.
 //!
+//! A *priority call* keeps leases or the cluster alive, and bypasses fair admission.
+//!
 //! | resource | limit | at the limit |
 //! | --- | --- | --- |
 //! | connections | the file descriptor limit minus 150 ([`client_limit`]) | accepting pauses |
