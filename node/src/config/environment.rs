@@ -1,6 +1,6 @@
 //! The `ETCD_*` environment variables, which set the same options as the flags.
 
-use revd_files::internal::unquote;
+use revd_files::unquote;
 use revd_server::fields::redact;
 
 use super::option_values::{AddError, OptionValues, Origin};

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use revd_files::internal::unquote;
+use revd_files::unquote;
 use revd_server::fields::redact;
 use serde_json::{Map, Number, Value};
 

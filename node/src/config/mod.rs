@@ -60,7 +60,7 @@ pub use crate::commands::help;
 use crate::log;
 use environment::Variable;
 use option_values::OptionValues;
-use revd_files::internal::unquote;
+use revd_files::unquote;
 
 /// A larger `--max-request-bytes` causes a warning, as in etcd.
 const RECOMMENDED_REQUEST_BYTES_MAX: u32 = 10 * 1024 * 1024;

@@ -5,7 +5,7 @@
 //! that the remaining code parses. Anything else is rejected with the expected format and an
 //! example.
 
-use revd_files::internal::unquote;
+use revd_files::unquote;
 use revd_server::auto_compaction::duration;
 use revd_server::config::Urls;
 

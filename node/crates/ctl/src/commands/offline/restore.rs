@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_etcd::RestoreHandle;
-use revd_files::internal::unquote;
+use revd_files::unquote;
 
 use super::convert::write_snapshot;
 use super::input::{Access, Input, Kind, Work, is_in_place, with_spinner};
