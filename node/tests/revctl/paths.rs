@@ -136,7 +136,7 @@ enum Form {
     Plain,
     MarkAndCrlf,
     Utf16,
-    /// With this extension.
+    /// With this extension. Only snapshots and the input of `import` are decompressed.
     Compressed(&'static str),
     Pipe,
     /// For the first file of a line. The others are plain.
@@ -195,7 +195,9 @@ impl Site {
             Form::Utf16 if !name.ends_with(".db") => {
                 ("utf16", windows().encode_utf16().flat_map(u16::to_le_bytes).collect())
             }
-            Form::Compressed(extension) => (extension, bytes),
+            Form::Compressed(extension) if matches!(name, "backup.db" | "keys.jsonl") => {
+                (extension, bytes)
+            }
             Form::Pipe => {
                 let (reader, mut writer) = std::io::pipe().unwrap();
                 std::thread::spawn(move || writer.write_all(&bytes));

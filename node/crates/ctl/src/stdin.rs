@@ -10,6 +10,6 @@ pub(crate) fn with_text<T>(read: impl FnOnce(&mut Reader) -> io::Result<T>) -> i
     static TEXT: Mutex<Option<Reader>> = Mutex::new(None);
     match &mut *TEXT.lock().unwrap_or_else(PoisonError::into_inner) {
         Some(text) => read(text),
-        none => read(none.insert(Reader::open("-".as_ref())?.text()?)),
+        none => read(none.insert(Reader::open_exact("-".as_ref())?.text()?)),
     }
 }

@@ -1,55 +1,56 @@
 //! Recognizes, removes and applies compression.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Cursor, ErrorKind, Read, Write};
 use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
-use crate::peek::{self, Stream};
+use crate::reader::Stream;
 
-const GZIP: &str = "gzip";
-const ZSTD: &str = "zstd";
-
-/// The name, the signature and the extensions of each format. Only the first two are supported.
-const FORMATS: [(&str, &[u8], &[&str]); 7] = [
-    (GZIP, b"\x1f\x8b\x08", &["gz", "tgz"]),
-    (ZSTD, b"\x28\xb5\x2f\xfd", &["zst", "zstd"]),
-    // `pzstd` starts with a skippable frame.
-    (ZSTD, b"\x50\x2a\x4d\x18", &[]),
-    ("xz", b"\xfd7zXZ\0", &["xz"]),
-    ("bzip2", b"BZh91AY&", &["bz2"]),
-    ("lz4", b"\x04\x22\x4d\x18", &["lz4"]),
-    ("zip", b"PK\x03\x04", &["zip"]),
-];
-
-/// The format that the extension of `path` names.
-pub(crate) fn of_extension(path: &Path) -> Option<&'static str> {
-    let extension = path.extension()?.to_str()?.to_ascii_lowercase();
-    FORMATS.iter().find(|format| format.2.contains(&&*extension)).map(|format| format.0)
+pub(crate) enum Format {
+    Gzip,
+    Zstd,
+    Unsupported,
 }
 
-pub(crate) fn is_supported(format: &str) -> bool {
-    [GZIP, ZSTD].contains(&format)
+/// Enough for the longest signature.
+const START_BYTES: u64 = 8;
+
+/// The compression of a file that starts with these bytes.
+pub(crate) fn of_content(start: &[u8]) -> Option<Format> {
+    // xz, bzip2, lz4 and zip.
+    let others = [&b"\xfd7zXZ"[..], b"BZh91AY&", b"\x04\x22\x4d\x18", b"PK\x03\x04"];
+    match start {
+        [0x1f, 0x8b, 0x08, ..] => Some(Format::Gzip),
+        // `pzstd` starts with a skippable frame.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50, 0x2a, 0x4d, 0x18, ..] => Some(Format::Zstd),
+        _ => others.iter().any(|it| start.starts_with(it)).then_some(Format::Unsupported),
+    }
 }
 
-/// Returns the format of a stream, and the whole stream.
-pub(crate) fn recognize(mut stream: Stream) -> io::Result<(Option<&'static str>, Stream)> {
-    let start = peek::start(&mut stream, &FORMATS.map(|format| format.1))?;
-    let format = FORMATS.iter().find(|format| start.starts_with(format.1));
-    Ok((format.map(|format| format.0), peek::rejoin(&start, stream)))
+pub(crate) fn read_start(stream: impl Read) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    stream.take(START_BYTES).read_to_end(&mut start)?;
+    Ok(start)
 }
 
-pub(crate) fn decompress(stream: Stream) -> io::Result<Stream> {
-    Ok(match recognize(stream)? {
-        (None, stream) => stream,
-        (Some(GZIP), stream) => Box::new(Decoder(GZIP, MultiGzDecoder::new(stream))),
-        (Some(ZSTD), stream) => Box::new(Decoder(ZSTD, zstd::Decoder::new(stream)?)),
-        (Some(format), _) => {
-            let why = format!("it is compressed with {format}; decompress it, or use gzip or zstd");
+pub(crate) fn decompress(mut stream: Stream) -> io::Result<Stream> {
+    let start = read_start(&mut stream)?;
+    let (format, stream) = (of_content(&start), Cursor::new(start).chain(stream));
+    Ok(match format {
+        None => Box::new(stream),
+        Some(Format::Gzip) => Box::new(Decoder("gzip", MultiGzDecoder::new(stream))),
+        Some(Format::Zstd) => Box::new(Decoder("zstd", zstd::Decoder::new(stream)?)),
+        Some(Format::Unsupported) => {
+            let why = "it is compressed, but not with gzip or zstd; decompress it";
             return Err(io::Error::new(ErrorKind::InvalidData, why));
         }
     })
+}
+
+pub(crate) fn extension(path: &Path) -> Option<String> {
+    Some(path.extension()?.to_str()?.to_ascii_lowercase())
 }
 
 /// Names the format in the errors of a decoder.
@@ -81,9 +82,9 @@ impl Encoder {
     }
 
     pub(crate) fn for_path(path: &Path) -> io::Result<Option<Self>> {
-        Ok(match of_extension(path) {
-            Some(GZIP) => Some(Self::gzip()),
-            Some(ZSTD) => {
+        Ok(match extension(path).as_deref() {
+            Some("gz" | "tgz") => Some(Self::gzip()),
+            Some("zst" | "zstd") => {
                 let mut encoder = zstd::Encoder::new(Vec::new(), zstd::DEFAULT_COMPRESSION_LEVEL)?;
                 encoder.include_checksum(true)?;
                 Some(Self::Zstd(encoder))

@@ -5,7 +5,7 @@ use std::io::{self, Cursor, ErrorKind, Read};
 /// More than the longest signature.
 const START_BYTES: usize = 8;
 
-pub(crate) type Stream = Box<dyn Read + Send>;
+pub(crate) use crate::reader::Stream;
 
 /// Reads at least one byte, and more while they could be the start of a signature. It must not wait
 /// for a fixed number, because the writer of a pipe may be waiting for a prompt.

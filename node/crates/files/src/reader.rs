@@ -6,8 +6,9 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::peek::Stream;
 use crate::{compression, text};
+
+pub(crate) type Stream = Box<dyn Read + Send>;
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -29,7 +30,7 @@ pub fn is_plain_file(path: &Path) -> io::Result<bool> {
     if is_standard_input(path) || !path.metadata()?.is_file() {
         return Ok(false);
     }
-    Ok(compression::recognize(Box::new(File::open(path)?))?.0.is_none())
+    Ok(compression::of_content(&compression::read_start(File::open(path)?)?).is_none())
 }
 
 pub(crate) fn open_raw(path: &Path) -> io::Result<Stream> {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use crate::reader::{is_standard_input, open_raw};
-use crate::{compression, text};
+use crate::text;
 
 /// Most files fit. A buffer that grows would leave copies in freed memory.
 const INITIAL_BYTES: usize = 65 << 10;
@@ -36,7 +36,7 @@ pub fn read_bytes(path: &Path, bytes_max: usize) -> io::Result<Content> {
     Ok(content)
 }
 
-/// Like [`read_bytes`], but decompresses the file and decodes it as [`Reader::text`] does.
+/// Like [`read_bytes`], but decodes the file as [`Reader::text`] does.
 ///
 /// [`Reader::text`]: crate::Reader::text
 ///
@@ -44,7 +44,7 @@ pub fn read_bytes(path: &Path, bytes_max: usize) -> io::Result<Content> {
 /// The file cannot be read or decoded, or is longer than `bytes_max` before or after that.
 pub fn read_text(path: &Path, bytes_max: usize) -> io::Result<Content> {
     let stored = Box::new(Cursor::new(read_bytes(path, bytes_max)?));
-    read_all(text::decode(compression::decompress(stored)?)?, bytes_max)
+    read_all(text::decode(stored)?, bytes_max)
 }
 
 fn read_all(stream: impl Read, bytes_max: usize) -> io::Result<Content> {

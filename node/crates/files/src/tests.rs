@@ -43,12 +43,14 @@ fn the_extension_selects_a_compression_that_the_reader_recognizes() {
         let stored = save(&path, TEXT.as_bytes());
         assert!(stored.starts_with(signature), "{name}");
         assert_eq!(text_of(stored.repeat(2)).unwrap(), TEXT.repeat(2), "{name}");
-        assert_eq!(**read_text(&path, 1024).unwrap(), *TEXT.as_bytes());
         assert_eq!(*read_bytes(&path, 1024).unwrap(), stored);
         assert_eq!(is_plain_file(&path).unwrap(), unsupported_compression(&path).is_some());
     }
     let error = text_of(b"\xfd7zXZ\0rest".into()).unwrap_err();
-    assert!(error.to_string().contains("compressed with xz"));
+    assert!(error.to_string().contains("not with gzip or zstd"));
+    let skippable_frame = b"\x50\x2a\x4d\x18\x04\0\0\0size".to_vec();
+    let frame = save(&dir.path().join("a.zst"), TEXT.as_bytes());
+    assert_eq!(text_of([skippable_frame, frame].concat()).unwrap(), TEXT);
 }
 
 #[test]
@@ -64,13 +66,12 @@ fn every_truncation_of_a_compressed_file_is_an_error() {
 }
 
 #[test]
-fn the_limit_applies_after_decompression_too() {
+fn a_small_file_is_limited_and_not_decompressed() {
     let dir = tempfile::tempdir().unwrap();
-    save(&dir.path().join("a.gz"), &[b'x'; 2048]);
-    assert!(read_text(&dir.path().join("a.gz"), 2048).is_ok());
-    for path in [&dir.path().join("a.gz"), Path::new("/dev/zero")] {
-        assert_eq!(read_text(path, 1024).unwrap_err().to_string(), "it is longer than 1 KiB");
-    }
+    let error_of = |path: &Path| read_text(path, 1024).unwrap_err().to_string();
+    save(&dir.path().join("a.gz"), TEXT.as_bytes());
+    assert_eq!(error_of(&dir.path().join("a.gz")), "it is compressed; decompress it");
+    assert_eq!(error_of(Path::new("/dev/zero")), "it is longer than 1 KiB");
 }
 
 #[test]
@@ -91,7 +92,7 @@ fn a_line_is_returned_while_its_pipe_stays_open() {
     for line in [&b"\n"[..], b"\xff\xfe\n\0"] {
         let (reader, mut writer) = io::pipe().unwrap();
         writer.write_all(line).unwrap();
-        let mut lines = Reader::new(reader).unwrap().text().unwrap().lines();
+        let mut lines = Reader::open_exact(&path_of(&reader)).unwrap().text().unwrap().lines();
         assert_eq!(lines.next().unwrap().unwrap(), "");
     }
 }

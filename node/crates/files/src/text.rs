@@ -9,6 +9,9 @@ const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 /// Removes a byte order mark, and converts UTF-16. Other bytes pass unchanged, even invalid ones.
 pub(crate) fn decode(mut stream: Stream) -> io::Result<Stream> {
     let start = peek::start(&mut stream, &MARKS)?;
+    if crate::compression::of_content(&start).is_some() {
+        return Err(io::Error::new(ErrorKind::InvalidData, "it is compressed; decompress it"));
+    }
     let (rest, unit): (_, fn([u8; 2]) -> u16) = match &start[..] {
         [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),

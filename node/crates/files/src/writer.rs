@@ -48,7 +48,8 @@ pub fn is_stream(path: &Path) -> bool {
 /// The format that the extension of `path` promises, if a [`Writer`] cannot produce it.
 #[must_use]
 pub fn unsupported_compression(path: &Path) -> Option<&'static str> {
-    compression::of_extension(path).filter(|format| !compression::is_supported(format))
+    let extension = compression::extension(path)?;
+    ["xz", "bz2", "lz4", "zip"].into_iter().find(|format| *format == extension)
 }
 
 impl Writer {

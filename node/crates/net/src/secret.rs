@@ -19,7 +19,7 @@ pub fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     Ok(Zeroizing::new(without_line_breaks(secret).to_vec()))
 }
 
-/// Like [`read`], for a secret that must be text. The file may be UTF-16 or compressed.
+/// Like [`read`], for a secret that must be text. The file may be UTF-16.
 ///
 /// # Errors
 /// As [`read`], or the file is not text.
