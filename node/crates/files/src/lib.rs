@@ -9,7 +9,6 @@
 
 mod compression;
 mod partial;
-mod peek;
 mod reader;
 mod small;
 mod text;

@@ -70,12 +70,12 @@ impl Reader {
         compression::decompress(Box::new(stream)).map(Self::buffered)
     }
 
-    /// Removes a byte order mark, and converts UTF-16 to UTF-8. Line endings stay as they are.
+    /// Removes a byte order mark, and converts UTF-16 that has one. Line endings stay as they are.
     ///
     /// # Errors
-    /// The first bytes cannot be read.
+    /// The first bytes cannot be read, or are not those of a text.
     pub fn text(self) -> io::Result<Self> {
-        text::decode(Box::new(self.0)).map(Self::buffered)
+        text::decode(self.0).map(Self::buffered)
     }
 
     fn buffered(stream: Stream) -> Self {

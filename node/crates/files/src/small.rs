@@ -43,8 +43,7 @@ pub fn read_bytes(path: &Path, bytes_max: usize) -> io::Result<Content> {
 /// # Errors
 /// The file cannot be read or decoded, or is longer than `bytes_max` before or after that.
 pub fn read_text(path: &Path, bytes_max: usize) -> io::Result<Content> {
-    let stored = Box::new(Cursor::new(read_bytes(path, bytes_max)?));
-    read_all(text::decode(stored)?, bytes_max)
+    read_all(text::decode(Cursor::new(read_bytes(path, bytes_max)?))?, bytes_max)
 }
 
 fn read_all(stream: impl Read, bytes_max: usize) -> io::Result<Content> {

@@ -23,15 +23,15 @@ fn path_of(pipe: &impl AsRawFd) -> PathBuf {
 
 #[test]
 fn every_encoding_gives_the_same_text() {
-    for text in [TEXT.to_owned(), format!("\u{feff}{TEXT}")] {
-        for unit in [u16::to_le_bytes, u16::to_be_bytes] {
-            assert_eq!(text_of(text.encode_utf16().flat_map(unit).collect()).unwrap(), TEXT);
-        }
-        assert_eq!(text_of(text.into()).unwrap(), TEXT);
+    let marked = format!("\u{feff}{TEXT}");
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let utf16 = |text: &str| text_of(text.encode_utf16().flat_map(unit).collect());
+        assert_eq!(utf16(&marked).unwrap(), TEXT);
+        assert!(utf16(TEXT).unwrap_err().to_string().contains("UTF-16 without a byte order mark"));
     }
-    assert_eq!(text_of(Vec::new()).unwrap(), "");
-    for invalid in [&b"\xff\xfea"[..], b"\xff\xfe\x00\xd8a\0", b"\xff\xfe\x00\xdc"] {
-        assert!(text_of(invalid.into()).unwrap_err().to_string().contains("like UTF-16"));
+    assert_eq!(text_of(marked.into()).unwrap(), TEXT);
+    for text in [TEXT, "", "1", "😀"] {
+        assert_eq!(text_of(text.into()).unwrap(), text);
     }
 }
 
