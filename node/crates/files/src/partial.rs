@@ -5,13 +5,15 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
+use tempfile::TempPath;
 
 /// A single sync of gigabytes would stall the WAL of a member on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 16 << 20;
 
 /// The temporary file `NAME.part`. It is removed on drop, unless it has been renamed.
+///
+/// The name is not random, so that a signal handler or the next run can remove the file.
 #[derive(Debug)]
 pub struct PartialFile {
     path: PathBuf,
@@ -75,15 +77,7 @@ impl PartialFile {
 
     /// Like [`Self::rename`], but fails if the name exists.
     pub(crate) fn rename_to_new(self) -> io::Result<()> {
-        // NFS lacks the first call, FAT the second, and a shared folder may lack both.
-        self.finish(|from, to| {
-            renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)
-                .or_else(|_| std::fs::hard_link(from, to))
-                .or_else(|_| match to.symlink_metadata() {
-                    Ok(_) => Err(Errno::EXIST.into()),
-                    Err(_) => std::fs::rename(from, to),
-                })
-        })
+        self.finish(|from, to| Ok(TempPath::try_from_path(from)?.persist_noclobber(to)?))
     }
 
     fn finish(self, rename: fn(&Path, &Path) -> io::Result<()>) -> io::Result<()> {
