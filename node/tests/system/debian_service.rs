@@ -114,7 +114,7 @@ impl Machine {
         let length = socket.recv(&mut message).unwrap_or_else(|error| {
             panic!("{error}: {}", fs::read_to_string(self.dir.path().join("log")).unwrap())
         });
-        assert_eq!(&message[..length], b"READY=1");
+        assert_eq!(&message[..length], b"READY=1\n");
         running
     }
 

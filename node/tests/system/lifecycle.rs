@@ -214,7 +214,7 @@ fn the_init_system_is_told_that_the_server_is_ready() {
     let server = Server::start_with(command, dir.path(), &[]);
     let mut message = [0; 32];
     let length = socket.recv(&mut message).unwrap();
-    assert_eq!(&message[..length], b"READY=1");
+    assert_eq!(&message[..length], b"READY=1\n");
     logged(&server, "successfully notified init daemon");
 }
 
