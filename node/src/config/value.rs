@@ -224,24 +224,10 @@ fn unsigned(number: i128) -> Option<String> {
     u32::try_from(number).ok().map(|number| number.to_string())
 }
 
-/// Parses a duration in Go's syntax to nanoseconds. Spaces, upper-case units and days (`d`) are
-/// also accepted.
+/// Parses a duration in Go's syntax to nanoseconds. It may start with days, as in `1d12h`.
 pub(crate) fn duration_nanos(text: &str) -> Option<u64> {
-    let compact: String = text.chars().filter(|c| !c.is_whitespace()).collect();
-    duration(&compact).or_else(|| {
-        let (days, rest) = match compact.to_lowercase().split_once('d') {
-            Some((days, rest)) => (days.parse::<u32>().ok()?, rest.to_owned()),
-            None => (0, compact.to_lowercase()),
-        };
-        // A capital `M` could mean minutes, millions or months.
-        let is_unambiguous = !compact.replace("MS", "").replace("Ms", "").contains('M');
-        let rest = if rest.is_empty() && days > 0 {
-            0
-        } else {
-            duration(&rest).filter(|_| is_unambiguous)?
-        };
-        rest.checked_add(u64::from(days) * 86_400_000_000_000)
-    })
+    let Some((days, rest)) = text.split_once('d') else { return duration(text) };
+    duration(&format!("{}h{rest}", u64::from(days.parse::<u32>().ok()?) * 24))
 }
 
 #[cfg(test)]
@@ -292,16 +278,19 @@ mod tests {
         assert_rejected(Kind::Integer, &["high", "0.5", "2147483648"]);
         assert_rejected(Kind::Bytes, &["8 gigs", "9223372036854775808", "1.2.3"]);
         assert_accepted(Kind::Size, &["1.5MiB", "1572864"], "1572864");
-        assert_accepted(Kind::Milliseconds, &["1s", "1000", "1000ms", "1 s"], "1000");
+        assert_accepted(Kind::Milliseconds, &["1s", "1000", "1000ms"], "1000");
         assert_rejected(Kind::Milliseconds, &["1us", "soon", "-1"]);
     }
 
     #[test]
     fn durations_need_a_unit() {
-        assert_accepted(Kind::Duration, &["200ms", "0.2s", " 200 MS "], "200000000ns");
-        assert_accepted(Kind::Duration, &["1d", "24h", "1D"], "86400000000000ns");
+        assert_accepted(Kind::Duration, &["200ms", "0.2s", " 200ms "], "200000000ns");
+        assert_accepted(Kind::Duration, &["1d", "24h", "0d23h60m"], "86400000000000ns");
         assert_accepted(Kind::Duration, &["0"], "0ns");
-        assert_rejected(Kind::Duration, &["5", "5M", "", "-1s", "1w", "d"]);
+        assert_rejected(
+            Kind::Duration,
+            &["5", "5M", "", "-1s", "1w", "d", "10 S", "1d5", "999999d"],
+        );
     }
 
     #[test]

@@ -103,27 +103,12 @@ pub fn size(bytes: u64) -> String {
     format!("{value:.*} {unit}", usize::from(value < 10.0))
 }
 
-/// Formats a duration as Go does, such as `1.5ms` or `1m30s`.
-pub fn duration(duration: Duration) -> String {
-    let (hours, minutes) = (duration.as_secs() / 3600, duration.as_secs() / 60 % 60);
-    let rest = duration - Duration::from_secs(duration.as_secs() / 60 * 60);
-    // Unlike `as_secs_f64`, one division rounds to the shortest decimal.
-    let seconds = rest.as_nanos() as f64 / 1e9;
-    match (hours, minutes) {
-        _ if duration.is_zero() => "0s".to_owned(),
-        (0, 0) => format!("{rest:?}"),
-        (0, _) => format!("{minutes}m{seconds}s"),
-        _ => format!("{hours}h{minutes}m{seconds}s"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn texts_match_gos() {
-        assert_eq!(duration(Duration::from_millis(65_972)), "1m5.972s");
         assert_eq!(quote(b"a\"'\\\n\x07\x00\x7f\xff"), r#""a\"'\\\n\a\x00\x7f\xff""#);
         assert_eq!(quote("e\u{301}\u{a0}\u{feff}".as_bytes()), "\"e\u{301}\\u00a0\\ufeff\"");
         assert_eq!(
@@ -131,8 +116,6 @@ mod tests {
             r#""\xe2\x82€\U000e0001\xc3""#
         );
         assert_eq!([0, 999, 24_576, 2 << 30].map(size), ["0 B", "999 B", "25 kB", "2.1 GB"]);
-        let durations = [0, 1_500, 90_000_000].map(Duration::from_micros).map(duration);
-        assert_eq!(durations, ["0s", "1.5ms", "1m30s"]);
     }
 
     #[test]

@@ -8,9 +8,9 @@ pub mod redact;
 use std::borrow::Cow;
 use std::error::Error;
 use std::fmt::Display;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use jiff::civil::date;
+use jiff::Timestamp;
 use serde_json::Value;
 
 /// Encodes items as a JSON array of strings. Log the result as a byte slice.
@@ -104,29 +104,16 @@ fn scaled(value: u128, unit: u128) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Formats a time in UTC, as in `2026-11-20T20:53:16.221443Z`. A time before 1970 is formatted as
-/// the Unix epoch, and a year after 9999 gets more digits.
+/// Formats a time in UTC, as in `2026-11-20T20:53:16.221443Z`.
 #[must_use]
 pub fn timestamp(time: SystemTime) -> String {
-    // jiff ends with the year 9999, but the Gregorian calendar repeats every 400 years.
-    const CYCLE_SECONDS: u64 = 146_097 * 86_400;
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    let (cycles, seconds) = (since.as_secs() / CYCLE_SECONDS, since.as_secs() % CYCLE_SECONDS);
-    let utc = date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(Duration::from_secs(seconds));
-    format!(
-        "{}-{:02}-{:02}T{:02}:{:02}:{:02}.{:06}Z",
-        400 * cycles + u64::from(utc.year().unsigned_abs()),
-        utc.month(),
-        utc.day(),
-        utc.hour(),
-        utc.minute(),
-        utc.second(),
-        since.subsec_micros()
-    )
+    format!("{:.6}", Timestamp::try_from(time).unwrap_or(Timestamp::MAX))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
 
     fn at(seconds: u64, micros: u64) -> String {
@@ -144,12 +131,8 @@ mod tests {
 
     #[test]
     fn extreme_times_do_not_panic() {
-        assert_eq!(timestamp(UNIX_EPOCH - Duration::from_secs(1)), at(0, 0));
-        assert_eq!(at(12_622_780_799, 0), "2369-12-31T23:59:59.000000Z");
-        assert_eq!(at(12_622_780_800, 0), "2370-01-01T00:00:00.000000Z");
-        assert_eq!(at(253_402_300_799, 0), "9999-12-31T23:59:59.000000Z");
-        assert_eq!(at(253_402_300_800, 0), "10000-01-01T00:00:00.000000Z");
-        assert_eq!(at(9_223_372_036_854_775_807, 0), "292277026596-12-04T15:30:07.000000Z");
+        assert_eq!(timestamp(UNIX_EPOCH - Duration::from_secs(1)), "1969-12-31T23:59:59.000000Z");
+        assert!(at(9_223_372_036_854_775_807, 0).starts_with("9999-"));
     }
 
     #[test]
@@ -196,6 +179,7 @@ mod tests {
             (1_050_000_000, "1.05s"),
             (60_000_000_000, "1m0s"),
             (61_500_000_000, "1m1.5s"),
+            (65_972_000_000, "1m5.972s"),
             (7_200_000_000_000, "2h0m0s"),
         ] {
             assert_eq!(took(Duration::from_nanos(nanoseconds)), text);

@@ -10,7 +10,7 @@ use super::endpoint::{client_of, query_all};
 use crate::connect::Target;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::note;
-use crate::output::{Format, Output, text};
+use crate::output::{Format, Output};
 
 struct Health {
     endpoint: String,
@@ -47,7 +47,7 @@ impl Health {
             let client = client_of(target, endpoint).await?;
             let start = Instant::now();
             let read = client.get("health").await;
-            took = text::duration(start.elapsed());
+            took = revd_net::fields::took(start.elapsed());
             match read {
                 Err(error) if !is_permission_denied(&error) => Err(error.into()),
                 // The user need not be allowed to read the key: listing alarms needs a quorum too.

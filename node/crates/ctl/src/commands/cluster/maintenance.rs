@@ -12,8 +12,8 @@ use super::endpoint::{CONCURRENT_ENDPOINTS_MAX, Selection, client_of};
 use crate::connect::Target;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
+use crate::output::Format;
 use crate::output::terminal::{Unit, note, progress};
-use crate::output::{Format, text};
 
 #[derive(clap::Args)]
 pub(crate) struct Defrag {
@@ -46,7 +46,7 @@ impl Defrag {
             let client = client_of(&target, endpoint).await?;
             let start = Instant::now();
             let result = client.defragment().await;
-            let took = text::duration(start.elapsed());
+            let took = revd_net::fields::took(start.elapsed());
             drop(bar);
             if let Err(error) = result {
                 note(format_args!("Failed to defragment {endpoint}: {}", describe(error)));

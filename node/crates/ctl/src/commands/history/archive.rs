@@ -104,7 +104,7 @@ fn check_age(timelines: &[Timeline], now: Time, limit: Duration) -> Outcome {
         Some(age) if age <= limit => return Ok(()),
         _ if timelines.iter().any(ends_in_future) => return Err(Failure::error(FUTURE)),
         Some(age) => {
-            let [age, limit] = [age, limit].map(text::duration);
+            let [age, limit] = [age, limit].map(revd_net::fields::took);
             format!("the newest restorable point is {age} old, which exceeds --max-age {limit}")
         }
         None => "the archive has no restorable point".to_owned(),
@@ -133,7 +133,7 @@ fn print(
         let sizes = [counted(bases as u64, "base"), counted(files, "file"), text::size(bytes)];
         out.line(format_args!("  restorable: {first} to {last}; {}", sizes.join(", ")))?;
     }
-    if let Some(age) = age(timeline, now).map(text::duration) {
+    if let Some(age) = age(timeline, now).map(revd_net::fields::took) {
         out.line(format_args!("  age: the newest restorable point is {age} old"))?;
     } else if ends_in_future(timeline) {
         out.line(format_args!("  age: {FUTURE}"))?;
