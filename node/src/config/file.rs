@@ -77,8 +77,8 @@ pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<OptionValues, Stop> {
     let unreadable = |reason: String| file_error(path, &reason);
     let text = file_text::decode(bytes).map_err(unreadable)?;
     let value: Value =
-        serde_saphyr::from_str(&text).map_err(|error| unreadable(syntax_error(&error, &text)))?;
-    let mut file = FileParser { path, text: &text, values: OptionValues::default() };
+        serde_saphyr::from_str(text).map_err(|error| unreadable(syntax_error(&error, text)))?;
+    let mut file = FileParser { path, text, values: OptionValues::default() };
     file.values.notices.push(Notice::ConfigFile(path.display().to_string()));
     match &value {
         Value::Null => file.values.notices.push(Notice::EmptyFile(path.display().to_string())),

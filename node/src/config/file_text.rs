@@ -1,37 +1,19 @@
 //! Decodes a configuration file to text, and finds the line of a key for error messages.
 
-/// Normalizes line endings and indentation.
+/// The file as text.
 ///
 /// # Errors
-/// The file is not UTF-8.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    Ok(utf8(bytes)?.lines().map(normalize_line).collect())
-}
-
-/// Decodes UTF-8. Invalid bytes are tolerated in comments, which the parser skips.
-fn utf8(bytes: &[u8]) -> Result<String, String> {
-    let mut text = String::with_capacity(bytes.len());
-    for (index, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        let line = String::from_utf8_lossy(line);
-        let before = line.split(" #").next().unwrap_or_default();
-        if before.contains(char::REPLACEMENT_CHARACTER) && !line.trim_start().starts_with('#') {
-            return Err(format!("line {} is not UTF-8; save the file as UTF-8", index + 1));
-        }
-        text.push_str(&line);
+/// It is not UTF-8, or is indented with non-breaking spaces.
+pub(crate) fn decode(bytes: &[u8]) -> Result<&str, String> {
+    let text = str::from_utf8(bytes).map_err(|error| {
+        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+        format!("line {line} is not UTF-8; save the file as UTF-8")
+    })?;
+    // That is valid YAML, but takes a key out of its section, for example a peer's certificate.
+    match text.lines().position(|line| line.trim_start_matches(' ').starts_with('\u{a0}')) {
+        Some(index) => Err(format!("line {} has a non-breaking space; use spaces", index + 1)),
+        None => Ok(text),
     }
-    Ok(text)
-}
-
-/// Prepares a line for the YAML parser. Leading tabs, which YAML forbids, and non-breaking spaces
-/// copied from web pages become spaces. A Markdown code fence becomes an empty line.
-fn normalize_line(line: &str) -> String {
-    let line = line.replace('\u{a0}', " ");
-    let content = line.trim_start_matches([' ', '\t']);
-    if content.starts_with("```") {
-        return "\n".to_owned();
-    }
-    let indent = line[..line.len() - content.len()].replace('\t', "  ");
-    format!("{indent}{}\n", content.trim_end())
 }
 
 /// The number (from 1) and the text of the line that contains `key`, a dotted path such as
@@ -66,15 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_endings_and_indentation_are_normalized() {
-        let text = "name:\u{a0}é\r\nsocket-options:\r\n\treuse-port: true\r\n";
-        let expected = "name: é\nsocket-options:\n  reuse-port: true\n";
-        assert_eq!(decode(text.as_bytes()).as_deref(), Ok(expected));
-    }
-
-    #[test]
-    fn invalid_utf8_is_accepted_only_in_comments() {
-        assert!(decode(b"# gr\xfc\xdfe\nname: a # gr\xfc\xdfe\n").is_ok());
+    fn invalid_utf8_is_reported_with_its_line() {
         let error = decode(b"name: a\ndata-dir: /gr\xfc\xdfe\n").unwrap_err();
         assert_eq!(error, "line 2 is not UTF-8; save the file as UTF-8");
     }

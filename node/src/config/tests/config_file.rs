@@ -91,8 +91,8 @@ listen-metrics-urls: [http://127.0.0.1:3, http://127.0.0.1:4]
 log-level: WARN
 strict-reconfig-check: 'no'
 auto-compaction-retention: 8
-socket-options:
-\treuse-port: yes
+socket-options:\r
+  reuse-port: yes\r
 ";
     let config = read_file(text).unwrap().config;
     assert_eq!((config.name.as_str(), config.max_txn_ops), ("17", 1000));
@@ -130,6 +130,8 @@ fn file_errors_are_one_line_and_name_the_file_and_the_key() {
         ("discovery-config: {client: {auth: {username: x}}}", "--discovery-password is missing"),
         ("ETCD_NAME=a\nETCD_DATA_DIR=/d", "it looks like an environment file"),
         ("- name", "it is not a YAML mapping"),
+        ("socket-options:\n\treuse-port: true", "tabs"),
+        ("socket-options:\n\u{a0}reuse-port: true", "line 2 has a non-breaking space"),
         ("name: [", "cannot read configuration file /"),
         ("name: a\nname: b", "cannot read configuration file /"),
     ] {
