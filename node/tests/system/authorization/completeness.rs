@@ -52,8 +52,7 @@ const ROUTERS: [&str; 9] = [
 ];
 
 /// Prefixes of strings that are not revd routes.
-const NOT_ROUTES: &[&str] =
-    &["/proc/", "/sys/", "/run/", "/opentelemetry.", "/_etcd/", "/_config/", "application/"];
+const NOT_ROUTES: &[&str] = &["/proc/", "/sys/", "/run/", "/_etcd/", "/_config/", "application/"];
 
 fn rust_files(path: &Path, found: &mut Vec<PathBuf>) {
     let name = path.file_stem().unwrap().to_string_lossy();

@@ -1,29 +1,24 @@
 //! The OTLP exporter: sends the spans of finished calls to the collector in batches.
 //!
-//! While the collector is unreachable or slow, one batch is retried with backoff, and the spans of
-//! later calls wait in a bounded queue. A batch that [`retry`] does not consider retryable is
-//! dropped.
+//! While the collector is unreachable or slow, `opentelemetry-otlp` retries one batch, and the
+//! spans of later calls wait in a bounded queue. The SDK's batch processor is not used, because it
+//! does not tell how many spans it drops.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use http::header::{CONTENT_TYPE, HeaderMap, TE};
-use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use prost::Message;
-use revd_net::connection::Connection;
-use revd_net::task::boxed;
+use opentelemetry::KeyValue;
+use opentelemetry_otlp::{RetryPolicy, SpanExporter, WithExportConfig, WithTonicConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::SpanExporter as _;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::transport::Endpoint;
 
-use super::otlp::{self, KeyValue, Resource};
-use super::{ExportCounts, FinishedCall, QUEUED_CALLS_MAX, retry};
+use super::{ExportCounts, FinishedCall, QUEUED_CALLS_MAX, spans};
 use crate::config::Spans;
-use crate::status::Code;
 use crate::transport::shutdown::Stopping;
 
 /// The maximum number of calls in a batch, except for the last one at shutdown.
@@ -38,67 +33,50 @@ const SHUTDOWN_DELAY: Duration = Duration::from_millis(50);
 /// The timeout of one export attempt.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The size limit of the collector's response.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// For how long a batch is retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-
-/// Why an export attempt failed.
-#[derive(Debug, thiserror::Error)]
-enum ExportError {
-    #[error("cannot reach the collector: {0}")]
-    Unreachable(String),
-    #[error("the collector did not respond within {} s", EXPORT_TIMEOUT.as_secs())]
-    Timeout,
-    #[error("the collector rejected the spans with {}: {message}", code.text())]
-    Rejected { code: Code, message: String, retry_after: Option<Duration> },
-    #[error("the collector responded with HTTP status {0}")]
-    Http(StatusCode),
-    #[error("the collector's response exceeds {RESPONSE_BYTES_MAX} bytes")]
-    TooLong,
-}
-
-impl ExportError {
-    /// The minimum delay before the batch is sent again, or `None` if it must be dropped.
-    fn retry_after(&self) -> Option<Duration> {
-        match self {
-            Self::Unreachable(_) | Self::Timeout => Some(Duration::ZERO),
-            Self::Rejected { retry_after, .. } => *retry_after,
-            Self::Http(status) => retry::is_retryable_status(*status).then_some(Duration::ZERO),
-            Self::TooLong => None,
-        }
-    }
-}
-
-fn unreachable(error: impl std::fmt::Display) -> ExportError {
-    ExportError::Unreachable(error.to_string())
-}
+/// For how long a batch may delay the shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends batches to one collector.
 pub(super) struct Exporter {
     url: String,
-    resource: Resource,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    otlp: SpanExporter,
     counts: Arc<ExportCounts>,
-    /// Whether the last attempt has failed. Only the first of several failures is logged.
+    /// Whether the last batch was lost. Only the first of several failures is logged.
     is_failing: bool,
 }
 
+pub(super) fn warn(collector: &str, error: &str) {
+    tracing::warn!(
+        collector,
+        error,
+        "cannot export spans to the collector; requests are not affected"
+    );
+}
+
 impl Exporter {
-    pub(super) fn new(settings: &Spans, counts: Arc<ExportCounts>) -> Self {
+    pub(super) fn new(settings: &Spans, counts: Arc<ExportCounts>) -> Result<Self, Box<dyn Error>> {
         let Spans { address, service_name, instance_id, .. } = settings;
-        let mut attributes = vec![KeyValue::text("service.name", service_name)];
+        let mut resource = Resource::builder_empty().with_service_name(service_name.clone());
         if !instance_id.is_empty() {
-            attributes.push(KeyValue::text("service.instance.id", instance_id));
+            resource =
+                resource.with_attribute(KeyValue::new("service.instance.id", instance_id.clone()));
         }
-        let address = address.strip_prefix("http://").unwrap_or(address);
-        Self {
-            url: format!("http://{address}"),
-            resource: Resource { attributes },
-            connection: None,
-            counts,
-            is_failing: false,
-        }
+        let url = format!("http://{}", address.strip_prefix("http://").unwrap_or(address));
+        // The exporter's own channel would have the same timeout for one attempt as for all.
+        let endpoint = Endpoint::from_shared(url.clone())?;
+        let channel =
+            endpoint.connect_timeout(EXPORT_TIMEOUT).timeout(EXPORT_TIMEOUT).connect_lazy();
+        let retries = RetryPolicy::recommended()
+            .with_max_retries(usize::MAX)
+            .with_initial_delay(Duration::from_secs(1))
+            .with_max_delay(Duration::from_secs(30));
+        let builder = SpanExporter::builder().with_tonic().with_channel(channel);
+        let mut otlp = builder.with_retry_policy(retries).with_timeout(RETRY_TIMEOUT).build()?;
+        otlp.set_resource(&resource.build());
+        Ok(Self { url, otlp, counts, is_failing: false })
     }
 
     /// Sends all finished calls until the server stops.
@@ -130,87 +108,23 @@ impl Exporter {
         }
     }
 
-    /// Sends a batch, retrying until the collector accepts it or rejects it permanently, or the
-    /// server stops.
+    /// Sends a batch, and counts its calls as sent or lost.
     async fn deliver(&mut self, batch: Vec<FinishedCall>, stopping: &mut Stopping) {
         let calls = batch.len() as u64;
-        let message = framed(&otlp::Request::new(self.resource.clone(), batch));
-        let mut backoff = retry::BACKOFF;
-        loop {
-            let sent = timeout(EXPORT_TIMEOUT, self.send(message.clone())).await;
-            let failure = match sent.unwrap_or(Err(ExportError::Timeout)) {
-                Ok(()) => {
-                    self.counts.sent.fetch_add(calls, Relaxed);
-                    self.report(None);
-                    return;
-                }
-                Err(failure) => failure,
-            };
-            self.report(Some(&failure));
-            let Some(minimum) = failure.retry_after() else { break };
-            tokio::select! {
-                () = sleep(minimum.max(retry::with_jitter(backoff.next_delay()))) => {}
-                () = stopping.requested() => break,
-            }
-        }
-        self.counts.lost.fetch_add(calls, Relaxed);
-    }
-
-    fn report(&mut self, failure: Option<&ExportError>) {
-        let was_failing = std::mem::replace(&mut self.is_failing, failure.is_some());
-        match failure {
-            Some(failure) if !was_failing => tracing::warn!(
-                collector = self.url,
-                error = %failure,
-                "cannot export spans to the collector; requests are not affected"
-            ),
-            None if was_failing => {
-                tracing::info!(collector = self.url, "span export has resumed");
-            }
-            _ => {}
-        }
-    }
-
-    /// Makes one export attempt, reusing the previous connection if it is still open.
-    async fn send(&mut self, message: Bytes) -> Result<(), ExportError> {
-        let cached = self.connection.take().filter(|connection| !connection.is_closed());
-        let mut connection = match cached {
-            Some(connection) => connection,
-            None => connect(&self.url).await?,
+        let stopped = async {
+            stopping.requested().await;
+            sleep(SHUTDOWN_TIMEOUT).await;
         };
-        let request = Request::post(format!("{}{PATH}", self.url))
-            .header(CONTENT_TYPE, "application/grpc")
-            .header(TE, "trailers")
-            .body(Full::new(message))
-            .map_err(unreachable)?;
-        let (head, body) =
-            connection.send_request(request).await.map_err(unreachable)?.into_parts();
-        if head.status != StatusCode::OK {
-            return Err(ExportError::Http(head.status));
-        }
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| {
-            if error.is::<LengthLimitError>() { ExportError::TooLong } else { unreachable(error) }
-        })?;
-        // A trailers-only response has its status in the headers.
-        let trailers = body.trailers().filter(|trailers| trailers.contains_key(GRPC_STATUS));
-        outcome(trailers.unwrap_or(&head.headers))?;
-        self.connection = Some(connection);
-        Ok(())
-    }
-}
-
-const GRPC_STATUS: &str = "grpc-status";
-
-/// Converts the gRPC status in the trailers into a result.
-fn outcome(trailers: &HeaderMap) -> Result<(), ExportError> {
-    let text = |name| trailers.get(name).and_then(|value| value.to_str().ok());
-    let number = text(GRPC_STATUS).and_then(|number| number.parse().ok());
-    match number.map_or(Code::Unknown, Code::from_number) {
-        Code::Ok => Ok(()),
-        code => {
-            let message = text("grpc-message").unwrap_or_default().to_owned();
-            let retry_after = retry::minimum_delay(code, trailers);
-            Err(ExportError::Rejected { code, message, retry_after })
+        let failure = tokio::select! {
+            sent = self.otlp.export(spans::of(batch)) => sent.err().map(|error| error.to_string()),
+            () = stopped => Some("the server is stopping".to_owned()),
+        };
+        let count = if failure.is_some() { &self.counts.lost } else { &self.counts.sent };
+        count.fetch_add(calls, Relaxed);
+        match (std::mem::replace(&mut self.is_failing, failure.is_some()), failure) {
+            (false, Some(failure)) => warn(&self.url, &failure),
+            (true, None) => tracing::info!(collector = self.url, "span export has resumed"),
+            _ => {}
         }
     }
 }
@@ -236,102 +150,78 @@ async fn fill_batch(
     false
 }
 
-/// Encodes a message with gRPC's length prefix.
-fn framed(message: &otlp::Request) -> Bytes {
-    let length = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(5 + length);
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(length).expect("a batch is at most a few MiB"));
-    message.encode(&mut frame).expect("encoding into a growable buffer cannot fail");
-    frame.freeze()
-}
-
-async fn connect(url: &str) -> Result<SendRequest<Full<Bytes>>, ExportError> {
-    let stream = Connection::dial(url).await.map_err(unreachable)?;
-    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (connection, driver) = handshake.map_err(unreachable)?;
-    tokio::spawn(boxed(async move {
-        // An error closes the connection, which the next attempt detects.
-        let _ = driver.await;
-    }));
-    Ok(connection)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
-    use std::convert::Infallible;
 
-    use hyper::body::Incoming;
-    use hyper::service::service_fn;
+    use http::HeaderMap;
+    use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+        TraceService, TraceServiceServer,
+    };
+    use opentelemetry_proto::tonic::collector::trace::v1::{
+        ExportTraceServiceRequest, ExportTraceServiceResponse,
+    };
+    use opentelemetry_proto::tonic::common::v1 as pb;
     use parking_lot::Mutex;
     use revd_api::etcdserverpb::PutRequest;
     use revd_api::etcdserverpb::kv_client::KvClient;
     use revd_disk::Sim;
-    use tokio::net::TcpListener;
+    use tonic::transport::server::TcpIncoming;
+    use tonic::{Request, Response, Status};
+    use tonic_types::{ErrorDetails, StatusExt};
 
     use super::*;
     use crate::grpc::span::CallSpan;
     use crate::observability::traces::Tracer;
+    use crate::status::Code;
     use crate::transport::shutdown::Stopper;
     use crate::{Config, Server};
 
-    type Requests = mpsc::UnboundedReceiver<otlp::Request>;
-
-    /// Starts a mock collector that responds with these codes in order, and then accepts
-    /// everything.
-    async fn collector(responses: &[Code]) -> (Spans, Requests) {
-        scripted_collector(responses.iter().map(|code| response(*code)).collect()).await
+    struct Collector {
+        responses: Mutex<VecDeque<Result<(), Status>>>,
+        accepted: mpsc::UnboundedSender<ExportTraceServiceRequest>,
     }
 
-    type Response = http::Response<Full<Bytes>>;
-
-    fn response(code: Code) -> Response {
-        http::Response::builder().header(GRPC_STATUS, code as i32).body(Full::default()).unwrap()
+    #[tonic::async_trait]
+    impl TraceService for Collector {
+        async fn export(
+            &self,
+            request: Request<ExportTraceServiceRequest>,
+        ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+            self.responses.lock().pop_front().transpose()?;
+            self.accepted.send(request.into_inner()).unwrap();
+            Ok(Response::new(Default::default()))
+        }
     }
 
-    async fn scripted_collector(responses: VecDeque<Response>) -> (Spans, Requests) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    /// Starts a mock collector that gives these responses in order, and then accepts everything.
+    fn collector(
+        responses: Vec<Result<(), Status>>,
+    ) -> (Spans, mpsc::UnboundedReceiver<ExportTraceServiceRequest>) {
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let settings = Spans {
-            address: listener.local_addr().unwrap().to_string(),
+            address: incoming.local_addr().unwrap().to_string(),
             service_name: "etcd".into(),
             instance_id: "a".into(),
             sampling_rate: 0,
         };
-        let (sender, requests) = mpsc::unbounded_channel();
-        let responses = Arc::new(Mutex::new(responses));
-        let respond = move |request: Request<Incoming>| {
-            let (sender, next) = (sender.clone(), responses.lock().pop_front());
-            let response = next.unwrap_or_else(|| response(Code::Ok));
-            async move {
-                assert_eq!(request.uri().path(), PATH);
-                let frame = request.into_body().collect().await.unwrap().to_bytes();
-                if response.headers().get(GRPC_STATUS).is_some_and(|code| code == "0") {
-                    sender.send(otlp::Request::decode(&frame[5..]).unwrap()).unwrap();
-                }
-                response
-            }
-        };
-        tokio::spawn(async move {
-            loop {
-                let (stream, _) = listener.accept().await.unwrap();
-                let respond = respond.clone();
-                let service = service_fn(move |request| {
-                    let respond = respond(request);
-                    async { Ok::<_, Infallible>(respond.await) }
-                });
-                let http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-                tokio::spawn(http.serve_connection(TokioIo::new(stream), service));
-            }
-        });
+        let (accepted, requests) = mpsc::unbounded_channel();
+        let responses = Mutex::new(responses.into());
+        let service = TraceServiceServer::new(Collector { responses, accepted });
+        tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(service, incoming));
         (settings, requests)
+    }
+
+    fn text(key: &'static str, value: &'static str) -> pb::KeyValue {
+        let value = Some(opentelemetry::Value::from(value).into());
+        pb::KeyValue { key: key.into(), value, ..Default::default() }
     }
 
     const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[tokio::test]
     async fn a_sampled_put_has_spans_from_the_call_to_apply() {
-        let (settings, mut requests) = collector(&[]).await;
+        let (settings, mut requests) = collector(Vec::new());
         let mut config = Config::new("n1", "data");
         config.spans = Some(settings);
         let server = Server::start_on(Arc::new(Sim::new(1)), config).await.unwrap();
@@ -346,12 +236,12 @@ mod tests {
 
         let [resource_spans] = &request.resource_spans[..] else { panic!("{request:?}") };
         let resource = resource_spans.resource.as_ref().unwrap();
-        assert_eq!(resource.attributes[0], KeyValue::text("service.name", "etcd"));
+        assert!(resource.attributes.contains(&text("service.name", "etcd")));
         let spans = &resource_spans.scope_spans[0].spans;
         let names: Vec<&str> = spans.iter().map(|span| span.name.as_str()).collect();
         assert_eq!(names, ["etcdserverpb.KV/Put", "put", "log", "consensus", "apply"]);
         assert_eq!(spans[0].parent_span_id[..], 0x00f0_67aa_0ba9_02b7_u64.to_be_bytes());
-        assert_eq!(spans[1].attributes, [KeyValue::text("key", "k")]);
+        assert_eq!(spans[1].attributes, [text("key", "k")]);
         let parents = [&spans[0], &spans[1], &spans[1], &spans[1]];
         for (span, parent) in spans[1..].iter().zip(parents) {
             assert_eq!(span.parent_span_id, parent.span_id, "{span:?}");
@@ -364,8 +254,9 @@ mod tests {
     #[tokio::test]
     async fn a_batch_is_retried_only_after_a_retryable_error() {
         let server = Stopper::default();
-        let responses = [Code::Unavailable, Code::Ok, Code::InvalidArgument];
-        let (settings, mut requests) = collector(&responses).await;
+        let responses =
+            vec![Err(Status::unavailable("")), Ok(()), Err(Status::invalid_argument(""))];
+        let (settings, mut requests) = collector(responses);
         let tracer = Tracer::start(&settings, server.share());
         let traffic = crate::grpc::Traffic::default();
         let headers = HeaderMap::from_iter([(
@@ -379,8 +270,9 @@ mod tests {
         call();
         let request = requests.recv().await.unwrap();
         let span = &request.resource_spans[0].scope_spans[0].spans[0];
-        let code = KeyValue::text("rpc.response.status_code", "OUT_OF_RANGE");
-        assert_eq!((span.attributes.last(), &span.status), (Some(&code), &None));
+        let code = text("rpc.response.status_code", "OUT_OF_RANGE");
+        assert_eq!(span.attributes.last(), Some(&code));
+        assert_eq!(span.status.clone().unwrap_or_default().code, 0);
         call();
         let ended = server.stop_accepting(Duration::ZERO).await.ended(EXPORT_TIMEOUT).await;
         assert!(ended, "the exporter ends with the server");
@@ -390,16 +282,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_rejected_batch_is_dropped_or_retried_as_the_collector_says() {
-        let http = |status| http::Response::builder().status(status).body(Full::default()).unwrap();
-        let mut throttled = response(Code::ResourceExhausted);
-        throttled.headers_mut().extend(retry::tests::retry_after(2));
+        let details = ErrorDetails::with_retry_info(Some(Duration::from_secs(2)));
+        let throttled = Status::with_error_details(tonic::Code::ResourceExhausted, "", details);
         for (first, is_retried, delay) in [
-            (response(Code::ResourceExhausted), false, Duration::ZERO),
-            (http(404), false, Duration::ZERO),
-            (http(503), true, Duration::from_millis(750)),
+            (Status::resource_exhausted(""), false, Duration::ZERO),
+            (Status::unimplemented(""), false, Duration::ZERO),
+            (Status::unavailable(""), true, Duration::from_secs(1)),
             (throttled, true, Duration::from_secs(2)),
         ] {
-            let (settings, _requests) = scripted_collector([first].into()).await;
+            let (settings, _requests) = collector(vec![Err(first)]);
             let (server, counts) = (Stopper::default(), Arc::<ExportCounts>::default());
             let (queue, mut finished) = mpsc::channel(1);
             let tracer =
@@ -408,7 +299,8 @@ mod tests {
             let put = traffic.of("/etcdserverpb.KV/Put").unwrap();
             Box::new(tracer.begin(put, &HeaderMap::new()).unwrap()).end(Code::Ok);
             let (batch, started) = (vec![finished.recv().await.unwrap()], Instant::now());
-            Exporter::new(&settings, Arc::clone(&counts)).deliver(batch, &mut server.share()).await;
+            let mut exporter = Exporter::new(&settings, Arc::clone(&counts)).unwrap();
+            exporter.deliver(batch, &mut server.share()).await;
             let expected = (u64::from(is_retried), u64::from(!is_retried));
             assert_eq!((counts.sent.load(Relaxed), counts.lost.load(Relaxed)), expected);
             assert!(started.elapsed() >= delay);

@@ -10,14 +10,10 @@
 //! calls are sampled at random. The root span is named after the gRPC method. It has one child
 //! span, which describes the operation with etcd's attributes ([`request`]). That span in turn has
 //! a child for each stage that the request passes through in the member ([`revd_member::trace`]).
-//!
-//! `otlp` defines the few OTLP messages needed, and `export` sends them with hyper. The
-//! OpenTelemetry crates would add about a dozen dependencies.
 
 mod export;
-mod otlp;
 pub(crate) mod request;
-mod retry;
+mod spans;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
@@ -93,8 +89,10 @@ impl Tracer {
     pub(crate) fn start(settings: &config::Spans, stopping: Stopping) -> Arc<Self> {
         let (queue, finished) = mpsc::channel(QUEUED_CALLS_MAX);
         let counts = Arc::new(ExportCounts::default());
-        let exporter = export::Exporter::new(settings, Arc::clone(&counts));
-        tokio::spawn(boxed(exporter.run(finished, stopping)));
+        match export::Exporter::new(settings, Arc::clone(&counts)) {
+            Ok(exporter) => drop(tokio::spawn(boxed(exporter.run(finished, stopping)))),
+            Err(error) => export::warn(&settings.address, &revd_net::fields::causes(&*error)),
+        }
         Arc::new(Self { threshold: threshold(settings.sampling_rate), queue, counts })
     }
 

@@ -3,11 +3,11 @@
 use std::any::Any;
 use std::time::Instant;
 
+use opentelemetry::KeyValue;
 use parking_lot::Mutex;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::request_op::Request;
 
-use super::otlp::{KeyValue, Value};
 use crate::grpc::span::RequestObserver;
 
 /// Keys in attributes are truncated to this length.
@@ -46,12 +46,19 @@ type Description = (&'static str, Vec<KeyValue>);
 fn describe(message: &dyn Any) -> Option<Description> {
     let put = |put: &pb::PutRequest| ("put", vec![key("key", &put.key)]);
     let compact = |compact: &pb::CompactionRequest| {
-        ("compact", vec![flag("is_physical", compact.physical), number("rev", compact.revision)])
+        (
+            "compact",
+            vec![
+                KeyValue::new("is_physical", compact.physical),
+                KeyValue::new("rev", compact.revision),
+            ],
+        )
     };
     let grant = |grant: &pb::LeaseGrantRequest| {
-        ("lease_grant", vec![number("id", grant.id), number("ttl", grant.ttl)])
+        ("lease_grant", vec![KeyValue::new("id", grant.id), KeyValue::new("ttl", grant.ttl)])
     };
-    let revoke = |revoke: &pb::LeaseRevokeRequest| ("lease_revoke", vec![number("id", revoke.id)]);
+    let revoke =
+        |revoke: &pb::LeaseRevokeRequest| ("lease_revoke", vec![KeyValue::new("id", revoke.id)]);
     let delete = |delete: &pb::DeleteRangeRequest| {
         ("delete_range", interval(&delete.key, &delete.range_end).into())
     };
@@ -69,10 +76,10 @@ fn describe(message: &dyn Any) -> Option<Description> {
 fn range(range: &pb::RangeRequest) -> Description {
     let mut attributes = Vec::from(interval(&range.key, &range.range_end));
     attributes.extend([
-        number("rev", range.revision),
-        number("limit", range.limit),
-        flag("count_only", range.count_only),
-        flag("keys_only", range.keys_only),
+        KeyValue::new("rev", range.revision),
+        KeyValue::new("limit", range.limit),
+        KeyValue::new("count_only", range.count_only),
+        KeyValue::new("keys_only", range.keys_only),
     ]);
     ("range", attributes)
 }
@@ -86,17 +93,17 @@ fn txn(txn: &pb::TxnRequest) -> Description {
         Some(Request::RequestTxn(_)) => ("txn", &[][..], 0),
         None => ("", &[][..], 0),
     };
-    let length = |name, length: usize| number(name, length as i64);
+    let length = |name, length: usize| KeyValue::new(name, length as i64);
     let compared = txn.compare.first().map_or(&[][..], |compare| &compare.key);
     let attributes = vec![
         key("compare_first_key", compared),
         key("success_first_key", first_key),
         key("success_first_type", kind.as_bytes()),
-        number("success_first_lease", lease),
+        KeyValue::new("success_first_lease", lease),
         length("compare_len", txn.compare.len()),
         length("success_len", txn.success.len()),
         length("failure_len", txn.failure.len()),
-        flag("read_only", is_read_only(txn)),
+        KeyValue::new("read_only", is_read_only(txn)),
     ];
     ("txn", attributes)
 }
@@ -115,15 +122,7 @@ fn interval(begin: &[u8], end: &[u8]) -> [KeyValue; 2] {
 
 fn key(name: &'static str, bytes: &[u8]) -> KeyValue {
     let shown = &bytes[..bytes.len().min(KEY_BYTES_MAX)];
-    KeyValue::new(name, Value::Text(String::from_utf8_lossy(shown).into_owned()))
-}
-
-fn number(name: &'static str, number: i64) -> KeyValue {
-    KeyValue::new(name, Value::Number(number))
-}
-
-fn flag(name: &'static str, flag: bool) -> KeyValue {
-    KeyValue::new(name, Value::Flag(flag))
+    KeyValue::new(name, String::from_utf8_lossy(shown).into_owned())
 }
 
 #[cfg(test)]
@@ -140,8 +139,8 @@ mod tests {
         };
         let reads = nested(Request::RequestTxn(nested(Request::RequestRange(Default::default()))));
         let writes = nested(Request::RequestTxn(nested(Request::RequestPut(put.clone()))));
-        assert_eq!(describe(&reads).unwrap().1[7], flag("read_only", true));
-        assert_eq!(describe(&writes).unwrap().1[7], flag("read_only", false));
+        assert_eq!(describe(&reads).unwrap().1[7], KeyValue::new("read_only", true));
+        assert_eq!(describe(&writes).unwrap().1[7], KeyValue::new("read_only", false));
         let (name, attributes) = describe(&nested(Request::RequestPut(put))).unwrap();
         assert_eq!((name, &attributes[2]), ("txn", &key("success_first_type", b"put")));
         assert_eq!(describe(&pb::StatusRequest::default()), None);
