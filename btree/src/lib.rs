@@ -49,6 +49,8 @@
 //! `FORMAT.md` in this crate's directory describes the file format, and explains why a crash at any
 //! point is safe.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 // The public API. The three groups of modules are best read in this order.
 mod admission;
 mod checkpoint;

@@ -52,6 +52,8 @@
 //!   [`Mapping::slice`], and the signal handler of [`report_bus_errors`]), and `system` (system
 //!   calls and a CPU hint).
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod disk;
 mod file;
 mod replace;

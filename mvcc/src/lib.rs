@@ -35,6 +35,7 @@
 //!
 //! All keys must fit in memory; the values need not. The README has the guarantees and the limits.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 // Without `Db`, the links above have no targets.
 #![cfg_attr(not(feature = "db"), allow(rustdoc::broken_intra_doc_links))]
 

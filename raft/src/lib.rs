@@ -141,6 +141,8 @@
 //! Assertions guard only the core's own invariants, which
 //! [`Raft`] lists.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 // The interface for the driver.
 mod config;
 mod entry;

@@ -53,6 +53,8 @@
 //! `append`, `pool` (preallocation and recycling of segment files), `state`, `recover`, `index` and
 //! `replay`.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod format;
 mod reader;
 mod scanner;

@@ -1,5 +1,7 @@
 //! [`Db`], a durable store that any number of threads share, and all types that its calls use.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "threads and a clock")]
+
 // It adds to a `Store` what that leaves to the application: a write-ahead log (WAL), a quota, and
 // two threads. One of them runs the asynchronous writes and expires leases. The other one writes
 // checkpoints and compacts the history.

@@ -3,6 +3,8 @@
 //! They reach a revd or etcd cluster through any [`revd_client::Channel`], read no flags and print
 //! nothing. An operation that fails returns a [`failure::Failure`].
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod compat;
 mod diagnosis;
 pub mod doctor;

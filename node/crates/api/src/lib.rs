@@ -45,6 +45,8 @@
 //! exceptions: `peerURLs` is `peer_urls`, and `clientURLs` is `client_urls`.
 //! [`FILE_DESCRIPTOR_SET`] has every name as etcd spells it.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod range_response;
 #[cfg(feature = "grpc")]
 mod raw_codec;

@@ -12,6 +12,8 @@
 //!
 //! All calls block. The crate knows nothing about gRPC, flags or the clock.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod error;
 mod format;
 mod read;

@@ -25,6 +25,8 @@
 //! assert_eq!(writer.take().len() as u64, len);
 //! ```
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod error;
 mod layout;
 mod meta;

@@ -32,6 +32,8 @@
 //! | locks and elections | [`Lock`], [`election`], and the [`queue`] that both use |
 //! | errors | [`Error`], [`FailureKind`] |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod auth;
 mod call;
 mod channel;

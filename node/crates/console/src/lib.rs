@@ -9,6 +9,8 @@
 //! `api.d.ts` describes. Each response is bounded, and the pages poll, so a browser that stops
 //! reading causes no queue.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod calls;
 mod charts;
 mod error;

@@ -42,6 +42,7 @@
 //!   before the request has ended, because some clients lose the response otherwise.
 //! - [`Limits`] bounds the memory and work that a client can cause.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![forbid(unsafe_code)]
 
 mod compat;

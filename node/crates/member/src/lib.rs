@@ -19,6 +19,8 @@
 //! Modules that are hidden from this documentation are public only for other revd crates and for
 //! compatibility with earlier releases.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 // Layering: each module imports only from the lines below its own.
 //
 // - `compat`

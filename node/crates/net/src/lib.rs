@@ -14,6 +14,8 @@
 //!
 //! This crate implements no application protocol.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 pub mod backoff;
 pub mod closing;
 mod compat;

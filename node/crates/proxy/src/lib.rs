@@ -7,6 +7,8 @@
 //! Both are ordinary clients of the cluster and contain no storage or consensus code. They run on
 //! the caller's tokio runtime and log through `tracing`.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 #[doc(hidden)]
 mod compat;
 mod config;

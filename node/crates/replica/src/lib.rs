@@ -66,6 +66,8 @@
 //! Items that are hidden from this documentation are public for revd's other crates. This crate
 //! uses etcd's protobuf messages, but neither gRPC nor HTTP.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 #[doc(hidden)]
 pub mod auth;
 mod changes;

@@ -58,6 +58,8 @@
 //! | protocols | `transport`, `grpc`, `auth` |
 //! | shared definitions | `errors`, `status`, `config`, `limits` |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod archive;
 mod auth;
 #[doc(hidden)]

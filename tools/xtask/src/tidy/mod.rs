@@ -7,16 +7,14 @@
 mod dependencies;
 mod documents;
 mod features;
+mod forbidden_identifiers;
 mod forbidden_packages;
-mod forbidden_paths;
 mod layers;
 mod lengths;
 mod links;
 mod names;
 pub(crate) mod source;
 mod text;
-mod unsafety;
-mod unwraps;
 pub(crate) mod workspace;
 
 use std::error::Error;
@@ -70,10 +68,8 @@ fn inspect(root: &Path) -> Result<Vec<Finding>, Box<dyn Error>> {
         findings.extend(layers::inspect(source));
         findings.extend(lengths::inspect(source));
         findings.extend(names::inspect(source));
-        findings.extend(forbidden_paths::inspect(source));
+        findings.extend(forbidden_identifiers::inspect(source));
         findings.extend(text::inspect(&source.path, &source.text));
-        findings.extend(unsafety::inspect(source));
-        findings.extend(unwraps::inspect(source));
     }
     for (path, contents) in &workspace.protos {
         findings.extend(text::inspect(path, contents));

@@ -4,10 +4,9 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use proc_macro2::{TokenStream, TokenTree};
-use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
 use syn::visit::Visit;
-use syn::{Attribute, Expr, ImplItemFn, Item, ItemMod, Macro, Token};
+use syn::{Attribute, ImplItemFn, Item, ItemMod};
 
 use super::Finding;
 
@@ -165,10 +164,4 @@ fn requires_test(condition: TokenStream) -> bool {
         }
         _ => false,
     })
-}
-
-/// The arguments of a macro that is called like a function, such as `assert!`, `format!` and
-/// `vec!`.
-pub(crate) fn arguments(call: &Macro) -> Option<Punctuated<Expr, Token![,]>> {
-    call.parse_body_with(Punctuated::parse_terminated).ok()
 }

@@ -25,6 +25,10 @@ pub(super) fn respond(member: &impl Member) -> Reply {
 }
 
 /// The process's command line. Passwords are redacted, because these endpoints need no token.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "shows the command line, and takes no setting from it"
+)]
 pub(super) fn command_line() -> Vec<String> {
     redact::arguments(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))
 }
