@@ -14,6 +14,8 @@
 //! | maintain the data | [`auto_compaction`], [`backup`], [`consistency`] |
 //! | monitor | [`Handle::status`], [`Handle::fault`], [`Handle::metrics`], [`trace`] |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 // Layering: each module imports only from the lines below its own.
 //
 // - `driver`, `consistency`

@@ -46,6 +46,8 @@
 //!
 //! This crate uses etcd's protobuf messages, but neither gRPC nor HTTP.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 pub mod auth;
 mod auto_compaction;
 mod changes;
