@@ -12,7 +12,7 @@ use std::{env, error, fs};
 use prost_types::FileDescriptorSet;
 use protox::Compiler;
 
-const PROTO_FILES: [&str; 15] = [
+const PROTO_FILES: [&str; 14] = [
     "authpb/auth.proto",
     "etcdserverpb/auth.proto",
     "etcdserverpb/cluster.proto",
@@ -23,7 +23,6 @@ const PROTO_FILES: [&str; 15] = [
     "etcdserverpb/watch.proto",
     "grpc/health/v1/health.proto",
     "mvccpb/kv.proto",
-    "revdpb/follow.proto",
     "revdpb/migration.proto",
     "revdpb/tokens.proto",
     "v3electionpb/election.proto",

@@ -249,7 +249,8 @@ fn every_option_without_effect_has_its_reason_in_the_documentation() {
 
 #[test]
 fn help_texts_become_markdown() {
-    let help = "The cluster's URL ('revd take-over'), as in --a-b; see /x_y. '*' or 'new'.";
-    let expected = "The cluster's URL (`revd take-over`), as in `--a-b`; see `/x_y`. `*` or `new`.";
+    let help = "The cluster's URL ('revctl take-over'), as in --a-b; see /x_y. '*' or 'new'.";
+    let expected =
+        "The cluster's URL (`revctl take-over`), as in `--a-b`; see `/x_y`. `*` or `new`.";
     assert_eq!(markdown(help), expected);
 }

@@ -19,7 +19,7 @@ pub(super) fn command() -> Command {
         .args(flags)
         .after_help(
             "The new cluster copies the source cluster and replicates its changes until cutover \
-             ('revd take-over'). Start every member of the new cluster this way, each with an \
+             ('revctl take-over'). Start every member of the new cluster this way, each with an \
              empty data directory.\n\n\
              This is the same as 'revd --follow=URLS', and accepts all server flags; see \
              'revd --help'.",

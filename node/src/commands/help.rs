@@ -76,6 +76,9 @@ pub(super) fn describe_stray_word(word: &str) -> String {
              'revd {word} ...'"
         );
     }
+    if revd_ctl::has_command(word) {
+        return format!("'{word}' is not a valid flag or command; see 'revctl {word} --help'");
+    }
     let suggestion = similar_subcommand(word).map(|name| format!(" (did you mean '{name}'?)"));
     let suggestion = suggestion.unwrap_or_default();
     format!("'{word}' is not a valid flag or command{suggestion}; see 'revd --help'")
@@ -128,8 +131,8 @@ mod tests {
     #[test]
     fn a_stray_word_gets_advice() {
         for (word, advice) in [
-            ("snapshto", "did you mean 'snapshot'?"),
-            ("follow-stats", "did you mean 'follow-status'?"),
+            ("restoer", "did you mean 'restore'?"),
+            ("snapshot", "see 'revctl snapshot --help'"),
             ("restore", "must be the first argument"),
             ("xyz", "or command; see 'revd --help'"),
             ("-", "or command; see 'revd --help'"),

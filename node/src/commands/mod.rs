@@ -7,10 +7,9 @@
 //! | command | parser | exit code after an invalid flag |
 //! | --- | --- | --- |
 //! | the server, `follow`, `restore`, `force-new-cluster`, `revert-to-etcd`, `downgrade` | [`crate::config`], with Go's flag syntax | 2 |
-//! | `follow-status`, `take-over`, `snapshot`, `rotate-token-keys`, `man`, `completion` | clap | 2 |
+//! | `man`, `completion` | clap | 2 |
 //! | `gateway`, `grpc-proxy` | clap | 1 |
 
-mod client;
 mod downgrade;
 #[cfg(test)]
 mod flags_page_tests;
@@ -33,7 +32,6 @@ use clap::Command;
 
 use crate::config;
 
-pub use client::run;
 pub use help::help;
 
 /// How a subcommand is run.
@@ -42,8 +40,6 @@ enum Runner {
     /// The subcommand accepts server flags, which clap cannot parse. The function gets the unparsed
     /// arguments after the subcommand's name.
     ServerFlags(fn(&[OsString]) -> ExitCode),
-    /// The subcommand sends requests to a running cluster.
-    Client,
     /// The subcommand starts a proxy.
     Proxy,
     /// The subcommand describes the program, and parses the arguments after its name itself.
@@ -51,16 +47,12 @@ enum Runner {
 }
 
 /// The definition and the runner of each subcommand, in the order of `revd --help`.
-const SUBCOMMANDS: [(fn() -> Command, Runner); 14] = [
+const SUBCOMMANDS: [(fn() -> Command, Runner); 10] = [
     (follow::command, Runner::ServerFlags(follow::main)),
-    (client::follow_status::command, Runner::Client),
-    (client::take_over::command, Runner::Client),
-    (client::snapshot::command, Runner::Client),
     (restore::command, Runner::ServerFlags(restore::main)),
     (force_new_cluster::command, Runner::ServerFlags(force_new_cluster::main)),
     (revert::command, Runner::ServerFlags(revert::main)),
     (downgrade::command, Runner::ServerFlags(downgrade::main)),
-    (client::rotate_token_keys::command, Runner::Client),
     (proxies::gateway_command, Runner::Proxy),
     (proxies::grpc_proxy_command, Runner::Proxy),
     (generate::man_command, Runner::Local(generate::man)),
@@ -112,15 +104,8 @@ fn dispatch_arguments(arguments: &[OsString]) -> ExitCode {
             help::print(&arguments[..1])
         }
         Some(Runner::ServerFlags(main) | Runner::Local(main)) => main(&arguments[1..]),
-        Some(Runner::Client) => client::main(arguments),
         Some(Runner::Proxy) => proxies::main(arguments),
     }
-}
-
-/// Whether `word` names a client command, which [`run`] can run.
-#[must_use]
-pub fn is_named_by(word: &OsString) -> bool {
-    matches!(runner(word), Some(Runner::Client))
 }
 
 #[cfg(test)]
@@ -130,28 +115,5 @@ mod tests {
     #[test]
     fn the_tree_passes_claps_consistency_checks() {
         tree().debug_assert();
-    }
-
-    #[test]
-    fn each_subcommand_is_recognized_by_its_own_module_only() {
-        let names = |is_match: fn(&OsString) -> bool| -> Vec<String> {
-            let tree = tree();
-            let names = tree.get_subcommands().map(|command| command.get_name().to_owned());
-            names.filter(|name| is_match(&name.into())).collect()
-        };
-        let clients = ["follow-status", "take-over", "snapshot", "rotate-token-keys"];
-        assert_eq!(names(is_named_by), clients);
-        assert_eq!(names(proxies::are_named_by), ["gateway", "grpc-proxy"]);
-        assert!(runner("--name".as_ref()).is_none() && runner("snap".as_ref()).is_none());
-    }
-
-    #[tokio::test]
-    async fn library_entry_points_reject_other_subcommands() {
-        for line in ["revd", "revd restore a.db", "revd --name=a"] {
-            let words = || line.split(' ').map(OsString::from);
-            assert!(run(words()).await.unwrap_err().is::<clap::Error>(), "{line}");
-            let parsed = proxies::parse(words().skip(1), None);
-            assert!(matches!(parsed, Err(proxies::Stop::Usage(_))), "{line}");
-        }
     }
 }

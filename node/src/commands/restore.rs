@@ -147,7 +147,6 @@ pub fn read(
         )));
     }
     let (mut mark_compacted, mut server_flags) = (false, Vec::new());
-    let mut reads_environment = true;
     while let Some(argument) = arguments.next() {
         let switch = |value: Option<&str>| match value {
             None | Some("true") => Ok(true),
@@ -170,15 +169,12 @@ pub fn read(
                      snapshot file is restored as it was saved"
                 )));
             }
-            // The `revctl` of earlier releases passes this.
-            Some(("ignore-environment", None)) => reads_environment = false,
             _ => server_flags.push(argument),
         }
     }
     if snapshot.bump_revision.is_some() != mark_compacted {
         return Err(usage("--bump-revision and --mark-compacted must be used together"));
     }
-    let environment = environment.into_iter().filter(|_| reads_environment);
     let parsed = Config::read(server_flags, environment).map_err(Stop::Settings)?;
     Ok((parsed, snapshot))
 }

@@ -46,18 +46,17 @@ const READERS: [(&str, &str); 15] = [
         "revd restore $ARCHIVE --at latest --archive-key-file <archive.key --data-dir NEW",
         "Restored",
     ),
-    ("revd snapshot NEW $ACCESS", "Snapshot saved"),
+    ("revctl snapshot save NEW $ACCESS", "Snapshot saved"),
     ("revd --config-file <revd.yaml --check-config", ""),
     ("revctl txn $ACCESS - <txn", "SUCCESS"),
     ("revctl user passwd root --interactive=false $ACCESS - <password", "Password updated"),
 ];
 
 /// Each line with bytes that its file contains.
-const WRITERS: [(&str, &str); 5] = [
+const WRITERS: [(&str, &str); 4] = [
     ("revctl export --output > $ACCESS", r#"{"key":"é","value":"value"}"#),
     ("revctl doctor --bundle > $ACCESS", "doctor/report.json"),
     ("revctl snapshot save > $ACCESS", "value"),
-    ("revd snapshot > $ACCESS", "value"),
     ("revd restore $ARCHIVE --at latest --archive-key-file archive.key --to-snapshot >", "meta"),
 ];
 

@@ -218,8 +218,8 @@ fn ports_in_use_are_named() {
 }
 
 #[test]
-fn etcdctls_snapshot_syntax_is_explained() {
+fn a_command_of_revctl_is_pointed_out() {
     let output = run(scratch().path(), &["snapshot", "save", "a.db"], &[]);
-    assert_eq!(output.status.code(), Some(2));
-    assert!(text(&output.stderr).contains("run 'revd snapshot FILE'"), "{output:?}");
+    assert!(!output.status.success());
+    assert!(text(&output.stderr).contains("see 'revctl snapshot --help'"), "{output:?}");
 }

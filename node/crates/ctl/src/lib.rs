@@ -16,7 +16,5 @@ mod syntax;
 
 use revd_admin::failure;
 
-pub use cli::run;
-pub use commands::migration::operations as migration;
-pub use commands::offline::download_snapshot;
+pub use cli::{has_command, run};
 pub use context::ServerCommands;

@@ -94,7 +94,7 @@ pub use server::{Channel, Server, StartError};
 /// For revd's binary and its tests. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::bootstrap::{DiscoveryError, cluster_id, discover, member_id};
+    pub use crate::bootstrap::{DiscoveryError, cluster_id, discover, found, member_id};
     pub use crate::grpc::{RequestHead, Services, Traffic};
     pub use crate::observability::MemberFacts;
     pub use crate::observability::health_results::{Check, Kind};

@@ -22,7 +22,7 @@ use revd_proxy::{Config, Discovery, Endpoints};
 use tokio::runtime::Builder;
 
 use super::signals::{self, ShutdownSignals};
-use super::{Runner, process, runner, tree};
+use super::{process, tree};
 use crate::config::value::{self, Kind};
 use crate::{config, log, readiness};
 use flags::{Flag, GATEWAY, GRPC_PROXY, NO_EFFECT, SHARED, argument};
@@ -59,12 +59,6 @@ pub enum Stop {
     Help(String),
     /// The command line is invalid. This is the error message, with the usage.
     Usage(String),
-}
-
-/// Whether `word` names a proxy subcommand.
-#[must_use]
-pub fn are_named_by(word: &OsString) -> bool {
-    matches!(runner(word), Some(Runner::Proxy))
 }
 
 /// Parses the arguments that follow the name of the binary. `name_server` overrides the system's

@@ -133,10 +133,6 @@ fn split(arguments: &[OsString]) -> Result<(BTreeMap<&str, &str>, Vec<OsString>)
             Some(("mark-compacted" | "skip-hash-check", _)) => {
                 return Err(usage(&format!("{} applies only to snapshots", argument.display())));
             }
-            // `revctl snapshot restore` passes this flag.
-            Some(("ignore-environment", _)) => {
-                return Err(usage("restore an archive with `revd restore URL --at WHEN`"));
-            }
             _ => server_flags.push(argument.clone()),
         }
     }

@@ -182,7 +182,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         Field::Custom(Kind::Text),
         "",
         "Client URLs of the source etcd cluster. This cluster copies the source's data and \
-         replicates its changes until cutover ('revd take-over').",
+         replicates its changes until cutover ('revctl take-over').",
     )
     .revd_only(),
     option(

@@ -232,13 +232,14 @@ impl Admin {
             (&self.data_url, "Maintenance/Alarm", ""),
             (&self.cluster_url, "Maintenance/Alarm", ""),
             (&self.cluster_url, "Cluster/MemberList", "linearizable: true"),
-            (&self.cluster_url, "Follow/Progress", ""),
+            (&self.cluster_url, "Migration/MigrationStatus", ""),
         ] {
             // After a restart, the cluster first elects a leader.
             let mut part = eventually(async || self.try_call(url, name, body).await).await;
             if let Some(fields) = part.as_object_mut() {
-                // The term changes with an election, and a migration's revision as it catches up.
-                fields.retain(|name, _| name != "header" && name != "revision");
+                // The term changes with an election, and a migration's progress as it catches up.
+                let progress = ["revision", "source_revision", "lag_seconds", "phase", "problem"];
+                fields.retain(|name, _| name != "header" && !progress.contains(&name.as_str()));
             }
             state.push(part);
         }

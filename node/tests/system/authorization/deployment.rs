@@ -271,7 +271,8 @@ impl Deployment {
 
     async fn migrate(&mut self, admin: &mut Admin) {
         self.start_migration(admin).await;
-        eventually(async || admin.try_call(&admin.cluster_url, "Follow/TakeOver", "").await).await;
+        eventually(async || admin.try_call(&admin.cluster_url, "Migration/Cutover", "").await)
+            .await;
         admin.data_url = admin.cluster_url.clone();
         admin.log_all_in().await;
         admin.put_v2_secret().await;

@@ -136,7 +136,7 @@ async fn send(
         Some(variables) => Arc::clone(variables),
         None => Arc::new(admin.prepare(operation.setup).await),
     };
-    let is_migration = ["Follow/", "Migration/"].iter().any(|it| operation.name.starts_with(it));
+    let is_migration = operation.name.starts_with("Migration/");
     if operation.name == "Migration/Cutover" && mode.is_migrating() && shared.is_none() {
         // Earlier rows have added members that never start, which fail the preflight.
         admin.remove_learners().await;

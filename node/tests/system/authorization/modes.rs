@@ -212,8 +212,12 @@ impl Mode {
 
     fn permission(self, operation: &Operation) -> Permission {
         match operation.name {
-            name if name.starts_with("Follow/") || name.starts_with("Migration/") => {
-                if self.is_migrating() { operation.permission } else { Permission::Public }
+            name if name.starts_with("Migration/") => {
+                if self.is_migrating() {
+                    operation.permission
+                } else {
+                    Permission::Public
+                }
             }
             "POST /api/migration" if self.is_migrating() => Permission::Admin,
             // The console does not know yet which key another user could read.
@@ -288,12 +292,8 @@ impl Mode {
                 Expected::Error("503 ")
             }
             "Tokens/RotateKeys" if self == Self::Jwt => Expected::Error("replace its key files"),
-            "Follow/TakeOver" | "Migration/Cutover" if self.is_before_copy() => {
-                Expected::Error("cannot cut over")
-            }
-            "Follow/TakeOver" | "Migration/Cutover"
-                if !self.is_migrating() && self != Self::Migrated =>
-            {
+            "Migration/Cutover" if self.is_before_copy() => Expected::Error("cannot cut over"),
+            "Migration/Cutover" if !self.is_migrating() && self != Self::Migrated => {
                 Expected::Error("no live migration is in progress")
             }
             _ => operation.fails_with.map_or(Expected::Success(operation.returns), Expected::Error),

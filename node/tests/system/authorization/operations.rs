@@ -130,7 +130,7 @@ impl Operation {
                          promote-member remove-member disarm-alarm access describe";
             return !local.split(' ').any(|name| name == call);
         }
-        let local = ["Cluster/", "Maintenance/", "Follow/", "Migration/", "Health/"];
+        let local = ["Cluster/", "Maintenance/", "Migration/", "Health/"];
         self.route().is_none() && !local.iter().any(|service| self.name.starts_with(service))
     }
 
@@ -370,8 +370,6 @@ pub static OPERATIONS: &[Operation] = &[
     rpc("Auth/AuthDisable", Admin, "").cleanup(&[("Auth/AuthEnable", ""), LOG_IN]),
 
     // Live migration. Without one, these methods do nothing and are public.
-    rpc("Follow/Progress", Admin, "").returns("revision").needs(Files),
     rpc("Migration/MigrationStatus", Admin, "").returns("phase").needs(Files),
     rpc("Migration/Cutover", Admin, "dry_run: true").needs(Files).serial(),
-    rpc("Follow/TakeOver", Admin, "").needs(Files).serial(),
 ];

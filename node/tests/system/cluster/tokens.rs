@@ -71,7 +71,7 @@ async fn accepts(server: &mut Server, token: &str) -> bool {
 
 fn run_as_root(server: &Server, arguments: &[&str]) -> Output {
     let flags = [format!("--endpoints={}", server.client_url), format!("--user=root:{PASSWORD}")];
-    support::revd().args(arguments).args(flags).output().expect("revd runs")
+    support::revctl().args(arguments).args(flags).output().expect("revctl runs")
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -87,7 +87,9 @@ async fn the_original_rejects_the_tokens_of_a_copy_and_of_a_restored_snapshot() 
     enable(&mut original).await;
     let earlier = log_in(&mut original).await;
     let snapshot = restored.path().join("snapshot").display().to_string();
-    assert!(run_as_root(&original, &["snapshot", "--own-form", &snapshot]).status.success());
+    assert!(
+        run_as_root(&original, &["snapshot", "save", "--own-form", &snapshot]).status.success()
+    );
     original.terminate();
     copy(dir.path(), plain.path());
     copy(dir.path(), forced.path());

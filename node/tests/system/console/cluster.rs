@@ -1,7 +1,7 @@
 //! Consoles of a follower, of a member without a quorum, and in a live migration.
 
-use revd_api::revdpb::TakeOverRequest;
-use revd_api::revdpb::follow_client::FollowClient;
+use revd_api::revdpb::CutoverRequest;
+use revd_api::revdpb::migration_client::MigrationClient;
 
 use super::*;
 
@@ -72,8 +72,8 @@ async fn the_source_of_a_live_migration_decides_until_cutover() {
     AuthClient::new(channel.clone()).user_delete(delete).await.unwrap();
     ada.expect(401, "charts", json!({})).await;
 
-    let cutover = as_root(&channel, TakeOverRequest::default()).await;
-    FollowClient::new(cluster.connect(0).await).take_over(cutover).await.unwrap();
+    let cutover = as_root(&channel, CutoverRequest::default()).await;
+    MigrationClient::new(cluster.connect(0).await).cutover(cutover).await.unwrap();
     root.expect(401, "session", json!({})).await;
     console.log_in("root").await.call("get", json!({ "key": "app/k" })).await;
 }

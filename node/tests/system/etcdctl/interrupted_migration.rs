@@ -13,7 +13,6 @@ use revd_sim::Chance;
 use super::live_migration::{Seen, client, follow, start, watch};
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
-use crate::support::revd;
 use crate::support::writers::{Work, Writers};
 
 const WRITERS: usize = 6;
@@ -50,13 +49,13 @@ async fn write(n: usize, urls: Vec<String>, work: Arc<Work>) -> (String, Vec<Opt
     (key, tried)
 }
 
-/// Runs `revd take-over` until it succeeds. Returns the output of each attempt.
+/// Runs `revctl take-over` until it succeeds. Returns the output of each attempt.
 async fn take_over_with_retry(urls: Vec<String>) -> Vec<String> {
     let (begun, mut printed) = (Instant::now(), Vec::new());
     loop {
         let endpoints = format!("--endpoints={}", urls.join(","));
         let run = move || {
-            let mut command = revd();
+            let mut command = crate::support::revctl();
             command.args(["take-over", &endpoints]).stdin(Stdio::null()).output().unwrap()
         };
         let output = tokio::task::spawn_blocking(run).await.unwrap();

@@ -18,7 +18,6 @@ use tonic::transport::Channel;
 use super::backup::run;
 use crate::support::cluster::Cluster;
 use crate::support::etcds::Release;
-use crate::support::revd;
 use crate::support::writers::{Work, Writers};
 
 const WRITERS: usize = 10;
@@ -119,7 +118,9 @@ pub async fn watch(urls: Vec<String>, from: i64) -> Vec<Seen> {
 /// Runs the cutover. Returns the source cluster's last revision.
 async fn take_over(urls: &[String]) -> i64 {
     let endpoints = format!("--endpoints={}", urls.join(","));
-    let printed = tokio::task::spawn_blocking(move || run(revd().args(["take-over", &endpoints])));
+    let printed = tokio::task::spawn_blocking(move || {
+        run(crate::support::revctl().args(["take-over", &endpoints]))
+    });
     let printed = printed.await.unwrap();
     assert!(printed.starts_with("Cutover completed at revision"), "{printed}");
     println!("{printed}");

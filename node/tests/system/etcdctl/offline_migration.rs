@@ -136,7 +136,10 @@ async fn a_cluster_is_restored_from_etcd_and_revd_snapshots() {
         let file = here.path().join("backup.db");
         if in_own_form {
             let endpoint = format!("--endpoints={}", source.client_url);
-            run(revd().arg("snapshot").arg(&file).args(["--own-form", &endpoint]));
+            run(crate::support::revctl()
+                .args(["snapshot", "save"])
+                .arg(&file)
+                .args(["--own-form", &endpoint]));
         } else {
             let save = format!("snapshot save {}", file.display());
             etcdctl(release, &source.client_url, &save);

@@ -68,11 +68,6 @@ pub const CASES: &[Case] = &[
         w.repeat(async |_| assert_serving(watch().await.next().await.unwrap())).await
     }),
     // A live migration needs etcd as its source, so these cases have none.
-    case!("Follow/Progress", "without a migration", Constant, |w| {
-        let progress =
-            async || w.root.call::<revdpb::ProgressResponse>("Follow/Progress", ()).await;
-        w.repeat(async |_| assert!(progress().await.revision > w.old_revision)).await
-    }),
     case!("Migration/MigrationStatus", "without a migration", Constant, |w| {
         w.repeat(async |_| {
             let status: revdpb::MigrationStatusResponse =
@@ -81,12 +76,7 @@ pub const CASES: &[Case] = &[
         })
         .await
     }),
-    case!("Follow/TakeOver", "without a migration", Constant, |w| {
-        cut_over(w, "Follow/TakeOver").await
-    }),
-    case!("Migration/Cutover", "without a migration", Constant, |w| {
-        cut_over(w, "Migration/Cutover").await
-    }),
+    case!("Migration/Cutover", "without a migration", Constant, cut_over),
 ];
 
 fn unused_urls() -> Vec<String> {
@@ -137,9 +127,9 @@ fn assert_serving(response: HealthCheckResponse) {
     assert_eq!(response.status(), ServingStatus::Serving);
 }
 
-async fn cut_over(w: &World, method: &str) {
+async fn cut_over(w: &mut World) {
     w.repeat(async |_| {
-        let status = w.root.try_call::<()>(method, ()).await.unwrap_err();
+        let status = w.root.try_call::<()>("Migration/Cutover", ()).await.unwrap_err();
         assert_eq!(status.code(), tonic::Code::FailedPrecondition, "{status}");
     })
     .await;

@@ -5,16 +5,12 @@ use super::member::succeeds;
 use crate::support;
 use crate::support::scratch;
 
-const COMMANDS: [&str; 13] = [
+const COMMANDS: [&str; 9] = [
     "follow",
-    "follow-status",
-    "take-over",
-    "snapshot",
     "restore",
     "force-new-cluster",
     "revert-to-etcd",
     "downgrade",
-    "rotate-token-keys",
     "gateway",
     "grpc-proxy",
     "man",
@@ -48,7 +44,6 @@ fn every_command_has_a_help_of_its_own() {
         "restore file --data-dir",
         "revert-to-etcd --data-dir",
         "downgrade --data-dir",
-        "snapshot file",
         "gateway start",
         "grpc-proxy start",
     ];

@@ -55,7 +55,12 @@ pub async fn read(server: &mut Server) -> Option<String> {
 /// Writes a value, and saves a snapshot with it.
 pub async fn save(server: &mut Server, value: &str, file: &Path) {
     write(server, value).await;
-    succeeds(support::revd().arg("snapshot").arg(file).args(["--endpoints", &server.client_url]));
+    succeeds(
+        support::revctl()
+            .args(["snapshot", "save"])
+            .arg(file)
+            .args(["--endpoints", &server.client_url]),
+    );
 }
 
 impl Member {

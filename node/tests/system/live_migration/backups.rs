@@ -1,4 +1,4 @@
-//! Tests that a failed `revd snapshot` leaves no partial file.
+//! Tests that a failed `revctl snapshot save` leaves no partial file.
 
 use super::*;
 use crate::support;
@@ -11,7 +11,7 @@ async fn a_failed_backup_leaves_no_partial_file() {
     let names = || std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
 
     std::fs::create_dir(dir.path().join("backup.db")).unwrap();
-    let line = format!("snapshot {}/backup.db", dir.path().display());
+    let line = format!("snapshot save {}/backup.db", dir.path().display());
     fails_with(&cluster, &line, "no snapshot was saved").await;
     assert_eq!(names().collect::<Vec<_>>(), ["backup.db"]);
 
@@ -21,9 +21,9 @@ async fn a_failed_backup_leaves_no_partial_file() {
         "-c",
         r#"trap '' XFSZ; ulimit -f 100; exec "$@""#,
         "sh",
-        env!("CARGO_BIN_EXE_revd"),
+        env!("CARGO_BIN_EXE_revctl"),
     ]);
-    limited.args(["snapshot", "other.db", "--endpoints", &cluster.client_urls()[0]]);
+    limited.args(["snapshot", "save", "other.db", "--endpoints", &cluster.client_urls()[0]]);
     limited.current_dir(dir.path());
     assert!(run(limited).await.unwrap_err().contains("File too large"));
     assert_eq!(names().collect::<Vec<_>>(), ["backup.db"]);

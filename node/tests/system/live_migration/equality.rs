@@ -73,8 +73,8 @@ async fn another_history_with_the_same_id_and_revision_is_found_by_its_hash() {
     unready(&cluster.client_urls()[0], "HashKV at revision 3").await;
     assert_eq!(get(&mut cluster.kv(0).await, "k", true).await.unwrap(), "other");
     fails_with(&cluster, "take-over --force", "empty data directories").await;
-    assert!(revd(&cluster, "follow-status").await.unwrap_err().contains("diverged"));
-    let backup = format!("snapshot {}/wrong.db", etcd.dir.path().display());
+    assert!(revctl(&cluster, "follow-status").await.unwrap_err().contains("diverged"));
+    let backup = format!("snapshot save {}/wrong.db", etcd.dir.path().display());
     fails_with(&cluster, &backup, "make it at the source").await;
     put(&mut KvClient::new(etcd.connect().await), "k", "still writable").await.unwrap();
     etcd.server = None;
@@ -93,7 +93,7 @@ async fn compactions_during_and_between_sessions_leave_equal_hashes() {
             etcd.ctl(line).await;
         }
         cluster.start_member(0);
-        eventually(async || revd(&cluster, "take-over --dry-run").await).await;
+        eventually(async || revctl(&cluster, "take-over --dry-run").await).await;
         let url = cluster.client_urls().remove(0);
         for line in ["put k 8", "put k 9", "compact 8"] {
             etcd.ctl(line).await;
@@ -128,7 +128,7 @@ async fn the_directory_of_a_rehearsal_is_not_mistaken_for_a_new_copy() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
     let mut cluster = follow(1, &[etcd.follow()]).await;
     cut_over(&cluster, "").await;
-    assert!(revd(&cluster, "take-over").await.unwrap().contains("already"));
+    assert!(revctl(&cluster, "take-over").await.unwrap().contains("already"));
     cluster.kill(0);
     etcd.ctl("alarm disarm").await;
     etcd.put("k", "after the rehearsal").await;

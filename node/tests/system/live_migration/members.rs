@@ -97,7 +97,8 @@ async fn a_member_is_not_ready_until_its_password_file_is_corrected() {
     etcdctl(Release::Newest, &url, "get k --consistency=s").await.unwrap_err();
 
     std::fs::write(&file, format!("\u{feff}{PASSWORD}\r\n")).unwrap();
-    let status = eventually(async || revd(&cluster, &format!("follow-status --wait {root}")).await);
+    let status =
+        eventually(async || revctl(&cluster, &format!("follow-status --wait {root}")).await);
     assert!(status.await.contains("in-sync: revision 2 of 2, lag 0 revisions"));
     let metrics = page(&url, "/metrics").await.unwrap();
     assert!(metrics.contains("\nrevd_migration_lag_revisions 0\n"), "{metrics}");
@@ -124,7 +125,7 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
     fails_with(&cluster, "take-over --source-gone", "user name is empty").await;
     fails_with(&cluster, &promote("root:wrong"), "authentication failed").await;
     fails_with(&cluster, &promote(&format!("ada:{PASSWORD}")), "permission denied").await;
-    let output = revd(&cluster, &promote(&root)).await.unwrap();
+    let output = revctl(&cluster, &promote(&root)).await.unwrap();
     assert!(output.contains("after revision 2 is lost"), "{output}");
     let url = cluster.client_urls().remove(0);
     etcdctl(Release::Newest, &url, &format!("put k second --user={root}")).await.unwrap();

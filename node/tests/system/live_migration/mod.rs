@@ -89,9 +89,9 @@ async fn etcdctl(release: Release, url: &str, line: &str) -> Result<String, Stri
     run(command).await
 }
 
-/// Runs a command of `revd` against all running members.
-async fn revd(cluster: &Cluster, line: &str) -> Result<String, String> {
-    let mut command = support::revd();
+/// Runs a command of `revctl` against all running members.
+async fn revctl(cluster: &Cluster, line: &str) -> Result<String, String> {
+    let mut command = support::revctl();
     command.args(line.split(' ')).args(["--endpoints", &cluster.client_urls().join(",")]);
     run(command).await
 }
@@ -99,7 +99,7 @@ async fn revd(cluster: &Cluster, line: &str) -> Result<String, String> {
 /// Repeats a command until its error contains `text`. It must never succeed.
 async fn fails_with(cluster: &Cluster, line: &str, text: &str) -> String {
     eventually(async || {
-        let error = revd(cluster, line).await.unwrap_err();
+        let error = revctl(cluster, line).await.unwrap_err();
         if error.contains(text) { Ok(error) } else { Err(error) }
     })
     .await
@@ -134,5 +134,5 @@ async fn follow(size: usize, flags: &[impl AsRef<str>]) -> Cluster {
 
 /// Repeats `take-over` until it succeeds.
 async fn cut_over(cluster: &Cluster, flags: &str) -> String {
-    eventually(async || revd(cluster, format!("take-over {flags}").trim_end()).await).await
+    eventually(async || revctl(cluster, format!("take-over {flags}").trim_end()).await).await
 }

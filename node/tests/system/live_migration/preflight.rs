@@ -80,7 +80,7 @@ async fn only_clients_that_have_not_moved_block_cutover() {
 
         eventually(async || {
             drop(renew(direct.clone(), 7).await);
-            match revd(&cluster, "take-over --dry-run").await {
+            match revctl(&cluster, "take-over --dry-run").await {
                 Err(error) if error.contains("has renewed a lease directly") => Ok(()),
                 other => Err(format!("{other:?}")),
             }

@@ -1,4 +1,4 @@
-//! The live migration scenario: `--follow`, then cutover with `revd take-over`.
+//! The live migration scenario: `--follow`, then cutover with `revctl take-over`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -169,7 +169,7 @@ async fn write_through_each_member(group: &Group) -> Vec<String> {
 }
 
 async fn take_over(group: &Group, limit: Duration) -> Result<String, String> {
-    let mut command = support::command(revd());
+    let mut command = support::revctl();
     command.args(["take-over", "--endpoints", &group.client_urls()]);
     run_for(limit, command.arg(format!("--user=root:{PASSWORD}"))).await
 }

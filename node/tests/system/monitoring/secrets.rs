@@ -97,14 +97,16 @@ fn no_subcommand_prints_a_password() {
         ("gateway start --listen-addr=127.0.0.1:0 --endpoints=u:s3cret@AT", "u:***@"),
         ("grpc-proxy start --listen-addr=127.0.0.1:0 --endpoints http://u:s3cret@AT", "u:***@"),
         ("grpc-proxy start http://u:s3cret@AT", "u:***@"),
-        ("snapshot a.db --endpoints=u:s3cret@AT --user=root:s3cret", "Error"),
-        ("snapshot a.db http://u:s3cret@AT", "u:***@"),
-        ("take-over --endpoints=u:s3cret@AT", "u:***@"),
         ("restore a.db --discovery-user=u --discovery-password s3cret", "nothing was restored"),
         ("follow http://u:s3cret@AT --check-config", "u:***@"),
     ] {
         let line = line.replace("AT", &format!("127.0.0.1:{closed}"));
         check_output(revd().args(line.split(' ')).current_dir(dir.path()), expected);
+    }
+    for line in ["snapshot save a.db --user=root:s3cret", "take-over"] {
+        let mut command = crate::support::command(env!("CARGO_BIN_EXE_revctl"));
+        command.args(line.split(' ')).arg(format!("--endpoints=u:s3cret@127.0.0.1:{closed}"));
+        check_output(command.current_dir(dir.path()), "Error");
     }
 }
 
@@ -144,7 +146,8 @@ async fn data_snapshots_and_restored_members_are_private_under_any_umask() {
     let mut server = Server::start_with(revd(), dir.path(), &["--auto-tls"]);
     server.logs("serving client traffic").await;
     let run = |line: String| {
-        let output = revd().args(line.split(' ')).current_dir(dir.path()).output().unwrap();
+        let mut revctl = crate::support::command(env!("CARGO_BIN_EXE_revctl"));
+        let output = revctl.args(line.split(' ')).current_dir(dir.path()).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
     };
     for (name, flag) in [("etcd", ""), ("own", " --own-form")] {
@@ -152,7 +155,7 @@ async fn data_snapshots_and_restored_members_are_private_under_any_umask() {
         let partial = dir.path().join(format!("{name}.db.part"));
         std::fs::write(&partial, "").unwrap();
         std::fs::set_permissions(&partial, PermissionsExt::from_mode(0o666)).unwrap();
-        run(format!("snapshot {name}.db --endpoints={}{flag}", server.client_url));
+        run(format!("snapshot save {name}.db --endpoints={}{flag}", server.client_url));
         run(format!("restore {name}.db --data-dir={name}"));
         assert_eq!(check_private(&dir.path().join(format!("{name}.db"))), 1);
         assert!(check_private(&dir.path().join(name)) > 1);

@@ -48,8 +48,8 @@ impl Backups {
         let backups = Self(scratch());
         let mut source = Cluster::start_with(1, &[&format!("--archive-url={}", backups.archive())]);
         put_with_retry(&mut source.kv(0).await, "k", "v").await;
-        let mut save = support::revd();
-        save.arg("snapshot")
+        let mut save = support::revctl();
+        save.args(["snapshot", "save"])
             .arg(backups.snapshot())
             .args(["--endpoints", &source.client_urls()[0]]);
         assert!(save.output().unwrap().status.success());

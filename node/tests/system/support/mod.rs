@@ -41,6 +41,13 @@ pub fn revd() -> Command {
     command(env!("CARGO_BIN_EXE_revd"))
 }
 
+/// The command for `revctl`, with timeouts that suffice on a busy machine.
+pub fn revctl() -> Command {
+    let mut command = command(env!("CARGO_BIN_EXE_revctl"));
+    command.args(etcds::LONG_TIMEOUTS);
+    command
+}
+
 /// Returns a port that stays free before the server starts and while the server is down.
 pub fn free_port() -> u16 {
     revd_launcher::free_port().unwrap()

@@ -10,8 +10,8 @@ use revd_api::etcdserverpb::auth_client::AuthClient;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use revd_api::revdpb::TakeOverRequest;
-use revd_api::revdpb::follow_client::FollowClient;
+use revd_api::revdpb::CutoverRequest;
+use revd_api::revdpb::migration_client::MigrationClient;
 use revd_net::tls::{Protocol, Settings, TlsContext, TlsRole};
 use revd_requires::requires;
 use tonic::transport::Channel;
@@ -154,19 +154,20 @@ async fn callers_keep_their_identity(command: Command) {
         );
         assert_eq!(outcomes[3..], ["ok", admin_call]);
     }
-    let mut follow = FollowClient::new(anonymous.clone());
+    let mut follow = MigrationClient::new(anonymous.clone());
     for (token, why) in [(None, empty), (Some(&*ada), denied)] {
-        let rejected = follow.take_over(with_token(TakeOverRequest {}, token)).await.unwrap_err();
+        let rejected =
+            follow.cutover(with_token(CutoverRequest::default(), token)).await.unwrap_err();
         assert_eq!(rejected.message(), format!("etcdserver: {why}"));
     }
     let by_certificate = member.connect(&authority, "root").await;
-    let mut follow = FollowClient::new(by_certificate.clone());
+    let mut follow = MigrationClient::new(by_certificate.clone());
     let start = Instant::now();
-    while let Err(status) = follow.take_over(TakeOverRequest {}).await {
+    while let Err(status) = follow.cutover(CutoverRequest::default()).await {
         wait_or_fail(start, &status).await;
     }
     assert_eq!(read(&by_certificate, None, false).await.unwrap(), 1);
-    member.server.logs(r#""user":"root","method":"TakeOver""#).await;
+    member.server.logs(r#""user":"root","method":"Cutover""#).await;
 }
 
 /// Enabling authentication does not change etcd's auth revision, unlike every change of a user.
@@ -185,8 +186,9 @@ async fn authentication_enabled_during_a_migration_stays_on_after_cutover() {
 
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     let root = log_in(&anonymous, "root").await;
-    let (mut follow, start) = (FollowClient::new(anonymous.clone()), Instant::now());
-    while let Err(status) = follow.take_over(with_token(TakeOverRequest {}, Some(&root))).await {
+    let (mut follow, start) = (MigrationClient::new(anonymous.clone()), Instant::now());
+    while let Err(status) = follow.cutover(with_token(CutoverRequest::default(), Some(&root))).await
+    {
         wait_or_fail(start, &status).await;
     }
     assert!(read(&anonymous, None, false).await.is_err(), "anyone can read after cutover");

@@ -276,18 +276,24 @@ async fn check_command(program: &Path, command: &[&str]) {
     }
 }
 
-/// The subcommands use the dialler of members and proxies.
+/// `revctl` uses the dialler of members and proxies.
 #[tokio::test]
 async fn dialling_applies_the_constraints_of_the_ca_file() {
-    check_command(Path::new(env!("CARGO_BIN_EXE_revd")), &["snapshot", "unused.db"]).await;
+    check_command(Path::new(env!("CARGO_BIN_EXE_revctl")), &["get", "key"]).await;
 }
 
 #[tokio::test]
 async fn a_snapshot_is_saved_over_mutual_tls() {
     let secure = super::clients::start(&["--trusted-ca-file=DIR/ca.pem"]).await;
     let Pair { cert, key, .. } = secure.authority.issue("operator");
-    let output = support::revd()
-        .args(["snapshot", "saved.db", "--endpoints", &format!("127.0.0.1:{}", secure.port)])
+    let output = support::revctl()
+        .args([
+            "snapshot",
+            "save",
+            "saved.db",
+            "--endpoints",
+            &format!("127.0.0.1:{}", secure.port),
+        ])
         .args(["--cacert", &secure.authority.file, "--cert", &cert, "--key", &key])
         .current_dir(secure.dir.path())
         .output()
@@ -345,8 +351,16 @@ async fn a_command_names_the_tls_mistake() {
         (&url.replace("https", "http"), &ca.file, Some(&good), "use https://"),
         (&plain_url.replace("http", "https"), &ca.file, Some(&good), "http://"),
     ] {
-        let mut command = support::revd();
-        command.args(["snapshot", "unused.db", "--endpoints", endpoint, "--cacert", ca_file]);
+        let mut command = support::command(env!("CARGO_BIN_EXE_revctl"));
+        command.args([
+            "snapshot",
+            "save",
+            "unused.db",
+            "--endpoints",
+            endpoint,
+            "--cacert",
+            ca_file,
+        ]);
         command.args(pair.into_iter().flat_map(|pair| ["--cert", &pair.cert, "--key", &pair.key]));
         let output = command.current_dir(secure.dir.path()).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);

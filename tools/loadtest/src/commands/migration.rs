@@ -80,7 +80,7 @@ async fn migrate(arguments: &Arguments) -> Result<(), String> {
 }
 
 fn command(revd: &Path, name: &str, server: &Server) -> Command {
-    let mut command = revd_launcher::command(revd);
+    let mut command = revd_launcher::command(revd.with_file_name("revctl"));
     command.args([name, "--endpoints", &server.address]);
     command
 }

@@ -44,6 +44,12 @@ struct Cli {
     globals: Globals,
 }
 
+/// Whether `revctl` has a command of this name.
+#[must_use]
+pub fn has_command(name: &str) -> bool {
+    Tool::Revctl.tree().find_subcommand(name).is_some()
+}
+
 /// Runs `revctl`. If the first argument names a file called `etcdctl` or `etcdutl`, it acts as that
 /// tool.
 pub fn run(arguments: &[OsString], server: ServerCommands) -> ExitCode {

@@ -56,7 +56,9 @@ impl ArchiveTask {
         let is_encrypted = settings.location.key_file.is_some();
         tracing::info!(url = ?archive, encrypted = is_encrypted, "continuous backup is enabled");
         if config.enable_v2 {
-            tracing::warn!("v2 keys are not archived; save them with `revd snapshot --own-form`");
+            tracing::warn!(
+                "v2 keys are not archived; save them with `revctl snapshot save --own-form`"
+            );
         }
         let written = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&written);

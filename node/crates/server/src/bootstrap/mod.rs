@@ -42,7 +42,7 @@ pub(crate) const SOURCE_SNAPSHOT: &str = "source.snapshot";
 ///
 /// # Errors
 /// [`ClusterError`] if the initial cluster is invalid.
-pub(crate) fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
+pub fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
     let cluster = InitialCluster::parse(&config.initial_cluster)?;
     let own_urls = cluster.own_urls(config)?;
     let id = |urls: &Urls| member_id(urls, &config.initial_cluster_token);

@@ -77,10 +77,6 @@ macro_rules! method_table {
                 "Observe" => ServerStream Keys observe;
                 "Resign" => Unary Keys resign;
             }
-            "revdpb.Follow" migration {
-                "Progress" => Unary Public progress;
-                "TakeOver" => Unary Public take_over;
-            }
             "revdpb.Migration" migration {
                 "MigrationStatus" => Unary Public status;
                 "Cutover" => Unary Public cutover;

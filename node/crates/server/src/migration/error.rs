@@ -39,13 +39,13 @@ pub(crate) enum Error {
     Account(String),
     #[error(
         "all members have now been upgraded, so the source cluster is being copied again: run \
-         `revd follow-status --wait`, then repeat this command"
+         `revctl follow-status --wait`, then repeat this command"
     )]
     Upgraded,
-    #[error("the live migration has not begun: `revd follow-status` says why")]
+    #[error("the live migration has not begun: `revctl follow-status` says why")]
     NotBegun,
     #[error(
-        "the copy of the source cluster is not complete and verified: see `revd follow-status`"
+        "the copy of the source cluster is not complete and verified: see `revctl follow-status`"
     )]
     NotCopied,
     #[error("this member cannot use the source cluster: {0}")]

@@ -108,7 +108,7 @@ impl Migration {
         wait_for(|| has_all().then_some(()).ok_or(Error::NotCopied)).await
     }
 
-    /// The phase and the current problem, if any, for `revd follow-status`.
+    /// The phase and the current problem, if any, for `revctl follow-status`.
     pub(crate) async fn describe(&self) -> (&'static str, Option<String>) {
         if !self.is_on() {
             let phase = if self.has_begun() { "completed" } else { "none" };

@@ -1,6 +1,4 @@
 //! The `revdpb.Migration` service: status and cutover of a live migration.
-//!
-//! The older `revdpb.Follow` service is served here too.
 
 use revd_api::revdpb as pb;
 
@@ -28,10 +26,6 @@ fn migration_status(error: Error) -> Status {
     Status::new(code, error.to_string())
 }
 
-fn microseconds(outcome: &Outcome) -> i64 {
-    i64::try_from(outcome.blocked.as_micros()).unwrap_or(i64::MAX)
-}
-
 impl MigrationService {
     pub(super) const fn new(context: ServiceContext, migration: Option<Migration>) -> Self {
         Self { context, migration }
@@ -46,19 +40,6 @@ impl MigrationService {
     /// missing or stale until cutover.
     pub(crate) fn allows_v2(&self) -> bool {
         self.source().is_none_or(Migration::is_open_to_all)
-    }
-
-    pub(crate) async fn progress(
-        &self,
-        call: Call<pb::ProgressRequest>,
-    ) -> Result<pb::ProgressResponse, Status> {
-        let revision = self.context.member.view().revision().0;
-        let Some(migration) = self.source() else {
-            return Ok(pb::ProgressResponse { revision, ..pb::ProgressResponse::default() });
-        };
-        migration.authorize(&self.context.authenticator, &call, Privilege::Admin).await?;
-        let source_revision = migration.source_revision().await.map_err(migration_status)?;
-        Ok(pb::ProgressResponse { source: migration.endpoints(), source_revision, revision })
     }
 
     pub(crate) async fn status(
@@ -81,24 +62,14 @@ impl MigrationService {
         Ok(response)
     }
 
-    pub(crate) async fn take_over(
-        &self,
-        call: Call<pb::TakeOverRequest>,
-    ) -> Result<pb::TakeOverResponse, Status> {
-        let outcome = self.cut_over(&call.with(pb::CutoverRequest::default())).await?;
-        Ok(pb::TakeOverResponse {
-            revision: outcome.revision,
-            microseconds: microseconds(&outcome),
-        })
-    }
-
     pub(crate) async fn cutover(
         &self,
         call: Call<pb::CutoverRequest>,
     ) -> Result<pb::CutoverResponse, Status> {
         let outcome = self.cut_over(&call).await?;
         let mut response = pb::CutoverResponse::default();
-        (response.revision, response.microseconds) = (outcome.revision, microseconds(&outcome));
+        response.revision = outcome.revision;
+        response.microseconds = i64::try_from(outcome.blocked.as_micros()).unwrap_or(i64::MAX);
         (response.checks, response.warnings) = (outcome.checks, outcome.warnings);
         Ok(response)
     }

@@ -113,7 +113,7 @@ fn others(service: &str, method: &str) -> Option<Value> {
         ("Maintenance", "Snapshot") => json!({}),
         ("Maintenance", "MoveLeader") => json!({"targetID": 1}),
         ("Maintenance", "Downgrade") => json!({"version": "3"}),
-        ("Follow", "Progress" | "TakeOver") | ("Tokens", "RotateKeys") => json!({}),
+        ("Tokens", "RotateKeys") => json!({}),
         ("Migration", "MigrationStatus") => json!({}),
         ("Migration", "Cutover") => json!({"name": "u"}),
         ("Health", "Check" | "Watch") => json!({"service": ""}),

@@ -121,7 +121,11 @@ async fn both_accept_the_same_chains_from_servers() {
     let (etcdctl, mut findings) = (Release::Newest.program("etcdctl"), Findings::default());
     for (Case { name, expected, .. }, issued) in &issue_all() {
         let (revd, etcd) = tokio::join!(
-            accepts_server(Path::new(REVD), &["snapshot", "unused.db"], issued),
+            accepts_server(
+                Path::new(env!("CARGO_BIN_EXE_revctl")),
+                &["get", "key", LONG_TIMEOUTS[0], LONG_TIMEOUTS[1]],
+                issued
+            ),
             accepts_server(&etcdctl, &["get", "key", LONG_TIMEOUTS[0], LONG_TIMEOUTS[1]], issued),
         );
         findings.compare(name, [revd, etcd], expected.as_server());

@@ -1,12 +1,16 @@
-//! The commands for migrating from etcd, and the other commands that `revd` has too.
+//! The commands for migrating from etcd, for restoring, and for rotating the token keys.
 
-pub mod operations;
+mod follow_status;
+mod take_over;
 
 use std::ffi::OsString;
 
-use revd_client::{Connection, Status, StatusKind};
+use revd_api::revdpb::RotateKeysRequest;
+use revd_api::revdpb::tokens_client::TokensClient;
+use tonic::Code;
 
-use self::operations::{AnyError, Cluster, CutoverFlags, User};
+use self::follow_status::follow_status;
+use self::take_over::{CutoverFlags, take_over};
 use crate::connect::Target;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
@@ -65,58 +69,39 @@ impl ServerArguments {
 
 impl Command {
     pub(crate) async fn run(self, context: &mut Context) -> Outcome {
-        let result = match self {
+        let text = match self {
             Self::Follow(raw) => return raw.pass_to("follow", context),
             Self::Restore(raw) => return raw.pass_to("restore", context),
             Self::RevertToEtcd(raw) => return raw.pass_to("revert-to-etcd", context),
-            Self::FollowStatus { wait } => {
-                operations::follow_status(&context.target().await?, wait).await
-            }
+            Self::FollowStatus { wait } => follow_status(&context.target().await?, wait).await,
             Self::TakeOver(flags) => {
                 let target = context.target().await?;
                 let _spinner = progress("Waiting for the leader", Unit::Items, None);
-                operations::take_over(&target, flags).await
+                take_over(target, flags).await
             }
             Self::RotateTokenKeys => {
                 let (target, limit) = (context.target().await?, context.globals.request_timeout());
                 let late = "no response within --command-timeout, so the keys may or may not have \
                             been rotated; check the cluster's health and retry";
-                let rotation = tokio::time::timeout(limit, operations::rotate_token_keys(&target));
-                rotation.await.unwrap_or_else(|_| Err(late.into()))
+                let rotation = tokio::time::timeout(limit, rotate_token_keys(&target));
+                rotation.await.unwrap_or_else(|_| Err(Failure::error(late)))
             }
         };
-        let text = result.map_err(|error| match error.downcast::<Failure>() {
-            Ok(failure) => *failure,
-            Err(error) => Failure::from_error(&*error),
-        })?;
-        context.out.write(text.as_bytes())
+        context.out.write(text?.as_bytes())
     }
 }
 
-impl Cluster for Target {
-    fn endpoints(&self) -> &[String] {
-        &self.endpoints
+async fn rotate_token_keys(target: &Target) -> Outcome<String> {
+    let connection = target.connect(&target.endpoints).await?;
+    match TokensClient::new(connection).rotate_keys(RotateKeysRequest {}).await {
+        Ok(_) => Ok("The token keys were rotated. All earlier tokens are revoked.\n".to_owned()),
+        Err(status) if status.code() == Code::Unimplemented => Err(Failure::error(
+            "the server cannot rotate token keys: it runs etcd, or is in a live migration from it",
+        )),
+        Err(status) => Err(status.into()),
     }
+}
 
-    fn user(&self) -> Result<User, AnyError> {
-        Ok(self.user.clone())
-    }
-
-    async fn open(&self, endpoints: &[String], user: User) -> Result<Connection, AnyError> {
-        let mut target = self.clone();
-        target.user = user;
-        Ok(target.connect(endpoints).await?)
-    }
-
-    /// Only wrong credentials are the same on all members.
-    fn unavailability(error: &AnyError) -> Option<String> {
-        match error.downcast_ref::<Failure>().and_then(|failure| failure.kind) {
-            Some(StatusKind::AuthFailed | StatusKind::NoPasswordUser) => None,
-            _ => Some(error.to_string()),
-        }
-    }
-
-    fn describe(status: Status) -> AnyError {
-        Failure::from(status).into()
-    }
+fn not_revd(endpoint: &str) -> String {
+    format!("{endpoint} is etcd: set --endpoints to members of the new cluster")
 }

@@ -1,7 +1,7 @@
-//! Downloads a snapshot into a file, and verifies it. `revd snapshot` uses this too.
+//! Downloads a snapshot into a file, and verifies it.
 
 use std::error::Error;
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::Path;
 
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -28,9 +28,8 @@ const NO_OWN_FORM: &str =
 ///
 /// # Errors
 /// A `tonic::Status` from the server, an I/O error, a failed verification, or a `path` that would
-/// replace a member's file. If the server cannot send revd's own format, the error is an
-/// `io::Error` of the kind `Unsupported`.
-pub async fn download_snapshot(
+/// replace a member's file.
+pub(super) async fn download_snapshot(
     connection: Connection,
     path: &Path,
     own_form: bool,
@@ -46,7 +45,7 @@ pub async fn download_snapshot(
     let (mut hasher, mut unverified, mut version) = (Sha256::new(), Vec::new(), None);
     while let Some(part) = parts.message().await? {
         if own_form && version.is_none() && !part.blob.starts_with(OWN_FORM_MAGIC) {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, NO_OWN_FORM).into());
+            return Err(NO_OWN_FORM.into());
         }
         output.write_all(&part.blob)?;
         unverified.extend_from_slice(&part.blob);

@@ -24,7 +24,7 @@ use std::time::Duration;
 use clap::{CommandFactory, FromArgMatches};
 
 pub(crate) use self::destination::{cleanup_interruption, create_output};
-pub use self::download::download_snapshot;
+use self::download::download_snapshot;
 use self::input::Access;
 pub(crate) use self::key_history::KeyHistory;
 use crate::context::{Context, ServerCommands};

@@ -3,18 +3,19 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use revd_api::revdpb::follow_client::FollowClient;
 use revd_api::revdpb::migration_client::MigrationClient;
-use revd_api::revdpb::{CutoverRequest, CutoverResponse, TakeOverRequest};
-use revd_client::Connection;
+use revd_api::revdpb::{CutoverRequest, CutoverResponse};
+use revd_client::StatusKind;
 use revd_net::fields::redact;
 use tonic::{Code, Status};
 
-use super::{AnyError, Cluster, not_revd};
+use super::not_revd;
+use crate::connect::Target;
+use crate::failure::{Failure, Outcome};
 
 /// The flags of `take-over`.
 #[derive(Clone, Copy, clap::Args)]
-pub struct CutoverFlags {
+pub(crate) struct CutoverFlags {
     /// Run the preflight checks and compare the data, but change nothing
     #[arg(long)]
     dry_run: bool,
@@ -28,46 +29,29 @@ pub struct CutoverFlags {
     source_gone: bool,
 }
 
-async fn request_cutover(
-    connection: Connection,
-    request: CutoverRequest,
-) -> Result<CutoverResponse, Status> {
-    let is_plain = !(request.dry_run || request.source_gone);
-    match MigrationClient::new(connection.clone()).cutover(request).await {
-        Err(status) if status.code() == Code::Unimplemented && is_plain => {
-            let old =
-                FollowClient::new(connection).take_over(TakeOverRequest {}).await?.into_inner();
-            let mut response = CutoverResponse::default();
-            (response.revision, response.microseconds) = (old.revision, old.microseconds);
-            response
-                .warnings
-                .push("the leader runs an earlier release, which has no preflight checks".into());
-            Ok(response)
-        }
-        result => Ok(result?.into_inner()),
-    }
-}
-
 /// Asks each endpoint in turn to cut over, until it reaches the leader.
-pub async fn take_over<C: Cluster>(cluster: &C, flags: CutoverFlags) -> Result<String, AnyError> {
+pub(super) async fn take_over(mut target: Target, flags: CutoverFlags) -> Outcome<String> {
     let mut request = CutoverRequest::default();
     (request.dry_run, request.force) = (flags.dry_run, flags.force);
     request.source_gone = flags.source_gone;
-    let mut user = cluster.user()?;
     if flags.source_gone {
         // Send the credentials in the request: `Authenticate` would be forwarded to the lost source
         // cluster.
-        (request.name, request.password) = user.take().unwrap_or_default();
+        (request.name, request.password) = target.user.take().unwrap_or_default();
     }
     let mut failures = Vec::new();
-    for endpoint in cluster.endpoints() {
-        let response = match cluster.open(std::slice::from_ref(endpoint), user.clone()).await {
-            Ok(connection) => request_cutover(connection, request.clone()).await,
-            Err(error) => Err(Status::unavailable(C::unavailability(&error).ok_or(error)?)),
+    for endpoint in &target.endpoints {
+        let response = match target.connect(std::slice::from_ref(endpoint)).await {
+            Ok(connection) => MigrationClient::new(connection).cutover(request.clone()).await,
+            Err(failure) => match failure.kind {
+                // Only wrong credentials are the same on all members.
+                Some(StatusKind::AuthFailed | StatusKind::NoPasswordUser) => return Err(failure),
+                _ => Err(Status::unavailable(failure.to_string())),
+            },
         };
         let endpoint = redact::addresses(endpoint);
         match response {
-            Ok(response) => return Ok(describe_cutover(flags, &response)),
+            Ok(response) => return Ok(describe_cutover(flags, response.get_ref())),
             // Only the leader can cut over, so try the next endpoint.
             Err(status) if status.code() == Code::Unavailable => {
                 failures.push(format!("\n- {endpoint}: {}", status.message()));
@@ -75,16 +59,15 @@ pub async fn take_over<C: Cluster>(cluster: &C, flags: CutoverFlags) -> Result<S
             Err(status) if status.code() == Code::Unimplemented => {
                 failures.push(format!("\n- {}", not_revd(&endpoint)));
             }
-            Err(status) => return Err(C::describe(status)),
+            Err(status) => return Err(status.into()),
         }
     }
-    Err(format!(
+    Err(Failure::error(format!(
         "none of the endpoints is the leader. List all members in --endpoints, make sure that a \
          quorum is running, and retry. After an interrupted cutover, the source cluster may \
          reject writes until this cluster has a leader:{}",
         failures.concat()
-    )
-    .into())
+    )))
 }
 
 fn describe_cutover(flags: CutoverFlags, response: &CutoverResponse) -> String {

@@ -9,7 +9,9 @@ use revd_client::Connection;
 use revd_net::fields::redact;
 use tonic::Code;
 
-use super::{AnyError, Cluster, not_revd};
+use super::not_revd;
+use crate::connect::Target;
+use crate::failure::{Failure, Outcome};
 use crate::output::terminal::{escape, note};
 
 const BAR_COLUMNS: i64 = 30;
@@ -38,27 +40,22 @@ fn describe_status(status: &MigrationStatusResponse) -> String {
     )
 }
 
-async fn request_status<C: Cluster>(
+async fn request_status(
     connection: &mut Option<Connection>,
-    cluster: &C,
-) -> Result<MigrationStatusResponse, AnyError> {
+    target: &Target,
+) -> Outcome<MigrationStatusResponse> {
     let connection = match connection {
         Some(connection) => connection,
-        None => {
-            let user = cluster.user()?;
-            connection.insert(cluster.open(cluster.endpoints(), user).await?)
-        }
+        None => connection.insert(target.connect(&target.endpoints).await?),
     };
     let mut client = MigrationClient::new(connection.clone());
-    client.migration_status(MigrationStatusRequest::default()).await.map_or_else(
-        |status| match status.code() {
-            Code::Unimplemented => {
-                Err(not_revd(&redact::addresses(&cluster.endpoints().join(","))))
-            }
-            _ => Err(C::describe(status)),
-        },
-        |response| Ok(response.into_inner()),
-    )
+    match client.migration_status(MigrationStatusRequest::default()).await {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Err(Failure::error(not_revd(&redact::addresses(&target.endpoints.join(",")))))
+        }
+        Err(status) => Err(status.into()),
+    }
 }
 
 /// Replaces the current line of the terminal.
@@ -68,7 +65,7 @@ fn redraw(line: &str) {
 }
 
 /// Returns the status line. Fails if the migration has a problem, so that scripts can detect it.
-pub async fn follow_status(cluster: &impl Cluster, wait: bool) -> Result<String, AnyError> {
+pub(super) async fn follow_status(target: &Target, wait: bool) -> Outcome<String> {
     let (is_terminal, mut healthy_at) = (std::io::stderr().is_terminal(), Instant::now());
     let (mut connection, mut shown, mut shown_problem) = (None, String::new(), String::new());
     let mut show_problem = |problem: String| {
@@ -82,17 +79,19 @@ pub async fn follow_status(cluster: &impl Cluster, wait: bool) -> Result<String,
     };
     loop {
         let response =
-            tokio::time::timeout(STATUS_TIMEOUT, request_status(&mut connection, cluster));
-        let status =
-            match response.await.map_err(|_| "the member has not responded; is it starting?")? {
-                Ok(status) => status,
-                Err(error) if !wait || healthy_at.elapsed() > PROBLEM_TIMEOUT => return Err(error),
-                Err(error) => {
-                    show_problem(error.to_string());
-                    tokio::time::sleep(2 * POLL_INTERVAL).await;
-                    continue;
-                }
-            };
+            tokio::time::timeout(STATUS_TIMEOUT, request_status(&mut connection, target));
+        let status = match response
+            .await
+            .map_err(|_| Failure::error("the member has not responded; is it starting?"))?
+        {
+            Ok(status) => status,
+            Err(error) if !wait || healthy_at.elapsed() > PROBLEM_TIMEOUT => return Err(error),
+            Err(error) => {
+                show_problem(error.to_string());
+                tokio::time::sleep(2 * POLL_INTERVAL).await;
+                continue;
+            }
+        };
         let (line, problem) = (describe_status(&status), &status.problem);
         let is_done = match status.phase.as_str() {
             "none" | "completed" | "diverged" => true,
@@ -105,7 +104,7 @@ pub async fn follow_status(cluster: &impl Cluster, wait: bool) -> Result<String,
             }
             return match problem.is_empty() && !(wait && status.phase == "none") {
                 true => Ok(line + "\n"),
-                false => Err(format!("{problem}\n{line}").trim_start().into()),
+                false => Err(Failure::error(format!("{problem}\n{line}").trim_start())),
             };
         }
         show_problem(problem.clone());
