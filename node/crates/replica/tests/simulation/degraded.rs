@@ -42,8 +42,7 @@ impl World {
             self.plan.config.quota.is_some() || !self.oracle.model.alarms.is_empty();
         let alarm_end = self.time + if may_be_alarmed { ALARM_DELAY } else { 0 };
         self.heal_only(&healthy);
-        self.await_replay(|world, idx| world.serving().contains(&idx))
-            .and_then(|()| self.check_operations(alarm_end))
+        self.check_operations(alarm_end)
             .and_then(|()| self.check_steady())
             .and_then(|()| self.check_compaction())
             .and_then(|()| self.check_membership())
@@ -124,6 +123,7 @@ impl World {
 
     /// Waits until each healthy voter has served a put, a linearizable read, a renewal and a watch.
     fn check_operations(&mut self, alarm_end: Time) -> Checked {
+        let replay_end = self.time + self.replay_time(self.serving().into_iter());
         self.clients.completed.clear();
         self.clients.awaited = Some(Operation::Put);
         while self.time < alarm_end
@@ -133,7 +133,8 @@ impl World {
         }
         for operation in [Operation::Put, Operation::Read, Operation::Renew] {
             self.clients.awaited = Some(operation);
-            self.require(&format!("each serves {operation:?}"), |world| {
+            let deadline = STEP_DEADLINE.max(replay_end.saturating_sub(self.time));
+            self.require_within(&format!("each serves {operation:?}"), deadline, |world| {
                 world
                     .serving()
                     .iter()
@@ -282,7 +283,16 @@ impl World {
     }
 
     fn require(&mut self, what: &str, holds: impl Fn(&World) -> bool) -> Checked {
-        self.until(what, STEP_DEADLINE, holds).map_err(|Violation(what)| {
+        self.require_within(what, STEP_DEADLINE, holds)
+    }
+
+    fn require_within(
+        &mut self,
+        what: &str,
+        most: Time,
+        holds: impl Fn(&World) -> bool,
+    ) -> Checked {
+        self.until(what, most, holds).map_err(|Violation(what)| {
             match what.strip_prefix("no progress: ") {
                 Some(what) => Violation(format!("a healthy majority has {what}")),
                 None => Violation(what),

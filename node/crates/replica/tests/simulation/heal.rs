@@ -4,7 +4,9 @@ use revd_replica::internal::Context;
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use crate::event::{Event, MS, SECOND};
+use crate::lasting::Lasting;
 use crate::member::Member;
+use crate::plan::TICK;
 use crate::watcher::Watcher;
 use crate::world::{World, note};
 
@@ -17,9 +19,6 @@ const WATCH_DEADLINE: Time = 5 * SECOND;
 /// times what it normally takes.
 const SERVE_DEADLINE: Time = 60 * SECOND;
 const IDLE_DEADLINE: Time = 90 * SECOND;
-
-/// By how many entries a member that is far behind must catch up within each `SERVE_DEADLINE`.
-const REPLAY_ENTRIES: u64 = 1_000;
 
 impl World {
     pub(crate) fn end_faults(&mut self) {
@@ -55,9 +54,10 @@ impl World {
         let begun = self.time;
         // A leadership transfer in flight may still start an election.
         self.pass(2 * self.plan.config.lessor.election_timeout)?;
-        self.await_replay(World::is_member)?;
         self.clients.served.clear();
-        self.until("every member serves", SERVE_DEADLINE, World::is_served)?;
+        let members = (0..self.members.len()).filter(|idx| self.is_member(*idx));
+        let deadline = SERVE_DEADLINE.max(self.replay_time(members));
+        self.until("every member serves", deadline, World::is_served)?;
         self.totals.heal_milliseconds += (self.time - begun) / MS;
         self.serve()?;
         self.clients.quiet = true;
@@ -71,20 +71,22 @@ impl World {
         Ok(())
     }
 
-    /// Waits until no member that `counts` is far behind. With low limits for appends, a new member
-    /// may need longer for the whole log than any fixed deadline allows.
-    pub(crate) fn await_replay(&mut self, counts: impl Fn(&World, usize) -> bool) -> Checked {
-        let lag = |world: &World| {
-            let counted = (0..world.members.len()).filter(|idx| counts(world, *idx));
-            let running = counted.filter_map(|idx| world.members[idx].process.as_ref());
-            let applied = running.map(|process| process.machine.applied().index.0).min();
-            applied.map_or(0, |applied| world.oracle.committed().saturating_sub(applied))
-        };
-        while lag(self) > REPLAY_ENTRIES {
-            let goal = (lag(self) - REPLAY_ENTRIES).max(REPLAY_ENTRIES);
-            self.until("the members catch up", SERVE_DEADLINE, |world| lag(world) <= goal)?;
-        }
-        Ok(())
+    /// How long the plan lets the leader take to send these members the entries that they lack.
+    /// That exceeds the fixed deadlines only with small appends or a throttled leader.
+    pub(crate) fn replay_time(&self, members: impl Iterator<Item = usize>) -> Time {
+        let applied = members.map(|idx| {
+            self.members[idx].process.as_ref().map_or(0, |it| it.machine.applied().index.0)
+        });
+        let Some(applied) = applied.min() else { return 0 };
+        let appends = self.oracle.appends_after(applied, self.plan.raft.max_append_bytes);
+        let timeout = self.plan.config.lessor.election_timeout;
+        let periods = self.members.iter().filter_map(|member| match member.lasting {
+            // With longer pauses, a leader must give up leadership.
+            Some(Lasting::Throttled(period)) if period < timeout / 4 => Some(period),
+            _ => None,
+        });
+        // Clients keep writing, which may take up to half of the appends.
+        2 * appends * self.plan.append_time(periods.fold(TICK, Time::max))
     }
 
     /// Checks that without faults every call gets a response and every event is delivered, even

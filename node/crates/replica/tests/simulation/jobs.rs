@@ -4,8 +4,9 @@ use revd_replica::internal::Volumes;
 use revd_replica::{Job, JobQueue};
 use revd_sim::Time;
 
-use crate::event::{Event, MS};
+use crate::event::Event;
 use crate::lasting::Lasting;
+use crate::plan::HEALED_JOB_TIME;
 use crate::world::World;
 
 impl World {
@@ -46,7 +47,7 @@ impl World {
             _ => {}
         }
         let usual = if queue.is_some() { self.plan.work } else { self.plan.write };
-        let most = if self.healing { MS } else { usual };
+        let most = if self.healing { HEALED_JOB_TIME } else { usual };
         // The tree may be on another disk than the log.
         let is_slow = member.slow_until > self.time && (queue.is_none() || self.rng.permille(500));
         Some(1 + self.rng.below(most) * if is_slow { 41 } else { 1 })

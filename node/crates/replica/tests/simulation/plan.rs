@@ -19,6 +19,9 @@ pub(crate) const KEYS_MAX: u64 = 100;
 /// The nominal length of a tick.
 pub(crate) const TICK: Time = 10 * MS;
 
+/// The longest time for a WAL write or a job, once faults have ended.
+pub(crate) const HEALED_JOB_TIME: Time = MS;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     /// How long faults and calls continue before the cluster is healed.
@@ -124,6 +127,21 @@ impl Plan {
             // fault, and stops with the others.
             healed: if self.is_far { 1 } else { MS },
         }
+    }
+
+    /// The longest time per append to a member that is far behind, once faults have ended. The
+    /// leader runs for one tick in each `period`.
+    pub(crate) fn append_time(&self, period: Time) -> Time {
+        let job = HEALED_JOB_TIME + self.batch_delay;
+        let message = self.delay.0 + self.conditions().healed + self.batch_delay;
+        // The leader reads the entries of one append at a time from its WAL.
+        let fetch = job * period / TICK;
+        // The entries are committed, so the member may defer their write and its acknowledgement.
+        let deferral = self.config.deferral;
+        let deferred =
+            if deferral.entries_per_second < u64::MAX { deferral.persist_delay } else { 0 };
+        let round_trip = job + message + deferred + job + message + (period - TICK);
+        fetch.max(round_trip / self.raft.max_inflight_appends as u64)
     }
 
     pub(crate) fn new(rng: &mut Chance, length: Time) -> Plan {

@@ -149,6 +149,19 @@ impl Oracle {
         BOOTSTRAP_INDEX + self.entries.len() as u64
     }
 
+    /// How many appends of `max_bytes` the committed entries after `index` need.
+    pub(crate) fn appends_after(&self, index: u64, max_bytes: usize) -> u64 {
+        let (mut appends, mut left) = (0, 0);
+        for entry in self.entries.iter().skip(index.saturating_sub(BOOTSTRAP_INDEX) as usize) {
+            let bytes = entry.data.len() + revd_raft::Entry::OVERHEAD;
+            if bytes > left {
+                (appends, left) = (appends + 1, max_bytes);
+            }
+            left = left.saturating_sub(bytes);
+        }
+        appends
+    }
+
     /// The term of a committed entry.
     pub(crate) fn term_of(&self, index: u64) -> Option<Term> {
         match index.checked_sub(BOOTSTRAP_INDEX + 1) {
