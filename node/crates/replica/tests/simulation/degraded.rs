@@ -1,8 +1,10 @@
 //! The liveness check while faults last. After the chaotic phase only a random majority is healed.
 //! The other members keep their faults, or get new ones, and the majority must serve regardless.
 
+use std::collections::BTreeMap;
+
 use revd_raft::NodeId;
-use revd_replica::{Membership, RaftCommand};
+use revd_replica::{Membership, Now, RaftCommand};
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use crate::client::Operation;
@@ -25,6 +27,11 @@ const ALARM_DELAY: Time = 60 * SECOND;
 /// simulated network and disks are slower than the election timeout is meant for.
 const STEADY_TIMEOUTS: u64 = 10;
 const INTERRUPTION_TIMEOUTS_MAX: u64 = 6;
+
+/// The documented backoff for a voter with bad links: its first length in election timeouts, and
+/// its growth with each repetition.
+const BAD_LINKS_TIMEOUTS: u64 = 60;
+const BAD_LINKS_FACTOR: u64 = 4;
 
 impl World {
     /// Heals a majority, and checks that it serves every operation and frees its space.
@@ -152,12 +159,12 @@ impl World {
         })
     }
 
-    fn check_steady(&mut self) -> Checked {
+    pub(crate) fn check_steady(&mut self) -> Checked {
         let timeout = self.plan.config.lessor.election_timeout;
         let longest =
             self.longest_interruption_unless(STEADY_TIMEOUTS * timeout, Self::awaits_third_leader)?;
         ensure!(
-            longest <= INTERRUPTION_TIMEOUTS_MAX * timeout + SECOND,
+            longest <= self.interruption_max(),
             "a healthy member has served nothing for {} ms; members {:#?}",
             longest / MS,
             self.diagnostics()
@@ -165,28 +172,43 @@ impl World {
         Ok(())
     }
 
+    fn interruption_max(&self) -> Time {
+        INTERRUPTION_TIMEOUTS_MAX * self.plan.config.lessor.election_timeout + SECOND
+    }
+
     /// Runs for `time`. Returns the longest time for which calls have waited at a healthy voter
     /// while it completed no write, or no linearizable read.
     pub(crate) fn longest_interruption(&mut self, time: Time) -> Checked<Time> {
-        self.longest_interruption_unless(time, |_, _| false)
+        self.longest_interruption_unless(time, |_, _, _| false)
     }
 
+    /// A wait counts from the end of its excuse. The measurement continues until every wait that
+    /// was excused within `time` has ended, or is too long.
     fn longest_interruption_unless(
         &mut self,
         time: Time,
-        is_excused: fn(&Self, usize) -> bool,
+        is_excused: fn(&Self, usize, Time) -> bool,
     ) -> Checked<Time> {
         let (end, mut longest) = (self.time + time, 0);
+        let (mut excused_at, mut awaits_recovery) = (BTreeMap::new(), false);
         self.clients.waiting_since.clear();
         // A read fails when the leader changes, and counts as waiting until one is retried.
         self.clients.awaited = Some(Operation::Read);
-        while self.time < end {
+        while self.time < end || awaits_recovery {
             self.pass(10 * MS)?;
-            let mut serving = self.serving();
-            serving.retain(|idx| !is_excused(self, *idx));
+            let serving = self.serving();
             self.clients.waiting_since.retain(|(idx, _), _| serving.contains(idx));
-            let waits = self.clients.waiting_since.values().map(|since| self.time - since);
-            longest = waits.fold(longest, Time::max);
+            awaits_recovery = false;
+            for (&(idx, _), &since) in &self.clients.waiting_since {
+                if is_excused(self, idx, since) {
+                    excused_at.insert((idx, since), self.time);
+                }
+                let excused = excused_at.get(&(idx, since));
+                let wait = self.time - excused.unwrap_or(&since);
+                longest = longest.max(wait);
+                awaits_recovery |=
+                    excused.is_some() && since < end && wait <= self.interruption_max();
+            }
         }
         self.clients.awaited = None;
         Ok(longest)
@@ -194,12 +216,29 @@ impl World {
 
     /// A member that was cut off from two leaders gets a third one only after a backoff.
     /// [`Self::check_operations`] waits for that, unless the leader loses only some packets.
-    fn awaits_third_leader(&self, idx: usize) -> bool {
+    fn awaits_third_leader(&self, idx: usize, waiting_since: Time) -> bool {
         let member = &self.members[idx];
         let fault = self.leader().and_then(|leader| self.members[leader].lasting);
         matches!(fault, Some(Lasting::SmallMtu | Lasting::PacketLoss(_)))
             && member.is_up()
+            && self.time < self.latest_backoff_end(idx, waiting_since)
+            // The member's report can end the excuse early, but never extend it.
             && member.report().has_bad_links
+    }
+
+    /// When a backoff for bad links that has begun by `begun` ends at the latest. Each backoff of a
+    /// process needs another leader, and begins only after the previous one has ended.
+    fn latest_backoff_end(&self, idx: usize, begun: Time) -> Time {
+        let member = &self.members[idx];
+        let begun = member.clock(begun.max(member.started_at));
+        let mut uptime = begun.0 - member.clock(member.started_at).0;
+        let first = BAD_LINKS_TIMEOUTS * self.plan.config.lessor.election_timeout;
+        let mut backoff = 0;
+        for _ in 1..member.tasks.leaders.len() {
+            let Some(left) = uptime.checked_sub(backoff) else { break };
+            (uptime, backoff) = (left, first.max(backoff * BAD_LINKS_FACTOR));
+        }
+        member.time_of(Now(begun.0 + backoff))
     }
 
     /// Compacts, and waits until the history and the WAL before it are gone. A member whose only

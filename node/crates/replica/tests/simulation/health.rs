@@ -296,6 +296,25 @@ fn a_leader_with_bad_links_gives_way_for_a_follower_with_bad_links() {
 }
 
 #[test]
+fn a_follower_with_bad_links_serves_again_when_its_backoff_ends() {
+    for seed in seeds() {
+        let mut world = quiet_world(seed, 3);
+        let [follower, next] = [1, 2].map(|offset| (world.leader().unwrap() + offset) % 3);
+        cut_off_for_a_while(&mut world, follower);
+        transfer(&mut world, next);
+        // The leader loses the packets of only one connection.
+        world.begin_lasting(next, Lasting::PacketLoss(0));
+        world.streams.insert(((follower, next), Connection::Appends), Time::MAX);
+        world.clients.quiet = false;
+        (0..world.plan.clients).for_each(|client| world.client_later(client));
+        let begun = world.time;
+        world.check_steady().unwrap();
+        assert!(world.time > begun + 60 * ELECTION_TIMEOUT, "seed {seed}: there was no backoff");
+        assert_ne!(world.leader(), Some(next), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_leader_gives_way_to_a_voter_that_reaches_fewer_voters_but_would_serve_more() {
     for seed in seeds() {
         let mut world = quiet_world(seed, 5);

@@ -78,7 +78,7 @@ pub(crate) struct Member {
     clock: Clock,
     wall_clock_offset: Time,
     resets_wall_clock: bool,
-    started_at: Time,
+    pub(crate) started_at: Time,
 }
 
 /// The state of a process outside of its event loop.
@@ -97,6 +97,8 @@ pub(crate) struct Tasks {
     /// When the wait for each peer's report ends.
     pub(crate) survey_deadlines: BTreeMap<NodeId, Time>,
     pub(crate) pulse_at: Now,
+    /// The leaders that the process has known, in order.
+    pub(crate) leaders: Vec<NodeId>,
     /// The leadership confirmations that are in the totals.
     pub(crate) confirmations: u64,
     /// The responses to revocations, each with the time until which it waits.

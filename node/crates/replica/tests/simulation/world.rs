@@ -462,6 +462,8 @@ impl World {
 
     fn role_changed(&mut self, idx: usize, change: revd_raft::RoleChange) {
         note!(self, "{}: is {:?} in term {}", idx + 1, change.role, change.term);
+        let known = &mut self.members[idx].tasks.leaders;
+        known.extend(change.leader.filter(|leader| known.last() != Some(leader)));
         if change.role == Role::Leader {
             self.totals.leaders += 1;
             let leaders = self.members.iter().filter(|member| member.leads()).count();
