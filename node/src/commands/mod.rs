@@ -6,11 +6,10 @@
 //!
 //! | command | parser | exit code after an invalid flag |
 //! | --- | --- | --- |
-//! | the server, `follow`, `restore`, `force-new-cluster`, `revert-to-etcd`, `downgrade` | [`crate::config`], with Go's flag syntax | 2 |
+//! | the server, `follow`, `restore`, `force-new-cluster`, `revert-to-etcd` | [`crate::config`], with Go's flag syntax | 2 |
 //! | `man`, `completion` | clap | 2 |
 //! | `gateway`, `grpc-proxy` | clap | 1 |
 
-mod downgrade;
 #[cfg(test)]
 mod flags_page_tests;
 mod follow;
@@ -47,12 +46,11 @@ enum Runner {
 }
 
 /// The definition and the runner of each subcommand, in the order of `revd --help`.
-const SUBCOMMANDS: [(fn() -> Command, Runner); 10] = [
+const SUBCOMMANDS: [(fn() -> Command, Runner); 9] = [
     (follow::command, Runner::ServerFlags(follow::main)),
     (restore::command, Runner::ServerFlags(restore::main)),
     (force_new_cluster::command, Runner::ServerFlags(force_new_cluster::main)),
     (revert::command, Runner::ServerFlags(revert::main)),
-    (downgrade::command, Runner::ServerFlags(downgrade::main)),
     (proxies::gateway_command, Runner::Proxy),
     (proxies::grpc_proxy_command, Runner::Proxy),
     (generate::man_command, Runner::Local(generate::man)),

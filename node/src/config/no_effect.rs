@@ -69,7 +69,7 @@ pub(crate) const NO_EFFECT: &[NoEffectOption] = &[
         "downgrade-check-time",
         Kind::Duration,
         "5000000000ns",
-        "A downgrade stays enabled until it is cancelled.",
+        "A rollback of revd needs no preparation.",
     ),
     not_needed(
         "log-package-levels",

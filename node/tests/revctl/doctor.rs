@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::deployment::{Deployment, Kind, Plan, REVCTL, TIMEOUT, kinds, text, wait_until};
 use crate::remedies::paste_all;
 use crate::support::certificates::Authority;
-use crate::support::etcds::{LONG_TIMEOUTS, Release, release_0_1_1};
+use crate::support::etcds::{LONG_TIMEOUTS, Release, last_release};
 use crate::support::{self, free_port, system};
 use crate::terminal::Terminal;
 
@@ -266,11 +266,14 @@ fn etcd_3_4_is_healthy_also_when_it_is_fully_compacted() {
 #[test]
 fn mixed_versions_are_named() {
     let revd = Path::new(env!("CARGO_BIN_EXE_revd"));
-    let cluster = start_programs(&[revd, revd, &release_0_1_1()]);
+    let cluster = start_programs(&[revd, revd, &last_release()]);
     let report = examine(&cluster);
     assert_findings(&report, &["warning versions"]);
     paste_all(&cluster, &report);
-    assert_findings(&report, &["m2 runs revd fd2efc3 or earlier"]);
+    assert_findings(
+        &report,
+        &[&format!("m2 runs revd {}", revd_server::internal::PREVIOUS_RELEASE)],
+    );
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn follow(source: &Deployment) -> (Process, String) {
 fn a_live_migration_from_etcd_needs_only_revctl() {
     let mut cluster = Plan { has_users: true, ..Plan::new(Kind::Etcd, 1) }.start();
     cluster.succeed(&["put", "k", "v"]);
-    assert_ends(&cluster.revctl(&["follow-status"]), 1, "is etcd or an earlier release");
+    assert_ends(&cluster.revctl(&["follow-status"]), 1, "is etcd: set --endpoints");
     assert_ends(&cluster.revctl(&["rotate-token-keys"]), 1, "cannot rotate token keys");
 
     // The first endpoint is down, as a member may be.

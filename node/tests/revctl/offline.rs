@@ -349,20 +349,12 @@ fn an_interrupted_restore_is_either_complete_or_can_be_repeated() {
 #[test]
 fn inspect_names_the_commands_that_are_stored_as_lease_checkpoints() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
-    for line in [
-        "downgrade enable 0.1.1",
-        "downgrade cancel",
-        "user add root:secret",
-        "auth enable",
-        "rotate-token-keys --user root:secret",
-    ] {
+    for line in ["user add root:secret", "auth enable", "rotate-token-keys --user root:secret"] {
         succeed(&cluster, line);
     }
     cluster.kill_member(0);
     let entries = succeed(&cluster, "inspect m0 --entries");
-    for expected in ["Downgrade enable 0.1.1\n", "Downgrade cancel\n", "TokenKey rotate\n"] {
-        assert!(entries.contains(expected), "{entries}");
-    }
+    assert!(entries.contains("TokenKey rotate\n"), "{entries}");
     assert!(!entries.contains("LeaseCheckpoint"), "{entries}");
 }
 

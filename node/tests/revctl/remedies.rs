@@ -182,7 +182,7 @@ fn a_forgotten_learner_is_removed_and_a_lost_member_is_replaced() {
 }
 
 #[test]
-fn a_full_quota_is_cleared_and_a_downgrade_is_cancelled() {
+fn a_full_quota_is_cleared() {
     for has_users in [false, true] {
         let mut plan = Plan::new(Kind::Revd, 1);
         plan.server_flags.push("--quota-backend-bytes=2000000".to_owned());
@@ -192,10 +192,6 @@ fn a_full_quota_is_cleared_and_a_downgrade_is_cancelled() {
             !it.cluster.revctl(&["put", "k", &value]).status.success()
         });
         it.paste(&commands(&it.remedy("alarms", "compaction")));
-        it.assert_recovered("placed");
-
-        it.cluster.succeed(&["downgrade", "enable", "3.6"]);
-        it.paste(&commands(&it.remedy("versions", "downgrade cancel")));
         it.assert_recovered("placed");
     }
 }

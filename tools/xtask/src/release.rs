@@ -22,8 +22,8 @@ pub(crate) const RELEASES: [(&str, &str); 6] = [
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Builds the oldest and the newest release to which a cluster can be rolled back, or `all` of
-/// them, for the mixed-version tests.
+/// Builds the last release, for mixed clusters, and 0.1.1, for the upgrade of its layout. With
+/// `all`, also builds those between them.
 pub(crate) fn build_for_tests(root: &Path, all: bool) -> Outcome {
     let [_, oldest, .., last] = RELEASES;
     let releases = if all { &RELEASES[1..] } else { &[oldest, last] };

@@ -7,8 +7,7 @@ pub use revd_replica::event_loop::{CallError, Interruption, WriteError};
 /// Classifies the error of a change that was forwarded to the leader.
 pub(crate) fn of_forwarded(error: CallError) -> WriteError {
     WriteError::OutcomeUnknown(match error {
-        // Releases up to 0.1.3 send `NoLeaderInTime` also for a change that is in their log.
-        CallError::Timeout | CallError::NoLeaderInTime => Interruption::Timeout,
+        CallError::Timeout => Interruption::Timeout,
         CallError::Unanswered => Interruption::ResponseLost,
         CallError::Stopped => Interruption::Stopped,
         rejected => return WriteError::NotApplied(rejected),
@@ -16,7 +15,7 @@ pub(crate) fn of_forwarded(error: CallError) -> WriteError {
 }
 
 /// The errors that peers exchange: the wire code, the error, and etcd's message. Codes are never
-/// reused. The first release sends and reads only the message.
+/// reused.
 pub(crate) const WIRE_ERRORS: [(u16, CallError, &str); 22] = [
     (1, CallError::Rejected(Rejected::MemberNotFound), "etcdserver: member not found"),
     (2, CallError::Rejected(Rejected::MemberExists), "etcdserver: member ID already exist"),
@@ -74,7 +73,5 @@ mod tests {
             let error = WriteError::OutcomeUnknown(why);
             assert_eq!(of_forwarded(error.clone().into()), error);
         }
-        let of_release_0_1_3 = of_forwarded(CallError::NoLeaderInTime);
-        assert_eq!(of_release_0_1_3, WriteError::OutcomeUnknown(Interruption::Timeout));
     }
 }

@@ -34,7 +34,7 @@
 //! | modules | purpose |
 //! |---|---|
 //! | `event_loop` | connects all others |
-//! | `self_managed`, `downgrade`, `recovery` | prepare a data directory, and open it |
+//! | `self_managed`, `recovery` | prepare a data directory, and open it |
 //! | `auto_compaction`, `space`, `health`, `identity`, `lease` | decide what the loop does unasked |
 //! | `state` | applies entries |
 //! | `consensus` | commits entries |
@@ -55,7 +55,6 @@ pub mod checkpoint_meta;
 pub mod command;
 pub mod consensus;
 pub mod corruption_check;
-pub mod downgrade;
 pub mod error;
 #[allow(missing_docs, reason = "the names of most events and their fields say it all")]
 pub mod event_loop;
@@ -80,6 +79,7 @@ pub use self::{
     auto_compaction::{AutoCompaction, Retain},
     checkpoint_meta::CheckpointMeta,
     command::caller::Caller,
+    command::cluster::DowngradeChange,
     command::entry::{self, Author, DecodedEntry, EntryError},
     command::{
         Alarm, AlarmAction, AlarmType, Applied, CommandResponse, CommandType, Membership,

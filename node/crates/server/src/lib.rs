@@ -100,7 +100,7 @@ pub mod internal {
     pub use crate::observability::health_results::{Check, Kind};
     pub use crate::observability::profiles::serve as serve_profile;
     pub use crate::router::Offer;
-    pub use crate::services::routes;
+    pub use crate::services::{PREVIOUS_RELEASE, routes};
 }
 
 /// Compiles the examples of the README.

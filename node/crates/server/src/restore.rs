@@ -1,9 +1,9 @@
-//! Offline operations on a data directory: restore a backup, revert to etcd, or downgrade.
+//! Offline operations on a data directory: restore a backup, or revert to etcd.
 //!
 //! [`restore`] creates a member of a new cluster. Start the server afterwards with the same
-//! configuration. [`revert_to_etcd`] undoes the import of an etcd data directory. [`downgrade`]
-//! prepares a directory for the previous release. [`force_new_cluster`] is the exception: it makes
-//! a request to the self-managed member that is running on the directory.
+//! configuration. [`revert_to_etcd`] undoes the import of an etcd data directory.
+//! [`force_new_cluster`] is the exception: it makes a request to the self-managed member that is
+//! running on the directory.
 //!
 //! [`restore_archive`] and [`archive_to_snapshot`] restore from a continuous backup.
 
@@ -21,7 +21,6 @@ pub use revd_etcd::RestoreHandle;
 use revd_etcd::{NewCluster, Progress};
 use revd_member::Bootstrap;
 use revd_member::peer::Origin;
-pub use revd_replica::downgrade::NewerFeatures;
 use revd_replica::recovery::import;
 
 pub(crate) use self::archive::restore_plan;
@@ -29,7 +28,6 @@ pub use self::archive::{archive_to_snapshot, restore_archive, temporary_member};
 use self::input::SnapshotInput;
 pub use crate::archive::Restored;
 use crate::bootstrap::{self, DataDir, DirectoryError, Layout};
-pub use crate::bootstrap::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
 use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
 use crate::limits::REVISION_BUMP_MAX;
@@ -201,23 +199,4 @@ pub fn revert_to_etcd(config: &Config) -> Result<Option<PathBuf>, DirectoryError
         return Err(DirectoryError::NoEtcdFiles(config.data_dir.clone()));
     }
     bootstrap::lock_layout(&disk, &config.data_dir, config.wal_dir.as_deref())?.0.revert()
-}
-
-/// Moves the files of the stopped member in the data directory of `config` to where
-/// [`DOWNGRADE_RELEASE`] expects them. Starting this release moves them back.
-///
-/// # Errors
-/// [`DowngradeError`]. No file is lost, and this release can still start.
-pub fn downgrade(config: &Config) -> Result<NewerFeatures, DowngradeError> {
-    let disk: Arc<dyn Disk> = Arc::new(Real::new());
-    // Checked before the lock, which would create a file in the wrong directory.
-    let has_vote = ["vote", "member/revd/vote"].iter().any(|name| {
-        // An error, such as a missing permission, is reported with its cause below.
-        config.data_dir.join(name).try_exists().unwrap_or(true)
-    });
-    if !has_vote || config.data_dir.canonicalize().is_ok_and(|dir| dir.ends_with("member/revd")) {
-        return Err(DowngradeError::NoMember(config.data_dir.clone()));
-    }
-    let (layout, _) = bootstrap::lock_layout(&disk, &config.data_dir, config.wal_dir.as_deref())?;
-    bootstrap::downgrade(&layout)
 }

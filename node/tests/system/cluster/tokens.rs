@@ -11,7 +11,7 @@ use revd_requires::requires;
 use tonic::Request;
 
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
-use crate::support::etcds::release_0_1_1;
+use crate::support::etcds::last_release;
 use crate::support::users::{PASSWORD, add_users};
 use crate::support::{self, Server, scratch};
 
@@ -37,18 +37,10 @@ async fn log_in(server: &mut Server) -> String {
     }
 }
 
-/// Logs in repeatedly, until all members have confirmed support for token keys and the server signs
-/// with its own.
 async fn log_in_with_key(server: &mut Server) -> String {
-    let start = Instant::now();
-    loop {
-        let token = log_in(server).await;
-        if token.starts_with(WITH_KEY) {
-            return token;
-        }
-        assert!(start.elapsed() < WAIT_TIMEOUT, "the server still signs with the shared secret");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let token = log_in(server).await;
+    assert!(token.starts_with(WITH_KEY), "{token}");
+    token
 }
 
 /// Whether a server accepts a token, once it has applied all acknowledged changes.
@@ -169,59 +161,58 @@ async fn log_in_everywhere(cluster: &mut Cluster) {
 
 #[requires(last_release)]
 #[tokio::test]
-async fn logins_work_during_an_upgrade_from_release_0_1_1_and_after_a_rollback() {
-    let (last, mut cluster) = (release_0_1_1(), Cluster::configure(2, "http", &[CHEAP]));
-    (0..2).for_each(|n| cluster.start_program(n, &last));
+async fn tokens_stay_valid_during_an_upgrade_and_a_rollback() {
+    let mut cluster = Cluster::configure(2, "http", &[CHEAP]);
+    (0..2).for_each(|n| cluster.start_program(n, last_release()));
     enable(cluster.server(0)).await;
     let oldest = log_in(cluster.server(0)).await;
-    for n in 0..2 {
-        cluster.kill(n);
-        cluster.start_member(n);
-        log_in_everywhere(&mut cluster).await;
-        assert!(accepts(cluster.server(n), &oldest).await);
-        // A last release that supports keys permits the rotation at once.
-        if n == 0 && !oldest.starts_with(WITH_KEY) {
-            let output = run_as_root(cluster.server(0), &["rotate-token-keys"]);
-            let error = String::from_utf8_lossy(&output.stderr);
-            assert!(error.contains("runs an earlier release"), "{output:?}");
+    for program in [env!("CARGO_BIN_EXE_revd").into(), last_release()] {
+        for n in 0..2 {
+            cluster.kill(n);
+            cluster.start_program(n, &program);
+            log_in_everywhere(&mut cluster).await;
+            assert!(accepts(cluster.server(n), &oldest).await);
         }
     }
-    log_in_with_key(cluster.server(1)).await;
-    log_in_everywhere(&mut cluster).await;
-    assert!(run_as_root(cluster.server(0), &["rotate-token-keys"]).status.success());
-    assert!(!accepts(cluster.server(1), &oldest).await);
-    log_in_everywhere(&mut cluster).await;
+}
 
-    // Enabling a downgrade returns to a shared secret, and keeps the cluster from adopting keys.
-    let with_key = log_in_with_key(cluster.server(1)).await;
+/// During a downgrade, the last release signs with a shared secret, and discards new keys.
+#[requires(last_release)]
+#[tokio::test]
+async fn an_upgraded_member_ends_the_signing_with_a_shared_secret() {
+    let mut cluster = Cluster::configure(2, "http", &[CHEAP]);
+    (0..2).for_each(|n| cluster.start_program(n, last_release()));
+    enable(cluster.server(0)).await;
     downgrade(cluster.server(0), &["enable", "0.1.1"]);
-    assert!(!accepts(cluster.server(1), &with_key).await);
-    let with_secret = log_in(cluster.server(1)).await;
+    let with_secret = log_in(cluster.server(0)).await;
     assert!(!with_secret.starts_with(WITH_KEY));
-    let output = run_as_root(cluster.server(1), &["rotate-token-keys"]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("downgrade cancel"), "{output:?}");
+
+    cluster.kill(1);
+    cluster.start_member(1);
+    let with_key = log_in_with_key(cluster.server(1)).await;
     for n in 0..2 {
-        cluster.members[n].server.take().expect("it runs").terminate();
-        cluster.start_program(n, &last);
-        log_in_everywhere(&mut cluster).await;
+        assert!(accepts(cluster.server(n), &with_key).await);
         assert!(accepts(cluster.server(n), &with_secret).await);
     }
+    log_in_with_key(cluster.server(0)).await;
+    assert!(run_as_root(cluster.server(1), &["rotate-token-keys"]).status.success());
+    assert!(!accepts(cluster.server(1), &with_secret).await);
+}
 
-    for n in 0..2 {
-        cluster.kill(n);
-        cluster.start_member(n);
-    }
-    assert!(!log_in(cluster.server(0)).await.starts_with(WITH_KEY));
-    downgrade(cluster.server(0), &["cancel"]);
-    log_in_with_key(cluster.server(1)).await;
-    log_in_everywhere(&mut cluster).await;
+#[tokio::test]
+async fn a_downgrade_neither_revokes_nor_weakens_tokens() {
+    let mut cluster = Cluster::start_with(1, &[CHEAP]);
+    enable(cluster.server(0)).await;
+    let token = log_in_with_key(cluster.server(0)).await;
+    downgrade(cluster.server(0), &["enable", "3.6"]);
+    assert!(accepts(cluster.server(0), &token).await);
+    log_in_with_key(cluster.server(0)).await;
 }
 
 /// Runs `revctl downgrade` until it succeeds, because a leader change can interrupt it.
 fn downgrade(server: &Server, arguments: &[&str]) {
     let flags = [format!("--endpoints={}", server.client_url), format!("--user=root:{PASSWORD}")];
-    let mut revctl = support::command(env!("CARGO_BIN_EXE_revctl"));
-    revctl.args(["--dial-timeout=30s", "--command-timeout=30s"]);
+    let mut revctl = support::revctl();
     revctl.arg("downgrade").args(arguments).args(flags);
     let start = Instant::now();
     while let output = revctl.output().expect("revctl runs")

@@ -180,20 +180,6 @@ impl Cluster {
         rejected.expect_err("no member has this id").message().to_owned()
     }
 
-    /// Whether a member can decode v2 API entries, the newest kind that a client can cause.
-    pub fn knows_v2(&self, n: usize) -> bool {
-        let response = v2::send(&self.processes.members[n].peer_url(), "POST /revd/entries").rest();
-        let response: Value = serde_json::from_str(&response).expect("a JSON response");
-        response["newest"].as_u64() >= Some(Tag::V2 as u64)
-    }
-
-    /// Puts a v2 key through a member.
-    pub fn put_in_v2(&self, n: usize, name: &str) -> Result<(), String> {
-        let put = format!("PUT /v2/keys/{name} value=1");
-        let mut response = v2::send(&self.processes.members[n].client_url(), &put);
-        if response.status == 201 { Ok(()) } else { Err(response.rest()) }
-    }
-
     /// The status of a member, unless it is down, frozen or slow to respond.
     pub async fn status(&self, n: usize) -> Option<StatusResponse> {
         if self.processes.members[n].server.is_none() || self.frozen.contains(&n) {

@@ -23,7 +23,7 @@ use cluster::Cluster;
 use locks::Workers;
 use network::Network;
 
-use crate::support::etcds::{last_release, release_0_1_1};
+use crate::support::etcds::last_release;
 
 /// The number of writes that must succeed during a fault, and after it, to show progress.
 const PROGRESS_WRITES: u64 = 150;
@@ -143,17 +143,7 @@ async fn a_lock_stays_exclusive_and_live_while_members_and_holders_die() {
 #[requires(last_release)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_upgrade_from_the_last_release_works_under_load() {
-    upgrade_under_load(last_release()).await;
-}
-
-#[requires(last_release)]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_upgrade_from_release_0_1_1_works_under_load() {
-    upgrade_under_load(release_0_1_1()).await;
-}
-
-async fn upgrade_under_load(release: std::path::PathBuf) {
-    let mut cluster = Cluster::start_release(3, release);
+    let mut cluster = Cluster::start_release(3, last_release());
     cluster.leader().await;
     let clients = Clients::start(&cluster, seed());
     clients.progress(PROGRESS_WRITES, &cluster).await;
@@ -175,12 +165,7 @@ async fn upgrade_under_load(release: std::path::PathBuf) {
                 );
             }
         }
-        if n < 2 && !cluster.knows_v2(n + 1) {
-            let rejected = cluster.put_in_v2(n, "early").expect_err("others cannot read this");
-            assert!(rejected.contains("runs an earlier release of revd"), "{rejected}");
-        }
     }
-    assert_eq!(cluster.put_in_v2(0, "late"), Ok(()), "all members can read it by now");
     let tally = clients.check(&cluster, "3 members of the last release, replaced in turn").await;
     assert!(tally.acknowledged as u64 >= 13 * PROGRESS_WRITES, "{tally:?}");
 }

@@ -110,17 +110,12 @@ async fn snapshot(w: &World) {
 
 async fn downgrade(w: &mut World) {
     w.measure(async {
-        for (action, was_enabled) in [(Enable, false), (Cancel, true)] {
-            // A downgrade revokes all tokens.
-            let root = w.log_in("root").await;
-            let status: pb::StatusResponse = root.call("Maintenance/Status", ()).await;
-            assert_eq!(status.downgrade_info.unwrap().enabled, was_enabled);
+        for action in [Enable, Cancel] {
             let request = pb::DowngradeRequest { action: action.into(), version: "3.6".to_owned() };
-            root.call::<()>("Maintenance/Downgrade", request).await;
+            w.root.call::<()>("Maintenance/Downgrade", request).await;
         }
     })
     .await;
-    w.reconnect().await;
 }
 
 fn assert_serving(response: HealthCheckResponse) {

@@ -1,7 +1,6 @@
-//! Tests the rollback to earlier releases: `Maintenance.Downgrade` and `revd downgrade`.
-//! `cluster::tokens` tests it with authentication.
+//! Tests the rollback to the previous release, and `Maintenance.Downgrade`. `cluster::tokens` tests
+//! them with authentication.
 
-use std::process::Output;
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
@@ -10,11 +9,10 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_requires::requires;
 use tonic::{Code, Status};
 
-use super::member::{Member, REVD, read, write};
-use crate::support;
-use crate::support::Server;
+use super::member::{Member, REVD, read, succeeds, write};
 use crate::support::cluster::{Cluster, get, put_with_retry, wait_or_fail};
-use crate::support::etcds::{Release, last_release, release_0_1_1};
+use crate::support::etcds::last_release;
+use crate::support::{self, Server};
 
 /// The version below this one in the changelog.
 fn previous_version() -> &'static str {
@@ -50,71 +48,60 @@ async fn target(server: &mut Server) -> Option<String> {
     info.enabled.then_some(info.target_version)
 }
 
-fn assert_fails(output: &Output, reason: &str) {
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && errors.contains(reason), "{output:?}");
-}
-
 #[tokio::test]
-async fn a_downgrade_is_validated_and_stays_enabled_until_it_is_cancelled() {
+async fn a_downgrade_is_validated_and_changes_nothing() {
     let (member, previous) = (Member::new(None), previous_version());
     let mut server = member.start(REVD);
     write(&mut server, "v").await;
-    for wrong in ["0.1.0", env!("CARGO_PKG_VERSION"), "0.1"] {
+    for wrong in ["0.1.1", env!("CARGO_PKG_VERSION"), "0.1"] {
         let status = downgrade(&mut server, Enable, wrong).await.unwrap_err();
         assert!(status.message().ends_with(&format!("to {previous}")), "{status}");
     }
-    downgrade(&mut server, Validate, previous).await.unwrap();
-    assert_eq!(target(&mut server).await, None);
-    // Tools for etcd name the target in this way.
-    downgrade(&mut server, Enable, "3.6").await.unwrap();
-    for action in [Validate, Enable] {
-        downgrade(&mut server, action, previous).await.unwrap();
-        let status = downgrade(&mut server, action, "3.6").await.unwrap_err();
-        assert_eq!(status.message(), "etcdserver: cluster has a downgrade job in progress");
+    // Tools for etcd name the target 3.6.
+    for (action, version) in
+        [(Validate, previous), (Enable, previous), (Enable, "3.6"), (Cancel, "")]
+    {
+        downgrade(&mut server, action, version).await.unwrap();
+        assert_eq!(target(&mut server).await, None);
     }
-    assert_fails(&member.offline("downgrade"), "is in use");
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn a_downgrade_that_the_last_release_has_enabled_is_reported_and_can_be_cancelled() {
+    let member = Member::new(None);
+    let mut server = member.start(last_release());
+    write(&mut server, "v").await;
+    downgrade(&mut server, Enable, "0.1.1").await.unwrap();
     server.terminate();
-    assert!(member.path("data/tree").exists() && !member.path("data/member").exists());
+    assert!(member.path("data/tree").exists(), "that release has moved the files back");
 
     let mut server = member.start(REVD);
-    assert_eq!(target(&mut server).await.as_deref(), Some(previous));
-    server.logs("a downgrade is enabled").await;
-    let mut doctor = support::command(env!("CARGO_BIN_EXE_revctl"));
-    doctor.args(["--dial-timeout=30s", "--command-timeout=30s"]);
-    let report =
-        doctor.args(["doctor", "--endpoints", &server.client_url]).output().unwrap().stdout;
-    assert!(String::from_utf8_lossy(&report).contains("a downgrade is enabled on 1 of 1"));
-    downgrade(&mut server, Cancel, "").await.unwrap();
+    assert_eq!(target(&mut server).await.as_deref(), Some("0.1.1"));
+    let endpoints = format!("--endpoints={}", server.client_url);
+    let report = support::revctl().args(["doctor", &endpoints]).output().unwrap().stdout;
+    let report = String::from_utf8(report).unwrap();
+    assert!(report.contains("a downgrade is enabled on 1 of 1"), "{report}");
+    assert!(report.contains("downgrade cancel"), "{report}");
+    succeeds(support::revctl().args(["downgrade", "cancel", &endpoints]));
     assert_eq!(target(&mut server).await, None);
-    server.terminate();
-    assert!(member.path("data/member/revd/tree").exists());
-}
-
-#[requires(last_release)]
-#[tokio::test]
-async fn a_cluster_is_rolled_back_to_the_last_release_without_preparation() {
-    roll_back(Cluster::start(3), &last_release()).await;
-}
-
-#[requires(last_release)]
-#[tokio::test]
-async fn a_cluster_is_rolled_back_to_release_0_1_1_after_enabling_the_downgrade() {
-    let mut cluster = Cluster::start(3);
-    downgrade(cluster.server(0), Enable, "0.1.1").await.unwrap();
-    for n in 0..3 {
-        assert_eq!(target(cluster.server(n)).await.as_deref(), Some("0.1.1"));
-    }
-    roll_back(cluster, &release_0_1_1()).await;
+    assert_eq!(read(&mut server).await.as_deref(), Some("v"));
+    server.kill();
+    let inspect = ["inspect", "--entries"];
+    let entries = succeeds(support::revctl().args(inspect).arg(member.path("data")));
+    assert!(entries.contains("Downgrade cancel\n"), "{entries}");
 }
 
 /// Replaces one member at a time, and checks that no write is lost.
-async fn roll_back(mut cluster: Cluster, release: &std::path::Path) {
+#[requires(last_release)]
+#[tokio::test]
+async fn a_cluster_is_rolled_back_to_the_last_release_without_preparation() {
+    let mut cluster = Cluster::start(3);
     put_with_retry(&mut cluster.kv(0).await, "before", "v").await;
     for n in 0..3 {
         cluster.members[n].server.take().unwrap().terminate();
         put_with_retry(&mut cluster.kv((n + 1) % 3).await, &format!("without {n}"), "v").await;
-        cluster.start_program(n, release);
+        cluster.start_program(n, last_release());
         put_with_retry(&mut cluster.kv(n).await, &format!("through {n}"), "v").await;
     }
     for n in 0..3 {
@@ -123,47 +110,4 @@ async fn roll_back(mut cluster: Cluster, release: &std::path::Path) {
             assert_eq!(get(&mut cluster.kv(n).await, &key, false).await.as_deref(), Some("v"));
         }
     }
-}
-
-#[requires(newest_etcd, last_release)]
-#[tokio::test]
-async fn a_killed_member_is_downgraded_offline_and_etcd_does_not_start_on_it() {
-    let etcd = Release::Newest.program("etcd");
-    for (is_imported, wal_dir) in [(false, None), (true, Some("fast")), (false, Some("fast"))] {
-        let member = Member::new(wal_dir);
-        assert_fails(&member.offline("downgrade"), "is not the data directory");
-        assert!(!member.path("data").exists());
-        if is_imported {
-            member.run(&etcd, None, "etcd").await;
-        }
-        member.run(REVD, is_imported.then_some("etcd"), "new").await;
-        let mut inner = support::revd();
-        inner.args(["downgrade", "--data-dir"]).arg(member.path("data/member/revd"));
-        assert_fails(&inner.output().unwrap(), "is not the data directory");
-        for _repeated in 0..2 {
-            let output = member.offline("downgrade");
-            assert!(output.status.success(), "{output:?}");
-        }
-        member.failure(&etcd).await;
-        member.run(release_0_1_1(), Some("new"), "old").await;
-        member.run(REVD, Some("old"), "new again").await;
-        assert_eq!(member.revert().status.success(), is_imported);
-    }
-}
-
-#[requires(newest_etcd)]
-#[tokio::test]
-async fn a_live_migration_prevents_a_downgrade() {
-    let (source, member) = (Member::new(None), Member::new(None));
-    let mut etcd = source.start(Release::Newest.program("etcd"));
-    write(&mut etcd, "v").await;
-    let follow = format!("--follow={}", etcd.client_url);
-    let mut server = Server::start_with(support::revd(), &member.path(""), &[&follow]);
-    server.logs("began a live migration").await;
-    let status = downgrade(&mut server, Enable, previous_version()).await.unwrap_err();
-    assert!(status.message().contains("cannot continue a live migration"), "{status}");
-    downgrade(&mut server, Cancel, "").await.unwrap();
-    drop(server);
-    assert_fails(&member.offline("downgrade"), "cannot continue this member's live migration");
-    assert!(member.path("data/member/revd/tree").exists());
 }

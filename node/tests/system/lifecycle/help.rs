@@ -5,12 +5,11 @@ use super::member::succeeds;
 use crate::support;
 use crate::support::scratch;
 
-const COMMANDS: [&str; 9] = [
+const COMMANDS: [&str; 8] = [
     "follow",
     "restore",
     "force-new-cluster",
     "revert-to-etcd",
-    "downgrade",
     "gateway",
     "grpc-proxy",
     "man",
@@ -43,7 +42,6 @@ fn every_command_has_a_help_of_its_own() {
         "follow http://127.0.0.1:1 --name",
         "restore file --data-dir",
         "revert-to-etcd --data-dir",
-        "downgrade --data-dir",
         "gateway start",
         "grpc-proxy start",
     ];

@@ -150,6 +150,9 @@ async fn a_restored_member_does_not_rejoin_its_running_cluster() {
     let mut cluster = Cluster::configure(3, "http", &TIMEOUTS);
     // Members of release 0.1.1 record no origin.
     (0..3).for_each(|n| start_program(&mut cluster, n, release_0_1_1()));
+    write(cluster.server(0), "first").await;
+    (0..3).for_each(|n| cluster.kill(n));
+    (0..3).for_each(|n| cluster.start_member(n));
     let dir = cluster.members[0].dir.clone();
     save(cluster.server(0), "saved", &dir.join("snapshot")).await;
     write(cluster.server(1), "later").await;

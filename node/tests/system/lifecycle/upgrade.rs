@@ -123,8 +123,7 @@ async fn a_member_of_the_first_release_opens() {
 #[tokio::test]
 async fn a_recovery_from_peers_that_release_0_1_1_started_completes() {
     let mut cluster = Cluster::configure(3, "http", &[]);
-    cluster.start_program(0, release_0_1_1());
-    (1..3).for_each(|n| cluster.start_member(n));
+    (0..3).for_each(|n| cluster.start_program(n, release_0_1_1()));
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     (0..3).for_each(|n| cluster.kill(n));
     let data = cluster.members[0].data_dir.clone();

@@ -133,28 +133,17 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
 
 #[requires(newest_etcd, last_release)]
 #[tokio::test]
-async fn a_migration_of_release_0_1_1_continues_through_a_rolling_upgrade() {
+async fn a_migration_of_release_0_1_1_continues_after_an_upgrade() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
     let mut cluster = Cluster::configure(2, "http", &[&etcd.follow()]);
     (0..2).for_each(|n| cluster.start_program(n, release_0_1_1()));
     let leader = cluster.leader().await;
     cluster.server(leader).logs("copied the state").await;
-    cluster.kill(1);
-    cluster.start_member(1);
-    let (old, new) = (cluster.client_urls().remove(0), cluster.id(1).await);
-    eventually(async || match cluster.leader().await {
-        1 => Ok(String::new()),
-        _ => {
-            Err(format!("{:?}", etcdctl(etcd.release, &old, &format!("move-leader {new:x}")).await))
-        }
-    })
-    .await;
+    (0..2).for_each(|n| cluster.kill(n));
+    (0..2).for_each(|n| cluster.start_member(n));
     etcd.put("k", "second").await;
     let mut kv = cluster.kv(0).await;
     let is_second = |value: Option<String>| value.filter(|value| value == "second");
     eventually(async || is_second(get(&mut kv, "k", true).await).ok_or(String::new())).await;
-    fails_with(&cluster, "take-over --dry-run", "member m0 runs an earlier release").await;
-    cluster.kill(0);
-    cluster.start_member(0);
     assert!(cut_over(&cluster, "").await.contains("completed at revision 3."));
 }

@@ -107,12 +107,6 @@ fn install() {
 
 #[requires(curl)]
 #[test]
-fn upgrading() {
-    run("operations/upgrading.md");
-}
-
-#[requires(curl)]
-#[test]
 fn clustering() {
     run("guides/clustering.md");
 }

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use revd_api::etcdserverpb::MemberPromoteRequest;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_requires::requires;
+use revd_server::internal::PREVIOUS_RELEASE;
 
 use super::get;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
-use crate::support::etcds::{Release, release_0_1_1};
+use crate::support::etcds::{Release, last_release};
 use crate::support::users::add_users;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -37,17 +38,18 @@ async fn wait_for_version(cluster: &Cluster, name: &str, version: &str) {
 async fn the_version_of_each_member_is_visible_during_an_upgrade() {
     let mut cluster = Cluster::configure(3, "http", &[]);
     (0..2).for_each(|n| cluster.start_member(n));
-    cluster.start_program(2, release_0_1_1());
+    cluster.start_program(2, last_release());
     for n in 0..3 {
         put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
     }
     let build = format!(r#"revd_build_info{{version="{VERSION}",etcd_version="3.7.0"}} 1"#);
     assert_eq!(samples(&cluster, 0, "revd_build_info"), [build]);
-    for (name, version) in [("m0", VERSION), ("m1", VERSION), ("m2", "fd2efc3-or-earlier")] {
+    for (name, version) in [("m0", VERSION), ("m1", VERSION), ("m2", PREVIOUS_RELEASE)] {
         wait_for_version(&cluster, name, version).await;
     }
-    let logged = r#""remote-peer-revd-version":"fd2efc3-or-earlier","remote-peer-name":"m2""#;
-    cluster.server(0).logs(logged).await;
+    let logged =
+        format!(r#""remote-peer-revd-version":"{PREVIOUS_RELEASE}","remote-peer-name":"m2""#);
+    cluster.server(0).logs(&logged).await;
     cluster.kill(2);
     wait_for_version(&cluster, "m2", "unknown").await;
     cluster.start_member(2);

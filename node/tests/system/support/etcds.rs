@@ -57,10 +57,10 @@ impl Minor {
 
 /// The binary of revd's last release. A test that uses it requires `last_release`.
 pub fn last_release() -> PathBuf {
-    built(&format!("revd-{}", revd_server::restore::PREVIOUS_RELEASE)).join("revd")
+    built(&format!("revd-{}", revd_server::internal::PREVIOUS_RELEASE)).join("revd")
 }
 
-/// The oldest release to which a cluster can be rolled back. It also requires `last_release`.
+/// The last release with the flat layout of the data directory. It also requires `last_release`.
 pub fn release_0_1_1() -> PathBuf {
     built("revd-0.1.1").join("revd")
 }

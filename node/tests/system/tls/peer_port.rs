@@ -10,7 +10,7 @@ use revd_client::{Connection, Options};
 use revd_requires::requires;
 
 use crate::support::cluster::{Cluster, wait_or_fail};
-use crate::support::etcds::release_0_1_1;
+use crate::support::etcds::last_release;
 use crate::support::http::{Client, Request};
 use crate::support::users::{PASSWORD, add_users};
 
@@ -83,7 +83,7 @@ async fn headers_that_name_root_change_nothing_unless_a_member_confirms_them() {
 #[tokio::test]
 async fn members_of_two_releases_forward_membership_changes_to_each_other() {
     let mut cluster = Cluster::configure(3, "http", &FLAGS);
-    cluster.start_program(0, release_0_1_1());
+    cluster.start_program(0, last_release());
     [1, 2].into_iter().for_each(|n| cluster.start_member(n));
     let mut leader = cluster.leader().await;
     let ids = [cluster.id(0).await, cluster.id(1).await];

@@ -312,7 +312,7 @@ impl Member {
         self.version.as_ref().ok()?.get(name)?.as_str()
     }
 
-    /// The metrics decide for revd 0.1.1, whose `/version` is the same as etcd's.
+    /// The metrics decide if `/version` could not be read.
     pub(super) fn is_revd(&self) -> Observed<bool> {
         Ok(self.version_field("revd").is_some()
             || self.metrics.as_ref()?.text().contains("\nrevd_"))

@@ -27,12 +27,12 @@ pub(super) fn cluster(cluster: &Cluster, local: u64, leader: u64) -> Value {
 
 fn sentence(cluster: &Cluster, verdicts: &[Verdict]) -> String {
     let worst = doctor::findings(verdicts).first().map_or("", |(_, finding)| &finding.problem);
-    let is_older = |member: &Member| matches!(member.contact, Contact::NoAddress(_));
+    let is_silent = |member: &Member| matches!(member.contact, Contact::NoAddress(_));
     match (doctor::overall(verdicts), cluster.members.len()) {
         (Grade::Critical, _) => format!("The cluster has a critical problem: {worst}."),
         (Grade::Warning, _) => format!("The cluster needs attention: {worst}."),
-        (Grade::Skipped, _) if cluster.members.iter().any(is_older) => {
-            "Some members run an older release; examine them with `revctl doctor`.".to_owned()
+        (Grade::Skipped, _) if cluster.members.iter().any(is_silent) => {
+            "Some members have sent no report; examine them with `revctl doctor`.".to_owned()
         }
         (Grade::Skipped, _) => "No problem was found, but some checks could not run.".to_owned(),
         (_, 1) => "The cluster is healthy, with a single member.".to_owned(),

@@ -42,7 +42,7 @@ async fn visit(host: &dyn Host, listed: &pb::Member) -> Member {
         Ok(Some(report)) => from_report(url, report, sent),
         _ if listed.name.is_empty() => Member::new(url, Contact::NeverStarted),
         Ok(None) => {
-            let why = "it runs an older release; examine it with `revctl doctor`";
+            let why = "it has sent no report; examine it with `revctl doctor`";
             Member::new(url, Contact::NoAddress(why.to_owned()))
         }
         Err(why) => Member::new(url, Contact::Unreachable(why)),

@@ -5,12 +5,10 @@
 //! | `x-revd-claim` | requests, responses | the sender's [`Claim`] |
 //! | `x-revd-token` | requests | a random number whose hash is the claim's process |
 //! | `x-revd-signature` | requests, responses | the claim's HMAC-SHA256 under the cluster secret |
-//! | `x-revd-incarnation` | requests | the incarnation again, for release 0.1.2 |
 //!
 //! Anyone can get a response, so a response has no token, and is signed only if its request was.
 
 use std::hash::{BuildHasher, RandomState};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
@@ -26,7 +24,6 @@ use revd_replica::identity::{Admission, Claim, Peer, Placement, Rejection};
 const CLAIM: &str = "x-revd-claim";
 const TOKEN: &str = "x-revd-token";
 const SIGNATURE: &str = "x-revd-signature";
-const INCARNATION: &str = "x-revd-incarnation";
 
 const REQUEST: &str = "request";
 const RESPONSE: &str = "response";
@@ -103,7 +100,7 @@ impl Deployment {
 
     /// Checks the sender of a request other than a stream's handshake.
     pub fn check_request(&self, headers: &HeaderMap) -> Result<(), Rejection> {
-        self.with_sender(headers, Peer::Earlier(None, None), Admission::check)
+        self.with_sender(headers, None, Admission::check)
     }
 
     /// Adds this process's claim to the response to `request`.
@@ -112,18 +109,15 @@ impl Deployment {
     }
 
     pub(crate) fn write_request(&self, headers: &mut HeaderMap) {
-        let claim = self.write_claim(headers, Some(REQUEST));
+        self.write_claim(headers, Some(REQUEST));
         headers.insert(TOKEN, value(self.0.token.clone()));
-        if let Some(incarnation) = claim.incarnation.filter(|it| *it != 0) {
-            headers.insert(INCARNATION, HeaderValue::from(incarnation));
-        }
     }
 
-    /// Passes the sender of a request to `decide`. It is `earlier` if the request has no claim.
+    /// Passes the sender of a request to `decide`. `member` is the one that it names.
     pub(super) fn with_sender<T>(
         &self,
         headers: &HeaderMap,
-        earlier: Peer<'_>,
+        member: Option<u64>,
         decide: impl FnOnce(&mut Admission, Peer<'_>, Now) -> Result<T, Rejection>,
     ) -> Result<T, Rejection> {
         let (claim, is_signed) = (Self::claim_in(headers), self.is_signed(headers, REQUEST));
@@ -131,7 +125,8 @@ impl Deployment {
         if claim.as_ref().map(|claim| claim.process) != process {
             return Err(Rejection::NoProof);
         }
-        let peer = claim.as_ref().map_or(earlier, |claim| Peer::Claims(claim, is_signed));
+        let peer =
+            claim.as_ref().map_or(Peer::Anonymous(member), |claim| Peer::Claims(claim, is_signed));
         let mut admission = self.admission();
         let decision = decide(&mut admission, peer, self.now());
         if !admission.has_found(peer) && !matches!(decision, Err(Rejection::OtherDeployment)) {
@@ -148,8 +143,8 @@ impl Deployment {
         headers: &HeaderMap,
     ) -> Result<(), Rejection> {
         let (claim, is_signed) = (Self::claim_in(headers), self.is_signed(headers, RESPONSE));
-        let earlier = Peer::Earlier(Some((to, None)), None);
-        let peer = claim.as_ref().map_or(earlier, |claim| Peer::Claims(claim, is_signed));
+        let anonymous = Peer::Anonymous(Some(to));
+        let peer = claim.as_ref().map_or(anonymous, |claim| Peer::Claims(claim, is_signed));
         let mut admission = self.admission();
         admission.check(peer, self.now())?;
         if is_accepted {
@@ -178,14 +173,12 @@ impl Deployment {
         Now(self.0.started.elapsed().as_nanos() as u64)
     }
 
-    fn write_claim(&self, headers: &mut HeaderMap, direction: Option<&str>) -> Claim {
-        let claim = self.admission().claim();
-        let text = claim.to_string();
+    fn write_claim(&self, headers: &mut HeaderMap, direction: Option<&str>) {
+        let text = self.admission().claim().to_string();
         if let Some(signature) = direction.and_then(|it| self.sign(it, text.as_bytes())) {
             headers.insert(SIGNATURE, value(signature));
         }
         headers.insert(CLAIM, value(text));
-        claim
     }
 
     fn sign(&self, direction: &str, claim: &[u8]) -> Option<String> {
@@ -200,11 +193,6 @@ impl Deployment {
             verify_slices_are_equal(expected.as_bytes(), found.as_bytes()).is_ok()
         })
     }
-}
-
-/// The incarnation in the handshake of release 0.1.2.
-pub(super) fn earlier_incarnation(headers: &HeaderMap) -> Option<u64> {
-    headers.get(INCARNATION)?.to_str().ok()?.parse().ok()
 }
 
 /// The standard library seeds its hashers from the operating system.
@@ -244,14 +232,8 @@ impl PartialEq for Deployment {
 
 impl Eq for Deployment {}
 
-// No update can panic halfway.
-impl UnwindSafe for Deployment {}
-impl RefUnwindSafe for Deployment {}
-
 #[cfg(test)]
 mod tests {
-    use revd_replica::identity::Finding;
-
     use super::*;
 
     fn process(secret: &str) -> Deployment {
@@ -274,7 +256,7 @@ mod tests {
         assert_eq!(own.check_request(&HeaderMap::new()), Err(Rejection::NoProof));
 
         let claim = peer.admission().claim();
-        own.admission().found("u", Some(Finding::Process(claim))).unwrap();
+        own.admission().found("u", Some(claim)).unwrap();
         let mut stolen = HeaderMap::new();
         peer.write_response(&request_of(&stranger), &mut stolen);
         assert!(!stolen.contains_key(SIGNATURE));
@@ -288,7 +270,7 @@ mod tests {
         peer.write_response(&request_of(&own), &mut response);
         assert_eq!(own.check_response(0, true, &response), Err(Rejection::NoProof));
         let claim = Deployment::claim_in(&response).unwrap();
-        own.admission().found("u", Some(Finding::Process(claim))).unwrap();
+        own.admission().found("u", Some(claim)).unwrap();
         assert_eq!(own.check_response(0, true, &response), Ok(()));
         assert_eq!(own.check_request(&request_of(&peer)), Ok(()));
     }

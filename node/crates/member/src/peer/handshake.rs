@@ -21,13 +21,9 @@
 //! | `x-revd-urls` | the sender's peer URLs, as registered in the member list |
 //! | `x-revd-named-urls` | its configured peer URLs, which differ if it has moved |
 //! | `x-revd-dialled` | the URL that it dialled, which tells the receiver that this URL works |
-//! | `x-revd-leaderless` | present if it knows no leader; earlier releases never send it |
+//! | `x-revd-leaderless` | present if it knows no leader |
 //!
 //! Both sides also send the headers of [`deployment`](super::deployment).
-//!
-//! Earlier releases send neither `x-revd-named-urls` nor `x-revd-dialled`; the dialled address then
-//! comes from the `host` header, which has no scheme. Those releases also reject the stream kind
-//! `lend` (a reverse connection) with 400.
 //!
 //! | status | meaning |
 //! |---|---|
@@ -238,10 +234,9 @@ pub(super) fn write_dialled(headers: &mut HeaderMap, url: &str) {
     }
 }
 
-/// Returns the URL at which this member was dialled. For a peer of an earlier release, that is only
-/// the host and port.
+/// Returns the URL at which this member was dialled.
 pub(super) fn dialled(headers: &HeaderMap) -> Option<String> {
-    let at = headers.get(DIALLED).or_else(|| headers.get(HOST))?;
+    let at = headers.get(DIALLED)?;
     at.to_str().ok().map(str::to_owned)
 }
 
@@ -286,7 +281,7 @@ mod tests {
                 incomplete.remove(name);
                 assert_eq!(Handshake::read(&incomplete), None, "{name}");
             }
-            // Earlier releases do not send this header.
+            // This header is optional.
             headers.remove(CONFIGURED_URLS);
             assert_eq!(
                 Handshake::read(&headers),

@@ -12,10 +12,9 @@ use parking_lot::Mutex;
 use revd_net::connection::Connection;
 use revd_net::task::boxed;
 use revd_raft::{NodeId, RaftMessage};
-use revd_replica::identity::Peer;
 use tokio::sync::watch;
 
-use super::deployment::{earlier_incarnation, status_of};
+use super::deployment::status_of;
 use super::frame::{FrameError, FrameReader};
 use super::handshake::{ClusterView, Handshake, StreamKind, dialled, write_upgrade};
 use super::outgoing::into_connection;
@@ -145,14 +144,13 @@ impl Arrivals {
         if claim.is_some_and(|claim| routes.deployment.admission().on_dialled(&claim)) {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }
-        let directory = (from, earlier_incarnation(headers));
-        let earlier = Peer::Earlier(Some(directory), Some(&handshake.configured));
         let is_connected = connected_peers.of(from).is_some();
         // A process of another deployment must not be told that it was removed.
-        let replaces = routes.deployment.with_sender(headers, earlier, |admission, peer, now| {
-            admission.check(peer, now)?;
-            Ok(is_valid && admission.admit(peer, is_connected, now)?)
-        });
+        let replaces =
+            routes.deployment.with_sender(headers, Some(from), |admission, peer, now| {
+                admission.check(peer, now)?;
+                Ok(is_valid && admission.admit(peer, is_connected, now)?)
+            });
         if let Some((own, peer)) = conflict.filter(|_| validated.is_ok()) {
             logging::origin_conflict(from, own, peer);
             return Err(StatusCode::CONFLICT);

@@ -7,7 +7,7 @@
 //! them as on its peer port. As soon as the first request arrives, this member opens a new idle
 //! connection.
 //!
-//! A reverse connection starts with a handshake of the kind `lend`, which earlier releases reject.
+//! A reverse connection starts with a handshake of the kind `lend`.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -36,7 +36,7 @@ pub(crate) type RequestHandler = Arc<
 >;
 
 /// The retry delay after the peer rejected a reverse connection or closed it unused. That happens
-/// if the peer runs an earlier release, does not know this member, or has stopped.
+/// if the peer does not know this member, or has stopped.
 const REJECTED_DELAY: Duration = Duration::from_secs(10);
 
 /// Keeps an idle reverse connection open to a peer, and serves its requests with `handler`.

@@ -173,15 +173,6 @@ async fn verify(
     }
     let verified = match confirm::request(handle, request).await {
         Confirmation::Confirmed => Ok(()),
-        Confirmation::Unsupported(id) => {
-            tracing::warn!(
-                "member-id" = format!("{id:x}"),
-                "accepted a membership change at the peer port without proof of its origin, \
-                 because the member in member-id runs an older release that cannot confirm \
-                 forwarded changes; upgrade that member"
-            );
-            Ok(())
-        }
         Confirmation::Denied => Err(CallError::Rejected(Rejected::Auth(Refused::Denied))),
         Confirmation::Unknown => Err(CallError::Unhealthy),
     };

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use super::reply::{self, Reply};
 use crate::handle::Handle;
-use crate::peer::client::change::{ForwardedChange, InFlightChanges, TRANSFER, write_caller};
+use crate::peer::client::change::{ForwardedChange, InFlightChanges, write_caller};
 
 /// Prepended to the path of the change.
 pub(super) const PREFIX: &str = "/revd/confirm";
@@ -34,8 +34,6 @@ pub(super) fn respond(in_flight: &InFlightChanges, change: &ForwardedChange) -> 
 pub(super) enum Confirmation {
     /// A member is forwarding it.
     Confirmed,
-    /// The member with this id runs a release that cannot confirm.
-    Unsupported(u64),
     /// No member is forwarding it.
     Denied,
     /// No member has confirmed it, and at least one has not responded.
@@ -45,23 +43,16 @@ pub(super) enum Confirmation {
 /// Checks whether any peer is forwarding this change.
 pub(super) async fn request(handle: &Handle, change: &ForwardedChange) -> Confirmation {
     let (own, mut requests) = (handle.status().member_id, JoinSet::new());
-    // A release that cannot confirm a transfer cannot forward one either.
-    let trusts_older = !change.path.starts_with(TRANSFER);
     for member in handle.members().iter().filter(|member| member.id != own) {
         let (calls, urls) = (handle.peer_client().clone(), handle.routes().to(member.id));
         let (path, headers) = (format!("{PREFIX}{}", change.path), write_caller(&change.caller));
-        // An unrelated HTTP server may be listening at the URL of a member that has never started.
-        let (id, has_started, body) = (member.id, !member.name.is_empty(), change.body.clone());
-        let is_trusted = has_started && trusts_older;
+        let body = change.body.clone();
         // The rest of the time is left to the change itself.
         let limit = handle.request_timeout() / 2;
         requests.spawn(async move {
             let response = tokio::time::timeout(limit, calls.post(&urls, &path, &headers, body));
             match response.await {
                 Ok(Ok(response)) if response.status() == StatusCode::OK => read(response.body()),
-                Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND && is_trusted => {
-                    Confirmation::Unsupported(id)
-                }
                 _ => Confirmation::Unknown,
             }
         });
@@ -69,7 +60,7 @@ pub(super) async fn request(handle: &Handle, change: &ForwardedChange) -> Confir
     let mut outcome = Confirmation::Denied;
     while let Some(response) = requests.join_next().await {
         match response.unwrap_or(Confirmation::Unknown) {
-            accepted @ (Confirmation::Confirmed | Confirmation::Unsupported(_)) => return accepted,
+            Confirmation::Confirmed => return Confirmation::Confirmed,
             Confirmation::Unknown => outcome = Confirmation::Unknown,
             Confirmation::Denied => {}
         }

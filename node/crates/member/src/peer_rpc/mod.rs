@@ -55,7 +55,7 @@ where
     if let Some(reply) = hashes::answer(handle, &request).await {
         return reply;
     }
-    if let Some(reply) = entries::respond(handle, &request)
+    if let Some(reply) = entries::respond(&request)
         .or_else(|| health::respond(handle, &request))
         .or_else(|| migration::respond(handle, &request))
         .or_else(|| report::respond(handle, &request))

@@ -15,18 +15,17 @@ use crate::peer::client::change::{ForwardedChange, TRANSFER, read_error};
 /// The method name for the audit log.
 pub(super) const METHOD: &str = "PeerMoveLeader";
 
-/// Has the leader transfer leadership to the member `to`, for an authorized caller. Returns false,
-/// and changes nothing, if the leader's release lacks this RPC.
+/// Has the leader transfer leadership to the member `to`, for an authorized caller.
 ///
 /// # Errors
 /// No leader was found in time, `to` is not a voter, or the transfer has failed.
-pub async fn request(handle: &Handle, to: u64, caller: &Caller) -> Result<bool, CallError> {
+pub async fn request(handle: &Handle, to: u64, caller: &Caller) -> Result<(), CallError> {
     let (path, caller) = (format!("{TRANSFER}{to}"), caller.clone());
     let request = ForwardedChange { path, body: Bytes::new(), caller };
     let mut search = handle.search();
     loop {
         let outcome = match search.next(handle).await? {
-            Leader::Here => transfer_here(handle, to).await.map(|()| true),
+            Leader::Here => transfer_here(handle, to).await,
             Leader::At(urls) => forward(handle, &urls, &request).await,
         };
         if !matches!(outcome, Err(CallError::NotLeader | CallError::NotPrimary)) {
@@ -39,13 +38,12 @@ async fn forward(
     handle: &Handle,
     urls: &[String],
     request: &ForwardedChange,
-) -> Result<bool, CallError> {
+) -> Result<(), CallError> {
     let response = handle.peer_client().forward(urls, request);
     let response = tokio::time::timeout(handle.request_timeout(), response).await;
     let response = response.map_err(|_| CallError::TransferTimeout)??;
     match response.status() {
-        StatusCode::OK => Ok(true),
-        StatusCode::NOT_FOUND => Ok(false),
+        StatusCode::OK => Ok(()),
         _ => Err(read_error(&response)),
     }
 }

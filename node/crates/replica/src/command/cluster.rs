@@ -41,7 +41,7 @@ impl From<Member> for pb::Member {
     }
 }
 
-/// Enables or cancels a downgrade. It is rejected during a live migration.
+/// Enables or cancels a downgrade to 0.1.1. Only 0.1.5 and earlier enable one. It is rejected during a live migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DowngradeChange {

@@ -80,11 +80,7 @@ impl OwnUrls {
     }
 }
 
-/// Returns whether a peer has dialled one of `urls`. Earlier releases report only the host and port
-/// that they dialled.
+/// Returns whether a peer has dialled one of `urls`.
 fn was_dialled(urls: &[String], dialled: &[String]) -> bool {
-    let host = |url: &String| url.split_once("://").map(|(_, host)| host.to_owned());
-    let is =
-        |url: &String| dialled.contains(url) || host(url).is_some_and(|h| dialled.contains(&h));
-    urls.iter().any(is)
+    urls.iter().any(|url| dialled.contains(url))
 }

@@ -26,9 +26,8 @@ const ENTRIES_MAX: usize = 256;
 pub enum Peer<'a> {
     /// It has made a claim. The flag says whether it has signed that with this process's secret.
     Claims(&'a Claim, bool),
-    /// It runs an earlier release. A stream's handshake has its id and its incarnation, and also
-    /// the URLs that it advertises.
-    Earlier(Option<(u64, Option<u64>)>, Option<&'a [String]>),
+    /// It has made no claim. The handshake of a stream names a member id.
+    Anonymous(Option<u64>),
 }
 
 impl Peer<'_> {
@@ -36,19 +35,9 @@ impl Peer<'_> {
     fn directory(self) -> Option<(u64, Option<u64>)> {
         match self {
             Self::Claims(claim, _) => Some((claim.member, claim.incarnation)),
-            Self::Earlier(directory, _) => directory,
+            Self::Anonymous(member) => member.map(|id| (id, None)),
         }
     }
-}
-
-/// What has responded at a URL of this deployment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Finding {
-    /// A process with this claim.
-    Process(Claim),
-    /// An earlier release. If it has the secret, its report has its member id and its URLs.
-    Earlier(Option<(u64, Vec<String>)>),
 }
 
 /// Why a peer may not connect.
@@ -88,7 +77,7 @@ pub struct Admission {
     process: u64,
     placement: Placement,
     configured: Addresses,
-    found: BTreeMap<String, Finding>,
+    found: BTreeMap<String, Claim>,
     is_locked_out: bool,
     member: OpenMember,
 }
@@ -281,14 +270,8 @@ impl Admission {
     /// Whether this peer has responded at a URL of the deployment.
     #[must_use]
     pub fn has_found(&self, peer: Peer<'_>) -> bool {
-        self.found.values().any(|finding| match (finding, peer) {
-            (Finding::Process(found), Peer::Claims(claim, _)) => found.process == claim.process,
-            (Finding::Earlier(Some((found, urls))), Peer::Earlier(Some((id, _)), advertised)) => {
-                *found == id && advertised.is_none_or(|advertised| advertised == urls)
-            }
-            (Finding::Earlier(_), Peer::Earlier(..)) => true,
-            _ => false,
-        })
+        let Peer::Claims(claim, _) = peer else { return false };
+        self.found.values().any(|found| found.process == claim.process)
     }
 
     /// Admits a stream from a peer that has passed [`Admission::check`]. `is_connected` says
@@ -302,7 +285,7 @@ impl Admission {
         is_connected: bool,
         now: Now,
     ) -> Result<bool, Rejection> {
-        let OpenMember { record, incumbents, .. } = &mut self.member;
+        let incumbents = &mut self.member.incumbents;
         let mut replaces = false;
         if let Peer::Claims(Claim { process, member, .. }, _) = peer {
             let other = incumbents.get(member).filter(|(known, _)| known != process);
@@ -314,10 +297,6 @@ impl Admission {
             if incumbents.len() < ENTRIES_MAX || other.is_some() {
                 incumbents.insert(*member, (*process, now));
             }
-        }
-        // Its responses have no incarnation.
-        if let Peer::Earlier(Some((id, Some(incarnation))), _) = peer {
-            record.meet(id, incarnation);
         }
         Ok(replaces)
     }
@@ -358,9 +337,9 @@ impl Admission {
     ///
     /// # Errors
     /// [`Rejection::OtherDeployment`]. The URL then leads to no peer.
-    pub fn found(&mut self, url: &str, finding: Option<Finding>) -> Result<(), Rejection> {
+    pub fn found(&mut self, url: &str, finding: Option<Claim>) -> Result<(), Rejection> {
         self.found.remove(url);
-        if let Some(Finding::Process(claim)) = &finding {
+        if let Some(claim) = &finding {
             self.check_deployment(claim)?;
         }
         let finding = finding.filter(|_| self.found.len() < ENTRIES_MAX);
@@ -385,21 +364,15 @@ impl Admission {
     /// The URLs at which to dial the member `id`, best first, given those in the member list.
     #[must_use]
     pub fn routes(&self, id: u64, registered: &[String]) -> Vec<String> {
-        let found_as = |wanted: Option<u64>| {
-            let is_wanted = move |finding: &Finding| match finding {
-                Finding::Process(claim) => Some(claim.member) == wanted,
-                Finding::Earlier(report) => report.as_ref().map(|(id, _)| *id) == wanted,
-            };
-            self.found.iter().filter(move |(_, it)| is_wanted(it)).map(|(url, _)| url)
-        };
         let is_own = |url: &&String| !self.is_foreign(url, true);
         let has_moved = self.member.has_unregistered_url || self.has_outdated_list();
         let is_guessing = has_moved && !self.placement.is_self_managed;
         // The handshake tells which of them is the member's.
         let guesses = self.placement.cluster_urls.iter().filter(|_| is_guessing);
         let guesses = guesses.filter(|url| !self.placement.own_urls.contains(url));
-        let found = found_as(Some(id)).filter(|_| !planted(Bug::DialOnlyRegistered));
-        let urls = found.chain(registered.iter().filter(is_own)).chain(found_as(None));
+        let found = self.found.iter().filter(|(_, claim)| claim.member == id).map(|(url, _)| url);
+        let found = found.filter(|_| !planted(Bug::DialOnlyRegistered));
+        let urls = found.chain(registered.iter().filter(is_own));
         urls.chain(guesses).cloned().collect()
     }
 }

@@ -18,6 +18,6 @@ mod record;
 mod tests;
 
 pub use addresses::{Addresses, Placement};
-pub use admission::{Admission, Finding, Peer, Rejection};
+pub use admission::{Admission, Peer, Rejection};
 pub use claim::Claim;
 pub use record::{FILE_NAME, Incarnations, Opening, Record};

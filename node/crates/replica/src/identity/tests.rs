@@ -90,26 +90,12 @@ fn a_second_process_is_admitted_only_once_the_first_is_gone_or_silent() {
 }
 
 #[test]
-fn an_earlier_release_is_admitted_only_as_the_member_that_was_found() {
-    let mut own = Admission::new(1, Placement::new(true, urls("a b c"), urls("a")));
-    let (original, copy) = (urls("b"), urls("y"));
-    let check = |own: &mut Admission, id, urls| {
-        own.check(Peer::Earlier(Some((id, None)), Some(urls)), Now(0))
-    };
-    assert_eq!(check(&mut own, 2, &original), Err(Rejection::NoProof));
-    own.found(&original[0], Some(Finding::Earlier(Some((2, original.clone()))))).unwrap();
-    assert_eq!(check(&mut own, 2, &original), Ok(()));
-    assert_eq!(check(&mut own, 2, &copy), Err(Rejection::NoProof));
-    assert_eq!(check(&mut own, 3, &original), Err(Rejection::NoProof));
-}
-
-#[test]
 fn with_one_dns_name_a_peer_is_dialled_only_where_it_was_found() {
     let mut own = Admission::new(1, Placement::new(true, urls("db"), urls("10.0.1.1")));
     let (original, peer) = (urls("10.0.0.2"), urls("10.0.1.2"));
     assert!(own.routes(2, &original).is_empty());
     let claim = Claim { member: 2, ..own.claim() };
-    own.found(&peer[0], Some(Finding::Process(claim))).unwrap();
+    own.found(&peer[0], Some(claim)).unwrap();
     assert_eq!(own.routes(2, &original), peer);
 }
 

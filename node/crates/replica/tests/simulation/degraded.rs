@@ -161,8 +161,9 @@ impl World {
 
     pub(crate) fn check_steady(&mut self) -> Checked {
         let timeout = self.plan.config.lessor.election_timeout;
-        let longest =
-            self.longest_interruption_unless(STEADY_TIMEOUTS * timeout, Self::awaits_third_leader)?;
+        // Longer than the longest interruption that is allowed, whatever the timeout is.
+        let time = STEADY_TIMEOUTS * timeout + SECOND;
+        let longest = self.longest_interruption_unless(time, Self::awaits_third_leader)?;
         ensure!(
             longest <= self.interruption_max(),
             "a healthy member has served nothing for {} ms; members {:#?}",

@@ -2,9 +2,9 @@
 //!
 //! Each member signs with a key that exists only in its memory, and registers the public key in the
 //! replicated state (module `issuer`). A token is therefore valid at every member, even after a
-//! restart, and a copy of the data is not enough to forge one. While any member runs an older
-//! release that does not support these keys, all members sign with one secret that the whole
-//! cluster shares. The module `format` describes both kinds of token.
+//! restart, and a copy of the data is not enough to forge one. A member of 0.1.5 may sign with a
+//! secret that the whole cluster shares, so such tokens are accepted until that secret is retired.
+//! The module `format` describes both kinds of token.
 //!
 //! A member treats a token as expired one TTL after the token was issued or was last used at that
 //! member, whichever is later. Uses at other members do not count, because they are not replicated.

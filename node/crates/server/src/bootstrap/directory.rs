@@ -58,7 +58,7 @@ const MEMBER_FILES: &[&str] = &[
 pub(super) const MEMBER: &str = "member";
 
 /// Names that any directory may contain. File systems create `lost+found`, and `fixtures` has the
-/// server's self-signed certificates. A downgrade moves the last two to the top level.
+/// server's self-signed certificates. A downgrade by 0.1.5 moves the last two to the top level.
 const IGNORED_NAMES: &[&str] = &[
     "lost+found",
     PROBE,
@@ -220,13 +220,6 @@ pub enum DirectoryError {
         .0.display()
     )]
     NoEtcdWal(PathBuf),
-    /// `member` would have to be removed for a downgrade.
-    #[error(
-        "{} is a mount point or a symbolic link, which the previous release does not accept. Move \
-         its contents into an ordinary directory of that name, or replace the member",
-        .0.display()
-    )]
-    SeparateMember(PathBuf),
     /// Files could not be moved. The next attempt resumes the operation.
     #[error(
         "cannot rearrange the files in data directory {}: {source}. No data is lost: remove the \

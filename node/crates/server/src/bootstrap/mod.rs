@@ -8,7 +8,6 @@
 
 mod directory;
 mod discovery;
-mod downgrade;
 mod identity;
 mod join;
 mod layout;
@@ -19,8 +18,6 @@ pub(crate) use directory::WITHOUT_VOTE;
 pub(crate) use directory::{DataDir, DirectoryError};
 pub(crate) use directory::{FORCE_REQUEST, FORCE_RESPONSE, lock_layout};
 pub use discovery::{DiscoveryError, discover};
-pub(crate) use downgrade::downgrade;
-pub use downgrade::{DOWNGRADE_RELEASE, DowngradeError, PREVIOUS_RELEASE};
 pub(crate) use identity::added_member_id;
 pub use identity::{cluster_id, member_id};
 pub(crate) use join::{JoinError, check_unknown, join};

@@ -111,8 +111,6 @@ etcd_errors! {
     InvalidDowngradeTarget => InvalidArgument, "etcdserver: invalid downgrade target version";
     ClusterVersionUnavailable => FailedPrecondition,
         "etcdserver: cluster version not found during downgrade";
-    DowngradeInProcess => FailedPrecondition,
-        "etcdserver: cluster has a downgrade job in progress";
     RequestCanceled => Cancelled, "etcdserver: request canceled";
     RangeStreamSort => Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamFilter => Unimplemented, "RangeStream does not support revision filters";

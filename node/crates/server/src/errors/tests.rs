@@ -61,7 +61,6 @@ const EXPECTED: &[(i32, &str)] = &[
     (3, "etcdserver: wrong downgrade target version format"),
     (3, "etcdserver: invalid downgrade target version"),
     (9, "etcdserver: cluster version not found during downgrade"),
-    (9, "etcdserver: cluster has a downgrade job in progress"),
     (1, "etcdserver: request canceled"),
     (12, "RangeStream does not support custom sort orders"),
     (12, "RangeStream does not support revision filters"),

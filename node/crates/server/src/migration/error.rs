@@ -1,7 +1,6 @@
 //! Errors of live migration and cutover.
 
 use revd_member::CallError;
-use revd_member::peer_rpc::entries::Unready;
 
 use crate::errors::call_failed;
 
@@ -60,8 +59,6 @@ pub(crate) enum Error {
     WatchEnded,
     #[error("the source cluster has sent more changes at once than a watch response may have")]
     WatchOverflow,
-    #[error(transparent)]
-    Unready(#[from] Unready),
     #[error("this cluster cannot apply changes: {}", call_failed(.0.clone()).message())]
     Member(CallError),
     #[error(transparent)]

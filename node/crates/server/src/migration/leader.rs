@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use revd_member::peer_rpc::entries;
 use revd_replica::{MigrationPhase, MigrationState, RaftCommand};
 use tokio::sync::mpsc;
 
@@ -81,7 +80,6 @@ impl Migration {
     }
 
     async fn propose_first_state(&self) -> Result<(), Error> {
-        entries::check_migration_state(&self.0.member).await?;
         let mut state = MigrationState::default();
         (state.sequence, state.endpoints) = (1, self.source()?.endpoints());
         if self.has_copy() {

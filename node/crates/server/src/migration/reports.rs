@@ -113,8 +113,8 @@ impl Migration {
         let response =
             tokio::time::timeout(REPORT_TIMEOUT, peer::request(&self.0.member, id)).await;
         let json = response.map_err(|why| silent(&why))?.map_err(|why| silent(&why))?;
-        let earlier = || "runs an earlier release of revd: upgrade it".to_owned();
-        json.as_ref().and_then(Report::from_json).ok_or_else(earlier)
+        let missing = || "has sent no report: wait until it has started".to_owned();
+        json.as_ref().and_then(Report::from_json).ok_or_else(missing)
     }
 
     pub(super) async fn reports(&self) -> Reports {

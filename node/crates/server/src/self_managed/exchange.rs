@@ -20,7 +20,7 @@ use revd_member::peer_rpc::reply::{self, Reply};
 use revd_member::peer_rpc::{PeerRpcError, self_managed as rpc};
 use revd_net::tls::Dialler;
 use revd_replica::Member;
-use revd_replica::identity::{Finding, Rejection};
+use revd_replica::identity::Rejection;
 use revd_replica::self_managed::{Reason, Report, SIZE_MAX, ordinal};
 
 use super::{Participant, Stage, random};
@@ -220,20 +220,9 @@ impl Participant {
         };
         let report = response.as_ref().map_err(|why| Reason::waiting(why.clone()));
         let report = report.and_then(|it| read_report(it, own.map(|(key, _)| key), nonce));
-        let finding = response.ok().and_then(|it| finding(&it, report.as_ref().ok()));
+        let finding = response.ok().and_then(|it| Deployment::claim_in(it.headers()));
         let found = deployment.admission().found(url, finding);
         found.map_err(|why| Reason::waiting(why.to_string())).and(report)
-    }
-}
-
-fn finding(response: &Response<Bytes>, report: Option<&Report>) -> Option<Finding> {
-    match (Deployment::claim_in(response.headers()), response.status()) {
-        (Some(claim), _) => Some(Finding::Process(claim)),
-        (None, StatusCode::OK | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) => {
-            Some(Finding::Earlier(report.map(|it| (it.id(), it.process().peer_urls.clone()))))
-        }
-        // A proxy may respond so for a process that is down.
-        _ => None,
     }
 }
 

@@ -17,8 +17,7 @@
 //! anyway, and can make requests that need no leader.
 //!
 //! Graceful shutdown transfers leadership, stops accepting connections, drains the calls in flight,
-//! flushes the archive, writes a final checkpoint of the database, and releases the lock. While a
-//! downgrade is enabled, it also prepares the data directory for the previous release.
+//! flushes the archive, writes a final checkpoint of the database, and releases the lock.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -192,14 +191,6 @@ impl ServerInstance {
         if let Err(error) = blocking::run_to_completion(move || driver.stop()).await {
             tracing::error!(error = %error, "failed to stop the member");
         }
-        if member.downgrade_target().is_some() && member.failure().is_none() {
-            let layout = directory.layout().clone();
-            match blocking::run_to_completion(move || bootstrap::downgrade(&layout)).await {
-                Ok(Ok(_)) => report::downgraded(),
-                Ok(Err(error)) => report::not_downgraded(&error),
-                Err(error) => report::not_downgraded(&error),
-            }
-        }
         drop(directory);
         connections.ended(FLUSH_TIMEOUT).await;
         streams.ended(FLUSH_TIMEOUT).await;
@@ -292,7 +283,6 @@ impl Startup<'_> {
         #[cfg(feature = "console")]
         crate::console::check_exposure(config, &services).await?;
         report::alarms(&member);
-        report::enabled_downgrade(&member);
         report::voting_read_replica(&member);
         Ok((member, driver, membership))
     }

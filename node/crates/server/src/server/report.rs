@@ -6,7 +6,7 @@ use revd_member::{Handle, names};
 use revd_net::fields::{list, took};
 
 use crate::ETCD_VERSION;
-use crate::bootstrap::{DOWNGRADE_RELEASE, DataDir};
+use crate::bootstrap::DataDir;
 use crate::config::Config;
 
 pub(super) fn directory(directory: &DataDir) {
@@ -168,27 +168,4 @@ pub(super) fn voting_read_replica(member: &Handle) {
              quorum; if that is not intended, remove it and add it again with --learner"
         );
     }
-}
-
-/// A downgrade stays enabled after the members are upgraded again, which is easy to forget.
-pub(super) fn enabled_downgrade(member: &Handle) {
-    if let Some(target) = member.downgrade_target() {
-        tracing::warn!(
-            "target-version" = &*target,
-            "a downgrade is enabled, so newer features are unavailable; `revctl downgrade cancel` \
-             ends it"
-        );
-    }
-}
-
-pub(super) fn downgraded() {
-    tracing::info!("the data directory is ready for revd {DOWNGRADE_RELEASE}");
-}
-
-pub(super) fn not_downgraded(error: &dyn std::error::Error) {
-    tracing::error!(
-        error = %error,
-        "cannot prepare the data directory for revd {DOWNGRADE_RELEASE}; remove the cause, and run \
-         `revd downgrade`"
-    );
 }

@@ -133,11 +133,7 @@ impl AuthService {
     }
 
     async fn enable(&self, caller: &Caller) -> Result<Option<pb::ResponseHeader>, Status> {
-        let secret = match self.context.authenticator.simple_tokens() {
-            Some(tokens) => tokens.initial_secret().await,
-            None => Secret::default(),
-        };
-        self.change("AuthEnable", "", caller, Change::Enable { secret }).await
+        self.change("AuthEnable", "", caller, Change::Enable { secret: Secret::default() }).await
     }
 
     pub(crate) async fn auth_disable(

@@ -1,19 +1,19 @@
-//! `Maintenance.Downgrade`: prepares the cluster for [`DOWNGRADE_RELEASE`] and all later releases.
+//! `Maintenance.Downgrade`, for etcd's tools.
 //!
-//! While a downgrade is enabled, a member tells its peers that it supports only what that release
-//! does (`revd_member::peer_rpc::entries`), so no newer feature comes into use. When it shuts down,
-//! it moves its files to where that release expects them.
+//! The previous release reads the same files and entries, so enabling a downgrade changes nothing.
+//! A cluster has a target only if 0.1.5 or earlier has set one, and that can be cancelled.
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::downgrade_request::DowngradeAction;
 use revd_member::Handle;
-use revd_replica::downgrade::DowngradeChange;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, DowngradeChange, RaftCommand};
 
 use crate::auth::audit;
-use crate::bootstrap::{DOWNGRADE_RELEASE, PREVIOUS_RELEASE};
 use crate::errors::{self, EtcdError};
 use crate::status::{Code, Status};
+
+/// The release before this one, to which a cluster can be rolled back.
+pub const PREVIOUS_RELEASE: &str = "0.1.5";
 
 /// Runs a request of an authorized caller.
 pub(super) async fn run(
@@ -22,55 +22,33 @@ pub(super) async fn run(
     request: pb::DowngradeRequest,
 ) -> Result<(), Status> {
     let action = DowngradeAction::try_from(request.action).map_err(|_| EtcdError::UnknownMethod)?;
-    let change = match action {
-        DowngradeAction::Validate => return validate(member, &request.version).await.map(drop),
-        DowngradeAction::Enable => {
-            DowngradeChange::Enable(validate(member, &request.version).await?)
+    member.barrier().await.map_err(errors::call_failed)?;
+    match action {
+        DowngradeAction::Validate | DowngradeAction::Enable => validate(member, &request.version),
+        DowngradeAction::Cancel if member.downgrade_target().is_none() => Ok(()),
+        DowngradeAction::Cancel => {
+            let cancel = RaftCommand::Downgrade(DowngradeChange::Cancel);
+            let proposal = member.write(&Caller::Internal, cancel);
+            let proposal = async { proposal.await.map(drop).map_err(errors::write_failed) };
+            audit::recorded(caller, "Downgrade", action.as_str_name(), proposal).await
         }
-        // The entry would be rejected, and a live migration cannot begin during a downgrade.
-        DowngradeAction::Cancel if member.is_following() => return Ok(()),
-        // Also without a downgrade here: a member that ran the previous release may still have one.
-        DowngradeAction::Cancel => DowngradeChange::Cancel,
-    };
-    let proposal = member.write(&Caller::Internal, RaftCommand::Downgrade(change));
-    let proposal = async { proposal.await.map(drop).map_err(errors::write_failed) };
-    audit::recorded(caller, "Downgrade", action.as_str_name(), proposal).await
+    }
 }
 
-/// Checks that a downgrade can be enabled, and returns its target.
-async fn validate(member: &Handle, version: &str) -> Result<[u32; 3], Status> {
+fn validate(member: &Handle, version: &str) -> Result<(), Status> {
     let requested = parse(version).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
-    member.barrier().await.map_err(errors::call_failed)?;
     let cluster = member.cluster_version().ok_or(EtcdError::ClusterVersionUnavailable)?;
-    let [oldest, previous] = [DOWNGRADE_RELEASE, PREVIOUS_RELEASE]
-        .map(|release| parse(release).expect("the constant is a version"));
-    let target = if (oldest..previous).contains(&requested) { requested } else { previous };
-    if requested != target && !is_previous_minor(requested, parse(&cluster)) {
-        let text = EtcdError::InvalidDowngradeTarget.text();
-        // Clients that name a version of etcd recognize the error by its exact text.
-        let text = match requested[0] == target[0] {
-            true => format!(
-                "{text}: revd can go back to a release from {DOWNGRADE_RELEASE} to \
-                 {PREVIOUS_RELEASE}"
-            ),
-            false => text.to_owned(),
-        };
-        return Err(Status::new(Code::InvalidArgument, text));
+    let previous = parse(PREVIOUS_RELEASE).expect("the constant is a version");
+    if requested == previous || is_previous_minor(requested, parse(&cluster)) {
+        return Ok(());
     }
-    // Tools for etcd expect this error. With revd's version the request can be repeated, for
-    // members that ran the previous release when it was first made.
-    if member.downgrade_target().is_some() && requested != target {
-        return Err(EtcdError::DowngradeInProcess.into());
+    // Clients that name a version of etcd recognize the error by its exact text.
+    if requested[0] != previous[0] {
+        return Err(EtcdError::InvalidDowngradeTarget.into());
     }
-    if member.is_following() {
-        let text = format!(
-            "{}: revd {DOWNGRADE_RELEASE} cannot continue a live migration; complete the cutover \
-             first. A rollback to {PREVIOUS_RELEASE} does not need this request",
-            EtcdError::NotCapable.text()
-        );
-        return Err(Status::new(Code::FailedPrecondition, text));
-    }
-    Ok(target)
+    let text = EtcdError::InvalidDowngradeTarget.text();
+    let text = format!("{text}: revd can go back one release, to {PREVIOUS_RELEASE}");
+    Err(Status::new(Code::InvalidArgument, text))
 }
 
 /// Tools for etcd name the previous release by the minor version below the cluster version.

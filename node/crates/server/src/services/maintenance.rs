@@ -18,7 +18,7 @@ use crate::auth::audit;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::Call;
 use crate::limits::ReadClass;
-use crate::status::{Code, Status};
+use crate::status::Status;
 
 /// The method name for the audit log.
 const ALARM: &str = "Alarm";
@@ -230,12 +230,7 @@ impl MaintenanceService {
     }
 
     async fn forward_transfer(&self, to: u64, caller: &Caller) -> Result<(), Status> {
-        if transfer::request(&self.context.member, to, caller).await.map_err(errors::call_failed)? {
-            return Ok(());
-        }
-        let text = "cannot forward the leadership transfer: the leader runs an earlier release of \
-                    revd; run `revctl move-leader` with the leader's endpoint, or upgrade it";
-        Err(Status::new(Code::FailedPrecondition, text))
+        transfer::request(&self.context.member, to, caller).await.map_err(errors::call_failed)
     }
 
     pub(crate) async fn downgrade(

@@ -44,6 +44,7 @@ use crate::grpc::{Services, WeakServices};
 use crate::limits::GRPC_OVERHEAD_BYTES;
 use checks::ServiceContext;
 pub(crate) use dispatch::start;
+pub use downgrade::PREVIOUS_RELEASE;
 pub(crate) use server_context::ServerContext;
 
 /// The maximum size of a received message. Watch responses are fragmented at the same size.

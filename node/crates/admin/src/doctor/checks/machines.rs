@@ -106,10 +106,9 @@ pub(super) fn versions(cluster: &Cluster, verdict: &mut Verdict) {
         Ok((member.version_field("revd"), member.version_field("etcdserver").unwrap_or_default()))
     });
     if known.iter().map(|(_, version)| version).collect::<BTreeSet<_>>().len() > 1 {
-        let versions = known.iter().map(|(member, version)| match (version, member.is_revd()) {
-            ((Some(revd), _), _) => format!("{} runs revd {revd}", member.name()),
-            (_, Ok(true)) => format!("{} runs revd fd2efc3 or earlier", member.name()),
-            ((None, etcd), _) => format!("{} runs etcd {etcd}", member.name()),
+        let versions = known.iter().map(|(member, version)| match version {
+            (Some(revd), _) => format!("{} runs revd {revd}", member.name()),
+            (None, etcd) => format!("{} runs etcd {etcd}", member.name()),
         });
         let remedy = format!(
             "finish the upgrade one member at a time, and wait after each until {} succeeds",
@@ -121,7 +120,6 @@ pub(super) fn versions(cluster: &Cluster, verdict: &mut Verdict) {
     downgrade(cluster, verdict);
 }
 
-/// A member misses a downgrade that is enabled or cancelled while it runs the previous release.
 fn downgrade(cluster: &Cluster, verdict: &mut Verdict) {
     let enabled = cluster.members.iter().filter_map(|member| {
         let info = member.status.as_ref().ok()?.downgrade_info.as_ref()?;
@@ -131,11 +129,7 @@ fn downgrade(cluster: &Cluster, verdict: &mut Verdict) {
     if !enabled.is_empty() {
         let (count, all) = (enabled.len(), cluster.members.len());
         let problem = format!("a downgrade is enabled on {count} of {all} members");
-        let remedy = format!(
-            "to stay on this release, run {}; to roll back a newer member that is not listed, \
-             enable the downgrade again",
-            cluster.revctl("downgrade cancel")
-        );
+        let remedy = format!("to stay on this release, run {}", cluster.revctl("downgrade cancel"));
         verdict.report(Warning, problem, list(enabled), remedy);
     }
 }

@@ -109,10 +109,10 @@ async fn find_leader(target: &Target) -> Outcome<(u64, Client<Connection>)> {
 #[derive(clap::Subcommand)]
 pub(crate) enum Downgrade {
     /// Check that the cluster can be downgraded to a version
-    #[command(after_help = "Examples:\n  revctl downgrade validate 0.1.1")]
+    #[command(after_help = "Examples:\n  revctl downgrade validate 3.6")]
     Validate(Version),
-    /// Start a downgrade, after which members can be replaced with the older version
-    #[command(after_help = "Examples:\n  revctl downgrade enable 0.1.1")]
+    /// Start a downgrade of etcd. For revd it only validates, because a rollback needs nothing
+    #[command(after_help = "Examples:\n  revctl downgrade enable 3.6")]
     Enable(Version),
     /// Cancel the downgrade that is in progress
     #[command(after_help = "Examples:\n  revctl downgrade cancel")]
@@ -130,7 +130,7 @@ impl Version {
     fn text(self) -> Outcome<String> {
         let [version] = exactly(self.arguments, "a version")?;
         match version.is_empty() {
-            true => Err(Failure::bad_arguments("the version is empty; give one such as 0.1.1")),
+            true => Err(Failure::bad_arguments("the version is empty; give one such as 3.6")),
             false => Ok(version),
         }
     }
@@ -148,16 +148,6 @@ impl Downgrade {
         };
         let client = context.client().await?;
         let response = client.downgrade(action, &version).await?;
-        // The response names only the version of etcd that the cluster implements.
-        if action == DowngradeAction::Enable
-            && let Ok(status) = client.status().await
-            && let Some(target) = status.downgrade_info.map(|info| info.target_version)
-            && target.starts_with("0.")
-        {
-            note(format_args!(
-                "Now stop one member at a time gracefully, and start revd {target} in its place."
-            ));
-        }
         if context.out.format != Format::Simple {
             return context.out.message("DowngradeResponse", &response);
         }

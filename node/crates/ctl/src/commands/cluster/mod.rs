@@ -37,7 +37,7 @@ pub(crate) enum Command {
         arguments: Vec<String>,
     },
     /// Prepare the cluster for running the previous release
-    #[command(subcommand, after_help = "Examples:\n  revctl downgrade validate 0.1.1")]
+    #[command(subcommand, after_help = "Examples:\n  revctl downgrade validate 3.6")]
     Downgrade(maintenance::Downgrade),
 }
 

@@ -3,9 +3,6 @@
 /// The version of revd itself, as opposed to the version of etcd that it implements.
 pub const REVD_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The version shown for releases whose `/version` response has no [`REVD_KEY`].
-const UNREPORTED: &str = "fd2efc3-or-earlier";
-
 pub(crate) const REVD_KEY: &str = "revd";
 
 /// A peer's version becomes a metric label, so a longer one is ignored.
@@ -15,7 +12,7 @@ const VERSION_BYTES_MAX: usize = 64;
 pub(super) fn read(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     body.get("etcdserver")?;
-    let version = body.get(REVD_KEY).map_or(Some(UNREPORTED), serde_json::Value::as_str)?;
+    let version = body.get(REVD_KEY)?.as_str()?;
     (version.len() <= VERSION_BYTES_MAX).then(|| version.to_owned())
 }
 
@@ -24,10 +21,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_of_a_peer_is_read_from_all_releases() {
+    fn the_version_of_a_peer_is_read_from_its_own_field() {
         let with = |more: &str| read(format!(r#"{{"etcdserver":"3.7.0"{more}}}"#).as_bytes());
         assert_eq!(with(r#","revd":"1.2.3""#).as_deref(), Some("1.2.3"));
-        assert_eq!(with("").as_deref(), Some(UNREPORTED));
+        assert_eq!(with(""), None);
         assert_eq!(with(r#","revd":1"#), None);
         assert_eq!(with(&format!(r#","revd":"{}""#, "1".repeat(65))), None);
         assert_eq!(read(b"{}"), None);

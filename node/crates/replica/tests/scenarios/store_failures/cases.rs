@@ -8,8 +8,8 @@
 use revd_api::authpb::Permission;
 use revd_disk::Sim;
 use revd_mvcc::{Compare, DeleteRange, Interval, KeyValue, LeaseId, Put, Range, Txn};
+use revd_replica::DowngradeChange;
 use revd_replica::auth::{Change, KeyChange, PasswordHash, ROOT, Secret, TokenKey};
-use revd_replica::downgrade::DowngradeChange;
 use revd_replica::migration::step::Batch;
 use revd_replica::v2::{self, Operation, Rule};
 use revd_replica::{AlarmAction, Follow, Membership, RaftCommand};

@@ -1,7 +1,7 @@
 //! The kinds of Raft log entries, and how each is expected to fail on a full disk.
 
+use revd_replica::DowngradeChange;
 use revd_replica::auth::Change;
-use revd_replica::downgrade::DowngradeChange;
 use revd_replica::v2::{self, Operation, Rule, Write};
 use revd_replica::{AlarmAction, AlarmType, Follow, Membership, RaftCommand};
 

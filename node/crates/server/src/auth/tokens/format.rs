@@ -52,6 +52,7 @@ impl Claims {
         format!("{KEY_PREFIX}{}", URL_SAFE_NO_PAD.encode(token))
     }
 
+    #[cfg(test)]
     pub(super) fn sign_with_secret(&self, secret: &Secret) -> String {
         let mut token = self.encode();
         token.extend_from_slice(hmac::sign(&hmac_key(secret), &token).as_ref());

@@ -1,32 +1,27 @@
 //! Issues simple tokens, and maintains the public halves of their signing keys in the replicated
 //! state.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use revd_member::Handle;
-use revd_member::peer_rpc::entries::{self, Unready};
 use revd_net::task::boxed;
-use revd_replica::auth::{Change, KeyChange, Secret, TokenKey};
-use revd_replica::{Auth, Caller, RaftCommand};
+use revd_replica::auth::{KeyChange, TokenKey};
+use revd_replica::{Auth, Caller, DowngradeChange, RaftCommand};
 use tokio::task::JoinSet;
 
 use super::ages::Now;
 use super::format::Claims;
 use super::{Verification, Verifier};
 use crate::errors::{self, EtcdError};
-use crate::status::{Code, Status};
+use crate::status::Status;
 
 /// How often a member checks for new and expired keys. A token can outlive its TTL by this much.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The backoff after background work fails, or finds a member that runs an older release.
+/// The backoff after background work fails.
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
-
-/// How long a client's request waits for the other members to confirm that they support keys.
-const SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The minimum period for which a key is used for signing, which limits the registration rate.
 const SIGNING_PERIOD_MS_MIN: i64 = 1_000;
@@ -38,9 +33,6 @@ pub(crate) struct SimpleTokens {
     verifier: Verifier,
     /// Locked during a registration, so that concurrent logins share it.
     key: tokio::sync::Mutex<Option<SigningKey>>,
-    /// Set if a member has not confirmed support for keys. Logins then leave retries to the
-    /// background task.
-    is_support_missing: AtomicBool,
 }
 
 struct SigningKey {
@@ -58,7 +50,6 @@ impl SimpleTokens {
             start: Instant::now(),
             verifier: Verifier::new(member.status().member_id, ttl),
             key: tokio::sync::Mutex::default(),
-            is_support_missing: AtomicBool::new(false),
         });
         tokio::spawn(boxed(maintain(Arc::downgrade(&tokens))));
         tokens
@@ -70,14 +61,6 @@ impl SimpleTokens {
 
     /// Issues a token for a user whose password was checked against `auth`.
     pub(in crate::auth) async fn issue(&self, auth: &Auth, user: &str) -> Result<String, Status> {
-        let uses_keys = auth.token_keys().is_in_use()
-            || (!self.is_support_missing.load(Relaxed) && self.check_support().await.is_ok());
-        if !uses_keys {
-            let claims = Claims::new(auth, user, self.now().unix_ms / 1_000);
-            if let Some(secret) = self.shared_secret().await? {
-                return Ok(claims.sign_with_secret(&secret));
-            }
-        }
         let mut slot = self.key.lock().await;
         let key = self.registered(&mut slot).await?;
         let issued = (self.now().monotonic_ms - key.created_ms).unsigned_abs();
@@ -104,63 +87,30 @@ impl SimpleTokens {
         }
     }
 
-    /// The shared secret for `AuthEnable`. It is empty unless a member may lack support for keys.
-    pub(crate) async fn initial_secret(&self) -> Secret {
-        let auth = self.member.permissions().auth();
-        let is_needed = !auth.is_enabled()
-            && match self.check_support().await {
-                Ok(()) => false,
-                Err(Some(Unready::Earlier(_))) => true,
-                Err(_) => !auth.token_keys().is_in_use(),
-            };
-        if is_needed { Secret(crate::auth::random_bytes()) } else { Secret::default() }
-    }
-
     /// Revokes all keys and the shared secret. The caller must have been authorized.
     pub(crate) async fn rotate(&self) -> Result<(), Status> {
         let auth = self.member.permissions().auth();
         if !auth.is_enabled() {
             return Err(EtcdError::AuthNotEnabled.into());
         }
-        match entries::check_token_keys(&self.member).await {
-            Ok(()) => {}
-            // A member that is down has confirmed its support before, and will apply the entry.
-            Err(Unready::Silent { .. }) if auth.token_keys().is_in_use() => {}
-            Err(unready) => {
-                let text = format!("{}: {unready}", EtcdError::NotCapable.text());
-                return Err(Status::new(Code::FailedPrecondition, text));
-            }
-        }
-        self.propose(RaftCommand::TokenKey(KeyChange::Rotate)).await
+        self.change_keys(KeyChange::Rotate).await
     }
 
     fn now(&self) -> Now {
         Now::since(self.start)
     }
 
+    async fn change_keys(&self, change: KeyChange) -> Result<(), Status> {
+        // Under a downgrade that 0.1.5 has enabled, all members would discard the change.
+        if self.member.downgrade_target().is_some() {
+            self.propose(RaftCommand::Downgrade(DowngradeChange::Cancel)).await?;
+        }
+        self.propose(RaftCommand::TokenKey(change)).await
+    }
+
     async fn propose(&self, command: RaftCommand) -> Result<(), Status> {
         let applied = self.member.write(&Caller::Internal, command).await;
         applied.map(drop).map_err(errors::write_failed)
-    }
-
-    /// Checks that all members support keys. The error is `None` after a timeout.
-    async fn check_support(&self) -> Result<(), Option<Unready>> {
-        let check = tokio::time::timeout(SUPPORT_TIMEOUT, entries::check_token_keys(&self.member));
-        let result = check.await.map_or(Err(None), |checked| checked.map_err(Some));
-        self.is_support_missing.store(result.is_err(), Relaxed);
-        result
-    }
-
-    /// Returns the shared secret, and creates it if it is missing, as after a restore. Returns
-    /// `None` if the cluster has switched to keys meanwhile.
-    async fn shared_secret(&self) -> Result<Option<Secret>, Status> {
-        let auth = self.member.permissions().auth();
-        if auth.is_enabled() && !auth.has_secret() && !auth.token_keys().is_in_use() {
-            let secret = Secret(crate::auth::random_bytes());
-            self.propose(RaftCommand::Auth(Change::Enable { secret })).await?;
-        }
-        let auth = self.member.permissions().auth();
-        Ok((auth.has_secret() && !auth.token_keys().is_in_use()).then(|| *auth.secret()))
     }
 
     /// Returns this member's current key, after generating and registering one if necessary.
@@ -187,15 +137,9 @@ impl SimpleTokens {
             SigningKey { pair, registration, created_ms: now.monotonic_ms, epoch: keys.epoch() }
         });
         if !keys.iter().any(|registered| *registered == key.registration) {
-            self.propose(RaftCommand::TokenKey(KeyChange::Register(key.registration))).await?;
+            self.change_keys(KeyChange::Register(key.registration)).await?;
         }
         Ok(key)
-    }
-
-    /// Switches the cluster from the shared secret to keys. Returns whether that succeeded.
-    async fn adopt_keys(&self) -> bool {
-        self.check_support().await.is_ok()
-            && self.registered(&mut *self.key.lock().await).await.is_ok()
     }
 }
 
@@ -214,8 +158,8 @@ async fn maintain(tokens: Weak<SimpleTokens>) {
             let tokens = Arc::clone(&tokens);
             work.spawn(boxed(async move {
                 let is_done = match due {
-                    Some(change) => tokens.propose(RaftCommand::TokenKey(change)).await.is_ok(),
-                    None => tokens.adopt_keys().await,
+                    Some(change) => tokens.change_keys(change).await.is_ok(),
+                    None => tokens.registered(&mut *tokens.key.lock().await).await.is_ok(),
                 };
                 drop(tokens);
                 if !is_done {

@@ -22,11 +22,9 @@
 //! | import from etcd | `revd.import` | etcd's `member/snap` is moved away |
 //! | restore | `revd.import` | the file `origin` appears in the staging directory |
 //! | upgrade from the flat layout of earlier releases (`upgrade.rs`) | `revd.upgrade` | the placeholder replaces the real `vote` file |
-//! | downgrade to the flat layout (`downgrade.rs`) | `revd.upgrade` | the real `vote` file replaces the placeholder |
 //! | revert to etcd (`revert.rs`) | `revd.revert` | `member/revd` is renamed to `revd.revert` |
 //! | starting over (`set_aside.rs`) | `revd.removed` | `member/revd` is renamed to `revd.removed` |
 
-mod downgrade;
 mod etcd_files;
 mod files;
 mod revert;

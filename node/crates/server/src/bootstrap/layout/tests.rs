@@ -176,16 +176,6 @@ impl Case {
         lock_layout(&self.disk(sim), Path::new("/d"), self.wal_dir.map(Path::new))?.0.revert()
     }
 
-    /// Does what `revd downgrade` does to the directory.
-    fn downgrade(&self, sim: &Sim) -> Result<(), DirectoryError> {
-        let layout = lock_layout(&self.disk(sim), Path::new("/d"), self.wal_dir.map(Path::new))?.0;
-        match layout.inspect()? {
-            Contents::Flat => {}
-            contents => drop(layout.resume(contents)?),
-        }
-        layout.downgrade()
-    }
-
     /// Does what the server does to the directory of a removed self-managed member.
     fn start_over(&self, sim: &Sim) -> Result<(), DirectoryError> {
         let layout = lock_layout(&self.disk(sim), Path::new("/d"), self.wal_dir.map(Path::new))?.0;
@@ -314,47 +304,6 @@ fn an_upgrade_survives_a_power_cut_at_every_step() {
         };
         interrupt_everywhere(&case, |sim| case.start(sim).is_ok(), check);
     }
-}
-
-#[test]
-#[ignore = "full tier: cargo xtask full"]
-fn a_downgrade_undoes_the_upgrade_and_survives_a_power_cut_at_every_step() {
-    for flat in flat_cases() {
-        let case = flat.started();
-        let sim = case.create();
-        if flat.mount == "/d/member" {
-            assert!(matches!(case.downgrade(&sim), Err(DirectoryError::SeparateMember(_))));
-            assert_eq!(all_files(&sim), case.files);
-            continue;
-        }
-        // The operator need not repeat --wal-dir.
-        Case { wal_dir: None, ..case.clone() }.downgrade(&sim).unwrap();
-        let mut expected = flat.files.clone();
-        expected.remove("/d/lock");
-        expected.insert("/d/proxy".to_owned(), String::new());
-        assert_eq!(all_files(&sim), expected);
-        let needs_member = expected.keys().any(|path| path.starts_with("/d/member/"));
-        assert_eq!(sim.exists(Path::new("/d/member")).unwrap(), needs_member, "{flat:#?}");
-
-        // After any interruption this release starts with all files, and the previous one starts
-        // only if it has them all.
-        let check = |files: &Files| {
-            let again = Case { files: files.clone(), ..case.clone() }.started().files;
-            contains(&again, &case.files)
-                && !etcd_starts(files)
-                && (!earlier_release_starts(files) || contains(files, &flat.files))
-        };
-        interrupt_everywhere(&case, |sim| case.downgrade(sim).is_ok(), check);
-    }
-}
-
-#[test]
-fn a_downgrade_keeps_unknown_files_but_not_under_the_name_member() {
-    let case = Case::flat(None).started().with("/d/member", &["notes"]);
-    let sim = case.create();
-    case.downgrade(&sim).unwrap();
-    assert_eq!(all_files(&sim)["/d/member.unused/notes"], "/d/member/notes");
-    assert!(!sim.exists(Path::new("/d/member")).unwrap());
 }
 
 fn etcd_cases() -> [Case; 5] {

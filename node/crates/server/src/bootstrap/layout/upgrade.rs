@@ -97,8 +97,7 @@ impl Layout {
         self.publish(UPGRADE)?;
         tracing::info!(
             "data-dir" = %self.root.display(),
-            "moved the member's files into member/revd; earlier releases of revd start on this \
-             directory only after a downgrade"
+            "moved the member's files into member/revd; revd 0.1.1 no longer starts on them"
         );
         Ok(())
     }

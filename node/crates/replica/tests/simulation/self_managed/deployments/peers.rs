@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use revd_raft::{RaftMessage, Rpc};
 use revd_replica::Now;
-use revd_replica::identity::{Finding, Peer};
+use revd_replica::identity::Peer;
 use revd_replica::self_managed::{Report, ordinal};
 use revd_sim::{Checked, Life, ensure};
 
@@ -77,7 +77,7 @@ impl World {
 
     fn ask(&mut self, idx: usize, url: &str) -> Option<Report> {
         let to = self.dial(idx, url);
-        let finding = to.map(|to| Finding::Process(self.pods[to].admission.claim()));
+        let finding = to.map(|to| self.pods[to].admission.claim());
         if self.pods[idx].admission.found(url, finding).is_err() {
             self.totals.other_deployments += 1;
             return None;
