@@ -227,7 +227,7 @@ impl Lock {
     }
 
     /// Like [`Lock::new`], but for a lock that other processes cannot see.
-    pub fn within_process(held: impl Any + Debug + Send + Sync) -> Lock {
+    pub(crate) fn within_process(held: impl Any + Debug + Send + Sync) -> Lock {
         Lock { excludes_processes: false, ..Lock::new(held) }
     }
 

@@ -177,7 +177,7 @@ impl Error {
 
     /// The same error, with the process that holds the lock, if known.
     #[must_use]
-    pub fn held_by(mut self, process: Option<u32>) -> Error {
+    pub(crate) fn held_by(mut self, process: Option<u32>) -> Error {
         self.0.holder = process;
         self
     }

@@ -67,13 +67,6 @@ impl Prefetch {
         Self(Reads::Leases(ids.into_iter().collect()))
     }
 
-    /// Whether a condition covers a range of keys, so that even a cached run may take long.
-    #[must_use]
-    pub fn has_range(&self) -> bool {
-        let has_range = |txn: &Txn| txn.compare.iter().any(|it| !it.range_end.is_empty());
-        matches!(&self.0, Reads::Txn(txn) if any_level(txn, &has_range))
-    }
-
     pub(crate) fn load(&self, context: &ReadContext<'_>) -> Result<PrefetchResult, Fatal> {
         let mut done =
             PrefetchResult { txn: None, revision: context.revision, results: Vec::new() };

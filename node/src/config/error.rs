@@ -6,7 +6,6 @@ use crate::log::{InvalidOutputs, list};
 /// Why reading the configuration did not lead to a server start. The variant determines the exit
 /// code.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Stop {
     /// `--help` was given: exit code 0.
     Help,
@@ -28,7 +27,6 @@ pub enum Stop {
 
 /// Why a configuration is invalid.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// An argument is not a flag.
     #[error("'{0}' is not a valid flag; see 'revd --help'")]
@@ -150,7 +148,6 @@ pub enum Error {
 
 /// A warning or an informational message about the configuration, to be logged at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Notice {
     /// An `ETCD_*` variable matches no option.
     UnknownVariable(String),

@@ -67,7 +67,6 @@ const RECOMMENDED_REQUEST_BYTES_MAX: u32 = 10 * 1024 * 1024;
 /// The configuration of the process: the server's settings, log output and memory locking.
 /// `Config::default()` is the configuration without any flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Config {
     /// The server's settings.
     pub server: revd_server::Config,

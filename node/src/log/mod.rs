@@ -174,7 +174,7 @@ fn install<W: Write + Send + 'static>(log: Log<W>) {
 }
 
 /// The target that marks fatal lines, because the highest level of `tracing` is error.
-pub const FATAL: &str = "fatal";
+pub(crate) const FATAL: &str = "fatal";
 
 /// Logs a fatal error, with the syntax of `tracing::error!`. It does not exit the process.
 #[macro_export]

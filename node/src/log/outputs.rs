@@ -24,7 +24,6 @@ enum Output {
 
 /// Why the log outputs or their rotation settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidOutputs {
     /// An output is a URL with a scheme other than `file`.
     #[error(

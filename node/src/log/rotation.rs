@@ -47,7 +47,6 @@ pub(crate) struct Rotation {
 
 /// Why the log rotation settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidRotation {
     /// The text is not a JSON object.
     #[error("invalid log rotation settings: {0}; expected JSON such as {{\"maxsize\": 100}}")]

@@ -7,7 +7,7 @@ use revd_bolt::Layout;
 use revd_disk::{Access, Disk, File, Open, Sim};
 use revd_raft::{Config, NodeId, RaftInput};
 use revd_replica::{
-    Author, Caller, DecodedEntry, Identity, Member, Opened, RaftCommand, RequestId, Retention,
+    Author, Caller, Command, DecodedEntry, Identity, Member, Opened, RequestId, Retention,
     Settings, recover,
 };
 
@@ -66,7 +66,7 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, identity: Identity) -> Option<Opened> {
 }
 
 /// A new single-member cluster that has applied the commands.
-pub(crate) fn member_after(commands: impl Iterator<Item = RaftCommand>) -> Opened {
+pub(crate) fn member_after(commands: impl Iterator<Item = Command>) -> Opened {
     let identity = Identity { cluster: 1, member: 1 };
     let mut member = open(&new_disk(), identity).expect("an empty disk gives a new member");
     member.consensus.handle(RaftInput::Campaign).expect("the only voter may campaign");

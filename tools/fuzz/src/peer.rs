@@ -20,7 +20,7 @@ use revd_raft::{
     RaftMessage, ReadId, ReadReady, Rpc, Term,
 };
 use revd_replica::migration::step::Batch;
-use revd_replica::{Author, Follow, Member, Membership, RaftCommand, RequestId, auth, v2};
+use revd_replica::{Author, Command, Follow, Member, Membership, RequestId, auth, v2};
 
 use crate::etcd_wal;
 use crate::input::{first_parts, headers, join, split_step, tagged, tagged_parts};
@@ -104,26 +104,23 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Commands that no entry of etcd's WAL is translated to.
-fn commands() -> [RaftCommand; 8] {
+fn commands() -> [Command; 8] {
     let path = v2::Path::read(b"/a/b");
     let delete = v2::Delete { path, is_dir: true, is_recursive: true, expected: None };
     let lease = revd_mvcc::LeaseId(7);
     let batch = Batch { granted: vec![(lease, 60)], gone: vec![lease], ..Batch::default() };
     [
-        RaftCommand::LeaseExpire { id: 7, term: 1 },
-        RaftCommand::ClusterVersion("3.6.0".to_owned()),
-        RaftCommand::Membership(Membership::Found(vec![Member::default()])),
-        RaftCommand::Membership(Membership::Survive(Member::default())),
-        RaftCommand::V2(Box::new(v2::Change {
+        Command::LeaseExpire { id: 7, term: 1 },
+        Command::ClusterVersion("3.6.0".to_owned()),
+        Command::Membership(Membership::Found(vec![Member::default()])),
+        Command::Membership(Membership::Survive(Member::default())),
+        Command::V2(Box::new(v2::Change {
             at: v2::Moment(1),
             operation: v2::Operation::Delete(delete),
         })),
-        RaftCommand::Migration(Box::new(Follow::Begin { source: "etcd".to_owned() })),
-        RaftCommand::Migration(Box::new(Follow::Batch(batch))),
-        RaftCommand::Migration(Box::new(Follow::Account {
-            after: 1,
-            change: auth::Change::Disable,
-        })),
+        Command::Migration(Box::new(Follow::Begin { source: "etcd".to_owned() })),
+        Command::Migration(Box::new(Follow::Batch(batch))),
+        Command::Migration(Box::new(Follow::Account { after: 1, change: auth::Change::Disable })),
     ]
 }
 

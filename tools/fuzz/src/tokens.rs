@@ -17,7 +17,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64};
 use revd_replica::auth::{Change, KeyChange, PasswordHash, ROOT, Secret, TokenKey};
-use revd_replica::{Auth, RaftCommand};
+use revd_replica::{Auth, Command};
 use revd_server::fuzzing::{JwtVerifier, are_jwt_options, has_pem_key, simple_token_user};
 use serde_json::Value;
 
@@ -55,8 +55,7 @@ static AUTH: LazyLock<Arc<Auth>> = LazyLock::new(|| {
     ];
     let public = KEY.public_key().as_ref().try_into().expect("Ed25519 keys have 32 bytes");
     let register = KeyChange::Register(TokenKey::new(public, 1, NOW_SECONDS * 1_000, 600_000));
-    let commands =
-        changes.into_iter().map(RaftCommand::Auth).chain([RaftCommand::TokenKey(register)]);
+    let commands = changes.into_iter().map(Command::Auth).chain([Command::TokenKey(register)]);
     data_dir::member_after(commands).machine.permissions().auth()
 });
 

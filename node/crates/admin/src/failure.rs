@@ -31,7 +31,6 @@ pub mod code {
 
 /// Why an operation has failed. Remedies name the commands and flags of `revctl`.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Failure {
     /// The exit code.
     pub code: u8,

@@ -9,7 +9,6 @@ use crate::{Archive, Moment, Target};
 
 /// Why an archive cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A URL, key file, time or choice of timeline is invalid.
     #[error("{0}")]

@@ -48,7 +48,6 @@ impl fmt::Display for Time {
 
 /// A state that an operator asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Target {
     /// The state at this revision.
     Revision(i64),

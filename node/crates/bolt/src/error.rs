@@ -5,7 +5,6 @@
 /// Only [`Error::Disk`] names the path, because a [`Database`](crate::Database) reads from an open
 /// file. Add the path when you report the other variants.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A file system operation failed.
     #[error(transparent)]

@@ -48,7 +48,6 @@ pub trait Host: Send + Sync + 'static {
 
 /// The outcome of a request, for the audit log.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Audited<'a> {
     /// It has succeeded.
     Done,
@@ -66,7 +65,6 @@ pub type Transport =
 
 /// The caller of a request. The API enforces the permissions; the fields only shape the pages.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Caller {
     /// The user; `None` if the store has no users.
     pub name: Option<String>,
@@ -89,7 +87,6 @@ impl Caller {
 
 /// What a member says about itself. It has no keys and no secrets.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Report {
     /// The page `/metrics`. It may lack the `grpc_*` metrics.
     pub metrics: String,

@@ -14,7 +14,7 @@ use revd_api::etcdserverpb::request_op::Request as Operation;
 use revd_replica::auth::{Change, PasswordHash, Secret};
 use revd_replica::command::convert;
 use revd_replica::command::{AlarmAction, AlarmType};
-use revd_replica::{Author, Caller, Member, Membership, RaftCommand};
+use revd_replica::{Author, Caller, Command, Member, Membership};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -166,7 +166,7 @@ struct ConfChange {
 }
 
 /// Translates an entry that changes the membership or a member's attributes; `None` for others.
-pub(crate) fn membership_command(entry: &Entry) -> Result<Option<RaftCommand>, Error> {
+pub(crate) fn membership_command(entry: &Entry) -> Result<Option<Command>, Error> {
     let unknown = |what: String| Error::Entry { index: entry.index, what };
     let unreadable = |error: prost::DecodeError| unknown(error.to_string());
     if entry.kind == Entry::CONF_CHANGE {
@@ -179,7 +179,7 @@ pub(crate) fn membership_command(entry: &Entry) -> Result<Option<RaftCommand>, E
     let request = AttributesRequest::decode(entry.data.clone()).map_err(unreadable)?;
     Ok(request.attributes.map(|Attributes { member, attributes }| {
         let NameAndUrls { name, client_urls } = attributes.unwrap_or_default();
-        RaftCommand::Attributes { member, name, client_urls }
+        Command::Attributes { member, name, client_urls }
     }))
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn cluster_version(entry: &Entry) -> Option<Version> {
 
 /// Translates an entry into its command and author. With `skips_ranges`, a Txn's range operations
 /// are dropped, except those in nested transactions.
-pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(RaftCommand, Author), Error> {
+pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(Command, Author), Error> {
     let unknown = |what: String| Error::Entry { index: entry.index, what };
     let unreadable = |error: prost::DecodeError| unknown(error.to_string());
     let internal = Author::from(&Caller::Internal);
@@ -205,7 +205,7 @@ pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(RaftComman
         return Err(unknown(format!("it has the unsupported type {}", entry.kind)));
     }
     if entry.data.is_empty() || v2::Request::of(entry).is_some() {
-        return Ok((RaftCommand::Noop, internal));
+        return Ok((Command::Noop, internal));
     }
     let mut request = Request::decode(entry.data.clone()).map_err(unreadable)?;
     if let Some(txn) = request.txn.as_mut().filter(|_| skips_ranges) {
@@ -224,42 +224,42 @@ pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(RaftComman
     // at apply time.
     let is_authorized_at_apply = !matches!(
         command,
-        RaftCommand::Compact { .. } | RaftCommand::LeaseGrant { .. } | RaftCommand::Alarm { .. }
+        Command::Compact { .. } | Command::LeaseGrant { .. } | Command::Alarm { .. }
     );
     Ok((command, if is_authorized_at_apply { author } else { internal }))
 }
 
 /// etcd up to 3.5 sets member attributes through the v2 API.
-fn attributes_in_v2(request: &v2::Request) -> Option<RaftCommand> {
+fn attributes_in_v2(request: &v2::Request) -> Option<Command> {
     let path = std::str::from_utf8(&request.path).ok()?;
     let member = path.strip_prefix("/0/members/")?.strip_suffix("/attributes")?;
     let member = u64::from_str_radix(member, 16).ok()?;
     let value: Value = serde_json::from_slice(&request.value).ok()?;
     let Member { name, client_urls, .. } = members::read(&value);
-    Some(RaftCommand::Attributes { member, name, client_urls })
+    Some(Command::Attributes { member, name, client_urls })
 }
 
-fn conf_change(change: &ConfChange) -> Result<RaftCommand, String> {
+fn conf_change(change: &ConfChange) -> Result<Command, String> {
     let context = if change.context.is_empty() { &b"{}"[..] } else { &change.context };
     let context: Value = serde_json::from_slice(context).map_err(|error| error.to_string())?;
     let member = Member { id: change.member, ..members::read(&context) };
     Ok(match change.kind {
         0 if context["isPromote"] == true => {
-            RaftCommand::Membership(Membership::Promote(change.member))
+            Command::Membership(Membership::Promote(change.member))
         }
-        0 | 3 => RaftCommand::Membership(Membership::Add(member)),
-        1 => RaftCommand::Membership(Membership::Remove(change.member)),
-        2 => RaftCommand::MemberUpdate { member: change.member, peer_urls: member.peer_urls },
+        0 | 3 => Command::Membership(Membership::Add(member)),
+        1 => Command::Membership(Membership::Remove(change.member)),
+        2 => Command::MemberUpdate { member: change.member, peer_urls: member.peer_urls },
         kind => return Err(format!("it has the unknown configuration change type {kind}")),
     })
 }
 
-fn command(request: Request, entry: &Entry) -> Result<RaftCommand, String> {
+fn command(request: Request, entry: &Entry) -> Result<Command, String> {
     if let Some(change) = keys_or_leases(&request, entry)? {
         return Ok(change);
     }
     if let Some(change) = accounts(&request, entry)? {
-        return Ok(RaftCommand::Auth(change));
+        return Ok(Command::Auth(change));
     }
     let changes_nothing = [
         request.range,
@@ -274,33 +274,33 @@ fn command(request: Request, entry: &Entry) -> Result<RaftCommand, String> {
         request.downgrade_test,
     ];
     match changes_nothing.iter().any(Option::is_some) {
-        true => Ok(RaftCommand::Noop),
+        true => Ok(Command::Noop),
         false => Err("it has a request that this version of revd does not support".to_owned()),
     }
 }
 
-fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<RaftCommand>, String> {
+fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<Command>, String> {
     Ok(Some(if let Some(put) = &request.put {
         let put = convert::put(put.clone());
         put.check().map_err(|error| error.to_string())?;
-        RaftCommand::Put(put)
+        Command::Put(put)
     } else if let Some(delete) = &request.delete_range {
         let delete = convert::delete_range(delete.clone());
         delete.check().map_err(|error| error.to_string())?;
-        RaftCommand::DeleteRange(delete)
+        Command::DeleteRange(delete)
     } else if let Some(txn) = &request.txn {
         let txn = convert::txn(txn.clone());
         txn.check(usize::MAX).map_err(|error| error.to_string())?;
-        RaftCommand::Txn(txn)
+        Command::Txn(txn)
     } else if let Some(pb::CompactionRequest { revision, physical }) = request.compaction {
-        RaftCommand::Compact { revision, physical }
+        Command::Compact { revision, physical }
     } else if let Some(pb::LeaseGrantRequest { id, ttl }) = request.lease_grant {
-        RaftCommand::LeaseGrant { id, ttl: ttl.max(TTL_SECONDS_MIN) }
+        Command::LeaseGrant { id, ttl: ttl.max(TTL_SECONDS_MIN) }
     } else if let Some(pb::LeaseRevokeRequest { id }) = request.lease_revoke {
-        RaftCommand::LeaseRevoke { id }
+        Command::LeaseRevoke { id }
     } else if let Some(LeaseCheckpoint { checkpoints }) = &request.lease_checkpoint {
         let remaining = checkpoints.iter().map(|lease| (lease.id, lease.remaining)).collect();
-        RaftCommand::LeaseCheckpoint { remaining, term: entry.term }
+        Command::LeaseCheckpoint { remaining, term: entry.term }
     } else if let Some(pb::AlarmRequest { action, member_id, alarm }) = request.alarm {
         let action = match action {
             0 => AlarmAction::Get,
@@ -309,7 +309,7 @@ fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<RaftCommand
             _ => return Err(format!("it has the unknown alarm action {action}")),
         };
         let alarm = AlarmType::from_number(alarm).ok_or(format!("unknown alarm type {alarm}"))?;
-        RaftCommand::Alarm { action, member: member_id, alarm }
+        Command::Alarm { action, member: member_id, alarm }
     } else {
         return Ok(None);
     }))

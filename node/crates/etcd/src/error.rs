@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 /// An error from an import, a restore or a live migration. etcd's files are never modified.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A file system operation failed.
     #[error(transparent)]
@@ -53,7 +52,6 @@ pub enum Error {
     },
     /// A snapshot in revd's own format is corrupt or truncated.
     #[error("cannot read snapshot {}: {error}; use another copy", path.display())]
-    #[non_exhaustive]
     Snapshot {
         /// The file.
         path: PathBuf,

@@ -44,7 +44,7 @@ use revd_disk::{Access, Disk, Open};
 use revd_raft::{Index, Position, Term};
 use revd_replica::command::AlarmType;
 use revd_replica::v2::V2Import;
-use revd_replica::{Beginning, Identity, Member, NewMember, RaftCommand};
+use revd_replica::{Beginning, Command, Identity, Member, NewMember};
 
 pub use error::Error;
 pub use handle::RestoreHandle;
@@ -72,7 +72,6 @@ pub struct Directory {
 
 /// The progress of an import or a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Progress {
     /// The number of key history records copied so far.
     Records(u64),
@@ -82,7 +81,6 @@ pub enum Progress {
 
 /// The result of an [`import`].
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ImportReport {
     /// The member and cluster IDs.
     pub identity: Identity,
@@ -362,7 +360,7 @@ pub fn restore_with(
 pub fn visit_log(
     disk: &Arc<dyn Disk>,
     from: &Directory,
-    visit: &mut dyn FnMut(Position, Option<RaftCommand>),
+    visit: &mut dyn FnMut(Position, Option<Command>),
 ) -> Result<(), Error> {
     let wal = Wal::find(Arc::clone(disk), &from.wal)?;
     WalSummary::of(&wal)?.read(&wal, 1..=INDEX_MAX, &mut |entry| {

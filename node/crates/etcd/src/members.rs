@@ -13,7 +13,7 @@ use prost::Message;
 use revd_bolt::Record;
 use revd_disk::{Disk, Open};
 use revd_raft::Position;
-use revd_replica::{Member, Membership, RaftCommand};
+use revd_replica::{Command, Member, Membership};
 use serde_json::Value;
 
 use crate::Error;
@@ -103,9 +103,9 @@ impl Roster {
 
     /// Applies a membership command by the rules of etcd's `ValidateConfigurationChange`. Returns
     /// whether it was accepted.
-    pub(crate) fn apply(&mut self, command: RaftCommand, max_learners: u32) -> bool {
+    pub(crate) fn apply(&mut self, command: Command, max_learners: u32) -> bool {
         match command {
-            RaftCommand::Membership(Membership::Add(member)) => {
+            Command::Membership(Membership::Add(member)) => {
                 let learners = self.members.values().filter(|other| other.is_learner).count();
                 let is_rejected = self.members.contains_key(&member.id)
                     || self.removed.contains(&member.id)
@@ -113,22 +113,20 @@ impl Roster {
                     || (member.is_learner && learners >= max_learners as usize);
                 !is_rejected && self.members.insert(member.id, member).is_none()
             }
-            RaftCommand::Membership(Membership::Remove(id)) => {
+            Command::Membership(Membership::Remove(id)) => {
                 self.members.remove(&id).is_some() && self.removed.insert(id)
             }
-            RaftCommand::Membership(Membership::Promote(id)) => {
+            Command::Membership(Membership::Promote(id)) => {
                 let member = self.members.get_mut(&id);
                 member.is_some_and(|member| std::mem::take(&mut member.is_learner))
             }
-            RaftCommand::MemberUpdate { member, peer_urls } => {
+            Command::MemberUpdate { member, peer_urls } => {
                 !self.others_have(member, &peer_urls)
                     && self.change(member, |member| member.peer_urls = peer_urls)
             }
-            RaftCommand::Attributes { member, name, client_urls } => {
-                self.change(member, |member| {
-                    (member.name, member.client_urls) = (name, client_urls);
-                })
-            }
+            Command::Attributes { member, name, client_urls } => self.change(member, |member| {
+                (member.name, member.client_urls) = (name, client_urls);
+            }),
             _ => false,
         }
     }

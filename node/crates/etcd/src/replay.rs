@@ -8,7 +8,7 @@
 //! translated against is computed by replaying the entries before it.
 
 use revd_replica::v2::V2Import;
-use revd_replica::{Author, Caller, RaftCommand};
+use revd_replica::{Author, Caller, Command};
 
 use crate::members::Roster;
 use crate::wal::Entry;
@@ -39,7 +39,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     /// Applies the next entry. Returns its command if that depends on this state.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Option<RaftCommand>, Error> {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Option<Command>, Error> {
         self.version = entry::cluster_version(entry).unwrap_or(self.version);
         let max_learners = if self.version < Version(3, 6) { 1 } else { self.max_learners };
         if let Some(command) = entry::membership_command(entry)?
@@ -48,13 +48,13 @@ impl Replay {
         {
             // etcd rejected this change at apply time. revd checks its learner limit before
             // proposing, so it could accept the entry.
-            return Ok(Some(RaftCommand::Noop));
+            return Ok(Some(Command::Noop));
         }
         self.v2_keys.as_mut().map_or(Ok(None), |keys| v2::apply(keys, entry))
     }
 
     /// Applies the next entry, and returns its command and author.
-    pub(crate) fn translate(&mut self, entry: &Entry) -> Result<(RaftCommand, Author), Error> {
+    pub(crate) fn translate(&mut self, entry: &Entry) -> Result<(Command, Author), Error> {
         if let Some(command) = self.apply(entry)? {
             return Ok((command, Author::from(&Caller::Internal)));
         }

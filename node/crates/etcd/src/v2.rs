@@ -5,7 +5,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use prost::Message;
 use revd_replica::v2::{Change, Delete, Expected, Moment, Operation, Path, Rule, V2Import, Write};
-use revd_replica::{Membership, RaftCommand};
+use revd_replica::{Command, Membership};
 use serde_json::Value;
 
 use crate::wal::Entry;
@@ -93,11 +93,11 @@ pub(crate) fn changes_keys(entry: &Entry) -> bool {
 }
 
 /// Applies an entry to the v2 keys. If they changed, returns a command with the result.
-pub(crate) fn apply(keys: &mut V2Import, entry: &Entry) -> Result<Option<RaftCommand>, Error> {
+pub(crate) fn apply(keys: &mut V2Import, entry: &Entry) -> Result<Option<Command>, Error> {
     // Members and users are in the same store, so their changes also advance its index.
     let Some(request) = Request::of(entry) else {
         keys.skip(match entry::membership_command(entry)? {
-            Some(RaftCommand::Membership(Membership::Remove(_))) => 2,
+            Some(Command::Membership(Membership::Remove(_))) => 2,
             Some(_) => 1,
             None => u64::from(entry::cluster_version(entry).is_some()),
         });
@@ -110,7 +110,7 @@ pub(crate) fn apply(keys: &mut V2Import, entry: &Entry) -> Result<Option<RaftCom
     };
     let imported = keys.change(&Change { at, operation });
     let command = |imported| Change { at, operation: Operation::Inherit(imported) };
-    Ok(imported.map(|imported| RaftCommand::V2(Box::new(command(imported)))))
+    Ok(imported.map(|imported| Command::V2(Box::new(command(imported)))))
 }
 
 /// Reads the keys from the JSON of a snapshot.

@@ -16,7 +16,6 @@ pub const DEFAULT_QUOTA: u64 = revd_mvcc::Quota::DEFAULT.bytes();
 /// Start with [`MemberConfig::default`], which has etcd's defaults, and set fields. It has no URLs,
 /// which a single-member cluster does not need.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberConfig {
     /// The name of this member.
     pub name: String,

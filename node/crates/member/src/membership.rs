@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use revd_net::url::Url;
 use revd_replica::auth::Refused;
-use revd_replica::{Caller, Member, Membership, RaftCommand, Rejected};
+use revd_replica::{Caller, Command, Member, Membership, Rejected};
 
 use crate::error::WriteError::{NotApplied, OutcomeUnknown};
 use crate::error::{CallError, Interruption, WriteError};
@@ -203,7 +203,7 @@ pub async fn apply_here(
         }
         _ => {}
     }
-    handle.write(caller, RaftCommand::Membership(change.clone())).await.map(drop)
+    handle.write(caller, Command::Membership(change.clone())).await.map(drop)
 }
 
 /// As in etcd, only the leader counts promotions, regardless of which member the client called.
@@ -228,7 +228,7 @@ async fn promote(handle: &Handle, id: u64, caller: &Caller) -> Result<(), WriteE
     loop {
         let outcome = match check_promotion(handle, id).await {
             Ok(()) => {
-                let change = RaftCommand::Membership(Membership::Promote(id));
+                let change = Command::Membership(Membership::Promote(id));
                 handle.write(caller, change).await.map(drop)
             }
             Err(error) => Err(NotApplied(error)),

@@ -203,7 +203,7 @@ impl Url {
     ///
     /// # Errors
     /// [`ResolveError`] if the result depends on a host name that cannot be resolved.
-    pub fn is_same_endpoint(&self, other: &Url) -> Result<bool, ResolveError> {
+    pub(crate) fn is_same_endpoint(&self, other: &Url) -> Result<bool, ResolveError> {
         if self.socket().is_some() || (self.scheme, self.port) != (other.scheme, other.port) {
             return Ok(self == other);
         }

@@ -20,7 +20,6 @@ pub type ProfileHandler = fn(Method, Uri) -> BoxFuture<'static, Response<Full<By
 /// The gateway does not look into connections, so it uses only `listen_addr`, `servers`,
 /// `dns_wait`, `retry_delay` and the CA file of `server_tls`.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Config {
     /// The address to listen on for clients, as `host:port`.
     pub listen_addr: String,

@@ -35,7 +35,6 @@ pub struct Discovery {
 
 /// Why the server endpoints cannot be determined.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EndpointError {
     /// No endpoint is configured.
     #[error("no endpoints are configured; list the servers in --endpoints, as host:port")]

@@ -40,7 +40,6 @@ pub const BUFFER: usize = 16 << 10;
 
 /// Why a gateway cannot start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// The listen address is invalid, in use, or not local.
     #[error(transparent)]

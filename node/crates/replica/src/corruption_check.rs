@@ -109,7 +109,7 @@ impl fmt::Display for Difference {
 
 /// Compares a member's `own` hashes with those of the `others` that have responded. `members` is
 /// the cluster size. All hashes must be sorted by index.
-pub fn judge(
+pub(crate) fn judge(
     (me, own): (u64, &[HashAt]),
     others: &[(u64, Vec<HashAt>)],
     members: usize,

@@ -163,8 +163,6 @@ pub struct CheckpointJob {
 }
 
 /// The queues of a driver. Each runs its jobs in order, and independently of the other.
-///
-/// Exhaustive, because a driver needs a thread for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobQueue {
     /// Reads that a follower or the state machine waits for. A slow write must not delay them.

@@ -10,7 +10,6 @@
     not(feature = "planted-bugs"),
     allow(dead_code, unreachable_pub, reason = "public only with the `planted-bugs` feature")
 )]
-#[non_exhaustive]
 pub enum Bug {
     /// The checkpoint metadata names the entry before the last applied one, so a restart applies
     /// the last one twice.

@@ -5,7 +5,7 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use revd_api::etcdserverpb::watch_request::RequestUnion::CreateRequest;
 use revd_mvcc::{Compare, Put, Txn};
-use revd_replica::{Caller, CommandResponse, RaftCommand};
+use revd_replica::{Caller, Command, Response};
 
 use crate::api_semantics::member::Member;
 use crate::api_semantics::requests::{put, put_op, range, range_op, success};
@@ -130,7 +130,7 @@ async fn watchers_that_need_a_cold_value_delay_no_other_call() {
 async fn a_committed_entry_waits_for_its_pages_without_blocking_the_event_loop() {
     let member = evicted().await;
     let txn = Txn::new().when(Compare::value("cold", value())).then(Put::new("a", "b"));
-    let call = member.handle.write(&Caller::Internal, RaftCommand::Txn(txn));
+    let call = member.handle.write(&Caller::Internal, Command::Txn(txn));
     let applied = beside(&member, call, read_and_renew(&member)).await.unwrap();
-    assert!(matches!(applied.answer, CommandResponse::Txn(done) if done.succeeded));
+    assert!(matches!(applied.response, Response::Txn(done) if done.succeeded));
 }

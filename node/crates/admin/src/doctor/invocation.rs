@@ -5,7 +5,6 @@ use crate::text::shell_word;
 
 /// How the reader of a report reaches the cluster.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Invocation {
     /// The flags for TLS and the login, quoted for a shell, each after a space.
     pub flags: String,

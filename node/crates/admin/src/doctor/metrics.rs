@@ -2,11 +2,9 @@
 
 /// A member's page `/metrics`.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Metrics(String);
 
 /// One line of a metric.
-#[non_exhaustive]
 pub struct Sample<'a> {
     /// The text between the braces.
     labels: &'a str,

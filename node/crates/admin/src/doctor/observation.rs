@@ -14,7 +14,6 @@ const ALARMS_METRIC: &str = "etcd_debugging_server_alarms";
 pub type Observed<T> = Result<T, String>;
 
 /// All observations of one examination.
-#[non_exhaustive]
 pub struct Cluster {
     /// The most recent member list.
     pub member_list: Observed<pb::MemberListResponse>,
@@ -32,7 +31,6 @@ pub struct Cluster {
 
 /// Whether a member was reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Contact {
     /// It serves gRPC, though it may have rejected the caller.
     Responds,
@@ -47,7 +45,6 @@ pub enum Contact {
 }
 
 /// The observations of one member.
-#[non_exhaustive]
 pub struct Member {
     /// Its client URL.
     pub url: String,
@@ -79,7 +76,6 @@ pub struct Member {
 
 /// The bounds of how many seconds a member's clock is ahead of this machine's.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct ClockOffset {
     pub(super) min: f64,
     pub(super) max: f64,
@@ -87,7 +83,6 @@ pub struct ClockOffset {
 
 /// A member's position in the Raft log.
 #[derive(Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Progress {
     /// Whether it knows a leader.
     pub has_leader: bool,
@@ -101,7 +96,6 @@ pub struct Progress {
 
 /// The database's sizes in bytes. A quota that is not positive is no limit.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Space {
     /// The size of the file.
     pub file: i64,

@@ -16,7 +16,6 @@ use crate::read::Replay;
 use crate::sort::{Sorted, Sorter};
 
 /// The stored revisions of a prefix.
-#[non_exhaustive]
 pub struct History {
     /// Current values up to this revision are not in the totals.
     counted_after: i64,
@@ -69,7 +68,6 @@ impl History {
 }
 
 /// Builds the tree from the current keys, and from the history if there is one.
-#[non_exhaustive]
 pub struct Counter {
     tree: Tree,
     history: Option<History>,

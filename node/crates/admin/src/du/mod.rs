@@ -18,7 +18,6 @@ const NAME_BYTES_MAX: usize = 512;
 
 /// What the keys of a prefix take up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// The current keys.
     pub keys: u64,
@@ -37,7 +36,7 @@ impl Usage {
     }
 
     /// Stored revisions of this total size.
-    pub fn of_history(revisions: u64, stored_bytes: u64) -> Self {
+    pub(crate) fn of_history(revisions: u64, stored_bytes: u64) -> Self {
         Self { revisions, stored_bytes, ..Self::default() }
     }
 
@@ -57,7 +56,6 @@ impl AddAssign for Usage {
 }
 
 /// How keys are divided into levels, and how much of the tree is shown.
-#[non_exhaustive]
 pub struct Shape {
     prefix_bytes: usize,
     separator: Bytes,
@@ -92,7 +90,6 @@ impl Shape {
 
 /// A prefix, with the largest entries below it.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Node {
     /// What follows the parent's prefix.
     pub name: Vec<u8>,
@@ -138,7 +135,6 @@ impl Node {
 }
 
 /// Builds [`Node`]s from keys in ascending order.
-#[non_exhaustive]
 pub struct Tree {
     shape: Shape,
     root: Node,

@@ -12,7 +12,6 @@ use crate::read::{Limits, NEEDS_ALL_KEYS, Replay, Scan, compacted_revision};
 
 /// The history that a running cluster has kept since its last compaction.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct LiveSource<C> {
     /// The client through which it reads.
     pub client: Client<C>,

@@ -10,7 +10,6 @@ use crate::failure::{Failure, Outcome};
 use crate::sort::Table;
 
 /// The keys to read.
-#[non_exhaustive]
 pub enum Scope {
     /// One key.
     Key(Bytes),
@@ -30,7 +29,6 @@ impl Scope {
 
 /// Revisions whose states can all be read, as can the changes between them.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Span {
     /// The oldest revision.
     pub first: i64,

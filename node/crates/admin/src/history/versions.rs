@@ -7,7 +7,6 @@ use super::source::{Scope, Source};
 use crate::failure::{Failure, Outcome};
 
 /// An item of a history.
-#[non_exhaustive]
 pub enum Entry {
     /// A change, with its time if the source records it. A deletion has version 0.
     Version(Option<Time>, KeyValue),
@@ -34,7 +33,6 @@ pub fn list(
         }
         Some(Target::Revision(revision)) => (revision - 1).max(1),
         Some(Target::Latest) => (source.resolve(Target::Latest)? - 1).max(1),
-        Some(time) => source.resolve(time)?,
     };
     let last = source.resolve(to.unwrap_or(Target::Latest))?;
     if after > last {

@@ -14,7 +14,6 @@ const PUBLIC_FIELDS: [&str; 5] = ["apiVersion", "kind", "metadata", "type", "imm
 
 /// How to show the data of a Secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Secrets {
     /// Only the names of its entries.
     Masked,

@@ -8,7 +8,6 @@ use revd_client::{Keys, request};
 
 /// How to read from a cluster.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Limits {
     /// How long to wait for each part of a scan or a replay.
     pub timeout: Duration,

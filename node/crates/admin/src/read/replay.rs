@@ -19,7 +19,6 @@ const PROGRESS_INTERVAL_MAX: Duration = Duration::from_millis(50);
 pub const NEEDS_ALL_KEYS: &str = "this etcd release needs a user who may read all keys";
 
 /// Reads past changes with a watch that ends at a given revision.
-#[non_exhaustive]
 pub struct Replay<'a, C> {
     client: &'a Client<C>,
     keys: Keys,

@@ -20,7 +20,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 const PART_BYTES_MAX: usize = 32 << 20;
 
 /// Reads all keys of a prefix at one revision, in key order.
-#[non_exhaustive]
 pub struct Scan<C> {
     /// The client, with the timeout of the limits.
     pub client: Client<C>,

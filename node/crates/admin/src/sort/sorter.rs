@@ -20,7 +20,6 @@ pub type Entry<const N: usize> = (Vec<u8>, [u64; N]);
 
 /// Sorts keys that have `N` numbers each. Beyond 16 MiB, it uses temporary files.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Sorter<const N: usize> {
     memory: BTreeMap<Vec<u8>, [u64; N]>,
     memory_bytes: usize,
@@ -28,7 +27,6 @@ pub struct Sorter<const N: usize> {
 }
 
 /// The entries in ascending order. A key appears once for each run that has it.
-#[non_exhaustive]
 pub struct Sorted<const N: usize> {
     memory: btree_map::IntoIter<Vec<u8>, [u64; N]>,
     runs: Vec<Reader>,

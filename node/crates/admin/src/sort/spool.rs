@@ -8,11 +8,9 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use crate::failure::{Failure, Outcome};
 
 /// A temporary file that is being written.
-#[non_exhaustive]
 pub struct Writer(BufWriter<File>);
 
 /// Returns the items of a [`Writer`] in the same order.
-#[non_exhaustive]
 pub struct Reader(BufReader<File>);
 
 pub(super) fn failed(error: io::Error) -> Failure {

@@ -20,7 +20,6 @@ const LENGTH_BYTES: u64 = 8;
 
 /// Has a row for each key, with up to one message in each of `N` columns.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Table<T, const N: usize> {
     offsets: Sorter<N>,
     memory: Vec<u8>,
@@ -31,7 +30,6 @@ pub struct Table<T, const N: usize> {
 }
 
 /// The rows of a table, by ascending key.
-#[non_exhaustive]
 pub struct Rows<T, const N: usize> {
     offsets: Sorted<N>,
     memory: Vec<u8>,

@@ -20,7 +20,6 @@ pub use self::summary::{Action, Summary};
 pub use self::write::{KeySample, Report};
 
 /// What to take back.
-#[non_exhaustive]
 pub enum Goal {
     /// All changes after `revision`. A key that has changed after `unchanged_since`, which is a
     /// revision of the cluster, is a conflict.
@@ -35,7 +34,6 @@ pub enum Goal {
 }
 
 /// What to plan.
-#[non_exhaustive]
 pub struct Request {
     prefix: Bytes,
     goal: Goal,

@@ -29,7 +29,6 @@ const COLUMNS: usize = 6;
 type Versions = [Option<KeyValue>; COLUMNS];
 
 /// The writes of an undo, each guarded against later changes to its key.
-#[non_exhaustive]
 pub struct Plan {
     /// What it would do.
     pub summary: Summary,

@@ -4,7 +4,6 @@ use std::fmt;
 
 /// Inclusive ranges in ascending order, with a gap between each two.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Revisions(Vec<(i64, i64)>);
 
 impl Revisions {

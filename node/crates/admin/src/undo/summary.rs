@@ -6,7 +6,6 @@ use crate::history::diff::NO_KEYS;
 
 /// What an undo does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Action {
     /// Puts a key that was deleted.
     Create,
@@ -55,7 +54,6 @@ impl Action {
 
 /// The totals of a plan.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Summary {
     /// The cluster's revision on which the plan is based.
     pub revision: i64,

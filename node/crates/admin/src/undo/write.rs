@@ -26,7 +26,6 @@ const LISTED_KEYS_MAX: usize = 10;
 
 /// A number of keys, and the first few of them.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct KeySample {
     /// The number of all keys.
     pub count: u64,
@@ -45,7 +44,6 @@ impl KeySample {
 
 /// What an undo has done.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Report {
     /// The number of keys that now are as planned.
     pub done: u64,

@@ -8,7 +8,6 @@ use crate::{Archive, Error, Time};
 
 /// A revision, and a time at which it was the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Moment {
     /// The revision.
     pub revision: i64,
@@ -30,7 +29,6 @@ impl fmt::Display for Moment {
 
 /// A period in which every state can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Span {
     /// The oldest state.
     pub first: Moment,

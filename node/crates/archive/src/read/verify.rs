@@ -10,7 +10,6 @@ use crate::{Error, Timeline};
 
 /// The result of [`Timeline::verify`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Verification {
     /// The corrupt and missing files. A gap that the archiver has recorded is not one of them.
     pub problems: Vec<Error>,

@@ -11,7 +11,6 @@ use crate::Error;
 
 /// Where an archive is, and what is needed to access it.
 #[derive(Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Location {
     /// `file:///DIRECTORY` or `s3://BUCKET/PREFIX`.
     pub url: String,

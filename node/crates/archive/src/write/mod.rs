@@ -25,7 +25,6 @@ use crate::{Error, Moment, Span};
 
 /// The settings of an [`Archiver`].
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Options {
     /// For how long past states stay restorable; 7 days by default.
     pub retention: Duration,
@@ -106,7 +105,6 @@ pub trait Cluster {
 
 /// What an operator should learn of.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Event {
     /// The member has found the timeline with its history.
     Joined(String),
@@ -128,7 +126,6 @@ pub enum Event {
 
 /// What a member knows about its archive.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Status {
     /// The timeline of the member's cluster.
     pub timeline: Option<String>,

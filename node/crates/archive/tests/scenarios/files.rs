@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use revd_archive::{Archive, Error, Keys, Options, Target, Time};
-use revd_replica::RaftCommand;
+use revd_replica::Command;
 use revd_replica::auth::{Change, PasswordHash};
 
 use crate::member::{Member, Memory, START_MS, state, timeline};
@@ -19,16 +19,16 @@ fn sample(is_encrypted: bool) -> Member {
     options.part_bytes = 20;
     let mut member = Member::start(keys(is_encrypted), options);
     let (name, hash) = ("ada".to_owned(), PasswordHash("hash".to_owned()));
-    member.apply(RaftCommand::Auth(Change::AddUser { name, hash, no_password: false }));
-    member.apply(RaftCommand::Auth(Change::AddRole { name: "cook".to_owned() }));
-    member.apply(RaftCommand::LeaseGrant { id: 9, ttl: 60 });
+    member.apply(Command::Auth(Change::AddUser { name, hash, no_password: false }));
+    member.apply(Command::Auth(Change::AddRole { name: "cook".to_owned() }));
+    member.apply(Command::LeaseGrant { id: 9, ttl: 60 });
     member.put("a", "1", 9);
     member.pass(2);
     member.put("b", "2", 0);
     member.pass(1);
-    member.apply(RaftCommand::Auth(Change::DeleteUser { name: "ada".to_owned() }));
+    member.apply(Command::Auth(Change::DeleteUser { name: "ada".to_owned() }));
     member.pass(2);
-    member.apply(RaftCommand::LeaseRevoke { id: 9 });
+    member.apply(Command::LeaseRevoke { id: 9 });
     member.pass(5);
     member
 }

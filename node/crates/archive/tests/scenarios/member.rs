@@ -12,7 +12,7 @@ use revd_archive::{Archive, Archiver, Cluster, Error, Event, Keys, Now, Options,
 use revd_archive::{Target, Timeline};
 use revd_replica::journal::Journal;
 use revd_replica::v2::Moment;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 
 use crate::support::{self, Outbox, Process};
 
@@ -99,7 +99,7 @@ impl Replica {
         replica
     }
 
-    pub(crate) fn apply(&mut self, command: RaftCommand, unix_ms: u64) {
+    pub(crate) fn apply(&mut self, command: Command, unix_ms: u64) {
         self.process.host.moment = Moment(unix_ms * 1_000_000);
         // The archive must also cope with the commands that are rejected.
         let _ = self.process.execute(&Caller::Internal, command);
@@ -142,7 +142,7 @@ impl Member {
         self.archive = archive;
     }
 
-    pub(crate) fn apply(&mut self, command: RaftCommand) {
+    pub(crate) fn apply(&mut self, command: Command) {
         self.replica.apply(command, START_MS + self.clock.0);
         self.replica.maintain();
     }
@@ -154,7 +154,7 @@ impl Member {
 
     pub(crate) fn put(&mut self, key: &'static str, value: &str, lease: i64) {
         let (key, value) = (key.into(), value.to_owned().into());
-        self.apply(RaftCommand::Put(revd_mvcc::Put { key, value, lease, ..Default::default() }));
+        self.apply(Command::Put(revd_mvcc::Put { key, value, lease, ..Default::default() }));
     }
 
     /// Runs the archiver once per second.
@@ -175,7 +175,7 @@ impl Member {
         for _ in 0..count {
             let value = (self.replica.journal.progress().end.revision + 1).to_string().into();
             let put = revd_mvcc::Put { key: "a".into(), value, ..Default::default() };
-            self.replica.apply(RaftCommand::Put(put), START_MS + self.clock.0 + 1);
+            self.replica.apply(Command::Put(put), START_MS + self.clock.0 + 1);
             assert_eq!(failures(&self.pass(4)), "");
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use revd_archive::{Archive, Error, Event, Keys, Options, Target, Time};
-use revd_replica::RaftCommand;
+use revd_replica::Command;
 use revd_replica::journal::Record;
 
 use crate::member::{Member, START_MS, state, timeline};
@@ -50,7 +50,7 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         member.pass(1);
         (0..100).for_each(|_| member.put("a", &"x".repeat(20_000), 0));
         (0..20).for_each(|_| member.put("b", &"x".repeat(2_000), 0));
-        member.apply(RaftCommand::Compact { revision: 121, physical: true });
+        member.apply(Command::Compact { revision: 121, physical: true });
         let machine = &mut member.replica.process.machine;
         assert!(!machine.is_compacting() && machine.store().bytes_in_use() > 2_000_000);
         assert_eq!(machine.limit_journal(Some(quota), false).is_some(), has_gap);
@@ -70,7 +70,7 @@ fn a_slow_base_keeps_its_state_but_no_later_garbage() {
     let base = member.replica.journal.cut_at_end(true).base.unwrap();
     (0..100).for_each(|_| member.put("a", &"x".repeat(20_000), 0));
     member.pass(5);
-    member.apply(RaftCommand::Compact { revision: 102, physical: true });
+    member.apply(Command::Compact { revision: 102, physical: true });
     member.replica.maintain();
     let store = member.replica.process.machine.store();
     assert!(store.bytes_in_use() < 200_000, "{}", store.bytes_in_use());

@@ -13,7 +13,7 @@ use revd_etcd::follow::{Next, Replicator, Snapshot, account_steps};
 use revd_mvcc::store::{Op, WatchOptions, WatchStream};
 use revd_mvcc::{DeleteRange, LeaseId, Put, Range, Txn, View, Watch};
 use revd_replica::auth::{Change, PasswordHash};
-use revd_replica::{Caller, CommandResponse, Follow, RaftCommand, Rejected};
+use revd_replica::{Caller, Command, Follow, Rejected, Response};
 use revd_sim::Chance;
 
 use crate::support::{self, Process};
@@ -37,8 +37,8 @@ impl Cluster {
         self.member.machine.view()
     }
 
-    fn execute(&mut self, command: RaftCommand) -> Result<CommandResponse, Rejected> {
-        self.member.execute(&Caller::Internal, command).map(|applied| applied.answer)
+    fn execute(&mut self, command: Command) -> Result<Response, Rejected> {
+        self.member.execute(&Caller::Internal, command).map(|applied| applied.response)
     }
 
     /// Removes all compacted history.
@@ -90,7 +90,7 @@ fn response(stream: &WatchStream) -> Option<WatchResponse> {
 }
 
 /// A random change of the source.
-fn step(rng: &mut Chance) -> RaftCommand {
+fn step(rng: &mut Chance) -> Command {
     let key = |rng: &mut Chance| Bytes::from(format!("key {:02}", rng.below(30)));
     let put = |rng: &mut Chance| {
         let len = match rng.below(60) {
@@ -104,19 +104,19 @@ fn step(rng: &mut Chance) -> RaftCommand {
     let (from, range_end) = (key(rng), key(rng));
     let delete = DeleteRange { key: from, range_end, prev_kv: false };
     match rng.below(20) {
-        0..10 => RaftCommand::Put(put(rng)),
-        10..12 => RaftCommand::DeleteRange(delete),
+        0..10 => Command::Put(put(rng)),
+        10..12 => Command::DeleteRange(delete),
         12..15 => {
             let mut success = vec![Op::DeleteRange(delete)];
             success.extend((0..rng.below(9)).map(|_| Op::Put(put(rng))));
-            RaftCommand::Txn(Txn { success, ..Txn::default() })
+            Command::Txn(Txn { success, ..Txn::default() })
         }
-        15..18 => RaftCommand::LeaseGrant { id: rng.pick(&[1, 2, -3]), ttl: rng.pick(&[5, 60]) },
-        18 => RaftCommand::LeaseRevoke { id: rng.pick(&[1, 2, -3]) },
+        15..18 => Command::LeaseGrant { id: rng.pick(&[1, 2, -3]), ttl: rng.pick(&[5, 60]) },
+        18 => Command::LeaseRevoke { id: rng.pick(&[1, 2, -3]) },
         _ => {
             let name = format!("user {}", rng.below(3));
             let (hash, no_password) = (PasswordHash("hash".to_owned()), rng.permille(300));
-            RaftCommand::Auth(match rng.permille(500) {
+            Command::Auth(match rng.permille(500) {
                 true => Change::AddUser { name, hash, no_password },
                 false => Change::DeleteUser { name },
             })
@@ -134,7 +134,7 @@ struct Pair {
 impl Pair {
     fn propose(&mut self, step: Follow) {
         self.parts += u64::from(matches!(&step, Follow::Batch(batch) if batch.is_part));
-        let done = self.copy.execute(RaftCommand::Migration(Box::new(step.clone())));
+        let done = self.copy.execute(Command::Migration(Box::new(step.clone())));
         assert!(done.is_ok(), "{done:?} at {}: {step:?}", self.copy.view().revision());
     }
 
@@ -233,7 +233,7 @@ fn live_migration_reproduces_the_history_of_the_source() {
         let rng = &mut Chance::new(seed);
         let mut pair = Pair { source: Cluster::new(), copy: Cluster::new(), parts: 0 };
         pair.propose(Follow::Begin { source: "source".to_owned() });
-        let put = RaftCommand::Put(Put { key: "key".into(), ..Put::default() });
+        let put = Command::Put(Put { key: "key".into(), ..Put::default() });
         assert_eq!(pair.copy.execute(put).unwrap_err(), Rejected::Following);
         (0..rng.below(60)).for_each(|_| drop(pair.source.execute(step(rng))));
         let mut replicator = pair.load();
@@ -244,7 +244,7 @@ fn live_migration_reproduces_the_history_of_the_source() {
             }
             if rng.permille(300) {
                 let revision = pair.source.view().revision().0 - rng.below(9) as i64;
-                drop(pair.source.execute(RaftCommand::Compact { revision, physical: false }));
+                drop(pair.source.execute(Command::Compact { revision, physical: false }));
                 pair.source.sweep();
             }
             if rng.permille(300) {
@@ -268,9 +268,9 @@ fn live_migration_reproduces_the_history_of_the_source() {
         pair.end(&mut replicator);
         pair.assert_same();
         let late = Follow::Batch(revd_replica::migration::step::Batch::default());
-        let late = pair.copy.execute(RaftCommand::Migration(Box::new(late)));
+        let late = pair.copy.execute(Command::Migration(Box::new(late)));
         assert_eq!(late.unwrap_err(), Rejected::NotFollowing);
-        let put = RaftCommand::Put(Put { key: "key".into(), ..Put::default() });
+        let put = Command::Put(Put { key: "key".into(), ..Put::default() });
         pair.copy.execute(put).unwrap();
         parts += pair.parts;
     }

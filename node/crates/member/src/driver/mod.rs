@@ -71,7 +71,6 @@ const IDLE_LOG_CACHE_BYTES: usize = 256 << 10;
 
 /// Why a member could not start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DriverError {
     /// The member's files could not be opened.
     #[error(transparent)]

@@ -1,6 +1,6 @@
 //! Announces a member's name and client URLs to its cluster through Raft, at startup.
 
-use revd_replica::{Caller, Identity, RaftCommand};
+use revd_replica::{Caller, Command, Identity};
 
 use super::logging;
 use crate::error::CallError;
@@ -18,15 +18,12 @@ impl Handle {
         let client_urls = self.member_config().client_urls.clone();
         let status = self.status();
         let identity = Identity { cluster: status.cluster_id, member };
-        let attributes = RaftCommand::Attributes {
-            member,
-            name: name.clone(),
-            client_urls: client_urls.clone(),
-        };
+        let attributes =
+            Command::Attributes { member, name: name.clone(), client_urls: client_urls.clone() };
         self.write(&Caller::Internal, attributes).await?;
         logging::published(identity, &name, &client_urls, self.request_timeout());
         if self.cluster_version().is_none() {
-            self.write(&Caller::Internal, RaftCommand::ClusterVersion(version.to_owned())).await?;
+            self.write(&Caller::Internal, Command::ClusterVersion(version.to_owned())).await?;
             logging::cluster_version(identity, version);
         }
         Ok(())

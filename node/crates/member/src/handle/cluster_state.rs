@@ -72,7 +72,7 @@ impl Handle {
     }
 
     /// Returns the number of voters for which [`Handle::is_settled`] is true.
-    pub fn settled_voters(&self) -> usize {
+    pub(crate) fn settled_voters(&self) -> usize {
         let members = self.members();
         members.iter().filter(|member| !member.is_learner && self.is_settled(member.id)).count()
     }

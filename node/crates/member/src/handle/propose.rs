@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use revd_mvcc::store::DeferredReads;
 use revd_replica::event_loop::{Proposal, REJECTION_GRACE, WriteResult, timed_out};
-use revd_replica::{Applied, Author, Caller, DecodedEntry, RaftCommand, entry};
+use revd_replica::{Applied, Author, Caller, Command, DecodedEntry, entry};
 use tokio::sync::oneshot;
 
 use super::timeout::timeout;
@@ -27,13 +27,13 @@ impl Handle {
     pub fn write<'a>(
         &'a self,
         caller: &Caller,
-        command: RaftCommand,
+        command: Command,
     ) -> impl Future<Output = Result<Applied, WriteError>> + Send + use<'a> {
         let proposed = self.write_deferred(caller, command, Instant::now());
         async move {
             let (mut applied, reads) = proposed.await?;
             if let Some(reads) = reads
-                && let Err(corruption) = applied.answer.complete(&reads)
+                && let Err(corruption) = applied.response.complete(&reads)
             {
                 self.damaged(corruption);
                 return Err(WriteError::OutcomeUnknown(Interruption::ResponseLost));
@@ -51,12 +51,12 @@ impl Handle {
     pub fn write_deferred<'a>(
         &'a self,
         caller: &Caller,
-        command: RaftCommand,
+        command: Command,
         arrival: Instant,
     ) -> impl Future<Output = Result<(Applied, Option<DeferredReads>), WriteError>> + Send + use<'a>
     {
         let operation = RequestType::Command(command.kind());
-        let is_revocation = matches!(command, RaftCommand::LeaseRevoke { .. });
+        let is_revocation = matches!(command, Command::LeaseRevoke { .. });
         let sent = self.enqueue(caller, command, arrival + self.request_timeout());
         async move {
             let result = match sent {
@@ -93,7 +93,7 @@ impl Handle {
     fn enqueue(
         &self,
         caller: &Caller,
-        command: RaftCommand,
+        command: Command,
         deadline: Instant,
     ) -> Result<(oneshot::Receiver<WriteResult>, Held<'_>), CallError> {
         self.check_available()?;
@@ -102,10 +102,9 @@ impl Handle {
         let entry = command.encode(request, &author);
         let payload = entry.len() - entry::envelope_len(&author);
         // A live migration must replicate whatever the source cluster accepted, regardless of size.
-        let is_too_large =
-            !matches!(command, RaftCommand::Migration(_) | RaftCommand::MigrationState(_))
-                && etcd_request_size(self.shared.member_id, payload)
-                    > self.shared.config.max_request_bytes as usize;
+        let is_too_large = !matches!(command, Command::Migration(_) | Command::MigrationState(_))
+            && etcd_request_size(self.shared.member_id, payload)
+                > self.shared.config.max_request_bytes as usize;
         if is_too_large || !command.can_be_stored(&entry) {
             return Err(CallError::TooLarge);
         }

@@ -42,7 +42,7 @@ impl Handle {
     }
 
     /// Returns the client for peer RPCs.
-    pub fn peer_client(&self) -> &PeerClient {
+    pub(crate) fn peer_client(&self) -> &PeerClient {
         &self.shared.rpc_client
     }
 

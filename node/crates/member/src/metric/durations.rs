@@ -38,7 +38,6 @@ const NAMES: [&str; OPERATION_COUNT] = [
 
 /// The kind of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RequestType {
     /// A write, which goes through the Raft log.
     Command(CommandType),

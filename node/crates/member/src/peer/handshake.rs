@@ -72,7 +72,7 @@ const DIALLED: &str = "x-revd-dialled";
 pub(super) const LEADERLESS: &str = "x-revd-leaderless";
 /// The header with the cluster's generation: how many times `--force-new-cluster` has reduced it to
 /// one member. The response to `GET /members` also has it.
-pub const GENERATION: &str = "x-revd-generation";
+pub(crate) const GENERATION: &str = "x-revd-generation";
 
 /// What a stream carries. The `Debug` output appears in log fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

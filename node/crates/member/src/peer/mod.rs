@@ -65,7 +65,8 @@ use tokio::task::JoinSet;
 
 pub use deployment::Deployment;
 pub(crate) use deployment::random;
-pub use handshake::{ClusterView, GENERATION};
+pub use handshake::ClusterView;
+pub(crate) use handshake::GENERATION;
 use handshake::{Handshake, StreamKind};
 pub use incoming::{Arrivals, ConnectedPeers, PATH, accept};
 pub use latency::Latency;

@@ -24,7 +24,6 @@ const TEXT_BYTES_MAX: usize = 64;
 
 /// Where a member's initial state came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Origin {
     /// The member bootstrapped a new, empty cluster.
     Empty,

@@ -252,8 +252,7 @@ mod tests {
     use revd_mvcc::Put;
     use revd_raft::{Config, Index, RaftInput, RaftMessage, SnapshotRequest, Term};
     use revd_replica::{
-        Author, DecodedEntry, Identity, Member, RaftCommand, RequestId, Retention, Settings,
-        recover,
+        Author, Command, DecodedEntry, Identity, Member, RequestId, Retention, Settings, recover,
     };
     use tokio::io::{DuplexStream, duplex};
 
@@ -290,7 +289,7 @@ mod tests {
     fn put(opened: &mut recover::Opened, n: u64) {
         let value = vec![b'v'; 50_000].into();
         let put = Put { key: format!("k{n}").into(), value, ..Put::default() };
-        let (request, command, author) = (RequestId(0), RaftCommand::Put(put), Author::default());
+        let (request, command, author) = (RequestId(0), Command::Put(put), Author::default());
         let bytes = command.encode(request, &author);
         opened.consensus.submit(bytes, DecodedEntry { request, author, command }).unwrap();
         process_ready(opened);

@@ -35,8 +35,6 @@ use crate::peer::client::change::{
 use crate::peer::client::member_json::{self, write_list};
 use crate::{audit, membership};
 
-pub use crate::peer::client::change::write;
-
 /// The maximum size of a request body, which holds one member with all of its URLs.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
@@ -44,7 +42,6 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// authentication is disabled in this cluster. A server adds it when it knows of users that the
 /// member does not have.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct NeedsConfirmation;
 
 /// Decodes a change from a request. Returns `None` if the request is malformed.
@@ -184,6 +181,7 @@ async fn verify(
 
 #[cfg(test)]
 mod tests {
+    use crate::peer::client::change::write;
     use bytes::Bytes;
     use http::Response;
     use revd_replica::Member;

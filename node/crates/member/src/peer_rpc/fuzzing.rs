@@ -13,7 +13,8 @@ use crate::peer::client::{change::read_error, member_json::write_list};
 pub fn request(path: &str, headers: &HeaderMap, body: &[u8]) -> bool {
     drop(change::read_caller(headers));
     let Some(parsed) = change::read(path, body) else { return false };
-    let (path, body) = change::write(&parsed).expect("a parsed change can be encoded again");
+    let (path, body) =
+        crate::peer::client::change::write(&parsed).expect("a parsed change can be encoded again");
     assert_eq!(change::read(&path, &body), Some(parsed));
     true
 }
@@ -26,6 +27,6 @@ pub fn response(response: &Response<Bytes>) -> bool {
     let hashes = hashes::read(&serde_json::from_slice(response.body()).unwrap_or_default());
     let Some(list) = members::read_member_list(response) else { return !hashes.is_empty() };
     let written = write_list(&list.members);
-    assert_eq!(members::read_list(written.as_bytes()), Some(list.members));
+    assert_eq!(crate::peer::client::member_json::read_list(written.as_bytes()), Some(list.members));
     true
 }

@@ -14,7 +14,7 @@ use crate::handle::Handle;
 use crate::peer::client::{self, member_json::write_list};
 use crate::peer::{GENERATION, Origin};
 
-pub use crate::peer::client::member_json::read_list;
+use crate::peer::client::member_json::read_list;
 
 pub(crate) const PATH: &str = "/members";
 
@@ -44,7 +44,7 @@ pub async fn ask(url: &str) -> Result<MemberList, PeerRpcError> {
 ///
 /// # Errors
 /// The same as [`ask`].
-pub async fn ask_with(dialler: &Dialler, url: &str) -> Result<MemberList, PeerRpcError> {
+pub(crate) async fn ask_with(dialler: &Dialler, url: &str) -> Result<MemberList, PeerRpcError> {
     let response = client::get(dialler, url, PATH).await?;
     let not_revd =
         || PeerRpcError::Unreachable("the response does not come from a revd member".to_owned());
@@ -53,7 +53,6 @@ pub async fn ask_with(dialler: &Dialler, url: &str) -> Result<MemberList, PeerRp
 
 /// The kind of server at a peer URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PeerServer {
     /// A revd member, with its member list and its origin.
     Revd(MemberList, Option<Origin>),

@@ -109,7 +109,7 @@ impl Settings {
 
     /// Whether clients must present a certificate (mutual TLS).
     #[must_use]
-    pub const fn asks_for_certificate(&self) -> bool {
+    pub(crate) const fn asks_for_certificate(&self) -> bool {
         !self.auto_tls && (self.client_cert_auth || !self.trusted_ca_file.is_empty())
     }
 

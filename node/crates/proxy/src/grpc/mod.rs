@@ -62,18 +62,17 @@ use upstream::{Connector, Upstream};
 use watch::Broadcasts;
 
 pub use members::Registration;
-pub use renewals::{CALL_RENEWALS_MAX, IDLE, STREAM_RENEWALS_MAX};
 pub use revd_http2::Keepalive;
-pub use transport::{CALL_WINDOW, CALLS, CONNECTION_WINDOW, SEND_BUFFER_BYTES_MAX};
-pub use watch::{BYTES, MESSAGES, WATCHES};
+pub(crate) use transport::CALLS;
+#[cfg(test)]
+pub(crate) use watch::MESSAGES;
 
 /// The HTTP/2 flow-control window for one response from a server: how many bytes the proxy buffers
 /// while the client is not reading.
-pub const RESPONSE_WINDOW: u32 = 256 << 10;
+pub(crate) const RESPONSE_WINDOW: u32 = 256 << 10;
 
 /// Why a proxy cannot start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// A listen address is invalid, in use, or not local.
     #[error(transparent)]

@@ -33,13 +33,13 @@ use super::metrics::Metrics;
 use super::upstream::Upstream;
 
 /// The maximum number of lease renewals in flight for one client call.
-pub const CALL_RENEWALS_MAX: usize = 64;
+pub(crate) const CALL_RENEWALS_MAX: usize = 64;
 
 /// The maximum number of leases with a renewal in flight on one stream to the servers.
-pub const STREAM_RENEWALS_MAX: usize = 1024;
+pub(crate) const STREAM_RENEWALS_MAX: usize = 1024;
 
 /// How long a lease keepalive stream to the servers stays open without a renewal.
-pub const IDLE: Duration = Duration::from_secs(60);
+pub(crate) const IDLE: Duration = Duration::from_secs(60);
 
 type RenewalResult = Result<LeaseKeepAliveResponse, Status>;
 

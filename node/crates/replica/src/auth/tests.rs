@@ -9,7 +9,7 @@ use revd_sim::{Chance, Replay};
 
 use super::*;
 use crate::command::entry::Author;
-use crate::{RaftCommand, RequestId};
+use crate::{Command, RequestId};
 
 type Outcome = Result<(), Refused>;
 
@@ -416,7 +416,7 @@ fn changes_round_trip_and_debug_output_hides_secrets() {
     for change in changes {
         let shown = format!("{change:?} {:?}", Payload::from(&change));
         assert!(!shown.contains("$2a$") && !shown.contains("7, 7"), "{shown}");
-        let command = RaftCommand::Auth(change);
+        let command = Command::Auth(change);
         let bytes = command.encode(RequestId(1), &Author::default());
         assert_eq!(crate::DecodedEntry::decode(&bytes).unwrap().command, command);
     }

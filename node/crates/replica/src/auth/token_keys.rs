@@ -12,7 +12,6 @@ const KEYS_MAX: usize = 256;
 
 /// The public half of a signing key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TokenKey {
     /// The Ed25519 public key.
     pub public: [u8; 32],
@@ -74,7 +73,6 @@ impl TokenKeys {
 /// A change to the [`TokenKeys`]. It has no effect while authentication is disabled, and never
 /// changes the auth revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeyChange {
     /// Adds a key. The first key must not be registered until all members support token keys.
     Register(TokenKey),

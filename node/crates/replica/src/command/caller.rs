@@ -34,14 +34,14 @@ impl From<&Author> for Caller {
 mod tests {
     use super::*;
 
-    use crate::{RaftCommand, RequestId};
+    use crate::{Command, RequestId};
 
     #[test]
     fn a_caller_round_trips_through_an_entry() {
         let user = Caller::User { name: "ada".to_owned(), auth_revision: 7 };
         let nameless = Caller::User { name: String::new(), auth_revision: 1 };
         for caller in [Caller::Anonymous, user, nameless, Caller::Internal] {
-            let command = RaftCommand::LeaseRevoke { id: 1 };
+            let command = Command::LeaseRevoke { id: 1 };
             let bytes = command.encode(RequestId(1), &Author::from(&caller));
             let decoded = crate::DecodedEntry::decode(&bytes).unwrap();
             assert_eq!(Caller::from(&decoded.author), caller);

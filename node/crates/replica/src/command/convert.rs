@@ -84,7 +84,7 @@ fn compare(m: pb::Compare) -> mvcc::Compare {
 }
 
 /// Converts a put to protobuf.
-pub fn put_to_api(put: &mvcc::Put) -> pb::PutRequest {
+pub(crate) fn put_to_api(put: &mvcc::Put) -> pb::PutRequest {
     pb::PutRequest {
         key: put.key.clone(),
         value: put.value.clone(),
@@ -96,7 +96,7 @@ pub fn put_to_api(put: &mvcc::Put) -> pb::PutRequest {
 }
 
 /// Converts a delete-range request to protobuf.
-pub fn delete_range_to_api(delete: &mvcc::DeleteRange) -> pb::DeleteRangeRequest {
+pub(crate) fn delete_range_to_api(delete: &mvcc::DeleteRange) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest {
         key: delete.key.clone(),
         range_end: delete.range_end.clone(),
@@ -105,7 +105,7 @@ pub fn delete_range_to_api(delete: &mvcc::DeleteRange) -> pb::DeleteRangeRequest
 }
 
 /// Converts a transaction to protobuf.
-pub fn txn_to_api(txn: &mvcc::Txn) -> pb::TxnRequest {
+pub(crate) fn txn_to_api(txn: &mvcc::Txn) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: txn.compare.iter().map(compare_to_api).collect(),
         success: txn.success.iter().map(op_to_api).collect(),

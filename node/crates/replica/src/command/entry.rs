@@ -10,7 +10,7 @@ use revd_api::etcdserverpb as pb;
 use revd_raft::EntryKind;
 
 use crate::command::cluster::Member;
-use crate::command::{AlarmAction, AlarmType, Membership, RaftCommand, RequestId};
+use crate::command::{AlarmAction, AlarmType, Command, Membership, RequestId};
 use crate::command::{convert, shared_tags};
 use crate::migration::step;
 use crate::migration::step::Follow;
@@ -29,31 +29,30 @@ const HEADER_BYTES: usize = 20;
 /// The number that identifies the kind of command in an entry. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-#[non_exhaustive]
 pub enum Tag {
-    /// [`RaftCommand::Put`]
+    /// [`Command::Put`]
     Put = 1,
-    /// [`RaftCommand::DeleteRange`]
+    /// [`Command::DeleteRange`]
     DeleteRange = 2,
-    /// [`RaftCommand::Txn`]
+    /// [`Command::Txn`]
     Txn = 3,
-    /// [`RaftCommand::Compact`]
+    /// [`Command::Compact`]
     Compact = 4,
-    /// [`RaftCommand::LeaseGrant`]
+    /// [`Command::LeaseGrant`]
     LeaseGrant = 5,
-    /// [`RaftCommand::LeaseRevoke`]
+    /// [`Command::LeaseRevoke`]
     LeaseRevoke = 6,
-    /// [`RaftCommand::LeaseExpire`]
+    /// [`Command::LeaseExpire`]
     LeaseExpire = 7,
-    /// [`RaftCommand::Alarm`]
+    /// [`Command::Alarm`]
     Alarm = 8,
-    /// [`RaftCommand::Attributes`]
+    /// [`Command::Attributes`]
     Attributes = 9,
-    /// [`RaftCommand::ClusterVersion`]
+    /// [`Command::ClusterVersion`]
     ClusterVersion = 10,
-    /// [`RaftCommand::LeaseCheckpoint`]
+    /// [`Command::LeaseCheckpoint`]
     LeaseCheckpoint = 11,
-    /// [`RaftCommand::MemberUpdate`]
+    /// [`Command::MemberUpdate`]
     MemberUpdate = 12,
     /// [`Membership::Add`]
     MemberAdd = 13,
@@ -65,11 +64,11 @@ pub enum Tag {
     Bootstrap = 16,
     /// [`Membership::Survive`]
     ForceNewCluster = 17,
-    /// [`RaftCommand::Auth`]
+    /// [`Command::Auth`]
     Auth = 18,
-    /// [`RaftCommand::V2`]
+    /// [`Command::V2`]
     V2 = 19,
-    /// [`RaftCommand::Migration`]
+    /// [`Command::Migration`]
     Migration = 20,
 }
 
@@ -89,8 +88,6 @@ pub struct Author {
 }
 
 /// A decoded entry.
-///
-/// Exhaustive, because the format fixes the header. New content goes into [`RaftCommand`].
 #[derive(Clone, Debug)]
 pub struct DecodedEntry {
     /// Identifies the call that waits for the result on the proposing member.
@@ -98,12 +95,11 @@ pub struct DecodedEntry {
     /// The user who sent the command.
     pub author: Author,
     /// The command.
-    pub command: RaftCommand,
+    pub command: Command,
 }
 
 /// Why an entry could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum EntryError {
     /// This release does not support the entry's format.
     #[error("log entry has format {0}, but this release supports only {FORMAT}; upgrade revd")]
@@ -163,7 +159,7 @@ struct VersionPayload {
     version: String,
 }
 
-impl RaftCommand {
+impl Command {
     /// Encodes the command as the data of a log entry.
     #[must_use]
     pub fn encode(&self, request: RequestId, author: &Author) -> Bytes {
@@ -187,34 +183,34 @@ impl RaftCommand {
     }
 }
 
-fn encode_command(command: &RaftCommand, request: RequestId, author: &Author) -> Bytes {
+fn encode_command(command: &Command, request: RequestId, author: &Author) -> Bytes {
     match command {
-        RaftCommand::Put(put) => message(Tag::Put, request, author, &convert::put_to_api(put)),
-        RaftCommand::DeleteRange(delete) => {
+        Command::Put(put) => message(Tag::Put, request, author, &convert::put_to_api(put)),
+        Command::DeleteRange(delete) => {
             message(Tag::DeleteRange, request, author, &convert::delete_range_to_api(delete))
         }
-        RaftCommand::Txn(txn) => message(Tag::Txn, request, author, &convert::txn_to_api(txn)),
-        &RaftCommand::Compact { revision, physical } => {
+        Command::Txn(txn) => message(Tag::Txn, request, author, &convert::txn_to_api(txn)),
+        &Command::Compact { revision, physical } => {
             let payload = pb::CompactionRequest { revision, physical };
             message(Tag::Compact, request, author, &payload)
         }
-        &RaftCommand::LeaseGrant { id, ttl } => {
+        &Command::LeaseGrant { id, ttl } => {
             let payload = pb::LeaseGrantRequest { id, ttl };
             message(Tag::LeaseGrant, request, author, &payload)
         }
-        &RaftCommand::LeaseRevoke { id } => {
+        &Command::LeaseRevoke { id } => {
             message(Tag::LeaseRevoke, request, author, &pb::LeaseRevokeRequest { id })
         }
-        &RaftCommand::LeaseExpire { id, term } => {
+        &Command::LeaseExpire { id, term } => {
             message(Tag::LeaseExpire, request, author, &ExpirePayload { id, term })
         }
-        RaftCommand::LeaseCheckpoint { remaining, term } => {
+        Command::LeaseCheckpoint { remaining, term } => {
             let leases =
                 remaining.iter().map(|&(id, remaining)| RemainingPayload { id, remaining });
             let payload = CheckpointPayload { leases: leases.collect(), term: *term };
             message(Tag::LeaseCheckpoint, request, author, &payload)
         }
-        &RaftCommand::Alarm { action, member, alarm } => {
+        &Command::Alarm { action, member, alarm } => {
             let payload = pb::AlarmRequest {
                 action: action as i32,
                 member_id: member,
@@ -222,7 +218,7 @@ fn encode_command(command: &RaftCommand, request: RequestId, author: &Author) ->
             };
             message(Tag::Alarm, request, author, &payload)
         }
-        RaftCommand::Attributes { member, name, client_urls } => {
+        Command::Attributes { member, name, client_urls } => {
             let payload = pb::Member {
                 id: *member,
                 name: name.clone(),
@@ -231,27 +227,25 @@ fn encode_command(command: &RaftCommand, request: RequestId, author: &Author) ->
             };
             message(Tag::Attributes, request, author, &payload)
         }
-        RaftCommand::ClusterVersion(version) => {
+        Command::ClusterVersion(version) => {
             let payload = VersionPayload { version: version.clone() };
             message(Tag::ClusterVersion, request, author, &payload)
         }
-        RaftCommand::MemberUpdate { member, peer_urls } => {
+        Command::MemberUpdate { member, peer_urls } => {
             let peer_urls = peer_urls.clone();
             let payload = pb::Member { id: *member, peer_urls, ..pb::Member::default() };
             message(Tag::MemberUpdate, request, author, &payload)
         }
-        RaftCommand::Membership(change) => membership(change, request, author),
-        RaftCommand::Auth(change) => {
-            message(Tag::Auth, request, author, &auth::Payload::from(change))
-        }
-        RaftCommand::V2(change) => message(Tag::V2, request, author, &v2::Payload::from(&**change)),
-        RaftCommand::Migration(step) => {
+        Command::Membership(change) => membership(change, request, author),
+        Command::Auth(change) => message(Tag::Auth, request, author, &auth::Payload::from(change)),
+        Command::V2(change) => message(Tag::V2, request, author, &v2::Payload::from(&**change)),
+        Command::Migration(step) => {
             message(Tag::Migration, request, author, &step::Payload::from(&**step))
         }
-        RaftCommand::MigrationState(_)
-        | RaftCommand::TokenKey(_)
-        | RaftCommand::Downgrade(_)
-        | RaftCommand::Noop => shared_tags::wrap(command.clone()).encode(request, author),
+        Command::MigrationState(_)
+        | Command::TokenKey(_)
+        | Command::Downgrade(_)
+        | Command::Noop => shared_tags::wrap(command.clone()).encode(request, author),
     }
 }
 
@@ -285,9 +279,9 @@ fn message(kind: Tag, request: RequestId, author: &Author, payload: &impl Messag
 }
 
 /// The Raft entry kind for a command.
-pub(crate) const fn consensus_kind(command: &RaftCommand) -> EntryKind {
+pub(crate) const fn consensus_kind(command: &Command) -> EntryKind {
     match command {
-        RaftCommand::Membership(_) => EntryKind::Configuration,
+        Command::Membership(_) => EntryKind::Configuration,
         _ => EntryKind::Normal,
     }
 }
@@ -337,7 +331,7 @@ pub(crate) fn revoked_lease(data: &Bytes) -> Option<i64> {
         return None;
     }
     match DecodedEntry::decode(data).ok()?.command {
-        RaftCommand::LeaseRevoke { id } => Some(id),
+        Command::LeaseRevoke { id } => Some(id),
         _ => None,
     }
 }
@@ -356,77 +350,75 @@ where
     checked.map_err(|what| EntryError::Payload { kind, what })
 }
 
-fn decode_payload(kind: u8, payload: Bytes) -> Result<RaftCommand, EntryError> {
+fn decode_payload(kind: u8, payload: Bytes) -> Result<Command, EntryError> {
     Ok(match kind {
-        k if k == Tag::Put as u8 => RaftCommand::Put(convert::put(read(kind, payload)?)),
+        k if k == Tag::Put as u8 => Command::Put(convert::put(read(kind, payload)?)),
         k if k == Tag::DeleteRange as u8 => {
-            RaftCommand::DeleteRange(convert::delete_range(read(kind, payload)?))
+            Command::DeleteRange(convert::delete_range(read(kind, payload)?))
         }
-        k if k == Tag::Txn as u8 => RaftCommand::Txn(convert::txn(read(kind, payload)?)),
+        k if k == Tag::Txn as u8 => Command::Txn(convert::txn(read(kind, payload)?)),
         k if k == Tag::Compact as u8 => {
             let m: pb::CompactionRequest = read(kind, payload)?;
-            RaftCommand::Compact { revision: m.revision, physical: m.physical }
+            Command::Compact { revision: m.revision, physical: m.physical }
         }
         k if k == Tag::LeaseGrant as u8 => {
             let m: pb::LeaseGrantRequest = read(kind, payload)?;
-            RaftCommand::LeaseGrant { id: m.id, ttl: m.ttl }
+            Command::LeaseGrant { id: m.id, ttl: m.ttl }
         }
         k if k == Tag::LeaseRevoke as u8 => {
             let m: pb::LeaseRevokeRequest = read(kind, payload)?;
-            RaftCommand::LeaseRevoke { id: m.id }
+            Command::LeaseRevoke { id: m.id }
         }
         k if k == Tag::LeaseExpire as u8 => {
             let m: ExpirePayload = read(kind, payload)?;
-            RaftCommand::LeaseExpire { id: m.id, term: m.term }
+            Command::LeaseExpire { id: m.id, term: m.term }
         }
         k if k == Tag::LeaseCheckpoint as u8 => {
             let m: CheckpointPayload = read(kind, payload)?;
             let remaining = m.leases.iter().map(|lease| (lease.id, lease.remaining)).collect();
-            RaftCommand::LeaseCheckpoint { remaining, term: m.term }
+            Command::LeaseCheckpoint { remaining, term: m.term }
         }
         k if k == Tag::Alarm as u8 => alarm(read(kind, payload)?)?,
         k if k == Tag::Attributes as u8 => {
             let m: pb::Member = read(kind, payload)?;
-            RaftCommand::Attributes { member: m.id, name: m.name, client_urls: m.client_urls }
+            Command::Attributes { member: m.id, name: m.name, client_urls: m.client_urls }
         }
         k if k == Tag::ClusterVersion as u8 => {
-            RaftCommand::ClusterVersion(read::<VersionPayload>(kind, payload)?.version)
+            Command::ClusterVersion(read::<VersionPayload>(kind, payload)?.version)
         }
         k if k == Tag::MemberUpdate as u8 => {
             let m: pb::Member = read(kind, payload)?;
-            RaftCommand::MemberUpdate { member: m.id, peer_urls: m.peer_urls }
+            Command::MemberUpdate { member: m.id, peer_urls: m.peer_urls }
         }
         k if k == Tag::MemberAdd as u8 => {
-            RaftCommand::Membership(Membership::Add(read::<pb::Member>(kind, payload)?.into()))
+            Command::Membership(Membership::Add(read::<pb::Member>(kind, payload)?.into()))
         }
         k if k == Tag::MemberRemove as u8 => {
-            RaftCommand::Membership(Membership::Remove(read::<pb::Member>(kind, payload)?.id))
+            Command::Membership(Membership::Remove(read::<pb::Member>(kind, payload)?.id))
         }
         k if k == Tag::MemberPromote as u8 => {
-            RaftCommand::Membership(Membership::Promote(read::<pb::Member>(kind, payload)?.id))
+            Command::Membership(Membership::Promote(read::<pb::Member>(kind, payload)?.id))
         }
         k if k == Tag::Bootstrap as u8 => {
             let m: BootstrapPayload = read(kind, payload)?;
             let members = m.members.into_iter().map(Member::from).collect();
-            RaftCommand::Membership(Membership::Found(members))
+            Command::Membership(Membership::Found(members))
         }
         k if k == Tag::ForceNewCluster as u8 => {
-            RaftCommand::Membership(Membership::Survive(read::<pb::Member>(kind, payload)?.into()))
+            Command::Membership(Membership::Survive(read::<pb::Member>(kind, payload)?.into()))
         }
-        k if k == Tag::Auth as u8 => {
-            RaftCommand::Auth(read_into::<auth::Payload, _>(kind, payload)?)
-        }
+        k if k == Tag::Auth as u8 => Command::Auth(read_into::<auth::Payload, _>(kind, payload)?),
         k if k == Tag::V2 as u8 => {
-            RaftCommand::V2(Box::new(read_into::<v2::Payload, _>(kind, payload)?))
+            Command::V2(Box::new(read_into::<v2::Payload, _>(kind, payload)?))
         }
         k if k == Tag::Migration as u8 => {
-            RaftCommand::Migration(Box::new(read_into::<step::Payload, _>(kind, payload)?))
+            Command::Migration(Box::new(read_into::<step::Payload, _>(kind, payload)?))
         }
         other => return Err(EntryError::Kind(other)),
     })
 }
 
-fn alarm(message: pb::AlarmRequest) -> Result<RaftCommand, EntryError> {
+fn alarm(message: pb::AlarmRequest) -> Result<Command, EntryError> {
     let kind = Tag::Alarm as u8;
     let action = match message.action {
         0 => AlarmAction::Get,
@@ -438,7 +430,7 @@ fn alarm(message: pb::AlarmRequest) -> Result<RaftCommand, EntryError> {
         kind,
         what: format!("unknown alarm {}", message.alarm),
     })?;
-    Ok(RaftCommand::Alarm { action, member: message.member_id, alarm })
+    Ok(Command::Alarm { action, member: message.member_id, alarm })
 }
 
 fn check_header(data: &[u8]) -> Result<(), EntryError> {

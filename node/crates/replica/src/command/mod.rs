@@ -1,6 +1,6 @@
 //! The commands that change the replicated state, and their results.
 //!
-//! A [`RaftCommand`] is fully resolved before it is proposed. The API layer has already decided
+//! A [`Command`] is fully resolved before it is proposed. The API layer has already decided
 //! everything that depends on a flag, a clock or randomness: a server-chosen lease id, a TTL raised
 //! to the minimum, a password hash. A command therefore has the same result on every member.
 
@@ -26,8 +26,7 @@ pub struct RequestId(pub u64);
 
 /// One change to the replicated state.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub enum RaftCommand {
+pub enum Command {
     /// Write one key.
     Put(mvcc::Put),
     /// Delete a key or a range of keys.
@@ -118,47 +117,46 @@ pub enum RaftCommand {
 
 /// The kind of a command, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CommandType {
-    /// [`RaftCommand::Put`]
+    /// [`Command::Put`]
     Put,
-    /// [`RaftCommand::DeleteRange`]
+    /// [`Command::DeleteRange`]
     DeleteRange,
-    /// [`RaftCommand::Txn`]
+    /// [`Command::Txn`]
     Txn,
-    /// [`RaftCommand::Compact`]
+    /// [`Command::Compact`]
     Compact,
-    /// [`RaftCommand::LeaseGrant`]
+    /// [`Command::LeaseGrant`]
     LeaseGrant,
-    /// [`RaftCommand::LeaseRevoke`]
+    /// [`Command::LeaseRevoke`]
     LeaseRevoke,
-    /// [`RaftCommand::LeaseExpire`]
+    /// [`Command::LeaseExpire`]
     LeaseExpire,
-    /// [`RaftCommand::LeaseCheckpoint`]
+    /// [`Command::LeaseCheckpoint`]
     LeaseCheckpoint,
-    /// [`RaftCommand::Alarm`]
+    /// [`Command::Alarm`]
     Alarm,
-    /// [`RaftCommand::Attributes`]
+    /// [`Command::Attributes`]
     Attributes,
-    /// [`RaftCommand::ClusterVersion`]
+    /// [`Command::ClusterVersion`]
     ClusterVersion,
-    /// [`RaftCommand::MemberUpdate`]
+    /// [`Command::MemberUpdate`]
     MemberUpdate,
-    /// [`RaftCommand::Membership`]
+    /// [`Command::Membership`]
     Membership,
-    /// [`RaftCommand::Auth`]
+    /// [`Command::Auth`]
     Auth,
-    /// [`RaftCommand::V2`]
+    /// [`Command::V2`]
     V2,
-    /// [`RaftCommand::Migration`]
+    /// [`Command::Migration`]
     Migration,
-    /// [`RaftCommand::MigrationState`]
+    /// [`Command::MigrationState`]
     MigrationState,
-    /// [`RaftCommand::TokenKey`]
+    /// [`Command::TokenKey`]
     TokenKey,
-    /// [`RaftCommand::Downgrade`]
+    /// [`Command::Downgrade`]
     Downgrade,
-    /// [`RaftCommand::Noop`]
+    /// [`Command::Noop`]
     Noop,
 }
 
@@ -167,7 +165,7 @@ impl CommandType {
     pub const COUNT: usize = Self::Noop as usize + 1;
 }
 
-impl RaftCommand {
+impl Command {
     /// The kind of this command.
     pub const fn kind(&self) -> CommandType {
         match self {
@@ -284,27 +282,27 @@ pub struct Alarm {
 
 /// The result of a command that succeeded.
 #[derive(Clone, Debug)]
-pub enum CommandResponse {
-    /// Result of [`RaftCommand::Put`].
+pub enum Response {
+    /// Result of [`Command::Put`].
     Put(mvcc::store::PutResponse),
-    /// Result of [`RaftCommand::DeleteRange`].
+    /// Result of [`Command::DeleteRange`].
     Deleted(mvcc::store::DeleteRangeResponse),
-    /// Result of [`RaftCommand::Txn`].
+    /// Result of [`Command::Txn`].
     Txn(mvcc::store::TxnResponse),
-    /// Result of [`RaftCommand::Compact`]. Reads below the compacted revision fail from now on.
+    /// Result of [`Command::Compact`]. Reads below the compacted revision fail from now on.
     Compacted,
-    /// Result of [`RaftCommand::LeaseGrant`].
+    /// Result of [`Command::LeaseGrant`].
     Granted {
         /// The lease.
         id: i64,
         /// The TTL in seconds.
         ttl: i64,
     },
-    /// Result of [`RaftCommand::LeaseRevoke`] and [`RaftCommand::LeaseExpire`].
+    /// Result of [`Command::LeaseRevoke`] and [`Command::LeaseExpire`].
     Revoked,
-    /// Result of [`RaftCommand::Alarm`]: the alarms that were listed, raised or cleared.
+    /// Result of [`Command::Alarm`]: the alarms that were listed, raised or cleared.
     Alarms(Vec<Alarm>),
-    /// Result of [`RaftCommand::V2`]. A v2 error is not a [`Rejected`], because clients receive its
+    /// Result of [`Command::V2`]. A v2 error is not a [`Rejected`], because clients receive its
     /// details.
     V2(Result<v2::Done, v2::Refused>),
     /// Result of all other commands.
@@ -315,7 +313,7 @@ pub enum CommandResponse {
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// The result.
-    pub answer: CommandResponse,
+    pub response: Response,
     /// The current revision after the command.
     pub revision: i64,
     /// The term of the command's entry.

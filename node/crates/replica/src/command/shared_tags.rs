@@ -3,7 +3,7 @@
 //! Release 0.1.1 must be able to replay them, so each is wrapped in a command that it knows.
 //! `FORMAT.md` has the details. A new command gets a new tag instead.
 
-use super::RaftCommand;
+use super::Command;
 use crate::auth::{KeyChange, TokenKey};
 use crate::command::cluster::DowngradeChange;
 use crate::migration::state::MigrationState;
@@ -23,39 +23,39 @@ const CANCEL_DOWNGRADE: i64 = 6;
 type Pair = (i64, i64);
 
 /// Returns the command that is encoded in place of `command`.
-pub(crate) fn wrap(command: RaftCommand) -> RaftCommand {
+pub(crate) fn wrap(command: Command) -> Command {
     let remaining = match command {
-        RaftCommand::Noop => Vec::new(),
-        RaftCommand::TokenKey(KeyChange::Register(key)) => {
+        Command::Noop => Vec::new(),
+        Command::TokenKey(KeyChange::Register(key)) => {
             let [low, high] = split_key(key.public);
             let times = (key.created_unix_ms as i64, key.lifetime_ms as i64);
             vec![(REGISTER_KEY, key.member as i64), times, low, high]
         }
-        RaftCommand::TokenKey(KeyChange::Expire(public)) => {
+        Command::TokenKey(KeyChange::Expire(public)) => {
             let [low, high] = split_key(public);
             vec![(EXPIRE_KEY, 0), low, high]
         }
-        RaftCommand::TokenKey(KeyChange::RetireSecret) => vec![(RETIRE_SECRET, 0)],
-        RaftCommand::TokenKey(KeyChange::Rotate) => vec![(ROTATE_KEYS, 0)],
-        RaftCommand::Downgrade(DowngradeChange::Enable(version)) => {
+        Command::TokenKey(KeyChange::RetireSecret) => vec![(RETIRE_SECRET, 0)],
+        Command::TokenKey(KeyChange::Rotate) => vec![(ROTATE_KEYS, 0)],
+        Command::Downgrade(DowngradeChange::Enable(version)) => {
             let [major, minor, patch] = version.map(i64::from);
             vec![(ENABLE_DOWNGRADE, major), (minor, patch)]
         }
-        RaftCommand::Downgrade(DowngradeChange::Cancel) => vec![(CANCEL_DOWNGRADE, 0)],
-        RaftCommand::MigrationState(state) => {
-            return RaftCommand::Migration(Box::new(Follow::Begin { source: state.encode() }));
+        Command::Downgrade(DowngradeChange::Cancel) => vec![(CANCEL_DOWNGRADE, 0)],
+        Command::MigrationState(state) => {
+            return Command::Migration(Box::new(Follow::Begin { source: state.encode() }));
         }
         command => return command,
     };
-    RaftCommand::LeaseCheckpoint { remaining, term: NO_TERM }
+    Command::LeaseCheckpoint { remaining, term: NO_TERM }
 }
 
 /// The inverse of [`wrap`].
-pub(crate) fn unwrap(command: RaftCommand) -> RaftCommand {
+pub(crate) fn unwrap(command: Command) -> Command {
     let wrapped = match &command {
-        RaftCommand::LeaseCheckpoint { remaining, term: NO_TERM } => decode_pairs(remaining),
-        RaftCommand::Migration(step) if let Follow::Begin { source } = &**step => {
-            MigrationState::decode(source).map(Box::new).map(RaftCommand::MigrationState)
+        Command::LeaseCheckpoint { remaining, term: NO_TERM } => decode_pairs(remaining),
+        Command::Migration(step) if let Follow::Begin { source } = &**step => {
+            MigrationState::decode(source).map(Box::new).map(Command::MigrationState)
         }
         _ => None,
     };
@@ -64,29 +64,27 @@ pub(crate) fn unwrap(command: RaftCommand) -> RaftCommand {
 
 /// Whether a command may decode as another one, if its caller has put invalid values in it. The
 /// proposer must then apply the decoded entry, as its peers do.
-pub(crate) fn is_ambiguous(command: &RaftCommand) -> bool {
+pub(crate) fn is_ambiguous(command: &Command) -> bool {
     match command {
-        RaftCommand::LeaseCheckpoint { term: NO_TERM, .. } | RaftCommand::MigrationState(_) => true,
-        RaftCommand::Migration(step) => matches!(**step, Follow::Begin { .. }),
+        Command::LeaseCheckpoint { term: NO_TERM, .. } | Command::MigrationState(_) => true,
+        Command::Migration(step) => matches!(**step, Follow::Begin { .. }),
         _ => false,
     }
 }
 
-fn decode_pairs(pairs: &[Pair]) -> Option<RaftCommand> {
-    use RaftCommand::Downgrade;
+fn decode_pairs(pairs: &[Pair]) -> Option<Command> {
+    use Command::Downgrade;
     let number = |number: i64| u32::try_from(number).ok();
     Some(match *pairs {
-        [] => RaftCommand::Noop,
+        [] => Command::Noop,
         [(REGISTER_KEY, member), (created, lifetime), low, high] => {
             let key =
                 TokenKey::new(join_key(low, high), member as u64, created as u64, lifetime as u64);
-            RaftCommand::TokenKey(KeyChange::Register(key))
+            Command::TokenKey(KeyChange::Register(key))
         }
-        [(EXPIRE_KEY, 0), low, high] => {
-            RaftCommand::TokenKey(KeyChange::Expire(join_key(low, high)))
-        }
-        [(RETIRE_SECRET, 0)] => RaftCommand::TokenKey(KeyChange::RetireSecret),
-        [(ROTATE_KEYS, 0)] => RaftCommand::TokenKey(KeyChange::Rotate),
+        [(EXPIRE_KEY, 0), low, high] => Command::TokenKey(KeyChange::Expire(join_key(low, high))),
+        [(RETIRE_SECRET, 0)] => Command::TokenKey(KeyChange::RetireSecret),
+        [(ROTATE_KEYS, 0)] => Command::TokenKey(KeyChange::Rotate),
         [(ENABLE_DOWNGRADE, major), (minor, patch)] => {
             Downgrade(DowngradeChange::Enable([number(major)?, number(minor)?, number(patch)?]))
         }
@@ -112,18 +110,18 @@ mod tests {
 
     #[test]
     fn commands_are_encoded_as_the_lease_checkpoints_of_earlier_releases() {
-        let encode = |command: &RaftCommand| command.encode(RequestId(1), &Author::default());
-        let checkpoint = |remaining| RaftCommand::LeaseCheckpoint { remaining, term: 0 };
+        let encode = |command: &Command| command.encode(RequestId(1), &Author::default());
+        let checkpoint = |remaining| Command::LeaseCheckpoint { remaining, term: 0 };
         let public = std::array::from_fn(|at| if at % 8 == 0 { at as u8 } else { 0 });
         let register = KeyChange::Register(TokenKey::new(public, u64::MAX, 5, 60));
         for (command, pairs) in [
-            (RaftCommand::Noop, vec![]),
-            (RaftCommand::TokenKey(register), vec![(1, -1), (5, 60), (0, 8), (16, 24)]),
-            (RaftCommand::TokenKey(KeyChange::Expire(public)), vec![(2, 0), (0, 8), (16, 24)]),
-            (RaftCommand::TokenKey(KeyChange::RetireSecret), vec![(3, 0)]),
-            (RaftCommand::TokenKey(KeyChange::Rotate), vec![(4, 0)]),
-            (RaftCommand::Downgrade(DowngradeChange::Enable([0, 1, 2])), vec![(5, 0), (1, 2)]),
-            (RaftCommand::Downgrade(DowngradeChange::Cancel), vec![(6, 0)]),
+            (Command::Noop, vec![]),
+            (Command::TokenKey(register), vec![(1, -1), (5, 60), (0, 8), (16, 24)]),
+            (Command::TokenKey(KeyChange::Expire(public)), vec![(2, 0), (0, 8), (16, 24)]),
+            (Command::TokenKey(KeyChange::RetireSecret), vec![(3, 0)]),
+            (Command::TokenKey(KeyChange::Rotate), vec![(4, 0)]),
+            (Command::Downgrade(DowngradeChange::Enable([0, 1, 2])), vec![(5, 0), (1, 2)]),
+            (Command::Downgrade(DowngradeChange::Cancel), vec![(6, 0)]),
             (checkpoint(vec![(5, -1), (0, 0)]), vec![(5, -1), (0, 0)]),
             (checkpoint(vec![(7, 0)]), vec![(7, 0)]),
         ] {

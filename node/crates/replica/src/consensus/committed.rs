@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use revd_raft::{Configuration, Entry, EntryKind, Position};
 
-use crate::command::RaftCommand;
+use crate::command::Command;
 use crate::command::entry::{DecodedEntry, EntryError};
 use crate::planted::{Bug, planted};
 
@@ -30,10 +30,10 @@ impl Committed {
     ///
     /// # Errors
     /// [`EntryError`] if this version cannot decode the entry.
-    pub fn take_decoded(&mut self) -> Result<DecodedEntry, EntryError> {
+    pub(crate) fn take_decoded(&mut self) -> Result<DecodedEntry, EntryError> {
         match self.decoded.take() {
             Some(mut kept) => {
-                if let RaftCommand::Put(put) = &mut kept.command
+                if let Command::Put(put) = &mut kept.command
                     && planted(Bug::ForgetLeaseOfOwn)
                 {
                     put.lease = 0;

@@ -6,7 +6,7 @@
 
 use revd_raft::{Index, Role, Status};
 
-use crate::consensus::{Consensus, ConsensusOutput};
+use crate::consensus::{Consensus, Output};
 use crate::time::Now;
 
 const MS: u64 = 1_000_000;
@@ -20,7 +20,6 @@ const PROBE_DURATION: u64 = 10 * MS;
 
 /// The limits of deferral. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Options {
     /// The load at which deferral starts.
     pub entries_per_second: u64,
@@ -54,7 +53,7 @@ impl Deferral {
     }
 
     /// Like [`Consensus::take_output`], but without the work that can wait.
-    pub fn take_output(&mut self, consensus: &mut Consensus, now: Now) -> ConsensusOutput {
+    pub fn take_output(&mut self, consensus: &mut Consensus, now: Now) -> Output {
         let status = consensus.status();
         self.measure(status.last.index, now);
         // Only a checkpoint frees space in a full WAL, and it needs all applied entries there.

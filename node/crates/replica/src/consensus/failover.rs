@@ -33,7 +33,6 @@ const TIMER_DELAY_MAX: u64 = 15 * MS;
 
 /// The settings of a [`Detector`], in nanoseconds.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Options {
     /// The upper limit of the threshold.
     pub election_timeout: u64,
@@ -206,7 +205,7 @@ impl Detector {
 
     /// For how long the leader has been silent, if this member suspects it.
     #[must_use]
-    pub fn suspected_silence(&self, now: Now) -> Option<u64> {
+    pub(crate) fn suspected_silence(&self, now: Now) -> Option<u64> {
         let leader = self.leader.filter(|leader| leader.is_suspected)?;
         Some(now.0.saturating_sub(leader.heard.0))
     }

@@ -28,7 +28,7 @@ use revd_raft::{
 
 use crate::command::caller::Caller;
 use crate::command::entry::{self, Author, DecodedEntry};
-use crate::command::{RaftCommand, RequestId, shared_tags};
+use crate::command::{Command, RequestId, shared_tags};
 use crate::error::Fatal;
 use crate::job::{
     CheckpointJob, EndRefillJob, FetchJob, Job, LogDone, LogUpkeepJob, PersistJob, Prepared,
@@ -68,8 +68,7 @@ const LOG_RESERVE_BYTES: u64 = 4 << 20;
 /// Work for the driver. The parts may be handled concurrently and in any order.
 #[derive(Debug, Default)]
 #[must_use = "this work is returned only once, and is lost if the output is dropped"]
-#[non_exhaustive]
-pub struct ConsensusOutput {
+pub struct Output {
     /// Run this job, and feed its result back, before any job in `jobs`.
     pub persist: Option<PersistJob>,
     /// Other blocking work.
@@ -169,17 +168,17 @@ impl Consensus {
     pub fn submit(&mut self, entry: Bytes, decoded: DecodedEntry) -> Result<(), RaftError> {
         let is_leader = self.raft.status().role == Role::Leader;
         let position = match &decoded.command {
-            RaftCommand::Membership(change) if is_leader => {
+            Command::Membership(change) if is_leader => {
                 self.raft.propose_conf_change(&change.conf_change(), entry)?
             }
-            RaftCommand::Membership(change) => {
+            Command::Membership(change) => {
                 let change = change.conf_change();
                 return self.raft.handle(RaftInput::ProposeConfiguration { change, data: entry });
             }
-            RaftCommand::LeaseExpire { .. } if planted(Bug::ExpireDeposed) && !is_leader => {
+            Command::LeaseExpire { .. } if planted(Bug::ExpireDeposed) && !is_leader => {
                 return self.raft.handle(RaftInput::Propose(entry));
             }
-            RaftCommand::LeaseExpire { .. } | RaftCommand::LeaseCheckpoint { .. } => {
+            Command::LeaseExpire { .. } | Command::LeaseCheckpoint { .. } => {
                 self.raft.propose(entry)?
             }
             _ if is_leader => self.raft.propose(entry)?,
@@ -202,7 +201,7 @@ impl Consensus {
     ///
     /// # Errors
     /// See [`Consensus::submit`].
-    pub fn submit_internal(&mut self, command: RaftCommand) -> Result<(), RaftError> {
+    pub fn submit_internal(&mut self, command: Command) -> Result<(), RaftError> {
         let (author, request) = (Author::from(&Caller::Internal), RequestId(0));
         let bytes = command.encode(request, &author);
         self.submit(bytes, DecodedEntry { request, author, command })
@@ -305,7 +304,7 @@ impl Consensus {
     }
 
     /// Whether a checkpoint waits for the WAL.
-    pub fn is_checkpoint_waiting(&self) -> bool {
+    pub(crate) fn is_checkpoint_waiting(&self) -> bool {
         self.checkpoint.is_some()
     }
 
@@ -315,7 +314,7 @@ impl Consensus {
     }
 
     /// Removes the unused WAL files beyond those for a full disk.
-    pub fn trim_spare_files(&mut self) {
+    pub(crate) fn trim_spare_files(&mut self) {
         self.trims_spares = true;
     }
 
@@ -350,7 +349,7 @@ impl Consensus {
     }
 
     /// Returns all work that has become due since the last call.
-    pub fn take_output(&mut self) -> ConsensusOutput {
+    pub fn take_output(&mut self) -> Output {
         let output = self.raft.take_output();
         let mut jobs = std::mem::take(&mut self.jobs);
         // Recovery from peers is complete only once its marker file is durably removed. Until then
@@ -374,7 +373,7 @@ impl Consensus {
         }
         jobs.extend(self.take_checkpoint());
         let committed = output.committed.into_iter().map(|entry| self.committed(entry)).collect();
-        ConsensusOutput {
+        Output {
             persist,
             jobs,
             revocations: revocations(&output.messages),
@@ -428,7 +427,7 @@ impl Consensus {
 
     /// Like [`Consensus::successor`], among the members for which `is_connected` is true. The
     /// driver may learn before Raft does that a member has stopped.
-    pub fn successor_among(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    pub(crate) fn successor_among(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let best = self.successors().filter(|peer| peer.active && is_connected(peer.id));
         best.max_by_key(|peer| (peer.state == ProgressState::Replicate, peer.matched))
             .map(|peer| peer.id)

@@ -38,8 +38,7 @@ struct Proposed<C> {
 
 /// An entry that will never be applied, and its call.
 #[derive(Debug)]
-#[non_exhaustive]
-pub struct LostEntry<C> {
+pub struct LostProposal<C> {
     /// The encoded entry.
     pub entry: Bytes,
     /// The decoded entry.
@@ -118,14 +117,14 @@ impl<C> Proposals<C> {
 
     /// Removes the calls whose entries are lost, in request id order. Call this when an entry of
     /// `term` has been applied, after removing the calls of all applied entries.
-    pub fn take_lost(&mut self, term: Term) -> impl Iterator<Item = LostEntry<C>> {
+    pub(crate) fn take_lost(&mut self, term: Term) -> impl Iterator<Item = LostProposal<C>> {
         let is_lost = move |proposed: &Proposed<C>| {
             proposed.term < term || (proposed.term == term && planted(Bug::ProposeAgainTooEarly))
         };
         self.extract(is_lost).into_iter().map(|Proposed { entry, call, .. }| {
             let decoded = DecodedEntry::decode(&entry)
                 .expect("an entry that this member encoded can be decoded");
-            LostEntry { entry, decoded, call }
+            LostProposal { entry, decoded, call }
         })
     }
 

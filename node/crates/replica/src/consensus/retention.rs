@@ -79,7 +79,7 @@ impl Consensus {
     ///
     /// # Errors
     /// As [`Consensus::checkpointed`].
-    pub fn limit_retention(&mut self, catch_up_bytes: u64, bytes: u64) -> Result<(), Fatal> {
+    pub(crate) fn limit_retention(&mut self, catch_up_bytes: u64, bytes: u64) -> Result<(), Fatal> {
         (self.retained.catch_up_bytes_max, self.retained.bytes_max) = (catch_up_bytes, bytes);
         self.checkpointed(self.retained.checkpointed)
     }
@@ -89,7 +89,7 @@ impl Consensus {
     ///
     /// # Errors
     /// As [`Consensus::give_up_spare`].
-    pub fn shrink_log(&mut self) -> Result<(), Fatal> {
+    pub(crate) fn shrink_log(&mut self) -> Result<(), Fatal> {
         self.trim_spare_files();
         self.shorten(Keep::ActiveFollowers)
     }

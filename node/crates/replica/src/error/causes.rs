@@ -15,7 +15,6 @@ pub enum Lost {
 
 /// Why a snapshot could not be received.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReceiveError {
     /// Another snapshot is being received or waits to be installed.
     #[error("another snapshot is being received or installed")]

@@ -23,7 +23,6 @@ pub const FORCE_AS_LAST_RESORT: &str = "Only if no quorum can ever return, find 
 /// Why a member's files could not be opened. The attempt changed nothing, except that it may have
 /// cleaned up after an interrupted write.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OpenError {
     /// A file system operation failed.
     #[error(transparent)]
@@ -175,7 +174,6 @@ impl OpenError {
 /// An error that stops the member, unless [`Fatal::is_full`]. All acknowledged writes are durable;
 /// other writes may or may not be.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Fatal {
     /// The key space failed.
     #[error("key space storage failed: {0}")]

@@ -2,7 +2,7 @@
 
 use super::{Config, Context, Event, Host};
 use crate::{
-    Applied, Author, AutoCompaction, Caller, DecodedEntry, Now, RaftCommand, Rejected, RequestId,
+    Applied, Author, AutoCompaction, Caller, Command, DecodedEntry, Now, Rejected, RequestId,
 };
 
 pub(super) struct AutoCompactor {
@@ -31,7 +31,7 @@ impl AutoCompactor {
         let current = cx.machine.store().revision().0;
         let Some(revision) = policy.due(cx.now, current, cx.leads()) else { return };
         cx.emit(Event::AutoCompactionStarted { revision });
-        let command = RaftCommand::Compact { revision, physical: false };
+        let command = Command::Compact { revision, physical: false };
         let (request, author) = (cx.shared.next_request_id(), Author::from(&Caller::Internal));
         let entry = command.encode(request, &author);
         match cx.consensus.submit(entry, DecodedEntry { request, author, command }) {

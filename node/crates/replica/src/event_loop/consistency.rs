@@ -10,7 +10,7 @@ use revd_raft::{NodeId, RaftInput};
 use super::transfers::best_voter;
 use super::{Context, Event, Host};
 use crate::corruption_check::{Difference, HashAt, Judgement, judge};
-use crate::{Alarm, AlarmAction, AlarmType, Fatal, Now, RaftCommand};
+use crate::{Alarm, AlarmAction, AlarmType, Command, Fatal, Now};
 
 /// etcd uses this member ID for an alarm that concerns no particular member.
 const CORRUPT: Alarm = Alarm { member: 0, alarm: AlarmType::Corrupt };
@@ -48,7 +48,7 @@ impl Consistency {
             {
                 cx.emit(Event::NoAgreement { index, hashes: &hashes });
                 let (Alarm { member, alarm }, action) = (CORRUPT, AlarmAction::Activate);
-                cx.propose_internal(RaftCommand::Alarm { action, member, alarm });
+                cx.propose_internal(Command::Alarm { action, member, alarm });
             }
             _ => {}
         }

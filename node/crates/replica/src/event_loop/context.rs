@@ -13,7 +13,7 @@ use crate::health::Monitor;
 use crate::space::margin::Margin;
 use crate::space::policy::Policy;
 use crate::state::journal::Journal;
-use crate::{Consensus, Machine, Now, RaftCommand};
+use crate::{Command, Consensus, Machine, Now};
 
 /// A member's Raft, its state machine and its host.
 pub struct Context<H: Host> {
@@ -73,7 +73,7 @@ impl<H: Host> Context<H> {
     }
 
     /// Proposes a command for which no call waits. The caller retries if it is rejected or lost.
-    pub(super) fn propose_internal(&mut self, command: RaftCommand) {
+    pub(super) fn propose_internal(&mut self, command: Command) {
         if let Err(error) = self.consensus.submit_internal(command) {
             self.emit(Event::InputRejected(&error));
         }

@@ -23,8 +23,6 @@ pub struct State<'a> {
 }
 
 /// A change outside the event loop that has no result.
-///
-/// Exhaustive, because a host must carry out each of them.
 #[derive(Debug)]
 pub enum Effect {
     /// Connect to the current members. Once a removal `is_sealed`, disconnect the removed ones.

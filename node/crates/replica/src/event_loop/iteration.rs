@@ -367,7 +367,7 @@ impl<H: Host> EventLoop<H> {
         if cx.expires_v2_nodes()
             && let Some(change) = self.v2_expiry.take_due(cx.machine.v2(), cx.host.wall_clock())
         {
-            cx.propose_internal(crate::RaftCommand::V2(change));
+            cx.propose_internal(crate::Command::V2(change));
         }
         self.auto_compaction.poll(cx);
         self.membership.promote_learner(cx);

@@ -16,7 +16,7 @@ use super::outcome::{PendingCall, to_call_error};
 use super::writes::Writes;
 use super::{CallError, Calls, Context, Effect, Event, Host};
 use crate::{
-    Applied, ApplyResult, Consensus, Fatal, Membership, Now, RaftCommand, Reconfigured, Rejected,
+    Applied, ApplyResult, Command, Consensus, Fatal, Membership, Now, Reconfigured, Rejected,
 };
 
 /// How long a removed member keeps running, so that the remaining members can complete the change.
@@ -168,7 +168,7 @@ impl<C: Calls> MembershipChanges<C> {
         };
         if let Some(id) = learners.find(is_due) {
             cx.emit(Event::Promoting(id));
-            cx.propose_internal(RaftCommand::Membership(Membership::Promote(id.0)));
+            cx.propose_internal(Command::Membership(Membership::Promote(id.0)));
         }
     }
 }
@@ -181,11 +181,8 @@ fn promotes(cx: &Context<impl Host>) -> bool {
 ///
 /// Only the leader proposes changes, because only it can enforce the learner limit: Raft accepts no
 /// change until the previous one is applied, so the leader's count is current.
-pub(super) fn check_change(
-    command: &RaftCommand,
-    cx: &Context<impl Host>,
-) -> Result<(), CallError> {
-    let RaftCommand::Membership(change) = command else { return Ok(()) };
+pub(super) fn check_change(command: &Command, cx: &Context<impl Host>) -> Result<(), CallError> {
+    let Command::Membership(change) = command else { return Ok(()) };
     if cx.consensus.status().role != Role::Leader {
         return Err(CallError::NotLeader);
     }

@@ -59,7 +59,7 @@ pub enum CallError {
     Stopped,
 }
 
-/// Why a write failed. Exhaustive, because a write either may take effect or cannot.
+/// Why a write failed.
 ///
 /// There is deliberately no conversion from [`CallError`]: code that ends a write must state what
 /// it knows about the command.
@@ -73,7 +73,6 @@ pub enum WriteError {
 
 /// Why a call has ended before the outcome of its write was known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Interruption {
     /// The request timeout has passed.
     Timeout,

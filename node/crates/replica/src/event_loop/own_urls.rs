@@ -19,7 +19,7 @@
 use std::time::Duration;
 
 use super::{Context, Event, Host};
-use crate::{Now, RaftCommand};
+use crate::{Command, Now};
 
 /// How often the member checks which URLs its peers have dialled. The first check is delayed by the
 /// same time, so that the peers can connect.
@@ -69,13 +69,13 @@ impl OwnUrls {
                 self.0 = Some(cx.now + IN_USE_INTERVAL);
             } else if cx.host.is_any_configured(registered) {
                 let peer_urls = vec![format!("http://{member:x}.invalid:0")];
-                cx.propose_internal(RaftCommand::MemberUpdate { member, peer_urls });
+                cx.propose_internal(Command::MemberUpdate { member, peer_urls });
             }
         } else if was_dialled(configured, &dialled) {
             let peer_urls = configured.clone();
             cx.emit(Event::OwnUrls(OwnUrlsVerdict::Update));
             // If the proposal is lost, the next check repeats it.
-            cx.propose_internal(RaftCommand::MemberUpdate { member, peer_urls });
+            cx.propose_internal(Command::MemberUpdate { member, peer_urls });
         }
     }
 }

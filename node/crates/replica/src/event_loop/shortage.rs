@@ -15,7 +15,7 @@ use super::{Context, Event, Host};
 use crate::health::{Cause, Scope};
 use crate::planted::{Bug, planted};
 use crate::space::policy::{Cluster, Input, Shortage};
-use crate::{Alarm, AlarmAction, AlarmType, Demand, Fatal, Now, RaftCommand};
+use crate::{Alarm, AlarmAction, AlarmType, Command, Demand, Fatal, Now};
 
 /// By how much the cost of a write may exceed the size of its request.
 const WRITE_OVERHEAD_BYTES: u64 = 512 << 10;
@@ -260,5 +260,5 @@ pub(super) fn propose_alarm(action: AlarmAction, member: NodeId, cx: &mut Contex
         Some(shortage) => Event::RaisingAlarm(shortage),
         None => Event::ClearingAlarm,
     });
-    cx.propose_internal(RaftCommand::Alarm { action, member: member.0, alarm: AlarmType::NoSpace });
+    cx.propose_internal(Command::Alarm { action, member: member.0, alarm: AlarmType::NoSpace });
 }

@@ -8,7 +8,7 @@ use super::{
     CallError, Calls, Context, Event, Host, Interruption, Proposal, QUEUE_LEN_MAX, shortage,
 };
 use crate::health::Cause;
-use crate::{Demand, Fatal, LostEntry, Proposals, RaftCommand, Rejected, RequestId};
+use crate::{Command, Demand, Fatal, LostProposal, Proposals, Rejected, RequestId};
 
 pub(super) struct Writes<C: Calls> {
     /// The writes that Raft has. Their number is bounded by [`QUEUE_LEN_MAX`] per iteration, and by
@@ -59,7 +59,7 @@ impl<C: Calls> Writes<C> {
         let demand = if demand.cost > 0 { demand } else { Demand::default() };
         let is_in_log = cx.consensus.status().role == Role::Leader;
         let (entry, decoded, call) = proposal.split(demand, is_in_log);
-        let is_change = matches!(decoded.command, RaftCommand::Membership(_));
+        let is_change = matches!(decoded.command, Command::Membership(_));
         let (request, retry) =
             (decoded.request, is_change.then(|| (entry.clone(), decoded.clone())));
         let submitted = self.proposed.submit(&mut cx.consensus, entry, decoded, call);
@@ -131,7 +131,7 @@ impl<C: Calls> Writes<C> {
     ) -> Result<(), Fatal> {
         let lost: Vec<_> = self.proposed.take_lost(term).collect();
         cx.emit(Event::ProposalsLost(lost.len()));
-        for LostEntry { entry, decoded, call } in lost {
+        for LostProposal { entry, decoded, call } in lost {
             self.admitted.subtract(call.demand);
             if !call.is_cancelled() {
                 self.propose(call.into_proposal(entry, decoded), cx)?;

@@ -47,7 +47,6 @@ const STARTUP_TIMEOUTS: u64 = 2;
 
 /// The settings of a [`Monitor`].
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Options {
     /// The election timeout in nanoseconds.
     pub election_timeout: u64,
@@ -71,7 +70,6 @@ impl Options {
 
 /// How often a member asks its peers for their reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Survey {
     /// The time between two requests to a peer, in nanoseconds.
     pub interval: u64,
@@ -81,7 +79,6 @@ pub struct Survey {
 
 /// What the monitor has done or decided at the end of an iteration.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Actions {
     /// It has passed inputs to Raft, so there is output to take.
     pub has_output: bool,
@@ -161,7 +158,7 @@ impl Monitor {
     }
 
     /// Reports that an iteration of the event loop starts, `late` nanoseconds after it was due.
-    pub fn begin_iteration(&mut self, late: u64, now: Now) {
+    pub(crate) fn begin_iteration(&mut self, late: u64, now: Now) {
         self.work.begin_iteration(late, now);
         self.notice_pause(now);
     }
@@ -198,7 +195,11 @@ impl Monitor {
     }
 
     /// Gives up leadership, if that is due, during an iteration that takes long.
-    pub fn while_blocked(&mut self, consensus: &mut Consensus, now: Now) -> Option<Transfer> {
+    pub(crate) fn while_blocked(
+        &mut self,
+        consensus: &mut Consensus,
+        now: Now,
+    ) -> Option<Transfer> {
         let mut actions = Actions::default();
         self.observe_raft(consensus, now);
         self.update(now);
@@ -227,7 +228,7 @@ impl Monitor {
     }
 
     /// Reports a read index. It may be the one that the monitor has requested.
-    pub fn read_known(&mut self, read: ReadReady) {
+    pub(crate) fn read_known(&mut self, read: ReadReady) {
         self.check.read_known(read);
     }
 
@@ -245,7 +246,7 @@ impl Monitor {
 
     /// Reports that proposals for the leader may have been lost with a connection. Only a new
     /// leader makes it safe to retry them, so this member counts as cut off for a while.
-    pub fn proposals_lost(&mut self, now: Now) {
+    pub(crate) fn proposals_lost(&mut self, now: Now) {
         self.cut_off_until = now.plus(self.options.election_timeout);
     }
 

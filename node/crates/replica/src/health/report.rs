@@ -2,7 +2,6 @@
 
 /// What keeps a member from making progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     /// Writes to the WAL are slow or hang.
     WalWrite,
@@ -53,7 +52,6 @@ impl Cause {
 
 /// A lack of progress that the other members do not share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Fault {
     /// What the member waits for.
     pub cause: Cause,
@@ -64,7 +62,6 @@ pub struct Fault {
 /// A member's response to a survey. The default stands for a release that has no reports: it is
 /// taken to be healthy, and is no evidence of anything else.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// The leader priority.
     pub priority: i32,

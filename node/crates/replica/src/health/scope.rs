@@ -22,8 +22,6 @@ const SHORTAGE_DELAY: u64 = 8 * STALLED;
 const SILENT_TIMEOUTS: u64 = 10;
 
 /// Whom a member's lack of space concerns.
-///
-/// Exhaustive, because a driver must handle each case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// Only this member, or that is not known yet. Writes wait, until the member has space again or

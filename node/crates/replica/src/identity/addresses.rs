@@ -64,7 +64,6 @@ impl fmt::Display for Addresses {
 
 /// Where the settings put a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Placement {
     /// Whether `cluster_urls` always apply. Otherwise the member list does, and they count only if
     /// it has none of them.

@@ -22,7 +22,6 @@ const ENTRIES_MAX: usize = 256;
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Peer<'a> {
     /// It has made a claim. The flag says whether it has signed that with this process's secret.
     Claims(&'a Claim, bool),
@@ -42,7 +41,6 @@ impl Peer<'_> {
 
 /// Why a peer may not connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Rejection {
     /// The two have no address in common.
     #[error(
@@ -219,7 +217,7 @@ impl Admission {
     ///
     /// # Errors
     /// [`Rejection::OtherDeployment`].
-    pub fn check_deployment(&self, claim: &Claim) -> Result<(), Rejection> {
+    pub(crate) fn check_deployment(&self, claim: &Claim) -> Result<(), Rejection> {
         let own = self.addresses();
         // During a conversion, the two kinds of settings may spell the addresses differently.
         let is_comparable = claim.is_self_managed == self.placement.is_self_managed

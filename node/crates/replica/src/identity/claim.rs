@@ -6,7 +6,6 @@ use super::Addresses;
 
 /// What a process says about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Claim {
     /// A random number that tells two processes apart.
     pub process: u64,

@@ -23,7 +23,6 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// The incarnations that a member knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Incarnations {
     /// That of its own directory: 0 if it has a random id, and has never moved.
     pub own: u64,
@@ -66,7 +65,6 @@ struct Incarnation {
 
 /// What a member knows when it opens its data directory.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Opening {
     /// The current term in the vote file.
     pub term: u64,

@@ -13,7 +13,7 @@ use revd_mvcc::store::Lease;
 use revd_mvcc::{LeaseId, Store};
 use revd_raft::{Index, Position, RaftInput, ReadId, Role, RoleChange};
 
-use crate::command::RaftCommand;
+use crate::command::Command;
 use crate::consensus::Consensus;
 use crate::lease::lessor::{Due, Lessor, Now, Options, Renewal};
 use crate::lease::trust::Trust;
@@ -101,7 +101,13 @@ impl<C> Leases<C> {
     }
 
     /// Like [`Leases::renew`], for a call that has `waited` from its arrival until now.
-    pub fn renew_since(&mut self, consensus: &mut Consensus, id: i64, call: C, waited: Range<Now>) {
+    pub(crate) fn renew_since(
+        &mut self,
+        consensus: &mut Consensus,
+        id: i64,
+        call: C,
+        waited: Range<Now>,
+    ) {
         self.process(consensus, Pending { id, arrival: waited.start, call }, waited.end);
     }
 
@@ -119,7 +125,7 @@ impl<C> Leases<C> {
                 self.wait(renewal);
                 let remaining = vec![(id, 0)];
                 // If the proposal is rejected or lost, the client retries the renewal.
-                let _ = consensus.submit_internal(RaftCommand::LeaseCheckpoint { remaining, term });
+                let _ = consensus.submit_internal(Command::LeaseCheckpoint { remaining, term });
             }
             Renewal::Renewed(_) | Renewal::Unconfirmed => {
                 self.unconfirmed.push(renewal);
@@ -143,21 +149,21 @@ impl<C> Leases<C> {
 
     /// Reports that this member is the only one, and therefore certainly the leader at `now`. The
     /// fast path then works even while the driver is blocked.
-    pub fn confirm_single_member(&mut self, now: Now) {
+    pub(crate) fn confirm_single_member(&mut self, now: Now) {
         self.lessor.confirm(now);
         self.trust.confirmed(now, &self.options);
     }
 
     /// Keeps the fast path working while the driver cannot call [`Leases::expire`], but still sends
     /// heartbeats. Call it before each round.
-    pub fn observe_quorum(&mut self, consensus: &Consensus, now: Now) {
+    pub(crate) fn observe_quorum(&mut self, consensus: &Consensus, now: Now) {
         self.trust.observe(consensus, &self.options, now);
         if self.trust.covers(now) {
             self.lessor.confirm(now);
         }
     }
 
-    /// Reports [`ConsensusOutput::revocations`](crate::ConsensusOutput::revocations).
+    /// Reports [`Output::revocations`](crate::Output::revocations).
     pub fn revoking(&mut self, consensus: &Consensus, revocations: &[(i64, Index)]) {
         let status = consensus.status();
         let is_open = |(_, index): &&(i64, Index)| *index > status.applied;
@@ -224,7 +230,7 @@ impl<C> Leases<C> {
     }
 
     /// Like [`Leases::expire`], but with smaller batches if the leases have many keys in `store`.
-    pub fn expire_by_keys(&mut self, consensus: &mut Consensus, store: &Store, now: Now) {
+    pub(crate) fn expire_by_keys(&mut self, consensus: &mut Consensus, store: &Store, now: Now) {
         self.check_quorum(consensus, now);
         let due = self.lessor.due_by_keys(now, |id| store.lease_key_count(LeaseId(id)));
         self.handle_due(consensus, due, now);
@@ -246,13 +252,13 @@ impl<C> Leases<C> {
         match due {
             Due::Nothing => {}
             Due::Propose { expired, checkpoints: remaining, term } => {
-                let expiries = expired.into_iter().map(|id| RaftCommand::LeaseExpire { id, term });
+                let expiries = expired.into_iter().map(|id| Command::LeaseExpire { id, term });
                 for command in expiries {
                     // A rejected or lost expiry is retried when it becomes due again.
                     let _ = consensus.submit_internal(command);
                 }
                 if !remaining.is_empty() {
-                    let checkpoint = RaftCommand::LeaseCheckpoint { remaining, term };
+                    let checkpoint = Command::LeaseCheckpoint { remaining, term };
                     if consensus.submit_internal(checkpoint).is_err() {
                         self.lessor.checkpoint_refused();
                     }
@@ -263,7 +269,7 @@ impl<C> Leases<C> {
     }
 
     /// When [`Leases::expire`] next has work. `None` while leadership is being confirmed.
-    pub fn next_deadline(&self) -> Option<Now> {
+    pub(crate) fn next_deadline(&self) -> Option<Now> {
         self.lessor.next_deadline().filter(|_| self.confirmation.is_none())
     }
 
@@ -281,7 +287,7 @@ impl<C> Leases<C> {
     }
 
     /// Reports a read index. If it is the pending confirmation, leadership is confirmed.
-    pub fn read_known(&mut self, consensus: &mut Consensus, id: ReadId, now: Now) {
+    pub(crate) fn read_known(&mut self, consensus: &mut Consensus, id: ReadId, now: Now) {
         let Some((_, requested)) = self.confirmation.take_if(|(requested, _)| *requested == id)
         else {
             return;
@@ -306,7 +312,7 @@ impl<C> Leases<C> {
 
     /// Reports that the driver has dropped ticks. The last contact with a quorum is then older than
     /// Raft believes, so leadership must be confirmed again.
-    pub fn ticks_dropped(&mut self) {
+    pub(crate) fn ticks_dropped(&mut self) {
         self.lessor.doubt();
     }
 

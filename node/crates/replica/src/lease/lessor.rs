@@ -285,7 +285,7 @@ impl Lessor {
 
     /// Reports that the due checkpoint could not be proposed, so renewals need not wait for it.
     /// Otherwise each renewal would propose an entry and retry in a loop.
-    pub fn checkpoint_refused(&mut self) {
+    pub(crate) fn checkpoint_refused(&mut self) {
         self.checkpointing.clear();
     }
 
@@ -355,7 +355,7 @@ impl Lessor {
 
     /// Like [`Lessor::due`], with `keys` returning the number of keys on a lease. Leases with many
     /// keys expire in smaller batches.
-    pub fn due_by_keys(&mut self, now: Now, keys: impl Fn(i64) -> usize) -> Due {
+    pub(crate) fn due_by_keys(&mut self, now: Now, keys: impl Fn(i64) -> usize) -> Due {
         let Some(term) = self.leading else { return Due::Nothing };
         let is_confirmed = self.is_confirmed(now);
         if is_confirmed {
@@ -387,7 +387,7 @@ impl Lessor {
     }
 
     /// When [`Self::due`] next has work. `None` if no countdown is running.
-    pub fn next_deadline(&self) -> Option<Now> {
+    pub(crate) fn next_deadline(&self) -> Option<Now> {
         let retry = self.expiring.values().map(|expiry| expiry.retry).min();
         let full = self.in_flight >= EXPIRING_ITEMS_MAX;
         let timer = self.timers.first().filter(|_| !full).map(|&(at, id)| {

@@ -5,7 +5,6 @@ const STATE_PREFIX: &str = "\0migration\n";
 
 /// How the cluster's data relates to the source cluster's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MigrationPhase {
     /// The first copy is incomplete, or has not been compared yet.
     #[default]
@@ -20,7 +19,6 @@ pub enum MigrationPhase {
 
 /// The state of a live migration. It stays in the store after cutover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MigrationState {
     /// The sequence number, starting at 1. A state is applied only directly after its predecessor,
     /// so proposals are idempotent: a repeated or late one has no effect.

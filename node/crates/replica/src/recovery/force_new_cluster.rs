@@ -28,7 +28,7 @@ use revd_wal::Wal;
 
 use crate::command::caller::Caller;
 use crate::command::entry::Author;
-use crate::command::{Membership, RaftCommand, RequestId};
+use crate::command::{Command, Membership, RequestId};
 use crate::consensus::Committed;
 use crate::error::OpenError;
 use crate::peer_recovery;
@@ -107,7 +107,7 @@ pub(super) fn remove_others(
     survivor: Member,
 ) -> Result<Index, OpenError> {
     let index = machine.applied().index.next();
-    let survive = RaftCommand::Membership(Membership::Survive(survivor));
+    let survive = Command::Membership(Membership::Survive(survivor));
     // An anonymous entry would be rejected while authentication is enabled.
     let data = survive.encode(RequestId(0), &Author::from(&Caller::Internal));
     let entry = Entry { term, index, kind: EntryKind::Configuration, data };

@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::auth::{AUTH, Accounts};
 use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::{self, Author};
-use crate::command::{Alarm, RaftCommand, RequestId};
+use crate::command::{Alarm, Command, RequestId};
 use crate::error::OpenError;
 use crate::raft_log::store::{self, Record};
 use crate::raft_log::vote::{Identity, VoteFile};
@@ -207,7 +207,7 @@ impl NewLog {
     pub fn append(
         &mut self,
         position: Position,
-        command: &RaftCommand,
+        command: &Command,
         author: &Author,
     ) -> Result<(), OpenError> {
         let (begin, next) = (self.wal.bounds().0, self.last.index.next());

@@ -44,7 +44,7 @@ use revd_raft::{
 
 use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::Author;
-use crate::command::{Membership, RaftCommand, RequestId};
+use crate::command::{Command, Membership, RequestId};
 use crate::consensus::{Committed, Consensus, Retention};
 use crate::error::OpenError;
 use crate::job::{JobDone, TreeDone};
@@ -378,7 +378,7 @@ fn create_tree(file: &TreeFile, path: &Path, meta: &CheckpointMeta) -> Result<St
 
 /// The entry that adds the initial members.
 fn bootstrap_entry(founders: &[Member]) -> Entry {
-    let found = RaftCommand::Membership(Membership::Found(founders.to_vec()));
+    let found = Command::Membership(Membership::Found(founders.to_vec()));
     let Position { index, term } = BOOTSTRAP_POSITION;
     let data = found.encode(RequestId(0), &Author::default());
     Entry { term, index, kind: EntryKind::Configuration, data }

@@ -7,7 +7,7 @@ use revd_disk::Disk;
 use revd_mvcc::Store;
 use revd_raft::{Index, Position};
 
-use crate::command::{RaftCommand, entry};
+use crate::command::{Command, entry};
 use crate::error::OpenError;
 use crate::raft_log::store::{self, LogStore};
 use crate::raft_log::vote::{Identity, VoteFile};
@@ -18,7 +18,6 @@ use crate::state::machine::Machine;
 
 /// A stopped member with its whole log applied.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Stopped {
     /// The member and cluster IDs.
     pub identity: Identity,
@@ -54,7 +53,7 @@ pub fn replay(disk: Arc<dyn Disk>, dir: &Path) -> Result<Stopped, OpenError> {
 pub fn visit_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
-    visit: &mut dyn FnMut(Position, Option<RaftCommand>),
+    visit: &mut dyn FnMut(Position, Option<Command>),
 ) -> Result<(), OpenError> {
     visit_from(&open_log(disk, dir)?, 0, visit)
 }
@@ -63,7 +62,7 @@ pub fn visit_log(
 pub(crate) fn visit_from(
     log: &LogStore,
     first: u64,
-    visit: &mut dyn FnMut(Position, Option<RaftCommand>),
+    visit: &mut dyn FnMut(Position, Option<Command>),
 ) -> Result<(), OpenError> {
     let (oldest, last) = log.wal().bounds();
     for record in log.wal().replay(first.clamp(oldest, last + 1))? {

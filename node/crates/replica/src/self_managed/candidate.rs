@@ -11,7 +11,6 @@ use crate::state::members::Member;
 
 /// What a process without data does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CandidateStep {
     /// Send the next round of requests.
     Wait(Reason),

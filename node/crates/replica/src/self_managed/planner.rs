@@ -15,7 +15,6 @@ use crate::time::Now;
 
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Action {
     /// Nothing: the member list is as configured, as far as this member is responsible for it.
     None,

@@ -6,7 +6,6 @@ use super::survey::{Reason, Survey};
 
 /// What the process of a removed member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RemovedStep {
     /// Send the next round of requests.
     Wait(Reason),

@@ -22,7 +22,6 @@ pub(super) fn cluster_id(founders: impl Iterator<Item = u64>, snapshot: Option<u
 
 /// The settings of one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Process {
     /// The name, which ends in the ordinal.
     pub name: String,
@@ -54,7 +53,6 @@ impl Process {
 
 /// Whether a member's data has a place in the deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Standing {
     /// The member serves clients, or is about to.
     Serving,
@@ -66,7 +64,6 @@ pub enum Standing {
 
 /// What a member knows about itself and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberView {
     /// The ids of the cluster and of this member.
     pub identity: Identity,

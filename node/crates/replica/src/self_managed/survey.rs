@@ -7,7 +7,6 @@ use crate::planted::{Bug, planted};
 
 /// Why a process takes no action, as a sentence for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reason {
     /// What the process waits for, or what the operator must do.
     pub text: String,

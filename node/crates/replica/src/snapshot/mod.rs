@@ -7,7 +7,7 @@
 //!  Machine::export ─► Outgoing ── chunks ─► Incoming ─► Received
 //!                      │                                 │ Received::raft_message
 //!   Consensus::sent ◄──┘                                 ▼
-//!                                   Consensus::handle ─► ConsensusOutput::install
+//!                                   Consensus::handle ─► Output::install
 //!                                                        │
 //!                    Machine::install ─► InstallJob ─► Machine::installed
 //!                                                        │

@@ -37,7 +37,6 @@ pub enum LeaseChange {
 
 /// The result of applying a batch of entries.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ApplyResult {
     /// The results of commands that have a request id, for the calls waiting on this member.
     pub responses: Vec<(RequestId, Result<Applied, Rejected>)>,
@@ -75,7 +74,7 @@ impl ApplyResult {
         let mut responses = self.responses.iter_mut();
         for (request, reads) in self.reads.drain(..) {
             if let Some((_, Ok(applied))) = responses.find(|(id, _)| *id == request) {
-                applied.answer.complete(&reads)?;
+                applied.response.complete(&reads)?;
             }
         }
         Ok(self)

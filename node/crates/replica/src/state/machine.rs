@@ -29,9 +29,7 @@ use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, S
 use crate::auth::{Auth, PublishedPermissions};
 use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::{self, DecodedEntry, EntryError};
-use crate::command::{
-    Alarm, AlarmType, Applied, CommandResponse, RaftCommand, Rejected, RequestId,
-};
+use crate::command::{Alarm, AlarmType, Applied, Command, Rejected, RequestId, Response};
 use crate::consensus::Committed;
 pub use crate::consensus::committed::Reconfigured;
 use crate::corruption_check::HashHistory;
@@ -162,7 +160,7 @@ impl Machine {
     ///
     /// The responses omit ranges and previous values. [`ApplyResult::reads`] fetches them for the
     /// requests for which `is_awaited` is true. The response to any other request may be
-    /// [`CommandResponse::Done`].
+    /// [`Response::Done`].
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop. Unpublished effects are lost, but their entries are in the
@@ -260,7 +258,7 @@ impl Machine {
         result: &mut ApplyResult,
     ) -> Result<Outcome, Fatal> {
         let decoded = entry.take_decoded()?;
-        if matches!(decoded.command, RaftCommand::Membership(_)) {
+        if matches!(decoded.command, Command::Membership(_)) {
             // Raft must learn of every membership change, and would miss this one.
             return Err(EntryError::Misplaced.into());
         }
@@ -284,7 +282,7 @@ impl Machine {
             self.configuration = before.apply(&ConfChange::Leave).unwrap_or(before.clone());
         } else {
             let decoded = entry.take_decoded()?;
-            if !matches!(decoded.command, RaftCommand::Membership(_)) {
+            if !matches!(decoded.command, Command::Membership(_)) {
                 return Err(EntryError::Misplaced.into());
             }
             let responses = result.responses.len();
@@ -313,10 +311,10 @@ impl Machine {
             }
         };
         match (&mut self.recorder, &decoded.command) {
-            (Some(recorder), RaftCommand::Auth(change)) if done.is_ok() => {
+            (Some(recorder), Command::Auth(change)) if done.is_ok() => {
                 recorder.auth_changed(change)
             }
-            (Some(recorder), RaftCommand::Migration(_) | RaftCommand::MigrationState(_))
+            (Some(recorder), Command::Migration(_) | Command::MigrationState(_))
                 if done.is_ok() =>
             {
                 recorder.interrupt()
@@ -327,11 +325,11 @@ impl Machine {
         let changes_only_keys = apply::changes_only_keys(&decoded.command);
         let hashed = take_put_rejection(&mut self.store).map(Rejected::KeySpace);
         let rejected = done.as_ref().map(drop).map_err(|rejected| hashed.unwrap_or(*rejected));
-        let v2 = matches!(done, Ok(CommandResponse::V2(_))).then(|| self.v2.effect());
+        let v2 = matches!(done, Ok(Response::V2(_))).then(|| self.v2.effect());
         let drops_response = done.is_err() && planted(Bug::ForgetRejected);
         if decoded.request != RequestId(0) && !drops_response {
             let revision = self.store.revision().0;
-            let applied = done.map(|answer| Applied { answer, revision, term: at.term.0 });
+            let applied = done.map(|response| Applied { response, revision, term: at.term.0 });
             result.responses.push((decoded.request, applied));
         }
         Ok(Outcome { changes_only_keys, rejected, v2 })
@@ -406,7 +404,7 @@ impl Machine {
     }
 
     /// Whether [`Machine::begin_checkpoint`] may start a checkpoint.
-    pub fn can_begin_checkpoint(&self) -> bool {
+    pub(crate) fn can_begin_checkpoint(&self) -> bool {
         !self.is_checkpointing() && self.installing.is_none()
     }
 
@@ -569,7 +567,7 @@ impl Machine {
     }
 
     /// Starts replacing the store and the log with a received snapshot, as requested by
-    /// [`ConsensusOutput::install`](crate::ConsensusOutput::install). [`Machine::installation`]
+    /// [`Output::install`](crate::Output::install). [`Machine::installation`]
     /// returns the job.
     ///
     /// # Panics
@@ -742,7 +740,7 @@ impl Machine {
     }
 
     /// Rejects a command that an active alarm forbids.
-    pub(crate) fn check_alarms(&self, command: &RaftCommand) -> Result<(), Rejected> {
+    pub(crate) fn check_alarms(&self, command: &Command) -> Result<(), Rejected> {
         if self.alarms.is_empty() {
             return Ok(());
         }

@@ -27,7 +27,7 @@ use crate::planted::{Bug, planted};
 /// The table of members.
 pub const MEMBERS: Table = Table(8);
 /// The table of active alarms: keys (member id, alarm, 0), with empty values.
-pub const ALARMS: Table = Table(9);
+pub(crate) const ALARMS: Table = Table(9);
 /// The table of cluster-wide state.
 pub const CLUSTER: Table = Table(10);
 
@@ -213,7 +213,7 @@ impl Members {
     ///
     /// # Errors
     /// A storage error.
-    pub fn begin_generation(&mut self, store: &mut Store) -> Result<(), Fatal> {
+    pub(crate) fn begin_generation(&mut self, store: &mut Store) -> Result<(), Fatal> {
         let generation = self.generation + 1;
         store.put_row(CLUSTER, GENERATION_KEY, &generation.to_le_bytes())?;
         self.generation = generation;

@@ -7,7 +7,7 @@ use revd_mvcc::store::{Prefetch, PrefetchResult};
 use revd_mvcc::{LeaseId, View};
 
 use super::machine::Machine;
-use crate::command::RaftCommand;
+use crate::command::Command;
 
 /// Loads the pages that the next entry reads; see [`Machine::prefetch`].
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(super) enum Prefetching {
     Done,
 }
 
-impl RaftCommand {
+impl Command {
     /// The records and lease rows that applying this command reads, if there are any.
     #[must_use]
     pub fn prefetch(&self) -> Option<Prefetch> {
@@ -65,7 +65,7 @@ impl RaftCommand {
 impl Machine {
     /// Makes [`Machine::apply_entries`] stop before an entry that would wait for a read from the
     /// disk. From now on, the driver must call [`Machine::prefetch`] after each `apply`.
-    pub fn enable_prefetch(&mut self) {
+    pub(crate) fn enable_prefetch(&mut self) {
         self.prefetching = Prefetching::Idle;
     }
 
@@ -79,7 +79,7 @@ impl Machine {
     }
 
     /// Whether the job from [`Machine::prefetch`] is in flight.
-    pub fn is_prefetching(&self) -> bool {
+    pub(crate) fn is_prefetching(&self) -> bool {
         matches!(self.prefetching, Prefetching::Running)
     }
 
@@ -110,7 +110,7 @@ impl Machine {
     }
 
     /// Whether the next entry, which has this command, must wait for a job.
-    pub(super) fn awaits_pages(&mut self, command: &RaftCommand) -> bool {
+    pub(super) fn awaits_pages(&mut self, command: &Command) -> bool {
         match self.prefetching {
             Prefetching::Idle => {
                 if let Some(missing) = command.prefetch().filter(|it| !self.store.is_cached(it)) {

@@ -8,7 +8,7 @@
 use revd_mvcc::store::{DeferredReads, OpResponse};
 use revd_mvcc::{self as mvcc};
 
-use crate::command::{Applied, CommandResponse, Rejected, RequestId};
+use crate::command::{Applied, Rejected, RequestId, Response};
 
 /// The deferred reads for a batch's responses, in log order.
 pub type BatchReads = Vec<(RequestId, DeferredReads)>;
@@ -30,18 +30,18 @@ impl Responses {
     /// immediately, so that they do not accumulate over a batch.
     pub(crate) fn finish(
         &mut self,
-        response: Option<&mut (RequestId, Result<Applied, Rejected>)>,
+        result: Option<&mut (RequestId, Result<Applied, Rejected>)>,
         is_awaited: &dyn Fn(RequestId) -> bool,
     ) {
         let reads = self.current.take();
-        let Some((request, Ok(Applied { answer, .. }))) = response else { return };
-        if reads.is_none() && !matches!(answer, CommandResponse::Txn(_) | CommandResponse::V2(_)) {
+        let Some((request, Ok(Applied { response, .. }))) = result else { return };
+        if reads.is_none() && !matches!(response, Response::Txn(_) | Response::V2(_)) {
             return;
         }
         if is_awaited(*request) {
             self.batch.extend(reads.map(|reads| (*request, reads)));
         } else {
-            *answer = CommandResponse::Done;
+            *response = Response::Done;
         }
     }
 
@@ -50,7 +50,7 @@ impl Responses {
     }
 }
 
-impl CommandResponse {
+impl Response {
     /// Executes this response's deferred reads and adds the records to it. All of them are held in
     /// memory.
     ///

@@ -174,7 +174,7 @@ impl Operation {
 
     /// The bytes of path and value that this adds. `None` if it adds nothing.
     #[must_use]
-    pub fn added_bytes(&self) -> Option<usize> {
+    pub(crate) fn added_bytes(&self) -> Option<usize> {
         match self {
             Self::Write(write) if !write.is_refresh => {
                 Some(write.path.as_bytes().len() + write.value.len())

@@ -66,7 +66,7 @@ const HISTORY_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of a change. An event's row holds the old and the new value, and is limited to
 /// 16 MiB.
-pub const CHANGE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const CHANGE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum total length of the paths of a new node's ancestors; see [`Path::ancestor_bytes`].
 /// Checked before a write is proposed, but not at apply time.

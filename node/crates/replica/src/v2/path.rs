@@ -70,7 +70,7 @@ impl Path {
 
     /// Whether any name below `directory`, which must be an ancestor, starts with `_`.
     #[must_use]
-    pub fn is_hidden_below(&self, directory: &Path) -> bool {
+    pub(crate) fn is_hidden_below(&self, directory: &Path) -> bool {
         self.as_bytes()[directory.length..].windows(2).any(|pair| pair == b"/_")
     }
 

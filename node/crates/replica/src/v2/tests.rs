@@ -7,7 +7,7 @@ use revd_disk::Sim;
 use super::*;
 use crate::auth::{self, ROOT};
 use crate::command::entry::Author;
-use crate::{RaftCommand, RequestId};
+use crate::{Command, RequestId};
 
 struct Fixture {
     disk: Sim,
@@ -442,7 +442,7 @@ fn changes_round_trip_through_an_entry() {
         }),
     ];
     for operation in writes.into_iter().chain(others) {
-        let command = RaftCommand::V2(Box::new(Change { at: Moment(7), operation }));
+        let command = Command::V2(Box::new(Change { at: Moment(7), operation }));
         let bytes = command.encode(RequestId(1), &Author::default());
         assert_eq!(crate::DecodedEntry::decode(&bytes).unwrap().command, command);
     }

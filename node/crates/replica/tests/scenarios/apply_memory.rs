@@ -4,7 +4,7 @@ use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::store::{Op, SortOrder};
 use revd_mvcc::{DeleteRange, Interval, Put, Range, Txn};
-use revd_replica::{RaftCommand, v2};
+use revd_replica::{Command, v2};
 
 use crate::support::{Process, Response, config, settings};
 
@@ -44,7 +44,7 @@ impl Replica {
     fn filled(disk: &Sim) -> Self {
         let mut replica = Self::open(disk);
         let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
-        let puts = (0..KEYS).map(|n| RaftCommand::Put(Put::new(format!("k{n:02}"), value.clone())));
+        let puts = (0..KEYS).map(|n| Command::Put(Put::new(format!("k{n:02}"), value.clone())));
         replica.run(puts, Caller::Absent);
         replica.checkpoint();
         replica
@@ -56,7 +56,7 @@ impl Replica {
     }
 
     /// Applies the commands as one batch.
-    fn run(&mut self, commands: impl IntoIterator<Item = RaftCommand>, caller: Caller) {
+    fn run(&mut self, commands: impl IntoIterator<Item = Command>, caller: Caller) {
         let process = &mut self.process;
         process.apply_memory = Some(Vec::new());
         for command in commands {
@@ -71,8 +71,9 @@ impl Replica {
             let Response::Applied(Ok(mut applied), Some(reads)) = response else { continue };
             self.reads += 1;
             if matches!(caller, Caller::Eager) {
-                memory
-                    .push(allocation_counter::measure(|| applied.answer.complete(&reads).unwrap()));
+                memory.push(allocation_counter::measure(|| {
+                    applied.response.complete(&reads).unwrap()
+                }));
             }
         }
         self.peak_bytes = memory.iter().map(|it| it.bytes_max).fold(self.peak_bytes, u64::max);
@@ -85,19 +86,19 @@ impl Replica {
 }
 
 /// Commands that read all values in every possible way, including `width` squared nested reads.
-fn reading_commands(width: usize) -> Vec<RaftCommand> {
+fn reading_commands(width: usize) -> Vec<Command> {
     let all = || Range::new(Interval::prefix("k"));
     let reads = [all(), Range { sort_order: SortOrder::Descend, ..all() }, Range::new("k00")];
     let reads = reads.into_iter().map(Op::Range).cycle().take(width).collect();
     let inner = Op::Txn(Txn { success: reads, ..Txn::new() });
     let replace = |n| Put { prev_kv: true, ..Put::new(format!("k{n:02}"), "") };
     let mut commands = vec![
-        RaftCommand::Txn(Txn { success: vec![inner; width], ..Txn::new() }.then(Put::new("x", ""))),
-        RaftCommand::Txn((0..8).map(replace).fold(Txn::new(), Txn::then).then(all())),
+        Command::Txn(Txn { success: vec![inner; width], ..Txn::new() }.then(Put::new("x", ""))),
+        Command::Txn((0..8).map(replace).fold(Txn::new(), Txn::then).then(all())),
     ];
-    commands.extend((8..16).map(replace).map(RaftCommand::Put));
+    commands.extend((8..16).map(replace).map(Command::Put));
     let delete = DeleteRange { prev_kv: true, ..DeleteRange::new(Interval::prefix("k")) };
-    commands.push(RaftCommand::DeleteRange(delete));
+    commands.push(Command::DeleteRange(delete));
     commands
 }
 
@@ -131,9 +132,9 @@ fn the_state_hash_does_not_depend_on_the_responses_that_are_built() {
     assert_eq!(outcomes, [outcomes[0]; 3]);
 }
 
-fn v2_write(write: v2::Write) -> RaftCommand {
+fn v2_write(write: v2::Write) -> Command {
     let operation = v2::Operation::Write(write);
-    RaftCommand::V2(Box::new(v2::Change { at: v2::Moment(1), operation }))
+    Command::V2(Box::new(v2::Change { at: v2::Moment(1), operation }))
 }
 
 #[test]

@@ -9,12 +9,12 @@ use revd_mvcc::Put;
 use revd_raft::{HardState, Index, NodeId, Position, SnapshotOutcome, Term};
 use revd_replica::corruption_check::HashAt;
 use revd_replica::event_loop::{Config, PeerEvent};
-use revd_replica::{Beginning, Caller, Fatal, NewMember, RaftCommand, Rejected};
+use revd_replica::{Beginning, Caller, Command, Fatal, NewMember, Rejected};
 
 use crate::support::{DIR, Process, Request, Response, config, settings};
 
-fn put() -> RaftCommand {
-    RaftCommand::Put(Put::new("key", vec![7; 50_000]))
+fn put() -> Command {
+    Command::Put(Put::new("key", vec![7; 50_000]))
 }
 
 fn pair() -> [Process; 2] {
@@ -58,7 +58,7 @@ fn a_write_that_the_wal_has_no_space_for_is_rejected() {
     let (disk, mut settings) = (Sim::new(1), settings(1, 1));
     (settings.log.segment_bytes, settings.log.first_segment_bytes) = (1 << 20, Some(1 << 20));
     let mut member = Process::start(&disk, settings, config());
-    let large = RaftCommand::Put(Put::new("key", vec![7; 30 << 20]));
+    let large = Command::Put(Put::new("key", vec![7; 30 << 20]));
     assert!(member.machine.has_space(large.demand(), None).unwrap());
     let rejection = (0..200).find_map(|_| {
         disk.set_capacity(disk.allocated());
@@ -70,7 +70,7 @@ fn a_write_that_the_wal_has_no_space_for_is_rejected() {
 #[test]
 fn a_single_member_renews_a_lease_at_once_until_it_has_expired() {
     let mut member = Process::start(&Sim::new(1), settings(1, 1), config());
-    member.execute(&Caller::Anonymous, RaftCommand::LeaseGrant { id: 7, ttl: 10 }).unwrap();
+    member.execute(&Caller::Anonymous, Command::LeaseGrant { id: 7, ttl: 10 }).unwrap();
     for (seconds, ttl) in [(8, Some(10)), (8, Some(10)), (11, None)] {
         // The event loop is blocked, so it does not revoke the lease.
         member.host.now = member.host.now + Duration::from_secs(seconds);
@@ -170,7 +170,7 @@ fn the_event_loop_does_not_allocate_for_each_put() {
     // The first rounds create the keys, and the buffers that later ones use.
     let rounds = [(); 3].map(|()| {
         for key in 0..PUTS {
-            member.submit(&Caller::Anonymous, RaftCommand::Put(Put::new(key.to_string(), vec![7])));
+            member.submit(&Caller::Anonymous, Command::Put(Put::new(key.to_string(), vec![7])));
         }
         let allocations = allocation_counter::measure(|| member.iterate(false).unwrap());
         assert_eq!(member.host.calls.take_responses().len() as u64, PUTS);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_replica::event_loop::{Config, TICK};
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 use revd_sim::files::files;
 
 use crate::support::{DIR, Process, Request, config, settings};
@@ -27,13 +27,13 @@ fn pass(member: &mut Process, ticks: u32) {
     }
 }
 
-fn execute(member: &mut Process, command: RaftCommand) {
+fn execute(member: &mut Process, command: Command) {
     member.consensus.submit_internal(command).unwrap();
     pass(member, 1);
 }
 
-fn put(len: usize) -> RaftCommand {
-    RaftCommand::Put(Put::new("key", vec![7; len]))
+fn put(len: usize) -> Command {
+    Command::Put(Put::new("key", vec![7; len]))
 }
 
 #[test]
@@ -41,8 +41,8 @@ fn a_compaction_is_reported_once_and_the_size_excludes_the_spare_space() {
     let mut member = start(&Sim::new(1), 1, Config { checkpoint_entries: 1, ..config() });
     (0..20).for_each(|_| execute(&mut member, put(1 << 20)));
     let revision = member.machine.store().revision().0;
-    execute(&mut member, RaftCommand::Compact { revision, physical: false });
-    (0..20).for_each(|_| execute(&mut member, RaftCommand::Noop));
+    execute(&mut member, Command::Compact { revision, physical: false });
+    (0..20).for_each(|_| execute(&mut member, Command::Noop));
     pass(&mut member, 20);
     assert_eq!(member.host.out.compactions, 1);
     let tree = member.machine.store().stats().tree;
@@ -55,8 +55,8 @@ fn a_compaction_is_reported_once_and_the_size_excludes_the_spare_space() {
 fn each_unreadable_value_is_reported_once() {
     let disk = Sim::new(1);
     let mut writer = Process::start(&disk, settings(1, 1), config());
-    let puts = [7, 8].map(|byte| RaftCommand::Put(Put::new(vec![byte], vec![byte; 100_000])));
-    for command in puts.into_iter().chain([RaftCommand::Noop, RaftCommand::Noop]) {
+    let puts = [7, 8].map(|byte| Command::Put(Put::new(vec![byte], vec![byte; 100_000])));
+    for command in puts.into_iter().chain([Command::Noop, Command::Noop]) {
         writer.execute(&Caller::Anonymous, command).unwrap();
         writer.checkpoint().unwrap();
     }

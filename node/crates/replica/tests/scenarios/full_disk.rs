@@ -12,7 +12,7 @@ use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
 use revd_replica::event_loop::Config;
-use revd_replica::{Author, Caller, DecodedEntry, RaftCommand, Rejected};
+use revd_replica::{Author, Caller, Command, DecodedEntry, Rejected};
 use revd_sim::runs::{self, Seeds};
 use revd_sim::{Chance, Counts};
 
@@ -39,10 +39,10 @@ impl Member {
         Self { disk: disk.clone(), process, model: BTreeMap::new() }
     }
 
-    fn expect(&mut self, command: RaftCommand) {
+    fn expect(&mut self, command: Command) {
         match command {
-            RaftCommand::Put(put) => drop(self.model.insert(put.key, put.value)),
-            RaftCommand::DeleteRange(delete) => {
+            Command::Put(put) => drop(self.model.insert(put.key, put.value)),
+            Command::DeleteRange(delete) => {
                 self.model.retain(|key, _| *key < delete.key || *key >= delete.range_end);
             }
             _ => {}
@@ -50,7 +50,7 @@ impl Member {
     }
 
     /// Returns whether all commands were admitted. Those that were must complete.
-    fn execute(&mut self, commands: Vec<RaftCommand>) -> bool {
+    fn execute(&mut self, commands: Vec<Command>) -> bool {
         let calls = Vec::from_iter(
             commands.iter().map(|it| self.process.submit(&Caller::Anonymous, it.clone())),
         );
@@ -66,7 +66,7 @@ impl Member {
     }
 
     /// Appends a put without admission control, as if a leader had more space than this member.
-    fn append(&mut self, command: RaftCommand) {
+    fn append(&mut self, command: Command) {
         let (author, request) = (Author::default(), self.process.shared.next_request_id());
         self.expect(command.clone());
         let entry = command.encode(request, &author);
@@ -102,7 +102,7 @@ impl Member {
     }
 }
 
-fn put(rng: &mut Chance) -> RaftCommand {
+fn put(rng: &mut Chance) -> Command {
     let len = match rng.below(8) {
         0 => 5_000 + rng.below(60_000),
         1..3 => 500 + rng.below(3_000),
@@ -110,15 +110,11 @@ fn put(rng: &mut Chance) -> RaftCommand {
     };
     let byte = b'a' + rng.below(26) as u8;
     let key = format!("k{:04}", rng.below(2_000)).into();
-    RaftCommand::Put(Put { key, value: vec![byte; len as usize].into(), ..Put::default() })
+    Command::Put(Put { key, value: vec![byte; len as usize].into(), ..Put::default() })
 }
 
-fn delete_most() -> RaftCommand {
-    RaftCommand::DeleteRange(DeleteRange {
-        key: "k0100".into(),
-        range_end: "l".into(),
-        prev_kv: false,
-    })
+fn delete_most() -> Command {
+    Command::DeleteRange(DeleteRange { key: "k0100".into(), range_end: "l".into(), prev_kv: false })
 }
 
 fn fill_and_free(seed: u64) {
@@ -137,7 +133,7 @@ fn fill_and_free(seed: u64) {
         }
         assert!(member.execute(vec![delete_most()]), "a deletion succeeds");
         let revision = member.process.machine.store().revision().0;
-        assert!(member.execute(vec![RaftCommand::Compact { revision, physical: false }]));
+        assert!(member.execute(vec![Command::Compact { revision, physical: false }]));
         member.process.pass(Duration::from_secs(70));
         assert!(member.execute(vec![put(&mut rng)]), "the alarm has cleared itself");
         member.check();
@@ -263,7 +259,7 @@ fn entries_wait_for_wal_space() {
 fn rule_7_28_a_request_is_admitted_if_it_stays_below_the_quota() {
     let mut member = Member::open(&Sim::new(1), 1 << 20);
     let value = vec![b'v'; 100].into();
-    let put = RaftCommand::Put(Put { key: "k".into(), value, ..Put::default() });
+    let put = Command::Put(Put { key: "k".into(), value, ..Put::default() });
     let demand = put.demand();
     assert_eq!(demand.cost, 256 + 1 + 100);
     let limit = member.process.machine.store().bytes_in_use() + demand.cost;

@@ -14,7 +14,7 @@ use revd_disk::Sim;
 use revd_mvcc::store::{Op, WatchOptions};
 use revd_mvcc::{Compare, DeleteRange, Put, Txn, Watch};
 use revd_replica::auth::{Change, KeyChange, Need, PasswordHash, ROOT, Secret, TokenKey};
-use revd_replica::{Caller, Machine, RaftCommand, v2};
+use revd_replica::{Caller, Command, Machine, v2};
 
 use crate::support::{Process, config, settings};
 
@@ -45,7 +45,7 @@ impl Member {
         member.change(grant_role("ada", "role"));
         member.change(grant("role", "a", "b"));
         member.change(Change::Enable { secret: Secret::default() });
-        member.run(ROOT, RaftCommand::LeaseGrant { id: 1, ttl: 60 });
+        member.run(ROOT, Command::LeaseGrant { id: 1, ttl: 60 });
         member.counted = [0; 2];
         member
     }
@@ -70,18 +70,18 @@ impl Member {
     }
 
     /// Applies a command, which must succeed, as a batch of its own.
-    fn run(&mut self, user: &str, command: RaftCommand) {
+    fn run(&mut self, user: &str, command: Command) {
         self.process.apply_memory = Some(Vec::new());
         self.process.execute(&self.caller(user), command).unwrap();
         self.process.apply_memory.take().into_iter().flatten().for_each(|seen| self.add(seen));
     }
 
     fn change(&mut self, change: Change) {
-        self.run(ROOT, RaftCommand::Auth(change));
+        self.run(ROOT, Command::Auth(change));
     }
 
     fn txn(&mut self, compare: Vec<Compare>, success: Vec<Op>) {
-        self.run("ada", RaftCommand::Txn(Txn { compare, success, failure: Vec::new() }));
+        self.run("ada", Command::Txn(Txn { compare, success, failure: Vec::new() }));
     }
 }
 
@@ -149,7 +149,7 @@ fn permissions_of_a_role_that_is_in_use() {
     assert_linear(|member, count| {
         for n in 0..count {
             member.change(grant("role", &name("k", n), ""));
-            member.run("ada", RaftCommand::Put(put(name("k", n), 0)));
+            member.run("ada", Command::Put(put(name("k", n), 0)));
         }
         for n in 0..count {
             let (key, range_end) = (name("k", n).into(), Bytes::new());
@@ -165,7 +165,7 @@ fn roles_of_a_user_that_is_active() {
             member.change(Change::AddRole { name: name("r", n) });
             member.change(grant(&name("r", n), &name("k", n), ""));
             member.change(grant_role("ada", &name("r", n)));
-            member.run("ada", RaftCommand::Put(put(name("k", n), 0)));
+            member.run("ada", Command::Put(put(name("k", n), 0)));
         }
         for n in 0..count {
             member.change(Change::RevokeRole { user: "ada".into(), role: name("r", n) });
@@ -180,7 +180,7 @@ fn holders_of_a_role_that_changes() {
             member.change(add_user(&name("u", n)));
             member.change(grant_role(&name("u", n), "role"));
             member.change(grant("role", "a", "b"));
-            member.run(&name("u", n), RaftCommand::Put(put("a".into(), 0)));
+            member.run(&name("u", n), Command::Put(put("a".into(), 0)));
         }
         member.change(Change::DeleteRole { name: "role".into() });
     });
@@ -191,21 +191,21 @@ fn keys_of_a_lease_that_is_renewed() {
     assert_linear(|member, count| {
         let ada = member.caller("ada");
         for n in 0..count {
-            member.run("ada", RaftCommand::Put(put(name("a", n), 1)));
+            member.run("ada", Command::Put(put(name("a", n), 1)));
             let renew = |machine: &mut Machine| {
                 machine.permissions().auth().check(&ada, &Need::WriteLeased(1), &machine.view())
             };
             assert_eq!(member.count(renew).unwrap(), Ok(()));
         }
-        member.run("ada", RaftCommand::LeaseRevoke { id: 1 });
+        member.run("ada", Command::LeaseRevoke { id: 1 });
     });
 }
 
 #[test]
 fn denied_requests_on_a_lease_with_many_keys() {
     assert_linear(|member, count| {
-        (0..count).for_each(|n| member.run(ROOT, RaftCommand::Put(put(name("a", n), 1))));
-        member.run(ROOT, RaftCommand::Put(put("forbidden".into(), 1)));
+        (0..count).for_each(|n| member.run(ROOT, Command::Put(put(name("a", n), 1))));
+        member.run(ROOT, Command::Put(put("forbidden".into(), 1)));
         for caller in [member.caller("ada"), Caller::Anonymous].iter().cycle().take(count) {
             let renew = |machine: &mut Machine| {
                 machine.permissions().auth().check(caller, &Need::WriteLeased(1), &machine.view())
@@ -219,10 +219,10 @@ fn denied_requests_on_a_lease_with_many_keys() {
 fn leases() {
     assert_linear(|member, count| {
         for n in 2..count {
-            member.run("ada", RaftCommand::LeaseGrant { id: n as i64, ttl: 60 });
-            member.run("ada", RaftCommand::Put(put(name("a", n), n as i64)));
+            member.run("ada", Command::LeaseGrant { id: n as i64, ttl: 60 });
+            member.run("ada", Command::Put(put(name("a", n), n as i64)));
         }
-        (2..count).for_each(|n| member.run("ada", RaftCommand::LeaseRevoke { id: n as i64 }));
+        (2..count).for_each(|n| member.run("ada", Command::LeaseRevoke { id: n as i64 }));
     });
 }
 
@@ -230,12 +230,12 @@ fn leases() {
 fn keys_and_versions_of_one_key() {
     assert_linear(|member, count| {
         for n in 0..count {
-            member.run("ada", RaftCommand::Put(put(name("a", n), 0)));
-            member.run("ada", RaftCommand::Put(put("a".into(), 0)));
+            member.run("ada", Command::Put(put(name("a", n), 0)));
+            member.run("ada", Command::Put(put("a".into(), 0)));
         }
         for n in 0..count {
             let delete = DeleteRange { key: name("a", n).into(), ..DeleteRange::default() };
-            member.run("ada", RaftCommand::DeleteRange(delete));
+            member.run("ada", Command::DeleteRange(delete));
         }
     });
 }
@@ -260,7 +260,7 @@ fn watches() {
             let range_end = if n % 2 == 0 { Bytes::new() } else { name("a", n + 1).into() };
             let watch = Watch { key: name("a", n).into(), range_end, ..Watch::default() };
             member.count(|_| (stream.create(watch), respond()));
-            member.run("ada", RaftCommand::Put(put(name("a", n), 0)));
+            member.run("ada", Command::Put(put(name("a", n), 0)));
             member.count(|_| respond());
         }
         for n in 0..count {
@@ -277,8 +277,7 @@ fn children_of_a_v2_directory() {
         let deletes = (0..count).map(|n| v2::Delete { path: path(n), ..v2::Delete::default() });
         for operation in writes.map(v2::Operation::Write).chain(deletes.map(v2::Operation::Delete))
         {
-            member
-                .run(ROOT, RaftCommand::V2(Box::new(v2::Change { at: v2::Moment(5), operation })));
+            member.run(ROOT, Command::V2(Box::new(v2::Change { at: v2::Moment(5), operation })));
         }
     });
 }
@@ -288,10 +287,8 @@ fn token_keys() {
     assert_linear(|member, count| {
         for n in 0..count {
             let public = name(&"k".repeat(26), n).as_bytes().try_into().unwrap();
-            member.run(
-                ROOT,
-                RaftCommand::TokenKey(KeyChange::Register(TokenKey::new(public, 7, 0, 1))),
-            );
+            member
+                .run(ROOT, Command::TokenKey(KeyChange::Register(TokenKey::new(public, 7, 0, 1))));
         }
     });
 }

@@ -5,15 +5,15 @@ use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_mvcc::internal::KnownDamage;
 use revd_raft::Index;
-use revd_replica::{Caller, Job, JobDone, Machine, RaftCommand};
+use revd_replica::{Caller, Command, Job, JobDone, Machine};
 
 use crate::support::{Process, config, settings};
 
 /// A state machine that has put a key twice, and has compacted the first revision.
 fn open() -> Machine {
     let mut member = Process::start(&Sim::new(1), settings(1, 1), config());
-    let put = || RaftCommand::Put(Put::new("key", ""));
-    for command in [put(), put(), RaftCommand::Compact { revision: 3, physical: true }] {
+    let put = || Command::Put(Put::new("key", ""));
+    for command in [put(), put(), Command::Compact { revision: 3, physical: true }] {
         member.submit(&Caller::Anonymous, command);
     }
     member.iterate(false).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::{Interval, LeaseId, Put, Range};
 use revd_replica::lessor::CHECKPOINT_INTERVAL;
-use revd_replica::{AlarmAction, AlarmType, Caller, RaftCommand};
+use revd_replica::{AlarmAction, AlarmType, Caller, Command};
 
 use crate::support::{Process, Response, config, settings};
 
@@ -20,7 +20,7 @@ impl Member {
     }
 
     /// The tests check the effect, not the result.
-    fn execute(&mut self, command: RaftCommand) {
+    fn execute(&mut self, command: Command) {
         let _ = self.0.execute(&Caller::Anonymous, command);
     }
 
@@ -29,9 +29,9 @@ impl Member {
     }
 
     fn grant(&mut self, id: i64, ttl: i64, keys: &[&str]) {
-        self.execute(RaftCommand::LeaseGrant { id, ttl });
+        self.execute(Command::LeaseGrant { id, ttl });
         for key in keys {
-            self.execute(RaftCommand::Put(Put { lease: id, ..Put::new(key.to_string(), "") }));
+            self.execute(Command::Put(Put { lease: id, ..Put::new(key.to_string(), "") }));
         }
     }
 
@@ -52,7 +52,7 @@ impl Member {
     }
 
     fn corrupt(&mut self, action: AlarmAction) {
-        self.execute(RaftCommand::Alarm { action, member: 1, alarm: AlarmType::Corrupt });
+        self.execute(Command::Alarm { action, member: 1, alarm: AlarmType::Corrupt });
     }
 
     fn revision_and_leases(&self) -> (i64, Vec<i64>) {
@@ -111,13 +111,13 @@ fn rule_6_25_a_deposed_leaders_proposals_have_no_effect() {
     member.grant(5, 10, &["a"]);
     let term = member.0.role.term.0;
     for over in [term - 1, term + 1] {
-        member.execute(RaftCommand::LeaseExpire { id: 5, term: over });
-        member.execute(RaftCommand::LeaseCheckpoint { remaining: vec![(5, 3)], term: over });
+        member.execute(Command::LeaseExpire { id: 5, term: over });
+        member.execute(Command::LeaseCheckpoint { remaining: vec![(5, 3)], term: over });
     }
     assert_eq!(member.revision_and_leases(), (2, vec![5]));
     assert_eq!(member.0.machine.view().lease_keys(LeaseId(5)).unwrap().len(), 1);
     assert_eq!(member.renew(5), (Some(10), 0), "not checkpointed");
-    member.execute(RaftCommand::LeaseExpire { id: 5, term });
+    member.execute(Command::LeaseExpire { id: 5, term });
     assert_eq!(member.revision_and_leases(), (3, vec![]));
 }
 

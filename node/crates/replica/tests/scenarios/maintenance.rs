@@ -6,7 +6,7 @@ use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_replica::event_loop::Config;
 use revd_replica::v2::Moment;
-use revd_replica::{Caller, Now, RaftCommand, Retain, auth};
+use revd_replica::{Caller, Command, Now, Retain, auth};
 
 use crate::support::{Process, Request, config, settings};
 
@@ -15,7 +15,7 @@ fn start(config: Config) -> Process {
 }
 
 fn put(member: &mut Process) -> i64 {
-    member.execute(&Caller::Anonymous, RaftCommand::Put(Put::new("key", ""))).unwrap().revision
+    member.execute(&Caller::Anonymous, Command::Put(Put::new("key", ""))).unwrap().revision
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn a_change_of_roles_is_checkpointed_within_seconds_and_a_put_is_not() {
     put(&mut member);
     assert!(!is_checkpointed(&mut member));
     let change = auth::Change::AddRole { name: "role".into() };
-    member.execute(&Caller::Anonymous, RaftCommand::Auth(change)).unwrap();
+    member.execute(&Caller::Anonymous, Command::Auth(change)).unwrap();
     assert!(is_checkpointed(&mut member));
 }
 
@@ -59,7 +59,7 @@ fn a_malformed_record_is_reported_and_the_member_keeps_serving() {
 fn leases_are_sorted_by_their_deadlines() {
     let mut member = start(config());
     for (id, ttl) in [(1, 30), (2, 10), (3, 20)] {
-        member.execute(&Caller::Anonymous, RaftCommand::LeaseGrant { id, ttl }).unwrap();
+        member.execute(&Caller::Anonymous, Command::LeaseGrant { id, ttl }).unwrap();
     }
     let mut ids = [1, 2, 3];
     member.shared.sort_by_deadline(&mut ids);
@@ -83,10 +83,10 @@ fn a_compaction_pauses_between_its_steps() {
     let mut revision = 0;
     for key in 0..400 {
         let put = Put::new(if key % 10 == 0 { key } else { 0 }.to_string(), vec![7; 10_000]);
-        revision = member.execute(&Caller::Anonymous, RaftCommand::Put(put)).unwrap().revision;
+        revision = member.execute(&Caller::Anonymous, Command::Put(put)).unwrap().revision;
     }
     member.checkpoint().unwrap();
-    member.execute(&Caller::Anonymous, RaftCommand::Compact { revision, physical: false }).unwrap();
+    member.execute(&Caller::Anonymous, Command::Compact { revision, physical: false }).unwrap();
     assert!(member.machine.is_compacting());
     member.pass(Duration::from_secs(60));
     assert!(!member.machine.is_compacting());

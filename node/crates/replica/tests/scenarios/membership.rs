@@ -9,9 +9,7 @@ use revd_mvcc::Put;
 use revd_raft::{Configuration, NodeId};
 use revd_replica::event_loop::TICK;
 use revd_replica::recovery::force_new_cluster;
-use revd_replica::{
-    Applied, Caller, Member, Membership, OpenError, RaftCommand, Rejected, Settings,
-};
+use revd_replica::{Applied, Caller, Command, Member, Membership, OpenError, Rejected, Settings};
 
 use crate::support::{self, Process, config};
 
@@ -39,7 +37,7 @@ impl SingleVoter {
         Self { member: Process::start(disk, settings, config()) }
     }
 
-    fn get(&mut self, command: RaftCommand) -> Result<Applied, Rejected> {
+    fn get(&mut self, command: Command) -> Result<Applied, Rejected> {
         self.member.execute(&Caller::Anonymous, command)
     }
 
@@ -52,7 +50,7 @@ impl SingleVoter {
     }
 
     fn change(&mut self, change: Membership) -> Result<Applied, Rejected> {
-        self.get(RaftCommand::Membership(change))
+        self.get(Command::Membership(change))
     }
 
     fn configuration(&self) -> Configuration {
@@ -116,7 +114,7 @@ fn peer_urls_change_without_a_configuration_change() {
     voter.change(Membership::Add(member(2, 2, true))).unwrap();
     let update = |member, port: u16| {
         let peer_urls = vec![format!("http://127.0.0.1:{port}")];
-        RaftCommand::MemberUpdate { member, peer_urls }
+        Command::MemberUpdate { member, peer_urls }
     };
     voter.get(update(2, 5)).unwrap();
     assert_eq!(voter.member.machine.members().get(2), Some(&member(2, 5, true)));
@@ -133,7 +131,7 @@ fn members_and_configuration_survive_a_restart_together() {
     // The second change is only in the log, because no job runs.
     voter
         .member
-        .submit(&Caller::Anonymous, RaftCommand::Membership(Membership::Add(member(3, 3, true))));
+        .submit(&Caller::Anonymous, Command::Membership(Membership::Add(member(3, 3, true))));
     voter.member.iterate(false).unwrap();
     voter.member.write();
     drop(voter);
@@ -187,7 +185,7 @@ fn a_cluster_is_bootstrapped_once() {
 fn without_quorum(disk: &Sim) {
     let mut voter = SingleVoter::open(disk);
     let put = |key: &'static str| {
-        RaftCommand::Put(Put { key: key.into(), value: "v".into(), ..Put::default() })
+        Command::Put(Put { key: key.into(), value: "v".into(), ..Put::default() })
     };
     voter.get(put("a")).unwrap();
     voter.checkpoint();
@@ -217,7 +215,7 @@ fn assert_survived(disk: &Sim) {
     assert!(members.generation() > 0);
     assert_eq!(voter.member.machine.view().key_count(), 5);
     let more = Put { key: "f".into(), value: "v".into(), ..Put::default() };
-    voter.get(RaftCommand::Put(more)).unwrap();
+    voter.get(Command::Put(more)).unwrap();
 }
 
 #[test]

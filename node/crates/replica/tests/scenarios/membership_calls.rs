@@ -6,7 +6,7 @@ use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::NodeId;
 use revd_replica::event_loop::{CallError, Config, Ended, PeerEvent, Volumes};
-use revd_replica::{Alarm, AlarmAction, AlarmType, Caller, Fatal, Member, Membership, RaftCommand};
+use revd_replica::{Alarm, AlarmAction, AlarmType, Caller, Command, Fatal, Member, Membership};
 
 use crate::support::{Process, Response, config, settings};
 
@@ -16,7 +16,7 @@ fn start(id: u64, founders: u64, config: Config) -> Process {
 
 fn add_learner(member: &mut Process) {
     let learner = Member { id: 2, is_learner: true, ..Member::default() };
-    member.execute(&Caller::Anonymous, RaftCommand::Membership(Membership::Add(learner))).unwrap();
+    member.execute(&Caller::Anonymous, Command::Membership(Membership::Add(learner))).unwrap();
 }
 
 fn pass_together(leader: &mut Process, other: &mut Process, seconds: u32) {
@@ -49,7 +49,7 @@ fn a_learner_forgets_a_silent_leader_and_raises_no_alarm_for_its_disk() {
     add_learner(&mut leader);
     pass_together(&mut leader, &mut learner, 1);
     learner.host.volumes = Volumes { tree_free: 0, uses_reserve: true, ..Volumes::UNKNOWN };
-    learner.submit(&Caller::Anonymous, RaftCommand::Put(Put::new("key", "value")));
+    learner.submit(&Caller::Anonymous, Command::Put(Put::new("key", "value")));
     pass_together(&mut leader, &mut learner, 5);
     assert_eq!((learner.role.leader, leader.machine.alarms().count()), (Some(NodeId(1)), 0));
     learner.pass(Duration::from_secs(3));
@@ -61,7 +61,7 @@ fn a_removal_that_would_cost_the_quorum_fails_as_unhealthy() {
     let [mut leader, mut follower] = [1, 2].map(|id| start(id, 3, config()));
     leader.campaign();
     leader.exchange(&mut follower);
-    let call = leader.submit(&Caller::Anonymous, RaftCommand::Membership(Membership::Remove(2)));
+    let call = leader.submit(&Caller::Anonymous, Command::Membership(Membership::Remove(2)));
     leader.settle().unwrap();
     let response = leader.host.calls.take_response(call);
     assert!(matches!(response, Some(Response::Failed(CallError::Unhealthy))), "{response:?}");
@@ -72,10 +72,10 @@ fn a_removal_clears_the_members_nospace_alarm_but_not_its_corrupt_alarm() {
     let mut leader = start(1, 1, config());
     add_learner(&mut leader);
     for alarm in [AlarmType::NoSpace, AlarmType::Corrupt] {
-        let raise = RaftCommand::Alarm { action: AlarmAction::Activate, member: 2, alarm };
+        let raise = Command::Alarm { action: AlarmAction::Activate, member: 2, alarm };
         leader.execute(&Caller::Anonymous, raise).unwrap();
     }
-    leader.execute(&Caller::Anonymous, RaftCommand::Membership(Membership::Remove(2))).unwrap();
+    leader.execute(&Caller::Anonymous, Command::Membership(Membership::Remove(2))).unwrap();
     leader.pass(Duration::from_secs(1));
     let alarms = Vec::from_iter(leader.machine.alarms());
     assert_eq!(alarms, [Alarm { member: 2, alarm: AlarmType::Corrupt }]);

@@ -6,14 +6,14 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_replica::event_loop::Config;
-use revd_replica::{Bug, Caller, RaftCommand, with_bug};
+use revd_replica::{Bug, Caller, Command, with_bug};
 
 use crate::support::{Process, Request, Response, config, settings};
 
 const QUOTA: u64 = 4_000_000;
 
-fn put(key: u64, len: u64) -> RaftCommand {
-    RaftCommand::Put(Put::new(key.to_string(), vec![7; len as usize]))
+fn put(key: u64, len: u64) -> Command {
+    Command::Put(Put::new(key.to_string(), vec![7; len as usize]))
 }
 
 /// A member that has overwritten every fifth key, and compacted.
@@ -29,7 +29,7 @@ fn start_on(disk: &Sim) -> Process {
     for key in (0..2_000).chain((0..2_000).step_by(5)) {
         revision = member.execute(&Caller::Anonymous, put(key, 1_000)).unwrap().revision;
     }
-    member.execute(&Caller::Anonymous, RaftCommand::Compact { revision, physical: false }).unwrap();
+    member.execute(&Caller::Anonymous, Command::Compact { revision, physical: false }).unwrap();
     member.pass(Duration::from_secs(100));
     assert!(member.machine.store().postponed_bytes() > 300_000);
     member
@@ -87,7 +87,7 @@ fn a_compaction_for_which_a_request_waits_has_no_pauses() {
     for key in 0..2_000 {
         revision = member.execute(&Caller::Anonymous, put(key, 10)).unwrap().revision;
     }
-    member.submit(&Caller::Anonymous, RaftCommand::Compact { revision, physical: true });
+    member.submit(&Caller::Anonymous, Command::Compact { revision, physical: true });
     member.iterate(false).unwrap();
     assert!(member.machine.is_compacting());
     // This fails unless the response comes before any time has passed.
@@ -108,7 +108,7 @@ fn clients_that_never_pause_cannot_outrun_the_sweeps() {
             calls.push(member.submit(&Caller::Anonymous, put(written % 100, 100_000)));
             if written % 400 == 0 {
                 let revision = member.machine.store().revision().0;
-                let compact = RaftCommand::Compact { revision, physical: false };
+                let compact = Command::Compact { revision, physical: false };
                 calls.push(member.submit(&Caller::Anonymous, compact));
             }
         }

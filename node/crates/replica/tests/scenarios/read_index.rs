@@ -18,7 +18,7 @@ use revd_mvcc::store::Lease;
 use revd_raft::{RaftMessage, Rpc};
 use revd_replica::consensus::reads::ASK_AGAIN;
 use revd_replica::event_loop::TICK;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 
 use crate::support::{CallId, Process, Response, config, settings};
 
@@ -38,7 +38,7 @@ fn open(disk: &Sim, id: u64) -> Process {
 }
 
 fn put(member: &mut Process, value: &'static str) {
-    member.submit(&Caller::Anonymous, RaftCommand::Put(Put::new("key", value)));
+    member.submit(&Caller::Anonymous, Command::Put(Put::new("key", value)));
     member.settle().unwrap();
 }
 

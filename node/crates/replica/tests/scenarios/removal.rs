@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_replica::event_loop::{Ended, PeerEvent};
-use revd_replica::{Caller, Membership, RaftCommand};
+use revd_replica::{Caller, Command, Membership};
 
 use crate::support::{Process, config, settings};
 
@@ -34,7 +34,7 @@ fn leader_leaves(disk: &Sim, voters: u64) -> [Process; 2] {
     let (mut leader, mut other) = (start(disk, 1), start(&other_disk, 2));
     leader.campaign();
     leader.exchange(&mut other);
-    leader.submit(&Caller::Internal, RaftCommand::Membership(Membership::Remove(1)));
+    leader.submit(&Caller::Internal, Command::Membership(Membership::Remove(1)));
     leader.settle().unwrap();
     other.receive_from(&mut leader, |_| true);
     leader.receive_from(&mut other, |_| true);

@@ -7,7 +7,7 @@ use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::RaftMessage;
 use revd_replica::event_loop::TICK;
-use revd_replica::{Caller, Member, Membership, RaftCommand};
+use revd_replica::{Caller, Command, Member, Membership};
 use revd_sim::Chance;
 
 use crate::support::{Process, config, settings};
@@ -39,7 +39,7 @@ fn join_and_leave(seed: u64) -> [u32; 2] {
                 let message = sent.remove(rng.place(sent.len()));
                 members[message.to.0 as usize - 1].receive(message);
             }
-            13 => _ = member.submit(&Caller::Anonymous, RaftCommand::Put(Put::new("key", ""))),
+            13 => _ = member.submit(&Caller::Anonymous, Command::Put(Put::new("key", ""))),
             14 => member.host.now = member.host.now + TICK,
             _ if step < 100 => {}
             _ => {
@@ -48,7 +48,7 @@ fn join_and_leave(seed: u64) -> [u32; 2] {
                 } else {
                     Membership::Remove(2)
                 };
-                member.submit(&Caller::Anonymous, RaftCommand::Membership(change));
+                member.submit(&Caller::Anonymous, Command::Membership(change));
             }
         }
         let [first, second] = members.each_ref().map(|member| member.machine.applied().index);

@@ -8,12 +8,12 @@ use revd_raft::NodeId;
 use revd_replica::event_loop::{CallError, Config, PeerEvent, Volumes};
 use revd_replica::health::Cause;
 use revd_replica::raft_log::store::wal_options;
-use revd_replica::{Alarm, AlarmType, Bug, Caller, RaftCommand, Rejected, Settings, with_bug};
+use revd_replica::{Alarm, AlarmType, Bug, Caller, Command, Rejected, Settings, with_bug};
 
 use crate::support::{Process, Request, Response, config, settings};
 
-fn put(len: usize) -> RaftCommand {
-    RaftCommand::Put(Put::new("key", vec![7; len]))
+fn put(len: usize) -> Command {
+    Command::Put(Put::new("key", vec![7; len]))
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn a_backup_that_keeps_compacted_data_is_cancelled_when_the_disk_runs_short() {
     member.checkpoint().unwrap();
     let _backup = member.machine.backup().unwrap().unwrap();
     let revision = member.execute(&Caller::Anonymous, put(1)).unwrap().revision;
-    member.execute(&Caller::Anonymous, RaftCommand::Compact { revision, physical: false }).unwrap();
+    member.execute(&Caller::Anonymous, Command::Compact { revision, physical: false }).unwrap();
     // The second checkpoint replaces the last one that has the compacted value.
     for _ in 0..2 {
         member.execute(&Caller::Anonymous, put(1)).unwrap();
@@ -59,7 +59,7 @@ fn pair(founders: u64, quotas: [Option<u64>; 2]) -> [Process; 2] {
     [leader, follower]
 }
 
-fn execute(leader: &mut Process, follower: &mut Process, command: RaftCommand) -> Option<Response> {
+fn execute(leader: &mut Process, follower: &mut Process, command: Command) -> Option<Response> {
     let call = leader.submit(&Caller::Anonymous, command);
     leader.settle().unwrap();
     leader.exchange(follower);
@@ -79,7 +79,7 @@ fn a_write_waits_while_a_compaction_may_free_the_quota() {
     let [mut leader, mut follower] = pair(3, [Some(5 << 20), None]);
     (0..4).for_each(|_| drop(execute(&mut leader, &mut follower, put(1 << 20))));
     let revision = leader.machine.store().revision().0;
-    leader.submit(&Caller::Anonymous, RaftCommand::Compact { revision, physical: false });
+    leader.submit(&Caller::Anonymous, Command::Compact { revision, physical: false });
     leader.settle().unwrap();
     follower.receive_from(&mut leader, |_| true);
     follower.host.out.messages.drain(..).for_each(|message| leader.receive(message));
@@ -194,7 +194,7 @@ fn a_follower_that_learns_of_commits_before_it_has_written_them_can_reuse_its_fu
     let settings = Settings { log: wal_options(), ..settings(3, 3) };
     let mut late = Process::start(&disk, settings, config());
     // These entries fail, so they take space only in the WAL.
-    let entry = RaftCommand::Put(Put { lease: 1, ..Put::new("k", vec![0; 1 << 20]) });
+    let entry = Command::Put(Put { lease: 1, ..Put::new("k", vec![0; 1 << 20]) });
     for number in 0..80 {
         if number == 5 {
             disk.set_capacity(disk.allocated());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage, Rpc};
 use revd_replica::event_loop::{Config, PeerEvent, StandIn};
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 
 use crate::support::{Process, Response, config, settings};
 
@@ -20,7 +20,7 @@ fn pair() -> [Process; 2] {
 #[test]
 fn a_follower_responds_to_heartbeats_while_it_applies() {
     let [mut leader, mut follower] = pair();
-    leader.submit(&Caller::Anonymous, RaftCommand::Noop);
+    leader.submit(&Caller::Anonymous, Command::Noop);
     leader.settle().unwrap();
     follower.receive_from(&mut leader, |_| true);
     leader.receive_from(&mut follower, |_| true);

@@ -2,7 +2,7 @@
 
 use revd_replica::Bug::RequestIdsAsInEtcd;
 use revd_replica::event_loop::{CallError, REJECTION_GRACE};
-use revd_replica::{RaftCommand, Rejected};
+use revd_replica::{Command, Rejected};
 use revd_sim::{Checked, ensure};
 
 use crate::client::What;
@@ -20,7 +20,7 @@ impl World {
         let (calls, rejects_calls) = (process.host.calls.clone(), process.host.rejects_calls.get());
         match waiting.what {
             What::Read { linearizable: false, .. } => calls.respond(call, Response::Done),
-            What::Renew { .. } | What::Write { command: RaftCommand::Membership(_), .. }
+            What::Renew { .. } | What::Write { command: Command::Membership(_), .. }
                 if !is_here =>
             {
                 self.forward(idx, call)
@@ -79,7 +79,7 @@ impl World {
         );
         let is_revocation = |(call, _): &mut (CallId, _)| {
             let what = self.clients.calls.get(call).map(|it| &it.what);
-            matches!(what, Some(What::Write { command: RaftCommand::LeaseRevoke { .. }, .. }))
+            matches!(what, Some(What::Write { command: Command::LeaseRevoke { .. }, .. }))
         };
         let (now, delayed) = (member.process().host.now, &mut member.tasks.revocations);
         delayed.extend(due.extract_if(.., is_revocation).map(|(call, it)| (until, call, it)));

@@ -10,7 +10,7 @@ use revd_mvcc::{Compare, DeleteRange, Put, Range, Txn};
 use revd_raft::NodeId;
 use revd_replica::auth::{Change, Refused};
 use revd_replica::event_loop::CallError;
-use revd_replica::{Alarm, AlarmAction, Applied, Caller, Membership, RaftCommand, Rejected};
+use revd_replica::{Alarm, AlarmAction, Applied, Caller, Command, Membership, Rejected};
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
 use crate::event::{Event, MS, SECOND};
@@ -63,7 +63,7 @@ pub(crate) enum Operation {
 impl What {
     fn operation(&self) -> Option<Operation> {
         match self {
-            Self::Write { command: RaftCommand::Put(_), .. } => Some(Operation::Put),
+            Self::Write { command: Command::Put(_), .. } => Some(Operation::Put),
             Self::Read { linearizable: true, .. } => Some(Operation::Read),
             Self::Renew { .. } => Some(Operation::Renew),
             _ => None,
@@ -92,7 +92,7 @@ pub(crate) struct Call {
 pub(crate) enum What {
     Write {
         write: WriteId,
-        command: RaftCommand,
+        command: Command,
     },
     Read {
         range: Range,
@@ -149,14 +149,14 @@ impl World {
     /// Sends an operator's command to a random member. Returns false if that member is down. The
     /// leader may drop a forwarded command without a response, so once a response is required the
     /// command goes directly to the leader, as in the server.
-    pub(crate) fn operator_call(&mut self, command: RaftCommand) -> bool {
+    pub(crate) fn operator_call(&mut self, command: Command) -> bool {
         let random_member = self.rng.place(self.members.len());
         let is_settled = self.clients.settled.is_some();
         let idx = self.leader().filter(|_| is_settled).unwrap_or(random_member);
         self.operator_call_at(idx, command)
     }
 
-    pub(crate) fn operator_call_at(&mut self, idx: usize, command: RaftCommand) -> bool {
+    pub(crate) fn operator_call_at(&mut self, idx: usize, command: Command) -> bool {
         if !self.members[idx].is_up() {
             return false;
         }
@@ -310,7 +310,7 @@ impl World {
         if self.rng.permille(if is_over_quota { 100 } else { self.plan.compactions }) {
             let back = self.rng.below(60) as i64;
             let revision = (self.members[idx].process().machine.view().revision().0 - back).max(1);
-            return self.write(RaftCommand::Compact { revision, physical: false });
+            return self.write(Command::Compact { revision, physical: false });
         }
         if self.changes_users() {
             let command = self.change_of_users();
@@ -343,7 +343,7 @@ impl World {
                 None => self.grant(),
             },
             62..63 => match self.clients.known_lease(&mut self.rng) {
-                Some(id) => self.write(RaftCommand::LeaseRevoke { id }),
+                Some(id) => self.write(Command::LeaseRevoke { id }),
                 None => self.grant(),
             },
             63..85 => What::Read { range: self.range(), linearizable: true },
@@ -357,12 +357,12 @@ impl World {
         }
     }
 
-    fn write(&mut self, command: RaftCommand) -> What {
+    fn write(&mut self, command: Command) -> What {
         What::Write { write: self.oracle.issue(), command }
     }
 
     /// The operator clears the alarms once every disk has space.
-    fn clear_alarm(&mut self) -> Option<RaftCommand> {
+    fn clear_alarm(&mut self) -> Option<Command> {
         let is_full = |member: &Member| member.is_faulty && member.lasting.is_none();
         let full = self.members.iter().any(is_full);
         // The alarm of a member with a lasting fault is the cluster's to clear.
@@ -373,7 +373,7 @@ impl World {
                 || !self.oracle.model.configuration.contains(owner)
         });
         let Alarm { member, alarm } = standing.filter(|_| !full && self.rng.permille(300))?;
-        Some(RaftCommand::Alarm { action: AlarmAction::Deactivate, member, alarm })
+        Some(Command::Alarm { action: AlarmAction::Deactivate, member, alarm })
     }
 
     pub(crate) fn key(&mut self) -> Bytes {
@@ -397,14 +397,14 @@ impl World {
         };
         let (key, value) = (self.key(), self.clients.value(&mut self.rng));
         let prev_kv = self.rng.permille(200);
-        self.write(RaftCommand::Put(Put { key, value, lease, prev_kv, ..Put::default() }))
+        self.write(Command::Put(Put { key, value, lease, prev_kv, ..Put::default() }))
     }
 
     fn delete(&mut self) -> What {
         let key = self.key();
         let range_end = if self.rng.permille(200) { self.key() } else { Bytes::new() };
         let prev_kv = self.rng.permille(300);
-        self.write(RaftCommand::DeleteRange(DeleteRange { key, range_end, prev_kv }))
+        self.write(Command::DeleteRange(DeleteRange { key, range_end, prev_kv }))
     }
 
     /// Writes a key, and often a second one, on condition that the first has not changed since the
@@ -432,7 +432,7 @@ impl World {
             success = vec![Op::Txn(Txn { success, ..Txn::default() })];
         }
         let failure = vec![Op::Range(Range { key, ..Range::default() })];
-        self.write(RaftCommand::Txn(Txn { compare: vec![compare], success, failure }))
+        self.write(Command::Txn(Txn { compare: vec![compare], success, failure }))
     }
 
     fn grant(&mut self) -> What {
@@ -440,7 +440,7 @@ impl World {
         let least = self.plan.config.lessor.election_timeout.div_ceil(SECOND);
         let ttl = least.max(self.rng.pick(&[1, 2, 4, 9])) as i64;
         let id = self.clients.next_lease;
-        self.write(RaftCommand::LeaseGrant { id, ttl })
+        self.write(Command::LeaseGrant { id, ttl })
     }
 
     /// A call times out.
@@ -449,7 +449,7 @@ impl World {
         let has_new_leader = call.leaders != self.totals.leaders;
         // The server sends such a change to the new leader itself, which then responds.
         let is_forwarded = has_new_leader
-            && matches!(call.what, What::Write { command: RaftCommand::Membership(_), .. });
+            && matches!(call.what, What::Write { command: Command::Membership(_), .. });
         // On a slow network, one timeout does not cover a leadership transfer and the call. Two do.
         if call.must_respond && has_new_leader && !is_forwarded && self.time <= call.deadline {
             self.clients.calls.insert(id, call);
@@ -501,7 +501,7 @@ impl World {
             (What::Defragment, Response::Done) => self.totals.defragmentations += 1,
             (What::Write { write, command }, Response::Applied(mut result, reads)) => {
                 let read =
-                    result.as_mut().ok().zip(reads).map(|(it, reads)| it.answer.complete(&reads));
+                    result.as_mut().ok().zip(reads).map(|(it, reads)| it.response.complete(&reads));
                 if let Some(Err(fatal)) = read {
                     self.switch_member(call.client);
                     return self.found_corruption(idx, fatal);
@@ -586,10 +586,8 @@ impl World {
         self.client_later(call.client);
     }
 
-    fn written(&mut self, call: &Call, command: &RaftCommand, result: &Result<Applied, Rejected>) {
-        if matches!(command, RaftCommand::Put(_))
-            && result.as_ref().err() != Some(&Rejected::NoSpace)
-        {
+    fn written(&mut self, call: &Call, command: &Command, result: &Result<Applied, Rejected>) {
+        if matches!(command, Command::Put(_)) && result.as_ref().err() != Some(&Rejected::NoSpace) {
             self.clients.completed.insert((call.member, Operation::Put));
             self.clients.waiting_since.remove(&(call.member, Operation::Put));
         }
@@ -599,8 +597,8 @@ impl World {
         };
         self.totals.writes += 1;
         self.totals.written_by_users += u64::from(call.caller != Caller::Anonymous);
-        match (command, &applied.answer) {
-            (RaftCommand::LeaseGrant { id, ttl }, _) => {
+        match (command, &applied.response) {
+            (Command::LeaseGrant { id, ttl }, _) => {
                 self.totals.grants += 1;
                 self.oracle.promised(*id, *ttl, call.begun);
                 if self.clients.leases.len() == LEASES_KNOWN {
@@ -608,26 +606,26 @@ impl World {
                 }
                 self.clients.leases.push(*id);
             }
-            (RaftCommand::LeaseRevoke { id }, _) => {
+            (Command::LeaseRevoke { id }, _) => {
                 self.totals.revoked += 1;
                 self.clients.leases.retain(|known| known != id);
                 self.renew_revoked(*id);
             }
-            (RaftCommand::Compact { revision, .. }, _) => {
+            (Command::Compact { revision, .. }, _) => {
                 self.totals.compactions += 1;
                 self.oracle.compacted(*revision);
             }
-            (RaftCommand::Migration(_), _) => self.totals.migration_steps += 1,
-            (RaftCommand::Membership(Membership::Promote(_)), _) => self.totals.promoted += 1,
-            (RaftCommand::Membership(Membership::Remove(_)), _) => self.totals.removed += 1,
-            (RaftCommand::Txn(txn), revd_replica::CommandResponse::Txn(done)) if done.succeeded => {
+            (Command::Migration(_), _) => self.totals.migration_steps += 1,
+            (Command::Membership(Membership::Promote(_)), _) => self.totals.promoted += 1,
+            (Command::Membership(Membership::Remove(_)), _) => self.totals.removed += 1,
+            (Command::Txn(txn), revd_replica::Response::Txn(done)) if done.succeeded => {
                 self.totals.swaps += 1;
                 self.totals.nested += u64::from(matches!(txn.success[..], [Op::Txn(_)]));
             }
-            (RaftCommand::Txn(_), _) => self.totals.swaps_failed += 1,
-            (_, revd_replica::CommandResponse::V2(Ok(_))) => self.totals.v2_changes += 1,
-            (_, revd_replica::CommandResponse::V2(Err(_))) => self.totals.v2_errors += 1,
-            (RaftCommand::Auth(change), _) => {
+            (Command::Txn(_), _) => self.totals.swaps_failed += 1,
+            (_, revd_replica::Response::V2(Ok(_))) => self.totals.v2_changes += 1,
+            (_, revd_replica::Response::V2(Err(_))) => self.totals.v2_errors += 1,
+            (Command::Auth(change), _) => {
                 self.totals.user_changes += 1;
                 let is_deletion = matches!(change, Change::DeleteUser { .. });
                 self.totals.users_deleted += u64::from(is_deletion);
@@ -686,6 +684,6 @@ impl World {
 }
 
 /// Whether a member may reject a command for this reason without proposing it.
-fn is_checked_early(command: &RaftCommand, why: Rejected) -> bool {
-    why == Rejected::NoSpace || matches!(command, RaftCommand::Membership(_))
+fn is_checked_early(command: &Command, why: Rejected) -> bool {
+    why == Rejected::NoSpace || matches!(command, Command::Membership(_))
 }

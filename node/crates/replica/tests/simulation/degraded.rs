@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use revd_raft::NodeId;
-use revd_replica::{Membership, Now, RaftCommand};
+use revd_replica::{Command, Membership, Now};
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use crate::client::Operation;
@@ -246,7 +246,7 @@ impl World {
     /// fault is a slow disk must get there too.
     fn check_compaction(&mut self) -> Checked {
         let revision = self.oracle.model.revision;
-        let compact = RaftCommand::Compact { revision, physical: false };
+        let compact = Command::Compact { revision, physical: false };
         let store = |world: &World, idx: usize| {
             let process = world.members[idx].process.as_ref();
             process.map(|it| {
@@ -283,7 +283,7 @@ impl World {
             let new =
                 revd_replica::Member { is_learner: true, ..member_record(self.members.len()) };
             let added = NodeId(new.id);
-            self.require_call(RaftCommand::Membership(Membership::Add(new)), |world| {
+            self.require_call(Command::Membership(Membership::Add(new)), |world| {
                 world.oracle.model.configuration.contains(added)
             })?;
         }
@@ -294,7 +294,7 @@ impl World {
             is_learner || (is_spare && !self.is_healthy(*idx))
         };
         let Some(removed) = (0..self.members.len()).find(can_remove).map(id) else { return Ok(()) };
-        self.require_call(RaftCommand::Membership(Membership::Remove(removed.0)), |world| {
+        self.require_call(Command::Membership(Membership::Remove(removed.0)), |world| {
             !world.oracle.model.configuration.contains(removed) && world.oracle.is_sealed()
         })
     }
@@ -302,7 +302,7 @@ impl World {
     /// Has the operator send a command to healthy members until it has its effect.
     pub(crate) fn require_call(
         &mut self,
-        command: RaftCommand,
+        command: Command,
         is_done: impl Fn(&World) -> bool,
     ) -> Checked {
         let deadline = self.time + STEP_DEADLINE;

@@ -1,7 +1,7 @@
 //! Experiments with default timeouts, in which only one fault or a priority disturbs a cluster.
 
 use revd_replica::health::Scope;
-use revd_replica::{Bug, Membership, RaftCommand, with_bug};
+use revd_replica::{Bug, Command, Membership, with_bug};
 use revd_sim::{Chance, Checked, Time};
 
 use crate::event::{Event, MS, SECOND};
@@ -331,7 +331,7 @@ fn stall_leader(world: &mut World) {
     world.begin_lasting(leader, Lasting::SlowDisk(SECOND));
     // Without clients, nothing else would write to the disk.
     for id in 1..=20 {
-        world.operator_call_at(leader, RaftCommand::LeaseRevoke { id: id << 40 });
+        world.operator_call_at(leader, Command::LeaseRevoke { id: id << 40 });
         world.pass(SECOND / 2).unwrap();
         if world.leader().is_some_and(|it| it != leader) {
             world.members[leader].lasting = None;
@@ -438,7 +438,7 @@ fn a_member_whose_full_disk_hides_a_change_of_voters_knows_whether_it_is_needed(
                 (members.voters().len(), members.learners().len()) == voters_and_learners
                     && world.oracle.is_sealed()
             };
-            world.require_call(RaftCommand::Membership(change), is_done).unwrap();
+            world.require_call(Command::Membership(change), is_done).unwrap();
         }
         if is_leader_new {
             transfer(&mut world, new);
@@ -518,7 +518,7 @@ fn revoke_beside_a_deposed_leader(seed: u64) -> Checked {
     const LEASE: i64 = 1 << 40;
     let mut world = world(seed, &[0; 3]);
     let deposed = world.leader().unwrap();
-    world.operator_call_at(deposed, RaftCommand::LeaseGrant { id: LEASE, ttl: 60 });
+    world.operator_call_at(deposed, Command::LeaseGrant { id: LEASE, ttl: 60 });
     world.pass(100 * MS)?;
     world.begin_lasting(deposed, Lasting::Isolated);
     for follower in [1, 2].map(|offset| world.members[(deposed + offset) % 3].life) {
@@ -527,7 +527,7 @@ fn revoke_beside_a_deposed_leader(seed: u64) -> Checked {
     while world.leader().is_none_or(|leader| leader == deposed) {
         world.next()?;
     }
-    world.operator_call_at(world.leader().unwrap(), RaftCommand::LeaseRevoke { id: LEASE });
+    world.operator_call_at(world.leader().unwrap(), Command::LeaseRevoke { id: LEASE });
     world.pass(SECOND)
 }
 

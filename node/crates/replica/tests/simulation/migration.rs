@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use revd_mvcc::store::Change;
 use revd_mvcc::{KeyValue, LeaseId};
-use revd_replica::RaftCommand;
+use revd_replica::Command;
 use revd_replica::migration::step::{Batch, Follow};
 use revd_sim::Chance;
 
@@ -17,7 +17,7 @@ const PART_CHANGES_MAX: usize = 2;
 
 impl World {
     /// The next migration step, if the next call is to be one. A healed cluster cuts over.
-    pub(crate) fn migration_step(&mut self) -> Option<RaftCommand> {
+    pub(crate) fn migration_step(&mut self) -> Option<Command> {
         let is_following = self.oracle.model.source.is_some();
         let permille = match (self.healing, is_following) {
             (true, _) => 1_000 * u64::from(is_following),
@@ -33,12 +33,12 @@ impl World {
             0 => Follow::End,
             1 | 2 => Follow::EndIn { term: self.newest_term().saturating_sub(self.rng.below(2)) },
             3..8 if self.plan.has_users => {
-                let RaftCommand::Auth(change) = self.change_of_users() else { return None };
+                let Command::Auth(change) = self.change_of_users() else { return None };
                 Follow::Account { after: self.oracle.model.users.revision, change }
             }
             _ => Follow::Batch(self.batch()),
         };
-        Some(RaftCommand::Migration(Box::new(step)))
+        Some(Command::Migration(Box::new(step)))
     }
 
     fn newest_term(&self) -> u64 {

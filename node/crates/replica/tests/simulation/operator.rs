@@ -1,6 +1,6 @@
 //! The simulated operator, who transfers leadership and adds, promotes and removes members.
 
-use revd_replica::{Membership, RaftCommand};
+use revd_replica::{Command, Membership};
 use revd_sim::Checked;
 
 use crate::event::{Event, SECOND};
@@ -39,7 +39,7 @@ impl World {
         } else if !self.operator.is_busy
             && let Some(change) = self.next_change()
         {
-            self.operator.is_busy = self.operator_call(RaftCommand::Membership(change));
+            self.operator.is_busy = self.operator_call(Command::Membership(change));
         }
         Ok(())
     }

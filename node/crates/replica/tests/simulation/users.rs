@@ -7,7 +7,7 @@ use bytes::Bytes;
 use revd_api::authpb::Permission;
 use revd_api::authpb::permission::Type;
 use revd_replica::auth::{Change, PasswordHash, ROOT, Secret};
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 
 use crate::world::World;
 
@@ -17,7 +17,7 @@ const ROLES: [&str; 3] = [ROOT, "cook", "guard"];
 impl World {
     /// The identity that a member assigns to a call. It is anonymous while that member sees
     /// authentication as disabled.
-    pub(crate) fn caller(&mut self, idx: usize, command: Option<&RaftCommand>) -> Caller {
+    pub(crate) fn caller(&mut self, idx: usize, command: Option<&Command>) -> Caller {
         if !self.plan.has_users {
             return Caller::Anonymous;
         }
@@ -29,12 +29,12 @@ impl World {
         let needs_admin = matches!(
             command,
             Some(
-                RaftCommand::Compact { .. }
-                    | RaftCommand::Alarm { .. }
-                    | RaftCommand::Membership(_)
-                    | RaftCommand::Auth(_)
-                    | RaftCommand::V2(_)
-                    | RaftCommand::Migration(_)
+                Command::Compact { .. }
+                    | Command::Alarm { .. }
+                    | Command::Membership(_)
+                    | Command::Auth(_)
+                    | Command::V2(_)
+                    | Command::Migration(_)
             )
         );
         let is_root = drawn < if needs_admin { 18 } else { 6 };
@@ -56,8 +56,8 @@ impl World {
     }
 
     /// A random change of users, roles or permissions. Some are invalid.
-    pub(crate) fn change_of_users(&mut self) -> RaftCommand {
-        RaftCommand::Auth(match self.rng.below(40) {
+    pub(crate) fn change_of_users(&mut self) -> Command {
+        Command::Auth(match self.rng.below(40) {
             0..2 => Change::Disable,
             _ if !self.oracle.model.users.is_enabled && self.rng.permille(600) => {
                 self.step_to_enable()

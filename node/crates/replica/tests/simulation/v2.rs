@@ -7,7 +7,7 @@ use bytes::Bytes;
 use revd_replica::v2::{
     Change, Delete, Expected, Operation, Path, Rule, State, Store, WatchOptions, Write,
 };
-use revd_replica::{RaftCommand, v2};
+use revd_replica::{Command, v2};
 use revd_sim::{Checked, Time, ensure};
 
 use crate::event::{MS, SECOND};
@@ -36,7 +36,7 @@ impl World {
     }
 
     /// A random v2 change, as this member would propose it.
-    pub(crate) fn change_of_v2(&mut self, idx: usize) -> RaftCommand {
+    pub(crate) fn change_of_v2(&mut self, idx: usize) -> Command {
         let path = Path::read(self.rng.pick(&PATHS).as_bytes());
         let operation = if self.rng.permille(300) {
             let expected = self.rng.permille(300).then(|| self.expected(&path));
@@ -45,7 +45,7 @@ impl World {
         } else {
             self.write_of_v2(idx, path)
         };
-        RaftCommand::V2(Box::new(Change { at: self.members[idx].wall_clock(self.time), operation }))
+        Command::V2(Box::new(Change { at: self.members[idx].wall_clock(self.time), operation }))
     }
 
     fn write_of_v2(&mut self, idx: usize, path: Path) -> Operation {

@@ -19,8 +19,8 @@ use revd_replica::event_loop::{
 };
 use revd_replica::v2::Moment;
 use revd_replica::{
-    Applied, Author, Caller, DecodedEntry, Fatal, Identity, Member, Now, Opened, RaftCommand,
-    Rejected, RequestId, Retention, Settings, recover,
+    Applied, Author, Caller, Command, DecodedEntry, Fatal, Identity, Member, Now, Opened, Rejected,
+    RequestId, Retention, Settings, recover,
 };
 use revd_sim::Chance;
 
@@ -184,7 +184,7 @@ impl Process {
         call: CallId,
         request: RequestId,
         caller: &Caller,
-        command: RaftCommand,
+        command: Command,
     ) -> Bytes {
         let (author, responder) =
             (Author::from(caller), self.host.calls.open(call, Response::of_write));
@@ -316,7 +316,7 @@ impl Process {
     }
 
     /// Proposes a command under a new ID, and returns that.
-    pub(crate) fn submit(&mut self, caller: &Caller, command: RaftCommand) -> CallId {
+    pub(crate) fn submit(&mut self, caller: &Caller, command: Command) -> CallId {
         let request = self.shared.next_request_id();
         self.propose(request.0 as CallId, request, caller, command);
         request.0 as CallId
@@ -338,7 +338,7 @@ impl Process {
     pub(crate) fn execute(
         &mut self,
         caller: &Caller,
-        command: RaftCommand,
+        command: Command,
     ) -> Result<Applied, Rejected> {
         let call = self.submit(caller, command);
         match self.wait_for(call) {

@@ -183,7 +183,6 @@ fn log(event: Event) {
             tracing::info!(files, "deleted expired or merged files from the archive")
         }
         Event::Failed(error) => tracing::warn!(%error, "failed to use the archive; retrying"),
-        event => tracing::info!(?event, "the archive has changed"),
     }
 }
 

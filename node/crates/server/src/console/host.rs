@@ -100,7 +100,6 @@ impl Host for RequestHost {
             Audited::Failed(error) => log("failed", error),
             Audited::Refused(error) => _ = audit::deny(user, method, error),
             Audited::Unknown(error) => log("unknown", error),
-            _ => log("unknown", ""),
         }
     }
 }

@@ -3,7 +3,7 @@
 use revd_api::etcdserverpb::auth_client::AuthClient;
 use revd_api::etcdserverpb::{AuthUserAddRequest, AuthUserGrantRoleRequest};
 use revd_replica::auth::{Change, Secret};
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -58,7 +58,7 @@ async fn an_exposed_console_never_serves_anonymously() {
     let user = AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
     auth.user_add(user).await.unwrap();
     auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }).await.unwrap();
-    let change = |change| member.write(&Caller::Internal, RaftCommand::Auth(change));
+    let change = |change| member.write(&Caller::Internal, Command::Auth(change));
     change(Change::Enable { secret: Secret::default() }).await.unwrap();
     assert_eq!(check_exposure(&config, services).await, Ok(()));
     expect(&port, 401, "log in").await;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use revd_replica::{MigrationPhase, MigrationState, RaftCommand};
+use revd_replica::{Command, MigrationPhase, MigrationState};
 use tokio::sync::mpsc;
 
 use super::cutover::Request;
@@ -86,7 +86,7 @@ impl Migration {
             // The earlier release may not have completed its copy.
             state.phase = MigrationPhase::Recopying;
         }
-        self.execute(RaftCommand::MigrationState(Box::new(state.clone()))).await?;
+        self.execute(Command::MigrationState(Box::new(state.clone()))).await?;
         tracing::info!(source = state.endpoints, "began a live migration");
         Ok(())
     }

@@ -51,7 +51,7 @@ use parking_lot::Mutex;
 use revd_member::CallError;
 use revd_member::Handle;
 use revd_net::tls::TlsContext;
-use revd_replica::{Caller, Follow, MigrationPhase, MigrationState, RaftCommand};
+use revd_replica::{Caller, Command, Follow, MigrationPhase, MigrationState};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
@@ -201,10 +201,10 @@ impl Migration {
 
     /// Proposes a step, and waits until it is applied.
     async fn propose(&self, step: Follow) -> Result<(), Error> {
-        self.execute(RaftCommand::Migration(Box::new(step))).await
+        self.execute(Command::Migration(Box::new(step))).await
     }
 
-    async fn execute(&self, command: RaftCommand) -> Result<(), Error> {
+    async fn execute(&self, command: Command) -> Result<(), Error> {
         self.0
             .member
             .write(&Caller::Internal, command)
@@ -227,6 +227,6 @@ impl Migration {
             return Ok(());
         }
         new.sequence += 1;
-        self.execute(RaftCommand::MigrationState(Box::new(new))).await
+        self.execute(Command::MigrationState(Box::new(new))).await
     }
 }

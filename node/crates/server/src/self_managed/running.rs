@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use revd_member::peer::Origin;
 use revd_member::{CallError, Handle, membership};
 use revd_replica::self_managed::{Action, MemberView, Planner, Process, Reason, Standing};
-use revd_replica::{Caller, Identity, Membership, Now, RaftCommand};
+use revd_replica::{Caller, Command, Identity, Membership, Now};
 use tokio::sync::oneshot;
 
 use super::exchange::Round;
@@ -226,7 +226,7 @@ impl Running {
                 return Ok(membership::apply_here(&self.member, &change, &Caller::Internal).await?);
             }
             // Raft checks that a quorum remains. etcd's further checks guess at the same.
-            self.member.write(&Caller::Internal, RaftCommand::Membership(change)).await?;
+            self.member.write(&Caller::Internal, Command::Membership(change)).await?;
             Ok(())
         };
         let name = view.members.iter().find(|member| member.id == id).map(|member| &member.name);

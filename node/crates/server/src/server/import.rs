@@ -96,7 +96,6 @@ fn copy(layout: &Layout, etcd: &Directory, to: &Path) -> Result<ImportReport, re
         match progress {
             Progress::Records(records) => tracing::info!(records, "importing the key history"),
             Progress::Entries(entries) => tracing::info!(entries, "importing the WAL"),
-            _ => {}
         }
     })
 }

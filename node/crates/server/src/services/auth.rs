@@ -14,7 +14,7 @@ use revd_api::revdpb;
 use revd_member::peer_rpc::entries;
 use revd_replica::auth::{Change, PasswordHash, ROOT, Secret};
 use revd_replica::entry::Tag;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 
 use super::blocking;
 use super::checks::ServiceContext;
@@ -77,7 +77,7 @@ impl AuthService {
                 Status::new(Code::FailedPrecondition, text)
             })?;
         }
-        let applied = self.context.member.write(caller, RaftCommand::Auth(change)).await;
+        let applied = self.context.member.write(caller, Command::Auth(change)).await;
         let applied = applied.map_err(errors::write_failed)?;
         Ok(self.context.header.at(applied.revision, applied.term))
     }

@@ -12,7 +12,7 @@ use revd_member::Handle;
 use revd_mvcc::store::ReadError;
 use revd_net::task::{BoxFuture, boxed};
 use revd_replica::auth::{Needs, Pass, Refused};
-use revd_replica::{Auth, Caller, RaftCommand};
+use revd_replica::{Auth, Caller, Command};
 
 use super::ServerContext;
 use super::blocking::{self, Attempt};
@@ -300,7 +300,7 @@ impl ServiceContext {
     /// # Errors
     ///
     /// [`EtcdError::NoSpace`].
-    pub(crate) fn check_quota(&self, command: &RaftCommand) -> Result<(), Status> {
+    pub(crate) fn check_quota(&self, command: &Command) -> Result<(), Status> {
         if self.member.has_space(command.cost()) { Ok(()) } else { Err(EtcdError::NoSpace.into()) }
     }
 }

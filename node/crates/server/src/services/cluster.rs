@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use revd_api::etcdserverpb as pb;
 use revd_member::membership::{self, are_peer_urls};
 use revd_replica::auth::Refused;
-use revd_replica::{Caller, Member, Membership, RaftCommand};
+use revd_replica::{Caller, Command, Member, Membership};
 
 use super::checks::ServiceContext;
 use crate::auth::audit;
@@ -124,7 +124,7 @@ impl ClusterService {
             return Err(EtcdError::MemberBadUrls.into());
         }
         // This is not a Raft configuration change, so any member can propose it.
-        let update = RaftCommand::MemberUpdate { member: id, peer_urls };
+        let update = Command::MemberUpdate { member: id, peer_urls };
         let proposal = self.context.member.write(&caller, update);
         let proposal = async { proposal.await.map_err(errors::write_failed) };
         audit::recorded(&caller, "MemberUpdate", &format!("{id:x}"), proposal).await?;

@@ -6,7 +6,7 @@
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::downgrade_request::DowngradeAction;
 use revd_member::Handle;
-use revd_replica::{Caller, DowngradeChange, RaftCommand};
+use revd_replica::{Caller, Command, DowngradeChange};
 
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
@@ -27,7 +27,7 @@ pub(super) async fn run(
         DowngradeAction::Validate | DowngradeAction::Enable => validate(member, &request.version),
         DowngradeAction::Cancel if member.downgrade_target().is_none() => Ok(()),
         DowngradeAction::Cancel => {
-            let cancel = RaftCommand::Downgrade(DowngradeChange::Cancel);
+            let cancel = Command::Downgrade(DowngradeChange::Cancel);
             let proposal = member.write(&Caller::Internal, cancel);
             let proposal = async { proposal.await.map(drop).map_err(errors::write_failed) };
             audit::recorded(caller, "Downgrade", action.as_str_name(), proposal).await

@@ -14,7 +14,7 @@ use revd_mvcc::store::{
 };
 use revd_mvcc::{Range, View};
 use revd_replica::command::convert;
-use revd_replica::{CommandResponse, RaftCommand};
+use revd_replica::{Command, Response};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking::{self, Attempt};
@@ -59,22 +59,22 @@ impl KvService {
         &self,
         account: &Account,
         caller: &CallerIdentity,
-        command: &RaftCommand,
+        command: &Command,
     ) -> Result<Option<PendingCheck>, Status> {
         self.context.check_quota(command)?;
         match command {
-            RaftCommand::Put(put) => put.check(),
-            RaftCommand::DeleteRange(delete) => delete.check(),
-            RaftCommand::Txn(txn) => txn.check(self.max_txn_ops.load(Relaxed) as usize),
+            Command::Put(put) => put.check(),
+            Command::DeleteRange(delete) => delete.check(),
+            Command::Txn(txn) => txn.check(self.max_txn_ops.load(Relaxed) as usize),
             _ => Ok(()),
         }
         .map_err(errors::invalid)?;
         match command {
-            RaftCommand::Put(put) => self.context.authorize_leased(account, caller, "Put", put),
-            RaftCommand::DeleteRange(delete) => {
+            Command::Put(put) => self.context.authorize_leased(account, caller, "Put", put),
+            Command::DeleteRange(delete) => {
                 self.context.authorize(caller, "DeleteRange", delete).map(|_| None)
             }
-            RaftCommand::Txn(txn) if !txn.is_read_only() => {
+            Command::Txn(txn) if !txn.is_read_only() => {
                 self.context.authorize_leased(account, caller, TXN, txn)
             }
             _ => Ok(None),
@@ -85,10 +85,10 @@ impl KvService {
     /// to be cached. Once the command is in the log, all later writes would wait for them.
     fn prefetch<'a>(
         &self,
-        command: &RaftCommand,
+        command: &Command,
         account: &'a Account,
     ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
-        let is_read = matches!(command, RaftCommand::Txn(txn) if txn.is_read_only());
+        let is_read = matches!(command, Command::Txn(txn) if txn.is_read_only());
         let prefetch = command.prefetch().filter(|_| !is_read)?;
         let load = move |member: &Handle, attempt: &Attempt| {
             let loaded = attempt.view(member.view()).prefetch(&prefetch).map(drop);
@@ -109,7 +109,7 @@ impl KvService {
         &self,
         account: &'a Account,
         caller: &CallerIdentity,
-        command: &RaftCommand,
+        command: &Command,
     ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
         let check = self.check(account, caller, command);
         let prefetch = if check.is_ok() { self.prefetch(command, account) } else { None };
@@ -131,12 +131,12 @@ impl KvService {
     fn charge_apply(
         &self,
         account: &Account,
-        command: &RaftCommand,
+        command: &Command,
     ) -> Result<Option<MemoryGuard>, Status> {
         let view = self.context.member.view();
         let bytes = match command {
-            RaftCommand::Put(put) if put.ignore_value => kept_value_bytes(view, put),
-            RaftCommand::Txn(txn) if !txn.is_read_only() => applied_bytes(view, txn),
+            Command::Put(put) if put.ignore_value => kept_value_bytes(view, put),
+            Command::Txn(txn) if !txn.is_read_only() => applied_bytes(view, txn),
             _ => 0,
         };
         if bytes <= UNCHARGED_APPLY_BYTES {
@@ -338,7 +338,7 @@ impl KvService {
             let summary = RequestSummary::put(&request);
             let stats =
                 slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
-            let (bytes, command) = (request.encoded_len(), RaftCommand::Put(convert::put(request)));
+            let (bytes, command) = (request.encoded_len(), Command::Put(convert::put(request)));
             if let Some(pending) = self.prepare(&account, &caller, &command) {
                 pending.await?;
             }
@@ -350,7 +350,7 @@ impl KvService {
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
             stats.succeeded(0);
-            let CommandResponse::Put(done) = applied.answer else {
+            let Response::Put(done) = applied.response else {
                 return Err(errors::misanswered());
             };
             let header = self.context.header.at(applied.revision, applied.term);
@@ -375,7 +375,7 @@ impl KvService {
                 summary,
             );
             let bytes = request.encoded_len();
-            let command = RaftCommand::DeleteRange(convert::delete_range(request));
+            let command = Command::DeleteRange(convert::delete_range(request));
             // A deletion names no lease, so nothing is pending.
             self.check(&account, &caller, &command)?;
             let write = Write { account: &account, caller: &caller, command, bytes };
@@ -384,7 +384,7 @@ impl KvService {
         };
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
-            let CommandResponse::Deleted(done) = applied.answer else {
+            let Response::Deleted(done) = applied.response else {
                 return Err(errors::misanswered());
             };
             stats.succeeded(done.deleted);
@@ -407,13 +407,12 @@ impl KvService {
                 let summary = RequestSummary::txn(&request);
                 let stats =
                     slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Txn", summary);
-                let (bytes, command) =
-                    (request.encoded_len(), RaftCommand::Txn(convert::txn(request)));
+                let (bytes, command) = (request.encoded_len(), Command::Txn(convert::txn(request)));
                 if let Some(pending) = self.prepare(&account, &caller, &command) {
                     pending.await?;
                 }
                 match command {
-                    RaftCommand::Txn(txn) if txn.is_read_only() => {
+                    Command::Txn(txn) if txn.is_read_only() => {
                         (stats, Box::pin(self.read_only(caller, txn, account)))
                     }
                     command => {
@@ -428,7 +427,7 @@ impl KvService {
         };
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
-            let CommandResponse::Txn(done) = applied.answer else {
+            let Response::Txn(done) = applied.response else {
                 return Err(errors::misanswered());
             };
             stats.succeeded(0);
@@ -446,7 +445,7 @@ impl KvService {
     ) -> Result<pb::CompactionResponse, Status> {
         let caller = self.context.admit(&call)?;
         let pb::CompactionRequest { revision, physical } = call.message;
-        let compact = RaftCommand::Compact { revision, physical };
+        let compact = Command::Compact { revision, physical };
         let result = self.context.member.write(&caller, compact).await;
         // As in etcd, even a rejected compaction waits for the earlier ones.
         let waited =

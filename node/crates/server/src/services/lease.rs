@@ -14,7 +14,7 @@ use revd_mvcc::internal::work;
 use revd_mvcc::{LeaseId, View};
 use revd_net::task::{BoxFuture, boxed};
 use revd_replica::auth::{Need, Needs};
-use revd_replica::{Applied, Caller, CommandResponse, RaftCommand};
+use revd_replica::{Applied, Caller, Command, Response};
 use tokio_stream::Stream;
 
 use super::blocking;
@@ -139,7 +139,7 @@ impl LeaseService {
         &self,
         account: &Account,
         caller: &Caller,
-        command: RaftCommand,
+        command: Command,
     ) -> Result<Applied, Status> {
         let write = Write { account, caller, command, bytes: 0 };
         Ok(self.context.writes.submit(write, None).await.map_err(errors::write_failed)?.0)
@@ -152,10 +152,10 @@ impl LeaseService {
         let caller = self.context.admit(&call)?;
         let pb::LeaseGrantRequest { id, ttl } = call.message;
         let id = if id == 0 { self.ids.next() } else { id };
-        let command = RaftCommand::LeaseGrant { id, ttl: ttl.max(self.ttl_min) };
+        let command = Command::LeaseGrant { id, ttl: ttl.max(self.ttl_min) };
         self.context.check_quota(&command)?;
         let applied = self.write(&call.account, &caller, command).await?;
-        let CommandResponse::Granted { id, ttl } = applied.answer else {
+        let Response::Granted { id, ttl } = applied.response else {
             return Err(errors::misanswered());
         };
         Ok(pb::LeaseGrantResponse {
@@ -173,7 +173,7 @@ impl LeaseService {
         let caller = self.context.admit(&call)?;
         let pb::LeaseRevokeRequest { id } = call.message;
         self.authorize(&call.account, &caller, "LeaseRevoke", Need::WriteLeased(id)).await?;
-        let applied = self.write(&call.account, &caller, RaftCommand::LeaseRevoke { id }).await?;
+        let applied = self.write(&call.account, &caller, Command::LeaseRevoke { id }).await?;
         let header = self.context.header.at(applied.revision, applied.term);
         Ok(pb::LeaseRevokeResponse { header })
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use revd_api::etcdserverpb as pb;
 use revd_member::peer_rpc::transfer;
 use revd_mvcc::View;
-use revd_replica::{AlarmAction, AlarmType, Caller, CommandResponse, RaftCommand};
+use revd_replica::{AlarmAction, AlarmType, Caller, Command, Response};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking;
@@ -72,7 +72,7 @@ impl MaintenanceService {
             _ => return Err(EtcdError::UnknownMethod.into()),
         };
         let alarm = AlarmType::from_number(alarm).ok_or(EtcdError::UnknownMethod)?;
-        let command = RaftCommand::Alarm { action, member: member_id, alarm };
+        let command = Command::Alarm { action, member: member_id, alarm };
         if action != AlarmAction::Get {
             self.context.check_admin(&caller, ALARM)?;
         }
@@ -84,7 +84,7 @@ impl MaintenanceService {
             let subject = format!("{action:?} {} of {member_id:x}", name(alarm));
             audit::recorded(&caller, ALARM, &subject, proposal).await?
         };
-        let CommandResponse::Alarms(found) = applied.answer else {
+        let Response::Alarms(found) = applied.response else {
             return Err(errors::misanswered());
         };
         let alarms = found.into_iter().map(|active| pb::AlarmMember {

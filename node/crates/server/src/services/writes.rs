@@ -13,7 +13,7 @@ use revd_member::memory::MemoryGuard;
 use revd_member::{CallError, Handle, WriteError};
 use revd_mvcc::Txn;
 use revd_mvcc::store::{DeferredReads, Op};
-use revd_replica::{Applied, Caller, RaftCommand};
+use revd_replica::{Applied, Caller, Command};
 
 use crate::grpc::Traffic;
 use crate::limits::{Account, Acquisition, Capacity, FairSemaphore, Permit, Waiter};
@@ -37,7 +37,7 @@ type Outcome = Result<(Applied, Option<DeferredReads>), WriteError>;
 pub(crate) struct Write<'a> {
     pub(crate) account: &'a Account,
     pub(crate) caller: &'a Caller,
-    pub(crate) command: RaftCommand,
+    pub(crate) command: Command,
     /// The size of the request.
     pub(crate) bytes: usize,
 }
@@ -64,7 +64,7 @@ impl WriteQueue {
         memory: Option<MemoryGuard>,
     ) -> impl Future<Output = Outcome> + Send + use<'a> {
         let Write { account, caller, command, bytes } = write;
-        let operations = if let RaftCommand::Txn(txn) = &command { operations(txn) } else { 1 };
+        let operations = if let Command::Txn(txn) = &command { operations(txn) } else { 1 };
         let cost = bytes as u64 + operations * OPERATION_COST_BYTES;
         let waiter = match self.semaphore.acquire(account.client(), cost) {
             Acquisition::Admitted(permit) => {
@@ -80,7 +80,7 @@ impl WriteQueue {
         &'a self,
         permit: Permit,
         caller: &Caller,
-        command: RaftCommand,
+        command: Command,
         memory: Option<MemoryGuard>,
         arrival: Instant,
     ) -> impl Future<Output = Outcome> + Send + use<'a> {
@@ -99,7 +99,7 @@ impl WriteQueue {
         &self,
         waiter: Option<Waiter>,
         caller: Caller,
-        command: RaftCommand,
+        command: Command,
         memory: Option<MemoryGuard>,
     ) -> Outcome {
         let metrics = &self.traffic.write_queue;

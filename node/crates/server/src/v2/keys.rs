@@ -15,7 +15,7 @@ use revd_replica::v2::{
     ANCESTOR_BYTES_MAX, Action, Change, Delete, Done, Expected, Operation, Path, Refused, Rule,
     Shown, Watch, WatchOptions, Write,
 };
-use revd_replica::{Caller, CommandResponse as Applied, RaftCommand, Rejected};
+use revd_replica::{Caller, Command, Rejected, Response as Applied};
 use tokio_stream::Stream;
 
 use super::callers::{self, INSUFFICIENT_CREDENTIALS};
@@ -187,13 +187,13 @@ pub(super) async fn propose(
         let ready = entries::check_tag(&context.member, Tag::V2).await;
         ready.map_err(|unready| failed(INTERNAL, unready.to_string().as_bytes(), 0))?;
     }
-    let command = RaftCommand::V2(Box::new(Change { at: moment(), operation }));
+    let command = Command::V2(Box::new(Change { at: moment(), operation }));
     let mut account = account.clone();
     account.queue_as(caller);
     let write = writes::Write { account: &account, caller, command, bytes };
     let written = context.writes.submit(write, None).await;
     let (applied, _) = written.map_err(|error| call_failed(error.into()))?;
-    match applied.answer {
+    match applied.response {
         Applied::V2(done) => Ok(done),
         _ => Err(failed(INTERNAL, errors::misanswered().message().as_bytes(), 0)),
     }

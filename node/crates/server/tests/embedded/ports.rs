@@ -15,7 +15,7 @@ use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_net::connection::Connection;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 use revd_server::config::{Discovery, Registry, Urls};
 use revd_server::member::memory::MemoryGuard;
 use revd_server::{Config, Server};
@@ -227,7 +227,7 @@ async fn a_cancelled_proposal_keeps_its_reservation_while_it_is_in_the_log() {
     servers.remove(follower).stop().await;
 
     let (leader, reservation) = (servers[0].member(), Arc::new(()));
-    let command = || RaftCommand::Put(Put::new("k", "v"));
+    let command = || Command::Put(Put::new("k", "v"));
     let guard = MemoryGuard::new(Arc::clone(&reservation));
     guard.sync_scope(|| drop(leader.write(&Caller::Internal, command())));
     leader.lease_ids().await.expect("the core has taken the proposal by now");

@@ -12,7 +12,6 @@ use super::observation::{Cluster, Member, Observed};
 
 /// The result of a check, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Grade {
     /// There is nothing to check, such as certificates without TLS.
     NotApplicable,
@@ -50,7 +49,6 @@ impl Grade {
 }
 
 /// A problem that a check has found.
-#[non_exhaustive]
 pub struct Finding {
     /// A warning, or critical.
     pub severity: Grade,
@@ -64,7 +62,6 @@ pub struct Finding {
 
 /// A part of a check that could not run.
 #[derive(PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Skip {
     /// The name of the member, or `None` for the whole cluster.
     pub member: Option<String>,
@@ -73,7 +70,6 @@ pub struct Skip {
 }
 
 /// What one check has found.
-#[non_exhaustive]
 pub struct Verdict {
     /// The name of the check.
     pub check: &'static str,

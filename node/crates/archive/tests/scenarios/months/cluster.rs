@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_archive::{Archive, Archiver, Error, Event, Job, Keys, Now, Options};
-use revd_replica::RaftCommand;
+use revd_replica::Command;
 
 use super::store::Bucket;
 use crate::member::{Replica, START_MS};
@@ -100,9 +100,9 @@ impl Cluster {
         for Member { replica, .. } in &mut self.members {
             let [key, value] = [revision % KEYS, revision].map(|it| it.to_string().into());
             let put = revd_mvcc::Put { key, value, ..Default::default() };
-            replica.apply(RaftCommand::Put(put), unix_ms);
+            replica.apply(Command::Put(put), unix_ms);
             if revision % 2_000 == 0 {
-                replica.apply(RaftCommand::Compact { revision, physical: false }, unix_ms);
+                replica.apply(Command::Compact { revision, physical: false }, unix_ms);
                 replica.maintain();
             }
         }

@@ -95,7 +95,6 @@ impl Printer<'_> {
             Entry::Missing(first, last) => {
                 return self.note(&format!("Revisions {first} to {last} are compacted or missing"));
             }
-            _ => return Ok(()),
         };
         self.changes += 1;
         if self.out.format == Format::Json {

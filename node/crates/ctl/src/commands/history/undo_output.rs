@@ -28,7 +28,6 @@ const fn describe(action: Action) -> &'static str {
             "skipped: already being deleted then, so Kubernetes would delete them again; go back \
              to before the deletion began, which `revctl history KEY` shows"
         }
-        _ => action.name(),
     }
 }
 

@@ -9,7 +9,7 @@ use revd_bolt::Database;
 use revd_replica::DowngradeChange;
 use revd_replica::auth::KeyChange;
 use revd_replica::recovery::stopped::{self, Stopped};
-use revd_replica::{AlarmType, Member, Membership, RaftCommand};
+use revd_replica::{AlarmType, Command, Member, Membership};
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc;
 
@@ -123,7 +123,7 @@ fn extend(report: &mut Report, facts: Value) {
 /// Reads the whole WAL, which verifies its checksums, and returns its bounds.
 fn read_log(input: &Input, copy: &Path, entries: Option<mpsc::Sender<Entry>>) -> Work<Value> {
     let (mut count, mut first, mut last) = (0_u64, None, None);
-    let mut visit = |index: u64, term: u64, command: Option<RaftCommand>| {
+    let mut visit = |index: u64, term: u64, command: Option<Command>| {
         (count, first, last) = (count + 1, first.or(Some(index)), Some(index));
         if let Some(entries) = &entries {
             let (kind, subject) =
@@ -148,39 +148,39 @@ fn read_log(input: &Input, copy: &Path, entries: Option<mpsc::Sender<Entry>>) ->
 }
 
 /// The kind of a command, and what it acts on.
-fn describe(command: &RaftCommand) -> (String, String) {
+fn describe(command: &Command) -> (String, String) {
     let subject = match command {
         // This stands for those of etcd's entries that change no v3 data, such as v2 requests.
-        RaftCommand::Noop => return ("Other".to_owned(), String::new()),
+        Command::Noop => return ("Other".to_owned(), String::new()),
         // Named after `--follow`.
-        RaftCommand::Migration(_) => return ("Follow".to_owned(), String::new()),
-        RaftCommand::Put(put) => format!("{} ({} bytes)", quote(&put.key), put.value.len()),
-        RaftCommand::DeleteRange(range) if range.range_end.is_empty() => quote(&range.key),
-        RaftCommand::DeleteRange(range) => {
+        Command::Migration(_) => return ("Follow".to_owned(), String::new()),
+        Command::Put(put) => format!("{} ({} bytes)", quote(&put.key), put.value.len()),
+        Command::DeleteRange(range) if range.range_end.is_empty() => quote(&range.key),
+        Command::DeleteRange(range) => {
             format!("{} to {}", quote(&range.key), quote(&range.range_end))
         }
-        RaftCommand::Compact { revision, .. } => format!("revision {revision}"),
-        RaftCommand::LeaseGrant { id, ttl } => format!("lease {id:016x}, TTL {ttl}s"),
-        RaftCommand::LeaseRevoke { id } | RaftCommand::LeaseExpire { id, .. } => {
+        Command::Compact { revision, .. } => format!("revision {revision}"),
+        Command::LeaseGrant { id, ttl } => format!("lease {id:016x}, TTL {ttl}s"),
+        Command::LeaseRevoke { id } | Command::LeaseExpire { id, .. } => {
             format!("lease {id:016x}")
         }
-        RaftCommand::Alarm { action, member, alarm } => format!("{action:?} {alarm:?} {member:x}"),
-        RaftCommand::Attributes { member, .. } | RaftCommand::MemberUpdate { member, .. } => {
+        Command::Alarm { action, member, alarm } => format!("{action:?} {alarm:?} {member:x}"),
+        Command::Attributes { member, .. } | Command::MemberUpdate { member, .. } => {
             format!("member {member:x}")
         }
-        RaftCommand::ClusterVersion(version) => quote(version.as_bytes()),
-        RaftCommand::Membership(Membership::Add(member)) => format!("add {:x}", member.id),
-        RaftCommand::Membership(Membership::Remove(id)) => format!("remove {id:x}"),
-        RaftCommand::Membership(Membership::Promote(id)) => format!("promote {id:x}"),
-        RaftCommand::TokenKey(KeyChange::Register(key)) => format!("register for {:x}", key.member),
-        RaftCommand::TokenKey(KeyChange::Expire(_)) => "expire".to_owned(),
-        RaftCommand::TokenKey(KeyChange::RetireSecret) => "retire the shared secret".to_owned(),
-        RaftCommand::TokenKey(KeyChange::Rotate) => "rotate".to_owned(),
-        RaftCommand::Downgrade(DowngradeChange::Enable([major, minor, patch])) => {
+        Command::ClusterVersion(version) => quote(version.as_bytes()),
+        Command::Membership(Membership::Add(member)) => format!("add {:x}", member.id),
+        Command::Membership(Membership::Remove(id)) => format!("remove {id:x}"),
+        Command::Membership(Membership::Promote(id)) => format!("promote {id:x}"),
+        Command::TokenKey(KeyChange::Register(key)) => format!("register for {:x}", key.member),
+        Command::TokenKey(KeyChange::Expire(_)) => "expire".to_owned(),
+        Command::TokenKey(KeyChange::RetireSecret) => "retire the shared secret".to_owned(),
+        Command::TokenKey(KeyChange::Rotate) => "rotate".to_owned(),
+        Command::Downgrade(DowngradeChange::Enable([major, minor, patch])) => {
             format!("enable {major}.{minor}.{patch}")
         }
-        RaftCommand::Downgrade(DowngradeChange::Cancel) => "cancel".to_owned(),
-        RaftCommand::MigrationState(state) => format!("{:?}", state.phase),
+        Command::Downgrade(DowngradeChange::Cancel) => "cancel".to_owned(),
+        Command::MigrationState(state) => format!("{:?}", state.phase),
         _ => String::new(),
     };
     (format!("{:?}", command.kind()), subject)

@@ -136,7 +136,7 @@ struct ImportedMember {
     members: Vec<revd_replica::Member>,
     revision: i64,
     /// The entries that are not applied yet.
-    commands: Vec<RaftCommand>,
+    commands: Vec<Command>,
 }
 
 impl ImportedMember {
@@ -147,7 +147,7 @@ impl ImportedMember {
     /// The keys of the puts among the commands.
     fn puts(&self) -> String {
         let keys = self.commands.iter().filter_map(|command| match command {
-            RaftCommand::Put(put) => Some(put.key.escape_ascii().to_string()),
+            Command::Put(put) => Some(put.key.escape_ascii().to_string()),
             _ => None,
         });
         keys.collect::<Vec<_>>().join(" ")
@@ -214,7 +214,7 @@ fn the_survivor_of_a_forced_new_cluster_needs_no_vote_of_a_removed_member() {
 fn a_membership_change_that_may_be_uncommitted_is_left_to_consensus() {
     let member = Files::new(3).commit(4).change(REMOVE, 3, 0).import();
     assert_eq!(member.ids(), [1, 2, 3]);
-    assert_eq!(member.commands.last(), Some(&RaftCommand::Membership(Membership::Remove(3))));
+    assert_eq!(member.commands.last(), Some(&Command::Membership(Membership::Remove(3))));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use revd_bolt::Layout;
 use revd_disk::{Access, Disk, Open, Sim};
 use revd_etcd::{Directory, Error, ImportReport, has_changed_since_import, import};
 use revd_raft::{HardState, NodeId, Term};
-use revd_replica::RaftCommand;
+use revd_replica::Command;
 use revd_replica::raft_log::vote::VoteFile;
 
 const WAL: &[u8] = include_bytes!("../../data/etcd-3.4.23.wal");
@@ -69,17 +69,17 @@ fn wal_entries_after_the_database_are_translated() {
         assert_eq!(record[..8], 2_u64.to_le_bytes(), "the term");
         revd_replica::DecodedEntry::decode(&record[DATA_OFFSET..].to_vec().into()).unwrap().command
     });
-    let commands: Vec<RaftCommand> = commands.collect();
+    let commands: Vec<Command> = commands.collect();
     let [begun, attributes, version, grant, put] = &commands[..] else { panic!("{commands:?}") };
     for noop in [begun, version] {
-        assert!(matches!(noop, RaftCommand::Noop));
+        assert!(matches!(noop, Command::Noop));
     }
     assert!(
-        matches!(attributes, RaftCommand::Attributes { member: MEMBER, name, .. } if name == "m1"),
+        matches!(attributes, Command::Attributes { member: MEMBER, name, .. } if name == "m1"),
         "{attributes:?}"
     );
-    assert_eq!(*grant, RaftCommand::LeaseGrant { id: 0x1234, ttl: 600 });
-    let RaftCommand::Put(put) = put else { panic!("{put:?}") };
+    assert_eq!(*grant, Command::LeaseGrant { id: 0x1234, ttl: 600 });
+    let Command::Put(put) = put else { panic!("{put:?}") };
     assert_eq!((&put.key[..], &put.value[..], put.lease), (&b"hello"[..], &b"world"[..], 0x1234));
 }
 

@@ -69,7 +69,7 @@ impl PeerClient {
 
 /// Encodes a change as a request path and body. Returns `None` for the kinds of change that are
 /// never forwarded.
-pub fn write(change: &Membership) -> Option<(String, Bytes)> {
+pub(crate) fn write(change: &Membership) -> Option<(String, Bytes)> {
     match change {
         Membership::Add(member) => {
             Some((ADD.to_owned(), member_json::write(member).to_string().into()))

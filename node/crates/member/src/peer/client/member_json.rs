@@ -10,7 +10,7 @@ pub(crate) fn write_list(members: &[Member]) -> String {
 }
 
 /// Decodes a member list from JSON.
-pub fn read_list(text: &[u8]) -> Option<Vec<Member>> {
+pub(crate) fn read_list(text: &[u8]) -> Option<Vec<Member>> {
     serde_json::from_slice::<Vec<Value>>(text).ok()?.iter().map(read).collect()
 }
 

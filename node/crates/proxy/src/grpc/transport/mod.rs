@@ -49,7 +49,7 @@ use super::router::{Router, is_open_ended};
 pub const CALLS: u32 = 10_000;
 
 /// The HTTP/2 flow-control window for the request of one call, in bytes.
-pub const CALL_WINDOW: u32 = 256 << 10;
+pub(crate) const CALL_WINDOW: u32 = 256 << 10;
 
 /// The HTTP/2 flow-control window for all requests of a connection, in bytes.
 pub const CONNECTION_WINDOW: u32 = 1 << 20;

@@ -50,7 +50,10 @@ use stream::{Next, RegisterError, WatchStream};
 use table::Watcher;
 
 pub(super) use broadcast::Broadcasts;
-pub use stream::{BYTES, MESSAGES, WATCHES};
+#[cfg(test)]
+use stream::BYTES;
+pub(crate) use stream::MESSAGES;
+use stream::WATCHES;
 
 /// What watchers must have in common to share a broadcast. The keys include the namespace prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

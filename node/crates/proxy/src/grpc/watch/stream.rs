@@ -14,7 +14,7 @@ use crate::grpc::work::{self, STEP_WATCHERS};
 /// The maximum number of responses queued for a watch stream, in addition to one for each of its
 /// watchers. When the queue is full, watchers leave their broadcast, and catch up from history
 /// after the client has drained the queue.
-pub const MESSAGES: usize = 128;
+pub(crate) const MESSAGES: usize = 128;
 /// The maximum number of bytes queued for a watch stream, with the same effect as [`MESSAGES`].
 pub const BYTES: usize = 8 << 20;
 

@@ -42,7 +42,6 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 
 /// Why a leader gives up leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reason {
     /// It makes no progress.
     Stalled(Cause),
@@ -56,7 +55,6 @@ pub enum Reason {
 
 /// A decision to give up leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Transfer {
     /// The successor.
     pub to: NodeId,

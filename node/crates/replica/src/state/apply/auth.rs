@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::auth::{Change, KeyChange, Need, Refused};
 use crate::command::caller::Caller;
 use crate::command::entry::Author;
-use crate::command::{AlarmAction, CommandResponse, RaftCommand, Rejected};
+use crate::command::{AlarmAction, Command, Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::Machine;
@@ -14,7 +14,7 @@ use crate::state::machine::Machine;
 pub(super) fn authorize(
     machine: &Machine,
     author: &Author,
-    command: &RaftCommand,
+    command: &Command,
 ) -> Result<Result<(), Refused>, Fatal> {
     let Machine { auth, store, .. } = machine;
     if !auth.is_enabled() {
@@ -22,36 +22,36 @@ pub(super) fn authorize(
     }
     let caller = Caller::from(author);
     Ok(match command {
-        RaftCommand::Put(put) => auth.check(&caller, put, store)?,
-        RaftCommand::DeleteRange(delete) => auth.check(&caller, delete, store)?,
-        RaftCommand::Txn(txn) => auth.check(&caller, txn, store)?,
-        RaftCommand::LeaseRevoke { id } => auth.check(&caller, &Need::WriteLeased(*id), store)?,
-        RaftCommand::LeaseGrant { .. } | RaftCommand::Alarm { action: AlarmAction::Get, .. } => {
+        Command::Put(put) => auth.check(&caller, put, store)?,
+        Command::DeleteRange(delete) => auth.check(&caller, delete, store)?,
+        Command::Txn(txn) => auth.check(&caller, txn, store)?,
+        Command::LeaseRevoke { id } => auth.check(&caller, &Need::WriteLeased(*id), store)?,
+        Command::LeaseGrant { .. } | Command::Alarm { action: AlarmAction::Get, .. } => {
             auth.check_identity(&caller)
         }
-        RaftCommand::Compact { .. }
-        | RaftCommand::Alarm { .. }
-        | RaftCommand::MemberUpdate { .. }
-        | RaftCommand::Membership(_)
-        | RaftCommand::Auth(_)
-        | RaftCommand::V2(_)
-        | RaftCommand::Migration(_)
-        | RaftCommand::MigrationState(_) => auth.check_admin(&caller),
+        Command::Compact { .. }
+        | Command::Alarm { .. }
+        | Command::MemberUpdate { .. }
+        | Command::Membership(_)
+        | Command::Auth(_)
+        | Command::V2(_)
+        | Command::Migration(_)
+        | Command::MigrationState(_) => auth.check_admin(&caller),
         // Only members propose these.
-        RaftCommand::LeaseExpire { .. }
-        | RaftCommand::LeaseCheckpoint { .. }
-        | RaftCommand::Attributes { .. }
-        | RaftCommand::ClusterVersion(_)
-        | RaftCommand::TokenKey(_)
-        | RaftCommand::Downgrade(_)
-        | RaftCommand::Noop => Ok(()),
+        Command::LeaseExpire { .. }
+        | Command::LeaseCheckpoint { .. }
+        | Command::Attributes { .. }
+        | Command::ClusterVersion(_)
+        | Command::TokenKey(_)
+        | Command::Downgrade(_)
+        | Command::Noop => Ok(()),
     })
 }
 
 pub(super) fn change(
     machine: &mut Machine,
     change: &Change,
-) -> Result<Result<CommandResponse, Rejected>, Fatal> {
+) -> Result<Result<Response, Rejected>, Fatal> {
     let before = Arc::clone(&machine.auth);
     if planted(Bug::AuthBeforeWrite)
         && let Ok(next) = before.after(change)
@@ -62,7 +62,7 @@ pub(super) fn change(
     Ok(changed.map_err(Rejected::Auth).map(|auth| {
         machine.auth = Arc::new(auth);
         machine.is_auth_new = true;
-        CommandResponse::Done
+        Response::Done
     }))
 }
 
@@ -70,11 +70,11 @@ pub(super) fn change(
 pub(super) fn change_keys(
     machine: &mut Machine,
     change: &KeyChange,
-) -> Result<Result<CommandResponse, Rejected>, Fatal> {
+) -> Result<Result<Response, Rejected>, Fatal> {
     // During a downgrade, this discards a change that was proposed just before it was enabled.
     if machine.members.downgrade_target().is_none() {
         machine.auth = Arc::new(machine.auth.apply_key_change(&mut machine.store, change)?);
         machine.is_auth_new = true;
     }
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::command::cluster::DowngradeChange;
-use crate::command::{Alarm, AlarmAction, AlarmType, CommandResponse, Rejected};
+use crate::command::{Alarm, AlarmAction, AlarmType, Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, Machine, alarm_key};
 use crate::state::members::{self, ALARMS, Member};
 
-type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
+type Done = Result<Result<Response, Rejected>, Fatal>;
 
 /// Returns the alarms that were listed, raised or cleared. Raising an active alarm returns it
 /// again. Clearing an inactive alarm, or raising `None`, returns nothing.
@@ -51,7 +51,7 @@ pub(super) fn alarm(
             }
         }
     };
-    Ok(Ok(CommandResponse::Alarms(found)))
+    Ok(Ok(Response::Alarms(found)))
 }
 
 pub(super) fn attributes(
@@ -68,13 +68,13 @@ pub(super) fn attributes(
     let member = Member { name, client_urls, ..member.clone() };
     machine.members.put(&mut machine.store, member)?;
     result.cluster_changed = true;
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }
 
 pub(super) fn version(machine: &mut Machine, version: &str, result: &mut ApplyResult) -> Done {
     machine.members.set_version(&mut machine.store, version.to_owned())?;
     result.cluster_changed = true;
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }
 
 /// Always succeeds, as the entry does on releases that ignore it.
@@ -95,5 +95,5 @@ pub(super) fn downgrade(
     }
     machine.members.set_downgrade_target(&mut machine.store, target)?;
     result.cluster_changed = true;
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }

@@ -2,22 +2,22 @@
 
 use revd_mvcc as mvcc;
 
-use crate::command::{CommandResponse, Rejected};
+use crate::command::{Rejected, Response};
 use crate::error::Fatal;
 use crate::state::machine::Machine;
 
-type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
+type Done = Result<Result<Response, Rejected>, Fatal>;
 
 pub(super) fn put(machine: &mut Machine, put: &mvcc::Put) -> Done {
     let done = machine.store.put_deferred(put)?;
     machine.counted.puts += 1;
-    respond(machine, done, CommandResponse::Put)
+    respond(machine, done, Response::Put)
 }
 
 pub(super) fn delete_range(machine: &mut Machine, delete: &mvcc::DeleteRange) -> Done {
     let done = machine.store.delete_range_deferred(delete)?;
     machine.counted.deletes += 1;
-    respond(machine, done, CommandResponse::Deleted)
+    respond(machine, done, Response::Deleted)
 }
 
 pub(super) fn txn(machine: &mut Machine, txn: &mvcc::Txn) -> Done {
@@ -26,14 +26,14 @@ pub(super) fn txn(machine: &mut Machine, txn: &mvcc::Txn) -> Done {
     if let Ok((done, _)) = &done {
         count(machine, done);
     }
-    respond(machine, done, CommandResponse::Txn)
+    respond(machine, done, Response::Txn)
 }
 
 /// Builds the response without its records, and leaves the deferred reads with the state machine.
 fn respond<T>(
     machine: &mut Machine,
     done: Result<(T, Option<mvcc::store::DeferredReads>), mvcc::store::Rejected>,
-    respond: fn(T) -> CommandResponse,
+    respond: fn(T) -> Response,
 ) -> Done {
     Ok(done.map_err(Rejected::KeySpace).map(|(done, reads)| {
         machine.responses.defer(reads);
@@ -54,5 +54,5 @@ fn count(machine: &mut Machine, done: &mvcc::store::TxnResponse) {
 
 pub(super) fn compact(machine: &mut Machine, revision: i64) -> Done {
     let done = machine.store.compact(revision)?;
-    Ok(done.map(|_| CommandResponse::Compacted).map_err(Rejected::KeySpace))
+    Ok(done.map(|_| Response::Compacted).map_err(Rejected::KeySpace))
 }

@@ -2,12 +2,12 @@
 
 use revd_mvcc::{self as mvcc, LeaseId};
 
-use crate::command::{CommandResponse, Rejected};
+use crate::command::{Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, LeaseChange, Machine};
 
-type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
+type Done = Result<Result<Response, Rejected>, Fatal>;
 
 pub(super) fn grant(machine: &mut Machine, id: i64, ttl: i64, result: &mut ApplyResult) -> Done {
     if planted(Bug::GrantBeforeWrite) {
@@ -17,7 +17,7 @@ pub(super) fn grant(machine: &mut Machine, id: i64, ttl: i64, result: &mut Apply
     if done.is_ok() && !planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
     }
-    Ok(done.map(|_| CommandResponse::Granted { id, ttl }).map_err(Rejected::KeySpace))
+    Ok(done.map(|_| Response::Granted { id, ttl }).map_err(Rejected::KeySpace))
 }
 
 pub(super) fn revoke(machine: &mut Machine, id: i64, result: &mut ApplyResult) -> Done {
@@ -25,7 +25,7 @@ pub(super) fn revoke(machine: &mut Machine, id: i64, result: &mut ApplyResult) -
     if done.is_ok() {
         result.leases.push(LeaseChange::Revoked { id });
     }
-    Ok(done.map(|_| CommandResponse::Revoked).map_err(Rejected::KeySpace))
+    Ok(done.map(|_| Response::Revoked).map_err(Rejected::KeySpace))
 }
 
 /// Removes an expired lease, but only in the term of the proposing leader. It is not an error if a
@@ -37,12 +37,10 @@ pub(super) fn expire(
     result: &mut ApplyResult,
 ) -> Done {
     if !is_same_term {
-        return Ok(Ok(CommandResponse::Done));
+        return Ok(Ok(Response::Done));
     }
     match revoke(machine, id, result)? {
-        Err(Rejected::KeySpace(mvcc::store::Rejected::LeaseNotFound)) => {
-            Ok(Ok(CommandResponse::Done))
-        }
+        Err(Rejected::KeySpace(mvcc::store::Rejected::LeaseNotFound)) => Ok(Ok(Response::Done)),
         other => Ok(other),
     }
 }
@@ -56,7 +54,7 @@ pub(super) fn checkpoint(
     result: &mut ApplyResult,
 ) -> Done {
     if !is_same_term {
-        return Ok(Ok(CommandResponse::Done));
+        return Ok(Ok(Response::Done));
     }
     if !planted(Bug::CheckpointBeforeReserve) {
         machine.store.reserve_leases(remaining.iter().map(|&(id, _)| LeaseId(id)))?;
@@ -66,5 +64,5 @@ pub(super) fn checkpoint(
             result.leases.push(LeaseChange::Checkpointed { id, remaining });
         }
     }
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }

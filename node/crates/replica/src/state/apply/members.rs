@@ -6,13 +6,13 @@
 
 use revd_raft::{Configuration, NodeId, Position};
 
-use crate::command::{CommandResponse, Membership, Rejected};
+use crate::command::{Membership, Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, Machine};
 use crate::state::members::{self, Member};
 
-type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
+type Done = Result<Result<Response, Rejected>, Fatal>;
 
 pub(super) fn update(
     machine: &mut Machine,
@@ -29,7 +29,7 @@ pub(super) fn update(
     let member = Member { peer_urls: peer_urls.to_vec(), ..member.clone() };
     machine.members.put(&mut machine.store, member)?;
     result.cluster_changed = true;
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }
 
 /// Applies a membership change and the resulting Raft configuration. Both change in the same entry,
@@ -83,7 +83,7 @@ pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut Ap
         machine.configuration = configuration;
     }
     result.cluster_changed = true;
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }
 
 fn check(machine: &Machine, change: &Membership) -> Result<(), Rejected> {

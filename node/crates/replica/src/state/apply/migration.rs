@@ -3,22 +3,22 @@
 use revd_btree::internal::row_space;
 
 use super::{auth, changes_keys_or_leases};
-use crate::command::{CommandResponse, RaftCommand, Rejected};
+use crate::command::{Command, Rejected, Response};
 use crate::error::Fatal;
 use crate::migration::state::MigrationState;
 use crate::migration::step::{self, Batch, Follow};
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, LeaseChange, Machine};
 
-type Done = Result<Result<CommandResponse, Rejected>, Fatal>;
+type Done = Result<Result<Response, Rejected>, Fatal>;
 
 /// Rejects a command that would change data that the source cluster owns.
-pub(super) fn check(machine: &Machine, command: &RaftCommand) -> Result<(), Rejected> {
+pub(super) fn check(machine: &Machine, command: &Command) -> Result<(), Rejected> {
     let is_owned_by_source = match command {
-        RaftCommand::Migration(_) | RaftCommand::MigrationState(_) => false,
+        Command::Migration(_) | Command::MigrationState(_) => false,
         // The outcome enters the state hash, so it must be the same as in earlier releases.
-        RaftCommand::TokenKey(_) | RaftCommand::Downgrade(_) | RaftCommand::Noop => true,
-        RaftCommand::LeaseCheckpoint { .. } | RaftCommand::Auth(_) => true,
+        Command::TokenKey(_) | Command::Downgrade(_) | Command::Noop => true,
+        Command::LeaseCheckpoint { .. } | Command::Auth(_) => true,
         command => changes_keys_or_leases(command),
     };
     match machine.members.source() {
@@ -42,9 +42,9 @@ pub(super) fn step(
                 machine.members.follow(&mut machine.store, Some(new.clone()))?;
                 result.leases.push(LeaseChange::Stopped);
                 result.cluster_changed = true;
-                Ok(Ok(CommandResponse::Done))
+                Ok(Ok(Response::Done))
             }
-            Some(source) if source == new => Ok(Ok(CommandResponse::Done)),
+            Some(source) if source == new => Ok(Ok(Response::Done)),
             Some(_) => Ok(Err(Rejected::Following)),
         },
         _ if source.is_none() => Ok(Err(Rejected::NotFollowing)),
@@ -59,7 +59,7 @@ pub(super) fn step(
             machine.members.follow(&mut machine.store, None)?;
             result.leases.push(LeaseChange::Resumed);
             result.cluster_changed = true;
-            Ok(Ok(CommandResponse::Done))
+            Ok(Ok(Response::Done))
         }
     }
 }
@@ -77,7 +77,7 @@ pub(super) fn store_state(
     machine.members.set_migration(&mut machine.store, state.clone())?;
     result.leases.push(LeaseChange::Stopped);
     result.cluster_changed = true;
-    Ok(Ok(CommandResponse::Done))
+    Ok(Ok(Response::Done))
 }
 
 /// Resets all lease checkpoints, so that leases have their full TTL after cutover.
@@ -112,7 +112,7 @@ fn apply_batch(machine: &mut Machine, batch: &Batch, result: &mut ApplyResult) -
             step::drop_parts(store)?;
         }
         step::store_part(store, batch.parts, &batch.changes)?;
-        return Ok(Ok(CommandResponse::Done));
+        return Ok(Ok(Response::Done));
     }
     let repeated = if batch.parts == 0 {
         store.apply_replicated(&batch.repeat())?
@@ -131,6 +131,6 @@ fn apply_batch(machine: &mut Machine, batch: &Batch, result: &mut ApplyResult) -
             }
             revd_mvcc::store::LeaseChange::Gone(id) => LeaseChange::Revoked { id: id.0 },
         }));
-        CommandResponse::Done
+        Response::Done
     }))
 }

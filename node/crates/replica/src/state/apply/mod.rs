@@ -11,7 +11,7 @@ mod v2;
 use revd_mvcc as mvcc;
 
 use crate::command::entry::DecodedEntry;
-use crate::command::{CommandResponse, RaftCommand, Rejected};
+use crate::command::{Command, Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{ApplyResult, Machine};
@@ -23,7 +23,7 @@ pub(crate) fn command(
     entry: &DecodedEntry,
     term: u64,
     result: &mut ApplyResult,
-) -> Result<Result<CommandResponse, Rejected>, Fatal> {
+) -> Result<Result<Response, Rejected>, Fatal> {
     let DecodedEntry { command, author, .. } = entry;
     if let Err(rejected) = migration::check(machine, command) {
         return Ok(Err(rejected));
@@ -35,44 +35,44 @@ pub(crate) fn command(
         return Ok(Err(error.into()));
     }
     match command {
-        RaftCommand::Put(put) => keys::put(machine, put),
-        RaftCommand::DeleteRange(delete) => keys::delete_range(machine, delete),
-        RaftCommand::Txn(txn) => keys::txn(machine, txn),
-        RaftCommand::Compact { revision, .. } => keys::compact(machine, *revision),
-        RaftCommand::LeaseGrant { id, ttl } => leases::grant(machine, *id, *ttl, result),
-        RaftCommand::LeaseRevoke { id } => leases::revoke(machine, *id, result),
-        RaftCommand::LeaseExpire { id, term: at } => {
+        Command::Put(put) => keys::put(machine, put),
+        Command::DeleteRange(delete) => keys::delete_range(machine, delete),
+        Command::Txn(txn) => keys::txn(machine, txn),
+        Command::Compact { revision, .. } => keys::compact(machine, *revision),
+        Command::LeaseGrant { id, ttl } => leases::grant(machine, *id, *ttl, result),
+        Command::LeaseRevoke { id } => leases::revoke(machine, *id, result),
+        Command::LeaseExpire { id, term: at } => {
             let is_same_term = *at == term || planted(Bug::ExpireDeposed);
             leases::expire(machine, *id, is_same_term, result)
         }
-        RaftCommand::LeaseCheckpoint { remaining, term: at } => {
+        Command::LeaseCheckpoint { remaining, term: at } => {
             leases::checkpoint(machine, remaining, *at == term, result)
         }
-        RaftCommand::Alarm { action, member, alarm } => {
+        Command::Alarm { action, member, alarm } => {
             cluster::alarm(machine, *action, *member, *alarm, result)
         }
-        RaftCommand::Attributes { member, name, client_urls } => {
+        Command::Attributes { member, name, client_urls } => {
             cluster::attributes(machine, *member, name, client_urls, result)
         }
-        RaftCommand::ClusterVersion(version) => cluster::version(machine, version, result),
-        RaftCommand::MemberUpdate { member, peer_urls } => {
+        Command::ClusterVersion(version) => cluster::version(machine, version, result),
+        Command::MemberUpdate { member, peer_urls } => {
             members::update(machine, *member, peer_urls, result)
         }
-        RaftCommand::Membership(change) => members::change(machine, change, result),
-        RaftCommand::Auth(change) => auth::change(machine, change),
-        RaftCommand::V2(change) => v2::change(machine, change),
-        RaftCommand::Migration(step) => migration::step(machine, step, term, result),
-        RaftCommand::MigrationState(state) => migration::store_state(machine, state, result),
-        RaftCommand::TokenKey(change) => auth::change_keys(machine, change),
-        RaftCommand::Downgrade(change) => cluster::downgrade(machine, *change, result),
-        RaftCommand::Noop => Ok(Ok(CommandResponse::Done)),
+        Command::Membership(change) => members::change(machine, change, result),
+        Command::Auth(change) => auth::change(machine, change),
+        Command::V2(change) => v2::change(machine, change),
+        Command::Migration(step) => migration::step(machine, step, term, result),
+        Command::MigrationState(state) => migration::store_state(machine, state, result),
+        Command::TokenKey(change) => auth::change_keys(machine, change),
+        Command::Downgrade(change) => cluster::downgrade(machine, *change, result),
+        Command::Noop => Ok(Ok(Response::Done)),
     }
 }
 
 /// An upper estimate of the storage that commands need, for admission control.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
-    /// Bytes that count against the quota; see [`RaftCommand::cost`].
+    /// Bytes that count against the quota; see [`Command::cost`].
     pub cost: u64,
     /// The disk space needed.
     pub growth: mvcc::store::SpaceEstimate,
@@ -92,7 +92,7 @@ impl Demand {
     }
 }
 
-impl RaftCommand {
+impl Command {
     /// The storage that this command needs.
     #[must_use]
     pub fn demand(&self) -> Demand {
@@ -151,34 +151,34 @@ fn txn_cost(txn: &mvcc::Txn) -> i64 {
 }
 
 /// Whether a command can change only keys. This excludes lease commands, which also change leases.
-pub(crate) fn changes_only_keys(command: &RaftCommand) -> bool {
-    matches!(command, RaftCommand::Put(_) | RaftCommand::DeleteRange(_) | RaftCommand::Txn(_))
+pub(crate) fn changes_only_keys(command: &Command) -> bool {
+    matches!(command, Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_))
 }
 
 /// Whether a command is rejected under a CORRUPT alarm. Lease checkpoints are not: they change no
 /// key, and a renewal may be waiting for one.
-pub(crate) fn changes_keys_or_leases(command: &RaftCommand) -> bool {
+pub(crate) fn changes_keys_or_leases(command: &Command) -> bool {
     match command {
-        RaftCommand::Put(_)
-        | RaftCommand::DeleteRange(_)
-        | RaftCommand::Txn(_)
-        | RaftCommand::Compact { .. }
-        | RaftCommand::LeaseGrant { .. }
-        | RaftCommand::LeaseRevoke { .. }
-        | RaftCommand::LeaseExpire { .. }
-        | RaftCommand::V2(_)
-        | RaftCommand::Migration(_)
-        | RaftCommand::MigrationState(_) => true,
-        RaftCommand::LeaseCheckpoint { .. }
-        | RaftCommand::Alarm { .. }
-        | RaftCommand::Attributes { .. }
-        | RaftCommand::ClusterVersion(_)
-        | RaftCommand::MemberUpdate { .. }
-        | RaftCommand::Membership(_)
-        | RaftCommand::Auth(_)
-        | RaftCommand::TokenKey(_)
-        | RaftCommand::Downgrade(_)
-        | RaftCommand::Noop => false,
+        Command::Put(_)
+        | Command::DeleteRange(_)
+        | Command::Txn(_)
+        | Command::Compact { .. }
+        | Command::LeaseGrant { .. }
+        | Command::LeaseRevoke { .. }
+        | Command::LeaseExpire { .. }
+        | Command::V2(_)
+        | Command::Migration(_)
+        | Command::MigrationState(_) => true,
+        Command::LeaseCheckpoint { .. }
+        | Command::Alarm { .. }
+        | Command::Attributes { .. }
+        | Command::ClusterVersion(_)
+        | Command::MemberUpdate { .. }
+        | Command::Membership(_)
+        | Command::Auth(_)
+        | Command::TokenKey(_)
+        | Command::Downgrade(_)
+        | Command::Noop => false,
     }
 }
 
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn rule_7_28_the_quota_cost_of_each_request() {
-        let cost = RaftCommand::cost;
+        let cost = Command::cost;
         let put = |len: usize| mvcc::Put {
             key: "key".into(),
             value: vec![b'v'; len].into(),
@@ -197,25 +197,25 @@ mod tests {
         let range =
             || mvcc::store::Op::Range(mvcc::Range { key: "key".into(), ..Default::default() });
         let txn = |success, failure| mvcc::Txn { success, failure, ..mvcc::Txn::default() };
-        assert_eq!(cost(&RaftCommand::Put(put(10))), 256 + 3 + 10);
-        assert_eq!(cost(&RaftCommand::LeaseGrant { id: 1, ttl: 60 }), 64);
+        assert_eq!(cost(&Command::Put(put(10))), 256 + 3 + 10);
+        assert_eq!(cost(&Command::LeaseGrant { id: 1, ttl: 60 }), 64);
 
         let two = || vec![mvcc::store::Op::Put(put(10)), range(), mvcc::store::Op::Put(put(20))];
         let one = || vec![mvcc::store::Op::Put(put(100))];
         let sum = 2 * (256 + 3) + 10 + 20;
-        assert_eq!(cost(&RaftCommand::Txn(txn(two(), one()))), sum, "the larger branch");
-        assert_eq!(cost(&RaftCommand::Txn(txn(one(), two()))), sum, "whichever it is");
+        assert_eq!(cost(&Command::Txn(txn(two(), one()))), sum, "the larger branch");
+        assert_eq!(cost(&Command::Txn(txn(one(), two()))), sum, "whichever it is");
         let nested = mvcc::store::Op::Txn(txn(one(), two()));
         let outer = vec![nested, mvcc::store::Op::Put(put(0))];
-        assert_eq!(cost(&RaftCommand::Txn(txn(Vec::new(), outer))), sum + 256 + 3);
+        assert_eq!(cost(&Command::Txn(txn(Vec::new(), outer))), sum + 256 + 3);
 
         let delete = || mvcc::DeleteRange { key: "key".into(), ..Default::default() };
         let deletes = txn(vec![mvcc::store::Op::DeleteRange(delete())], vec![range()]);
         for free in [
-            RaftCommand::DeleteRange(delete()),
-            RaftCommand::Txn(deletes),
-            RaftCommand::Compact { revision: 1, physical: true },
-            RaftCommand::LeaseRevoke { id: 1 },
+            Command::DeleteRange(delete()),
+            Command::Txn(deletes),
+            Command::Compact { revision: 1, physical: true },
+            Command::LeaseRevoke { id: 1 },
         ] {
             assert_eq!(cost(&free), 0, "{free:?}");
         }

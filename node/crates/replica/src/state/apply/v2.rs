@@ -3,7 +3,7 @@
 use revd_btree::internal::row_space;
 use revd_mvcc::store::SpaceEstimate;
 
-use crate::command::{CommandResponse, Rejected};
+use crate::command::{Rejected, Response};
 use crate::error::Fatal;
 use crate::state::machine::Machine;
 use crate::v2::Change;
@@ -17,8 +17,8 @@ const DIRECTORY_OVERHEAD_BYTES: usize = 64;
 pub(super) fn change(
     machine: &mut Machine,
     change: &Change,
-) -> Result<Result<CommandResponse, Rejected>, Fatal> {
-    Ok(Ok(CommandResponse::V2(machine.v2.apply(&mut machine.store, change)?)))
+) -> Result<Result<Response, Rejected>, Fatal> {
+    Ok(Ok(Response::V2(machine.v2.apply(&mut machine.store, change)?)))
 }
 
 /// The quota cost of a change. Path and value count twice: for the node, and for the event.

@@ -13,7 +13,6 @@ const NOTES_PER_CUT: usize = 50_000;
 
 /// The changes between two points.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Cut {
     /// The state before the changes.
     pub start: Point,

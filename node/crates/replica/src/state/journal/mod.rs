@@ -33,7 +33,6 @@ pub const MARK_INTERVAL_MS: u64 = 100;
 
 /// The state after one entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
-#[non_exhaustive]
 pub struct Point {
     /// The index of the entry.
     #[prost(uint64, tag = "1")]
@@ -55,7 +54,6 @@ impl Point {
 
 /// How a point relates to a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Relation {
     /// The journal has everything after the point.
     Within,
@@ -69,7 +67,6 @@ pub enum Relation {
 
 /// The extent of a journal.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Progress {
     /// The journal has everything after this point.
     pub start: Point,

@@ -13,7 +13,6 @@ pub use crate::changes::{Grant, KeyChange};
 
 /// A change, or an item of a complete state. Each is one protobuf field.
 #[derive(Clone, PartialEq, prost::Oneof)]
-#[non_exhaustive]
 pub enum Record {
     /// A version of a key, or its deletion.
     #[prost(message, tag = "1")]

@@ -71,7 +71,7 @@ impl Machine {
     ///
     /// # Errors
     /// [`Fatal`] if the tree cannot be read.
-    pub fn enable_journal(&mut self) -> Result<Journal, Fatal> {
+    pub(crate) fn enable_journal(&mut self) -> Result<Journal, Fatal> {
         let end = self.point(self.applied());
         let mut shared = Shared {
             entries: Entries { start: end, ..Entries::default() },
@@ -105,7 +105,7 @@ impl Machine {
     }
 
     /// Sets the time for the marks of the next entries. `unix_ms` is called only with a journal.
-    pub fn set_journal_time(&mut self, unix_ms: impl FnOnce() -> u64) {
+    pub(crate) fn set_journal_time(&mut self, unix_ms: impl FnOnce() -> u64) {
         if let Some(recorder) = &mut self.recorder {
             recorder.time = unix_ms() / MARK_INTERVAL_MS * MARK_INTERVAL_MS;
         }

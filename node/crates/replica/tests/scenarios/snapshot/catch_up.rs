@@ -9,7 +9,7 @@ use revd_mvcc::{Put, Watch};
 use revd_raft::{Index, NodeId, SnapshotOutcome, SnapshotRequest};
 use revd_replica::event_loop::{PeerEvent, TICK};
 use revd_replica::peer_recovery;
-use revd_replica::{Incoming, Lost, RaftCommand, ReceiveError, snapshot::Start};
+use revd_replica::{Command, Incoming, Lost, ReceiveError, snapshot::Start};
 
 use crate::snapshot::replica::Replica;
 use crate::snapshot::{Trio, chunks};
@@ -100,7 +100,7 @@ fn the_backlog_of_a_large_snapshot_is_kept_until_the_member_has_caught_up() {
     let write = |trio: &mut Trio, megabytes: usize| {
         trio.cut_off();
         for _ in 0..50 * megabytes {
-            trio.propose(RaftCommand::Put(Put::new("key", vec![0; 20_000])));
+            trio.propose(Command::Put(Put::new("key", vec![0; 20_000])));
         }
     };
     let mut trio = Trio::new();

@@ -5,7 +5,7 @@ use revd_disk::{Disk as _, Sim};
 use revd_mvcc::Put;
 use revd_raft::{NodeId, Position, RaftMessage, Role};
 use revd_replica::event_loop::TICK;
-use revd_replica::{Caller, RaftCommand};
+use revd_replica::{Caller, Command};
 
 use crate::snapshot::replica::{Replica, State};
 use crate::snapshot::{Trio, chunks};
@@ -74,7 +74,7 @@ fn fork(trio: &mut Trio) {
     trio.cut_off = Some(2);
     for n in 0..100 {
         let key = format!("nobody's {n}").into();
-        trio.third().submit(&Caller::Anonymous, RaftCommand::Put(Put { key, ..Put::default() }));
+        trio.third().submit(&Caller::Anonymous, Command::Put(Put { key, ..Put::default() }));
     }
     trio.third().settle().unwrap();
     // Wait until the other members would vote for another leader.

@@ -8,7 +8,7 @@ use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::{NodeId, RaftMessage, Role, SnapshotOutcome};
 use revd_replica::event_loop::{PeerEvent, TICK};
-use revd_replica::{AlarmAction, AlarmType, Caller, Outgoing, RaftCommand};
+use revd_replica::{AlarmAction, AlarmType, Caller, Command, Outgoing};
 
 use replica::Replica;
 
@@ -79,7 +79,7 @@ impl Trio {
         self.deliver();
     }
 
-    fn propose(&mut self, command: RaftCommand) {
+    fn propose(&mut self, command: Command) {
         self.leader().submit(&Caller::Anonymous, command);
         self.leader().settle().unwrap();
         self.deliver();
@@ -94,22 +94,22 @@ impl Trio {
             let key = format!("key {}", (base + n) % 40).into();
             let lease = if n % 7 == 3 { 1 + n / 7 } else { 0 };
             if lease > 0 {
-                self.propose(RaftCommand::LeaseGrant { id: 1_000 * base + lease, ttl: 60 + lease });
+                self.propose(Command::LeaseGrant { id: 1_000 * base + lease, ttl: 60 + lease });
             }
             let lease = if lease > 0 { 1_000 * base + lease } else { 0 };
             let value = vec![b'v'; 100 + n as usize].into();
-            self.propose(RaftCommand::Put(Put { key, value, lease, ..Put::default() }));
+            self.propose(Command::Put(Put { key, value, lease, ..Put::default() }));
         }
         let revision = base + count as i64 / 2;
-        self.propose(RaftCommand::Compact { revision, physical: false });
+        self.propose(Command::Compact { revision, physical: false });
         let name = format!("named at {base}");
-        self.propose(RaftCommand::Attributes { member: 1, name, client_urls: Vec::new() });
+        self.propose(Command::Attributes { member: 1, name, client_urls: Vec::new() });
         self.alarm(AlarmAction::Activate, 2 + base as u64 % 2);
         self.heartbeat();
     }
 
     fn alarm(&mut self, action: AlarmAction, member: u64) {
-        self.propose(RaftCommand::Alarm { action, member, alarm: AlarmType::NoSpace });
+        self.propose(Command::Alarm { action, member, alarm: AlarmType::NoSpace });
     }
 
     /// Releases the entries that the third member needs from the leader's log, and starts the

@@ -12,7 +12,7 @@ use revd_replica::DowngradeChange;
 use revd_replica::auth::{Change, KeyChange, PasswordHash, ROOT, Secret, TokenKey};
 use revd_replica::migration::step::Batch;
 use revd_replica::v2::{self, Operation, Rule};
-use revd_replica::{AlarmAction, Follow, Membership, RaftCommand};
+use revd_replica::{AlarmAction, Command, Follow, Membership};
 
 use super::kinds::NOW;
 use super::kinds::Step::{self, Alarm, Auth, Members, Migration, NewTerm, Plain, V2};
@@ -75,7 +75,7 @@ fn history() -> Vec<Step> {
     steps.extend([1, 2].map(lease));
     steps.extend((0..KEYS).map(|n| put(&leased(n), 1)));
     steps.extend([put("a", 0), put("b", 2), put("a", 0), lease_checkpoint(vec![(2, 30)])]);
-    steps.push(Plain(RaftCommand::Compact { revision: 9, physical: false }));
+    steps.push(Plain(Command::Compact { revision: 9, physical: false }));
     steps.extend([add_user(ROOT), grant_role(ROOT, ROOT), add_role("role"), add_role("idle")]);
     for user in ["ada", "bob", "eve"].map(long) {
         steps.extend([add_user(&user), grant_role(&user, &long("role"))]);
@@ -91,15 +91,15 @@ fn leased(number: u64) -> String {
 }
 
 pub(super) fn put(key: &str, lease: i64) -> Step {
-    Plain(RaftCommand::Put(Put { lease, prev_kv: true, ..Put::new(key.to_owned(), "value") }))
+    Plain(Command::Put(Put { lease, prev_kv: true, ..Put::new(key.to_owned(), "value") }))
 }
 
 pub(super) fn lease(id: i64) -> Step {
-    Plain(RaftCommand::LeaseGrant { id, ttl: 60 })
+    Plain(Command::LeaseGrant { id, ttl: 60 })
 }
 
 fn lease_checkpoint(remaining: Vec<(i64, i64)>) -> Step {
-    Plain(RaftCommand::LeaseCheckpoint { remaining, term: TERM })
+    Plain(Command::LeaseCheckpoint { remaining, term: TERM })
 }
 
 fn keys(rich: &Sim) -> Vec<Case> {
@@ -109,17 +109,17 @@ fn keys(rich: &Sim) -> Vec<Case> {
     let txn = Txn::new().when(Compare::exists("a")).then(Put::new("a", "new")).then(nested);
     let steps = vec![
         ("put", put("b", 1)),
-        ("large put", Plain(RaftCommand::Put(large()))),
-        ("delete", Plain(RaftCommand::DeleteRange(delete()))),
-        ("txn", Plain(RaftCommand::Txn(txn.then(delete())))),
+        ("large put", Plain(Command::Put(large()))),
+        ("delete", Plain(Command::DeleteRange(delete()))),
+        ("txn", Plain(Command::Txn(txn.then(delete())))),
         (
             "deleting txn",
-            Plain(RaftCommand::Txn(Txn::new().then(DeleteRange::new("a")).then(delete()))),
+            Plain(Command::Txn(Txn::new().then(DeleteRange::new("a")).then(delete()))),
         ),
-        ("compact", Plain(RaftCommand::Compact { revision: 99, physical: false })),
+        ("compact", Plain(Command::Compact { revision: 99, physical: false })),
         ("lease grant", lease(3)),
-        ("lease revoke", Plain(RaftCommand::LeaseRevoke { id: 1 })),
-        ("lease expiry", Plain(RaftCommand::LeaseExpire { id: 2, term: TERM })),
+        ("lease revoke", Plain(Command::LeaseRevoke { id: 1 })),
+        ("lease expiry", Plain(Command::LeaseExpire { id: 2, term: TERM })),
         ("lease checkpoint", lease_checkpoint(vec![(1, 20), (77, 5), (2, 10)])),
     ];
     on(rich, steps)
@@ -128,7 +128,7 @@ fn keys(rich: &Sim) -> Vec<Case> {
 fn migration_state() -> Step {
     let mut state = revd_replica::MigrationState::default();
     (state.sequence, state.endpoints) = (1, long("http://etcd"));
-    Plain(RaftCommand::MigrationState(Box::new(state)))
+    Plain(Command::MigrationState(Box::new(state)))
 }
 
 pub(super) fn peer(id: u64) -> revd_replica::Member {
@@ -140,12 +140,9 @@ fn cluster(rich: &Sim) -> Vec<Case> {
     let (name, client_urls) = ("name".to_owned(), vec!["http://client".to_owned()]);
     let steps = vec![
         ("raise alarm", Alarm(AlarmAction::Activate)),
-        ("attributes", Plain(RaftCommand::Attributes { member: 3, name, client_urls })),
-        ("version", Plain(RaftCommand::ClusterVersion("3.6.0".to_owned()))),
-        (
-            "update member",
-            Plain(RaftCommand::MemberUpdate { member: 3, peer_urls: peer(9).peer_urls }),
-        ),
+        ("attributes", Plain(Command::Attributes { member: 3, name, client_urls })),
+        ("version", Plain(Command::ClusterVersion("3.6.0".to_owned()))),
+        ("update member", Plain(Command::MemberUpdate { member: 3, peer_urls: peer(9).peer_urls })),
         ("add member", Members(Membership::Add(peer(5)))),
         ("remove member", Members(Membership::Remove(3))),
         ("promote member", Members(Membership::Promote(4))),
@@ -181,7 +178,7 @@ fn grant(key: &'static str) -> Step {
 }
 
 fn register(key: u8) -> Step {
-    Plain(RaftCommand::TokenKey(KeyChange::Register(TokenKey::new([key; 32], OWN, 5, 60))))
+    Plain(Command::TokenKey(KeyChange::Register(TokenKey::new([key; 32], OWN, 5, 60))))
 }
 
 fn auth(rich: &Sim) -> Vec<Case> {
@@ -199,12 +196,12 @@ fn auth(rich: &Sim) -> Vec<Case> {
         ("grant permission", grant("b")),
         ("revoke permission", Auth(revoke)),
         ("register token key", register(3)),
-        ("expire token key", Plain(RaftCommand::TokenKey(KeyChange::Expire([1; 32])))),
-        ("retire secret", Plain(RaftCommand::TokenKey(KeyChange::RetireSecret))),
-        ("rotate token keys", Plain(RaftCommand::TokenKey(KeyChange::Rotate))),
-        ("enable downgrade", Plain(RaftCommand::Downgrade(DowngradeChange::Enable([0, 1, 1])))),
-        ("cancel downgrade", Plain(RaftCommand::Downgrade(DowngradeChange::Cancel))),
-        ("no-op", Plain(RaftCommand::Noop)),
+        ("expire token key", Plain(Command::TokenKey(KeyChange::Expire([1; 32])))),
+        ("retire secret", Plain(Command::TokenKey(KeyChange::RetireSecret))),
+        ("rotate token keys", Plain(Command::TokenKey(KeyChange::Rotate))),
+        ("enable downgrade", Plain(Command::Downgrade(DowngradeChange::Enable([0, 1, 1])))),
+        ("cancel downgrade", Plain(Command::Downgrade(DowngradeChange::Cancel))),
+        ("no-op", Plain(Command::Noop)),
     ];
     let mut cases = on(rich, steps);
     cases.extend(on(&after(rich, &[Auth(Change::Disable)]), vec![("enable auth", enable(2))]));

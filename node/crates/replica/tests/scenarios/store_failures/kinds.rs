@@ -3,15 +3,15 @@
 use revd_replica::DowngradeChange;
 use revd_replica::auth::Change;
 use revd_replica::v2::{self, Operation, Rule, Write};
-use revd_replica::{AlarmAction, AlarmType, Follow, Membership, RaftCommand};
+use revd_replica::{AlarmAction, AlarmType, Command, Follow, Membership};
 
-/// A log entry. Commands with variants of their own are separate from [`RaftCommand`], which is
+/// A log entry. Commands with variants of their own are separate from [`Command`], which is
 /// non-exhaustive, so that the compiler can check that each variant has a kind.
 #[derive(Clone)]
 pub(super) enum Step {
     /// The empty entry of a new leader.
     NewTerm,
-    Plain(RaftCommand),
+    Plain(Command),
     Alarm(AlarmAction),
     Members(Membership),
     Auth(Change),
@@ -23,19 +23,17 @@ pub(super) enum Step {
 pub(super) const NOW: v2::Moment = v2::Moment(100);
 
 impl Step {
-    pub(super) fn command(&self) -> Option<RaftCommand> {
+    pub(super) fn command(&self) -> Option<Command> {
         match self.clone() {
             Self::NewTerm => None,
             Self::Plain(command) => Some(command),
             Self::Alarm(action) => {
-                Some(RaftCommand::Alarm { action, member: 3, alarm: AlarmType::NoSpace })
+                Some(Command::Alarm { action, member: 3, alarm: AlarmType::NoSpace })
             }
-            Self::Members(change) => Some(RaftCommand::Membership(change)),
-            Self::Auth(change) => Some(RaftCommand::Auth(change)),
-            Self::V2(operation) => {
-                Some(RaftCommand::V2(Box::new(v2::Change { at: NOW, operation })))
-            }
-            Self::Migration(step) => Some(RaftCommand::Migration(Box::new(step))),
+            Self::Members(change) => Some(Command::Membership(change)),
+            Self::Auth(change) => Some(Command::Auth(change)),
+            Self::V2(operation) => Some(Command::V2(Box::new(v2::Change { at: NOW, operation }))),
+            Self::Migration(step) => Some(Command::Migration(Box::new(step))),
         }
     }
 }
@@ -78,25 +76,25 @@ use Step::{Alarm, Auth, Members, Migration, NewTerm, Plain, V2};
 // For a new command, add a line here and a case in `cases.rs`.
 kinds! {
     NewTerm => EachWrite,
-    Plain(RaftCommand::Put(_)) => Reservation,
-    Plain(RaftCommand::DeleteRange(_)) => Reservation,
-    Plain(RaftCommand::Txn(_)) => Reservation,
-    Plain(RaftCommand::Compact { .. }) => EachWrite,
-    Plain(RaftCommand::LeaseGrant { .. }) => Reservation,
-    Plain(RaftCommand::LeaseRevoke { .. }) => Reservation,
-    Plain(RaftCommand::LeaseExpire { .. }) => Reservation,
-    Plain(RaftCommand::LeaseCheckpoint { .. }) => Reservation,
-    Plain(RaftCommand::TokenKey(_)) => EachWrite,
-    Plain(RaftCommand::Downgrade(DowngradeChange::Enable(_))) => Reservation,
-    Plain(RaftCommand::Downgrade(DowngradeChange::Cancel)) => Never,
-    Plain(RaftCommand::MigrationState(_)) => Reservation,
-    Plain(RaftCommand::Noop) => Never,
+    Plain(Command::Put(_)) => Reservation,
+    Plain(Command::DeleteRange(_)) => Reservation,
+    Plain(Command::Txn(_)) => Reservation,
+    Plain(Command::Compact { .. }) => EachWrite,
+    Plain(Command::LeaseGrant { .. }) => Reservation,
+    Plain(Command::LeaseRevoke { .. }) => Reservation,
+    Plain(Command::LeaseExpire { .. }) => Reservation,
+    Plain(Command::LeaseCheckpoint { .. }) => Reservation,
+    Plain(Command::TokenKey(_)) => EachWrite,
+    Plain(Command::Downgrade(DowngradeChange::Enable(_))) => Reservation,
+    Plain(Command::Downgrade(DowngradeChange::Cancel)) => Never,
+    Plain(Command::MigrationState(_)) => Reservation,
+    Plain(Command::Noop) => Never,
     Alarm(AlarmAction::Get) => Never,
     Alarm(AlarmAction::Activate) => EachWrite,
     Alarm(AlarmAction::Deactivate) => Never,
-    Plain(RaftCommand::Attributes { .. }) => EachWrite,
-    Plain(RaftCommand::ClusterVersion(_)) => EachWrite,
-    Plain(RaftCommand::MemberUpdate { .. }) => EachWrite,
+    Plain(Command::Attributes { .. }) => EachWrite,
+    Plain(Command::ClusterVersion(_)) => EachWrite,
+    Plain(Command::MemberUpdate { .. }) => EachWrite,
     Members(Membership::Found(_)) => Reservation,
     Members(Membership::Add(_)) => EachWrite,
     Members(Membership::Remove(_)) => EachWrite,

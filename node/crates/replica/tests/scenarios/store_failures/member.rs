@@ -9,8 +9,8 @@ use revd_raft::{
     Config, Entry, EntryKind, HardState, Index, NodeId, Position, RaftInput, RaftMessage, Rpc, Term,
 };
 use revd_replica::{
-    ApplyResult, Author, Beginning, Caller, Consensus, Demand, Identity, JobDone, Machine,
-    NewMember, RaftCommand, RequestId, Retention, Settings, recover, v2,
+    ApplyResult, Author, Beginning, Caller, Command, Consensus, Demand, Identity, JobDone, Machine,
+    NewMember, RequestId, Retention, Settings, recover, v2,
 };
 
 use super::kinds::Step;
@@ -145,7 +145,7 @@ pub(super) fn entry(index: u64, step: &Step) -> Entry {
     let command = step.command();
     let kind = match command {
         None => EntryKind::Empty,
-        Some(RaftCommand::Membership(_)) => EntryKind::Configuration,
+        Some(Command::Membership(_)) => EntryKind::Configuration,
         Some(_) => EntryKind::Normal,
     };
     let author = Author::from(&Caller::Internal);

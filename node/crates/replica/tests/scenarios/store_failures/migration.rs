@@ -15,7 +15,7 @@ fn empty() -> Member {
 fn state(sequence: u64) -> Step {
     let mut state = MigrationState::default();
     (state.sequence, state.endpoints) = (sequence, "http://etcd".to_owned());
-    Step::Plain(revd_replica::RaftCommand::MigrationState(Box::new(state)))
+    Step::Plain(revd_replica::Command::MigrationState(Box::new(state)))
 }
 
 #[test]

@@ -23,7 +23,7 @@ use std::slice;
 
 use revd_raft::Index;
 use revd_replica::entry::Tag;
-use revd_replica::{ApplyResult, CommandResponse, CommandType, RaftCommand};
+use revd_replica::{ApplyResult, Command, CommandType, Response};
 
 use cases::Case;
 use kinds::{Failures, KINDS, Step};
@@ -35,14 +35,13 @@ const FREE_BLOCKS: u64 = 192;
 
 fn has_succeeded(result: &ApplyResult) -> bool {
     let mut answers = result.responses.iter().map(|(_, result)| result);
-    answers.all(|result| {
-        result.as_ref().is_ok_and(|it| !matches!(it.answer, CommandResponse::V2(Err(_))))
-    })
+    answers
+        .all(|result| result.as_ref().is_ok_and(|it| !matches!(it.response, Response::V2(Err(_)))))
 }
 
 /// Entries that take one block each. Every state accepts them.
 fn padding(blocks: u64) -> Vec<Step> {
-    vec![Step::Plain(RaftCommand::ClusterVersion(cases::long("3.5.0"))); blocks as usize]
+    vec![Step::Plain(Command::ClusterVersion(cases::long("3.5.0"))); blocks as usize]
 }
 
 /// A case with a certain amount of free space.

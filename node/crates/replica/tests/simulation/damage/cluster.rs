@@ -6,7 +6,7 @@ use revd_disk::Sim;
 use revd_raft::SnapshotOutcome;
 use revd_replica::event_loop::{Config, PeerEvent};
 use revd_replica::peer_recovery;
-use revd_replica::{Caller, Incoming, Outgoing, RaftCommand};
+use revd_replica::{Caller, Command, Incoming, Outgoing};
 use revd_sim::{Checked, ensure};
 
 use crate::member::{id, idx_of};
@@ -73,7 +73,7 @@ impl Cluster {
     }
 
     /// Has a member apply a command that may be repeated.
-    pub(super) fn execute(&mut self, n: usize, command: &RaftCommand) -> Checked {
+    pub(super) fn execute(&mut self, n: usize, command: &Command) -> Checked {
         let mut call = self.member(n).submit(&Caller::Anonymous, command.clone());
         self.until("a response", |it| match it.member(n).host.calls.take_response(call) {
             Some(Response::Applied(..)) => true,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Put, Txn};
 use revd_raft::{Index, RaftMessage, Rpc, Term};
 use revd_replica::health::Report;
-use revd_replica::{Bug, RaftCommand, with_bug};
+use revd_replica::{Bug, Command, with_bug};
 use revd_sim::files::files;
 use revd_sim::runs::{Seeds, each};
 use revd_sim::{Chance, Checked, ensure};
@@ -46,18 +46,18 @@ impl Run {
     fn write(&mut self, key: &'static str) -> Checked {
         if self.rng.one_in(5) {
             self.model.remove(key);
-            return self.cluster.execute(0, &RaftCommand::DeleteRange(DeleteRange::new(key)));
+            return self.cluster.execute(0, &Command::DeleteRange(DeleteRange::new(key)));
         }
         let len = self.rng.pick(&[100, 9_000, LARGE, LARGE]);
         let value = Bytes::from(self.rng.bytes(len));
         self.values.push(value.clone());
         self.model.insert(key, value.clone());
-        self.cluster.execute(0, &RaftCommand::Put(Put::new(key, value)))
+        self.cluster.execute(0, &Command::Put(Put::new(key, value)))
     }
 
     fn compact(&mut self) -> Checked {
         let revision = self.cluster.member(0).machine.store().revision().0;
-        self.cluster.execute(0, &RaftCommand::Compact { revision, physical: false })
+        self.cluster.execute(0, &Command::Compact { revision, physical: false })
     }
 
     /// Flips a bit in each stored copy of some large values, and of one other value.
@@ -123,7 +123,7 @@ impl Run {
         run.cluster.members[2] = None;
         KEYS.into_iter().chain(KEYS).try_for_each(|key| run.write(key))?;
         for _ in 0..3 {
-            run.cluster.execute(0, &RaftCommand::Noop)?;
+            run.cluster.execute(0, &Command::Noop)?;
             (0..2).for_each(|n| run.cluster.member(n).checkpoint().unwrap());
         }
         Ok(run)
@@ -147,7 +147,7 @@ impl Run {
             let differs = |txn: Txn, key| txn.when(Compare::value(key, "").not_equal());
             let txn =
                 self.model.keys().copied().fold(Txn::new(), differs).then(Put::new("txn", ""));
-            self.cluster.execute(0, &RaftCommand::Txn(txn))?;
+            self.cluster.execute(0, &Command::Txn(txn))?;
         }
         // The scrub finds the rest.
         self.cluster.pass(Duration::from_secs(20))?;

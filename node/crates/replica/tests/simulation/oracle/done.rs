@@ -4,7 +4,7 @@
 use revd_api::etcdserverpb as pb;
 use revd_mvcc::KeyValue;
 use revd_mvcc::store::{DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse};
-use revd_replica::{Alarm, CommandResponse};
+use revd_replica::{Alarm, Response};
 
 use prost::Message;
 
@@ -32,17 +32,15 @@ pub(crate) enum Done {
 
 impl Done {
     /// Converts a member's result.
-    pub(crate) fn of(answer: &CommandResponse) -> Done {
+    pub(crate) fn of(answer: &Response) -> Done {
         match answer {
-            CommandResponse::Put(done) => put(done),
-            CommandResponse::Deleted(done) => deleted(done),
-            CommandResponse::Txn(done) => txn(done),
-            CommandResponse::Granted { id, ttl } => Done::Granted(*id, *ttl),
-            CommandResponse::Alarms(alarms) => Done::Alarms(alarms.clone()),
-            CommandResponse::V2(answer) => Done::V2(ModelResult::of(answer)),
-            CommandResponse::Compacted | CommandResponse::Revoked | CommandResponse::Done => {
-                Done::Nothing
-            }
+            Response::Put(done) => put(done),
+            Response::Deleted(done) => deleted(done),
+            Response::Txn(done) => txn(done),
+            Response::Granted { id, ttl } => Done::Granted(*id, *ttl),
+            Response::Alarms(alarms) => Done::Alarms(alarms.clone()),
+            Response::V2(answer) => Done::V2(ModelResult::of(answer)),
+            Response::Compacted | Response::Revoked | Response::Done => Done::Nothing,
         }
     }
 }

@@ -2,17 +2,17 @@
 
 use revd_mvcc::store::Rejected as Refused;
 use revd_replica::migration::step::{Batch, Follow};
-use revd_replica::{RaftCommand, Rejected};
+use revd_replica::{Command, Rejected};
 
 use super::done::Done;
 use super::model::{Lease, Model};
 
 impl Model {
     /// Whether a running migration reserves this command for the source cluster.
-    pub(super) fn is_owned_by_source(&self, command: &RaftCommand) -> bool {
+    pub(super) fn is_owned_by_source(&self, command: &Command) -> bool {
         let is_of_cluster = matches!(
             command,
-            RaftCommand::Migration(_) | RaftCommand::Alarm { .. } | RaftCommand::Membership(_)
+            Command::Migration(_) | Command::Alarm { .. } | Command::Membership(_)
         );
         self.source.is_some() && !is_of_cluster
     }

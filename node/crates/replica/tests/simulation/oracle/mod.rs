@@ -24,7 +24,7 @@ use revd_raft::{EntryKind, Position, Term};
 use revd_replica::auth;
 use revd_replica::corruption_check::HashAt;
 use revd_replica::migration::step::Follow;
-use revd_replica::{Applied, Caller, Member, Membership, RaftCommand, Rejected, RequestId};
+use revd_replica::{Applied, Caller, Command, Member, Membership, Rejected, RequestId};
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use self::done::Done;
@@ -207,8 +207,7 @@ impl Oracle {
         let caller = Caller::from(&decoded.author);
         let write = self.proposed.get(data).copied();
         let is_automatic = decoded.request == RequestId(0)
-            || (caller == Caller::Internal
-                && matches!(decoded.command, RaftCommand::Compact { .. }));
+            || (caller == Caller::Internal && matches!(decoded.command, Command::Compact { .. }));
         ensure!(write.is_some() || is_automatic, "commits {at}, which no client has requested");
         self.execute(at, write, &decoded.command, &caller, now)
     }
@@ -216,7 +215,7 @@ impl Oracle {
     /// Checks the bootstrap entry, which a new member receives like any other entry.
     fn check_bootstrap(&self, at: Position, data: &Bytes) -> Checked {
         let found = revd_replica::DecodedEntry::decode(data).map(|decoded| decoded.command);
-        let Ok(RaftCommand::Membership(Membership::Found(founders))) = found else {
+        let Ok(Command::Membership(Membership::Found(founders))) = found else {
             return Err(Violation(format!("commits {at}, not a bootstrap entry: {found:?}")));
         };
         ensure!(founders == self.founders, "commits a bootstrap entry with {founders:?}");
@@ -227,19 +226,19 @@ impl Oracle {
         &mut self,
         at: Position,
         write: Option<WriteId>,
-        command: &RaftCommand,
+        command: &Command,
         caller: &Caller,
         now: Time,
     ) -> Checked {
         self.check_expiry(command, at.term.0, now)?;
-        if let RaftCommand::V2(change) = command {
+        if let Command::V2(change) = command {
             crate::v2::check_expiry(change, now)?;
         }
         let voters = self.model.configuration.voters().to_vec();
         let done = self.model.apply(command, caller, at.term.0);
         let is_about_users = match command {
-            RaftCommand::Migration(step) => matches!(**step, Follow::Account { .. }),
-            command => matches!(command, RaftCommand::Auth(_)),
+            Command::Migration(step) => matches!(**step, Follow::Account { .. }),
+            command => matches!(command, Command::Auth(_)),
         };
         if is_about_users && done.is_ok() {
             self.users.push(at.index.0, self.model.revision, self.model.users.clone());
@@ -289,7 +288,7 @@ impl Oracle {
             expected.index,
             floor.index
         );
-        let done = result.as_ref().map(|applied| Done::of(&applied.answer)).map_err(|r| *r);
+        let done = result.as_ref().map(|applied| Done::of(&applied.response)).map_err(|r| *r);
         ensure!(
             done == expected.done,
             "completes {write:?} at {} with {done:?}, it should be {:?}",
@@ -445,8 +444,8 @@ impl Oracle {
         Ok(())
     }
 
-    fn check_expiry(&mut self, command: &RaftCommand, term: u64, now: Time) -> Checked {
-        let RaftCommand::LeaseExpire { id, term: at } = command else { return Ok(()) };
+    fn check_expiry(&mut self, command: &Command, term: u64, now: Time) -> Checked {
+        let Command::LeaseExpire { id, term: at } = command else { return Ok(()) };
         // During a live migration, only the source cluster expires leases.
         let is_refused = *at != term || self.model.is_owned_by_source(command);
         if is_refused || !self.model.leases.contains_key(id) {

@@ -7,9 +7,7 @@ use bytes::Bytes;
 use revd_mvcc::store::{Change, Op, Operand, Rejected as Refused};
 use revd_mvcc::{Compare, DeleteRange, KeyValue, Put, Txn};
 use revd_raft::Configuration;
-use revd_replica::{
-    Alarm, AlarmAction, AlarmType, Caller, Member, Membership, RaftCommand, Rejected,
-};
+use revd_replica::{Alarm, AlarmAction, AlarmType, Caller, Command, Member, Membership, Rejected};
 
 use super::done::Done;
 use super::users::Users;
@@ -108,7 +106,7 @@ impl Model {
     /// Applies a command from an entry of `term`, if its caller is authorized.
     pub(crate) fn apply(
         &mut self,
-        command: &RaftCommand,
+        command: &Command,
         caller: &Caller,
         term: u64,
     ) -> Result<Done, Rejected> {
@@ -120,19 +118,19 @@ impl Model {
         }
         self.users.authorize(caller, command, &self.leases)?;
         match command {
-            RaftCommand::Put(put) => self.change(|model| model.put(put)),
-            RaftCommand::DeleteRange(delete) => self.change(|model| Ok(model.delete(delete))),
-            RaftCommand::Txn(txn) => self.change(|model| model.txn(txn)),
-            RaftCommand::Compact { revision, .. } => self.compact(*revision),
-            RaftCommand::LeaseGrant { id, ttl } => self.grant(*id, *ttl),
-            RaftCommand::LeaseRevoke { id } => self.change(|model| model.revoke(*id)),
-            RaftCommand::LeaseExpire { id, term: at } => {
+            Command::Put(put) => self.change(|model| model.put(put)),
+            Command::DeleteRange(delete) => self.change(|model| Ok(model.delete(delete))),
+            Command::Txn(txn) => self.change(|model| model.txn(txn)),
+            Command::Compact { revision, .. } => self.compact(*revision),
+            Command::LeaseGrant { id, ttl } => self.grant(*id, *ttl),
+            Command::LeaseRevoke { id } => self.change(|model| model.revoke(*id)),
+            Command::LeaseExpire { id, term: at } => {
                 if *at == term && self.leases.contains_key(id) {
                     return self.change(|model| model.revoke(*id));
                 }
                 Ok(Done::Nothing)
             }
-            RaftCommand::LeaseCheckpoint { remaining, term: at } => {
+            Command::LeaseCheckpoint { remaining, term: at } => {
                 for (id, seconds) in remaining.iter().filter(|_| *at == term) {
                     if let Some(lease) = self.leases.get_mut(id) {
                         lease.remaining = *seconds;
@@ -140,16 +138,14 @@ impl Model {
                 }
                 Ok(Done::Nothing)
             }
-            RaftCommand::Alarm { action, member, alarm } => {
-                Ok(self.alarm(*action, *member, *alarm))
-            }
-            RaftCommand::Membership(change) => self.membership(change),
-            RaftCommand::Auth(change) => {
+            Command::Alarm { action, member, alarm } => Ok(self.alarm(*action, *member, *alarm)),
+            Command::Membership(change) => self.membership(change),
+            Command::Auth(change) => {
                 self.users.change(change)?;
                 Ok(Done::Nothing)
             }
-            RaftCommand::V2(change) => Ok(Done::V2(self.v2.apply(change))),
-            RaftCommand::Migration(step) => self.follow(step, term),
+            Command::V2(change) => Ok(Done::V2(self.v2.apply(change))),
+            Command::Migration(step) => self.follow(step, term),
             other => panic!("no client proposes {other:?}"),
         }
     }

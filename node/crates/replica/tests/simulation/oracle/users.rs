@@ -9,7 +9,7 @@ use revd_api::authpb::permission::Type;
 use revd_mvcc::store::Op;
 use revd_mvcc::{DeleteRange, Put, Range, Txn};
 use revd_replica::auth::{Change, ROOT, Refused};
-use revd_replica::{AlarmAction, Caller, RaftCommand};
+use revd_replica::{AlarmAction, Caller, Command};
 
 use super::model::{Lease, is_within};
 use crate::plan::KEYS_MAX;
@@ -61,21 +61,20 @@ impl Users {
     pub(super) fn authorize(
         &self,
         caller: &Caller,
-        command: &RaftCommand,
+        command: &Command,
         leases: &BTreeMap<i64, Lease>,
     ) -> Result<(), Refused> {
         let mut needs = Vec::new();
         match command {
-            RaftCommand::Put(put) => put_needs(put, leases, &mut needs),
-            RaftCommand::DeleteRange(delete) => delete_needs(delete, &mut needs),
-            RaftCommand::Txn(txn) => txn_needs(txn, leases, &mut needs),
-            RaftCommand::LeaseRevoke { id } => leased_needs(*id, leases, &mut needs),
-            RaftCommand::LeaseGrant { .. }
-            | RaftCommand::Alarm { action: AlarmAction::Get, .. } => {
+            Command::Put(put) => put_needs(put, leases, &mut needs),
+            Command::DeleteRange(delete) => delete_needs(delete, &mut needs),
+            Command::Txn(txn) => txn_needs(txn, leases, &mut needs),
+            Command::LeaseRevoke { id } => leased_needs(*id, leases, &mut needs),
+            Command::LeaseGrant { .. } | Command::Alarm { action: AlarmAction::Get, .. } => {
                 let is_nobody = self.is_enabled && *caller == Caller::Anonymous;
                 return if is_nobody { Err(Refused::Anonymous) } else { Ok(()) };
             }
-            RaftCommand::LeaseExpire { .. } | RaftCommand::LeaseCheckpoint { .. } => return Ok(()),
+            Command::LeaseExpire { .. } | Command::LeaseCheckpoint { .. } => return Ok(()),
             _ => return self.authorize_admin(caller),
         }
         self.authorize_keys(caller, &needs)

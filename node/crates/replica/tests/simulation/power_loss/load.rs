@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use revd_mvcc::store::{Op, Operand};
 use revd_mvcc::{Compare, DeleteRange, Put, Txn};
-use revd_replica::RaftCommand;
+use revd_replica::Command;
 use revd_sim::Chance;
 
 /// A placeholder for the term in which the command is proposed.
@@ -62,32 +62,32 @@ fn term(rng: &mut Chance) -> u64 {
 }
 
 /// A command that the API layer would accept, or that a leader proposes itself.
-pub(super) fn command(rng: &mut Chance, revision: i64) -> RaftCommand {
+pub(super) fn command(rng: &mut Chance, revision: i64) -> Command {
     loop {
         let command = match rng.below(42) {
-            0..22 => RaftCommand::Put(put(rng)),
-            22..26 => RaftCommand::DeleteRange(delete(rng)),
-            26..31 => RaftCommand::Txn(txn(rng)),
-            31..34 => RaftCommand::LeaseGrant { id: 1 + rng.below(5) as i64, ttl: 60 },
-            34..36 => RaftCommand::LeaseRevoke { id: 1 + rng.below(5) as i64 },
+            0..22 => Command::Put(put(rng)),
+            22..26 => Command::DeleteRange(delete(rng)),
+            26..31 => Command::Txn(txn(rng)),
+            31..34 => Command::LeaseGrant { id: 1 + rng.below(5) as i64, ttl: 60 },
+            34..36 => Command::LeaseRevoke { id: 1 + rng.below(5) as i64 },
             36..38 => {
-                RaftCommand::Compact { revision: revision - rng.below(8) as i64, physical: false }
+                Command::Compact { revision: revision - rng.below(8) as i64, physical: false }
             }
-            38..40 => RaftCommand::LeaseCheckpoint {
+            38..40 => Command::LeaseCheckpoint {
                 remaining: (0..rng.below(4))
                     .map(|_| (1 + rng.below(5) as i64, rng.below(60) as i64))
                     .collect(),
                 term: term(rng),
             },
-            40 => RaftCommand::LeaseExpire { id: 1 + rng.below(5) as i64, term: term(rng) },
-            _ => RaftCommand::Attributes {
+            40 => Command::LeaseExpire { id: 1 + rng.below(5) as i64, term: term(rng) },
+            _ => Command::Attributes {
                 member: super::member::ID,
                 name: format!("name-{}", rng.below(9)),
                 client_urls: vec!["http://127.0.0.1:1".to_owned()],
             },
         };
         match &command {
-            RaftCommand::Txn(txn) if txn.check(128).is_err() => {}
+            Command::Txn(txn) if txn.check(128).is_err() => {}
             _ => return command,
         }
     }

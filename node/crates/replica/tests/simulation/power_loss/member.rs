@@ -11,7 +11,7 @@ use revd_mvcc::Range;
 use revd_raft::NodeId;
 use revd_replica::event_loop::Config;
 use revd_replica::{
-    Caller, Fatal, Identity, Job, Now, OpenError, RaftCommand, Retention, Settings, recover,
+    Caller, Command, Fatal, Identity, Job, Now, OpenError, Retention, Settings, recover,
 };
 use revd_sim::Chance;
 
@@ -98,9 +98,9 @@ impl Member {
         Stage::Idle
     }
 
-    fn propose(&mut self, mut command: RaftCommand, model: &mut Model) {
+    fn propose(&mut self, mut command: Command, model: &mut Model) {
         model.propose(&command);
-        if let RaftCommand::LeaseExpire { term, .. } | RaftCommand::LeaseCheckpoint { term, .. } =
+        if let Command::LeaseExpire { term, .. } | Command::LeaseCheckpoint { term, .. } =
             &mut command
             && *term == THIS_TERM
         {

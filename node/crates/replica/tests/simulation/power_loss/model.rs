@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use revd_mvcc::store::{Op, Operand};
 use revd_mvcc::{DeleteRange, Put, Txn};
-use revd_replica::RaftCommand;
+use revd_replica::Command;
 
 use super::load::THIS_TERM;
 
@@ -46,38 +46,38 @@ impl Default for Snapshot {
 
 impl Snapshot {
     /// The state after a command.
-    fn after(&self, command: &RaftCommand) -> Self {
+    fn after(&self, command: &Command) -> Self {
         let mut next = self.clone();
         match command {
-            RaftCommand::Put(put) if self.can_put(put) => {
+            Command::Put(put) if self.can_put(put) => {
                 next.revision += 1;
                 next.put(put);
             }
-            RaftCommand::DeleteRange(delete) => {
+            Command::DeleteRange(delete) => {
                 next.revision += 1;
                 if next.delete(delete) == 0 {
                     next.revision -= 1;
                 }
             }
-            RaftCommand::Txn(txn) => self.txn(txn, &mut next),
-            RaftCommand::LeaseGrant { id, ttl } => {
+            Command::Txn(txn) => self.txn(txn, &mut next),
+            Command::LeaseGrant { id, ttl } => {
                 next.leases.entry(*id).or_insert((*ttl, 0));
             }
-            RaftCommand::LeaseRevoke { id } => next.revoke(*id),
-            RaftCommand::LeaseExpire { id, term: THIS_TERM } => next.revoke(*id),
-            RaftCommand::LeaseCheckpoint { remaining, term: THIS_TERM } => {
+            Command::LeaseRevoke { id } => next.revoke(*id),
+            Command::LeaseExpire { id, term: THIS_TERM } => next.revoke(*id),
+            Command::LeaseCheckpoint { remaining, term: THIS_TERM } => {
                 for (id, seconds) in remaining {
                     if let Some(lease) = next.leases.get_mut(id) {
                         lease.1 = *seconds;
                     }
                 }
             }
-            RaftCommand::Compact { revision, .. }
+            Command::Compact { revision, .. }
                 if (self.compacted + 1..=self.revision).contains(revision) =>
             {
                 next.compacted = *revision;
             }
-            RaftCommand::Attributes { name, .. } => next.name.clone_from(name),
+            Command::Attributes { name, .. } => next.name.clone_from(name),
             _ => {}
         }
         next
@@ -199,7 +199,7 @@ impl Model {
         self.states.last().expect("there is always one")
     }
 
-    pub(super) fn propose(&mut self, command: &RaftCommand) {
+    pub(super) fn propose(&mut self, command: &Command) {
         let next = self.newest().after(command);
         self.history.insert(next.revision, next.keys.clone());
         self.states.push(next);

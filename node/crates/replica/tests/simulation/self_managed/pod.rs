@@ -9,7 +9,7 @@ use revd_raft::{NodeId, Position, RaftMessage};
 use revd_replica::self_managed::{
     Action, Candidate, CandidateStep, MemberView, Process, RemovedStep, Report, after_removal,
 };
-use revd_replica::{Fatal, Identity, Lost, Now, Outgoing, RaftCommand, Settings, recover};
+use revd_replica::{Command, Fatal, Identity, Lost, Now, Outgoing, Settings, recover};
 use revd_sim::{Chance, Checked, Life, Violation, ensure};
 
 use super::running::{CHANGE, ROUND_INTERVAL, Running, TICK, settings};
@@ -283,11 +283,7 @@ impl World {
         for running in self.pods.iter_mut().filter_map(Pod::member_mut) {
             if running.process.leads() && !self.oracle.is_closed {
                 let call = self.oracle.next_write();
-                running.propose(
-                    call,
-                    call as u64,
-                    RaftCommand::Put(Put::new(call.to_string(), "")),
-                );
+                running.propose(call, call as u64, Command::Put(Put::new(call.to_string(), "")));
             }
         }
     }
@@ -372,7 +368,7 @@ impl World {
                 self.check_change(idx, size, &change)?;
                 note!(self, "{idx}: proposes {change:x?}: {why}");
                 let (request, leader) = (self.rng.next(), self.pods[idx].member_mut().unwrap());
-                leader.propose(CHANGE, request, RaftCommand::Membership(change));
+                leader.propose(CHANGE, request, Command::Membership(change));
             }
             Action::Transfer(to) => {
                 self.totals.transfers += 1;

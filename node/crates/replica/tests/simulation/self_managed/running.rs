@@ -7,7 +7,7 @@ use revd_raft::{NodeId, SnapshotOutcome};
 use revd_replica::event_loop::{Config, PeerEvent};
 use revd_replica::self_managed::{Action, MemberView, Planner, Process, Report};
 use revd_replica::{
-    Caller, Fatal, Identity, Incoming, Member, Now, Opened, Outgoing, RaftCommand, RequestId,
+    Caller, Command, Fatal, Identity, Incoming, Member, Now, Opened, Outgoing, RequestId,
     Retention, Settings,
 };
 use revd_sim::{Chance, Time};
@@ -104,7 +104,7 @@ impl Running {
         self.view.is_unused = is_founder && status.last.term.0 <= 1 && !status.recovering;
     }
 
-    pub(super) fn propose(&mut self, call: usize, request: u64, command: RaftCommand) {
+    pub(super) fn propose(&mut self, call: usize, request: u64, command: Command) {
         if self.process.leads() && self.process.consensus.is_led() {
             self.process.propose(call, RequestId(request), &Caller::Internal, command);
         }

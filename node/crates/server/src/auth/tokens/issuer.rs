@@ -8,7 +8,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use revd_member::Handle;
 use revd_net::task::boxed;
 use revd_replica::auth::{KeyChange, TokenKey};
-use revd_replica::{Auth, Caller, DowngradeChange, RaftCommand};
+use revd_replica::{Auth, Caller, Command, DowngradeChange};
 use tokio::task::JoinSet;
 
 use super::ages::Now;
@@ -103,12 +103,12 @@ impl SimpleTokens {
     async fn change_keys(&self, change: KeyChange) -> Result<(), Status> {
         // Under a downgrade that 0.1.5 has enabled, all members would discard the change.
         if self.member.downgrade_target().is_some() {
-            self.propose(RaftCommand::Downgrade(DowngradeChange::Cancel)).await?;
+            self.propose(Command::Downgrade(DowngradeChange::Cancel)).await?;
         }
-        self.propose(RaftCommand::TokenKey(change)).await
+        self.propose(Command::TokenKey(change)).await
     }
 
-    async fn propose(&self, command: RaftCommand) -> Result<(), Status> {
+    async fn propose(&self, command: Command) -> Result<(), Status> {
         let applied = self.member.write(&Caller::Internal, command).await;
         applied.map(drop).map_err(errors::write_failed)
     }

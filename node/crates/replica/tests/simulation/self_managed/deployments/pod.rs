@@ -11,7 +11,7 @@ use revd_replica::self_managed::{
     Action, Candidate, CandidateStep, MemberView, Process, Reason, RemovedStep, Report, SIZE_MAX,
     Standing, after_removal, before_opening,
 };
-use revd_replica::{Fatal, Identity, Lost, Now, RaftCommand, recover};
+use revd_replica::{Command, Fatal, Identity, Lost, Now, recover};
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
 use super::peers::Peers;
@@ -294,7 +294,7 @@ impl World {
             if let Some(running) = pod.member_mut().filter(serves).filter(|it| it.process.leads()) {
                 let write = self.writes.len() + idx / ORDINALS;
                 self.writes.extend([self.time; 2]);
-                let put = RaftCommand::Put(Put::new(write.to_string(), ""));
+                let put = Command::Put(Put::new(write.to_string(), ""));
                 running.propose(write, self.rng.next(), put);
             }
         }
@@ -363,7 +363,7 @@ impl World {
         running.view.standing = Standing::Serving;
         match action {
             Action::Change(change, why) => {
-                running.propose(CHANGE, request, RaftCommand::Membership(change));
+                running.propose(CHANGE, request, Command::Membership(change));
                 note!(self, "{idx}: proposes a change: {why}");
             }
             Action::Transfer(to) => running.process.transfer(NodeId(to)),
@@ -395,9 +395,9 @@ fn register(leader: &mut Running, responses: &[Report], request: u64) {
                 if members.others_have(member, peer_urls) { released } else { peer_urls.clone() };
             let (name, client_urls) = (name.clone(), Vec::new());
             match entry.name.is_empty() {
-                true => Some(RaftCommand::Attributes { member, name, client_urls }),
+                true => Some(Command::Attributes { member, name, client_urls }),
                 false => (entry.peer_urls != peer_urls)
-                    .then_some(RaftCommand::MemberUpdate { member, peer_urls }),
+                    .then_some(Command::MemberUpdate { member, peer_urls }),
             }
         },
     );
