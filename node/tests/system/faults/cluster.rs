@@ -11,9 +11,7 @@ use revd_api::etcdserverpb::{
     StatusRequest, StatusResponse,
 };
 use revd_launcher::{initial_cluster, log_tail};
-use revd_replica::entry::Tag;
 use rustix::process::Signal;
-use serde_json::Value;
 use tonic::transport::{Channel, Endpoint};
 
 use super::network::Network;

@@ -46,17 +46,17 @@ use super::Keepalive;
 use super::router::{Router, is_open_ended};
 
 /// The default limit on concurrent calls per connection.
-pub const CALLS: u32 = 10_000;
+pub(crate) const CALLS: u32 = 10_000;
 
 /// The HTTP/2 flow-control window for the request of one call, in bytes.
 pub(crate) const CALL_WINDOW: u32 = 256 << 10;
 
 /// The HTTP/2 flow-control window for all requests of a connection, in bytes.
-pub const CONNECTION_WINDOW: u32 = 1 << 20;
+pub(crate) const CONNECTION_WINDOW: u32 = 1 << 20;
 
 /// Backpressure threshold: the calls of a connection pause while this many bytes are waiting to be
 /// sent.
-pub const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
+pub(crate) const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The size of the HTTP/1.1 buffer, which also limits the request headers.
 const HTTP1_BUFFER_BYTES: usize = 64 << 10;

@@ -16,10 +16,10 @@ use crate::grpc::work::{self, STEP_WATCHERS};
 /// after the client has drained the queue.
 pub(crate) const MESSAGES: usize = 128;
 /// The maximum number of bytes queued for a watch stream, with the same effect as [`MESSAGES`].
-pub const BYTES: usize = 8 << 20;
+pub(crate) const BYTES: usize = 8 << 20;
 
 /// The maximum number of watchers per watch stream.
-pub const WATCHES: usize = 100_000;
+pub(crate) const WATCHES: usize = 100_000;
 
 /// The part of [`BYTES`] that can be reserved for watchers that resume. The rest remains for the
 /// others.
