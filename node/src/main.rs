@@ -11,6 +11,5 @@ fn main() -> ExitCode {
     }
     revd_server::report_bus_errors();
     revd_net::use_builtin_name_lookup();
-    revd_server::config::name_flags_in_errors();
     revd::commands::dispatch()
 }

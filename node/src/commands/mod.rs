@@ -87,7 +87,6 @@ pub fn dispatch() -> ExitCode {
 /// Runs `revctl` with the arguments of this process. This is the whole `revctl` binary.
 #[must_use]
 pub fn revctl() -> ExitCode {
-    revd_server::config::name_flags_in_errors();
     signals::survive_file_size_limit();
     let server = revd_ctl::ServerCommands::new(dispatch_arguments, restore::silently);
     let arguments: Vec<_> = std::env::args_os().collect();

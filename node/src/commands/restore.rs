@@ -9,9 +9,12 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, Command};
+use revd_ctl::RestoreOptions;
+use revd_server::config::Urls;
 use revd_server::restore::{RestoreError, RestoreHandle, Snapshot, restore, restore_with};
 
 use super::process;
+use crate::config::value::{self, Kind};
 use crate::config::{self, Config, Parsed};
 use crate::log;
 
@@ -82,13 +85,19 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
 }
 
 /// Restores a snapshot for `revctl snapshot restore`, which like etcdutl reads no variables.
-pub(super) fn silently(arguments: &[OsString], handle: &RestoreHandle) -> Result<(), String> {
-    let (parsed, snapshot) = read(arguments.iter().cloned(), []).map_err(|stop| match stop {
-        Stop::Usage(message) | Stop::Settings(config::Stop::Usage(message)) => message,
-        Stop::Settings(config::Stop::Refused(error)) => log::causes(&error),
-        Stop::Help | Stop::Settings(_) => "the arguments do not request a restore".to_owned(),
-    })?;
-    restore_with(&parsed.config.server, snapshot, handle).map_err(|error| log::causes(&error))
+pub(super) fn silently(options: RestoreOptions, handle: &RestoreHandle) -> Result<(), String> {
+    let RestoreOptions { file, bump_revision, skip_hash_check, .. } = options;
+    let mut config = revd_server::Config::new(options.name, options.data_dir);
+    config.wal_dir = options.wal_dir;
+    config.initial_cluster = value::normalize_cluster(&options.initial_cluster);
+    config.initial_cluster_token = options.initial_cluster_token;
+    let urls = value::normalize(Kind::Urls, &options.initial_advertise_peer_urls);
+    config.initial_advertise_peer_urls = urls
+        .and_then(|urls| Urls::parse(&urls).map_err(|error| error.to_string()))
+        .map_err(|why| format!("invalid --initial-advertise-peer-urls: {why}"))?;
+    config.check_urls().map_err(|error| error.to_string())?;
+    let snapshot = Snapshot { file, bump_revision, skip_hash_check };
+    restore_with(&config, snapshot, handle).map_err(|error| log::causes(&error))
 }
 
 /// Runs a restore, and prints the text that it returns.

@@ -26,6 +26,8 @@ pub(crate) enum Field<C> {
     Integer(fn(&mut C) -> &mut i32),
     Bytes(fn(&mut C) -> &mut i64),
     Duration(fn(&mut C) -> &mut Duration),
+    /// A duration for which a plain number means milliseconds.
+    Milliseconds(fn(&mut C) -> &mut Duration),
     Bool(fn(&mut C) -> &mut bool),
     /// No field is set directly: other code interprets the value, usually together with other
     /// options.
@@ -42,6 +44,7 @@ impl<C> Field<C> {
             Self::Integer(_) => Kind::Integer,
             Self::Bytes(_) => Kind::Bytes,
             Self::Duration(_) => Kind::Duration,
+            Self::Milliseconds(_) => Kind::Milliseconds,
             Self::Bool(_) => Kind::Bool,
         }
     }
@@ -62,6 +65,9 @@ impl<C> Field<C> {
             Self::Duration(field) => {
                 replace(field(config), duration(text).map(Duration::from_nanos));
             }
+            Self::Milliseconds(field) => {
+                replace(field(config), text.parse().ok().map(Duration::from_millis));
+            }
             Self::Bool(field) => replace(field(config), boolean(text)),
             Self::Custom(_) => {}
         }
@@ -78,6 +84,7 @@ impl<C> Field<C> {
             Self::Integer(field) => field(config).to_string(),
             Self::Bytes(field) => field(config).to_string(),
             Self::Duration(field) => format!("{:?}", field(config)),
+            Self::Milliseconds(field) => field(config).as_millis().to_string(),
             Self::Bool(field) => field(config).to_string(),
             Self::Custom(_) => return None,
         })
@@ -100,12 +107,19 @@ pub(crate) struct OptionSpec<C = Config> {
     pub(crate) help: &'static str,
     /// Whether etcd has no flag with this name.
     pub(crate) is_revd_only: bool,
+    /// Whether SIGHUP changes it: it is the log level, or sets a field of `Config::reloadable`.
+    pub(crate) is_reloaded: bool,
 }
 
 impl OptionSpec {
     /// Marks an option for which etcd has no flag.
     pub(crate) const fn revd_only(self) -> Self {
         Self { is_revd_only: true, ..self }
+    }
+
+    /// Marks an option that the running process adopts.
+    pub(crate) const fn reloaded(self) -> Self {
+        Self { is_reloaded: true, ..self }
     }
 }
 
@@ -117,7 +131,7 @@ pub(crate) const fn option<C>(
     default: &'static str,
     help: &'static str,
 ) -> OptionSpec<C> {
-    OptionSpec { name, field, default, group, help, is_revd_only: false }
+    OptionSpec { name, field, default, group, help, is_revd_only: false, is_reloaded: false }
 }
 
 /// Why an etcd option has no effect in revd.

@@ -4,23 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use revd_net::fields::{causes, redact};
+use revd_server::config::Reloadable;
 
 use super::report::Row;
-use super::{Config, Notice, Parsed, Stop};
+use super::{Config, Notice, Parsed, Stop, table};
 use crate::log;
-
-/// The options that the running process adopts: the log level, and those of
-/// [`Server::reconfigure`](revd_server::Server::reconfigure).
-const RELOADED: [&str; 8] = [
-    "log-level",
-    "quota-backend-bytes",
-    "auto-compaction-mode",
-    "auto-compaction-retention",
-    "compaction-sleep-interval",
-    "max-learners",
-    "max-txn-ops",
-    "experimental-max-client-bytes",
-];
 
 pub(crate) struct Reloader {
     pub(super) path: PathBuf,
@@ -32,7 +20,7 @@ pub(crate) struct Reloader {
 
 impl Reloader {
     /// Adopts the file's log level, and returns the server's settings, unless the file is invalid.
-    pub(crate) fn reload(&mut self) -> Option<revd_server::Config> {
+    pub(crate) fn reload(&mut self) -> Option<Reloadable> {
         let (read, path) = (self.read(), self.path.display());
         let (Parsed { config, notices }, rows) = read
             .inspect_err(|error| {
@@ -49,7 +37,7 @@ impl Reloader {
                 continue;
             }
             let [from, to] = [&*running, &new].map(|it| redact::value(setting, it).into_owned());
-            if RELOADED.contains(setting) {
+            if table::options().any(|option| option.name == *setting && option.is_reloaded) {
                 tracing::warn!(setting, from, to, "changed a setting");
                 (*running, changes) = (new, changes + 1);
             } else {
@@ -58,7 +46,7 @@ impl Reloader {
         }
         tracing::warn!(%path, changes, "reloaded the configuration");
         log::set_level(config.log.level);
-        Some(config.server)
+        Some(config.server.reloadable)
     }
 
     fn identity(&self) -> Vec<&String> {
@@ -80,6 +68,31 @@ impl Reloader {
             Ok((_, None)) => Err("it is no longer a regular file".to_owned()),
             Err(Stop::Refused(error)) => Err(causes(&error)),
             Err(_) => Err("it has an option that does not start a server".to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::value::{Kind, format_of};
+
+    #[test]
+    fn exactly_the_options_that_set_a_reloadable_field_are_marked() {
+        let read = |flag: String| Config::read([flag.into()], []).ok().map(|it| it.config);
+        let default = read("--name=default".into()).unwrap();
+        for option in table::options() {
+            let value = match (option.name, option.field.kind()) {
+                ("auto-compaction-mode", _) => "revision",
+                ("auto-compaction-retention", _) => "7",
+                (_, Kind::Bool) if option.default != "true" => "true",
+                (_, kind) => format_of(kind).2,
+            };
+            let is_adopted = read(format!("--{}={value}", option.name)).is_some_and(|config| {
+                config.server.reloadable != default.server.reloadable
+                    || config.log.level != default.log.level
+            });
+            assert_eq!(option.is_reloaded, is_adopted, "{}", option.name);
         }
     }
 }

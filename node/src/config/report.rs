@@ -18,12 +18,12 @@ pub(super) fn rows(config: &Config, values: &OptionValues) -> Vec<Row> {
             let shown = option.field.show(&mut config);
             let is_default = match option.name {
                 "data-dir" => false,
-                "fast-failover" => config.fast_failover.is_none(),
+                "fast-failover" => config.member.fast_failover.is_none(),
                 _ => shown == option.field.show(default),
             };
             let custom = || match option.name {
                 "data-dir" => config.data_dir.display().to_string(),
-                "fast-failover" => config.has_fast_failover().to_string(),
+                "fast-failover" => config.member.has_fast_failover().to_string(),
                 name => values.text(name).unwrap_or(option.default).to_owned(),
             };
             let origin = match values.origin(option.name) {

@@ -59,21 +59,21 @@ pub(crate) fn assemble(
         Some("extensive") => true,
         Some(other) => return Err(reject(Error::Metrics(other.to_owned()))),
     };
-    config.lease_checkpoint |= gates.lease_checkpoint;
+    config.member.lease_checkpoint |= gates.lease_checkpoint;
     // An operator who has chosen an election timeout expects no election before it.
-    config.fast_failover = (values.has("fast-failover") || values.has("election-timeout"))
+    config.member.fast_failover = (values.has("fast-failover") || values.has("election-timeout"))
         .then(|| values.is_on("fast-failover"));
     let lock_memory = values.is_on("memory-mlock");
     let hash_check = values.text("compact-hash-check-time").and_then(value::duration_nanos);
     if let Some(nanoseconds @ 1..) = hash_check {
-        config.comparison_interval =
-            config.comparison_interval.min(Duration::from_nanos(nanoseconds));
+        config.member.comparison_interval =
+            config.member.comparison_interval.min(Duration::from_nanos(nanoseconds));
     }
     config.spans = spans(values);
     if let Some(spans) = config.spans.as_ref().filter(|spans| spans.sampling_rate > 1_000_000) {
         return Err(reject(Error::SamplingRate(spans.sampling_rate)));
     }
-    config.auto_compaction = auto_compaction(values).map_err(reject)?;
+    config.reloadable.auto_compaction = auto_compaction(values).map_err(reject)?;
     Ok(super::Config { server: config, log, log_outputs, lock_memory })
 }
 
@@ -83,16 +83,16 @@ fn replace_zeros_with_defaults(config: &mut Config, values: &OptionValues) {
     if config.warning_request.is_zero() {
         config.warning_request = default.warning_request;
     }
-    if config.checkpoint_entries == 0 {
-        config.checkpoint_entries = default.checkpoint_entries;
+    if config.member.checkpoint_entries == 0 {
+        config.member.checkpoint_entries = default.member.checkpoint_entries;
     }
     // Only in a file does 0 mean the default. As a flag or a variable, it is rejected later.
     let validity = values.origin("self-signed-cert-validity");
     if config.self_signed_cert_validity == 0 && matches!(validity, Some(Origin::Key { .. })) {
         config.self_signed_cert_validity = default.self_signed_cert_validity;
     }
-    if config.comparison_interval.is_zero() {
-        config.comparison_interval = default.comparison_interval;
+    if config.member.comparison_interval.is_zero() {
+        config.member.comparison_interval = default.member.comparison_interval;
     }
     if config.watch_progress_interval.is_zero() {
         config.watch_progress_interval = default.watch_progress_interval;
@@ -246,8 +246,8 @@ pub(crate) fn complete(config: &mut Config, values: &OptionValues, notices: &mut
         let entries: Vec<String> = entries.map(|url| format!("{}={url}", config.name)).collect();
         config.initial_cluster = entries.join(",");
     }
-    if config.max_request_bytes > RECOMMENDED_REQUEST_BYTES_MAX {
-        notices.push(Notice::LargeRequests(config.max_request_bytes));
+    if config.member.max_request_bytes > RECOMMENDED_REQUEST_BYTES_MAX {
+        notices.push(Notice::LargeRequests(config.member.max_request_bytes));
     }
 }
 

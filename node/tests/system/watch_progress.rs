@@ -255,7 +255,7 @@ async fn progress_notifications_never_precede_their_events() {
     config.listen_client_urls = Urls::from(vec![Url::http(Ipv4Addr::LOCALHOST.into(), 0)]);
     config.watch_progress_interval = PROGRESS_INTERVAL;
     // Small requests lead to small fragments.
-    config.max_request_bytes = 4096;
+    config.member.max_request_bytes = 4096;
     let server = Server::start_on(Arc::new(Sim::new(1)), config).await.unwrap();
     let url = format!("http://{}", server.client_addresses()[0]);
     let connect = || Channel::from_shared(url.clone()).unwrap().connect_lazy();

@@ -194,8 +194,9 @@ impl Cluster {
             config.advertise_client_urls = parse(urls[n].clone());
             config.initial_advertise_peer_urls =
                 parse(format!("http://{}", listen(&mut relays, peer).await));
-            (config.heartbeat_interval, config.election_timeout) = (50, 500);
-            (config.without_sync, config.client_tls) = (true, tls.clone());
+            (config.member.heartbeat_interval, config.member.election_timeout) =
+                (Duration::from_millis(50), Duration::from_millis(500));
+            (config.member.without_sync, config.client_tls) = (true, tls.clone());
             (config.auth.bcrypt_cost, config.keepalive_min_time) = (4, Duration::from_millis(100));
             configs.push(config);
         }

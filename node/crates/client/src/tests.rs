@@ -17,7 +17,8 @@ use crate::{Client, Error, Keys};
 async fn start() -> (Server, Client<Channel>) {
     let mut config = Config::new("n1", "data");
     // A short election timeout allows a TTL of 1 s.
-    (config.heartbeat_interval, config.election_timeout) = (10, 100);
+    (config.member.heartbeat_interval, config.member.election_timeout) =
+        (Duration::from_millis(10), Duration::from_millis(100));
     let server = Server::start_on(Arc::new(Sim::new(1)), config).await.unwrap();
     let client = Client::new(server.channel());
     (server, client)

@@ -1,6 +1,7 @@
 //! What a command works with: the global flags, standard output and the cluster.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use revd_client::{Client, Connection};
@@ -12,20 +13,43 @@ use crate::failure::{Failure, Outcome};
 use crate::globals::Globals;
 use crate::output::Output;
 
+/// What `snapshot restore` asks of the server's code. The fields are etcdutl's flags.
+#[derive(Debug)]
+pub struct RestoreOptions {
+    /// The snapshot, or `-`.
+    pub file: PathBuf,
+    /// `--data-dir`
+    pub data_dir: PathBuf,
+    /// `--wal-dir`
+    pub wal_dir: Option<PathBuf>,
+    /// `--name`
+    pub name: String,
+    /// `--initial-cluster`
+    pub initial_cluster: String,
+    /// `--initial-cluster-token`
+    pub initial_cluster_token: String,
+    /// `--initial-advertise-peer-urls`
+    pub initial_advertise_peer_urls: String,
+    /// `--skip-hash-check`
+    pub skip_hash_check: bool,
+    /// `--bump-revision`, which implies `--mark-compacted`.
+    pub bump_revision: Option<u64>,
+}
+
 /// The commands that need the server's code, on which this crate does not depend.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerCommands {
     pub(crate) run: fn(&[OsString]) -> ExitCode,
-    pub(crate) restore: fn(&[OsString], &RestoreHandle) -> Result<(), String>,
+    pub(crate) restore: fn(RestoreOptions, &RestoreHandle) -> Result<(), String>,
 }
 
 impl ServerCommands {
-    /// `run` acts as `revd ARGUMENTS`, and is called outside of any async runtime. `restore` acts
-    /// as `revd restore ARGUMENTS`, but reads no variables, prints nothing and returns its error.
+    /// `run` acts as `revd ARGUMENTS`, and is called outside of any async runtime. `restore` prints
+    /// nothing, and returns its error.
     #[must_use]
     pub const fn new(
         run: fn(&[OsString]) -> ExitCode,
-        restore: fn(&[OsString], &RestoreHandle) -> Result<(), String>,
+        restore: fn(RestoreOptions, &RestoreHandle) -> Result<(), String>,
     ) -> Self {
         Self { run, restore }
     }

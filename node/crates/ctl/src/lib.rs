@@ -17,4 +17,4 @@ mod syntax;
 use revd_admin::failure;
 
 pub use cli::{has_command, run};
-pub use context::ServerCommands;
+pub use context::{RestoreOptions, ServerCommands};

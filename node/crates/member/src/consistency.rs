@@ -11,10 +11,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs the check until the member fails or is removed. Spawn it as a task, and cancel the task at
 /// shutdown. The first check runs within 3 s. Returns immediately if
-/// [the interval](crate::MemberConfig::consistency_check_interval) is
+/// [the interval](crate::MemberOptions::comparison_interval) is
 /// zero.
 pub async fn compare(handle: Handle) {
-    let interval = handle.member_config().consistency_check_interval;
+    let interval = handle.options().comparison_interval;
     if interval.is_zero() {
         return;
     }

@@ -42,7 +42,7 @@ impl Health {
         Self(Arc::new(Inner {
             member: consensus.status().id.0,
             clock,
-            election_timeout: config.election_timeout,
+            election_timeout: config.options.election_timeout,
             state: Mutex::new(State { health, fault: None }),
             fault: watch::Sender::new(None),
             rejects_calls: AtomicBool::new(false),

@@ -55,9 +55,10 @@ mod progress;
 mod waiting;
 
 pub use clock::moment;
-pub use config::{DEFAULT_QUOTA, MemberConfig};
+pub use config::{DEFAULT_QUOTA, MemberConfig, Reloadable};
 pub use driver::{Bootstrap, Driver, DriverError, Ended};
 pub use error::{CallError, Interruption, WriteError};
 pub use handle::{Handle, Leader, LongRead, Search, Sizes, Statistics, Status};
 pub use port::Port;
+pub use revd_replica::event_loop::MemberOptions;
 pub use revd_replica::health::{Cause, Fault};

@@ -58,7 +58,7 @@ fn count_voters_except(handle: &Handle, id: u64) -> (usize, usize) {
 /// etcd, a learner does not count towards the new quorum, so it can replace a voter that is down.
 fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
     check_no_foreign_url(handle)?;
-    if !handle.member_config().strict_reconfig_check {
+    if !handle.options().strict_reconfig_check {
         return Ok(());
     }
     let (voters, started) = count_voters_except(handle, 0);
@@ -97,7 +97,7 @@ fn check_no_foreign_url(handle: &Handle) -> Result<(), CallError> {
 /// is connected and too few others have been connected for long enough.
 fn check_removal(handle: &Handle, id: u64) -> Result<(), CallError> {
     let is_learner = handle.members().iter().any(|member| member.id == id && member.is_learner);
-    if is_learner || !handle.member_config().strict_reconfig_check {
+    if is_learner || !handle.options().strict_reconfig_check {
         return Ok(());
     }
     let (remaining, started) = count_voters_except(handle, id);
@@ -266,7 +266,7 @@ async fn check_promotion(handle: &Handle, id: u64) -> Result<(), CallError> {
     }
     // The learner has caught up, so it has started.
     let (voters, started) = count_voters_except(handle, id);
-    if handle.member_config().strict_reconfig_check && started + 1 < quorum(voters + 1) {
+    if handle.options().strict_reconfig_check && started + 1 < quorum(voters + 1) {
         return Err(CallError::NotEnoughStarted);
     }
     Ok(())

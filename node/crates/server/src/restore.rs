@@ -11,7 +11,6 @@ mod archive;
 mod founders;
 mod input;
 
-use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,7 +27,6 @@ pub use self::archive::{archive_to_snapshot, restore_archive, temporary_member};
 use self::input::SnapshotInput;
 pub use crate::archive::Restored;
 use crate::bootstrap::{self, DataDir, DirectoryError, Layout};
-use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
 use crate::limits::REVISION_BUMP_MAX;
 pub use crate::self_managed::force::{ForceError, force_new_cluster};
@@ -50,68 +48,40 @@ pub struct Snapshot {
 }
 
 /// Why a restore failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The data directory cannot be used.
-    Directory(DirectoryError),
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     /// The data directory already has a member.
+    #[error("data directory {} has a member already; set --data-dir to an empty directory", .0.display())]
     NotEmpty(PathBuf),
     /// The initial cluster is invalid.
-    Cluster(ClusterError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
     /// The snapshot cannot be read, or the member's files cannot be written.
-    Snapshot(revd_etcd::Error),
+    #[error("cannot restore the snapshot: {0}")]
+    Snapshot(#[from] revd_etcd::Error),
     /// [`Snapshot::bump_revision`] is so large that later writes could overflow the revision.
+    #[error(
+        "--bump-revision is so large that the revision could overflow; use at most \
+         {REVISION_BUMP_MAX}"
+    )]
     BumpTooLarge,
     /// The archive cannot be read or lacks the state, or the member's files cannot be written.
-    Archive(revd_archive::Error),
+    #[error(transparent)]
+    Archive(#[from] revd_archive::Error),
     /// This snapshot file cannot be read or decompressed.
-    Input(PathBuf, std::io::Error),
+    #[error("cannot read {path}: {1}", path = .0.display())]
+    Input(PathBuf, #[source] std::io::Error),
     /// This snapshot file cannot be created.
-    Output(PathBuf, std::io::Error),
+    #[error("cannot write {path}: {1}", path = .0.display())]
+    Output(PathBuf, #[source] std::io::Error),
     /// The settings do not determine the members of the new cluster, for this reason.
+    #[error("{0}")]
     Members(String),
 }
-
-impl FlagError for RestoreError {
-    fn flag_text(&self) -> String {
-        match self {
-            Self::Directory(error) => error.to_string(),
-            Self::NotEmpty(path) => format!(
-                "data directory {} has a member already; set --data-dir to an empty directory",
-                path.display()
-            ),
-            Self::Cluster(error) => error.to_string(),
-            Self::Snapshot(error) => format!("cannot restore the snapshot: {error}"),
-            Self::Archive(error) => error.to_string(),
-            Self::Input(path, error) => format!("cannot read {}: {error}", path.display()),
-            Self::Output(path, error) => format!("cannot write {}: {error}", path.display()),
-            Self::Members(why) => why.clone(),
-            Self::BumpTooLarge => format!(
-                "--bump-revision is so large that the revision could overflow; use at most \
-                 {REVISION_BUMP_MAX}"
-            ),
-        }
-    }
-
-    fn flag_source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Directory(error) => error.source(),
-            Self::NotEmpty(_) | Self::BumpTooLarge | Self::Members(_) => None,
-            Self::Cluster(error) => error.source(),
-            Self::Snapshot(error) => Some(error),
-            Self::Archive(error) => error.source(),
-            Self::Input(_, error) | Self::Output(_, error) => Some(error),
-        }
-    }
-}
-
-setting_names::impl_error!(RestoreError {
-    Directory(DirectoryError),
-    Cluster(ClusterError),
-    Snapshot(revd_etcd::Error),
-    Archive(revd_archive::Error),
-});
 
 /// Creates the member that `config` describes from a snapshot. Blocks until it is durable.
 ///

@@ -32,7 +32,7 @@ fn config(dir: &Path, member: usize, members: usize) -> Config {
     config.initial_cluster = peers.join(",");
     (config.listen_peer_urls, config.initial_advertise_peer_urls) = (urls("peer"), urls("peer"));
     (config.listen_client_urls, config.advertise_client_urls) = (urls("client"), urls("client"));
-    config.without_sync = true;
+    config.member.without_sync = true;
     config
 }
 

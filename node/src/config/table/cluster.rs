@@ -35,7 +35,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         CLUSTERING,
         "force-new-cluster",
-        Field::Bool(|c| &mut c.force_new_cluster),
+        Field::Bool(|c| &mut c.member.force_new_cluster),
         "false",
         "Remove all other members and start as a single-member cluster, keeping this member's \
          data. Use it to recover after the quorum is permanently lost. Writes that this member \
@@ -44,14 +44,14 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         CLUSTERING,
         "strict-reconfig-check",
-        Field::Bool(|c| &mut c.strict_reconfig_check),
+        Field::Bool(|c| &mut c.member.strict_reconfig_check),
         "true",
         "Reject membership changes that could cause a loss of quorum.",
     ),
     option(
         CLUSTERING,
         "pre-vote",
-        Field::Bool(|c| &mut c.pre_vote),
+        Field::Bool(|c| &mut c.member.pre_vote),
         "true",
         "Run a Raft pre-vote before each election, so that a member that rejoins after a partition \
          does not depose the leader.",
@@ -59,14 +59,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         CLUSTERING,
         "max-learners",
-        Field::Number(Kind::Count, |c| &mut c.max_learners),
+        Field::Number(Kind::Count, |c| &mut c.reloadable.max_learners),
         "1",
         "Maximum number of learners (non-voting members) in the cluster.",
-    ),
+    )
+    .reloaded(),
     option(
         CLUSTERING,
         "experimental-promote-learners",
-        Field::Bool(|c| &mut c.promote_learners),
+        Field::Bool(|c| &mut c.member.promote_learners),
         "false",
         "While this member is the leader, promote learners automatically once they have caught up.",
     )
@@ -74,7 +75,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         CLUSTERING,
         "read-replica",
-        Field::Bool(|c| &mut c.read_replica),
+        Field::Bool(|c| &mut c.member.read_replica),
         "false",
         "While this member is a learner, serve clients as a voter does, and do not get promoted \
          automatically.",
@@ -83,7 +84,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         CLUSTERING,
         "experimental-hand-over-if-slow",
-        Field::Bool(|c| &mut c.hand_over_if_slow),
+        Field::Bool(|c| &mut c.member.hand_over_if_slow),
         "true",
         "While this member is the leader, give up leadership if its disk, CPU or network keeps it \
          from making progress and the other members are healthy.",
@@ -92,7 +93,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         CLUSTERING,
         "leader-priority",
-        Field::Integer(|c| &mut c.leader_priority),
+        Field::Integer(|c| &mut c.member.leader_priority),
         "0",
         "Leadership goes to a healthy voter with the highest priority. Give a small or distant \
          member a negative priority, so that it leads only when no other member can.",
@@ -230,7 +231,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         CLUSTERING,
         "initial-election-tick-advance",
-        Field::Bool(|c| &mut c.initial_election_tick_advance),
+        Field::Bool(|c| &mut c.member.initial_election_tick_advance),
         "true",
         "Shorten the first election timeout after startup once a quorum is connected, so that a \
          leader is elected sooner.",

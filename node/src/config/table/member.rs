@@ -82,14 +82,14 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MEMBER,
         "heartbeat-interval",
-        Field::Number(Kind::Milliseconds, |c| &mut c.heartbeat_interval),
+        Field::Milliseconds(|c| &mut c.member.heartbeat_interval),
         "100",
         "Time between the leader's heartbeats, in milliseconds.",
     ),
     option(
         MEMBER,
         "election-timeout",
-        Field::Number(Kind::Milliseconds, |c| &mut c.election_timeout),
+        Field::Milliseconds(|c| &mut c.member.election_timeout),
         "1000",
         "Time without a heartbeat after which a follower starts an election, in milliseconds. It \
          must be at least 5 times --heartbeat-interval, and at most 50000.",
@@ -105,7 +105,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MEMBER,
         "write-batch-interval",
-        Field::Duration(|c| &mut c.write_batch_interval),
+        Field::Duration(|c| &mut c.member.write_batch_interval),
         "0s",
         "How long the leader may delay a write to batch it with others, at most 250ms. It does so \
          only under a moderate load from many clients, which saves CPU time and disk writes, but \
@@ -114,11 +114,12 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MEMBER,
         "quota-backend-bytes",
-        Field::Bytes(|c| &mut c.quota_backend_bytes),
+        Field::Bytes(|c| &mut c.reloadable.quota_backend_bytes),
         "0",
         "Storage quota in bytes. Exceeding it raises a NOSPACE alarm, which rejects writes that \
          add data. 0 means 2 GiB; a negative value disables the quota.",
-    ),
+    )
+    .reloaded(),
     option(
         MEMBER,
         "enable-v2",
@@ -129,14 +130,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MEMBER,
         "max-txn-ops",
-        Field::Number(Kind::Count, |c| &mut c.max_txn_ops),
+        Field::Number(Kind::Count, |c| &mut c.reloadable.max_txn_ops),
         "128",
         "Maximum number of operations in each branch of a transaction.",
-    ),
+    )
+    .reloaded(),
     option(
         MEMBER,
         "max-request-bytes",
-        Field::Number(Kind::Size, |c| &mut c.max_request_bytes),
+        Field::Number(Kind::Size, |c| &mut c.member.max_request_bytes),
         "1572864",
         "Maximum size of a write request, in bytes.",
     ),
@@ -175,17 +177,18 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MEMBER,
         "experimental-max-client-bytes",
-        Field::Bytes(|c| &mut c.max_client_bytes),
+        Field::Bytes(|c| &mut c.reloadable.max_client_bytes),
         "0",
         "Memory budget for the requests, responses and watches of all clients, in bytes. Requests \
          beyond it fail with RESOURCE_EXHAUSTED. 0 means half of the machine's memory; a negative \
          value disables the limit.",
     )
+    .reloaded()
     .revd_only(),
     option(
         MEMBER,
         "snapshot-catchup-entries",
-        Field::Number(Kind::Count, |c| &mut c.catch_up_entries),
+        Field::Number(Kind::Count, |c| &mut c.member.catch_up_entries),
         "5000",
         "Number of applied entries kept in the Raft log, so that a slow follower can catch up \
          without a snapshot.",
@@ -193,7 +196,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MEMBER,
         "snapshot-count",
-        Field::Number(Kind::Count, |c| &mut c.checkpoint_entries),
+        Field::Number(Kind::Count, |c| &mut c.member.checkpoint_entries),
         "10000",
         "Maximum number of applied entries between two checkpoints, which make the database file \
          durable. 0 means 10000.",
@@ -201,7 +204,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MEMBER,
         "experimental-enable-lease-checkpoint",
-        Field::Bool(|c| &mut c.lease_checkpoint),
+        Field::Bool(|c| &mut c.member.lease_checkpoint),
         "false",
         "Replicate the remaining TTL of leases every 5 minutes, so that a new leader does not \
          reset them to their full TTL.",

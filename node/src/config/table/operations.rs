@@ -43,7 +43,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "periodic",
         "How to interpret --auto-compaction-retention: 'periodic' for a time span, or 'revision' \
          for a number of revisions.",
-    ),
+    )
+    .reloaded(),
     option(
         COMPACTION,
         "auto-compaction-retention",
@@ -51,11 +52,12 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "0",
         "How much history automatic compaction keeps: a duration or a number of hours in periodic \
          mode, a number of revisions in revision mode. 0 disables automatic compaction.",
-    ),
+    )
+    .reloaded(),
     option(
         COMPACTION,
         "compaction-batch-limit",
-        Field::Number(Kind::Count, |c| &mut c.compaction_batch),
+        Field::Number(Kind::Count, |c| &mut c.member.compaction_batch),
         "0",
         "Maximum number of revisions in one compaction batch, rounded up to whole pages. 0 lets \
          revd choose.",
@@ -63,10 +65,11 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         COMPACTION,
         "compaction-sleep-interval",
-        Field::Duration(|c| &mut c.compaction_pause),
+        Field::Duration(|c| &mut c.reloadable.compaction_pause),
         "0s",
         "Pause between compaction batches. 0 lets revd choose.",
-    ),
+    )
+    .reloaded(),
     option(
         ARCHIVE,
         "archive-url",
@@ -108,11 +111,12 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         Field::Custom(Kind::LogLevel),
         "info",
         "Minimum level to log: debug, info, warn, error, panic or fatal.",
-    ),
+    )
+    .reloaded(),
     option(
         LOGGING,
         "warning-apply-duration",
-        Field::Duration(|c| &mut c.warning_apply),
+        Field::Duration(|c| &mut c.member.warning_apply),
         "100ms",
         "Log a warning if applying entries or reading a range takes longer than this.",
     ),
@@ -216,7 +220,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MAINTENANCE,
         "corrupt-check-time",
-        Field::Duration(|c| &mut c.comparison_interval),
+        Field::Duration(|c| &mut c.member.comparison_interval),
         "1m0s",
         "Time between corruption checks, which compare this member's state hash with those of its \
          peers. 0 means 1m.",
@@ -240,7 +244,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         MAINTENANCE,
         "unsafe-no-fsync",
-        Field::Bool(|c| &mut c.without_sync),
+        Field::Bool(|c| &mut c.member.without_sync),
         "false",
         "Do not sync writes to disk. A power failure or a kernel crash then loses data, so use \
          this only for tests.",

@@ -37,17 +37,18 @@ experimental-enable-lease-checkpoint: true
     expected.server.initial_cluster = "a=http://localhost:2380".into();
     expected.server.is_initial_cluster_set = true;
     expected.server.initial_cluster_state = ClusterState::Existing;
-    expected.server.heartbeat_interval = 12;
-    expected.server.election_timeout = 60;
-    expected.server.fast_failover = Some(false);
-    expected.server.quota_backend_bytes = -1;
-    expected.server.warning_apply = Duration::from_millis(5);
-    expected.server.auto_compaction = AutoCompaction::new(CompactionMode::Periodic, "5m").unwrap();
+    expected.server.member.heartbeat_interval = Duration::from_millis(12);
+    expected.server.member.election_timeout = Duration::from_millis(60);
+    expected.server.member.fast_failover = Some(false);
+    expected.server.reloadable.quota_backend_bytes = -1;
+    expected.server.member.warning_apply = Duration::from_millis(5);
+    expected.server.reloadable.auto_compaction =
+        AutoCompaction::new(CompactionMode::Periodic, "5m").unwrap();
     expected.log = log::Settings { level: log::Level::Debug, ..log::Settings::default() };
-    expected.server.lease_checkpoint = true;
+    expected.server.member.lease_checkpoint = true;
     assert_eq!(config, expected);
     let json = read_file("{\"name\": \"a\", \"max-txn-ops\": 7}").unwrap().config;
-    assert_eq!((json.server.name.as_str(), json.server.max_txn_ops), ("a", 7));
+    assert_eq!((json.server.name.as_str(), json.server.reloadable.max_txn_ops), ("a", 7));
     let empty = read_file("").unwrap();
     assert_eq!(empty.config, Config::default());
     assert!(empty.notices.iter().any(|notice| matches!(notice, Notice::EmptyFile(_))));
@@ -95,18 +96,21 @@ socket-options:\r
   reuse-port: yes\r
 ";
     let config = read_file(text).unwrap().config;
-    assert_eq!((config.server.name.as_str(), config.server.max_txn_ops), ("17", 1000));
-    assert_eq!(config.server.quota_backend_bytes, 8_000_000_000);
-    assert_eq!((config.server.heartbeat_interval, config.server.election_timeout), (500, 5000));
+    assert_eq!((config.server.name.as_str(), config.server.reloadable.max_txn_ops), ("17", 1000));
+    assert_eq!(config.server.reloadable.quota_backend_bytes, 8_000_000_000);
+    assert_eq!(
+        (config.server.member.heartbeat_interval, config.server.member.election_timeout),
+        (Duration::from_millis(500), Duration::from_millis(5000))
+    );
     assert_eq!(config.server.watch_progress_interval, Duration::from_secs(5));
-    assert_eq!(config.server.compaction_pause, Duration::from_millis(200));
+    assert_eq!(config.server.reloadable.compaction_pause, Duration::from_millis(200));
     assert_eq!(config.server.keepalive_timeout, Duration::from_secs(30));
     assert_eq!(config.server.listen_metrics_urls.len(), 2);
     assert_eq!(config.log.level, log::Level::Warn);
-    assert!(!config.server.strict_reconfig_check && config.server.reuse_port);
-    assert_eq!(config.server.auto_compaction.retention, "8");
+    assert!(!config.server.member.strict_reconfig_check && config.server.reuse_port);
+    assert_eq!(config.server.reloadable.auto_compaction.retention, "8");
     let tiny = read_file("warning-apply-duration: 5").unwrap();
-    assert_eq!(tiny.config.server.warning_apply, Duration::from_nanos(5));
+    assert_eq!(tiny.config.server.member.warning_apply, Duration::from_nanos(5));
     assert!(tiny.notices.contains(&Notice::Nanoseconds("warning-apply-duration: 5".into())));
 }
 

@@ -118,42 +118,43 @@ fn every_flag_is_read() {
     expected.server.is_initial_cluster_set = true;
     expected.server.initial_cluster_state = ClusterState::Existing;
     expected.server.initial_cluster_token = "t".into();
-    expected.server.force_new_cluster = true;
-    expected.server.strict_reconfig_check = false;
-    expected.server.max_learners = 2;
-    expected.server.promote_learners = true;
-    expected.server.read_replica = true;
+    expected.server.member.force_new_cluster = true;
+    expected.server.member.strict_reconfig_check = false;
+    expected.server.reloadable.max_learners = 2;
+    expected.server.member.promote_learners = true;
+    expected.server.member.read_replica = true;
     expected.server.enable_v2 = true;
-    expected.server.hand_over_if_slow = false;
-    expected.server.leader_priority = -3;
+    expected.server.member.hand_over_if_slow = false;
+    expected.server.member.leader_priority = -3;
     expected.log = log::Settings { level: log::Level::Debug, format: log::Format::Console };
-    expected.server.max_request_bytes = 10;
-    expected.server.max_txn_ops = 11;
-    expected.server.heartbeat_interval = 12;
-    expected.server.election_timeout = 60;
-    expected.server.fast_failover = Some(false);
-    expected.server.quota_backend_bytes = 14;
-    expected.server.warning_apply = Duration::from_millis(16);
+    expected.server.member.max_request_bytes = 10;
+    expected.server.reloadable.max_txn_ops = 11;
+    expected.server.member.heartbeat_interval = Duration::from_millis(12);
+    expected.server.member.election_timeout = Duration::from_millis(60);
+    expected.server.member.fast_failover = Some(false);
+    expected.server.reloadable.quota_backend_bytes = 14;
+    expected.server.member.warning_apply = Duration::from_millis(16);
     expected.server.warning_request = Duration::from_millis(17);
     expected.server.keepalive_interval = Duration::from_secs(18);
     expected.server.keepalive_timeout = Duration::ZERO;
     expected.server.max_concurrent_streams = 19;
-    expected.server.max_client_bytes = 20;
-    expected.server.auto_compaction = AutoCompaction::new(CompactionMode::Revision, "15").unwrap();
-    expected.server.catch_up_entries = 16;
-    expected.server.lease_checkpoint = true;
+    expected.server.reloadable.max_client_bytes = 20;
+    expected.server.reloadable.auto_compaction =
+        AutoCompaction::new(CompactionMode::Revision, "15").unwrap();
+    expected.server.member.catch_up_entries = 16;
+    expected.server.member.lease_checkpoint = true;
     expected.server.listen_client_http_urls = urls("http://127.0.0.1:4");
     expected.server.reuse_port = true;
-    expected.server.checkpoint_entries = 21;
-    expected.server.pre_vote = false;
-    expected.server.compaction_batch = 22;
-    expected.server.compaction_pause = Duration::from_millis(23);
+    expected.server.member.checkpoint_entries = 21;
+    expected.server.member.pre_vote = false;
+    expected.server.member.compaction_batch = 22;
+    expected.server.reloadable.compaction_pause = Duration::from_millis(23);
     expected.server.cors = vec!["https://a".into(), "https://b".into()];
     expected.server.host_whitelist = vec!["c".into()];
     expected.server.profiling = true;
     expected.server.watch_progress_interval = Duration::from_secs(24);
-    expected.server.comparison_interval = Duration::from_secs(25 * 60);
-    expected.server.without_sync = true;
+    expected.server.member.comparison_interval = Duration::from_secs(25 * 60);
+    expected.server.member.without_sync = true;
     expected.server.spans = Some(Spans {
         address: "d:1".into(),
         service_name: "e".into(),
@@ -176,7 +177,7 @@ fn one_dash_or_two_with_a_space_or_an_equals_sign() {
 #[test]
 fn a_value_may_look_like_a_flag() {
     assert_eq!(read(&["--name", "--data-dir"]).server.name, "--data-dir");
-    assert_eq!(read(&["-quota-backend-bytes", "-1"]).server.quota_backend_bytes, -1);
+    assert_eq!(read(&["-quota-backend-bytes", "-1"]).server.reloadable.quota_backend_bytes, -1);
     assert_eq!(read(&["--initial-cluster-token="]).server.initial_cluster_token, "");
 }
 
@@ -380,7 +381,7 @@ fn options_without_effect_are_reported_in_one_notice() {
 
 #[test]
 fn hash_check_time_and_local_address_have_an_effect() {
-    let interval = |flag| read(&[flag]).server.comparison_interval.as_secs();
+    let interval = |flag| read(&[flag]).server.member.comparison_interval.as_secs();
     assert_eq!(interval("--experimental-compact-hash-check-time=5s"), 5);
     assert_eq!(interval("--compact-hash-check-time=1h"), 60);
     let urls = "--initial-advertise-peer-urls=http://127.0.0.1:1,http://192.0.2.1:1,http://a:1";
@@ -398,7 +399,7 @@ fn legacy_names_set_their_replacements() {
     let message = rejection(&both);
     assert!(message.contains("contradict each other"), "{message}");
     assert!(message.contains("--experimental-max-learners=2"), "{message}");
-    assert_eq!(read(&["--experimental-max-learners=3", both[1]]).server.max_learners, 3);
+    assert_eq!(read(&["--experimental-max-learners=3", both[1]]).server.reloadable.max_learners, 3);
     assert!(rejection(&["--proxy=on"]).starts_with("--proxy=on: the v2 proxy"));
     assert_eq!(read(&["--proxy=off"]), Config::default());
 }
@@ -407,13 +408,16 @@ fn legacy_names_set_their_replacements() {
 fn feature_gates_accumulate() {
     let twice =
         ["--feature-gates=LeaseCheckpoint=true", "--feature-gates", "CompactHashCheck=true"];
-    assert!(read(&twice).server.lease_checkpoint);
+    assert!(read(&twice).server.member.lease_checkpoint);
     let old = ["--experimental-initial-corrupt-check=true", twice[0]];
     let parsed = read_with(&old, &[("ETCD_FEATURE_GATES", "NewThing=true")]).unwrap();
-    assert!(parsed.config.server.lease_checkpoint);
+    assert!(parsed.config.server.member.lease_checkpoint);
     assert!(parsed.notices.contains(&Notice::UnknownGates(vec!["NewThing".into()])));
     assert!(
-        !read(&["--feature-gates=AllAlpha=true,LeaseCheckpoint=false"]).server.lease_checkpoint
+        !read(&["--feature-gates=AllAlpha=true,LeaseCheckpoint=false"])
+            .server
+            .member
+            .lease_checkpoint
     );
     assert!(rejection(&["--feature-gates=LeaseCheckpoint"]).contains("Name=true"));
     assert!(rejection(&["--feature-gates=LeaseCheckpointPersist=true"]).contains("requires"));
@@ -462,10 +466,12 @@ fn advertised_urls_need_a_host() {
 
 #[test]
 fn an_election_timeout_turns_the_default_of_fast_failover_off() {
-    assert!(read(&[]).server.has_fast_failover());
-    assert!(!read(&["--fast-failover=false"]).server.has_fast_failover());
-    assert!(!read(&["--election-timeout=1000"]).server.has_fast_failover());
-    assert!(read(&["--election-timeout=5000", "--fast-failover"]).server.has_fast_failover());
+    assert!(read(&[]).server.member.has_fast_failover());
+    assert!(!read(&["--fast-failover=false"]).server.member.has_fast_failover());
+    assert!(!read(&["--election-timeout=1000"]).server.member.has_fast_failover());
+    assert!(
+        read(&["--election-timeout=5000", "--fast-failover"]).server.member.has_fast_failover()
+    );
 }
 
 #[test]
@@ -478,8 +484,7 @@ fn heartbeat_interval_and_election_timeout_are_validated() {
     assert!(timing("100", "499").contains("at least as 5 times"));
     assert!(timing("100", "50001").contains("is too long"));
     let config = read(&["--heartbeat-interval=100", "--election-timeout=50000"]);
-    assert_eq!(config.server.election_ticks(), 500);
-    assert_eq!(config.server.request_timeout(), Duration::from_secs(105));
+    assert_eq!(config.server.member.request_timeout(), Duration::from_secs(105));
 }
 
 #[test]
@@ -517,7 +522,7 @@ fn a_wildcard_listener_advertises_a_routable_address() {
 #[test]
 fn rule_7_10_7_11_auto_compaction_retention_depends_on_the_mode() {
     use revd_replica::Retain;
-    let retain = |arguments: &[&str]| read(arguments).server.auto_compaction.retain();
+    let retain = |arguments: &[&str]| read(arguments).server.reloadable.auto_compaction.retain();
     assert_eq!(retain(&[]), None);
     assert_eq!(retain(&["--auto-compaction-retention="]), None);
     let hour = 3_600_000_000_000;
@@ -531,21 +536,25 @@ fn rule_7_10_7_11_auto_compaction_retention_depends_on_the_mode() {
 
 #[test]
 fn rule_7_27_a_quota_of_zero_is_the_default_and_a_negative_one_is_unlimited() {
-    assert_eq!(read(&[]).server.quota(), Some(2_147_483_648));
+    assert_eq!(read(&[]).server.reloadable.quota(), Some(2_147_483_648));
     for (bytes, quota) in [
         ("0", Some(DEFAULT_QUOTA)),
         ("5", Some(5)),
         ("-1", None),
         ("107374182400", Some(100 << 30)),
     ] {
-        assert_eq!(read(&["--quota-backend-bytes", bytes]).server.quota(), quota, "{bytes}");
+        assert_eq!(
+            read(&["--quota-backend-bytes", bytes]).server.reloadable.quota(),
+            quota,
+            "{bytes}"
+        );
     }
 }
 
 #[test]
 fn rule_7_27_a_quota_above_8_gib_causes_no_warning() {
     let parsed = read_with(&["--quota-backend-bytes=20GiB"], &[]).unwrap();
-    assert_eq!(parsed.config.server.quota(), Some(20 << 30));
+    assert_eq!(parsed.config.server.reloadable.quota(), Some(20 << 30));
     assert_eq!(parsed.notices.len(), 2, "{:?}", parsed.notices);
 }
 

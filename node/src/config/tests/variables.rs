@@ -5,7 +5,10 @@ use super::*;
 #[test]
 fn variables_set_the_same_options_as_flags() {
     let parsed = read_with(&[], &[("ETCD_NAME", "x"), ("ETCD_MAX_TXN_OPS", "7")]).unwrap();
-    assert_eq!((parsed.config.server.name.as_str(), parsed.config.server.max_txn_ops), ("x", 7));
+    assert_eq!(
+        (parsed.config.server.name.as_str(), parsed.config.server.reloadable.max_txn_ops),
+        ("x", 7)
+    );
     let used = Notice::UsedVariable { name: "ETCD_NAME".into(), value: "x".into() };
     assert!(parsed.notices.contains(&used));
 }
@@ -22,7 +25,7 @@ fn a_flag_and_a_variable_for_one_option_must_agree() {
     assert!(message.contains("conflicting environment variable ETCD_NAME is shadowed"));
     assert_eq!(read_with(&["--name=y"], &[("ETCD_NAME", "y")]).unwrap().config.server.name, "y");
     let parsed = read_with(&["--quota-backend-bytes=8e9"], &[("ETCD_QUOTA_BACKEND_BYTES", "8GB")]);
-    assert_eq!(parsed.unwrap().config.server.quota_backend_bytes, 8_000_000_000);
+    assert_eq!(parsed.unwrap().config.server.reloadable.quota_backend_bytes, 8_000_000_000);
 }
 
 #[test]

@@ -195,7 +195,7 @@ async fn rule_7_29_7_31_7_32_a_full_store_until_its_alarm_is_cleared() {
 #[tokio::test]
 async fn a_put_that_is_rejected_for_lack_of_space_is_never_written() {
     let mut config = Config::default();
-    config.quota_backend_bytes = QUOTA;
+    config.reloadable.quota_backend_bytes = QUOTA;
     let member = Member::start_with(config).await;
     let mut calls = tokio::task::JoinSet::new();
     for n in 0..30 {
@@ -309,7 +309,7 @@ async fn check_corrupt(clients: &mut Clients) {
 async fn rule_7_39_corrupt_takes_precedence_except_over_the_quota_check() {
     for (quota, growth) in [(0, CORRUPT), (1, NO_SPACE)] {
         let mut config = Config::default();
-        config.quota_backend_bytes = quota;
+        config.reloadable.quota_backend_bytes = quota;
         let member = Member::start_with(config).await;
         for alarm in [SPACE, CORRUPTION] {
             let request = pb::AlarmRequest { action: RAISE, member_id: 3, alarm };

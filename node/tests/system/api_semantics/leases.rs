@@ -11,8 +11,8 @@ use crate::api_semantics::member::Member;
 #[tokio::test]
 async fn rule_6_13_a_renewal_after_an_idle_period_confirms_leadership_first() {
     let mut config = Config::default();
-    config.heartbeat_interval = 1;
-    config.election_timeout = 5;
+    config.member.heartbeat_interval = Duration::from_millis(1);
+    config.member.election_timeout = Duration::from_millis(5);
     let member = Member::start_with(config).await;
     let grant = pb::LeaseGrantRequest { id: 5, ttl: 60 };
     member.lease().lease_grant(grant).await.unwrap();

@@ -58,6 +58,7 @@ impl Member {
         let founder = revd_replica::Member { id: IDENTITY.member, ..Default::default() };
         let started = Driver::start(
             config.member_config(),
+            config.reloadable.clone(),
             Arc::new(gated),
             Path::new("data"),
             Bootstrap { identity: IDENTITY, founders: vec![founder], ..Bootstrap::default() },

@@ -22,7 +22,7 @@ const NO_FILTER: (Code, &str) =
 /// length.
 async fn member_with(keys: usize, value_bytes: usize) -> Member {
     let mut config = Config::default();
-    config.max_request_bytes = MAX_REQUEST_BYTES;
+    config.member.max_request_bytes = MAX_REQUEST_BYTES;
     let member = Member::start_with(config).await;
     for n in 0..keys {
         member.put(&key(n), &"v".repeat(value_bytes)).await;

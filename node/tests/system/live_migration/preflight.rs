@@ -35,6 +35,45 @@ async fn the_quota_and_the_request_limits_must_be_large_enough() {
     }
 }
 
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn the_limits_are_checked_as_they_are_after_a_reload() {
+    let etcd = Etcd::start(Release::Newest, &["--max-txn-ops=500"]).await;
+    let (dir, ports) = (scratch(), (free_port(), free_port()));
+    let (file, url) = (dir.path().join("revd.yaml"), format!("http://127.0.0.1:{}", ports.0));
+    let configure = |limit: u32| {
+        let text = format!(
+            "data-dir: {}/data\nlisten-client-urls: {url}\nlisten-peer-urls: http://127.0.0.1:{}\n\
+             follow: {}\nmax-txn-ops: {limit}\n",
+            dir.path().display(),
+            ports.1,
+            etcd.url()
+        );
+        std::fs::write(&file, text).unwrap();
+    };
+    let dry_run = async || {
+        let mut command = support::revctl();
+        command.args(["take-over", "--dry-run", "--endpoints", &url]);
+        run(command).await
+    };
+    configure(500);
+    let flag = format!("--config-file={}", file.display());
+    let server = Server::start_on(ports, support::revd(), dir.path(), &[&flag]);
+    eventually(dry_run).await;
+
+    configure(128);
+    server.signal(rustix::process::Signal::HUP);
+    eventually(async || match dry_run().await {
+        Err(error) if error.contains("--max-txn-ops=500") => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+
+    configure(500);
+    server.signal(rustix::process::Signal::HUP);
+    eventually(dry_run).await;
+}
+
 /// A stream that stays open until both parts are dropped.
 type Open<Request, Response> = (mpsc::Sender<Request>, Streaming<Response>);
 

@@ -1,7 +1,6 @@
 //! Chooses the [log line](super::logging) for each event of the event loop.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -21,7 +20,7 @@ impl ServerHost {
             Event::InputRejected(error) => tracing::debug!(%error, "Raft rejected an input"),
             Event::Written { took, .. } => log::synced(took),
             Event::Applied { entries, took, .. } => {
-                let limit = self.shared.config.slow_apply_threshold;
+                let limit = self.shared.config.options.warning_apply;
                 log::applied(took, limit, entries, state.machine.applied().index.0);
             }
             Event::ReadIndexOverdue(id) => {
@@ -35,7 +34,7 @@ impl ServerHost {
             }
             Event::ElectionAdvanced(time) => log::election_advanced(time),
             Event::HeartbeatLate { expected, exceeded } => {
-                let interval = Duration::from_millis(self.shared.config.heartbeat_interval.into());
+                let interval = self.shared.config.options.heartbeat_interval;
                 log::late_heartbeat(interval, expected, exceeded);
             }
             Event::LeaderSuspected { silence } => log::leader_suspected(state.role.leader, silence),
@@ -60,8 +59,7 @@ impl ServerHost {
     }
 
     fn log_storage(&mut self, event: &Event<'_>, state: State<'_>) {
-        let (config, store) =
-            (|| Arc::clone(&self.shared.current_config.read()), state.machine.store());
+        let (config, store) = (|| self.shared.reloadable.read().clone(), state.machine.store());
         match *event {
             Event::SnapshotIgnored(position) => log::ignored_snapshot(position),
             Event::Installing(position) => {

@@ -55,7 +55,7 @@ impl Jobs {
             for job in prefetches {
                 let start = Instant::now();
                 let done = run_prefetch(job);
-                logging::prefetched(start.elapsed(), core.config.slow_apply_threshold);
+                logging::prefetched(start.elapsed(), core.config.options.warning_apply);
                 // Fails only after the member has stopped.
                 let _ = core.inbox.push_urgent(Request::Prefetched(done));
             }

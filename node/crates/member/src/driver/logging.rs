@@ -14,15 +14,21 @@ use revd_replica::peer_recovery;
 use revd_replica::recovery::force_new_cluster::Survival;
 use revd_replica::{Fatal, Identity, Lost, Member, Members, Report};
 
-use crate::config::MemberConfig;
 use crate::names;
 use crate::outage::WarningLimit;
+use crate::{MemberOptions, Reloadable};
 
 /// A WAL sync that takes this long is logged as a warning.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Logs the outcome of opening and recovering the member's files.
-pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapsed: Duration) {
+pub(super) fn opened(
+    options: &MemberOptions,
+    config: &Reloadable,
+    tree: &Path,
+    report: &Report,
+    elapsed: Duration,
+) {
     tracing::info!(path = %tree.display(), took = took(elapsed), "opened backend db");
     if report.fell_back {
         tracing::warn!(
@@ -49,7 +55,7 @@ pub(super) fn opened(config: &MemberConfig, tree: &Path, report: &Report, elapse
         tracing::warn!("{}", crate::waiting::recovering());
     }
     quota(config);
-    settings_above_limits(config, report.identity);
+    settings_above_limits(options, config, report.identity);
     let Identity { cluster, member } = report.identity;
     let message = if report.is_new { "starting local member" } else { "restarting local member" };
     tracing::info!(
@@ -127,7 +133,7 @@ pub(super) fn surviving_revision(revision: Revision) {
     );
 }
 
-fn quota(config: &MemberConfig) {
+fn quota(config: &Reloadable) {
     let name = "v3-applier";
     match config.quota_backend_bytes {
         0 => tracing::info!(
@@ -143,13 +149,13 @@ fn quota(config: &MemberConfig) {
     }
 }
 
-fn settings_above_limits(config: &MemberConfig, identity: Identity) {
+fn settings_above_limits(options: &MemberOptions, config: &Reloadable, identity: Identity) {
     let database_bytes_max = revd_mvcc::store::StoreOptions::new(identity.owner()).map_bytes;
     if config.quota_backend_bytes > database_bytes_max.cast_signed() {
         let gib = database_bytes_max >> 30;
         tracing::warn!("the database cannot exceed {gib} GiB; lower --quota-backend-bytes");
     }
-    if config.max_request_bytes as usize > revd_wal::ENTRY_BYTES_MAX {
+    if options.max_request_bytes as usize > revd_wal::ENTRY_BYTES_MAX {
         let mib = revd_wal::ENTRY_BYTES_MAX >> 20;
         tracing::warn!("a write cannot exceed {mib} MiB; lower --max-request-bytes");
     }
@@ -453,7 +459,7 @@ const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, Li
 pub(super) fn raising_space_alarm(
     shortage: Shortage,
     path: &Path,
-    config: &MemberConfig,
+    config: &Reloadable,
     in_use: u64,
 ) {
     match shortage {
@@ -477,7 +483,7 @@ pub(super) fn raising_space_alarm(
 }
 
 /// The member proposes to clear its NOSPACE alarm.
-pub(super) fn clearing_space_alarm(config: &MemberConfig) {
+pub(super) fn clearing_space_alarm(config: &Reloadable) {
     let quota = config.quota().unwrap_or(0);
     tracing::info!("quota-size-bytes" = quota, "space is available again; clearing alarm");
 }
@@ -499,7 +505,7 @@ pub(super) fn scrubbed() {
 }
 
 /// An automatic compaction is being proposed.
-pub(super) fn auto_compaction_starts(config: &MemberConfig, revision: i64) {
+pub(super) fn auto_compaction_starts(config: &Reloadable, revision: i64) {
     let mode = config.auto_compaction.mode.as_str();
     tracing::info!(
         revision,
@@ -509,7 +515,7 @@ pub(super) fn auto_compaction_starts(config: &MemberConfig, revision: i64) {
 }
 
 /// An automatic compaction could not be proposed.
-pub(super) fn auto_compaction_failed(config: &MemberConfig, revision: i64, error: &RaftError) {
+pub(super) fn auto_compaction_failed(config: &Reloadable, revision: i64, error: &RaftError) {
     let mode = config.auto_compaction.mode.as_str();
     tracing::warn!(
         revision,
@@ -520,7 +526,7 @@ pub(super) fn auto_compaction_failed(config: &MemberConfig, revision: i64, error
 }
 
 /// An automatic compaction was applied or rejected.
-pub(super) fn auto_compaction_done(config: &MemberConfig, is_compacted: bool, elapsed: Duration) {
+pub(super) fn auto_compaction_done(config: &Reloadable, is_compacted: bool, elapsed: Duration) {
     let mode = config.auto_compaction.mode.as_str();
     let retention = &config.auto_compaction.retention;
     if is_compacted {

@@ -26,7 +26,7 @@ pub(super) fn count(event: &Event<'_>, state: State<'_>, shared: &Shared) {
         Event::Received(message) => shared.statistics.received(message),
         Event::Written { bytes, took } => count_wal_write(bytes as u64, took, state, shared),
         Event::Applied { result, took, .. } => {
-            meters.slow_applies.add(u64::from(took > shared.config.slow_apply_threshold));
+            meters.slow_applies.add(u64::from(took > shared.config.options.warning_apply));
             shared.durations.applied(result.commands(), took);
             meters.applied(result);
         }

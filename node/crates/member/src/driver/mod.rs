@@ -30,12 +30,12 @@ mod volumes;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use revd_disk::Disk;
 use revd_net::fields::causes;
 use revd_raft::NodeId;
-use revd_replica::event_loop::{self, EventLoop, Lendable, TICK};
+use revd_replica::event_loop::{self, EventLoop, Lendable, MemberOptions, TICK};
 use revd_replica::raft_log::commit::CommitFile;
 use revd_replica::raft_log::store::FOLDER;
 use revd_replica::recovery::force_new_cluster;
@@ -53,7 +53,7 @@ use self::damage_marker::DamageMarker;
 use self::host::ServerHost;
 use self::traces::ProposalTraces;
 use crate::clock::Clock;
-use crate::config::MemberConfig;
+use crate::config::{MemberConfig, Reloadable};
 use crate::handle::{Request, Shared};
 use crate::health::Health;
 use crate::peer::{Origin, PeerServices, Peers, random};
@@ -124,6 +124,7 @@ impl Driver {
     /// If it is called outside a tokio runtime.
     pub fn start(
         config: MemberConfig,
+        reloadable: Reloadable,
         disk: Arc<dyn Disk>,
         dir: &Path,
         bootstrap: Bootstrap,
@@ -131,26 +132,41 @@ impl Driver {
         let opening = Instant::now();
         let (volumes, disk) = volumes::VolumeMeter::open(disk, dir);
         let Bootstrap { identity, founders, met, generation } = bootstrap;
-        let settings = settings(&config, identity, founders);
+        let settings = settings(&config.options, identity, founders);
         let is_forced =
-            config.force_new_cluster && force_new_cluster(&config, &disk, dir, &settings)?;
+            config.options.force_new_cluster && force_new_cluster(&config, &disk, dir, &settings)?;
         let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
         let root = disk.absolute(dir).map_err(OpenError::from)?;
         let Opened { consensus, machine, leases, report } =
             recover::open(Arc::clone(&disk), dir, settings)?;
         let identity = report.identity;
-        logging::opened(&config, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
+        logging::opened(
+            &config.options,
+            &reloadable,
+            &dir.join(recover::TREE_FILE),
+            &report,
+            opening.elapsed(),
+        );
         if is_forced {
             logging::surviving_revision(machine.store().revision());
         }
         logging::starting(identity, &config.version, machine.members().version());
         let (clock, damage_marker) = (Clock::new(Instant::now()), DamageMarker::new(&root));
-        let loop_config =
-            event_loop::Config { was_damaged: damage_marker.is_set(), ..config.event_loop() };
+        let loop_config = event_loop::Config {
+            was_damaged: damage_marker.is_set(),
+            ..config.event_loop(&reloadable)
+        };
         let health = Health::new(&loop_config, &consensus, clock);
         let fast_paths = Arc::new(event_loop::Shared::new(&loop_config, leases, random()));
-        let shared =
-            Shared::new(&config, &machine, clock, health, Arc::clone(&fast_paths), identity.member);
+        let shared = Shared::new(
+            &config,
+            reloadable,
+            &machine,
+            clock,
+            health,
+            Arc::clone(&fast_paths),
+            identity.member,
+        );
         let shared = Arc::new(shared?);
         shared.routes.set_origin(origin);
         shared.cluster.write().status = initial_status(&report);
@@ -213,7 +229,7 @@ fn initial_status(report: &Report) -> Status {
 fn peers(identity: Identity, met: Vec<Member>, generation: u64, shared: &Arc<Shared>) -> Peers {
     let handle = Handle { shared: Arc::clone(shared) };
     met.iter().for_each(crate::names::record_member);
-    let urls = handle.member_config().peer_urls.clone();
+    let urls = handle.config().peer_urls.clone();
     let (traffic, routes) = (handle.peer_traffic().clone(), handle.routes().clone());
     let services = PeerServices {
         handler: Port::new(handle.clone()).into_handler(),
@@ -319,33 +335,33 @@ fn force_new_cluster(
     Ok(forced_new_cluster.is_some())
 }
 
-fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) -> Settings {
+fn settings(options: &MemberOptions, identity: Identity, founders: Vec<Member>) -> Settings {
     let mut raft = revd_raft::Config::new(NodeId(identity.member));
-    let tick = TICK.as_millis() as u32;
+    let ticks = |time: Duration| (time.as_millis() / TICK.as_millis()) as u32;
     // etcd counts the election timeout in heartbeat ticks, and part of the first tick has already
     // passed when it starts counting. With a 1 s timeout, it therefore waits 0.9 to 1.9 s. Subtract
     // one heartbeat interval so that revd fails over no more slowly.
-    let election = config.election_timeout.saturating_sub(config.heartbeat_interval);
-    raft.election_ticks = (election / tick).max(2);
-    raft.heartbeat_ticks = (config.heartbeat_interval / tick).max(1);
-    raft.check_changes = config.strict_reconfig_check;
-    raft.pre_vote = config.pre_vote;
+    let election = options.election_timeout.saturating_sub(options.heartbeat_interval);
+    raft.election_ticks = ticks(election).max(2);
+    raft.heartbeat_ticks = ticks(options.heartbeat_interval).max(1);
+    raft.check_changes = options.strict_reconfig_check;
+    raft.pre_vote = options.pre_vote;
     raft.short_reads = true;
-    raft.resigns_without_quorum = config.transfer_leadership_if_slow;
+    raft.resigns_without_quorum = options.hand_over_if_slow;
     raft.idle_tail_bytes = IDLE_LOG_CACHE_BYTES;
     // Not from the clock: a repeated seed lets a late response complete a read of a later start.
     let seed = random();
     let mut log = revd_replica::raft_log::store::wal_options();
     log.salt_seed = seed;
-    if config.no_sync {
+    if options.without_sync {
         log.fill_ahead_bytes = 0;
     }
     let mut store = revd_mvcc::store::StoreOptions::new(identity.owner());
     store.import_bytes = IMPORT_STEP_BYTES;
     store.open_progress = |records, total| tracing::info!(records, total, "building the key index");
-    if config.compaction_batch > 0 {
-        store.sweep_revisions = u64::from(config.compaction_batch);
-        store.sweep_keys = store.sweep_keys.min(config.compaction_batch as usize);
+    if options.compaction_batch > 0 {
+        store.sweep_revisions = u64::from(options.compaction_batch);
+        store.sweep_keys = store.sweep_keys.min(options.compaction_batch as usize);
     }
     Settings {
         identity,
@@ -354,7 +370,7 @@ fn settings(config: &MemberConfig, identity: Identity, founders: Vec<Member>) ->
         log,
         store,
         retention: Retention {
-            entries: u64::from(config.catch_up_entries),
+            entries: u64::from(options.catch_up_entries),
             ..Retention::default()
         },
         seed,
@@ -368,9 +384,10 @@ mod tests {
     #[test]
     fn the_pre_vote_can_be_turned_off() {
         for pre_vote in [true, false] {
-            let config = MemberConfig { pre_vote, ..MemberConfig::default() };
+            let mut options = MemberOptions::default();
+            options.pre_vote = pre_vote;
             let identity = Identity { cluster: 1, member: 2 };
-            assert_eq!(settings(&config, identity, Vec::new()).raft.pre_vote, pre_vote);
+            assert_eq!(settings(&options, identity, Vec::new()).raft.pre_vote, pre_vote);
         }
     }
 }

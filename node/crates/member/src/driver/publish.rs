@@ -14,8 +14,8 @@ impl Handle {
     /// [`CallError`] if an entry could not be applied in time.
     pub async fn publish(&self, version: &str) -> Result<(), CallError> {
         let member = self.status().member_id;
-        let name = self.member_config().name.clone();
-        let client_urls = self.member_config().client_urls.clone();
+        let name = self.config().name.clone();
+        let client_urls = self.config().client_urls.clone();
         let status = self.status();
         let identity = Identity { cluster: status.cluster_id, member };
         let attributes =

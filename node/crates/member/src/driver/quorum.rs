@@ -45,7 +45,7 @@ impl ServerHost {
     }
 
     fn leaderless_grace(&self) -> Duration {
-        let timeout = Duration::from_millis(u64::from(self.shared.config.election_timeout));
+        let timeout = self.shared.config.options.election_timeout;
         let is_starting = self.shared.meters.leader_changes.get() == 0;
         let least = if is_starting { START_GRACE } else { ELECTION_GRACE_MIN };
         least.max(GRACE_ELECTION_TIMEOUTS * timeout)

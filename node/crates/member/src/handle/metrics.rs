@@ -22,7 +22,7 @@ const GAUGES: &[Gauge<Handle>] = &[
         member.sizes().proposals_pending
     }),
     ("revd_is_read_replica", "Whether this member is a learner that serves clients.", |member| {
-        (member.status().is_learner && member.member_config().read_replica).into()
+        (member.status().is_learner && member.options().read_replica).into()
     }),
     ("etcd_server_quota_backend_bytes", "Storage quota in bytes.", |member| member.sizes().quota),
     ("etcd_mvcc_db_total_size_in_bytes", "Size of the database file in bytes.", |member| {
@@ -34,7 +34,7 @@ const GAUGES: &[Gauge<Handle>] = &[
         |member| member.sizes().db_in_use,
     ),
     ("revd_failover_enabled", "Whether fast failover is enabled on this member.", |member| {
-        member.shared.has_fast_failover.load(std::sync::atomic::Ordering::Relaxed).into()
+        member.options().has_fast_failover().into()
     }),
     ("revd_log_last_index", "Index of the last entry in this member's Raft log.", |member| {
         member.last_position().index.0 as i64
@@ -43,7 +43,7 @@ const GAUGES: &[Gauge<Handle>] = &[
         member.last_position().term.0 as i64
     }),
     ("revd_leader_priority", "This member's --leader-priority.", |member| {
-        member.member_config().leader_priority.into()
+        member.options().leader_priority.into()
     }),
     (
         "revd_member_unavailable",

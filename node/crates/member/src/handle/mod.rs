@@ -21,6 +21,7 @@ mod storage;
 mod timeout;
 mod transport;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ pub(crate) use shared::Shared;
 pub use statistics::Statistics;
 pub use storage::Sizes;
 
-use crate::config::MemberConfig;
+use crate::MemberOptions;
+use crate::config::{MemberConfig, Reloadable};
 use crate::error::CallError;
 use timeout::timeout;
 
@@ -57,31 +59,29 @@ impl Handle {
         let _ = self.shared.inbox.push_urgent(Request::Failed(fatal));
     }
 
-    /// Adopts the quota, the automatic compaction, the compaction pause and the limit on learners
-    /// from `config`. The other settings need a restart. A raised quota ends its NOSPACE alarm.
-    pub fn reconfigure(&self, config: &MemberConfig) {
-        let mut current = self.shared.current_config.write();
-        let changed = Arc::make_mut(&mut current);
-        changed.quota_backend_bytes = config.quota_backend_bytes;
-        changed.auto_compaction.clone_from(&config.auto_compaction);
-        changed.compaction_pause = config.compaction_pause;
-        changed.max_learners = config.max_learners;
-        let new = changed.event_loop();
+    /// Replaces the settings that need no restart. A raised quota ends its NOSPACE alarm.
+    pub fn reload(&self, settings: Reloadable) {
+        // Held until the request is queued, so that the event loop ends with the same value.
+        let mut current = self.shared.reloadable.write();
         // Fails only if the member is stopping.
-        let _ = self.shared.inbox.push_urgent(Request::Configure(Box::new(move |old| {
-            (old.quota, old.auto_compaction) = (new.quota, new.auto_compaction);
-            (old.compaction_pause, old.max_learners) = (new.compaction_pause, new.max_learners);
-        })));
+        let _ = self.shared.inbox.push_urgent(Request::Reload(settings.limits()));
+        *current = settings;
     }
 
-    /// Returns the configuration, with the changes of [`Handle::reconfigure`].
-    pub fn current_config(&self) -> Arc<MemberConfig> {
-        Arc::clone(&self.shared.current_config.read())
+    /// Returns the current value of the settings that need no restart. Drop it soon, because
+    /// [`Handle::reload`] waits for that.
+    pub fn reloadable(&self) -> impl Deref<Target = Reloadable> {
+        self.shared.reloadable.read()
     }
 
-    /// Returns the configuration with which the member was started.
-    pub fn member_config(&self) -> &MemberConfig {
+    /// Returns what the member was started with.
+    pub fn config(&self) -> &MemberConfig {
         &self.shared.config
+    }
+
+    /// Returns the settings that need a restart to change.
+    pub fn options(&self) -> &MemberOptions {
+        &self.shared.config.options
     }
 
     /// Returns why the member stopped, or `None` if it is running or the application stopped it.
@@ -97,7 +97,7 @@ impl Handle {
 
     /// Returns the request timeout: 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
-        self.shared.config.request_timeout()
+        self.shared.config.options.request_timeout()
     }
 
     async fn call<T>(&self, request: impl FnOnce(Responder<T>) -> Request) -> Result<T, CallError> {

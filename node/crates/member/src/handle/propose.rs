@@ -104,7 +104,7 @@ impl Handle {
         // A live migration must replicate whatever the source cluster accepted, regardless of size.
         let is_too_large = !matches!(command, Command::Migration(_) | Command::MigrationState(_))
             && etcd_request_size(self.shared.member_id, payload)
-                > self.shared.config.max_request_bytes as usize;
+                > self.shared.config.options.max_request_bytes as usize;
         if is_too_large || !command.can_be_stored(&entry) {
             return Err(CallError::TooLarge);
         }

@@ -13,7 +13,7 @@ use tokio::runtime::Handle as Runtime;
 use super::long_reads::LongReads;
 use super::{Channels, Inbox, Request, Statistics, Status};
 use crate::clock::Clock;
-use crate::config::MemberConfig;
+use crate::config::{MemberConfig, Reloadable};
 use crate::health::Health;
 use crate::metric::storage::StorageMeters;
 use crate::metric::{Counter, Durations, Meters, PromotionFailures};
@@ -31,8 +31,7 @@ pub(crate) struct Shared {
     pub(crate) fast_paths: Arc<event_loop::Shared<Channels>>,
     pub(crate) health: Health,
     pub(crate) config: MemberConfig,
-    /// The same, after [`Handle::reconfigure`](super::Handle::reconfigure).
-    pub(crate) current_config: RwLock<Arc<MemberConfig>>,
+    pub(crate) reloadable: RwLock<Reloadable>,
     pub(crate) view: View,
     pub(crate) hub: Hub,
     pub(crate) long_reads: LongReads,
@@ -57,8 +56,6 @@ pub(crate) struct Shared {
     pub(crate) opened_at: Instant,
     /// A leader has been known at some time since the member started.
     pub(crate) has_had_leader: AtomicBool,
-    /// Whether the core thread runs fast failover, for a metric.
-    pub(crate) has_fast_failover: AtomicBool,
     pub(crate) journal: std::sync::OnceLock<revd_replica::journal::Journal>,
     /// In nanoseconds; see [`Handle::failover_threshold`](super::Handle::failover_threshold).
     pub(crate) failover_threshold: Counter,
@@ -107,6 +104,7 @@ impl ClusterState {
 impl Shared {
     pub(crate) fn new(
         config: &MemberConfig,
+        reloadable: Reloadable,
         machine: &Machine,
         clock: Clock,
         health: Health,
@@ -127,7 +125,7 @@ impl Shared {
             health,
             fast_paths,
             config: config.clone(),
-            current_config: RwLock::new(Arc::new(config.clone())),
+            reloadable: RwLock::new(reloadable),
             view: machine.view(),
             hub: machine.hub(),
             permissions: machine.permissions(),
@@ -153,7 +151,6 @@ impl Shared {
             long_reads: LongReads::default(),
             opened_at: Instant::now(),
             has_had_leader: AtomicBool::new(false),
-            has_fast_failover: AtomicBool::new(config.fast_failover),
             journal: std::sync::OnceLock::new(),
             failover_threshold: Counter::default(),
             leader_suspicions: Counter::default(),

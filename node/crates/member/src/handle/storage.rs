@@ -39,7 +39,7 @@ impl Handle {
     /// Returns the storage quota in bytes, or `None` if it is disabled.
     pub fn quota(&self) -> Option<i64> {
         // The option is an `i64`, so the conversion cannot fail.
-        self.current_config().quota().map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
+        self.reloadable().quota().map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
     }
 
     /// Returns whether a write that needs `cost` bytes appears to fit within the quota and on the

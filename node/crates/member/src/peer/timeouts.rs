@@ -24,13 +24,13 @@ pub(super) struct Timeouts {
 
 impl Timeouts {
     pub(super) fn of(config: &MemberConfig) -> Self {
-        let election = Duration::from_millis(config.election_timeout.into());
+        let election = config.options.election_timeout;
         let dial = Duration::from_secs(1) + election;
         Self {
             dial,
             handshake: dial.max(WRITE_TIMEOUT),
             delivery: election.max(Duration::from_secs(1)),
-            request: config.request_timeout(),
+            request: config.options.request_timeout(),
         }
     }
 }

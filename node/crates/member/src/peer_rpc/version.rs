@@ -7,7 +7,7 @@ use crate::peer::client::version::REVD_KEY;
 pub use crate::peer::client::version::REVD_VERSION;
 
 pub(super) fn respond(handle: &Handle) -> Reply {
-    reply(&handle.member_config().version, handle.cluster_version().as_deref())
+    reply(&handle.config().version, handle.cluster_version().as_deref())
 }
 
 /// Builds the `/version` response from the member's version and the cluster version, if it is

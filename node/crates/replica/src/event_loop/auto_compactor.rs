@@ -14,7 +14,7 @@ pub(super) struct AutoCompactor {
 impl AutoCompactor {
     pub(super) fn new(config: &Config, now: Now) -> Self {
         Self {
-            policy: config.auto_compaction.map(|kept| AutoCompaction::new(kept, now)),
+            policy: config.limits.auto_compaction.map(|kept| AutoCompaction::new(kept, now)),
             pending: None,
         }
     }

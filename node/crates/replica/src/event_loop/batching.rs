@@ -20,7 +20,7 @@ use crate::planted::{Bug, planted};
 use crate::{Consensus, Now};
 
 /// The period over which proposals are counted.
-const WINDOW: Duration = Config::WRITE_BATCH_INTERVAL_MAX;
+const WINDOW: Duration = super::MemberOptions::WRITE_BATCH_INTERVAL_MAX;
 
 /// The share of proposals that arrive while another one is uncommitted. With fewer, the leader is
 /// mostly idle, or there is only one client. With more, it has batches already.
@@ -82,7 +82,7 @@ pub(super) struct Batching<C: Calls> {
 
 impl<C: Calls> Batching<C> {
     pub(super) fn new(config: &Config, now: Now) -> Self {
-        let (interval, policy) = (config.write_batch_interval, Policy::new(config, now));
+        let (interval, policy) = (config.options.write_batch_interval, Policy::new(config, now));
         Self { interval, policy, waiting: Vec::new(), next_at: now, delayed: 0 }
     }
 

@@ -3,6 +3,7 @@
 use revd_raft::{ForwardedProposal, NodeId, RaftMessage, Term};
 
 use super::*;
+use crate::event_loop::MemberOptions;
 
 const INTERVAL: Duration = Duration::from_millis(4);
 const STEP: Duration = Duration::from_micros(50);
@@ -27,7 +28,7 @@ impl Calls for NoCalls {
 type Request = super::Request<NoCalls>;
 
 fn config(write_batch_interval: Duration) -> Config {
-    Config { write_batch_interval, ..Config::new(Duration::ZERO, Duration::ZERO) }
+    Config::new(MemberOptions { write_batch_interval, ..MemberOptions::default() })
 }
 
 /// The term names the client.

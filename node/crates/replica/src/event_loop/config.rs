@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::MemberOptions;
 use crate::consensus::{deferral, failover};
 use crate::{Retain, lessor};
 
@@ -13,28 +14,28 @@ pub const TICK: Duration = Duration::from_millis(10);
 /// leader.
 pub const QUEUE_LEN_MAX: usize = 65_536;
 
-/// The fields without a comment are those of `revd_member::MemberConfig`.
-#[derive(Clone, Debug)]
-pub struct Config {
-    pub heartbeat_interval: Duration,
-    pub election_timeout: Duration,
-    pub request_timeout: Duration,
+/// What the event loop needs of the settings that can change while it runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
     pub quota: Option<u64>,
-    pub max_request_bytes: u32,
-    pub peer_urls: Vec<String>,
     pub auto_compaction: Option<Retain>,
     pub compaction_pause: Duration,
-    pub checkpoint_entries: u32,
     pub max_learners: u32,
-    pub promote_learners: bool,
-    pub read_replica: bool,
-    pub leader_priority: i32,
-    pub transfer_leadership_if_slow: bool,
-    pub fast_failover: bool,
-    pub initial_election_tick_advance: bool,
-    pub recover_lost_entries: bool,
+}
+
+/// The settings of the event loop.
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub options: MemberOptions,
+    pub limits: Limits,
+    /// The URLs that this member advertises to its peers.
+    pub peer_urls: Vec<String>,
+    /// Whether the members manage the membership. One that has lost entries then recovers from its
+    /// peers, instead of stopping.
+    pub is_self_managed: bool,
+    /// Whether the member keeps its changes for an archiver.
     pub journal: bool,
-    pub write_batch_interval: Duration,
+    pub request_timeout: Duration,
     /// The lessor's settings.
     pub lessor: lessor::Options,
 
@@ -56,38 +57,29 @@ pub struct Config {
 }
 
 impl Config {
-    /// The longest time for which the leader may delay a proposal.
-    pub const WRITE_BATCH_INTERVAL_MAX: Duration = Duration::from_millis(250);
-
-    /// Settings with these times, no quota, and no optional feature.
-    pub fn new(heartbeat_interval: Duration, election_timeout: Duration) -> Self {
+    /// The settings for a member with these options, and no limits.
+    pub fn new(options: MemberOptions) -> Self {
         let nanoseconds = |time: Duration| time.as_nanos() as u64;
-        let request_timeout = Self::request_timeout(election_timeout);
+        let MemberOptions { heartbeat_interval, election_timeout, .. } = options;
+        let request_timeout = options.request_timeout();
         Self {
-            heartbeat_interval,
-            election_timeout,
-            request_timeout,
-            quota: None,
-            max_request_bytes: 1_572_864,
+            limits: Limits {
+                quota: None,
+                auto_compaction: None,
+                compaction_pause: Duration::ZERO,
+                max_learners: u32::MAX,
+            },
             peer_urls: Vec::new(),
-            auto_compaction: None,
-            compaction_pause: Duration::ZERO,
-            checkpoint_entries: u32::MAX,
-            max_learners: u32::MAX,
-            promote_learners: false,
-            read_replica: false,
-            leader_priority: 0,
-            transfer_leadership_if_slow: true,
-            fast_failover: false,
-            initial_election_tick_advance: false,
-            recover_lost_entries: false,
+            is_self_managed: false,
             journal: false,
-            write_batch_interval: Duration::ZERO,
+            request_timeout,
             lessor: lessor::Options {
                 election_timeout: nanoseconds(election_timeout),
                 longest_gap: nanoseconds(3 * heartbeat_interval),
                 retry: nanoseconds(request_timeout),
-                checkpoint_interval: None,
+                checkpoint_interval: options
+                    .lease_checkpoint
+                    .then_some(lessor::CHECKPOINT_INTERVAL),
             },
             tick: TICK,
             batched_rates: 400.0..=4_000.0,
@@ -96,11 +88,13 @@ impl Config {
             scrub_interval: Duration::from_secs(86_400),
             deferral: deferral::Options::default(),
             failover: failover::Options::new(nanoseconds(election_timeout)),
+            options,
         }
     }
 
-    /// etcd's timeout for writes and linearizable reads.
-    pub fn request_timeout(election_timeout: Duration) -> Duration {
-        Duration::from_secs(5) + 2 * election_timeout
+    /// A learner that is down must not keep a self-managed cluster from adding others.
+    pub(super) fn max_learners(&self) -> usize {
+        let least = if self.is_self_managed { crate::self_managed::SIZE_MAX } else { 0 };
+        self.limits.max_learners.max(least) as usize
     }
 }

@@ -40,7 +40,8 @@ impl Consistency {
                 let successor = best_voter(cx);
                 successor.into_iter().for_each(|to| cx.input(RaftInput::Transfer(to)));
                 // If the transfer fails, the remaining members hold an election.
-                let stop_at = successor.map_or(cx.now, |_| cx.now + cx.config.election_timeout);
+                let stop_at =
+                    successor.map_or(cx.now, |_| cx.now + cx.config.options.election_timeout);
                 self.0 = Some((difference, stop_at));
             }
             Judgement::Split { index, hashes }

@@ -192,11 +192,11 @@ impl<H: Host> EventLoop<H> {
             Request::Corrupted(error) => self.tree_jobs.damage.found(error.into(), cx)?,
             Request::Failed(fatal) => return Err(fatal),
             Request::Stop => self.shutdown.is_requested = true,
-            Request::Configure(change) => {
-                let before = cx.config.auto_compaction;
-                change(&mut cx.config);
+            Request::Reload(limits) => {
+                let before = cx.config.limits.auto_compaction;
+                cx.config.limits = limits;
                 shortage::update_quota(cx);
-                if cx.config.auto_compaction != before {
+                if cx.config.limits.auto_compaction != before {
                     self.auto_compaction = AutoCompactor::new(&cx.config, cx.now);
                 }
             }
@@ -492,7 +492,7 @@ impl<H: Host> EventLoop<H> {
         cx.emit(Event::Received(&message));
         self.failover.observe(&message, cx);
         match cx.consensus.handle(RaftInput::Message(message)) {
-            Err(RaftError::Forgotten { last, acknowledged }) if cx.config.recover_lost_entries => {
+            Err(RaftError::Forgotten { last, acknowledged }) if cx.config.is_self_managed => {
                 let why = format!("its log ends at {last}, but it acknowledged {acknowledged}");
                 return Err(Fatal::OldCopy(why));
             }

@@ -130,7 +130,7 @@ impl<C: Calls> MembershipChanges<C> {
         let is_second = is_alone
             && is_unknown
             && (!cx.machine.has_own_data() || cx.host.has_leader(peer))
-            && !cx.config.recover_lost_entries
+            && !cx.config.is_self_managed
             && self.unknown_peer.replace(peer).is_some_and(|first| first != peer);
         if is_second { Err(Fatal::Emptied) } else { Ok(()) }
     }
@@ -174,7 +174,9 @@ impl<C: Calls> MembershipChanges<C> {
 }
 
 fn promotes(cx: &Context<impl Host>) -> bool {
-    cx.config.promote_learners && cx.leads() && !cx.consensus.configuration().learners().is_empty()
+    cx.config.options.promote_learners
+        && cx.leads()
+        && !cx.consensus.configuration().learners().is_empty()
 }
 
 /// If a command changes the membership, checks that it may be proposed on this member.
@@ -192,7 +194,7 @@ pub(super) fn check_change(command: &Command, cx: &Context<impl Host>) -> Result
         Membership::Add(member)
             if member.is_learner
                 && !members.others_have(member.id, &member.peer_urls)
-                && learners >= cx.config.max_learners as usize =>
+                && learners >= cx.config.max_learners() =>
         {
             Err(CallError::TooManyLearners)
         }

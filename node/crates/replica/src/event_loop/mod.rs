@@ -9,6 +9,7 @@ mod config;
 mod context;
 mod event;
 mod host;
+mod options;
 mod outcome;
 mod request;
 mod shared;
@@ -44,12 +45,13 @@ use std::time::Duration;
 
 use revd_raft::{RaftInput, RoleChange};
 
-pub use self::config::{Config, QUEUE_LEN_MAX, TICK};
+pub use self::config::{Config, Limits, QUEUE_LEN_MAX, TICK};
 pub use self::context::{Context, Lendable};
 pub use self::event::{Effect, Event, State};
 pub use self::host::{Host, Volumes};
 pub use self::iteration::Step;
 pub use self::monitoring::Health;
+pub use self::options::MemberOptions;
 pub use self::outcome::{
     CallError, Interruption, REJECTION_GRACE, WriteError, WriteResult, timed_out,
 };

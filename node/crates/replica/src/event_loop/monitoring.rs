@@ -20,10 +20,10 @@ impl Health {
     pub fn new(config: &Config, consensus: &Consensus, now: Now) -> Self {
         let options = Options {
             election_timeout: config.lessor.election_timeout,
-            priority: config.leader_priority,
-            resigns: config.transfer_leadership_if_slow,
-            quota: config.quota,
-            is_read_replica: config.read_replica,
+            priority: config.options.leader_priority,
+            resigns: config.options.hand_over_if_slow,
+            quota: config.limits.quota,
+            is_read_replica: config.options.read_replica,
         };
         let monitor = Monitor::new(options, consensus, now);
         Self { monitor, request_timeout: config.request_timeout, full_since: None }
@@ -70,7 +70,7 @@ pub(super) fn end_iteration(has_calls: bool, cx: &mut Context<impl Host>) -> Res
 
 /// Keeps the time from `since` to `until` from counting against leases, if it is long.
 fn report_pause(since: Now, until: Now, cx: &Context<impl Host>) {
-    if until - since > cx.config.heartbeat_interval {
+    if until - since > cx.config.options.heartbeat_interval {
         cx.shared.leases.lock().paused(since, until);
     }
 }

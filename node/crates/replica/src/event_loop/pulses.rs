@@ -29,7 +29,8 @@ pub struct Pulse {
 pub(super) struct Failover(Detector);
 
 fn is_enabled(cx: &Context<impl Host>) -> bool {
-    cx.config.fast_failover && cx.consensus.configuration().voters().len() >= VOTERS_MIN
+    cx.config.options.has_fast_failover()
+        && cx.consensus.configuration().voters().len() >= VOTERS_MIN
 }
 
 impl Failover {
@@ -72,7 +73,7 @@ impl Failover {
             term: cx.role.term,
             minimum: self.0.minimum(),
             interval: Duration::from_nanos(cx.config.failover.pulse_interval),
-            duration: cx.config.heartbeat_interval + BUSY_TIME_MAX,
+            duration: cx.config.options.heartbeat_interval + BUSY_TIME_MAX,
         });
         cx.host.set_pulse(pulse);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_raft::{NodeId, RaftMessage, SnapshotOutcome};
 
-use super::{CallError, Config, WriteResult};
+use super::{CallError, Limits, WriteResult};
 use crate::corruption_check::HashAt;
 use crate::job::PersistJob;
 use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, Received};
@@ -72,7 +72,7 @@ pub enum Request<C: Calls> {
     /// The pages that the next committed entry reads are loaded.
     Prefetched(Result<revd_mvcc::store::PrefetchResult, revd_mvcc::store::ReadError>),
     /// Change the event loop's configuration.
-    Configure(Box<dyn FnOnce(&mut Config) + Send>),
+    Reload(Limits),
     /// Write a final checkpoint and stop.
     Stop,
     /// The timer has fired.

@@ -36,7 +36,7 @@ impl<C: Calls> Shared<C> {
     pub fn new(config: &Config, leases: Vec<(i64, Lease)>, random: u64) -> Self {
         Self {
             leases: Mutex::new(Leases::new(config.lessor, leases)),
-            quota: AtomicU64::new(config.quota.unwrap_or(Quota::UNLIMITED.bytes())),
+            quota: AtomicU64::new(config.limits.quota.unwrap_or(Quota::UNLIMITED.bytes())),
             quota_bytes: AtomicU64::new(0),
             is_compacting: AtomicBool::new(false),
             rejects_writes: AtomicBool::new(false),

@@ -82,8 +82,8 @@ pub(super) fn on_over_quota(cx: &mut Context<impl Host>) {
 
 /// Adopts the configured quota. An operator who raises it means to end the alarm.
 pub(super) fn update_quota(cx: &mut Context<impl Host>) {
-    let quota = cx.config.quota.map_or(Quota::UNLIMITED, Quota::new);
-    cx.monitor(|monitor, _| monitor.options.quota = cx.config.quota);
+    let quota = cx.config.limits.quota.map_or(Quota::UNLIMITED, Quota::new);
+    cx.monitor(|monitor, _| monitor.options.quota = cx.config.limits.quota);
     let is_raised = quota.bytes() > cx.shared.quota.swap(quota.bytes(), Relaxed);
     if is_raised && cx.quota_bytes() < quota.bytes() {
         report(Input::QuotaRaised, cx);
@@ -193,7 +193,7 @@ fn measure(cx: &mut Context<impl Host>) -> Result<Option<Shortage>, Fatal> {
     if let Some(shortage) = cx.space.shortage().filter(is_ongoing) {
         return Ok(Some(shortage));
     }
-    let largest = u64::from(cx.config.max_request_bytes) + WRITE_OVERHEAD_BYTES;
+    let largest = u64::from(cx.config.options.max_request_bytes) + WRITE_OVERHEAD_BYTES;
     // The next measurement sees the result.
     cx.consensus.prepare();
     if !cx.consensus.has_space(largest) {

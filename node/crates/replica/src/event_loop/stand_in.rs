@@ -30,7 +30,7 @@ impl StandIn {
     /// Applying starts at `now`.
     pub fn new(config: &Config, now: Now) -> Self {
         Self {
-            heartbeat_interval: config.heartbeat_interval,
+            heartbeat_interval: config.options.heartbeat_interval,
             step_at: now + Self::INTERVAL,
             heartbeat_at: now,
         }

@@ -149,7 +149,8 @@ impl<C: Calls> Sweeps<C> {
             (cx.host.now(), self.step.take().expect("a step was running"));
         let core_time = planning + (end - start);
         cx.emit(Event::Swept { removed, bytes_read, core_time });
-        let configured = if bytes_read > 0 { cx.config.compaction_pause } else { Duration::ZERO };
+        let configured =
+            if bytes_read > 0 { cx.config.limits.compaction_pause } else { Duration::ZERO };
         self.pause = Some((end, pause_after(end - planned_at, core_time, configured)));
         self.checkpoints_left = CHECKPOINTS_UNTIL_FREE;
         cx.checkpoints.make_prompt(cx.now);
@@ -225,7 +226,7 @@ impl<C: Calls> Sweeps<C> {
 
 fn is_short_of_space(cx: &Context<impl Host>) -> bool {
     let with_postponed = cx.machine.store().bytes_in_use();
-    cx.config.quota.is_some_and(|quota| with_postponed > quota / 4 * 3)
+    cx.config.limits.quota.is_some_and(|quota| with_postponed > quota / 4 * 3)
         || cx.space.gives_up(Reclaimable::Garbage)
 }
 

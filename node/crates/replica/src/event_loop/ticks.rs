@@ -37,7 +37,7 @@ impl Ticks {
     pub(super) fn plan_sleep(&mut self, has_queued_writes: bool, cx: &Context<impl Host>) {
         // A pause of the process counts as this many ticks at most. The next heartbeat normally
         // arrives before they are over.
-        let heartbeat = self.count(cx.config.heartbeat_interval);
+        let heartbeat = self.count(cx.config.options.heartbeat_interval);
         self.planned = match cx.role.leader.is_none() || has_queued_writes {
             true => 1,
             false => cx.consensus.ticks_until_due().min(heartbeat + heartbeat / 2).max(1),
@@ -50,7 +50,7 @@ impl Ticks {
         if ticks == 0 || cx.is_sole_leader() {
             return false;
         }
-        let expected = 2 * cx.config.heartbeat_interval;
+        let expected = 2 * cx.config.options.heartbeat_interval;
         if cx.leads() && late > expected {
             cx.emit(Event::HeartbeatLate { expected, exceeded: late - expected });
         }
@@ -58,7 +58,7 @@ impl Ticks {
             cx.shared.leases.lock().ticks_dropped();
         }
         (0..ticks).for_each(|_| cx.input(RaftInput::Tick));
-        if self.may_advance_election && cx.config.initial_election_tick_advance {
+        if self.may_advance_election && cx.config.options.initial_election_tick_advance {
             self.advance_first_election(cx);
         }
         cx.emit(Event::Ticked);
@@ -80,8 +80,8 @@ impl Ticks {
 
     /// Shortens the first election timeout once a quorum is connected.
     fn advance_first_election(&mut self, cx: &mut Context<impl Host>) {
-        let waited = 2 * cx.config.heartbeat_interval + (cx.now - self.started_at);
-        let ticks = self.count(cx.config.election_timeout.saturating_sub(waited));
+        let waited = 2 * cx.config.options.heartbeat_interval + (cx.now - self.started_at);
+        let ticks = self.count(cx.config.options.election_timeout.saturating_sub(waited));
         if ticks > 0 {
             let voters = cx.machine.configuration().voters();
             let is_connected = |id: &&NodeId| **id == cx.id || cx.host.is_connected(**id);

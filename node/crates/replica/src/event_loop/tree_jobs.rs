@@ -97,7 +97,7 @@ impl<C: Calls> TreeJobs<C> {
         cx.checkpoints.set_dirty_bytes(cx.machine.store().dirty_bytes());
         let ahead = cx.machine.applied().index.0 - cx.machine.checkpointed().0;
         let needs_checkpoint = is_due(cx.checkpoints.due())
-            || ahead >= u64::from(cx.config.checkpoint_entries.max(1))
+            || ahead >= u64::from(cx.config.options.checkpoint_entries.max(1))
             || self.sweeps.is_checkpoint_awaited(cx);
         // A checkpoint that cannot start yet stays due.
         let checkpoints = needs_checkpoint && cx.machine.can_begin_checkpoint();
@@ -161,7 +161,7 @@ impl<C: Calls> TreeJobs<C> {
 fn limit_journal(cx: &mut Context<impl Host>) {
     let bytes = cx.journal.as_ref().map_or(0, |journal| journal.progress().bytes);
     let is_disk_full = cx.space.gives_up(Reclaimable::Readers) || needs_space_of(bytes, cx);
-    if let Some(limit) = cx.machine.limit_journal(cx.config.quota, is_disk_full) {
+    if let Some(limit) = cx.machine.limit_journal(cx.config.limits.quota, is_disk_full) {
         cx.emit(Event::JournalDiscarded { limit });
     }
 }

@@ -11,7 +11,7 @@ use revd_replica::corruption_check::HashAt;
 use revd_replica::event_loop::{Config, PeerEvent};
 use revd_replica::{Beginning, Caller, Command, Fatal, NewMember, Rejected};
 
-use crate::support::{DIR, Process, Request, Response, config, settings};
+use crate::support::{DIR, Process, Request, Response, config, config_with, settings};
 
 fn put() -> Command {
     Command::Put(Put::new("key", vec![7; 50_000]))
@@ -48,7 +48,8 @@ fn revocations_wait_after_an_election() {
 fn a_deletion_is_not_rejected_above_the_quota() {
     let disk = Sim::new(1);
     Process::start(&disk, settings(1, 1), config()).execute(&Caller::Anonymous, put()).unwrap();
-    let member = Process::start(&disk, settings(1, 1), Config { quota: Some(1_000), ..config() });
+    let member =
+        Process::start(&disk, settings(1, 1), config_with(|it| it.limits.quota = Some(1_000)));
     let is_rejected = |cost| member.shared.shortage(cost).is_some();
     assert_eq!([0, 1].map(is_rejected), [false, true]);
 }
@@ -165,7 +166,7 @@ fn the_backoff_for_snapshots_ends_with_the_term() {
 #[test]
 fn the_event_loop_does_not_allocate_for_each_put() {
     const PUTS: u64 = 2_000;
-    let config = Config { quota: None, ..config() };
+    let config = config_with(|it| it.limits.quota = None);
     let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
     // The first rounds create the keys, and the buffers that later ones use.
     let rounds = [(); 3].map(|()| {

@@ -9,7 +9,7 @@ use revd_replica::event_loop::{Config, TICK};
 use revd_replica::{Caller, Command};
 use revd_sim::files::files;
 
-use crate::support::{DIR, Process, Request, config, settings};
+use crate::support::{DIR, Process, Request, config, config_with, settings};
 
 /// Starts member 1 of a cluster with this many founders.
 fn start(disk: &Sim, founders: u64, config: Config) -> Process {
@@ -38,7 +38,7 @@ fn put(len: usize) -> Command {
 
 #[test]
 fn a_compaction_is_reported_once_and_the_size_excludes_the_spare_space() {
-    let mut member = start(&Sim::new(1), 1, Config { checkpoint_entries: 1, ..config() });
+    let mut member = start(&Sim::new(1), 1, config_with(|it| it.options.checkpoint_entries = 1));
     (0..20).for_each(|_| execute(&mut member, put(1 << 20)));
     let revision = member.machine.store().revision().0;
     execute(&mut member, Command::Compact { revision, physical: false });
@@ -76,6 +76,7 @@ fn each_unreadable_value_is_reported_once() {
 
 #[test]
 fn the_first_election_is_advanced_to_two_heartbeat_intervals() {
-    let member = start(&Sim::new(1), 3, Config { initial_election_tick_advance: true, ..config() });
+    let member =
+        start(&Sim::new(1), 3, config_with(|it| it.options.initial_election_tick_advance = true));
     assert_eq!(member.host.out.election_advanced, Some(Duration::from_millis(800) - TICK));
 }

@@ -11,12 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Put, Range};
-use revd_replica::event_loop::Config;
 use revd_replica::{Author, Caller, Command, DecodedEntry, Rejected};
 use revd_sim::runs::{self, Seeds};
 use revd_sim::{Chance, Counts};
 
-use crate::support::{Process, Response, config, settings};
+use crate::support::{Process, Response, config_with, settings};
 
 /// The time in which a member retries five times what has found the disk full.
 const RETRIES: Duration = Duration::from_millis(500);
@@ -35,7 +34,7 @@ impl Member {
         (log.segment_bytes, log.first_segment_bytes) = (segment_bytes, Some(segment_bytes));
         (log.fill_ahead_bytes, settings.retention.entries) = (segment_bytes, 20);
         let process =
-            Process::start(disk, settings, Config { checkpoint_entries: 100, ..config() });
+            Process::start(disk, settings, config_with(|it| it.options.checkpoint_entries = 100));
         Self { disk: disk.clone(), process, model: BTreeMap::new() }
     }
 
@@ -241,7 +240,7 @@ fn entries_wait_for_wal_space() {
             .has_space(revd_replica::Demand { cost: 0, growth: demand }, None)
             .unwrap()
     );
-    member.process.config.checkpoint_entries = u32::MAX;
+    member.process.config.options.checkpoint_entries = u32::MAX;
     disk.set_capacity(disk.allocated());
     let appended = append_until_stalled(&mut member, &mut Chance::new(1));
     let raft = member.process.consensus.status();

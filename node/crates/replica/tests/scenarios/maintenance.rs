@@ -8,7 +8,7 @@ use revd_replica::event_loop::Config;
 use revd_replica::v2::Moment;
 use revd_replica::{Caller, Command, Now, Retain, auth};
 
-use crate::support::{Process, Request, config, settings};
+use crate::support::{Process, Request, config, config_with, settings};
 
 fn start(config: Config) -> Process {
     Process::start(&Sim::new(1), settings(1, 1), config)
@@ -35,7 +35,8 @@ fn a_change_of_roles_is_checkpointed_within_seconds_and_a_put_is_not() {
 
 #[test]
 fn an_idle_member_wakes_up_to_compact() {
-    let mut member = start(Config { auto_compaction: Some(Retain::Revisions(1)), ..config() });
+    let mut member =
+        start(config_with(|it| it.limits.auto_compaction = Some(Retain::Revisions(1))));
     let revision = put(&mut member);
     put(&mut member);
     member.checkpoint().unwrap();
@@ -79,7 +80,7 @@ fn the_journal_has_the_time_of_a_change_in_milliseconds() {
 
 #[test]
 fn a_compaction_pauses_between_its_steps() {
-    let mut member = start(Config { compaction_pause: Duration::from_secs(1), ..config() });
+    let mut member = start(config_with(|it| it.limits.compaction_pause = Duration::from_secs(1)));
     let mut revision = 0;
     for key in 0..400 {
         let put = Put::new(if key % 10 == 0 { key } else { 0 }.to_string(), vec![7; 10_000]);

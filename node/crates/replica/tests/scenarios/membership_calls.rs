@@ -8,7 +8,7 @@ use revd_raft::NodeId;
 use revd_replica::event_loop::{CallError, Config, Ended, PeerEvent, Volumes};
 use revd_replica::{Alarm, AlarmAction, AlarmType, Caller, Command, Fatal, Member, Membership};
 
-use crate::support::{Process, Response, config, settings};
+use crate::support::{Process, Response, config, config_with, settings};
 
 fn start(id: u64, founders: u64, config: Config) -> Process {
     Process::start(&Sim::new(id), settings(id, founders), config)
@@ -30,8 +30,9 @@ fn pass_together(leader: &mut Process, other: &mut Process, seconds: u32) {
 #[test]
 fn a_learner_is_promoted_automatically_only_if_that_is_enabled_and_it_is_no_read_replica() {
     for (promote_learners, read_replica) in [(false, false), (true, false), (true, true)] {
-        let mut leader = start(1, 1, Config { promote_learners, ..config() });
-        let mut learner = start(2, 0, Config { read_replica, ..config() });
+        let mut leader =
+            start(1, 1, config_with(|it| it.options.promote_learners = promote_learners));
+        let mut learner = start(2, 0, config_with(|it| it.options.read_replica = read_replica));
         add_learner(&mut leader);
         pass_together(&mut leader, &mut learner, 3);
         let is_voter = |it: &Process| it.machine.configuration().is_voter(NodeId(2));

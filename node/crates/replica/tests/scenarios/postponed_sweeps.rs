@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_mvcc::Put;
-use revd_replica::event_loop::Config;
 use revd_replica::{Bug, Caller, Command, with_bug};
 
-use crate::support::{Process, Request, Response, config, settings};
+use crate::support::{Process, Request, Response, config_with, settings};
 
 const QUOTA: u64 = 4_000_000;
 
@@ -22,8 +21,10 @@ fn start() -> Process {
 }
 
 fn start_on(disk: &Sim) -> Process {
-    let config =
-        Config { quota: Some(QUOTA), compaction_pause: Duration::from_secs(1), ..config() };
+    let config = config_with(|it| {
+        it.limits.quota = Some(QUOTA);
+        it.limits.compaction_pause = Duration::from_secs(1);
+    });
     let mut member = Process::start(disk, settings(1, 1), config);
     let mut revision = 0;
     for key in (0..2_000).chain((0..2_000).step_by(5)) {
@@ -51,7 +52,8 @@ fn they_do_not_count_against_the_quota_after_a_restart() {
     member.checkpoint().unwrap();
     let quota = Some(member.machine.store().quota_bytes() + 100_000);
     drop(member);
-    let mut member = Process::start(&disk, settings(1, 1), Config { quota, ..config() });
+    let mut member =
+        Process::start(&disk, settings(1, 1), config_with(|it| it.limits.quota = quota));
     member.execute(&Caller::Anonymous, put(1, 1)).unwrap();
     assert_eq!(member.machine.alarms().count(), 0);
 }
@@ -62,7 +64,7 @@ fn they_are_removed_before_a_full_disk_rejects_a_write() {
     let accepted_puts = || {
         let disk = Sim::new(1);
         let mut member = start_on(&disk);
-        member.config.quota = None;
+        member.config.limits.quota = None;
         disk.set_capacity(disk.allocated());
         (0..).take_while(|_| member.execute(&Caller::Anonymous, put(1, 10_000)).is_ok()).count()
     };
@@ -98,7 +100,10 @@ fn a_compaction_for_which_a_request_waits_has_no_pauses() {
 /// the job thread runs one job of each kind.
 #[test]
 fn clients_that_never_pause_cannot_outrun_the_sweeps() {
-    let config = Config { quota: None, compaction_pause: Duration::from_secs(1), ..config() };
+    let config = config_with(|it| {
+        it.limits.quota = None;
+        it.limits.compaction_pause = Duration::from_secs(1);
+    });
     let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
     member.host.drift.set(Some(0));
     let (mut calls, mut written, mut most) = (Vec::new(), 0, 0);

@@ -12,7 +12,7 @@ const OUTAGE: Duration = Duration::from_secs(60);
 
 /// Lets time pass, with all links between these members intact.
 fn pass(members: &mut [&mut Process], time: Duration) {
-    let step = config().heartbeat_interval;
+    let step = config().options.heartbeat_interval;
     for _ in 0..time.div_duration_f64(step) as u32 {
         for n in 0..members.len() {
             let (member, others) = members[n..].split_first_mut().unwrap();

@@ -5,12 +5,12 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_raft::NodeId;
-use revd_replica::event_loop::{CallError, Config, PeerEvent, Volumes};
+use revd_replica::event_loop::{CallError, PeerEvent, Volumes};
 use revd_replica::health::Cause;
 use revd_replica::raft_log::store::wal_options;
 use revd_replica::{Alarm, AlarmType, Bug, Caller, Command, Rejected, Settings, with_bug};
 
-use crate::support::{Process, Request, Response, config, settings};
+use crate::support::{Process, Request, Response, config, config_with, settings};
 
 fn put(len: usize) -> Command {
     Command::Put(Put::new("key", vec![7; len]))
@@ -43,7 +43,7 @@ fn a_replay_above_the_quota_raises_no_alarm() {
     member.execute(&Caller::Anonymous, put(50_000)).unwrap();
     drop(member);
     let mut member =
-        Process::start(&disk, settings(1, 1), Config { quota: Some(1_000), ..config() });
+        Process::start(&disk, settings(1, 1), config_with(|it| it.limits.quota = Some(1_000)));
     member.pass(Duration::from_secs(1));
     assert_eq!((member.machine.view().key_count(), member.machine.alarms().count()), (1, 0));
 }
@@ -51,7 +51,7 @@ fn a_replay_above_the_quota_raises_no_alarm() {
 /// Two of this many founders. The first one leads.
 fn pair(founders: u64, quotas: [Option<u64>; 2]) -> [Process; 2] {
     let [mut leader, mut follower] = [1, 2].map(|id| {
-        let config = Config { quota: quotas[id as usize - 1], ..config() };
+        let config = config_with(|it| it.limits.quota = quotas[id as usize - 1]);
         Process::start(&Sim::new(id), settings(id, founders), config)
     });
     leader.campaign();
@@ -94,7 +94,7 @@ fn a_write_waits_while_a_compaction_may_free_the_quota() {
 
 /// Whether a leader of two admits a put on a volume that seems to be full.
 fn admits_without_free_space(is_really_full: bool) -> bool {
-    let (disk, config) = (Sim::new(1), Config { quota: None, ..config() });
+    let (disk, config) = (Sim::new(1), config_with(|it| it.limits.quota = None));
     let mut leader = Process::start(&disk, settings(1, 2), config.clone());
     let mut follower = Process::start(&Sim::new(2), settings(2, 2), config);
     leader.campaign();
@@ -120,7 +120,7 @@ fn the_alarm_of_a_disk_ends_as_soon_as_it_has_space() {
     let disk = Sim::new(1);
     disk.set_capacity(120 << 20);
     let settings = Settings { log: wal_options(), ..settings(1, 1) };
-    let mut member = Process::start(&disk, settings, Config { quota: None, ..config() });
+    let mut member = Process::start(&disk, settings, config_with(|it| it.limits.quota = None));
     while member.execute(&Caller::Anonymous, put(1 << 20)).is_ok() {}
     member.pass(Duration::from_secs(10));
     assert_eq!(member.machine.alarms().count(), 1);
@@ -162,17 +162,17 @@ fn assert_alarm_stays(member: &mut Process) {
 
 #[test]
 fn the_alarm_stays_while_the_quota_is_used_up() {
-    let config = Config { quota: Some(1 << 20), ..config() };
+    let config = config_with(|it| it.limits.quota = Some(1 << 20));
     assert_alarm_stays(&mut Process::start(&Sim::new(1), settings(1, 1), config));
 }
 
 #[test]
 fn a_quota_that_is_raised_above_the_data_ends_the_alarm() {
-    let config = Config { quota: Some(1 << 20), ..config() };
+    let config = config_with(|it| it.limits.quota = Some(1 << 20));
     let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
     assert_alarm_stays(&mut member);
     for (quota, is_accepted) in [(100, false), (200, false), (2 << 20, true)] {
-        member.inbox.push(Request::Configure(Box::new(move |it| it.quota = Some(quota))));
+        member.inbox.push(Request::Reload(config_with(|it| it.limits.quota = Some(quota)).limits));
         member.settle().unwrap();
         assert_eq!(member.execute(&Caller::Anonymous, put(1)).is_ok(), is_accepted, "{quota}");
     }

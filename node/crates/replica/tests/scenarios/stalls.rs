@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage, Rpc};
-use revd_replica::event_loop::{Config, PeerEvent, StandIn};
+use revd_replica::event_loop::{PeerEvent, StandIn};
 use revd_replica::{Caller, Command};
 
-use crate::support::{Process, Response, config, settings};
+use crate::support::{Process, Response, config, config_with, settings};
 
 fn pair() -> [Process; 2] {
     let [mut leader, mut follower] =
@@ -65,7 +65,7 @@ fn a_read_that_loses_its_leader_is_counted_and_waits_for_the_next_one() {
 
 #[test]
 fn a_member_that_has_a_leader_does_not_advance_its_first_election() {
-    let config = Config { initial_election_tick_advance: true, ..config() };
+    let config = config_with(|it| it.options.initial_election_tick_advance = true);
     let [mut leader, mut follower] =
         [1, 2].map(|id| Process::start(&Sim::new(id), settings(id, 2), config.clone()));
     leader.campaign();
@@ -77,7 +77,7 @@ fn a_member_that_has_a_leader_does_not_advance_its_first_election() {
 
 #[test]
 fn a_follower_suspects_its_leader_when_the_pulses_stop() {
-    let mut config = Config { fast_failover: true, ..config() };
+    let mut config = config_with(|it| it.options.fast_failover = Some(true));
     config.failover.delay_memory = 0;
     let [mut leader, mut follower] =
         [1, 2].map(|id| Process::start(&Sim::new(id), settings(id, 3), config.clone()));

@@ -306,7 +306,7 @@ impl World {
             return What::Defragment;
         }
         let is_over_quota =
-            self.plan.config.quota.is_some() && !self.oracle.model.alarms.is_empty();
+            self.plan.config.limits.quota.is_some() && !self.oracle.model.alarms.is_empty();
         if self.rng.permille(if is_over_quota { 100 } else { self.plan.compactions }) {
             let back = self.rng.below(60) as i64;
             let revision = (self.members[idx].process().machine.view().revision().0 - back).max(1);

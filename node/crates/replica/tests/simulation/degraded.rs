@@ -46,7 +46,7 @@ impl World {
             }
         };
         let may_be_alarmed =
-            self.plan.config.quota.is_some() || !self.oracle.model.alarms.is_empty();
+            self.plan.config.limits.quota.is_some() || !self.oracle.model.alarms.is_empty();
         let alarm_end = self.time + if may_be_alarmed { ALARM_DELAY } else { 0 };
         self.heal_only(&healthy);
         self.check_operations(alarm_end)

@@ -26,7 +26,7 @@ impl World {
         self.healing = true;
         self.network.heal();
         // The operator removes the quota, which needs a restart.
-        let had_quota = self.plan.config.quota.take().is_some();
+        let had_quota = self.plan.config.limits.quota.take().is_some();
         // A late message could still depose a leader, and a slow disk could still delay one.
         self.queue.hasten(self.time + 1, Event::may_be_held_up);
         for idx in 0..self.members.len() {

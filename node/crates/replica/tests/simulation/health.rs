@@ -35,7 +35,7 @@ fn world_with(seed: u64, priorities: &[i32], delay: Time) -> World {
     plan.retention = revd_replica::Retention::default();
     let deferral = plan.config.deferral;
     plan.config = crate::support::config();
-    (plan.config.checkpoint_entries, plan.config.deferral) = (30, deferral);
+    (plan.config.options.checkpoint_entries, plan.config.deferral) = (30, deferral);
     let mut world = World::planned(plan, rng, None).expect("a world begins");
     world.pass(6 * SECOND).unwrap();
     world.totals.leaders = 0;

@@ -243,18 +243,19 @@ pub(crate) fn quota(rng: &mut Chance) -> u64 {
 
 fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> event_loop::Config {
     let (ms, ns) = (Duration::from_millis, Duration::from_nanos);
-    let mut base = event_loop::Config::new(ns(heartbeat), ns(election));
+    let mut base = crate::support::config_of(ns(heartbeat), ns(election));
     base.lessor.checkpoint_interval = rng.pick(&[None, Some(2 * SECOND)]);
     let scrub = ms(rng.pick(&[1_000, 10_000]));
+    base.request_timeout = rng.pick(&[base.request_timeout, 2 * ns(election)]);
+    base.limits.quota = rng.permille(150).then(|| quota(rng));
+    base.limits.auto_compaction = rng.permille(150).then_some(Retain::Period(5 * SECOND));
+    let options = &mut base.options;
+    options.checkpoint_entries = rng.pick(&[2, 8, 8, 100]);
+    options.promote_learners = rng.permille(150);
+    options.fast_failover = Some(rng.permille(500));
+    options.initial_election_tick_advance = rng.permille(500);
+    options.write_batch_interval = ms(rng.pick(&[0, 4, 20]));
     event_loop::Config {
-        request_timeout: rng.pick(&[base.request_timeout, 2 * ns(election)]),
-        quota: rng.permille(150).then(|| quota(rng)),
-        auto_compaction: rng.permille(150).then_some(Retain::Period(5 * SECOND)),
-        checkpoint_entries: rng.pick(&[2, 8, 8, 100]),
-        promote_learners: rng.permille(150),
-        fast_failover: rng.permille(500),
-        initial_election_tick_advance: rng.permille(500),
-        write_batch_interval: ms(rng.pick(&[0, 4, 20])),
         batched_rates: 10.0..=4_000.0,
         scrub_delay: scrub,
         scrub_interval: scrub,

@@ -99,7 +99,7 @@ impl runs::World for World {
         plan.resets_wall_clocks = seed % SEEDS_WITH_RESET_CLOCKS == 2;
         // This bug does harm only at a quota, which few plans have.
         if bug == Some(Bug::Replica(revd_replica::Bug::AdmitBeyondQuota)) {
-            plan.config.quota = Some(crate::plan::quota(&mut rng));
+            plan.config.limits.quota = Some(crate::plan::quota(&mut rng));
         }
         World::planned(plan, rng, bug)
     }
@@ -423,7 +423,8 @@ impl World {
         }
         member.is_recovering |= opened.report.is_refilled;
         let priority = self.plan.priorities.get(idx).copied().unwrap_or(0);
-        let config = Config { leader_priority: priority, ..self.plan.config.clone() };
+        let mut config = self.plan.config.clone();
+        config.options.leader_priority = priority;
         let process = match Process::with_random(opened, config, clocks, self.rng.next()) {
             Ok(process) => member.process.insert(process),
             Err(fatal) => return self.stopped(idx, &fatal),

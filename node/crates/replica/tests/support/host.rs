@@ -102,7 +102,7 @@ impl TestHost {
             rejects_calls: Cell::new(false),
             health: RefCell::new(Health::new(config, consensus, now)),
             delayed: 0,
-            quota: config.quota,
+            quota: config.limits.quota,
             appended: Vec::new(),
         }
     }

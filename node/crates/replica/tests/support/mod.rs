@@ -15,7 +15,8 @@ use bytes::Bytes;
 use revd_disk::Sim;
 use revd_raft::{NodeId, RaftMessage};
 use revd_replica::event_loop::{
-    Config, Context, Ended, EventLoop, Host as _, PeerEvent, Proposal, Shared, StandIn, Step,
+    Config, Context, Ended, EventLoop, Host as _, MemberOptions, PeerEvent, Proposal, Shared,
+    StandIn, Step,
 };
 use revd_replica::v2::Moment;
 use revd_replica::{
@@ -32,7 +33,22 @@ pub(crate) const DIR: &str = "data";
 
 /// The default times.
 pub(crate) fn config() -> Config {
-    Config::new(Duration::from_millis(100), Duration::from_secs(1))
+    config_of(Duration::from_millis(100), Duration::from_secs(1))
+}
+
+pub(crate) fn config_with(change: impl FnOnce(&mut Config)) -> Config {
+    let mut config = config();
+    change(&mut config);
+    config
+}
+
+/// Settings with these times, no limits, and no optional feature.
+pub(crate) fn config_of(heartbeat_interval: Duration, election_timeout: Duration) -> Config {
+    let mut options = MemberOptions::default();
+    (options.heartbeat_interval, options.election_timeout) = (heartbeat_interval, election_timeout);
+    (options.fast_failover, options.initial_election_tick_advance) = (Some(false), false);
+    options.checkpoint_entries = u32::MAX;
+    Config::new(options)
 }
 
 /// The default settings for the member `id` of a cluster with the founders 1 to `founders`.

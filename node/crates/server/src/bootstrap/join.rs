@@ -286,7 +286,7 @@ pub(crate) fn check_restored_members(config: &Config, members: &[Member]) -> Res
     let is_unused = restored > 0 && members.iter().all(|member| member.client_urls.is_empty());
     let listed = InitialCluster::parse(&config.initial_cluster).map_or(0, |it| it.iter().count());
     let flag = match config.discovery {
-        _ if !is_unused || config.force_new_cluster => return Ok(()),
+        _ if !is_unused || config.member.force_new_cluster => return Ok(()),
         Some(_) if restored == 1 => "discovery",
         _ if listed >= 2 * restored => "--initial-cluster",
         _ => return Ok(()),

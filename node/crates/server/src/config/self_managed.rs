@@ -151,13 +151,13 @@ impl SelfManaged {
                         with --peer-cert-file and --peer-trusted-ca-file"
                 .to_owned());
         }
-        if config.force_new_cluster {
+        if config.member.force_new_cluster {
             return Err("--force-new-cluster cannot be combined with --cluster-peers, because it \
                         would apply at each start; start the member without it, and run \
                         `revd force-new-cluster` once"
                 .to_owned());
         }
-        if config.read_replica {
+        if config.member.read_replica {
             return Err(
                 "--cluster-peers makes each member a voter; remove --read-replica".to_owned()
             );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use revd_member::MemberConfig;
+use revd_member::MemberOptions;
 use revd_net::tls::{ProtocolError, SettingsError, TlsRole};
 
 use super::{Config, Discovery, Url, Urls, is_local};
@@ -44,7 +44,7 @@ pub enum Invalid {
     #[error(
         "--write-batch-interval {0:?} is too long: a write may wait for the whole interval; set at \
          most {max:?}",
-        max = MemberConfig::WRITE_BATCH_INTERVAL_MAX
+        max = MemberOptions::WRITE_BATCH_INTERVAL_MAX
     )]
     BatchIntervalTooLong(Duration),
     /// A listen URL has a host name instead of an IP address.
@@ -222,7 +222,8 @@ impl Config {
     /// # Errors
     /// [`Invalid`].
     pub fn check_timing(&self) -> Result<(), Invalid> {
-        let (heartbeat, election) = (self.heartbeat_interval, self.election_timeout);
+        let [heartbeat, election] = [self.member.heartbeat_interval, self.member.election_timeout]
+            .map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
         for (name, value) in [("heartbeat-interval", heartbeat), ("election-timeout", election)] {
             if value == 0 {
                 return Err(Invalid::NotPositive { name, value });
@@ -234,8 +235,8 @@ impl Config {
         if election > ELECTION_TIMEOUT_MS_MAX {
             return Err(Invalid::ElectionTooLong(election));
         }
-        if self.write_batch_interval > MemberConfig::WRITE_BATCH_INTERVAL_MAX {
-            return Err(Invalid::BatchIntervalTooLong(self.write_batch_interval));
+        if self.member.write_batch_interval > MemberOptions::WRITE_BATCH_INTERVAL_MAX {
+            return Err(Invalid::BatchIntervalTooLong(self.member.write_batch_interval));
         }
         Ok(())
     }
@@ -254,9 +255,11 @@ mod tests {
 
     #[test]
     fn the_write_batch_interval_has_a_limit() {
-        let write_batch_interval = Duration::from_millis(250);
-        assert_eq!(Config { write_batch_interval, ..Config::default() }.validate(), Ok(()));
-        let why = validation_error(|it| it.write_batch_interval = Duration::from_millis(251));
+        let mut config = Config::default();
+        config.member.write_batch_interval = Duration::from_millis(250);
+        assert_eq!(config.validate(), Ok(()));
+        let why =
+            validation_error(|it| it.member.write_batch_interval = Duration::from_millis(251));
         assert!(why.starts_with("--write-batch-interval 251ms") && why.ends_with("250ms"), "{why}");
     }
 

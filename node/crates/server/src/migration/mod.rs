@@ -79,7 +79,6 @@ struct Shared {
     /// The member's directory, for snapshots of the source.
     dir: PathBuf,
     free_space: FreeSpace,
-    max_txn_ops: u32,
     monitor: Mutex<Monitor>,
     forwarded: ForwardedCalls,
     /// Why this member's last attempt to begin or replicate failed.
@@ -104,7 +103,6 @@ impl Migration {
             source: config.follow.clone().zip(tls).map(|(flags, tls)| Source::new(flags, tls)),
             dir: dir.to_owned(),
             free_space: FreeSpace::default(),
-            max_txn_ops: config.max_txn_ops,
             monitor: Mutex::new(Monitor::new()),
             forwarded: ForwardedCalls::default(),
             last_error: Mutex::default(),

@@ -86,16 +86,13 @@ impl Migration {
 
     pub(super) fn report(&self) -> Report {
         let (shared, sizes) = (&*self.0, self.0.member.sizes());
-        let max_request_bytes = shared.member.member_config().max_request_bytes;
+        let max_request_bytes = shared.member.options().max_request_bytes;
+        let max_txn_ops = shared.member.reloadable().max_txn_ops;
         let error = shared.last_error.lock().clone();
         Report {
             has_follow: shared.source.is_some(),
             source_cluster_id: shared.monitor.lock().reached_cluster(),
-            flags: [
-                sizes.quota.unsigned_abs(),
-                max_request_bytes.into(),
-                shared.max_txn_ops.into(),
-            ],
+            flags: [sizes.quota.unsigned_abs(), max_request_bytes.into(), max_txn_ops.into()],
             used_bytes: sizes.db_in_use.unsigned_abs(),
             free_bytes: shared.free_space.least_bytes(vec![shared.dir.clone()]),
             calls: shared.forwarded.now(),

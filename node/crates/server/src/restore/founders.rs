@@ -15,7 +15,7 @@ pub(super) fn founders(config: &Config) -> Result<Bootstrap, RestoreError> {
             "--initial-cluster-state=existing",
             config.initial_cluster_state == ClusterState::Existing,
         ),
-        ("--force-new-cluster", config.force_new_cluster),
+        ("--force-new-cluster", config.member.force_new_cluster),
         ("--cluster-restore-from and the flags that go with it", restores),
     ] {
         if is_set {

@@ -143,7 +143,7 @@ impl Participant {
     }
 
     fn timeout(&self) -> Duration {
-        TIMEOUT_MIN.max(2 * Duration::from_millis(self.0.config.election_timeout.into()))
+        TIMEOUT_MIN.max(2 * self.0.config.member.election_timeout)
     }
 
     /// Asks the processes below `size`, and the `members`, for their reports. If none has a leader,

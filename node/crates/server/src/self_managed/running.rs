@@ -46,7 +46,7 @@ impl Participant {
         origin: Option<Origin>,
         on_compared: oneshot::Sender<()>,
     ) -> impl Future<Output = ()> + use<> {
-        let election = Duration::from_millis(self.0.config.election_timeout.into());
+        let election = self.0.config.member.election_timeout;
         let planner = Planner::new(SILENCE_MIN.max(2 * election).as_nanos() as u64);
         let mut running = Running {
             participant: self.clone(),
@@ -99,7 +99,7 @@ impl Running {
     async fn round(&mut self) -> Option<Restart> {
         let participant = self.participant.clone();
         let (status, is_forced) = (participant.status(), participant.take_force_request());
-        let dialler = self.member.member_config().dialler.clone();
+        let dialler = self.member.config().dialler.clone();
         let process = match participant.refresh().await {
             Ok(process) => process,
             Err(why) => {

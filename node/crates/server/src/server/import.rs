@@ -46,7 +46,7 @@ pub(super) async fn convert(
         _ => {}
     }
     let etcd = Directory::new(layout.root(), config.wal_dir.as_deref());
-    let etcd = etcd.with_max_learners(config.max_learners);
+    let etcd = etcd.with_max_learners(config.reloadable.max_learners);
     let converted = blocking::run_to_completion(move || {
         let _etcd_lock = layout.lock_etcd()?;
         match contents {

@@ -296,7 +296,7 @@ impl Startup<'_> {
         };
         let origin = Origin::load(&**disk, &files).map_err(|e| DriverError::Open(e.into()))?;
         if let Some(origin @ Origin::Snapshot(_)) = origin
-            && !config.force_new_cluster
+            && !config.member.force_new_cluster
             && participant.is_none()
         {
             self.check_restored(&files, origin).await?;
@@ -338,7 +338,7 @@ impl Startup<'_> {
     ) -> Result<(Handle, Driver, Report), StartError> {
         match self.open_files(files, initial.clone()).await {
             Err(StartError::Driver(DriverError::Open(damage)))
-                if damage.lost() == Some(Lost::Tree) && !self.config.force_new_cluster =>
+                if damage.lost() == Some(Lost::Tree) && !self.config.member.force_new_cluster =>
             {
                 self.begin_recovery_from_peers(files, damage).await?;
                 self.open_files(files, initial).await
@@ -381,8 +381,8 @@ impl Startup<'_> {
             Some(participant) => participant.deployment().clone(),
             None => Deployment::new(self.config.placement()),
         });
-        let disk = Arc::clone(self.disk);
-        let start = move || Driver::start(member, disk, &path, initial);
+        let (disk, reloadable) = (Arc::clone(self.disk), self.config.reloadable.clone());
+        let start = move || Driver::start(member, reloadable, disk, &path, initial);
         Ok(blocking::run_to_completion(start).await??)
     }
 }
@@ -390,7 +390,7 @@ impl Startup<'_> {
 /// Admits clients if there is no leader for [`LEADER_WAIT_ELECTIONS`] election timeouts, or if the
 /// member cannot apply its entries.
 async fn serve_without_leader(member: &Handle, ports: &Ports) -> Infallible {
-    let election = Duration::from_millis(u64::from(member.member_config().election_timeout));
+    let election = member.options().election_timeout;
     loop {
         tokio::time::sleep(LEADER_WAIT_ELECTIONS * election).await;
         if member.status().leader == 0 {
@@ -432,7 +432,7 @@ async fn transfer_leadership(handle: &Handle) {
     let is_single_voter = handle.members().iter().filter(|member| !member.is_learner).count() == 1;
     if !is_single_voter && status.leader == status.member_id {
         // Raft aborts a leadership transfer after one election timeout.
-        let limit = Duration::from_millis(u64::from(handle.member_config().election_timeout));
+        let limit = handle.options().election_timeout;
         let outcome = tokio::time::timeout(limit, handle.transfer_to_best_voter()).await;
         if let Err(error) = outcome.unwrap_or(Err(CallError::TransferTimeout)) {
             let error = crate::errors::call_failed(error);

@@ -32,7 +32,7 @@ use revd_member::{Ended, Handle};
 use tokio::sync::{oneshot, watch};
 use tower_service::Service;
 
-use crate::config::Config;
+use crate::config::{Config, Reloadable};
 use crate::grpc::{Answer, Services};
 use crate::transport::workers::Worker;
 use instance::ServerInstance;
@@ -49,7 +49,7 @@ pub struct Server {
     client_addresses: Vec<SocketAddr>,
     peer_addresses: Vec<SocketAddr>,
     console_addresses: Vec<SocketAddr>,
-    reload: watch::Sender<Config>,
+    reload: watch::Sender<Reloadable>,
     stop: oneshot::Sender<()>,
     stopped: oneshot::Receiver<()>,
     ended: oneshot::Receiver<Result<Ended, String>>,
@@ -81,9 +81,9 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError`]. Nothing is left running.
-    pub async fn start(config: impl Into<Config>) -> Result<Self, StartError> {
-        let config = config.into();
-        let disk = if config.without_sync {
+    pub async fn start(config: Config) -> Result<Self, StartError> {
+        let config = config;
+        let disk = if config.member.without_sync {
             report::without_sync();
             Real::without_sync()
         } else {
@@ -97,11 +97,8 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError`]. Nothing is left running.
-    pub async fn start_on(
-        disk: Arc<dyn Disk>,
-        config: impl Into<Config>,
-    ) -> Result<Self, StartError> {
-        Self::start_boxed(disk, config.into()).await
+    pub async fn start_on(disk: Arc<dyn Disk>, config: Config) -> Result<Self, StartError> {
+        Self::start_boxed(disk, config).await
     }
 
     /// An `async fn`, with every task that it spawns, is compiled in the crate that awaits it. As a
@@ -129,7 +126,7 @@ impl Server {
         let console_addresses = ports.console_addresses();
         ports.store_listen_urls(&mut supervisor.config);
         let current = Arc::new(RwLock::new(CurrentInstance::of(&instance)));
-        let (reload, reloads) = watch::channel(supervisor.config.clone());
+        let (reload, reloads) = watch::channel(supervisor.config.reloadable.clone());
         let (stop, stopping) = oneshot::channel();
         let (has_stopped, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel();
@@ -185,11 +182,10 @@ impl Server {
         &self.console_addresses
     }
 
-    /// Has the server adopt these settings of `config`, without waiting for that:
-    /// `quota_backend_bytes`, `auto_compaction`, `compaction_pause`, `max_learners`, `max_txn_ops`
-    /// and `max_client_bytes`. It ignores the others. A raised quota ends its NOSPACE alarm.
-    pub fn reconfigure(&self, config: Config) {
-        self.reload.send_replace(config);
+    /// Has the server adopt these settings, without waiting for that. A raised quota ends its
+    /// NOSPACE alarm.
+    pub fn reload(&self, settings: Reloadable) {
+        self.reload.send_replace(settings);
     }
 
     /// Resolves when the server stops on its own, because the member was removed from the cluster

@@ -47,7 +47,7 @@ pub(super) async fn watch(member: Handle, origin: Option<Origin>) -> JoinError {
 
 async fn check(member: &Handle, origin: Option<Origin>, peer: &Member) -> Option<JoinError> {
     for url in &peer.peer_urls {
-        match bootstrap::identify(&member.member_config().dialler, url, INTERVAL).await {
+        match bootstrap::identify(&member.config().dialler, url, INTERVAL).await {
             Ok(PeerServer::Etcd) => return Some(JoinError::Etcd { url: url.clone() }),
             Ok(PeerServer::Revd(list, peer_origin))
                 if list.cluster == member.status().cluster_id =>

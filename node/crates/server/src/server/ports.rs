@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 
 use super::error::StartError;
 use crate::archive::ArchiveStatus;
-use crate::config::{Config, Url, Urls};
+use crate::config::{Config, Reloadable, Url, Urls, client_bytes};
 use crate::gateway::Gateway;
 use crate::grpc::{Services, Traffic};
 use crate::limits::Budget;
@@ -115,7 +115,7 @@ impl Ports {
             },
             backend: Arc::new(Backend::new(start)),
             gate: Gate::default(),
-            budget: Budget::new(config.client_bytes().unwrap_or(u64::MAX)),
+            budget: Budget::new(client_bytes(&config.reloadable).unwrap_or(u64::MAX)),
             prefers_http1: Arc::new(AtomicBool::new(true)),
             archive: ArchiveStatus::default(),
             stopper: Stopper::default(),
@@ -154,7 +154,6 @@ impl Ports {
         let (tls, migration) = (Some(self.tls.clone()), Some(migration));
         let (tracer, archive) = (None, self.archive.clone());
         let context = ServerContext {
-            max_txn_ops: Arc::new(config.max_txn_ops.into()),
             member,
             config,
             verdicts,
@@ -314,10 +313,9 @@ impl Ports {
         }
     }
 
-    /// Adopts the limits for clients.
-    pub(super) fn reconfigure(&self, config: &Config) {
-        self.budget.set_limit(config.client_bytes().unwrap_or(u64::MAX));
-        self.backend.context().inspect(|it| it.max_txn_ops.store(config.max_txn_ops, Relaxed));
+    /// Adopts the memory budget for clients.
+    pub(super) fn reload(&self, settings: &Reloadable) {
+        self.budget.set_limit(client_bytes(settings).unwrap_or(u64::MAX));
     }
 
     /// The connection limit and the memory budget that all client listeners share.

@@ -41,7 +41,6 @@ pub(super) fn directory(directory: &DataDir) {
 
 /// Logs the settings that revd shares with etcd, under etcd's names.
 pub(super) fn config(config: &Config, directory: &DataDir) {
-    let milliseconds = |value: u32| took(Duration::from_millis(u64::from(value)));
     tracing::info!(
         "etcd-version" = ETCD_VERSION,
         "revd-version" = env!("CARGO_PKG_VERSION"),
@@ -50,9 +49,9 @@ pub(super) fn config(config: &Config, directory: &DataDir) {
         name = config.name,
         "data-dir" = %config.data_dir.display(),
         "wal-dir" = config.wal_dir.as_ref().map(|dir| tracing::field::display(dir.display())),
-        "heartbeat-interval" = milliseconds(config.heartbeat_interval),
-        "election-timeout" = milliseconds(config.election_timeout),
-        "fast-failover" = config.has_fast_failover(),
+        "heartbeat-interval" = took(config.member.heartbeat_interval),
+        "election-timeout" = took(config.member.election_timeout),
+        "fast-failover" = config.member.has_fast_failover(),
         "initial-advertise-peer-urls" = list(&config.initial_advertise_peer_urls).as_slice(),
         "listen-peer-urls" = list(&config.listen_peer_urls).as_slice(),
         "advertise-client-urls" = list(&config.advertise_client_urls).as_slice(),
@@ -61,12 +60,12 @@ pub(super) fn config(config: &Config, directory: &DataDir) {
         "initial-cluster" = config.initial_cluster,
         "initial-cluster-state" = config.initial_cluster_state.as_str(),
         "initial-cluster-token" = config.initial_cluster_token,
-        "quota-backend-bytes" = config.quota_backend_bytes,
-        "auto-compaction-mode" = config.auto_compaction.mode.as_str(),
-        "auto-compaction-retention" = config.auto_compaction.retention,
-        "max-request-bytes" = config.max_request_bytes,
-        "max-txn-ops" = config.max_txn_ops,
-        "pre-vote" = config.pre_vote,
+        "quota-backend-bytes" = config.reloadable.quota_backend_bytes,
+        "auto-compaction-mode" = config.reloadable.auto_compaction.mode.as_str(),
+        "auto-compaction-retention" = config.reloadable.auto_compaction.retention,
+        "max-request-bytes" = config.member.max_request_bytes,
+        "max-txn-ops" = config.reloadable.max_txn_ops,
+        "pre-vote" = config.member.pre_vote,
         "starting an etcd server"
     );
 }
@@ -135,8 +134,10 @@ pub(super) fn shutdown(config: &Config, message: &'static str) {
 /// Warns if the client memory budget cannot hold the largest request (see
 /// docs/reference/limits.md).
 pub(super) fn small_budget(config: &Config) {
-    let needed = 8 * u64::from(config.max_request_bytes);
-    if let Some(budget) = config.client_bytes().filter(|budget| *budget < needed) {
+    let needed = 8 * u64::from(config.member.max_request_bytes);
+    if let Some(budget) =
+        crate::config::client_bytes(&config.reloadable).filter(|budget| *budget < needed)
+    {
         tracing::warn!(
             budget,
             needed,
@@ -162,7 +163,7 @@ pub(super) fn alarms(member: &Handle) {
 }
 
 pub(super) fn voting_read_replica(member: &Handle) {
-    if member.member_config().read_replica && !member.status().is_learner {
+    if member.options().read_replica && !member.status().is_learner {
         tracing::warn!(
             "--read-replica has no effect, because this member is a voter and counts towards the \
              quorum; if that is not intended, remove it and add it again with --learner"

@@ -11,7 +11,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::instance::ServerInstance;
 use super::{CurrentInstance, StartError};
-use crate::config::Config;
+use crate::config::{Config, Reloadable};
 use crate::self_managed::{Participant, Restart};
 
 /// The maximum number of instances in the lifetime of a server, apart from those that self-managed
@@ -45,7 +45,7 @@ impl Supervisor {
             }
             let (disk, mut config) = (Arc::clone(&self.disk), self.config.clone());
             let forced = participant.filter(|_| matches!(restart, Some(Restart::Forced)));
-            config.force_new_cluster |= forced.is_some();
+            config.member.force_new_cluster |= forced.is_some();
             let outcome = ServerInstance::start(disk, config, participant, restart).await;
             if let Some(participant) = forced {
                 let error = outcome.as_ref().err().map(|error| causes(error));
@@ -67,7 +67,7 @@ impl Supervisor {
         mut instance: ServerInstance,
         current_instance: &RwLock<CurrentInstance>,
         mut stopping: oneshot::Receiver<()>,
-        mut reloads: watch::Receiver<Config>,
+        mut reloads: watch::Receiver<Reloadable>,
         end: oneshot::Sender<Result<Ended, String>>,
     ) {
         let outcome = loop {
@@ -79,9 +79,9 @@ impl Supervisor {
                 },
                 Ok(()) = reloads.changed() => {
                     // A later instance starts with them too.
-                    self.config.adopt(&reloads.borrow_and_update());
-                    instance.member().reconfigure(&self.config.member_config());
-                    instance.ports().reconfigure(&self.config);
+                    self.config.reloadable = reloads.borrow_and_update().clone();
+                    instance.member().reload(self.config.reloadable.clone());
+                    instance.ports().reload(&self.config.reloadable);
                     continue;
                 }
                 ended = instance.ended() => ended,

@@ -45,7 +45,7 @@ pub(super) type PendingCheck = BoxFuture<'static, Result<(), Status>>;
 
 /// Whether a member rejects most calls, as etcd's learners do. Clients then try another member.
 fn is_plain_learner(member: &Handle) -> bool {
-    member.status().is_learner && !member.member_config().read_replica
+    member.status().is_learner && !member.options().read_replica
 }
 
 /// The state that all services share: the member, the response header and the admission checks.

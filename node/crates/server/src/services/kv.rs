@@ -1,7 +1,5 @@
 //! The `etcdserverpb.KV` service: ranges, puts, deletions, transactions and compaction.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 
 use prost::Message;
@@ -44,12 +42,11 @@ const TXN: &str = "Txn";
 /// The handlers of the KV service.
 pub(crate) struct KvService {
     context: ServiceContext,
-    max_txn_ops: Arc<AtomicU32>,
 }
 
 impl KvService {
-    pub(super) fn new(context: ServiceContext, max_txn_ops: Arc<AtomicU32>) -> Self {
-        Self { context, max_txn_ops }
+    pub(super) fn new(context: ServiceContext) -> Self {
+        Self { context }
     }
 
     /// Checks disk space, the request and the permissions, in that order: a member that is out of
@@ -65,7 +62,7 @@ impl KvService {
         match command {
             Command::Put(put) => put.check(),
             Command::DeleteRange(delete) => delete.check(),
-            Command::Txn(txn) => txn.check(self.max_txn_ops.load(Relaxed) as usize),
+            Command::Txn(txn) => txn.check(self.context.member.reloadable().max_txn_ops as usize),
             _ => Ok(()),
         }
         .map_err(errors::invalid)?;

@@ -28,7 +28,7 @@ pub(super) fn is_set(metadata: &HeaderMap) -> bool {
 }
 
 fn election_timeout(member: &Handle) -> Duration {
-    Duration::from_millis(u64::from(member.member_config().election_timeout).max(1))
+    member.options().election_timeout
 }
 
 /// Whether the member has only just lost its leader. revd notices that sooner than etcd, and moves

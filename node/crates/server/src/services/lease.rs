@@ -7,6 +7,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
@@ -41,8 +42,9 @@ pub(crate) struct LeaseService {
 
 impl LeaseService {
     pub(super) fn new(context: ServiceContext) -> Self {
-        let config = context.member.member_config();
-        let ttl_min = ttl_min(config.election_timeout.into(), config.heartbeat_interval.into());
+        let options = context.member.options();
+        let ms = |time: Duration| time.as_millis() as u64;
+        let ttl_min = ttl_min(ms(options.election_timeout), ms(options.heartbeat_interval));
         let ids = LeaseIds(AtomicU64::new(u64::from_le_bytes(random_bytes())));
         Self { context, ttl_min, ids }
     }

@@ -49,7 +49,7 @@ pub(crate) use server_context::ServerContext;
 
 /// The maximum size of a received message. Watch responses are fragmented at the same size.
 pub(crate) fn receive_bytes_max(member: &Handle) -> usize {
-    (member.member_config().max_request_bytes as usize).saturating_add(GRPC_OVERHEAD_BYTES)
+    (member.options().max_request_bytes as usize).saturating_add(GRPC_OVERHEAD_BYTES)
 }
 
 /// All gRPC services of a member.
@@ -71,11 +71,11 @@ pub(crate) struct ServiceSet {
 impl ServiceSet {
     /// Lock and Election use `services` to call the other services in process.
     pub(crate) fn new(server: ServerContext, services: WeakServices) -> Self {
-        let (migration, max_txn_ops) = (server.migration.clone(), server.max_txn_ops.clone());
+        let migration = server.migration.clone();
         let context = ServiceContext::new(server);
         let queues = wait_queues::WaitQueues::new(context.clone(), services);
         Self {
-            kv: kv::KvService::new(context.clone(), max_txn_ops),
+            kv: kv::KvService::new(context.clone()),
             watch: watch::WatchService::new(context.clone()),
             lease: lease::LeaseService::new(context.clone()),
             cluster: cluster::ClusterService::new(context.clone()),

@@ -26,8 +26,8 @@ fn features(config: &Config) -> Family {
         name: "etcd_server_feature_enabled",
         help: "Whether a feature is enabled.",
         rows: vec![
-            row("LeaseCheckpoint", config.lease_checkpoint),
-            row("LeaseCheckpointPersist", config.lease_checkpoint),
+            row("LeaseCheckpoint", config.member.lease_checkpoint),
+            row("LeaseCheckpointPersist", config.member.lease_checkpoint),
         ],
     }
 }
@@ -80,7 +80,7 @@ impl Member for ServerContext {
     }
 
     fn is_read_replica(&self) -> bool {
-        self.config.read_replica
+        self.config.member.read_replica
     }
 
     fn waits_for(&self) -> Option<Reason> {

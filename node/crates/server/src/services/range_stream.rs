@@ -94,7 +94,7 @@ impl Reader {
         range.sort_order = SortOrder::None;
         range.sort_target = SortTarget::Key;
         let remaining = (range.limit > 0).then_some(range.limit);
-        let size = ChunkSize::new(handle.member_config().max_request_bytes as usize);
+        let size = ChunkSize::new(handle.options().max_request_bytes as usize);
         Self { handle, pass, header, range, remaining, count: None, revision: 0, size, account }
     }
 

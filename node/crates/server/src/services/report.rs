@@ -15,7 +15,7 @@ impl ServerContext {
             "metrics": metrics::render(self, false),
             "version": REVD_VERSION,
             "unix_ms": jiff::Timestamp::now().as_millisecond(),
-            "compacts": self.member.current_config().auto_compaction.retain().is_some(),
+            "compacts": self.member.reloadable().auto_compaction.retain().is_some(),
             "open_urls": self.open_urls(),
         })
     }

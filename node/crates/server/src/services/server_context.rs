@@ -2,7 +2,6 @@
 //! handlers share.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 
 use revd_member::Handle;
 
@@ -39,8 +38,6 @@ pub struct ServerContext {
     /// The state of the archive, if the member has a journal.
     pub(crate) archive: ArchiveStatus,
     pub(crate) free_space: FreeSpace,
-    /// The current value of [`Config::max_txn_ops`].
-    pub(crate) max_txn_ops: Arc<AtomicU32>,
 }
 
 impl ServerContext {
@@ -49,7 +46,6 @@ impl ServerContext {
     pub fn new(member: Handle, config: Arc<Config>) -> Self {
         let traffic = Arc::new(Traffic::new(config.extensive_metrics));
         Self {
-            max_txn_ops: Arc::new(config.max_txn_ops.into()),
             member,
             config,
             verdicts: Arc::default(),

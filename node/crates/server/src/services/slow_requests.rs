@@ -38,7 +38,7 @@ impl RangeTimer {
         range: &Range,
         done: &Result<(RangeResponse, Option<RemainingRecords>), Status>,
     ) {
-        let (elapsed, limit) = (self.0.elapsed(), context.config.warning_apply);
+        let (elapsed, limit) = (self.0.elapsed(), context.config.member.warning_apply);
         context.member.durations().record_request(RequestType::Range, done.is_ok(), elapsed);
         let Some((done, rest)) = done.as_ref().ok().filter(|_| elapsed > limit) else { return };
         context.member.counters().slow_applies.add(1);

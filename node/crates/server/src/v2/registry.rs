@@ -78,6 +78,6 @@ fn address(context: &ServiceContext, request: &HttpRequest) -> String {
     let has_tls = context.config.listen_client_urls.iter().any(|url| url.is_secure());
     let scheme = if has_tls { "https" } else { "http" };
     let advertised =
-        || context.config.advertised_client_urls().into_iter().next().unwrap_or_default();
+        || context.config.advertise_client_urls.to_strings().into_iter().next().unwrap_or_default();
     host.map_or_else(advertised, |host| format!("{scheme}://{host}"))
 }

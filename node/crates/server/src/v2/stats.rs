@@ -59,7 +59,7 @@ fn own(context: &ServiceContext) -> Value {
     let since = statistics.leader_since();
     let uptime = moment().0.saturating_sub(since.0) as f64 / 1e9;
     json!({
-        "name": context.member.member_config().name,
+        "name": context.member.config().name,
         "id": format!("{:x}", status.member_id),
         "state": if is_leader { "StateLeader" } else { "StateFollower" },
         "startTime": time(context.member.opened_at()),

@@ -39,7 +39,7 @@ async fn the_database_grows_and_reopens_under_an_address_space_limit() {
     setrlimit(Resource::As, limit).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut config = Config::new("n1", dir.path());
-    config.without_sync = true;
+    config.member.without_sync = true;
     let server = Server::start(config.clone()).await.unwrap();
     let mut kv = KvClient::new(server.channel());
     for n in 0..VALUES {

@@ -41,7 +41,7 @@ impl Stalling {
 fn config(dir: &Path) -> Config {
     let mut config = Config::new("n1", dir.join("data"));
     config.listen_client_urls = Urls::parse(&format!("unix://{}/client", dir.display())).unwrap();
-    config.without_sync = true;
+    config.member.without_sync = true;
     config
 }
 

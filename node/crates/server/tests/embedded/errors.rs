@@ -1,4 +1,6 @@
-//! Tests that the errors of an embedded server name `Config` fields instead of command-line flags.
+//! Tests that the errors of an embedded server name the wrong setting.
+
+use std::time::Duration;
 
 use revd_net::fields::causes;
 use revd_server::config::Urls;
@@ -6,19 +8,19 @@ use revd_server::restore::{Snapshot, restore};
 use revd_server::{Config, Server};
 
 #[tokio::test]
-async fn errors_of_a_start_name_the_fields_of_the_config() {
+async fn errors_of_a_start_name_the_setting() {
     type Change = fn(&mut Config);
     let cases: [(Change, &str); 9] = [
-        (|c| c.heartbeat_interval = 0, "Config::heartbeat_interval must be >0"),
-        (|c| c.election_timeout = 1, "Config::election_timeout[1ms]"),
-        (|c| c.initial_cluster = "n1".into(), "Config::initial_cluster item"),
-        (|c| c.auth.token = "other".into(), "Config::auth.token"),
-        (|c| c.tls.min_version = "TLS1.0".into(), "Config::tls.min_version"),
-        (|c| c.peer_tls.key_file = "k".into(), "but Config::peer_tls.cert_file is not"),
-        (|c| c.wal_dir = c.data_dir.parent().map(Into::into), "Config::wal_dir"),
+        (|c| c.member.heartbeat_interval = Duration::ZERO, "--heartbeat-interval must be >0"),
+        (|c| c.member.election_timeout = Duration::from_millis(1), "--election-timeout[1ms]"),
+        (|c| c.initial_cluster = "n1".into(), "--initial-cluster item"),
+        (|c| c.auth.token = "other".into(), "--auth-token"),
+        (|c| c.tls.min_version = "TLS1.0".into(), "--tls-min-version"),
+        (|c| c.peer_tls.key_file = "k".into(), "but --peer-cert-file is not"),
+        (|c| c.wal_dir = c.data_dir.parent().map(Into::into), "--wal-dir"),
         (
             |c| c.listen_client_urls = Urls::parse("https://127.0.0.1:0").unwrap(),
-            "Config::client_tls.cert_file and Config::client_tls.key_file",
+            "--cert-file and --key-file",
         ),
         (
             |c| {
@@ -26,7 +28,7 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
                 (c.client_tls.cert_file, c.client_tls.key_file) = (missing.clone(), missing);
                 c.listen_client_urls = Urls::parse("https://127.0.0.1:0").unwrap();
             },
-            "Config::client_tls.cert_file",
+            "--cert-file",
         ),
     ];
     for (change, expected) in cases {
@@ -34,18 +36,18 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
         let mut config = Config::new("n1", dir.path().join("data"));
         change(&mut config);
         let text = causes(&Server::start(config).await.err().expect(expected));
-        assert!(text.contains(expected) && !text.contains("--"), "{text}");
+        assert!(text.contains(expected), "{text}");
     }
 }
 
 #[tokio::test]
-async fn errors_of_a_restore_name_the_fields_of_the_config() {
+async fn errors_of_a_restore_name_the_setting() {
     let dir = tempfile::tempdir().unwrap();
     let config = Config::new("n1", dir.path());
     Server::start(config.clone()).await.unwrap().stop().await;
     let snapshot = Snapshot { file: "unused".into(), bump_revision: None, skip_hash_check: false };
     let text = restore(&config, snapshot).unwrap_err().to_string();
-    assert!(text.ends_with("set Config::data_dir to an empty directory"), "{text}");
+    assert!(text.ends_with("set --data-dir to an empty directory"), "{text}");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Tests of fair admission. A blocked WAL keeps writes in flight, so no result depends on timing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use revd_api::etcdserverpb::auth_client::AuthClient;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -36,7 +37,7 @@ impl Fixture {
         let (dir, wal) = (tempfile::tempdir_in("/tmp").unwrap(), Arc::default());
         let mut config = ports::member(dir.path(), 0, 1);
         // This raises the request timeout, which a slow machine could otherwise reach.
-        config.election_timeout = 30_000;
+        config.member.election_timeout = Duration::from_millis(30_000);
         set(&mut config);
         let lock: Arc<parking_lot::Mutex<()>> = Arc::clone(&wal);
         let disk = HookedDisk::before(Sim::new(1), move |call| {
@@ -170,7 +171,8 @@ async fn cancelled_calls_leave_the_queue_but_not_the_window() {
 
 #[tokio::test]
 async fn a_queued_write_times_out_and_is_not_applied() {
-    let fixture = Fixture::start(|config| config.election_timeout = 300).await;
+    let fixture =
+        Fixture::start(|config| config.member.election_timeout = Duration::from_millis(300)).await;
     let (channel, blocked) = (fixture.connect().await, fixture.block_wal());
     let value = vec![7; LARGE_BYTES].into();
     let request = pb::PutRequest { key: "k".into(), value, ..Default::default() };
@@ -217,7 +219,7 @@ async fn json_and_v2_writes_are_queued_too() {
 
 #[tokio::test]
 async fn priority_calls_work_on_a_connection_without_memory() {
-    let fixture = Fixture::start(|config| config.max_client_bytes = 1 << 20).await;
+    let fixture = Fixture::start(|config| config.reloadable.max_client_bytes = 1 << 20).await;
     let channel = fixture.connect().await;
     let mut lease = LeaseClient::with_origin(channel.clone(), origin());
     let grant = pb::LeaseGrantRequest { id: 1, ttl: 600 };

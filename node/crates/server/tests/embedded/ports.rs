@@ -38,8 +38,8 @@ pub fn member(dir: &Path, n: usize, size: usize) -> Config {
     config.listen_client_urls = urls("client");
     config.advertise_client_urls = urls("client");
     config.listen_metrics_urls = urls("metrics");
-    config.heartbeat_interval = 30;
-    config.election_timeout = 300;
+    config.member.heartbeat_interval = Duration::from_millis(30);
+    config.member.election_timeout = Duration::from_millis(300);
     config
 }
 
@@ -151,7 +151,7 @@ async fn a_member_without_a_quorum_serves_requests_that_need_no_leader() {
 
     // Members that stop together must not wait to transfer leadership to each other. Such a
     // transfer would take the whole request timeout to fail.
-    let limit = configs[0].request_timeout();
+    let limit = configs[0].member.request_timeout();
     let stops = async { tokio::join!(first.stop(), second.stop(), third.stop()) };
     assert!(tokio::time::timeout(limit / 2, stops).await.is_ok(), "a member waits for the others");
     let left = std::fs::read_dir(dir.path()).expect("it is there").count();
@@ -216,7 +216,7 @@ async fn a_cancelled_proposal_keeps_its_reservation_while_it_is_in_the_log() {
     let disks = [1, 2].map(|seed| Arc::new(Sim::new(seed)));
     let start = async |n: usize| {
         let (disk, mut config) = (Arc::clone(&disks[n]), member(dir.path(), n, 2));
-        config.election_timeout = 1_000;
+        config.member.election_timeout = Duration::from_millis(1_000);
         Server::start_on(disk, config).await.expect("the server starts")
     };
     let mut servers = Vec::from(<[Server; 2]>::from(tokio::join!(start(0), start(1))));

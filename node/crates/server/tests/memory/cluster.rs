@@ -35,15 +35,16 @@ fn config(dir: &Path, name: &str, members: &[&str]) -> Config {
     config.initial_cluster = members.join(",");
     (config.listen_peer_urls, config.initial_advertise_peer_urls) = (urls("p"), urls("p"));
     (config.listen_client_urls, config.advertise_client_urls) = (urls("c"), urls("c"));
-    (config.heartbeat_interval, config.election_timeout) = (30, 300);
+    (config.member.heartbeat_interval, config.member.election_timeout) =
+        (Duration::from_millis(30), Duration::from_millis(300));
     if cfg!(feature = "console") {
         (config.listen_console_urls, config.console_allow_writes) = (urls("console"), true);
     }
-    config.max_client_bytes = BUDGET as i64;
-    config.max_request_bytes = REQUEST_BYTES as _;
+    config.reloadable.max_client_bytes = BUDGET as i64;
+    config.member.max_request_bytes = REQUEST_BYTES as _;
     config.keepalive_min_time = Duration::ZERO;
     config.auth.bcrypt_cost = 4;
-    (config.enable_v2, config.without_sync) = (true, true);
+    (config.enable_v2, config.member.without_sync) = (true, true);
     config
 }
 

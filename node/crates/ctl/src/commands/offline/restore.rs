@@ -1,4 +1,4 @@
-//! `snapshot restore`: translates etcdutl's flags and defaults to `revd restore`.
+//! `snapshot restore`: restores a snapshot with etcdutl's flags and defaults.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, TryLockError};
@@ -14,7 +14,7 @@ use super::convert::write_snapshot;
 use super::input::{Access, Input, Kind, Work, is_in_place, with_spinner};
 use super::only_path;
 use super::status::note_missing_hash;
-use crate::context::{ServerCommands, interruption};
+use crate::context::{RestoreOptions, ServerCommands, interruption};
 use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::{Unit, note, progress};
 
@@ -93,14 +93,22 @@ impl Restore {
             Some((input, scratch)) => {
                 with_spinner("Reading", input.read(scratch, snapshot_of)).await?
             }
-            None if revd_files::is_standard_input(path) => path.to_owned(),
-            // A relative path could look like a flag.
-            None => Path::new(".").join(path),
+            None => path.to_owned(),
         };
-        let arguments = self.arguments(snapshot, &data_dir, wal_dir.as_deref());
+        let options = RestoreOptions {
+            file: snapshot,
+            data_dir: data_dir.clone(),
+            wal_dir: wal_dir.clone(),
+            name: unquote(&self.name).to_owned(),
+            initial_cluster: unquote(&self.initial_cluster).to_owned(),
+            initial_cluster_token: unquote(&self.initial_cluster_token).to_owned(),
+            initial_advertise_peer_urls: self.initial_advertise_peer_urls.clone(),
+            skip_hash_check: self.skip_hash_check,
+            bump_revision: self.mark_compacted.then_some(self.bump_revision),
+        };
         let new_data = missing_directories(&data_dir);
         let new_wal = wal_dir.as_deref().map(missing_directories).unwrap_or_default();
-        if let Err(failure) = run_with_progress(server, arguments).await {
+        if let Err(failure) = run_with_progress(server, options).await {
             remove_created(&data_dir, &new_data, &new_wal);
             return Err(failure);
         }
@@ -111,27 +119,6 @@ impl Restore {
         let data_dir = data_dir.display();
         note(format_args!("Restored. Start revd with --data-dir {data_dir}; etcd cannot use it."));
         Ok(())
-    }
-
-    fn arguments(&self, file: PathBuf, data_dir: &Path, wal_dir: Option<&Path>) -> Vec<OsString> {
-        let mut arguments = vec![file.into()];
-        let mut flag = |name: &str, value: &dyn AsRef<OsStr>| {
-            let mut argument = OsString::from(format!("--{name}="));
-            argument.push(value);
-            arguments.push(argument);
-        };
-        flag("data-dir", &data_dir);
-        flag("name", &self.name);
-        flag("initial-cluster", &self.initial_cluster);
-        flag("initial-cluster-token", &self.initial_cluster_token);
-        flag("initial-advertise-peer-urls", &self.initial_advertise_peer_urls);
-        flag("skip-hash-check", &self.skip_hash_check.to_string());
-        flag("bump-revision", &self.bump_revision.to_string());
-        flag("mark-compacted", &self.mark_compacted.to_string());
-        if let Some(wal_dir) = wal_dir {
-            flag("wal-dir", &wal_dir);
-        }
-        arguments
     }
 }
 
@@ -146,7 +133,7 @@ fn default_directory(name: &str) -> Result<PathBuf, Failure> {
     Ok(format!("{name}.etcd").into())
 }
 
-/// Reads a flag as the server does, so that the checks apply to the directory that it will write.
+/// Reads a flag as the server does, so that the same text names the same directory there.
 fn given_directory(flag: Option<&OsStr>) -> Option<PathBuf> {
     let dir = flag.map(|dir| dir.to_str().map_or(dir, |text| OsStr::new(unquote(text))));
     dir.filter(|dir| !dir.is_empty()).map(PathBuf::from)
@@ -154,11 +141,11 @@ fn given_directory(flag: Option<&OsStr>) -> Option<PathBuf> {
 
 /// Runs the restore, and shows its progress. After a signal, it waits until the restore has stopped
 /// writing, so that the caller can clean up. A second signal ends that wait.
-async fn run_with_progress(server: ServerCommands, arguments: Vec<OsString>) -> Outcome {
+async fn run_with_progress(server: ServerCommands, options: RestoreOptions) -> Outcome {
     let bar = progress("Restoring", Unit::Bytes, None);
     let (handle, mut interrupted) = (Arc::new(RestoreHandle::default()), Box::pin(interruption()?));
     let shared = Arc::clone(&handle);
-    let mut restore = tokio::task::spawn_blocking(move || (server.restore)(&arguments, &shared));
+    let mut restore = tokio::task::spawn_blocking(move || (server.restore)(options, &shared));
     loop {
         tokio::select! {
             done = &mut restore => {
@@ -181,7 +168,7 @@ async fn run_with_progress(server: ServerCommands, arguments: Vec<OsString>) -> 
     }
 }
 
-/// Runs before `revd restore`, which creates lock files even in a directory that it rejects. If
+/// Runs before the restore, which creates lock files even in a directory that it rejects. If
 /// root owns them, the server cannot start.
 fn check_unused(data_dir: &Path, wal_dir: Option<&Path>) -> Outcome {
     let is_foreign = |name: OsString| {

@@ -64,8 +64,7 @@ impl Replica {
     pub(crate) fn open(disk: &Sim, id: u64) -> Self {
         let mut config = support::config();
         // Otherwise a member that is cut off would change the leader, or get the entries later.
-        (config.transfer_leadership_if_slow, config.deferral.entries_per_second) =
-            (false, u64::MAX);
+        (config.options.hand_over_if_slow, config.deferral.entries_per_second) = (false, u64::MAX);
         Self {
             disk: disk.clone(),
             process: Process::open(disk, settings(id), config),

@@ -130,7 +130,7 @@ impl runs::World for ArchiveWorld {
         let mut rng = Chance::new(seed);
         let mut plan = Plan::new(&mut rng, length);
         (plan.has_users, plan.has_v2) = (seed.is_multiple_of(3), seed % 4 == 1);
-        (plan.config.journal, plan.config.quota) = (true, None);
+        (plan.config.journal, plan.config.limits.quota) = (true, None);
         // A restore to a time is only as exact as the members' clocks.
         plan.wall_clock_step = 0;
         (plan.compactions, plan.faults) = (rng.pick(&[10, 120]), plan.faults.min(2 * SECOND));

@@ -17,7 +17,7 @@ use revd_sim::Chance;
 
 use super::load::{self, THIS_TERM};
 use super::model::{Keys, Model, Record, Snapshot};
-use crate::support::{DIR, Process, Response, config};
+use crate::support::{DIR, Process, Response, config, config_with};
 
 pub(super) const ID: u64 = 0x8e9e;
 
@@ -53,7 +53,7 @@ impl Member {
         let settings = settings(rng);
         let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings);
         let opened = opened.map_err(|error| (stage, report(disk, &error)))?;
-        let config = Config { checkpoint_entries: 12, ..config() };
+        let config = config_with(|it| it.options.checkpoint_entries = 12);
         let started = Process::new(opened, config, Now(0)).and_then(|mut process| {
             process.iterate(false)?;
             while process.prefetch() {

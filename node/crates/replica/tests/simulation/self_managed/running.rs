@@ -155,10 +155,7 @@ pub(super) fn settings(
 
 fn config() -> Config {
     let tick = Duration::from_nanos(TICK);
-    Config {
-        tick,
-        checkpoint_entries: 3,
-        recover_lost_entries: true,
-        ..Config::new(2 * tick, ELECTION_TICKS * tick)
-    }
+    let mut config = crate::support::config_of(2 * tick, ELECTION_TICKS * tick);
+    config.options.checkpoint_entries = 3;
+    Config { tick, is_self_managed: true, ..config }
 }

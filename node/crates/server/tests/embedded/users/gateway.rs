@@ -150,7 +150,7 @@ async fn responses_and_errors_match_etcd() {
 
 #[tokio::test]
 async fn oversized_requests_are_rejected() {
-    let (world, address) = start_server(|config| config.max_request_bytes = 100_000).await;
+    let (world, address) = start_server(|config| config.member.max_request_bytes = 100_000).await;
     let value =
         |length: usize| format!(r#"{{"key":"YQ==","value":"{}"}}"#, "YWFh".repeat(length / 3));
     let (status, response) = post(address, "/v3/kv/put", &[], &value(90_000)).await;
@@ -265,7 +265,7 @@ async fn a_stop_does_not_wait_for_watches() {
     // A watch call that has not sent its request yet.
     let (_pieces, body) = open_body();
     let waits = tokio::spawn(send(address, false, "POST", "/v3/watch", &[], body));
-    let limit = revd_server::Config::default().request_timeout();
+    let limit = revd_server::Config::default().member.request_timeout();
     let stopped = tokio::time::timeout(limit / 2, world.server.stop()).await;
     assert!(stopped.is_ok(), "the server waits for a watch");
     waits.abort();

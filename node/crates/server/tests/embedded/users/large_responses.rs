@@ -41,7 +41,7 @@ impl Served {
     async fn empty() -> Self {
         let world = World::on(Sim::new(1), |config| {
             config.listen_client_urls = Urls::parse("http://127.0.0.1:0").unwrap();
-            config.max_client_bytes = BUDGET_BYTES;
+            config.reloadable.max_client_bytes = BUDGET_BYTES;
             config.enable_v2 = true;
         });
         let world = world.await;
