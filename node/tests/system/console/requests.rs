@@ -29,6 +29,21 @@ async fn every_write_is_audited_with_its_user_and_outcome() {
     assert_eq!(root.call("revisions", json!({})).await["last"], "5");
 }
 
+/// Each level is within the parser's limit, and has the next one in a string (RUSTSEC-2026-0650).
+#[tokio::test]
+async fn json_that_is_nested_through_strings_is_rejected() {
+    let (_cluster, [console]) = start(&[]).await;
+    let mut name = "1".to_owned();
+    while name.len() < 28 << 10 {
+        let inner = format!("{}{name}{}", "[".repeat(125), "]".repeat(125));
+        let inner = inner.replace('\\', "\\u005c").replace('"', "\\u0022");
+        name = format!(r#"{{"$serde_json::private::RawValue":"{inner}"}}"#);
+    }
+    let request = console.request("log-in", format!(r#"{{"name":{name}}}"#));
+    assert_eq!(console.send(&request).await.unwrap().0.status, 400);
+    assert_eq!(console.call("revisions", json!({})).await["last"], "1");
+}
+
 #[tokio::test]
 async fn other_sites_cannot_call_or_frame_the_console() {
     let (_cluster, [console]) = start(&[WRITES]).await;
