@@ -7,6 +7,8 @@ mod damaged_leaves;
 #[cfg(feature = "db")]
 mod db;
 mod full_disk;
+#[cfg(feature = "db")]
+mod releases;
 mod replay;
 mod resilience;
 mod rules;

@@ -5,6 +5,7 @@ mod downgrade;
 mod help;
 mod member;
 mod peers;
+mod releases;
 mod runbooks;
 mod upgrade;
 

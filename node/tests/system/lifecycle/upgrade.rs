@@ -108,17 +108,6 @@ async fn members_of_release_0_1_1_open_with_any_wal_dir() {
     }
 }
 
-/// The archive has the data directory of commit 86caa33, killed after `put k first-release`.
-#[tokio::test]
-async fn a_member_of_the_first_release_opens() {
-    let member = Member::new(None);
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/86caa33-member.tar.gz");
-    let archive = flate2::read::GzDecoder::new(std::fs::File::open(archive).unwrap());
-    tar::Archive::new(archive).unpack(member.path("")).unwrap();
-    member.run(REVD, Some("first-release"), "new").await;
-    assert!(member.path("data/member/revd/tree").exists());
-}
-
 #[requires(last_release)]
 #[tokio::test]
 async fn a_recovery_from_peers_that_release_0_1_1_started_completes() {
