@@ -152,9 +152,9 @@ pub enum Fatal {
         /// The memory that was denied.
         bytes: usize,
     },
-    /// A read has stopped at the limit that revd's server sets for the reads of a thread.
-    #[doc(hidden)]
-    #[error("the read takes more work than this thread allows; repeat it without the limit")]
+    /// A read has stopped at its limit of work; see [`View::limited`](crate::View::limited). The
+    /// store remains usable.
+    #[error("the read needs more work than its limit allows; repeat it with a higher limit")]
     WorkLimit,
     /// A B+tree operation failed.
     #[error("the store's B-tree failed: {0}")]

@@ -16,9 +16,10 @@
 
 use bytes::Bytes;
 
+use crate::error::Fatal;
 use crate::index::{Map, Plain, RecordPos};
 use crate::key_value::LeaseId;
-use crate::work;
+use crate::work::WorkLimit;
 
 /// The maximum lease TTL, in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
@@ -154,11 +155,11 @@ impl LeaseTable {
     }
 
     /// The keys of a lease in ascending order.
-    pub(crate) fn keys(&self, id: LeaseId) -> Vec<Bytes> {
-        let attached = self.attached_to(id).take_while(|_| work::allows(0));
-        let mut keys = Vec::from_iter(attached.map(|(_, key)| Bytes::copy_from_slice(key)));
+    pub(crate) fn keys(&self, id: LeaseId, limit: WorkLimit) -> Result<Vec<Bytes>, Fatal> {
+        let copy = |(_, key)| limit.check(0).map(|()| Bytes::copy_from_slice(key));
+        let mut keys = self.attached_to(id).map(copy).collect::<Result<Vec<_>, _>>()?;
         keys.sort_unstable();
-        keys
+        Ok(keys)
     }
 
     /// See [`Store::visit_lease_keys`](crate::Store::visit_lease_keys).
@@ -166,10 +167,16 @@ impl LeaseTable {
         &self,
         id: LeaseId,
         from: (u64, u64),
+        limit: WorkLimit,
         mut each: impl FnMut((u64, u64), &[u8]) -> bool,
-    ) {
-        self.attached_from(id, from)
-            .all(|(pos, key)| work::allows(0) && each((pos.main, pos.sub()), key));
+    ) -> Result<(), Fatal> {
+        for (pos, key) in self.attached_from(id, from) {
+            limit.check(0)?;
+            if !each((pos.main, pos.sub()), key) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn grant(&mut self, numbers: &mut LeaseNumbers, id: LeaseId, lease: Lease) {

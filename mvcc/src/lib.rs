@@ -104,9 +104,9 @@ pub mod internal {
     pub use crate::store::txn::take_put_rejection;
     pub use crate::store::write::prefetch_keys;
 
-    /// Counts and limits the work of a thread.
+    /// Counts the work of a thread.
     pub mod work {
-        pub use crate::work::*;
+        pub use crate::work::{UNIT_BYTES, add, done, total};
     }
 }
 

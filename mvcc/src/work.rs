@@ -4,11 +4,13 @@
 //! [`UNIT_BYTES`]. Unlike time, the count is the same on every machine and under any load, so tests
 //! can assert on it. No stored state depends on it.
 //!
-//! A read that cannot be interrupted and resumed runs [`limited`]. If it reaches the limit, it
+//! A read that cannot be interrupted and resumed has a [`WorkLimit`]. If it reaches that, it
 //! stops, and its caller repeats it on a thread where it delays no other client.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use crate::error::Fatal;
 
 /// The number of copied bytes that count as one unit.
 pub const UNIT_BYTES: usize = 1024;
@@ -20,8 +22,6 @@ static TOTAL: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static DONE: Cell<u64> = const { Cell::new(0) };
-    /// The value of `DONE` that [`allows`] does not let work exceed; 0 once it has denied some.
-    static END: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
 /// Counts work that this thread has done.
@@ -49,55 +49,34 @@ pub fn total() -> u64 {
     TOTAL.load(Relaxed)
 }
 
-/// Runs `reads` with a limit of `units`, or with less if an enclosing limit is nearer.
+/// How much more work the current thread may do before its reads stop; see
+/// [`View::limited`](crate::View::limited).
 ///
-/// The reads of a [`View`](crate::View) then fail with [`Fatal::WorkLimit`](crate::Fatal) at the
-/// first key beyond it. The poll of a watch stream fails in the same way, unless it can return a
-/// shorter response, and loses no event. Never write to a store within a limit.
-pub fn limited<T>(units: usize, reads: impl FnOnce() -> T) -> T {
-    /// Restores the enclosing limit, even after a panic.
-    struct Restore(u64);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            END.set(self.0);
-        }
+/// One unit is a visit to one key, record or event, or a copy of 1 KiB. Like a deadline, a limit is
+/// shared by all reads that have a copy of it. Each thread counts its own work, so create the limit
+/// on the thread that reads.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkLimit {
+    /// The value of [`done`] that work may not exceed.
+    end: u64,
+}
+
+impl WorkLimit {
+    /// Allows any work, on any thread.
+    pub const NONE: Self = Self { end: u64::MAX };
+
+    /// Allows `units` from now on.
+    #[must_use]
+    pub fn new(units: usize) -> Self {
+        Self { end: done().saturating_add(units as u64) }
     }
-    let enclosing = Restore(END.get());
-    END.set(enclosing.0.min(done().saturating_add(units as u64)));
-    reads()
-}
 
-/// Whether `units` more fit within the limit. After a denial, nothing fits any more, so a caller
-/// that knows its cost in advance can stop a whole read before it starts.
-#[inline]
-#[must_use]
-pub fn allows(units: usize) -> bool {
-    let end = END.get();
-    let fits = end > 0 && done().saturating_add(units as u64) <= end;
-    if !fits {
-        END.set(0);
-    }
-    fits
-}
-
-/// Whether [`allows`] has denied work within the current limit.
-#[must_use]
-pub fn was_denied() -> bool {
-    END.get() == 0
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_denial_lasts_until_the_end_of_its_limit() {
-        limited(10, || {
-            add(4);
-            assert!(allows(6) && !was_denied());
-            limited(100, || assert!(!allows(7) && !allows(0) && was_denied()));
-            assert!(allows(6));
-        });
-        assert!(allows(usize::MAX));
+    /// Checks that `units` more fit within the limit. It counts no work.
+    ///
+    /// # Errors
+    /// [`Fatal::WorkLimit`] if they do not.
+    #[inline]
+    pub fn check(self, units: usize) -> Result<(), Fatal> {
+        if done().saturating_add(units as u64) <= self.end { Ok(()) } else { Err(Fatal::WorkLimit) }
     }
 }

@@ -187,8 +187,10 @@ impl Iterator for Keys<'_> {
         if base.revision() < base.state.revision {
             return self.fold(0, |count, _| count + 1);
         }
-        let unread =
-            unread.as_ref().map_or(0, |(start, end)| keys.count((start, end.as_deref()), at));
+        let unread = unread.as_ref().map_or(0, |(start, end)| {
+            keys.count((start, end.as_deref()), at, crate::WorkLimit::NONE)
+                .expect("it has no limit")
+        });
         unread as usize + read[0].len() + read[1].len()
     }
 }

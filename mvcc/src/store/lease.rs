@@ -20,6 +20,7 @@ pub(crate) fn is_lease_row(key: Key, value: &[u8]) -> bool {
     let id = LeaseId(key.main as i64);
     id.0 != 0 && key == row(id) && Lease::decode(value).is_some()
 }
+use crate::work::WorkLimit;
 
 impl Store {
     /// All leases, ordered by id.
@@ -37,7 +38,7 @@ impl Store {
     /// # Errors
     /// None: the keys are in memory.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Fatal> {
-        Ok(self.leases.keys(id))
+        self.leases.keys(id, WorkLimit::NONE)
     }
 
     /// Calls `each` with the keys attached to a lease, in the order of their last writes, until it
@@ -52,8 +53,7 @@ impl Store {
         from: (u64, u64),
         each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), Fatal> {
-        self.leases.visit(id, from, each);
-        Ok(())
+        self.leases.visit(id, from, WorkLimit::NONE, each)
     }
 
     /// Grants a lease for `ttl` seconds. The revision does not change.
@@ -131,7 +131,7 @@ impl Store {
             if store.leases.get(id).is_none() {
                 return Ok(Err(Rejected::LeaseNotFound));
             }
-            let keys = store.leases.keys(id);
+            let keys = store.lease_keys(id)?;
             if planted(Bug::RevokeBeforeReserve) {
                 store.tree.delete_row(LEASES, row(id))?;
             }

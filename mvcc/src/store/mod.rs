@@ -132,6 +132,7 @@ pub use crate::watch::{
     Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
     WatchStream,
 };
+pub use crate::work::WorkLimit;
 pub use revd_btree::{self as btree, Key, ScrubPosition, ScrubProgress, SpaceEstimate, Table};
 
 use std::borrow::Cow;

@@ -15,6 +15,7 @@ use crate::key_value::KeyValueRef;
 use crate::record::Records;
 use crate::request::Range;
 use crate::response::RangeResponse;
+use crate::work::WorkLimit;
 
 /// Work that a read is about to do. See [`DeferredReads::measure`](crate::DeferredReads::measure).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,9 +120,10 @@ impl Cursor {
         scope: &Scope,
         records: Records<'_>,
         range: &Range,
+        limit: WorkLimit,
         proceed: Proceed<'_>,
     ) -> Result<(RangeResponse, Self), Fatal> {
-        let context = ReadContext { proceed: Some(proceed), ..scope.read_context(records) };
+        let context = ReadContext { proceed: Some(proceed), limit, ..scope.read_context(records) };
         let (mut totals, mut positions) = (Totals::default(), VecDeque::new());
         if range.count_only {
             totals.response.count = context.count_keys(range, scope.at)?;
@@ -219,7 +221,7 @@ fn measure_in_order(
     totals: &mut Totals,
     proceed: Proceed<'_>,
 ) -> Result<(), Fatal> {
-    let (count, mut visible) = (context.count(range, at), 0);
+    let (count, mut visible) = (context.count(range, at)?, 0);
     context.visit_preloaded(range, at, &mut |record| {
         visible += 1;
         if totals.response.more {

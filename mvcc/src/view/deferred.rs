@@ -20,7 +20,7 @@ use crate::key_value::Revision;
 use crate::record::Records;
 use crate::request::{Op, Range, Txn};
 use crate::response::{OpResponse, RangeResponse, TxnResponse};
-use crate::work;
+use crate::work::WorkLimit;
 
 /// A pin on a tree state that has all records of a request. Set when the request is published.
 pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
@@ -78,10 +78,11 @@ impl Read {
     fn measure(
         &self,
         records: Records<'_>,
+        limit: WorkLimit,
         proceed: Proceed<'_>,
     ) -> Result<(RangeResponse, Cursor), Fatal> {
         match &self.source {
-            Source::Index(scope) => Cursor::of_range(scope, records, &self.range, proceed),
+            Source::Index(scope) => Cursor::of_range(scope, records, &self.range, limit, proceed),
             Source::Key(version) => {
                 static NO_INDEX: OnceLock<Snapshot> = OnceLock::new();
                 let context = NO_INDEX.get_or_init(Snapshot::default).read_context(records);
@@ -92,7 +93,7 @@ impl Read {
 
     /// Puts the records into the response of this read's operation.
     fn complete(&self, records: &Records<'_>, response: &mut OpResponse) -> Result<(), Fatal> {
-        let (mut result, mut cursor) = self.measure(records.clone(), &|_| true)?;
+        let (mut result, mut cursor) = self.measure(records.clone(), WorkLimit::NONE, &|_| true)?;
         let mut kvs = Vec::with_capacity(cursor.bytes);
         cursor.append(records.clone(), RANGE_KVS_FIELD, usize::MAX, &mut kvs)?;
         result.kvs = Bytes::from(kvs);
@@ -165,48 +166,41 @@ impl DeferredReads {
         operation: usize,
         proceed: &dyn Fn(ReadCost) -> bool,
     ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
-        self.measure_with(self.pin(), operation, proceed)
+        self.measure_limited(operation, true, WorkLimit::NONE, proceed)
     }
 
-    /// As [`DeferredReads::measure`], but fails instead of waiting for the disk.
+    /// As [`DeferredReads::measure`], but stops at `limit`, and waits for the disk only if
+    /// `may_wait` is true.
     ///
     /// # Errors
-    /// As [`DeferredReads::measure`], and one for which [`Fatal::is_not_cached`] is true.
+    /// As [`DeferredReads::measure`], [`Fatal::WorkLimit`], and one for which
+    /// [`Fatal::is_not_cached`] is true.
     ///
     /// # Panics
     /// If the request was not published yet.
-    pub fn measure_cached(
+    pub fn measure_limited(
         &self,
         operation: usize,
+        may_wait: bool,
+        limit: WorkLimit,
         proceed: &dyn Fn(ReadCost) -> bool,
     ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
-        self.measure_with(self.pin().may_wait(false), operation, proceed)
-    }
-
-    fn measure_with(
-        &self,
-        pin: Pin<'_>,
-        operation: usize,
-        proceed: Proceed<'_>,
-    ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
+        let records = Records::new(self.pin().may_wait(may_wait), &[]);
         let Ok(at) = self.reads.binary_search_by_key(&operation, |read| read.operation) else {
             return Ok(None);
         };
         let is_stopped = Cell::new(false);
         let proceed = |cost| {
             is_stopped.set(is_stopped.get() || !proceed(cost));
-            !is_stopped.get() && (cost != ReadCost::Visit || work::allows(1))
-        };
-        let stopped = || match is_stopped.get() {
-            true => ReadError::Abandoned,
-            false => Fatal::WorkLimit.into(),
+            !is_stopped.get()
         };
         if !proceed(ReadCost::Visit) {
-            return Err(stopped());
+            return Err(ReadError::Abandoned);
         }
-        let (response, cursor) = self.reads[at].measure(Records::new(pin, &[]), &proceed)?;
-        if is_stopped.get() || work::was_denied() {
-            return Err(stopped());
+        limit.check(1)?;
+        let (response, cursor) = self.reads[at].measure(records, limit, &proceed)?;
+        if is_stopped.get() {
+            return Err(ReadError::Abandoned);
         }
         Ok(Some((response, RemainingRecords::new(self.pin(), cursor))))
     }

@@ -72,7 +72,7 @@ impl View {
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
         let context = self.read_context(&snapshot, pin.clone());
-        let count = context.count(range, at);
+        let count = context.count(range, at)?;
         let goal = if count.is_some() { Goal::Measured } else { Goal::Counted };
         let scanned = context.scan_range(range, at, bytes_max, goal);
         let scanned =

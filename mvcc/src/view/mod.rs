@@ -27,7 +27,6 @@ use bytes::Bytes;
 use revd_btree::{ColdReads, Pin, Reader};
 
 pub(crate) use compare::holds;
-use cursor::Proceed;
 pub use cursor::ReadCost;
 pub(crate) use cursor::Scope;
 pub use deferred::DeferredReads;
@@ -50,7 +49,7 @@ use crate::planted::{Bug, planted};
 use crate::record::Records;
 use crate::request::{Range, Txn};
 use crate::response::{RangeResponse, TxnResponse};
-use crate::work;
+use crate::work::WorkLimit;
 
 /// A handle to read the published state. Cheap to clone. [`store`](crate::store) has an example.
 #[derive(Clone, Debug)]
@@ -59,6 +58,7 @@ pub struct View {
     /// Set when the caller has cancelled this handle's reads.
     cancelled: Option<Arc<AtomicBool>>,
     may_wait: bool,
+    limit: WorkLimit,
 }
 
 impl View {
@@ -67,6 +67,7 @@ impl View {
             shared: Arc::new(Published::new(latest, keys, reader)),
             cancelled: None,
             may_wait: true,
+            limit: WorkLimit::NONE,
         }
     }
 
@@ -86,6 +87,17 @@ impl View {
     #[must_use]
     pub fn cached_only(&self) -> Self {
         Self { may_wait: false, ..self.clone() }
+    }
+
+    /// Makes this handle's ranges, transactions, prefetches and reads of a lease's keys fail with
+    /// [`Fatal::WorkLimit`] at the first key beyond `limit`. A range that has too many keys fails
+    /// before it visits any. An event loop can thus serve short reads itself, and repeat only the
+    /// others on another thread. A read of one key always completes.
+    ///
+    /// This does not extend to the [`RemainingRecords`] and [`DeferredReads`] that a read returns.
+    #[must_use]
+    pub fn limited(self, limit: WorkLimit) -> Self {
+        Self { limit, ..self }
     }
 
     /// Counts the reads that have missed the page cache since the store was opened or replaced.
@@ -153,7 +165,8 @@ impl View {
     ///
     /// # Errors
     /// [`Rejected::FutureRevision`], then [`Rejected::Compacted`]; [`Fatal`] if storage fails;
-    /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
+    /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`]; [`Fatal::WorkLimit`] for one
+    /// of [`View::limited`].
     pub fn range(&self, range: &Range) -> Result<RangeResponse, ReadError> {
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
@@ -211,9 +224,10 @@ impl View {
     /// The keys attached to a lease, in ascending order; empty if the lease does not exist.
     ///
     /// # Errors
-    /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
+    /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`]; [`Fatal::WorkLimit`] for one
+    /// of [`View::limited`].
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
-        self.unless_cancelled(Ok(self.leases().keys(id)))
+        self.unless_cancelled(self.leases().keys(id, self.limit).map_err(ReadError::from))
     }
 
     /// As [`Store::visit_lease_keys`](crate::Store::visit_lease_keys), in the published state.
@@ -226,8 +240,8 @@ impl View {
         from: (u64, u64),
         each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), ReadError> {
-        self.leases().visit(id, from, each);
-        self.unless_cancelled(Ok(()))
+        let visited = self.leases().visit(id, from, self.limit, each);
+        self.unless_cancelled(visited.map_err(ReadError::from))
     }
 
     /// The ids of all leases in ascending order.
@@ -238,16 +252,13 @@ impl View {
 
     fn read_context<'a>(&'a self, snapshot: &'a Snapshot, pin: Pin<'a>) -> ReadContext<'a> {
         let context = snapshot.read_context(Records::new(pin, &[]));
-        let proceed: Proceed<'_> = &|_| work::allows(1);
-        ReadContext { cancelled: self.cancelled.as_deref(), proceed: Some(proceed), ..context }
+        ReadContext { cancelled: self.cancelled.as_deref(), limit: self.limit, ..context }
     }
 
-    /// A read that was cancelled, or has reached its limit of work, may have stopped anywhere. So
-    /// its result is replaced with an error.
+    /// A read that was cancelled may have stopped anywhere, so an error replaces its result.
     fn unless_cancelled<T>(&self, done: Result<T, ReadError>) -> Result<T, ReadError> {
         match &self.cancelled {
             Some(cancelled) if cancelled.load(Ordering::Relaxed) => Err(ReadError::Abandoned),
-            _ if work::was_denied() => Err(Fatal::WorkLimit.into()),
             _ => done,
         }
     }

@@ -27,7 +27,7 @@ use crate::key_value::{KeyValueRef, Revision};
 use crate::record::{Records, tree_key};
 use crate::request::{Range, SortOrder, SortTarget};
 use crate::response::RangeResponse;
-use crate::work;
+use crate::work::WorkLimit;
 
 /// A sorted range does not drop excess records until it has found at least this many.
 const TRIM_LEN_MIN: usize = 1024;
@@ -47,6 +47,8 @@ pub(crate) struct ReadContext<'a> {
     pub(crate) cancelled: Option<&'a AtomicBool>,
     /// The read may also stop when this returns false.
     pub(crate) proceed: Option<Proceed<'a>>,
+    /// A visit or a count beyond it fails.
+    pub(crate) limit: WorkLimit,
     /// If set, a multi-key range sees only the first `sub_end` changes of the revision that it
     /// reads.
     pub(crate) sub_end: Option<u64>,
@@ -82,7 +84,17 @@ impl<'a> ReadContext<'a> {
         records: Records<'a>,
         revision: i64,
     ) -> Self {
-        Self { keys, recent, records, revision, cancelled: None, proceed: None, sub_end: None }
+        let limit = WorkLimit::NONE;
+        Self {
+            keys,
+            recent,
+            records,
+            revision,
+            cancelled: None,
+            proceed: None,
+            limit,
+            sub_end: None,
+        }
     }
 
     /// Executes `range` at revision `at`, which must exist and must not be compacted.
@@ -92,7 +104,7 @@ impl<'a> ReadContext<'a> {
             let count = self.count_keys(range, at)?;
             return Ok(RangeResponse { count, revision, ..RangeResponse::default() });
         }
-        let count = self.count(range, at);
+        let count = self.count(range, at)?;
         let IndexScan { found, visible } = self.walk(range, at, count.is_some())?;
         let (kvs, returned, more) = self.collect(range, found, usize::MAX)?;
         Ok(RangeResponse { kvs, returned, more, count: count.unwrap_or(visible as i64), revision })
@@ -122,11 +134,12 @@ impl<'a> ReadContext<'a> {
         range: &'s Range,
         at: u64,
     ) -> Result<(Vec<Candidate<'s>>, i64, bool), Fatal> {
-        let count = self.count(range, at);
+        let count = self.count(range, at)?;
         let IndexScan { mut found, visible } = self.walk(range, at, count.is_some())?;
         if !self.may_proceed(ReadCost::Visit) {
             found.clear();
         }
+        self.limit.check(1)?;
         sort_candidates(range, &mut found);
         let more = found.len() > limit(range);
         found.truncate(limit(range));
@@ -164,6 +177,10 @@ impl<'a> ReadContext<'a> {
             if self.is_cancelled() || !self.may_proceed(ReadCost::Visit) {
                 return false;
             }
+            if let Err(exceeded) = self.limit.check(1) {
+                continues = Err(exceeded);
+                return false;
+            }
             let visible = match self.sub_end {
                 None => entry.visible_at(at),
                 Some(sub_end) => entry.visible_within(at, sub_end),
@@ -186,30 +203,30 @@ impl<'a> ReadContext<'a> {
 
     /// The number of keys in the range, if it can be computed without visiting each: at a recent
     /// revision, the current count minus the growth since `at`.
-    pub(super) fn count(&self, range: &Range, at: u64) -> Option<i64> {
+    pub(super) fn count(&self, range: &Range, at: u64) -> Result<Option<i64>, Fatal> {
         let interval = range.interval();
         if interval.is_single() || self.sub_end.is_some() {
-            return None;
+            return Ok(None);
         }
         if interval.is_empty() {
-            return Some(0);
+            return Ok(Some(0));
         }
         let end = interval.end().map(|end| &end[..]);
         let newest = at.max(self.revision as u64);
         let growth = if at == newest { Some(0) } else { self.recent.growth(at, &range.key, end) };
         let count = match growth {
-            Some(growth) => self.keys.count((&range.key, end), newest) as i64 - growth,
-            None => self.keys.count((&range.key, end), at) as i64,
+            Some(growth) => self.keys.count((&range.key, end), newest, self.limit)? as i64 - growth,
+            None => self.keys.count((&range.key, end), at, self.limit)? as i64,
         };
         if !range.count_only {
             // If the visits and loads cannot fit within the limit, this stops the read before them.
-            let _ = work::allows(candidates_max(range).min(count as usize).saturating_mul(2));
+            self.limit.check(candidates_max(range).min(count as usize).saturating_mul(2))?;
         }
-        Some(count)
+        Ok(Some(count))
     }
 
     pub(super) fn count_keys(&self, range: &Range, at: u64) -> Result<i64, Fatal> {
-        self.count(range, at).map_or_else(|| self.count_by_walk(range, at), Ok)
+        self.count(range, at)?.map_or_else(|| self.count_by_walk(range, at), Ok)
     }
 
     fn count_by_walk(&self, range: &Range, at: u64) -> Result<i64, Fatal> {

@@ -74,7 +74,7 @@ fn a_range_with_a_limit_costs_the_same_now_and_at_older_revisions() {
     let context = view.read_context(&snapshot, pin);
     let page = Range { limit: 10, ..all() };
     for (at, expected) in [(newest, 4_500), (before, 5_000)] {
-        assert_eq!(context.count(&page, at), Some(expected), "at {at}");
+        assert_eq!(context.count(&page, at).unwrap(), Some(expected), "at {at}");
         assert_eq!(context.count_by_walk(&page, at).unwrap(), expected, "at {at}");
         assert_eq!(context.walk(&page, at, true).unwrap().visible, 11, "at {at}");
         let response = context.range(&page, at).unwrap();

@@ -23,7 +23,7 @@ use super::topic::Topic;
 use super::watchers::{Watcher, WatcherHandle};
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::index::RecordPos;
-use crate::work;
+use crate::work::WorkLimit;
 
 /// The maximum number of watchers in a group, which bounds the work of one step.
 const GROUP_WATCHERS_MAX: usize = 64;
@@ -57,6 +57,7 @@ pub(super) struct Context<'a> {
     pub(super) history: &'a dyn History,
     pub(super) listings: &'a Listings,
     pub(super) options: &'a WatchOptions,
+    pub(super) limit: WorkLimit,
     pub(super) memory: ReserveFn<'a>,
 }
 
@@ -105,7 +106,7 @@ impl Group {
         let mut listing = Listing::new(&self.topic, self.next, context.history);
         listing.walk(&self.topic, context.history, context.options.chunk_records, usize::MAX);
         if listing.is_complete() {
-            let (positions, end) = self.next_positions(&listing, context.options)?;
+            let (positions, end) = self.next_positions(&listing, context)?;
             return self.load(&positions, end, context);
         }
         match context.listings.find(&self.topic, self.next) {
@@ -123,9 +124,9 @@ impl Group {
         unlisted: Option<i64>,
         context: &mut Context<'_>,
     ) -> Result<Chunk, ReadError> {
-        let Context { history, listings, options, .. } = *context;
+        let Context { history, listings, options, limit, .. } = *context;
         let mut builder =
-            ChunkBuilder::new(&self.topic, self.prev_kv, options, context.memory, unlisted);
+            ChunkBuilder::new(&self.topic, self.prev_kv, options, limit, context.memory, unlisted);
         let revision = history.scan(self.next, &mut builder)?;
         let chunk = builder.finish();
         self.advance(&chunk, revision + 1)?;
@@ -144,7 +145,7 @@ impl Group {
         context: &mut Context<'_>,
     ) -> Result<Chunk, ReadError> {
         let listing = shared.listing.lock();
-        let (positions, end) = self.next_positions(&listing, context.options)?;
+        let (positions, end) = self.next_positions(&listing, context)?;
         let (first, last, cost) = (listing.first(), listing.last(), listing.truncated_cost());
         drop(listing);
         let chunk = self.load(&positions, end, context)?;
@@ -160,11 +161,11 @@ impl Group {
     fn next_positions(
         &self,
         listing: &Listing,
-        options: &WatchOptions,
+        context: &Context<'_>,
     ) -> Result<(Vec<RecordPos>, i64), Fatal> {
         let mut positions: Vec<RecordPos> = Vec::new();
         for pos in listing.positions(self.next) {
-            if positions.len() >= options.chunk_records {
+            if positions.len() >= context.options.chunk_records {
                 if positions[positions.len() - 1].main != pos.main {
                     return Ok((positions, pos.main as i64));
                 }
@@ -173,9 +174,7 @@ impl Group {
                     positions.retain(|earlier| earlier.main != pos.main);
                     return Ok((positions, pos.main as i64));
                 }
-                if !work::allows(positions.len()) {
-                    return Err(Fatal::WorkLimit);
-                }
+                context.limit.check(positions.len())?;
             }
             positions.push(pos);
         }
@@ -189,8 +188,9 @@ impl Group {
         end: i64,
         context: &mut Context<'_>,
     ) -> Result<Chunk, ReadError> {
+        let Context { options, limit, .. } = *context;
         let mut builder =
-            ChunkBuilder::new(&self.topic, self.prev_kv, context.options, context.memory, None);
+            ChunkBuilder::new(&self.topic, self.prev_kv, options, limit, context.memory, None);
         // Even without positions, this detects a compaction that has overtaken the walk.
         context.history.load(self.next, positions, &mut builder)?;
         let chunk = builder.finish();

@@ -10,7 +10,7 @@ use crate::encode::encode_event;
 use crate::error::Fatal;
 use crate::index::RecordPos;
 use crate::planted::{Bug, planted};
-use crate::work;
+use crate::work::{self, WorkLimit};
 
 /// A scan is *sparse* if it skips more than this many records per event. Skipping them then costs
 /// more than finding the event in the key index and loading it alone.
@@ -44,7 +44,7 @@ pub(super) enum Stop {
     Full(i64),
     /// It has given up a large revision of which it wants little.
     Sparse(i64),
-    /// It has reached the limit of [`work::limited`].
+    /// It has reached its [`WorkLimit`].
     WorkLimit(i64),
 }
 
@@ -60,6 +60,7 @@ pub(super) struct ChunkBuilder<'a> {
     topic: &'a Topic,
     prev_kv: bool,
     options: &'a WatchOptions,
+    limit: WorkLimit,
     memory: ReserveFn<'a>,
     /// A revision that is read to its end even if that is sparse.
     unlisted: Option<i64>,
@@ -78,6 +79,7 @@ impl<'a> ChunkBuilder<'a> {
         topic: &'a Topic,
         prev_kv: bool,
         options: &'a WatchOptions,
+        limit: WorkLimit,
         memory: ReserveFn<'a>,
         unlisted: Option<i64>,
     ) -> Self {
@@ -87,6 +89,7 @@ impl<'a> ChunkBuilder<'a> {
             topic,
             prev_kv,
             options,
+            limit,
             memory,
             unlisted,
             chunk,
@@ -134,7 +137,7 @@ impl<'a> ChunkBuilder<'a> {
         if self.wasted() >= self.options.chunk_records && self.unlisted != Some(revision) {
             return Some(Stop::Sparse(revision));
         }
-        (!work::allows(1)).then_some(Stop::WorkLimit(revision))
+        self.limit.check(1).is_err().then_some(Stop::WorkLimit(revision))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::encode::{encode_event, encode_key_value, key_value_len, put_varint};
 use crate::error::Fatal;
 use crate::events::Change;
 use crate::key_value::KeyValueRef;
-use crate::work;
+use crate::work::{self, WorkLimit};
 
 /// The tag of `prev_kv`. It is the last field of an event, so it can be appended to an already
 /// encoded one.
@@ -104,19 +104,16 @@ impl RevisionEvents {
         &self,
         event_indexes: &[u32],
         history: Option<&dyn History>,
+        limit: WorkLimit,
         memory: ReserveFn<'_>,
     ) -> Result<Vec<Bytes>, Fatal> {
-        if !work::allows(event_indexes.len()) {
-            return Err(Fatal::WorkLimit);
-        }
+        limit.check(event_indexes.len())?;
         work::add(event_indexes.len());
         let events = event_indexes.iter().map(|index| &self.events[*index as usize]);
         let Some(history) = history else { return Ok(events.map(Event::plain).collect()) };
         let (mut encoded, mut bytes) = (Vec::with_capacity(event_indexes.len()), 0);
         for event in events {
-            if !work::allows(1) {
-                return Err(Fatal::WorkLimit);
-            }
+            limit.check(1)?;
             let event = event.with_previous(self.main, history)?;
             bytes += event.len();
             reserve(memory, self.main, bytes)?;

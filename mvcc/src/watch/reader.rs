@@ -16,7 +16,7 @@ use super::request::{WatchOptions, WatchResponse};
 use super::watchers::WatcherHandle;
 use crate::error::{Fatal, ReadError, Rejected, is_postponement};
 use crate::planted::{Bug, planted};
-use crate::work;
+use crate::work::{self, WorkLimit};
 
 /// After this many dequeued responses, catch-up gets `chunk_records` units of work. The queue items
 /// that mark a watcher as unsynced (*markers*) do not count, so that watchers that fell behind
@@ -65,6 +65,7 @@ pub(super) struct Polling<'a> {
     pub(super) others: &'a mut Vec<i64>,
     pub(super) reserve: ReserveFn<'a>,
     pub(super) may_wait: bool,
+    pub(super) limit: WorkLimit,
 }
 
 impl Reader {
@@ -145,9 +146,8 @@ impl Reader {
         }
         if let Some(Ready::Events { events, .. }) = self.ready.front()
             && events.len() > at.options.chunk_records
-            && !work::allows(events.len())
         {
-            return Err(Fatal::WorkLimit);
+            at.limit.check(events.len())?;
         }
         Ok(self.ready.pop_front().map(|ready| match ready {
             Ready::Compacted(response) => response,
@@ -172,7 +172,8 @@ impl Reader {
         let published = &delivery.published;
         let past = delivery.prev_kv().then(|| at.hub.past());
         let history = past.as_ref().map(|past| past.history(at.may_wait));
-        let events = match published.encoded(delivery.event_indexes(), history, at.reserve) {
+        let encoded = published.encoded(delivery.event_indexes(), history, at.limit, at.reserve);
+        let events = match encoded {
             Ok(events) => events,
             Err(fatal) => {
                 self.postponed = is_postponement(&fatal).then(|| delivery.into());
@@ -230,8 +231,8 @@ impl Reader {
         }
         let past = at.hub.past();
         let (history, listings) = (past.history(at.may_wait), &past.listings);
-        let (options, memory) = (at.options, &mut *at.reserve);
-        match group.step(&mut Context { history, listings, options, memory }) {
+        let (options, limit, memory) = (at.options, at.limit, &mut *at.reserve);
+        match group.step(&mut Context { history, listings, options, limit, memory }) {
             Ok(chunk) => self.finish_step(group, chunk, at),
             Err(ReadError::Rejected(Rejected::Compacted)) => {
                 self.cancel_compacted(&group, history.compacted(), at);

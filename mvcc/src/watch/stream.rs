@@ -9,7 +9,6 @@ use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
 use super::budget::QueueBudget;
-use super::event::ReserveFn;
 use super::hub::{Hub, HubState, wake};
 use super::mailbox::Mailbox;
 use super::reader::{Polling, Reader};
@@ -19,6 +18,7 @@ use super::topic::{Filter, Span, Topic};
 use super::watchers::{Removed, Watcher, WatcherHandle};
 use crate::error::Fatal;
 use crate::lock::Mutex;
+use crate::work::WorkLimit;
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -258,7 +258,7 @@ impl WatchStream {
         others: &mut Vec<i64>,
         reserve: &mut dyn FnMut(usize) -> bool,
     ) -> Poll<Result<WatchResponse, Fatal>> {
-        self.poll(waker, bytes, others, reserve, true)
+        self.poll_limited(waker, bytes, others, reserve, true, WorkLimit::NONE)
     }
 
     /// Like [`Self::poll_within`], but never waits for the disk.
@@ -273,16 +273,23 @@ impl WatchStream {
         others: &mut Vec<i64>,
         reserve: &mut dyn FnMut(usize) -> bool,
     ) -> Poll<Result<WatchResponse, Fatal>> {
-        self.poll(waker, bytes, others, reserve, false)
+        self.poll_limited(waker, bytes, others, reserve, false, WorkLimit::NONE)
     }
 
-    fn poll(
+    /// Like [`Self::poll_within`], or [`Self::poll_cached`] unless `may_wait` is true, but stops at
+    /// `limit`.
+    ///
+    /// # Errors
+    /// [`Fatal::WorkLimit`], unless a shorter response is possible. No event is lost: poll again
+    /// with a higher limit. Otherwise as those functions.
+    pub fn poll_limited(
         &self,
         waker: &Waker,
         bytes: usize,
         others: &mut Vec<i64>,
-        reserve: ReserveFn<'_>,
+        reserve: &mut dyn FnMut(usize) -> bool,
         may_wait: bool,
+        limit: WorkLimit,
     ) -> Poll<Result<WatchResponse, Fatal>> {
         let mut polling = Polling {
             hub: &self.hub,
@@ -293,6 +300,7 @@ impl WatchStream {
             others,
             reserve,
             may_wait,
+            limit,
         };
         let polled = ready!(self.reader.lock().poll(&mut polling));
         // The waker may poll this stream, so the lock is released first.

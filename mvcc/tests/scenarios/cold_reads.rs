@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use revd_disk::{Disk, Effect, Fault, Open, Operation, Sim};
-use revd_mvcc::store::{Fatal, Prefetch, ReadError, StoreOptions};
+use revd_mvcc::store::{Fatal, Prefetch, ReadError, StoreOptions, WorkLimit};
 use revd_mvcc::{Compare, Interval, LeaseId, Put, Range, Store, Txn, Watch};
 
 const KEYS: usize = 2_000;
@@ -168,6 +168,30 @@ fn a_revocation_reads_only_the_row_of_its_lease() {
     store.revoke(LEASE).unwrap().unwrap();
     store.publish();
     assert_eq!((store.view().key_count(), store.view().cold_reads().bytes), (0, 4096));
+}
+
+#[test]
+fn a_read_stops_at_the_limit_of_its_view() {
+    let (_disk, store) = evicted();
+    let (view, all) = (store.view(), Range::new(Interval::all()));
+    let limited = |units| view.clone().limited(WorkLimit::new(units));
+    let is_exceeded = |fatal: Fatal| matches!(fatal, Fatal::WorkLimit) && fatal.is_recoverable();
+    let txn = Txn { success: vec![revd_mvcc::store::Op::Range(all.clone())], ..Txn::default() };
+    assert!(is_exceeded(fatal(limited(100).range(&all))));
+    assert!(is_exceeded(fatal(limited(100).range_streamed(&all, 1))));
+    assert!(is_exceeded(fatal(limited(100).range_chunk(&all, usize::MAX, false))));
+    assert!(is_exceeded(fatal(limited(100).txn(&txn))));
+    assert!(is_exceeded(fatal(limited(100).lease_keys(LEASE))));
+    assert!(is_exceeded(fatal(limited(100).visit_lease_keys(LEASE, (0, 0), |_, _| true))));
+    let (_, reads) = view.range_deferred(&all).unwrap();
+    assert!(is_exceeded(fatal(reads.measure_limited(0, true, WorkLimit::new(100), &|_| true))));
+
+    // The reads of a handle share its limit, which concerns neither a get nor another handle.
+    let shared = limited(KEYS * 3 / 2);
+    assert_eq!(shared.lease_keys(LEASE).unwrap().len(), KEYS);
+    assert!(is_exceeded(fatal(shared.lease_keys(LEASE))));
+    assert!(shared.get(key(10)).unwrap().is_some());
+    assert_eq!(view.range(&all).unwrap().count, KEYS as i64);
 }
 
 #[test]

@@ -57,7 +57,11 @@ fn a_map_behaves_like_a_sorted_list_and_its_clones_never_change() {
             } else {
                 0
             };
-            assert_eq!(map.count((&probe, Some(&end)), 0), expected, "seed {seed} step {step}");
+            assert_eq!(
+                map.count((&probe, Some(&end)), 0, crate::WorkLimit::NONE).unwrap(),
+                expected,
+                "seed {seed} step {step}"
+            );
             if random.next(500) == 0 {
                 clones.push((map.clone(), model.clone()));
             }

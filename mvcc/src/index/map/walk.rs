@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use super::super::column::{Column, EntryRef, Weight};
 use super::{Inner, Leaf, Map, Node};
+use crate::error::Fatal;
 use crate::planted::{Bug, planted};
-use crate::work;
+use crate::work::{self, WorkLimit};
 
 /// A look at the revisions of this many entries or children counts as one unit of work.
 const UNIT_ENTRIES: usize = 16;
@@ -19,8 +20,14 @@ type Visitor<'v, 'a, C> = &'v mut dyn FnMut(&'a [u8], EntryRef<'a, C>) -> bool;
 impl<C: Column> Map<C> {
     /// The number of entries that were live at `revision`. It takes logarithmic time, plus a visit
     /// to each leaf that has changed since.
-    pub(crate) fn count(&self, bounds: Bounds<'_>, revision: u64) -> u64 {
-        self.root.count(bounds, if planted(Bug::CountUnpublished) { u64::MAX } else { revision })
+    pub(crate) fn count(
+        &self,
+        bounds: Bounds<'_>,
+        revision: u64,
+        limit: WorkLimit,
+    ) -> Result<u64, Fatal> {
+        let revision = if planted(Bug::CountUnpublished) { u64::MAX } else { revision };
+        self.root.count(bounds, revision, limit)
     }
 
     /// All entries in `[start, end)` in ascending order; without `end`, up to the last key.
@@ -87,18 +94,15 @@ impl<C: Column> Node<C> {
         }
     }
 
-    fn count(&self, bounds: Bounds<'_>, revision: u64) -> u64 {
+    fn count(&self, bounds: Bounds<'_>, revision: u64, limit: WorkLimit) -> Result<u64, Fatal> {
         let all = self.within(bounds);
         work::add(1 + all.len() / UNIT_ENTRIES);
-        if !work::allows(0) {
-            // The caller discards the count.
-            return 0;
-        }
+        limit.check(0)?;
         let each = |at| match self {
-            Self::Leaf(leaf) => u64::from(leaf.entries.was_live(at, revision)),
+            Self::Leaf(leaf) => Ok(u64::from(leaf.entries.was_live(at, revision))),
             Self::Inner(inner) => match (&inner.children[at], of_child(bounds, &all, at)) {
-                (child, ([], None)) if child.weight.newest <= revision => child.weight.live,
-                (child, bounds) => child.node.count(bounds, revision),
+                (child, ([], None)) if child.weight.newest <= revision => Ok(child.weight.live),
+                (child, bounds) => child.node.count(bounds, revision, limit),
             },
         };
         all.clone().map(each).sum()

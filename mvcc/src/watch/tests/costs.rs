@@ -8,7 +8,7 @@ use revd_sim::Chance;
 
 use super::*;
 use crate::planted::{Bug, with_bug};
-use crate::{DeleteRange, Fatal, Interval, Op, Put, Store, StoreOptions, Txn, work};
+use crate::{DeleteRange, Fatal, Interval, Op, Put, Store, StoreOptions, Txn, WorkLimit, work};
 
 fn store() -> Store {
     let mut options = StoreOptions::new([5; 16]);
@@ -133,7 +133,9 @@ fn a_large_revision_exceeds_a_limit_of_work_and_arrives_whole_without_it() {
         store.delete_range(&DeleteRange::new(Interval::all())).unwrap().unwrap();
         store.publish();
         for _ in 0..2 {
-            let limited = || work::limited(8000, || stream.poll_next(Waker::noop()));
+            let (waker, limit) = (Waker::noop(), WorkLimit::new(8000));
+            let limited =
+                || stream.poll_limited(waker, 0, &mut Vec::new(), &mut |_| true, true, limit);
             let units = cost(|| assert!(matches!(limited(), Poll::Ready(Err(Fatal::WorkLimit)))));
             assert!(units < 8100, "{units} units");
             let events = Vec::from_iter(next(&stream).changes());

@@ -15,7 +15,7 @@ use crate::events::Change;
 use crate::key_value::KeyValue;
 use crate::planted::{Bug, with_bug};
 use crate::watch::LiveLimits;
-use crate::work;
+use crate::work::WorkLimit;
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
@@ -148,11 +148,20 @@ impl Client {
         for _ in 0..count {
             let (bytes, mut others) = (self.rng.below(3) as usize * 500, Vec::new());
             // A server first polls with a limit of work, and without it if that fails.
-            let mut poll = || self.stream.poll_coalesced(Waker::noop(), bytes, &mut others);
-            let polled = match work::limited(self.rng.below(60) as usize, &mut poll) {
+            let mut poll = |limit| {
+                self.stream.poll_limited(
+                    Waker::noop(),
+                    bytes,
+                    &mut others,
+                    &mut |_| true,
+                    true,
+                    limit,
+                )
+            };
+            let polled = match poll(WorkLimit::new(self.rng.below(60) as usize)) {
                 Poll::Ready(Err(Fatal::WorkLimit)) => {
                     *self.counts.entry("postponed").or_default() += 1;
-                    poll()
+                    poll(WorkLimit::NONE)
                 }
                 polled => polled,
             };

@@ -280,10 +280,6 @@ pub(crate) fn broken(handle: &Handle, why: mvcc::store::Fatal) -> Status {
     if matches!(why, mvcc::store::Fatal::EventsTooLarge { .. }) {
         return Status::new(Code::ResourceExhausted, format!("revd: {why}"));
     }
-    // The caller has set the limit, and repeats the read.
-    if matches!(why, mvcc::store::Fatal::WorkLimit) {
-        return Status::internal(why.to_string());
-    }
     tracing::error!(error = %why, "failed to read the key space");
     let status = Status::new(Code::DataLoss, format!("failed to read the key space: {why}"));
     handle.damaged(why);

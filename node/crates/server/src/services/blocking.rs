@@ -5,12 +5,13 @@
 //! misses the page cache, it is repeated on a blocking thread, in the next [`ReadClass`]. Little
 //! work is repeated: the limits are far apart, and a range stops at once if it has too many keys.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use revd_mvcc::View;
 use revd_mvcc::internal::{is_postponement, work};
-use revd_mvcc::store::ReadError;
+use revd_mvcc::store::{Fatal, ReadError, WorkLimit};
 
 use crate::limits::{Account, ReadClass};
 use crate::status::Status;
@@ -20,9 +21,21 @@ pub(super) struct Attempt {
     /// Set when the call is dropped; `None` on the connection's task.
     canceled: Option<Arc<AtomicBool>>,
     may_wait: bool,
+    limit: WorkLimit,
+    /// Whether it was postponed for its work, and not for a miss of the page cache.
+    is_too_long: Cell<bool>,
 }
 
 impl Attempt {
+    /// Starts an attempt on the current thread.
+    fn new(canceled: Option<Arc<AtomicBool>>, may_wait: bool, units: usize) -> Self {
+        Self { canceled, may_wait, limit: WorkLimit::new(units), is_too_long: Cell::new(false) }
+    }
+
+    pub(super) const fn limit(&self) -> WorkLimit {
+        self.limit
+    }
+
     pub(super) const fn may_wait(&self) -> bool {
         self.may_wait
     }
@@ -32,23 +45,27 @@ impl Attempt {
     }
 
     pub(super) fn view(&self, view: &View) -> View {
-        let Some(canceled) = &self.canceled else { return view.cached_only() };
-        let view = view.cancellable(Arc::clone(canceled));
-        if self.may_wait { view } else { view.cached_only() }
+        let view = match &self.canceled {
+            None => view.cached_only(),
+            Some(canceled) if self.may_wait => view.cancellable(Arc::clone(canceled)),
+            Some(canceled) => view.cancellable(Arc::clone(canceled)).cached_only(),
+        };
+        view.limited(self.limit)
     }
-}
 
-/// Returns `None` for a read that needs another class.
-pub(super) fn if_done<T>(read: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
-    match read {
-        Err(ReadError::Fatal(why)) if is_postponement(&why) => Ok(None),
-        read => read.map(Some),
+    /// Whether a read that has failed with `why` needs another class. Notes which one.
+    pub(super) fn postpones(&self, why: &Fatal) -> bool {
+        self.is_too_long.set(matches!(why, Fatal::WorkLimit));
+        is_postponement(why)
     }
-}
 
-/// Returns `None` for a read that has reached its limit, whatever it has made of that.
-pub(super) fn unless_denied<T>(read: Result<T, Status>) -> Result<Option<T>, Status> {
-    if work::was_denied() { Ok(None) } else { read.map(Some) }
+    /// Returns `None` for a read that needs another class.
+    pub(super) fn if_done<T>(&self, read: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
+        match read {
+            Err(ReadError::Fatal(why)) if self.postpones(&why) => Ok(None),
+            read => read.map(Some),
+        }
+    }
 }
 
 /// The result of a read, or the class in which it must be repeated.
@@ -64,10 +81,12 @@ pub(super) fn inline_within<T>(
     units: usize,
     read: impl FnOnce(&Attempt) -> Result<Option<T>, Status>,
 ) -> Tried<T> {
-    work::limited(units, || {
-        let done = read(&Attempt { canceled: None, may_wait: false });
-        let class = if work::was_denied() { ReadClass::MediumCached } else { ReadClass::ShortCold };
-        done.transpose().ok_or(class)
+    let attempt = Attempt::new(None, false, units);
+    let done = read(&attempt).transpose();
+    done.ok_or(if attempt.is_too_long.get() {
+        ReadClass::MediumCached
+    } else {
+        ReadClass::ShortCold
     })
 }
 
@@ -89,16 +108,14 @@ pub(super) async fn on_threads<T: Send + 'static>(
     mut read: impl Fn(&Attempt) -> Result<Option<T>, Status> + Send + 'static,
 ) -> Result<T, Status> {
     loop {
-        let limited = move |attempt: &Attempt| {
-            work::limited(class.units_max(), || (read(attempt), work::was_denied(), read))
-        };
-        let (done, was_denied);
-        (done, was_denied, read) = once(account, class, limited).await?;
+        let run = move |attempt: &Attempt| (read(attempt), attempt.is_too_long.get(), read);
+        let (done, is_too_long);
+        (done, is_too_long, read) = once(account, class, run).await?;
         if let Some(done) = done? {
             return Ok(done);
         }
         assert!(class != ReadClass::LongCold, "a long cold read is not restricted");
-        class = class.next(was_denied);
+        class = class.next(is_too_long);
     }
 }
 
@@ -128,7 +145,7 @@ pub(super) async fn with_view<T: Send + 'static>(
     read: impl FnOnce(View) -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
     let view = view.clone();
-    once(account, class, move |attempt| read(attempt.view(&view))).await?
+    once(account, class, move |attempt| read(attempt.view(&view).limited(WorkLimit::NONE))).await?
 }
 
 /// Runs `read` on a blocking thread, and cancels it when the call is dropped.
@@ -138,9 +155,10 @@ async fn once<T: Send + 'static>(
     read: impl FnOnce(&Attempt) -> T + Send + 'static,
 ) -> Result<T, Status> {
     let guard = CancelOnDrop(Arc::default());
-    let attempt = Attempt { canceled: Some(Arc::clone(&guard.0)), may_wait: class.may_wait() };
+    let canceled = Arc::clone(&guard.0);
+    let attempt = move || Attempt::new(Some(canceled), class.may_wait(), class.units_max());
     // The result keeps the permit until the call takes it, because its memory may be uncharged.
-    match account.on_thread(class, move |permit| (read(&attempt), permit)).await {
+    match account.on_thread(class, move |permit| (read(&attempt()), permit)).await {
         Ok((result, _permit)) => Ok(result),
         Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
     }

@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::HeaderMap;
 use revd_member::Handle;
+use revd_mvcc::View;
 use revd_mvcc::store::ReadError;
 use revd_net::task::{BoxFuture, boxed};
-use revd_replica::auth::{Needs, Pass, Refused};
+use revd_replica::auth::{LeaseKeys, LeaseVisitor, Needs, Pass, Refused};
 use revd_replica::{Auth, Caller, Command};
 
 use super::ServerContext;
@@ -61,6 +63,25 @@ pub(crate) struct ServiceContext {
     pub(crate) writes: Arc<WriteQueue>,
     traffic: Arc<Traffic>,
     leader_monitor: Arc<LeaderMonitor>,
+}
+
+/// The keys of leases, within the limit of an attempt. Most requests name no lease, so the view is
+/// cloned only for a lookup.
+struct LimitedLeases<'a> {
+    view: &'a View,
+    attempt: &'a Attempt,
+}
+
+impl LeaseKeys for LimitedLeases<'_> {
+    type Error = ReadError;
+
+    fn keys(&self, id: i64) -> Result<Vec<Bytes>, ReadError> {
+        self.attempt.view(self.view).keys(id)
+    }
+
+    fn visit(&self, id: i64, from: (u64, u64), each: LeaseVisitor<'_>) -> Result<(), ReadError> {
+        self.attempt.view(self.view).visit(id, from, each)
+    }
 }
 
 impl ServiceContext {
@@ -180,7 +201,7 @@ impl ServiceContext {
     }
 
     /// Authorizes a request for keys. The authorization of a read must be confirmed after the read:
-    /// see [`ServiceContext::read`].
+    /// see [`ServiceContext::try_read`].
     ///
     /// # Errors
     ///
@@ -192,14 +213,39 @@ impl ServiceContext {
         method: &'static str,
         request: &impl Needs,
     ) -> Result<Pass, Status> {
+        let checked = self.check_keys(self.member.view(), caller, method, request);
+        checked.map_err(|why| errors::read_failed(&self.member, why))?
+    }
+
+    /// As [`ServiceContext::authorize`], but returns `None` if that needs another class.
+    pub(super) fn try_authorize(
+        &self,
+        attempt: &Attempt,
+        caller: &CallerIdentity,
+        method: &'static str,
+        request: &impl Needs,
+    ) -> Result<Option<Pass>, Status> {
+        let leases = LimitedLeases { view: self.member.view(), attempt };
+        let checked = attempt.if_done(self.check_keys(&leases, caller, method, request));
+        checked.map_err(|why| errors::read_failed(&self.member, why))?.transpose()
+    }
+
+    fn check_keys(
+        &self,
+        leases: &impl LeaseKeys<Error = ReadError>,
+        caller: &CallerIdentity,
+        method: &'static str,
+        request: &impl Needs,
+    ) -> Result<Result<Pass, Status>, ReadError> {
         let pass = self.member.permissions().pass();
-        if let Some(auth) = pass.auth() {
-            let caller = verified_caller(caller, method)?;
-            let checked = auth.check(caller, request, self.member.view());
-            let checked = checked.map_err(|why| errors::read_failed(&self.member, why))?;
-            checked.map_err(|why| deny(caller, method, why))?;
-        }
-        Ok(pass)
+        let Some(auth) = pass.auth() else { return Ok(Ok(pass)) };
+        let checked = match verified_caller(caller, method) {
+            Ok(caller) => {
+                auth.check(caller, request, leases)?.map_err(|why| deny(caller, method, why))
+            }
+            Err(why) => Err(why),
+        };
+        Ok(checked.map(|_| pass).map_err(Status::from))
     }
 
     /// Authorizes a request that may name a lease. That needs a permission for each key of the
@@ -212,40 +258,44 @@ impl ServiceContext {
         method: &'static str,
         request: &(impl Needs + Clone + Send + 'static),
     ) -> Result<Option<PendingCheck>, Status> {
-        let inline = |_: &_| blocking::unless_denied(self.authorize(caller, method, request));
+        let inline = |attempt: &_| self.try_authorize(attempt, caller, method, request);
         let class = match blocking::inline_within(LEASE_CHECK_UNITS, inline) {
             Ok(checked) => return checked.map(|_| None),
             Err(class) => class,
         };
         let (context, account) = (self.clone(), account.clone());
         let (caller, request) = (caller.clone(), request.clone());
-        let check = move |_: &Attempt| {
-            blocking::unless_denied(context.authorize(&caller, method, &request).map(drop))
+        let check = move |attempt: &Attempt| {
+            Ok(context.try_authorize(attempt, &caller, method, &request)?.map(drop))
         };
         Ok(Some(boxed(async move { blocking::on_threads(&account, class, check).await })))
     }
 
     /// Authorizes and executes a read. `read` returns its result and the revision that it saw. If
-    /// users or roles change concurrently, both steps are retried with backoff.
+    /// users or roles change concurrently, both steps are retried with backoff. Returns `None` if
+    /// either needs another class.
     ///
     /// # Errors
     ///
     /// Those of [`ServiceContext::authorize`] and of the read, or [`EtcdError::AuthOldRevision`] if
     /// the retries run out.
-    pub(crate) fn read<T>(
+    pub(super) fn try_read<T>(
         &self,
+        attempt: &Attempt,
         caller: &CallerIdentity,
         method: &'static str,
         request: &impl Needs,
         read: impl Fn() -> Result<(T, i64), ReadError>,
-    ) -> Result<T, Status> {
-        for attempt in 0..READ_ATTEMPTS_MAX {
-            if attempt > 0 {
+    ) -> Result<Option<T>, Status> {
+        for retry in 0..READ_ATTEMPTS_MAX {
+            if retry > 0 {
                 // The core thread publishes the keys right after the users, so a short sleep is
                 // enough.
-                std::thread::sleep(READ_BACKOFF_BASE * (1 << attempt));
+                std::thread::sleep(READ_BACKOFF_BASE * (1 << retry));
             }
-            let pass = self.authorize(caller, method, request)?;
+            let Some(pass) = self.try_authorize(attempt, caller, method, request)? else {
+                return Ok(None);
+            };
             // A JWT may carry an auth revision that this member has not reached.
             let is_same_revision = |auth: &Auth| match &**caller {
                 Caller::User { auth_revision, .. } => *auth_revision == auth.revision(),
@@ -254,27 +304,14 @@ impl ServiceContext {
             if !pass.auth().is_none_or(is_same_revision) {
                 break;
             }
-            let done = read();
-            let (done, revision) = done.map_err(|why| errors::read_failed(&self.member, why))?;
+            let done = attempt.if_done(read());
+            let done = done.map_err(|why| errors::read_failed(&self.member, why))?;
+            let Some((done, revision)) = done else { return Ok(None) };
             if self.member.permissions().hold(&pass, revision) {
-                return Ok(done);
+                return Ok(Some(done));
             }
         }
         Err(deny(caller, method, Refused::OldRevision).into())
-    }
-
-    /// As [`ServiceContext::read`], but returns `None` if `read` needs another class.
-    pub(super) fn try_read<T>(
-        &self,
-        caller: &CallerIdentity,
-        method: &'static str,
-        request: &impl Needs,
-        read: impl Fn() -> Result<(T, i64), ReadError>,
-    ) -> Result<Option<T>, Status> {
-        self.read(caller, method, request, || {
-            let (done, revision) = blocking::if_done(read())?.unzip();
-            Ok((done, revision.unwrap_or_else(|| self.member.view().revision().0)))
-        })
     }
 
     /// Validates a call's metadata and counts the call. Returns `None` if it needs no leader.

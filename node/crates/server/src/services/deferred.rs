@@ -14,7 +14,6 @@ use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
-use revd_mvcc::internal::is_postponement;
 use revd_mvcc::store::{DeferredReads, OpResponse, RangeResponse, ReadError, RemainingRecords};
 
 use super::blocking::{self, Attempt};
@@ -104,7 +103,7 @@ pub(super) async fn respond<A>(
         _ => "",
     };
     let owned = account.clone();
-    let prepare = move |attempt: &_| Ok(if_final(outline.prepare(&owned, attempt)));
+    let prepare = move |attempt: &_| Ok(outline.try_prepare(&owned, attempt));
     let prepared = blocking::read(account, prepare).await?;
     let (code, why) = match prepared {
         Ok(prepared) => return Ok(prepared.send(member)),
@@ -120,14 +119,6 @@ pub(super) async fn respond<A>(
          one before"
     );
     Err(Status::new(code, text))
-}
-
-/// Returns `None` if the response needs an attempt that may take longer or wait for the disk.
-pub(super) fn if_final<T>(prepared: Result<T, PrepareError>) -> Option<Result<T, PrepareError>> {
-    match prepared {
-        Err(PrepareError::Read(ReadError::Fatal(why))) if is_postponement(&why) => None,
-        prepared => Some(prepared),
-    }
 }
 
 impl PrepareError {
@@ -150,8 +141,20 @@ impl From<LimitError> for PrepareError {
 }
 
 impl ResponseOutline {
+    /// Returns `None` if the response needs an attempt that may take longer or wait for the disk.
+    pub(super) fn try_prepare(
+        &self,
+        account: &Account,
+        attempt: &Attempt,
+    ) -> Option<Result<PreparedResponse, PrepareError>> {
+        match self.prepare(account, attempt) {
+            Err(PrepareError::Read(ReadError::Fatal(why))) if attempt.postpones(&why) => None,
+            prepared => Some(prepared),
+        }
+    }
+
     /// Measures the response and copies its first chunk.
-    pub(super) fn prepare(
+    fn prepare(
         &self,
         account: &Account,
         attempt: &Attempt,

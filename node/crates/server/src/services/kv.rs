@@ -92,7 +92,7 @@ impl KvService {
         let prefetch = command.prefetch().filter(|_| !is_read)?;
         let load = move |member: &Handle, attempt: &Attempt| {
             let loaded = attempt.view(member.view()).prefetch(&prefetch).map(drop);
-            blocking::if_done(loaded).map_err(|why| errors::read_failed(member, why))
+            attempt.if_done(loaded).map_err(|why| errors::read_failed(member, why))
         };
         // An error, such as a damaged record, is reported by a read that may wait.
         let class = match blocking::inline(|attempt| load(&self.context.member, attempt)) {
@@ -197,7 +197,7 @@ impl KvService {
             let (context, owned_account) = (self.context.clone(), account.clone());
             blocking::read(&account, move |attempt| {
                 let view = attempt.view(context.member.view());
-                let read = context.try_read(&caller, TXN, &txn, || {
+                let read = context.try_read(attempt, &caller, TXN, &txn, || {
                     let done = view.txn_deferred(&txn)?;
                     let revision = done.0.revision.0;
                     Ok((done, revision))
@@ -205,7 +205,7 @@ impl KvService {
                 let Some((done, reads)) = read else { return Ok(None) };
                 let header = context.header.at(done.revision.0, context.member.status().term);
                 let outline = ResponseOutline { header, done: OpResponse::Txn(done), reads };
-                let prepared = deferred::if_final(outline.prepare(&owned_account, attempt));
+                let prepared = outline.try_prepare(&owned_account, attempt);
                 prepared.transpose().map_err(|why| why.status(&context.member))
             })
             .await
@@ -231,7 +231,7 @@ fn try_range(
     attempt: &Attempt,
 ) -> Result<Option<(RangeResponse, Option<RemainingRecords>)>, Status> {
     let (view, limit) = (attempt.view(context.member.view()), ReadLimit::new(account, attempt));
-    let done = context.try_read(caller, RANGE, range, || {
+    let done = context.try_read(attempt, caller, RANGE, range, || {
         let done = if range.range_end.is_empty() {
             (view.range(range)?, None)
         } else if range.count_only || is_in_key_order(range) {

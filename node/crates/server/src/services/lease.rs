@@ -10,14 +10,13 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_mvcc::internal::work;
-use revd_mvcc::{LeaseId, View};
+use revd_mvcc::LeaseId;
 use revd_net::task::{BoxFuture, boxed};
 use revd_replica::auth::{Need, Needs};
 use revd_replica::{Applied, Caller, Command, Response};
 use tokio_stream::Stream;
 
-use super::blocking;
+use super::blocking::{self, Attempt};
 use super::checks::{LeaderLoss, PendingCheck, ServiceContext};
 use super::writes::Write;
 use crate::auth::{CallerIdentity, random_bytes};
@@ -95,30 +94,37 @@ impl Needs for ReadLeases<'_> {
 fn read_keys(
     context: &ServiceContext,
     caller: &CallerIdentity,
-    view: &View,
+    attempt: &Attempt,
     id: i64,
-) -> Result<Vec<Bytes>, Status> {
-    let keys = context.read(caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
+) -> Result<Option<Vec<Bytes>>, Status> {
+    let view = attempt.view(context.member.view());
+    let keys = context.try_read(attempt, caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
         let revision = view.revision().0;
         Ok((view.lease_keys(LeaseId(id))?, revision))
     })?;
+    let Some(keys) = keys else { return Ok(None) };
     // A key may have been attached between the authorization and the read.
     context.authorize(caller, TIME_TO_LIVE, &ReadKeys(&keys))?;
-    Ok(keys)
+    Ok(Some(keys))
 }
 
 /// Lists leases in the order of their expiry, if the caller may read all of their keys.
 fn list_leases(
     context: &ServiceContext,
     caller: &CallerIdentity,
-    ids: Vec<LeaseId>,
-) -> Result<pb::LeaseLeasesResponse, Status> {
+    attempt: &Attempt,
+) -> Result<Option<pb::LeaseLeasesResponse>, Status> {
     let member = &context.member;
-    let mut ids = Vec::from_iter(ids.into_iter().map(|id| id.0));
-    context.authorize(caller, "LeaseLeases", &ReadLeases(&ids))?;
+    let mut ids = Vec::from_iter(member.view().lease_ids().into_iter().map(|id| id.0));
+    // The authorization and the response visit each lease again.
+    if attempt.limit().check(ids.len()).is_err_and(|why| attempt.postpones(&why))
+        || context.try_authorize(attempt, caller, "LeaseLeases", &ReadLeases(&ids))?.is_none()
+    {
+        return Ok(None);
+    }
     member.sort_leases(&mut ids);
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    Ok(pb::LeaseLeasesResponse { header: context.header.now(member), leases })
+    Ok(Some(pb::LeaseLeasesResponse { header: context.header.now(member), leases }))
 }
 
 impl LeaseService {
@@ -215,8 +221,7 @@ impl LeaseService {
         }
         let context = self.context.clone();
         blocking::read(&call.account, move |attempt| {
-            let keys = read_keys(&context, &caller, &attempt.view(context.member.view()), id);
-            blocking::unless_denied(keys)?.map(|keys| response(keys).send()).transpose()
+            read_keys(&context, &caller, attempt, id)?.map(|keys| response(keys).send()).transpose()
         })
         .await
     }
@@ -227,14 +232,8 @@ impl LeaseService {
     ) -> Result<EncodedResponse, Status> {
         let (caller, context) = (self.context.admit(&call)?, self.context.clone());
         // Never on the connection's task, because the order needs a lock that the event loop holds.
-        blocking::on_threads(&call.account, ReadClass::MediumCached, move |_| {
-            let ids = context.member.view().lease_ids();
-            // The authorization and the response visit each lease again.
-            if !work::allows(ids.len()) {
-                return Ok(None);
-            }
-            let listed = blocking::unless_denied(list_leases(&context, &caller, ids))?;
-            listed.map(UnaryResponse::send).transpose()
+        blocking::on_threads(&call.account, ReadClass::MediumCached, move |attempt| {
+            list_leases(&context, &caller, attempt)?.map(UnaryResponse::send).transpose()
         })
         .await
     }

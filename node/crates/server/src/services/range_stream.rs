@@ -116,7 +116,7 @@ impl Reader {
         let bytes = self.size.bytes_max();
         blocking::read(&self.account, move |attempt| {
             let read = attempt.view(member.view()).range_chunk(&range, bytes, is_first);
-            blocking::if_done(read).map_err(|why| errors::read_failed(&member, why))
+            attempt.if_done(read).map_err(|why| errors::read_failed(&member, why))
         })
         .await
     }

@@ -58,10 +58,8 @@ impl<'a> ReadLimit<'a> {
         reads: &DeferredReads,
         operation: usize,
     ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
-        match self.attempt.may_wait() {
-            true => reads.measure(operation, &|cost| self.allows(cost)),
-            false => reads.measure_cached(operation, &|cost| self.allows(cost)),
-        }
+        let (may_wait, limit) = (self.attempt.may_wait(), self.attempt.limit());
+        reads.measure_limited(operation, may_wait, limit, &|cost| self.allows(cost))
     }
 
     /// Whether a read may take its next step. If not, [`ReadLimit::stopped`] returns the reason.

@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use revd_mvcc::internal::is_postponement;
 use revd_mvcc::store::{Fatal, WatchResponse, WatchStream};
 
 use crate::grpc::BATCH_BYTES;
@@ -65,9 +64,9 @@ fn read(
     let (mut others, mut charge) = (Vec::new(), None);
     let mut reserve =
         |bytes| charge.get_or_insert_with(|| Reservation::new(account)).resize(bytes).is_ok();
-    let poll = if attempt.may_wait() { WatchStream::poll_within } else { WatchStream::poll_cached };
-    match poll(stream, waker, BATCH_BYTES, &mut others, &mut reserve) {
-        Poll::Ready(Err(why)) if is_postponement(&why) => None,
+    let (may_wait, limit) = (attempt.may_wait(), attempt.limit());
+    match stream.poll_limited(waker, BATCH_BYTES, &mut others, &mut reserve, may_wait, limit) {
+        Poll::Ready(Err(why)) if attempt.postpones(&why) => None,
         polled => Some((polled.map_ok(|response| (response, others)), charge)),
     }
 }
