@@ -70,7 +70,7 @@ fn copy(shared: &Shared, mut export: Export, progress: Progress, to: &Path) -> R
     wal.map_err(Error::of_wal_open)?
         .0
         .set_metadata(progress.wal_metadata())
-        .map_err(Error::of_wal)?;
+        .map_err(|error| Error::of_wal(error, &to.join(TREE)))?;
     imported.install().map_err(failed)
 }
 

@@ -1,9 +1,12 @@
 //! The one error type of a [`Db`](super::Db).
 
 use std::error::Error as StdError;
+use std::fmt;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::open::WAL;
 use crate::{Fatal, ImportError, LeaseId, OpenError};
 
 /// The result of a call on a [`Db`](super::Db).
@@ -11,10 +14,6 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Any error, as the body of a transaction returns it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
-
-/// The ends of texts that have their own advice; see [`Error::of_call`].
-const CLOSE_ADVICE: &str = "close the store first";
-const RESTORE_ADVICE: &str = "restore a backup";
 
 /// The calls that the usual advice for an error names.
 #[derive(Clone, Copy, Debug)]
@@ -65,10 +64,10 @@ pub enum Error {
         /// The quota.
         quota: u64,
     },
-    /// The disk has no space for the write. The text names the file. Unless retention is manual,
-    /// the store may have compacted its history in an attempt to make room.
-    #[error("{0}; free disk space or delete keys, and retry")]
-    DiskFull(String),
+    /// The disk has no space for the write. Unless retention is manual, the store may have
+    /// compacted its history in an attempt to make room.
+    #[error(transparent)]
+    DiskFull(FileError),
     /// The lease has expired, was revoked, or has never existed.
     #[error("lease {0} has expired or does not exist; grant a new one")]
     LeaseNotFound(LeaseId),
@@ -85,56 +84,174 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// The store is open already. The text names the process, if it is known.
-    #[error("{0}{advice}", advice = locked_advice(.0))]
-    Locked(String),
-    /// Durable data is damaged or missing. The text names the file.
-    #[error("{0}{advice}", advice = corrupt_advice(.0))]
-    Corrupt(String),
-    /// The operating system has reported another error. The text names the file.
-    #[error("{0}")]
-    Io(String),
+    #[error(transparent)]
+    Locked(FileError),
+    /// Durable data is damaged or missing.
+    #[error(transparent)]
+    Corrupt(FileError),
+    /// The operating system has reported another error.
+    #[error(transparent)]
+    Io(FileError),
     /// There is no store, and [`Options::create`](super::Options::create) is off.
     #[error("{} has no `Db`; check the path, and whether its disk is mounted", .0.display())]
     NotFound(PathBuf),
 }
 
-fn locked_advice(text: &str) -> &'static str {
-    let usual = "; share one `Db` by cloning it, or use `Db::open_read_only`";
-    if text.ends_with(CLOSE_ADVICE) { "" } else { usual }
+/// The details of [`Error::Io`], [`Error::Corrupt`], [`Error::Locked`] and [`Error::DiskFull`].
+///
+/// Its text says what has failed, why, and what to do. Its `source`, which is also that of the
+/// [`Error`], is the error of the layer below, if there was one. The operating system's
+/// [`io::Error`] ends that chain.
+#[derive(Clone, Debug)]
+pub struct FileError(Box<Details>);
+
+#[derive(Clone, Debug)]
+struct Details {
+    path: PathBuf,
+    /// What has failed, and why.
+    text: String,
+    advice: &'static str,
+    kind: ErrorKind,
+    source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
-fn corrupt_advice(text: &str) -> &'static str {
-    let usual =
-        "; restore a backup, or use `Db::salvage`; `Db::repair` helps only for a file in wal/";
-    if text.ends_with(RESTORE_ADVICE) { "" } else { usual }
+impl FileError {
+    /// The file or directory that the error concerns.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0.path
+    }
+
+    /// The kind that the operating system has reported, or else the nearest one. It is always
+    /// `InvalidData` for [`Error::Corrupt`], and `ResourceBusy` for [`Error::Locked`].
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        self.0.kind
+    }
+
+    pub(super) fn new(path: &Path, text: String) -> Self {
+        let (path, kind) = (path.to_owned(), ErrorKind::Other);
+        Self(Box::new(Details { path, text, advice: "", kind, source: None }))
+    }
+
+    pub(super) fn caused_by(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
+        let chain = std::iter::successors(Some(&source as &dyn StdError), |&it| it.source());
+        self.0.kind = chain.last().map_or(ErrorKind::Other, kind_of);
+        self.0.source = Some(Arc::new(source));
+        self
+    }
+
+    /// For a source whose text names the file.
+    fn of(path: &Path, source: impl StdError + Send + Sync + 'static) -> Self {
+        Self::new(path, source.to_string()).caused_by(source)
+    }
+
+    /// For a source whose text does not.
+    fn in_file(path: &Path, source: impl StdError + Send + Sync + 'static) -> Self {
+        Self::new(path, format!("{}: {source}", path.display())).caused_by(source)
+    }
+
+    pub(super) fn with_advice(mut self, advice: &'static str) -> Self {
+        self.0.advice = advice;
+        self
+    }
+
+    fn with_kind(mut self, kind: ErrorKind) -> Self {
+        self.0.kind = kind;
+        self
+    }
+
+    pub(super) fn without_advice(self) -> String {
+        self.0.text
+    }
+}
+
+/// The kind of the last error in a chain. A simulated disk has no error of the operating system.
+fn kind_of(cause: &(dyn StdError + 'static)) -> ErrorKind {
+    match cause.downcast_ref().map(revd_disk::Error::kind) {
+        Some(revd_disk::Kind::Full) => ErrorKind::StorageFull,
+        Some(revd_disk::Kind::NotFound) => ErrorKind::NotFound,
+        Some(revd_disk::Kind::Exists) => ErrorKind::AlreadyExists,
+        Some(revd_disk::Kind::Unsupported) => ErrorKind::Unsupported,
+        Some(revd_disk::Kind::OtherDisk) => ErrorKind::CrossesDevices,
+        _ => cause.downcast_ref().map_or(ErrorKind::Other, io::Error::kind),
+    }
+}
+
+impl fmt::Display for FileError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.0.text, self.0.advice)
+    }
+}
+
+impl StdError for FileError {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        self.0.source.as_deref().map(|source| source as _)
+    }
 }
 
 impl Error {
-    /// Replaces advice that cannot help after `call` has failed. The new advice is part of the
-    /// text, because callers match on these variants, which can get no further field.
+    pub(super) fn disk_full(error: FileError) -> Self {
+        let advice = match error.kind() {
+            ErrorKind::FileTooLarge => "raise the limit on file sizes or delete keys, and retry",
+            _ => "free disk space or delete keys, and retry",
+        };
+        let is_reported = error.kind() != ErrorKind::Other;
+        let error = if is_reported { error } else { error.with_kind(ErrorKind::StorageFull) };
+        Self::DiskFull(error.with_advice(advice))
+    }
+
+    fn locked(error: FileError) -> Self {
+        let advice = "share one `Db` by cloning it, or use `Db::open_read_only`";
+        Self::Locked(error.with_kind(ErrorKind::ResourceBusy).with_advice(advice))
+    }
+
+    pub(super) fn corrupt(error: FileError) -> Self {
+        let advice =
+            "restore a backup, or use `Db::salvage`; `Db::repair` helps only for a file in wal/";
+        Self::Corrupt(error.with_kind(ErrorKind::InvalidData).with_advice(advice))
+    }
+
+    fn io(error: FileError) -> Self {
+        let advice = match error.kind() {
+            ErrorKind::NotFound
+            | ErrorKind::AlreadyExists
+            | ErrorKind::NotADirectory
+            | ErrorKind::IsADirectory
+            | ErrorKind::InvalidFilename => "check the path",
+            ErrorKind::PermissionDenied => "check its owner and permissions",
+            ErrorKind::ReadOnlyFilesystem => "mount it writable, or use `Db::open_read_only`",
+            ErrorKind::Unsupported => "use another file system",
+            _ => "check the disk and the limits of the process, and retry",
+        };
+        Self::Io(error.with_advice(advice))
+    }
+
+    /// Replaces advice that cannot help after `call` has failed.
     pub(super) fn of_call(self, call: Call) -> Self {
         match (self, call) {
-            (Self::Locked(text), _) => Self::Locked(format!("{text}; {CLOSE_ADVICE}")),
-            (Self::Corrupt(text), Call::Repair) => {
-                Self::Corrupt(format!("{text}; use `Db::salvage`, or {RESTORE_ADVICE}"))
+            (Self::Locked(error), _) => Self::Locked(error.with_advice("close the store first")),
+            (Self::Corrupt(error), Call::Repair) => {
+                Self::Corrupt(error.with_advice("use `Db::salvage`, or restore a backup"))
             }
-            (Self::Corrupt(text), Call::Salvage) => {
-                Self::Corrupt(format!("{text}; the store cannot be salvaged, so {RESTORE_ADVICE}"))
-            }
+            (Self::Corrupt(error), Call::Salvage) => Self::Corrupt(
+                error.with_advice("the store cannot be salvaged, so restore a backup"),
+            ),
             (error, _) => error,
         }
     }
 
     /// Converts an error of the store in the file `path`.
     pub(super) fn of_store(fatal: Fatal, path: &Path) -> Self {
-        let text = format!("{}: {fatal}", path.display());
         match fatal {
-            Fatal::Full { .. } => Self::DiskFull(text),
+            Fatal::Full { .. } => Self::disk_full(FileError::in_file(path, fatal)),
             Fatal::TooLarge { .. } => Self::Invalid(fatal.to_string()),
-            Fatal::Tree(revd_btree::Error::Corrupt(error)) => Self::Corrupt(error.to_string()),
+            Fatal::Tree(revd_btree::Error::Corrupt(error)) => {
+                Self::corrupt(FileError::of(path, error))
+            }
             Fatal::Tree(revd_btree::Error::Disk(error)) if !error.is_full() => error.into(),
-            _ if fatal.is_corruption() => Self::Corrupt(text),
-            _ => Self::Io(text),
+            _ if fatal.is_corruption() => Self::corrupt(FileError::in_file(path, fatal)),
+            _ => Self::io(FileError::in_file(path, fatal)),
         }
     }
 
@@ -143,10 +260,10 @@ impl Error {
         match error {
             OpenError::Rebuild(fatal) => Self::of_store(fatal, path),
             OpenError::Tree(Tree::Disk(error)) => error.into(),
-            OpenError::Tree(Tree::Corrupt(error)) => Self::Corrupt(error.to_string()),
+            OpenError::Tree(Tree::Corrupt(error)) => Self::corrupt(FileError::of(path, error)),
             // The options are valid, so the file could not be given its first blocks.
             OpenError::Tree(error @ (Tree::Options(_) | Tree::Busy { .. })) => {
-                Self::Io(format!("{}: {error}", path.display()))
+                Self::io(FileError::in_file(path, error))
             }
             error => Self::Invalid(error.to_string()),
         }
@@ -154,7 +271,8 @@ impl Error {
 
     pub(super) fn of_import(error: ImportError, path: &Path) -> Self {
         let text = format!("cannot write the copy {}: {error}", path.display());
-        if error.is_full() { Self::DiskFull(text) } else { Self::Io(text) }
+        let variant = if error.is_full() { Self::disk_full } else { Self::io };
+        variant(FileError::new(path, text).caused_by(error))
     }
 
     /// Converts the error of a transaction's body, which may be one of the store's.
@@ -177,20 +295,20 @@ impl Error {
     }
 
     pub(super) fn missing(path: &Path) -> Self {
-        Self::Corrupt(format!("{} is missing", path.display()))
+        Self::corrupt(FileError::new(path, format!("{} is missing", path.display())))
     }
 }
 
-/// For functions that return [`std::io::Result`]. `downcast` gets the `Error` back.
-impl From<Error> for std::io::Error {
+/// For functions that return [`io::Result`]. `downcast` gets the `Error` back.
+impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
-        use std::io::ErrorKind;
-        let kind = match error {
-            Error::DiskFull(_) => ErrorKind::StorageFull,
+        let kind = match &error {
+            Error::DiskFull(it) | Error::Locked(it) | Error::Corrupt(it) | Error::Io(it) => {
+                it.kind()
+            }
             Error::QuotaExceeded { .. } => ErrorKind::QuotaExceeded,
             Error::NotFound(_) | Error::LeaseNotFound(_) => ErrorKind::NotFound,
-            Error::Locked(_) | Error::QueueFull => ErrorKind::ResourceBusy,
-            Error::Corrupt(_) => ErrorKind::InvalidData,
+            Error::QueueFull => ErrorKind::ResourceBusy,
             Error::Invalid(_) | Error::FutureRevision { .. } => ErrorKind::InvalidInput,
             _ => ErrorKind::Other,
         };
@@ -200,30 +318,35 @@ impl From<Error> for std::io::Error {
 
 impl From<revd_disk::Error> for Error {
     fn from(error: revd_disk::Error) -> Self {
-        let text = error.to_string();
-        match error.kind() {
-            revd_disk::Kind::Full => Self::DiskFull(text),
-            revd_disk::Kind::Locked => Self::Locked(text),
-            revd_disk::Kind::UnexpectedEnd => Self::Corrupt(text),
-            _ => Self::Io(text),
-        }
+        let variant = match error.kind() {
+            revd_disk::Kind::Full => Self::disk_full,
+            revd_disk::Kind::Locked => Self::locked,
+            revd_disk::Kind::UnexpectedEnd => Self::corrupt,
+            _ => Self::io,
+        };
+        variant(FileError::new(error.path(), error.to_string()).caused_by(error))
     }
 }
 
 /// Conversions that would make the WAL's types part of the API if they were `From`.
 impl Error {
-    pub(super) fn of_wal(error: revd_wal::Error) -> Self {
+    /// Converts an error of the WAL that is beside the file `tree`.
+    pub(super) fn of_wal(error: revd_wal::Error, tree: &Path) -> Self {
         match error {
             revd_wal::Error::Disk(error) => error.into(),
-            revd_wal::Error::Corrupt(error) => Self::Corrupt(error.to_string()),
-            error => Self::Io(error.to_string()),
+            revd_wal::Error::Corrupt(error) => {
+                Self::corrupt(FileError::of(&error.path.clone(), error))
+            }
+            error => Self::io(FileError::in_file(&tree.with_file_name(WAL), error)),
         }
     }
 
     pub(super) fn of_wal_open(error: revd_wal::OpenError) -> Self {
         match error {
             revd_wal::OpenError::Disk(error) => error.into(),
-            revd_wal::OpenError::Corrupt(error) => Self::Corrupt(error.to_string()),
+            revd_wal::OpenError::Corrupt(error) => {
+                Self::corrupt(FileError::of(&error.path.clone(), error))
+            }
             revd_wal::OpenError::Absent { dir } => Self::missing(&dir),
             error => Self::Invalid(error.to_string()),
         }

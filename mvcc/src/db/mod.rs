@@ -46,7 +46,7 @@ use std::time::Duration;
 
 pub use batch::WriteBatch;
 use bytes::Bytes;
-pub use error::{BoxError, Error, Result};
+pub use error::{BoxError, Error, FileError, Result};
 pub use iter::{Iter, Keys};
 pub use open::RepairReport;
 pub use options::{Options, Retention};
@@ -550,7 +550,7 @@ impl Db {
         self.shared.between_writes(|writer| {
             writer.finish_checkpoint();
             writer.store.verify().map_err(|fatal| Error::of_store(fatal, &writer.path))?;
-            writer.wal.verify().map(drop).map_err(Error::of_wal)
+            writer.wal.verify().map(drop).map_err(|error| Error::of_wal(error, &writer.path))
         })
     }
 

@@ -10,7 +10,7 @@ use revd_btree::ReadOnly;
 use revd_disk::Disk;
 use revd_wal::{Replay, Wal};
 
-use super::error::{Error, Result};
+use super::error::{Error, FileError, Result};
 use super::format::{Group, Progress};
 use super::options::{self, Options};
 use super::shared::Shared;
@@ -56,7 +56,7 @@ pub(super) fn open(dir: &Path, options: Options) -> Result<Shared> {
     let mut progress = read_progress(store.checkpoint_metadata(), &path)?;
     let entries = wal.replay(progress.next_index).map_err(|error| match error {
         revd_wal::Error::Missing { .. } => mismatch(&path),
-        error => Error::of_wal(error),
+        error => Error::of_wal(error, &path),
     });
     replay_into(&mut store, entries?, &mut progress, &path)?;
     // The WAL does not say which compactions the application has requested.
@@ -91,7 +91,7 @@ fn open_files(dir: &Path, options: &Options) -> Result<(Store, Wal, Arc<Path>)> 
     let store = store.map_err(|error| Error::of_open(error, &path))?;
     let id = read_progress(store.checkpoint_metadata(), &path)?.wal_metadata();
     if !is_created {
-        wal.set_metadata(id).map_err(Error::of_wal)?;
+        wal.set_metadata(id).map_err(|error| Error::of_wal(error, &path))?;
     } else if wal.metadata() != id {
         let (wal, tree) = (wal_dir.display(), path.display());
         return Err(Error::Invalid(format!("{wal} and {tree} belong to different stores")));
@@ -117,10 +117,11 @@ pub(super) fn read_progress(metadata: &[u8], path: &Path) -> Result<Progress> {
 
 fn mismatch(path: &Path) -> Error {
     let (tree, wal) = (path.display(), path.with_file_name(WAL));
-    Error::Corrupt(format!(
+    let text = format!(
         "{} does not continue {tree}; a file is missing, or they were copied at different times",
         wal.display()
-    ))
+    );
+    Error::corrupt(FileError::new(&wal, text))
 }
 
 /// Passes the groups that follow `progress` to `apply`, and advances it.
@@ -130,7 +131,7 @@ fn replay(
     path: &Path,
     mut apply: impl FnMut(&Group, Vec<Change>) -> Result<()>,
 ) -> Result<()> {
-    while let Some((index, entry)) = entries.next_entry().map_err(Error::of_wal)? {
+    while let Some((index, entry)) = entries.next_entry().map_err(|it| Error::of_wal(it, path))? {
         let expected = (progress.next_index, progress.groups + 1);
         let decoded = Group::decode(entry).filter(|(number, ..)| (index, *number) == expected);
         let (_, group, changes) = decoded.ok_or_else(|| mismatch(path))?;
@@ -221,8 +222,8 @@ pub(super) fn repair(dir: &Path, mut options: Options) -> Result<RepairReport> {
     let mut progress = read_progress(store.checkpoint_metadata(), &path)?;
     let entries = wal.replay(progress.next_index).map_err(|_| mismatch(&path));
     match entries.and_then(|entries| replay_into(&mut store, entries, &mut progress, &path)) {
-        Err(Error::Corrupt(text)) => {
-            report.corruption.push(text);
+        Err(Error::Corrupt(error)) => {
+            report.corruption.push(error.without_advice());
             // The remaining entries cannot be applied, so the store continues after them.
             progress.next_index = wal.bounds().1 + 1;
             store.save(&progress.encode()).map_err(|fatal| Error::of_store(fatal, &path))?;

@@ -14,7 +14,7 @@ use std::thread::{self, JoinHandle};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::error::{Error, Result};
+use super::error::{Error, FileError, Result};
 use super::inbox::{self, Inbox};
 use super::maintenance::{self, Debt, Maintenance};
 use super::options::Options;
@@ -236,7 +236,12 @@ impl Threads {
     fn spawn(&mut self, name: &str, run: fn(Arc<Shared>)) -> Result<()> {
         let shared = Arc::clone(&self.shared);
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run(shared));
-        let failed = |error| Error::Io(format!("cannot start the thread {name}: {error}"));
+        let failed = |error| {
+            let path = &self.shared.tree_path;
+            let text = format!("cannot start the thread {name} for {}: {error}", path.display());
+            let error = FileError::new(path, text).caused_by(error);
+            Error::Io(error.with_advice("raise the limits on threads and memory, and retry"))
+        };
         self.threads.push(thread.map_err(failed)?);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Admits the writes that add data. One that does not fit makes room first, on its own thread, so
 //! that it fails only if waiting would not help.
 
-use super::error::{Error, Result};
+use super::error::{Error, FileError, Result};
 use super::format::random_number;
 use super::options::Retention;
 use super::writer::Writer;
@@ -85,7 +85,8 @@ impl Writer {
             return Ok(Some(Error::QuotaExceeded { added, used, quota: self.quota.bytes() }));
         }
         let fits = self.run(|store| store.has_space(estimate))?;
-        Ok((!fits).then(|| Error::DiskFull(format!("the disk of {} is full", self.path.display()))))
+        let text = || format!("the disk of {} is full", self.path.display());
+        Ok((!fits).then(|| Error::disk_full(FileError::new(&self.path, text()))))
     }
 
     /// Starts to remove what is compacted, or else compacts the older half of the history. Returns

@@ -168,9 +168,8 @@ impl Writer {
     /// Stops all writes and watches.
     fn fail(&self, error: Error) -> Error {
         let error = match error {
-            Error::Corrupt(text) => Error::Corrupt(text),
-            Error::DiskFull(text) | Error::Io(text) => {
-                Error::Io(format!("{text}; the store accepts no writes until it is opened again"))
+            Error::DiskFull(error) | Error::Io(error) => {
+                Error::Io(error.with_advice("the store accepts no writes until it is opened again"))
             }
             error => error,
         };
@@ -200,10 +199,10 @@ impl Writer {
         self.progress.groups += u64::from(!was_stalled);
         let is_logged = !was_stalled && self.log().map_err(|error| self.fail(error))?;
         match if is_logged { Ok(()) } else { self.save() } {
-            Err(Error::DiskFull(text)) => {
-                let error = format!("{text}; this write takes effect later, if space is freed");
-                self.stalled = Some(Error::DiskFull(text));
-                return Err(Error::Io(error));
+            Err(Error::DiskFull(error)) => {
+                self.stalled = Some(Error::DiskFull(error.clone()));
+                let advice = "this write takes effect later, if space is freed";
+                return Err(Error::Io(error.with_advice(advice)));
             }
             durable => durable.map_err(|error| self.fail(error))?,
         }
@@ -231,7 +230,7 @@ impl Writer {
             Err(error) if error.is_full() => return Ok(false),
             // The tree needs no further descriptor.
             Err(revd_wal::Error::Disk(error)) if error.is_out_of_descriptors() => return Ok(false),
-            Err(error) => return Err(Error::of_wal(error)),
+            Err(error) => return Err(Error::of_wal(error, &self.path)),
         }
         Ok(true)
     }

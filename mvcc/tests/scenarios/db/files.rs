@@ -1,6 +1,7 @@
 //! Real files and processes: kills, locking, read-only opening, backup and repair.
 
-use std::io::{BufRead, BufReader};
+use std::error::Error as _;
+use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -64,10 +65,10 @@ fn a_process_that_is_killed_loses_no_acknowledged_write() {
             Some((thread.parse::<usize>().ok()?, own.parse::<u64>().ok()?))
         });
         let mut acknowledged: Vec<_> = lines.by_ref().take(1 + 70 * round).collect();
-        let Err(Error::Locked(text)) = Db::open(&dir) else { panic!("it is not locked") };
+        let Err(Error::Locked(error)) = Db::open(&dir) else { panic!("it is not locked") };
         // Only Linux names the holder of a lock, and lets another process read meanwhile.
         if cfg!(all(target_os = "linux", not(revd_portable))) {
-            assert!(text.contains(&child.id().to_string()), "{text}");
+            assert!(error.to_string().contains(&child.id().to_string()), "{error}");
             let live = counters(&Db::open_read_only(&dir).unwrap());
             assert!(acknowledged.iter().all(|(thread, own)| live[*thread] >= *own));
         }
@@ -151,7 +152,7 @@ fn only_a_repair_drops_the_writes_after_a_corrupt_one() {
         at.into_iter().for_each(|at| bytes[at] ^= 1);
         std::fs::write(copy.path().join(path.strip_prefix(&dir).unwrap()), bytes).unwrap();
     }
-    assert!(matches!(Db::open(&copy), Err(Error::Corrupt(text)) if text.contains("1.wal")));
+    assert!(matches!(Db::open(&copy), Err(Error::Corrupt(it)) if it.to_string().contains("1.wal")));
     assert!(matches!(Db::open_read_only(&copy), Err(Error::Corrupt(_))));
     let report = Db::repair(&copy).unwrap();
     assert_eq!((report.revision, report.corruption.len(), report.saved_files.len()), (2, 1, 1));
@@ -159,9 +160,8 @@ fn only_a_repair_drops_the_writes_after_a_corrupt_one() {
     assert!(Db::repair(&copy).unwrap().corruption.is_empty());
 
     std::fs::remove_dir_all(copy.path().join("wal")).unwrap();
-    assert!(
-        matches!(Db::open(&copy), Err(Error::Corrupt(text)) if text.contains("wal is missing"))
-    );
+    let error = Db::open(&copy).unwrap_err();
+    assert!(matches!(error, Error::Corrupt(_)) && error.to_string().contains("wal is missing"));
     assert_eq!(Db::repair(&copy).unwrap().revision, 2);
     open(&copy).put("fourth", "").unwrap();
     assert_eq!(list(open(&copy).range(..)), "first= fourth=");
@@ -225,4 +225,32 @@ fn opening_need_not_create_and_closing_reports_errors() {
     assert_eq!(db.put("key", "").unwrap(), 3);
     disk.crash(1);
     assert!(matches!(db.close(), Err(Error::Io(_))));
+}
+
+#[test]
+fn opening_below_a_plain_file_reports_the_cause() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
+    std::fs::write(&file, "").unwrap();
+    let error = Db::open(file.join("db")).unwrap_err().clone();
+    assert!(matches!(&error, Error::Io(it) if it.path().starts_with(&file)), "{error:?}");
+    let cause = std::iter::successors(error.source(), |&it| it.source()).last().unwrap();
+    assert_eq!(cause.downcast_ref::<io::Error>().unwrap().kind(), ErrorKind::NotADirectory);
+    let text = error.to_string();
+    assert!(text.contains(file.to_str().unwrap()) && text.ends_with("; check the path"), "{text}");
+    assert_eq!(io::Error::from(error).kind(), ErrorKind::NotADirectory);
+}
+
+#[test]
+fn the_advice_for_a_locked_store_depends_on_the_call() {
+    let dir = tempfile::tempdir().unwrap();
+    let _db = open(&dir);
+    for (error, advice) in [
+        (Db::open(&dir).unwrap_err(), "or use `Db::open_read_only`"),
+        (Db::repair(&dir).unwrap_err(), "; close the store first"),
+    ] {
+        assert!(matches!(&error, Error::Locked(it) if it.path().starts_with(&dir)), "{error:?}");
+        assert!(error.source().is_some() && error.to_string().ends_with(advice), "{error}");
+        assert_eq!(io::Error::from(error).kind(), ErrorKind::ResourceBusy);
+    }
 }

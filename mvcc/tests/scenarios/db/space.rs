@@ -47,7 +47,7 @@ fn a_full_disk_allows_deleting_everything_and_gets_its_space_back() {
     let disk = Sim::new(1);
     disk.set_capacity(48 << 20);
     let db = open(&disk, Options::default());
-    assert!(matches!(fill(&db), Error::DiskFull(text) if text.contains("/db/tree")));
+    assert!(matches!(fill(&db), Error::DiskFull(it) if it.to_string().contains("/db/tree")));
     let keys = db.key_count();
     // The threads of `db` continue on the original.
     let disk = disk.fork();
@@ -327,7 +327,7 @@ fn writes_resume_after_reserved_space_was_full() {
         (0..writes_before).for_each(|n| _ = db.put(format!("old/{n}"), VALUE).unwrap());
         db.put("key", "first").unwrap();
         disk.set_capacity(0);
-        assert!(matches!(db.delete("key"), Err(Error::Io(text)) if text.contains("full")));
+        assert!(matches!(db.delete("key"), Err(Error::Io(it)) if it.to_string().contains("full")));
         assert!(matches!(db.put("rejected", "value"), Err(Error::DiskFull(_))));
         assert!(matches!(db.maintain(), Err(Error::DiskFull(_))));
         assert!(db.get("key").unwrap().is_some(), "the deletion is not durable yet");

@@ -145,7 +145,9 @@ fn after_a_failed_sync_writes_and_watchers_fail_and_reads_work() {
     let mut watcher = db.watch("key", 0).unwrap();
     disk.inject(Fault::new(Operation::Write, Effect::Io).on(".wal"));
     for _ in 0..2 {
-        assert!(matches!(db.put("key", "lost"), Err(Error::Io(text)) if text.contains(".wal")));
+        assert!(
+            matches!(db.put("key", "lost"), Err(Error::Io(it)) if it.to_string().contains(".wal"))
+        );
     }
     assert!(matches!(db.transact(|txn| Ok(txn.get("key")?)), Err(Error::Io(_))));
     assert!(matches!(watcher.next(), Some(Err(Error::Io(_)))));
