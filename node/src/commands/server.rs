@@ -124,7 +124,7 @@ async fn serve(config: revd_server::Config, reloader: Option<Reloader>) -> Outco
             return Outcome::Failure;
         }
     };
-    reloaded.into_iter().for_each(|settings| server.reload(settings));
+    reloaded.into_iter().for_each(|config| server.reconfigure(config));
     readiness::notify();
     run_until_stopped(server, signals, reloads, &data_dir).await
 }
@@ -137,7 +137,7 @@ async fn run_until_stopped(
 ) -> Outcome {
     let outcome = loop {
         tokio::select! {
-            settings = reloads.next() => server.reload(settings),
+            config = reloads.next() => server.reconfigure(config),
             number = signals.recv() => break Outcome::Signal(number),
             ended = server.ended() => {
                 if let Err(reason) = ended {

@@ -49,7 +49,7 @@ impl Reloads {
     }
 
     /// Waits for a valid configuration. Cancel safe.
-    pub(super) async fn next(&mut self) -> revd_server::config::Reloadable {
+    pub(super) async fn next(&mut self) -> revd_server::Config {
         while let Some((hangup, reloader)) = &mut self.0
             && hangup.recv().await.is_some()
         {

@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use revd_net::fields::{causes, redact};
-use revd_server::config::Reloadable;
 
 use super::report::Row;
 use super::{Config, Notice, Parsed, Stop, table};
@@ -20,7 +19,7 @@ pub(crate) struct Reloader {
 
 impl Reloader {
     /// Adopts the file's log level, and returns the server's settings, unless the file is invalid.
-    pub(crate) fn reload(&mut self) -> Option<Reloadable> {
+    pub(crate) fn reload(&mut self) -> Option<revd_server::Config> {
         let (read, path) = (self.read(), self.path.display());
         let (Parsed { config, notices }, rows) = read
             .inspect_err(|error| {
@@ -46,7 +45,7 @@ impl Reloader {
         }
         tracing::warn!(%path, changes, "reloaded the configuration");
         log::set_level(config.log.level);
-        Some(config.server.reloadable)
+        Some(config.server)
     }
 
     fn identity(&self) -> Vec<&String> {

@@ -69,7 +69,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The settings of Raft and of the storage.
     pub member: MemberOptions,
-    /// The settings that [`Server::reload`](crate::Server::reload) can change, as of the start.
+    /// The settings that [`Server::reconfigure`](crate::Server::reconfigure) can change.
     pub reloadable: Reloadable,
     /// The listen URLs for clients: TCP addresses or Unix sockets, with or without TLS. Two URLs
     /// that differ only in their scheme share a port.

@@ -280,6 +280,10 @@ pub(crate) fn broken(handle: &Handle, why: mvcc::store::Fatal) -> Status {
     if matches!(why, mvcc::store::Fatal::EventsTooLarge { .. }) {
         return Status::new(Code::ResourceExhausted, format!("revd: {why}"));
     }
+    // The caller should have repeated the read. It must never count as damage.
+    if revd_mvcc::internal::is_postponement(&why) {
+        return Status::internal(why.to_string());
+    }
     tracing::error!(error = %why, "failed to read the key space");
     let status = Status::new(Code::DataLoss, format!("failed to read the key space: {why}"));
     handle.damaged(why);

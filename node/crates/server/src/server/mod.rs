@@ -182,10 +182,10 @@ impl Server {
         &self.console_addresses
     }
 
-    /// Has the server adopt these settings, without waiting for that. A raised quota ends its
-    /// NOSPACE alarm.
-    pub fn reload(&self, settings: Reloadable) {
-        self.reload.send_replace(settings);
+    /// Has the server adopt [`Config::reloadable`], without waiting for that. It ignores the other
+    /// settings. A raised quota ends its NOSPACE alarm.
+    pub fn reconfigure(&self, config: Config) {
+        self.reload.send_replace(config.reloadable);
     }
 
     /// Resolves when the server stops on its own, because the member was removed from the cluster
