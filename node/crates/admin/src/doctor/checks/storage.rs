@@ -84,7 +84,8 @@ pub(super) fn alarms(cluster: &Cluster, verdict: &mut Verdict) {
         let remedy = match kind {
             "NOSPACE" => format!(
                 "if a disk is full, free space there. Otherwise {}. The alarm then ends by \
-                 itself; to end it sooner, run {}",
+                 itself, but for the quota or after a restart only in 60 s; to end it sooner once \
+                 there is space, run {}",
                 free_space(cluster),
                 cluster.revctl("alarm disarm")
             ),
