@@ -34,7 +34,7 @@ pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
-/// # use revd_mvcc::{DeleteRange, Interval, StoreOptions, Put, Store};
+/// # use revd_mvcc::{DeleteRange, Interval, store::StoreOptions, Put, Store};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));
 /// # let mut store = Store::create(disk, Path::new("tree"), StoreOptions::new([7; 16]), b"")?;

@@ -53,7 +53,7 @@ const REMOVED_WATCHERS_MAX: usize = 1024;
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc, time::Duration};
-/// # use revd_mvcc::{Interval, StoreOptions, Put, Store, Watch};
+/// # use revd_mvcc::{Interval, store::StoreOptions, Put, Store, Watch};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));
 /// # let mut store = Store::create(disk, Path::new("tree"), StoreOptions::new([7; 16]), b"")?;

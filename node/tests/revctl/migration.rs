@@ -65,12 +65,11 @@ fn a_live_migration_from_etcd_needs_only_revctl() {
 #[test]
 fn commands_have_the_output_and_the_exit_code_of_revds() {
     let cluster = Plan::new(Kind::Revd, 1).start();
-    let endpoints = format!("--endpoints={}", cluster.endpoints[0]);
+    assert_ends(&cluster.revctl(&["follow-status"]), 0, "not in a live migration");
+    assert_ends(&cluster.revctl(&["follow-status", "--wait"]), 1, "not in a live migration");
+    assert_ends(&cluster.revctl(&["take-over"]), 1, "no live migration is in progress");
     for line in [
-        &["follow-status", &endpoints][..],
-        &["follow-status", "--wait", &endpoints],
-        &["take-over", &endpoints],
-        &["restore"],
+        &["restore"][..],
         &["restore", "missing.db", "--data-dir=unused"],
         &["restore", "missing.db", "--help"],
         &["revert-to-etcd", "--data-dir", "missing"],

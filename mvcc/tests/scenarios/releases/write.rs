@@ -10,7 +10,7 @@ use revd_raft::NodeId;
 use revd_raft::storage::{Driver, StateMachine};
 
 /// The concatenation of all commands.
-pub struct Text(pub Vec<u8>);
+pub(super) struct Text(Vec<u8>);
 
 impl StateMachine for Text {
     type Response = Vec<u8>;
@@ -30,12 +30,12 @@ impl StateMachine for Text {
     }
 }
 
-pub fn open_db(dir: &Path) -> Db {
+pub(super) fn open_db(dir: &Path) -> Db {
     Db::open_with(dir.join("db"), Options::default().retention(Retention::Manual)).unwrap()
 }
 
 /// Opens the member, appends a command, and returns the resulting text.
-pub fn append(dir: &Path, command: &'static str) -> Vec<u8> {
+pub(super) fn append(dir: &Path, command: &'static str) -> Vec<u8> {
     let mut member = Driver::open(dir.join("raft"), NodeId(1), [NodeId(1)], Text(vec![])).unwrap();
     let mut request = None;
     loop {
@@ -50,7 +50,7 @@ pub fn append(dir: &Path, command: &'static str) -> Vec<u8> {
 }
 
 /// Returns the store open, so that its last writes are only in the WAL.
-pub fn write(dir: &Path) -> Db {
+pub(super) fn write(dir: &Path) -> Db {
     let db = open_db(dir);
     for value in ["first", "second", "third"] {
         db.put("k", value).unwrap();

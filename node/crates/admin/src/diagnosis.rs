@@ -13,7 +13,10 @@ const REMEDIES: [(StatusKind, &str); 12] = [
     (StatusKind::ResponseTooLarge, "raise --max-recv-bytes"),
     (StatusKind::RequestTooLarge, "send less, or raise the servers' --max-request-bytes"),
     (StatusKind::Timeout, "check that a quorum of the members is running"),
-    (StatusKind::NoSpace, "`revctl doctor` shows whether the quota or a disk is full, and how to free it"),
+    (
+        StatusKind::NoSpace,
+        "`revctl doctor` shows whether the quota or a disk is full, and how to free it",
+    ),
     (StatusKind::Compacted, "use a later revision"),
     (StatusKind::FutureRevision, "use an earlier revision"),
     (StatusKind::MemberNotFound, "use the ID in the first column of `revctl member list`"),

@@ -344,12 +344,12 @@ async fn a_command_names_the_tls_mistake() {
     plain.connect().await;
     let (url, plain_url) = (format!("https://127.0.0.1:{}", secure.port), &plain.client_url);
     for (endpoint, ca_file, pair, expected) in [
-        (&url, &ca.file, None, "certificate required"),
-        (&url, &ca.file, Some(&stranger), "does not trust the issuer of our certificate"),
-        (&url, &ca.file, Some(&old), "expired certificate"),
-        (&url, &other.file, Some(&good), "is not in --cacert"),
+        (&url, &ca.file, None, "requires a client certificate"),
+        (&url, &ca.file, Some(&stranger), "rejected the client certificate"),
+        (&url, &ca.file, Some(&old), "rejected the client certificate"),
+        (&url, &other.file, Some(&good), "is from an unknown CA"),
         (&url.replace("https", "http"), &ca.file, Some(&good), "use https://"),
-        (&plain_url.replace("http", "https"), &ca.file, Some(&good), "http://"),
+        (&plain_url.replace("http", "https"), &ca.file, Some(&good), "use http://"),
     ] {
         let mut command = support::command(env!("CARGO_BIN_EXE_revctl"));
         command.args([

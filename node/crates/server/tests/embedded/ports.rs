@@ -206,7 +206,7 @@ async fn http_and_grpc_may_have_ports_of_their_own() {
     config.listen_client_http_urls = clients;
     let error =
         Server::start_on(Arc::new(Sim::new(1)), config).await.err().expect("the start fails");
-    assert!(error.to_string().starts_with("cannot bind both Config::listen_client_urls and"));
+    assert!(error.to_string().starts_with("cannot bind both --listen-client-urls and"));
     server.stop().await;
 }
 
