@@ -15,8 +15,7 @@ fn keys(is_encrypted: bool) -> Keys {
 
 /// Has every kind of record, and segments with parts.
 fn sample(is_encrypted: bool) -> Member {
-    let mut options = Options::default();
-    options.part_bytes = 20;
+    let options = Options { part_bytes: 20, ..Options::default() };
     let mut member = Member::start(keys(is_encrypted), options);
     let (name, hash) = ("ada".to_owned(), PasswordHash("hash".to_owned()));
     member.apply(Command::Auth(Change::AddUser { name, hash, no_password: false }));

@@ -190,9 +190,7 @@ pub(crate) fn failures(events: &[Event]) -> String {
 
 /// Options with which a base follows this many small segments.
 pub(crate) fn with_base_after(segments: u64) -> Options {
-    let mut options = Options::default();
-    options.segment_bytes = segments * (64 << 10);
-    options
+    Options { segment_bytes: segments * (64 << 10), ..Options::default() }
 }
 
 pub(crate) fn timeline(archive: &Archive) -> Timeline {

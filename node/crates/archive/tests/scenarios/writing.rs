@@ -9,8 +9,7 @@ use revd_replica::journal::Record;
 use crate::member::{Member, START_MS, state, timeline};
 
 fn with_retention(seconds: u64) -> Member {
-    let mut options = Options::default();
-    options.retention = Duration::from_secs(seconds);
+    let options = Options { retention: Duration::from_secs(seconds), ..Options::default() };
     Member::start(Keys::default(), options)
 }
 

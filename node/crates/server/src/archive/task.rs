@@ -51,8 +51,7 @@ impl ArchiveTask {
     ) -> Self {
         let journal = member.journal().expect("a member with an archive has a journal").clone();
         let settings = config.archive.clone().expect("the archive was opened with its settings");
-        let mut options = Options::default();
-        options.retention = settings.retention;
+        let options = Options { retention: settings.retention, ..Options::default() };
         let is_encrypted = settings.location.key_file.is_some();
         tracing::info!(url = ?archive, encrypted = is_encrypted, "continuous backup is enabled");
         if config.enable_v2 {

@@ -106,11 +106,11 @@ impl Host for RequestHost {
 
 fn read_report(json: &Value) -> Option<Report> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
-    let mut report = Report::default();
-    report.metrics = text(&json["metrics"])?;
-    report.version = text(&json["version"])?;
-    report.unix_ms = json["unix_ms"].as_u64()?;
-    report.compacts = json["compacts"].as_bool()?;
-    report.open_urls = json["open_urls"].as_array()?.iter().filter_map(text).collect();
-    Some(report)
+    Some(Report {
+        metrics: text(&json["metrics"])?,
+        version: text(&json["version"])?,
+        unix_ms: json["unix_ms"].as_u64()?,
+        compacts: json["compacts"].as_bool()?,
+        open_urls: json["open_urls"].as_array()?.iter().filter_map(text).collect(),
+    })
 }

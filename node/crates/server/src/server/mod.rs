@@ -82,7 +82,6 @@ impl Server {
     /// # Errors
     /// [`StartError`]. Nothing is left running.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        let config = config;
         let disk = if config.member.without_sync {
             report::without_sync();
             Real::without_sync()

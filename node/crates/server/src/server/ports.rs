@@ -265,7 +265,7 @@ impl Ports {
                     };
                     // The member itself learns of a live migration only once the source responds.
                     if backend.service_set().is_some_and(|it| it.migration.source().is_some()) {
-                        request.extensions_mut().insert(NeedsConfirmation::default());
+                        request.extensions_mut().insert(NeedsConfirmation);
                     }
                     port.handle_request(request, async move { streams.requested().await }).await
                 }

@@ -93,14 +93,15 @@ fn invocation(cluster: &Cluster, globals: &Globals) -> Invocation {
     if cluster.members.iter().any(|member| member.responds() && member.status.is_err()) {
         globals.user.get_or_insert_with(|| "root".to_owned());
     }
-    let mut invocation = Invocation::default();
-    invocation.flags = CommandLine::default().access(&globals).into_flags();
-    invocation.has_endpoints_variable = has_variable("endpoints");
+    let has_endpoints_variable = has_variable("endpoints");
     let is_ours = |member: &Member| !matches!(member.contact, Contact::OtherCluster(_));
-    invocation.knows_endpoints = cluster.members.iter().all(is_ours)
-        && non_empty(&globals.discovery_srv).is_none()
-        && (invocation.has_endpoints_variable || globals.endpoints == [DEFAULT_ENDPOINT]);
-    invocation
+    Invocation {
+        flags: CommandLine::default().access(&globals).into_flags(),
+        has_endpoints_variable,
+        knows_endpoints: cluster.members.iter().all(is_ours)
+            && non_empty(&globals.discovery_srv).is_none()
+            && (has_endpoints_variable || globals.endpoints == [DEFAULT_ENDPOINT]),
+    }
 }
 
 /// Takes the most recent member list of the first cluster that responded, and drops endpoints that

@@ -56,27 +56,27 @@ fn decode(response: &Value) -> Report {
     fn number<T: TryFrom<i64> + Default>(value: &Value) -> T {
         value.as_i64().and_then(|number| T::try_from(number).ok()).unwrap_or_default()
     }
-    let mut report = Report::default();
-    report.priority = number(&response["priority"]);
-    report.delay = number(&response["delay"]);
-    report.is_degraded = response["degraded"] == true;
-    report.is_served = response["served"] == true;
-    report.is_cut_off = response["cut_off"] == true;
-    report.has_bad_links = response["bad_links"] == true;
-    report.is_catching_up = response["catching_up"] == true;
-    report.is_damaged = response["damaged"] == true;
-    report.has_intact_quorum = response["intact_quorum"] == true;
-    report.is_receiving = response["receiving"] == true;
-    report.is_receiving_snapshot = response["receiving_snapshot"] == true;
-    report.has_ample_quota = response["ample_quota"] == true;
-    report.is_backing_off = response["backing_off"] == true;
-    report.is_settled = response["settled"] == true;
-    report.suspends_priorities = response["suspends_priorities"] == true;
-    report.is_read_replica = response["read_replica"] == true;
-    report.reached = number(&response["reached"]);
-    report.stranded = number(&response["stranded"]);
-    report.commit = number(&response["commit"]);
-    report
+    Report {
+        priority: number(&response["priority"]),
+        delay: number(&response["delay"]),
+        is_degraded: response["degraded"] == true,
+        is_served: response["served"] == true,
+        is_cut_off: response["cut_off"] == true,
+        has_bad_links: response["bad_links"] == true,
+        is_catching_up: response["catching_up"] == true,
+        is_damaged: response["damaged"] == true,
+        has_intact_quorum: response["intact_quorum"] == true,
+        is_receiving: response["receiving"] == true,
+        is_receiving_snapshot: response["receiving_snapshot"] == true,
+        has_ample_quota: response["ample_quota"] == true,
+        is_backing_off: response["backing_off"] == true,
+        is_settled: response["settled"] == true,
+        suspends_priorities: response["suspends_priorities"] == true,
+        is_read_replica: response["read_replica"] == true,
+        reached: number(&response["reached"]),
+        stranded: number(&response["stranded"]),
+        commit: number(&response["commit"]),
+    }
 }
 
 #[cfg(test)]
