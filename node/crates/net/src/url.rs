@@ -289,7 +289,7 @@ impl Urls {
         self.0.is_empty()
     }
 
-    /// Whether a URL in the list [is the same endpoint](Url::is_same_endpoint) as `url`. Blocks for
+    /// Whether a URL in the list is the same endpoint as `url`. Blocks for
     /// DNS lookups unless the list has that very URL.
     ///
     /// # Errors

@@ -6,7 +6,7 @@
 //! light load their latest 64 entries overlap; under heavy load they may not, but the members still
 //! share some of the multiples of 1,024.
 //!
-//! A member requests the hashes of all its peers and then checks *itself* ([`judge`]). It has
+//! A member requests the hashes of all its peers and then checks *itself* (`judge`). It has
 //! diverged if more than half of all members agree on a different hash at the same index. Only a
 //! majority is trusted, so a leader can find itself corrupt like any other member.
 //!

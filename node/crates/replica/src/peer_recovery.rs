@@ -63,7 +63,7 @@ impl Lost {
 /// Whether the other members form a quorum without this one, which recovery from peers requires. A
 /// member whose configuration has no voters has joined a cluster that worked without it.
 #[must_use]
-pub(crate) fn is_dispensable(configuration: &Configuration, member: NodeId) -> bool {
+pub fn is_dispensable(configuration: &Configuration, member: NodeId) -> bool {
     let is_quorum = |voters: &[NodeId]| {
         let others = voters.iter().filter(|voter| **voter != member).count();
         2 * others > voters.len() || voters.is_empty()

@@ -55,7 +55,10 @@ pub enum RestoreError {
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// The data directory already has a member.
-    #[error("data directory {} has a member already; set --data-dir to an empty directory", .0.display())]
+    #[error(
+        "data directory {} has a member already; set --data-dir to an empty directory",
+        .0.display()
+    )]
     NotEmpty(PathBuf),
     /// The initial cluster is invalid.
     #[error(transparent)]
@@ -162,7 +165,7 @@ pub(crate) fn restore_into(
 /// or `None` if etcd's files were already in place.
 ///
 /// # Errors
-/// [`DirectoryError`]. No file is lost, and another call resumes the operation.
+/// If the files cannot be moved. No file is lost, and another call resumes the operation.
 pub fn revert_to_etcd(config: &Config) -> Result<Option<PathBuf>, DirectoryError> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     if !config.data_dir.exists() {

@@ -140,33 +140,19 @@ impl Driver {
         let Opened { consensus, machine, leases, report } =
             recover::open(Arc::clone(&disk), dir, settings)?;
         let identity = report.identity;
-        logging::opened(
-            &config.options,
-            &reloadable,
-            &dir.join(recover::TREE_FILE),
-            &report,
-            opening.elapsed(),
-        );
+        let tree = dir.join(recover::TREE_FILE);
+        logging::opened(&config.options, &reloadable, &tree, &report, opening.elapsed());
         if is_forced {
             logging::surviving_revision(machine.store().revision());
         }
         logging::starting(identity, &config.version, machine.members().version());
         let (clock, damage_marker) = (Clock::new(Instant::now()), DamageMarker::new(&root));
-        let loop_config = event_loop::Config {
-            was_damaged: damage_marker.is_set(),
-            ..config.event_loop(&reloadable)
-        };
+        let mut loop_config = config.event_loop(&reloadable);
+        loop_config.was_damaged = damage_marker.is_set();
         let health = Health::new(&loop_config, &consensus, clock);
         let fast_paths = Arc::new(event_loop::Shared::new(&loop_config, leases, random()));
-        let shared = Shared::new(
-            &config,
-            reloadable,
-            &machine,
-            clock,
-            health,
-            Arc::clone(&fast_paths),
-            identity.member,
-        );
+        let (paths, id) = (Arc::clone(&fast_paths), identity.member);
+        let shared = Shared::new(&config, reloadable, &machine, clock, health, paths, id);
         let shared = Arc::new(shared?);
         shared.routes.set_origin(origin);
         shared.cluster.write().status = initial_status(&report);

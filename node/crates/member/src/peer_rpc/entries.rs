@@ -26,7 +26,8 @@ const NEWEST_OF_PREVIOUS: Tag = Tag::Migration;
 pub enum Unready {
     /// The member with this ID does not support it.
     #[error(
-        "member {} runs an earlier release of revd, which cannot read this change: upgrade it first",
+        "member {} runs an earlier release of revd, which cannot read this change: \
+         upgrade it first",
         crate::names::label(*.0)
     )]
     Earlier(u64),

@@ -41,7 +41,8 @@ impl From<Member> for pb::Member {
     }
 }
 
-/// Enables or cancels a downgrade to 0.1.1. Only 0.1.5 and earlier enable one. It is rejected during a live migration.
+/// Enables or cancels a downgrade to 0.1.1. Only 0.1.5 and earlier enable one. It is rejected
+/// during a live migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DowngradeChange {
     /// Records the target version, and returns from token keys to a shared secret, which revokes

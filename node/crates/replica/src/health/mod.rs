@@ -90,7 +90,7 @@ pub struct Actions {
     /// check this member's disk: equal disks fill up together.
     pub checks_space: bool,
     /// A snapshot is arriving, which makes the old entries useless and may need their space. Call
-    /// [`Consensus::shrink_log`].
+    /// `Consensus::shrink_log`.
     pub shrinks_log: bool,
 }
 

@@ -347,7 +347,7 @@ impl Lessor {
         self.leading.and(self.leases.get(&id)).map(|countdown| countdown.at)
     }
 
-    /// Returns the work that is due. Call this at [`Self::next_deadline`] and whenever the driver
+    /// Returns the work that is due. Call this at `next_deadline` and whenever the driver
     /// runs, because the lessor treats a long interval between calls as a pause.
     pub fn due(&mut self, now: Now) -> Due {
         self.due_by_keys(now, |_| 0)

@@ -409,8 +409,7 @@ impl Machine {
     }
 
     /// Like [`Machine::checkpoint`], but also while the WAL lacks applied entries, as it always
-    /// does on a busy member with a slow disk. Pass the job to
-    /// [`Consensus::schedule_checkpoint`](crate::Consensus::schedule_checkpoint).
+    /// does on a busy member with a slow disk. Pass the job to `Consensus::queue_checkpoint`.
     ///
     /// # Errors
     /// As [`Machine::checkpoint`].

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use revd_disk::{BLOCK, Disk, Effect, Fault, Open, Operation};
 use revd_mvcc::Store;
+use revd_mvcc::store::{ScrubJob, ScrubPosition};
 use revd_raft::{RaftMessage, Rpc};
 use revd_replica::checkpoint_meta::{CheckpointMeta, Origin};
 use revd_replica::peer_recovery;
-use revd_replica::{Fatal, JobDone, Lost, Machine};
+use revd_replica::{Fatal, Lost};
 use revd_sim::{Checked, ensure};
 use revd_wal::Part;
 
@@ -27,7 +28,7 @@ impl World {
         if self.rng.permille(300) {
             return self.corrupt_newest_root(idx);
         }
-        let is_spare = peer_recovery::is_spare(&self.oracle.model.configuration, id(idx));
+        let is_spare = peer_recovery::is_dispensable(&self.oracle.model.configuration, id(idx));
         // The vote of a removed member may still be needed until its removal is sealed.
         if !is_spare || !self.oracle.is_sealed() || !self.members.iter().all(Member::has_all_data) {
             return;
@@ -150,7 +151,7 @@ impl World {
         }
         let process = self.members[idx].process_mut();
         let log = process.consensus.log().wal().verify().map(drop).map_err(Fatal::from);
-        match log.and_then(|()| scrub(&mut process.machine)) {
+        match log.and_then(|()| scrub(process.machine.store())) {
             Ok(()) => {
                 self.members[idx].is_corrupt = false;
                 self.members[idx].was_spared = true;
@@ -213,14 +214,10 @@ impl World {
 }
 
 /// Reads the whole tree, both its bytes on disk and its records.
-fn scrub(machine: &mut Machine) -> Result<(), Fatal> {
-    loop {
-        let step = machine.scrub(u64::MAX).expect("none is in flight");
-        if let JobDone::Tree(done) = step.run()? {
-            machine.done(done)?;
-        }
-        if machine.has_scrubbed_all() {
-            return Ok(machine.store().verify()?);
-        }
+fn scrub(store: &Store) -> Result<(), Fatal> {
+    let mut next = Some(ScrubPosition::default());
+    while let Some(at) = next {
+        next = ScrubJob::new(store.view(), at, u64::MAX).run()?.next;
     }
+    Ok(store.verify()?)
 }

@@ -267,9 +267,10 @@ fn event_loop(rng: &mut Chance, heartbeat: Time, election: Time) -> event_loop::
 
 /// Deferral at any load, at about the load of a run, or never.
 fn deferral_options(rng: &mut Chance) -> deferral::Options {
-    let mut options = deferral::Options::default();
-    options.entries_per_second = rng.pick(&[0, 50, u64::MAX]);
-    options
+    deferral::Options {
+        entries_per_second: rng.pick(&[0, 50, u64::MAX]),
+        ..deferral::Options::default()
+    }
 }
 
 /// A detector that forgets quickly, so that it is often wrong.

@@ -2,7 +2,7 @@
 
 use revd_raft::{Configuration, NodeId, RaftMessage, Role, Rpc};
 use revd_replica::Fatal;
-use revd_replica::event_loop::{Config, PeerEvent, timed_out};
+use revd_replica::event_loop::{PeerEvent, timed_out};
 use revd_sim::{
     Chance, Checked, Choices, Life, Network, Queue, Time, Trace, Violation, ensure, runs,
 };

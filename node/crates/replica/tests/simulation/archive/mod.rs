@@ -75,13 +75,14 @@ pub(crate) struct Archiving {
 
 impl Archiving {
     fn new(rng: &mut Chance) -> Self {
-        let mut options = Options::default();
-        options.retention = Duration::from_secs(rng.pick(&[2, 6, 3_600, 3_600]));
-        options.interval = Duration::from_millis(200);
-        options.idle_interval = Duration::from_secs(2);
-        options.poll_interval = Duration::from_nanos(POLL_INTERVAL);
-        options.part_bytes = rng.pick(&[2 << 10, 16 << 10, 1 << 20]);
-        options.segment_bytes = rng.pick(&[10 << 10, 300 << 10, 1 << 20]);
+        let options = Options {
+            retention: Duration::from_secs(rng.pick(&[2, 6, 3_600, 3_600])),
+            interval: Duration::from_millis(200),
+            idle_interval: Duration::from_secs(2),
+            poll_interval: Duration::from_nanos(POLL_INTERVAL),
+            part_bytes: rng.pick(&[2 << 10, 16 << 10, 1 << 20]),
+            segment_bytes: rng.pick(&[10 << 10, 300 << 10, 1 << 20]),
+        };
         let (store, is_encrypted) = (Arc::new(FaultyStore::new(rng)), rng.permille(300));
         let open = |store: Arc<dyn Store>| match is_encrypted {
             true => Archive::new(store, Keys::parse(&"5a".repeat(32)).unwrap()),

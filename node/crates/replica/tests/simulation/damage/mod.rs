@@ -226,8 +226,7 @@ fn a_damaged_member_leaves_on_the_word_of_a_leader_that_it_does_not_know() {
     let mut member = run.cluster.members[1].take().unwrap();
     let (from, to, term) = (id(7), id(1), Term(member.consensus.status().term.0 + 1));
     let mut leaves_within = |seconds: u64, has_intact_quorum| {
-        let mut report = Report::default();
-        report.has_intact_quorum = has_intact_quorum;
+        let report = Report { has_intact_quorum, ..Report::default() };
         (0..10 * seconds).any(|round| {
             member.host.now = member.host.now + Duration::from_millis(100);
             let body = Rpc::Heartbeat { commit: Index(0), round };

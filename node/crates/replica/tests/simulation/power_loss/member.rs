@@ -9,7 +9,6 @@ use revd_api::etcdserverpb::RangeResponse;
 use revd_disk::{Disk, Sim};
 use revd_mvcc::Range;
 use revd_raft::NodeId;
-use revd_replica::event_loop::Config;
 use revd_replica::{
     Caller, Command, Fatal, Identity, Job, Now, OpenError, Retention, Settings, recover,
 };
@@ -17,7 +16,7 @@ use revd_sim::Chance;
 
 use super::load::{self, THIS_TERM};
 use super::model::{Keys, Model, Record, Snapshot};
-use crate::support::{DIR, Process, Response, config, config_with};
+use crate::support::{DIR, Process, Response, config_with};
 
 pub(super) const ID: u64 = 0x8e9e;
 

@@ -1,6 +1,6 @@
 //! The `etcdserverpb.Watch` service: multiplexes any number of watchers on one gRPC stream.
 //!
-//! `revd_mvcc::store::WatchStream` does most of the work: it responds to requests in order, and sends each
+//! `WatchStream` does most of the work: it responds to requests in order, and sends each
 //! watcher the past events that it requested, followed by new events as they are applied. This
 //! module connects it to a gRPC stream and adds what needs a clock: progress notifications, and
 //! failing the stream after a prolonged loss of the leader.

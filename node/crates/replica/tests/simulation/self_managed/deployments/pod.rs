@@ -310,7 +310,6 @@ impl World {
                     CandidateStep::Found(view) => self.found(idx, view)?,
                     CandidateStep::Join(view) => self.open(idx, Some((view, false)), false)?,
                     CandidateStep::Wait(reason) => pod.reason = Some(reason),
-                    other => unreachable!("{other:?}"),
                 }
             }
             Stage::Held(view) => match before_opening(&process, view, &responses) {
