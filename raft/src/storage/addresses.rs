@@ -10,7 +10,7 @@ use crate::{Entry, EntryKind, Index, NodeId, RaftError};
 
 pub(super) type Addresses = BTreeMap<NodeId, String>;
 
-/// Starts an entry that sets an address. No change does, so release 0.1.3 skips such an entry.
+/// Starts an entry that sets an address. No change starts with it.
 const TAG: u8 = 0xff;
 
 pub(super) fn check(address: &str) -> Result<(), RaftError> {

@@ -1,7 +1,5 @@
 //! What members send each other: the cluster's ID, a Raft message, and a trailer.
-//!
-//! Release 0.1.3 has the whole state as the trailer of a snapshot, and ignores any other trailer.
-//! So a [`Notice`] follows a Raft message that has no effect.
+//! A [`Notice`] follows a Raft message that has no effect.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -38,11 +36,9 @@ pub(super) enum Notice {
 pub(super) struct Envelope {
     pub(super) cluster: u64,
     pub(super) message: RaftMessage,
-    /// The sender's address, which may be empty. `None` from release 0.1.3.
-    pub(super) sender: Option<String>,
+    /// The sender's address, which may be empty.
+    pub(super) sender: String,
     pub(super) notice: Option<Notice>,
-    /// The state of a snapshot from release 0.1.3.
-    pub(super) state: Bytes,
 }
 
 /// A rejected pre-vote in the first term, which the core ignores.
@@ -81,11 +77,12 @@ pub(super) fn decode(mut bytes: Bytes) -> Result<Envelope, FormatError> {
     let len = bytes.try_get_u64_le().ok().filter(|len| *len <= bytes.len() as u64);
     let message =
         RaftMessage::decode(bytes.split_to(len.ok_or(FormatError::Short("length"))? as usize))?;
-    if bytes.is_empty() || matches!(message.body, Rpc::Snapshot { .. }) {
-        return Ok(Envelope { cluster, message, sender: None, notice: None, state: bytes });
+    // A snapshot travels in chunks, and its recipient makes this message when it has them all.
+    if matches!(message.body, Rpc::Snapshot { .. }) {
+        return Err(FormatError::Invalid("kind of message"));
     }
     let (sender, notice) = decode_trailer(&bytes).ok_or(FormatError::Short("trailer"))?;
-    Ok(Envelope { cluster, message, sender: Some(sender), notice, state: Bytes::new() })
+    Ok(Envelope { cluster, message, sender, notice })
 }
 
 fn decode_trailer(bytes: &Bytes) -> Option<(String, Option<Notice>)> {

@@ -18,8 +18,7 @@ pub(super) const TIMEOUTS_MAX: u64 = 16;
 /// Times are in ticks.
 pub(super) struct Outgoing {
     pub(super) position: Position,
-    /// `None` if the whole state was sent at once, to release 0.1.3, which acknowledges no chunks.
-    stream: Option<SnapshotStream>,
+    stream: SnapshotStream,
     first: Chunk,
     chunk: Chunk,
     stage: Stage,
@@ -48,7 +47,7 @@ impl Outgoing {
     pub(super) fn new(
         id: TransferId,
         head: &Head,
-        stream: Option<SnapshotStream>,
+        stream: SnapshotStream,
         now: u64,
         timeout: u64,
     ) -> Self {
@@ -70,10 +69,10 @@ impl Outgoing {
 
     pub(super) fn step(&mut self, now: u64, timeout: u64) -> io::Result<Step> {
         if self.stage == Stage::Stored {
-            let Some(stream) = self.stream.as_mut().filter(|_| !self.chunk.data.is_empty()) else {
+            if self.chunk.data.is_empty() {
                 return Ok(Step::Delivered);
-            };
-            let (data, before) = (next_chunk(stream)?, &self.chunk);
+            }
+            let (data, before) = (next_chunk(&mut self.stream)?, &self.chunk);
             let (offset, checksum) =
                 (before.offset + before.data.len() as u64, checksum(before.checksum, &data));
             self.chunk = Chunk { id: before.id, offset, checksum, data: data.into() };
@@ -91,7 +90,7 @@ impl Outgoing {
             }
         };
         (self.stage, self.due) = (stage, now + self.wait);
-        Ok(if self.stream.is_some() { Step::Send(chunk.clone()) } else { Step::Wait })
+        Ok(Step::Send(chunk.clone()))
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use revd_disk::{Operation, Sim};
 use revd_raft::storage::{Driver, Error, Member, StateMachine};
-use revd_raft::{ChangeStep, Config, Configuration, NodeId, RaftMessage, Role, Rpc};
+use revd_raft::{ChangeStep, Config, Configuration, NodeId, Role};
 use revd_sim::disk::HookedDisk;
 
 const STATE_BYTES: usize = 3 << 20;
@@ -42,8 +42,6 @@ struct Cluster {
     /// The ticks that a large message takes, and the bytes of all such messages.
     delay: u64,
     large_bytes: usize,
-    /// Removes from each message what release 0.1.3 neither sends nor reads.
-    is_earlier_release: bool,
     rejected: u64,
 }
 
@@ -96,13 +94,7 @@ impl Cluster {
                 self.members.iter_mut().enumerate().filter(|it| Some(it.0) != self.down)
             {
                 member.tick();
-                let result = member.run(|to, mut message| {
-                    let end = 16 + u64::from_le_bytes(message[8..16].try_into().unwrap()) as usize;
-                    let body =
-                        || RaftMessage::decode(message[16..end].to_vec().into()).unwrap().body;
-                    if self.is_earlier_release && !matches!(body(), Rpc::Snapshot { .. }) {
-                        message.truncate(end);
-                    }
+                let result = member.run(|to, message| {
                     let is_large = message.len() >= 1 << 20;
                     self.large_bytes += if is_large { message.len() } else { 0 };
                     self.network.push((
@@ -126,22 +118,19 @@ impl Cluster {
 
 #[test]
 fn a_slow_follower_gets_one_snapshot_although_the_leader_takes_many() {
-    for is_earlier_release in [false, true] {
-        let mut cluster =
-            Cluster { down: Some(1), delay: 300, is_earlier_release, ..Cluster::new(2) };
-        cluster.at(0).set_snapshot_entries(100);
-        cluster.pass(61_000);
-        cluster.write(300, 1);
-        cluster.down = None;
-        cluster.write(1_500, 1);
-        cluster.pass(20);
-        assert_eq!((cluster.at(1).state().0, cluster.rejected), (1_800, 0));
-        assert!(
-            (STATE_BYTES..2 * STATE_BYTES).contains(&cluster.large_bytes),
-            "{}",
-            cluster.large_bytes
-        );
-    }
+    let mut cluster = Cluster { down: Some(1), delay: 300, ..Cluster::new(2) };
+    cluster.at(0).set_snapshot_entries(100);
+    cluster.pass(61_000);
+    cluster.write(300, 1);
+    cluster.down = None;
+    cluster.write(1_500, 1);
+    cluster.pass(20);
+    assert_eq!((cluster.at(1).state().0, cluster.rejected), (1_800, 0));
+    assert!(
+        (STATE_BYTES..2 * STATE_BYTES).contains(&cluster.large_bytes),
+        "{}",
+        cluster.large_bytes
+    );
 }
 
 #[test]

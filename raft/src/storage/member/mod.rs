@@ -72,7 +72,7 @@ pub struct Member<S: State> {
     applied: Position,
     addresses: Addresses,
     unapplied: Unapplied,
-    /// What recent senders have given as their address. Release 0.1.3 gives none.
+    /// What recent senders have given as their address.
     senders: Addresses,
     /// An index at which a peer's configuration lacks this member.
     removed_at: Option<Index>,

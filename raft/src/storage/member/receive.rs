@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Member, PEER_BACKLOG_TIMEOUTS};
 use crate::storage::message::{self, Chunk, Envelope, Notice};
 use crate::storage::requests::encode_entry;
-use crate::storage::snapshot::{Head, NewFile};
+use crate::storage::snapshot::NewFile;
 use crate::storage::{Error, State, transfer};
 use crate::{ConfChange, NodeId, RaftInput, RaftMessage, Role, Rpc, Term};
 
@@ -18,7 +18,7 @@ impl<S: State> Member<S> {
     /// # Errors
     /// [`Error::Message`]; [`Error::OtherCluster`]. The member can continue.
     pub fn receive(&mut self, message: impl Into<Bytes>) -> Result<(), Error> {
-        let Envelope { cluster, message, sender, notice, state } = message::decode(message.into())?;
+        let Envelope { cluster, message, sender, notice } = message::decode(message.into())?;
         let from = message.from;
         if ![0, cluster].contains(&self.storage.cluster) {
             return Err(Error::OtherCluster(from));
@@ -29,55 +29,43 @@ impl<S: State> Member<S> {
         }
         self.storage.cluster = cluster;
         self.record_sender(from, sender);
-        let handled = match notice {
-            Some(notice) => self.on_notice(from, notice),
-            None => self.on_message(message, &state),
-        };
-        self.disk_failure = self.disk_failure.take().or(handled.err());
+        match notice {
+            Some(notice) => {
+                let handled = self.on_notice(from, notice);
+                self.disk_failure = self.disk_failure.take().or(handled.err());
+            }
+            None => self.on_message(message),
+        }
         Ok(())
     }
 
-    fn record_sender(&mut self, from: NodeId, address: Option<String>) {
+    fn record_sender(&mut self, from: NodeId, address: String) {
         let members = self.raft.configuration();
         if self.senders.len() >= UNLISTED_MAX && !self.senders.contains_key(&from) {
             self.senders.retain(|id, _| members.contains(*id));
         }
-        match address {
-            Some(address) => self.senders.insert(from, address),
-            None => self.senders.remove(&from),
-        };
+        self.senders.insert(from, address);
     }
 
-    fn on_message(&mut self, message: RaftMessage, state: &[u8]) -> Result<(), Error> {
-        let (RaftMessage { from, term, .. }, status) = (&message, self.raft.status());
+    fn on_message(&mut self, message: RaftMessage) {
+        let term = message.term;
         match &message.body {
-            Rpc::Snapshot { position, configuration } if position.index > status.commit => {
-                if self.received.is_none() {
-                    self.incoming = None;
-                    let head = Head::new(*position, configuration.clone(), self.addresses.clone());
-                    let mut file = self.storage.begin_incoming(head)?;
-                    file.append(state)?;
-                    self.offer(*from, *term, file);
-                }
-                return Ok(());
-            }
             // A backlog would grow without a limit if the peers' states are faster.
             Rpc::Propose { .. } | Rpc::Append { .. } if self.lags_by(PEER_BACKLOG_TIMEOUTS) => {
-                return Ok(());
+                return;
             }
             Rpc::Propose { proposals }
-                if *term == status.term
+                if term == self.raft.status().term
                     && !proposals
                         .first()
-                        .is_some_and(|it| self.forwarded.is_new(*term, it.data())) =>
+                        .is_some_and(|it| self.forwarded.is_new(term, it.data())) =>
             {
-                return Ok(());
+                return;
             }
             Rpc::Heartbeat { .. } => self.leader_heard = self.ticks,
             _ => {}
         }
         self.handle(RaftInput::Message(message));
-        Ok(())
     }
 
     fn on_notice(&mut self, from: NodeId, notice: Notice) -> Result<(), Error> {

@@ -76,7 +76,7 @@ impl<S: State> Member<S> {
                 .iter()
                 .for_each(|it| self.send(it, &trailer, send));
             self.write_output()?;
-            self.finish_output(send)?;
+            self.finish_output()?;
         }
         self.received.take_if(|_| self.raft.status().installing.is_none());
         let applied = self.applied.index;
@@ -142,7 +142,7 @@ impl<S: State> Member<S> {
         Ok(())
     }
 
-    fn finish_output(&mut self, send: Transport<'_>) -> Result<(), Error> {
+    fn finish_output(&mut self) -> Result<(), Error> {
         let output = std::mem::take(&mut self.output);
         for read in output.reads {
             self.requests.set(RequestId(read.id.0), Awaited::Applied(read.index));
@@ -150,7 +150,7 @@ impl<S: State> Member<S> {
         for id in output.reads_failed {
             self.requests.complete(RequestId(id.0), Outcome::Failed);
         }
-        output.snapshots.iter().try_for_each(|request| self.start_transfer(request, send))
+        output.snapshots.iter().try_for_each(|request| self.start_transfer(request))
     }
 
     /// Completes the applied changes once the next one can start, or starts their second part.

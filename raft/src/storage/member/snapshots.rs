@@ -12,8 +12,7 @@ use crate::storage::snapshot::{Head, StoredState};
 use crate::storage::transfer::{Outgoing, Step, TIMEOUTS_MAX};
 use crate::storage::{Error, Outcome, State, addresses};
 use crate::{
-    Configuration, Index, ProgressState, RaftInput, RaftMessage, RaftOutput, Rpc, SnapshotOutcome,
-    SnapshotRequest,
+    Configuration, Index, ProgressState, RaftInput, RaftOutput, SnapshotOutcome, SnapshotRequest,
 };
 
 /// A snapshot is due after this many bytes of entries, whatever their number. On a small disk, it
@@ -183,28 +182,18 @@ impl<S: State> Member<S> {
         Ok(self.raft.handle(RaftInput::Checkpointed(Index(self.storage.wal.bounds().0 - 1)))?)
     }
 
-    pub(super) fn start_transfer(
-        &mut self,
-        request: &SnapshotRequest,
-        send: Transport<'_>,
-    ) -> Result<(), Error> {
+    pub(super) fn start_transfer(&mut self, request: &SnapshotRequest) -> Result<(), Error> {
         let (SnapshotRequest { to, term, .. }, head) = (*request, self.head());
         let is_due = self.catching_up.get(&to).is_none_or(|it| it.retry_at <= self.ticks);
         let can_start = is_due && self.outgoing.len() < TRANSFERS_MAX && self.can_snapshot();
-        let mut stream = match can_start.then(|| self.state.snapshot().map_err(Error::State)) {
-            Some(Ok(stream)) => Some(stream),
+        let stream = match can_start.then(|| self.state.snapshot().map_err(Error::State)) {
+            Some(Ok(stream)) => stream,
             // The core asks again after the next heartbeat.
             failed => {
                 self.handle(RaftInput::SnapshotReport { to, outcome: SnapshotOutcome::Failed });
                 return unless_full(failed.transpose().map(drop));
             }
         };
-        if let Some(mut whole) = stream.take_if(|_| !self.senders.contains_key(&to)) {
-            let (mut state, Head { position, configuration, .. }) = (Vec::new(), head.clone());
-            whole.read_to_end(&mut state).map_err(Error::State)?;
-            let body = Rpc::Snapshot { position, configuration };
-            self.send(&RaftMessage { from: self.config.id, to, term, body }, &state, send);
-        }
         let id = (term, self.requests.next_id().0);
         self.outgoing
             .insert(to, Outgoing::new(id, &head, stream, self.ticks, self.election_ticks()));
