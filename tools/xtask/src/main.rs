@@ -30,7 +30,7 @@ usage: cargo xtask <command>
   tidy              check the project conventions that rustfmt and clippy do not cover
   package           package all crates, and build and run samples against the packages
   dist --out <dir>  build the tarballs, packages and container images of a release
-  last-release      build earlier releases for the mixed-version tests; --all for the long tier
+  last-release      build earlier releases for the mixed-version tests
   soak --hours <n>  run all simulations with new seeds on all cores (or --minutes <n>)
   fuzz [<target>]   run one fuzz target, or all, for 10 minutes each (or --minutes <n>)
   rules             list which tests cover which rules of etcd's behaviour, and the gaps
@@ -57,8 +57,7 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
         ["dist", ref options @ ..] => dist::run(root(), options),
-        ["last-release"] => release::build_for_tests(root(), false),
-        ["last-release", "--all"] => release::build_for_tests(root(), true),
+        ["last-release"] => release::build_for_tests(root()),
         ["rules"] => rules::run(root()),
         ["soak", unit @ ("--hours" | "--minutes"), count] => {
             duration(unit, count).and_then(|length| soak::run(root(), length))

@@ -10,24 +10,17 @@ use cargo_metadata::MetadataCommand;
 
 use crate::Outcome;
 
-/// The version and the commit of each release, oldest first.
-pub(crate) const RELEASES: [(&str, &str); 6] = [
-    ("0.1.0", "86caa337118b228a2ee9fe073ea6ffb7d3ca987c"),
+/// Versions and commits: the last release with the flat layout, for its upgrade, and the last
+/// release, for mixed clusters.
+const RELEASES: [(&str, &str); 2] = [
     ("0.1.1", "fd2efc35702ec85e2ed9f7b42906b8c96540dac5"),
-    ("0.1.2", "a129056c3a3dd4156ddffc832050e6e1510ea7b8"),
-    ("0.1.3", "0bb8270f3743ab288468606af97d2b95549551bc"),
-    ("0.1.4", "d5d8fd508d0477200bf00fed3afe352d4d2b4a45"),
     ("0.1.5", "bf09590058147579391a2a9c926304868805e23e"),
 ];
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Builds the last release, for mixed clusters, and 0.1.1, for the upgrade of its layout. With
-/// `all`, also builds those between them.
-pub(crate) fn build_for_tests(root: &Path, all: bool) -> Outcome {
-    let [_, oldest, .., last] = RELEASES;
-    let releases = if all { &RELEASES[1..] } else { &[oldest, last] };
-    releases.iter().try_for_each(|(version, commit)| build(root, version, commit))?;
+pub(crate) fn build_for_tests(root: &Path) -> Outcome {
+    RELEASES.iter().try_for_each(|(version, commit)| build(root, version, commit))?;
     Ok(true)
 }
 

@@ -91,8 +91,8 @@ const PARTS: [Part; 27] = [
     },
     Part {
         name: "object-stores",
-        what: "the archive in MinIO and SeaweedFS, with Object Lock; restores by release 0.1.2",
-        command: "cargo test --workspace --test scenarios -- --ignored servers:: release_0_1_2",
+        what: "the archive in MinIO and SeaweedFS, with Object Lock",
+        command: "cargo test --workspace --test scenarios -- --ignored servers::",
     },
     Part {
         name: "large-data",

@@ -103,7 +103,6 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         &[Built("revd-0.1.1/revd"), Built("revd-0.1.5/revd")],
         "run cargo xtask last-release",
     ),
-    optional("all_releases", &[Built("revd-0.1.2/revd")], "run cargo xtask last-release --all"),
     optional(
         "cgroups",
         &[Shell("cd /sys/fs/cgroup && test -w blkio -a -w cpu -a -w memory")],

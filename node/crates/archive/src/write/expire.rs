@@ -80,7 +80,7 @@ impl Job {
     }
 
     /// Adds the segments that an intact merged one contains. The changes from the `newest` base on
-    /// stay, so that release 0.1.2 can restore and continue them.
+    /// stay, as a second copy of what a restore of the latest state needs.
     fn add_merged(
         &self,
         timeline: &Timeline,

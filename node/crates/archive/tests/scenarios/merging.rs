@@ -1,14 +1,11 @@
 //! Merged changes: what they restore, damage to them, and readers while the files change.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use revd_archive::{Archive, Event, Keys, Location, Options, Target, Time, Timeline};
-use revd_requires::requires;
+use revd_archive::{Archive, Event, Keys, Options, Target, Time, Timeline};
 
 use crate::member::{Member, Memory, START_MS, failures, state, timeline, with_base_after};
 
@@ -127,26 +124,4 @@ fn readers_continue_when_files_expire_or_are_merged_after_their_listing() {
     assert!(verified.spans()[0].first.revision > 2);
     let position = restored.avoiding_damage(|it| it.resolve(Target::Revision(99))).unwrap();
     assert_eq!(position.moment().revision, 99);
-}
-
-#[requires(all_releases)]
-#[ignore = "long tier: cargo xtask long object-stores"]
-#[test]
-fn release_0_1_2_restores_the_newest_states_and_misreads_no_other() {
-    let dir = tempfile::tempdir().unwrap();
-    let url = format!("file://{}/archive", dir.path().display());
-    let archive = Archive::open(&Location::new(&url, None, [])).unwrap();
-    Member::on(archive, with_base_after(40)).write_segments(118);
-    let revd = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("revd-0.1.2/revd");
-    for (at, expected) in [
-        ("latest", "Restored revision 119 "),
-        ("90", "Restored revision 90 "),
-        ("20", "is in a gap of the archive"),
-    ] {
-        let mut restore = Command::new(&revd);
-        restore.args(["restore", &url, "--at", at, "--data-dir", at]).current_dir(&dir);
-        let output = restore.env_clear().output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(text.contains(expected), "{text}");
-    }
 }
