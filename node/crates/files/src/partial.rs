@@ -6,7 +6,6 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
-use tempfile::TempPath;
 
 /// A single sync of gigabytes would stall the WAL of a member on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 16 << 20;
@@ -77,7 +76,11 @@ impl PartialFile {
 
     /// Like [`Self::rename`], but fails if the name exists.
     pub(crate) fn rename_to_new(self) -> io::Result<()> {
-        self.finish(|from, to| Ok(TempPath::try_from_path(from)?.persist_noclobber(to)?))
+        // Shared folders have no atomic call for this. `finish` detects another writer of ours.
+        self.finish(|from, to| match to.symlink_metadata() {
+            Ok(_) => Err(Errno::EXIST.into()),
+            Err(_) => std::fs::rename(from, to),
+        })
     }
 
     fn finish(self, rename: fn(&Path, &Path) -> io::Result<()>) -> io::Result<()> {
