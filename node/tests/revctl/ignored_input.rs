@@ -30,6 +30,7 @@ fn input_that_etcdctl_ignores_causes_a_warning() {
         ("version now", 0, "\"now\" is ignored"),
         ("user add a:b --no-password", 0, "become part of the user's name"),
         ("snapshot save a.db.xz", 0, "not compressed with xz"),
+        ("snapshot a.db", 1, "nothing was done"),
         ("set k v", 1, "'put'"),
     ] {
         expect(&cluster, line, code, part);

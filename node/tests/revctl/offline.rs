@@ -112,11 +112,6 @@ fn status_and_hashkv_of_etcds_files_match_etcdutl() {
     write_history(&cluster);
     succeed(&cluster, "snapshot save a.db");
     fail(&cluster, "snapshot save own.db --own-form", 5, "omit --own-form");
-    let mut released = cluster.command(env!("CARGO_BIN_EXE_revd"));
-    released.args(["snapshot", "b.db", "--own-form", "--endpoints", &cluster.endpoints[0]]);
-    let saved = released.output().unwrap();
-    assert!(saved.status.success() && text(&saved.stderr).contains("etcd's format"), "{saved:?}");
-    succeed(&cluster, "snapshot status b.db");
     fail(&cluster, "hashkv m0/member/snap/db", 1, "in use");
     cluster.kill_member(0);
     let etcdutl = |line: &str| {

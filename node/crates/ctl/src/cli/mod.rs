@@ -134,13 +134,13 @@ fn parse(tool: Tool, mut tree: Command, line: &Line) -> Outcome<Option<ArgMatche
         (go_flags(tree).try_get_matches_from(line.words(tool)), !line.has("-h"));
     match result {
         Ok(matches) if !line.lacks_subcommand => return Ok(Some(matches)),
-        // As in etcdctl, even an unknown subcommand only prints the help, and succeeds.
         Ok(matches) => {
             let innermost = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1));
-            if innermost.last().is_some_and(|matches| matches.contains_id(UNKNOWN_WORDS)) {
-                note("Warning: unknown or ambiguous subcommand; nothing was done");
-            }
             builtin::print_help(tool, &line.path, false);
+            // etcdctl succeeds here, so a job that runs `snapshot FILE` never has a backup.
+            if innermost.last().is_some_and(|matches| matches.contains_id(UNKNOWN_WORDS)) {
+                return Err(Failure::error("unknown or ambiguous subcommand; nothing was done"));
+            }
         }
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             builtin::print_help(tool, &line.path, is_long);

@@ -36,7 +36,7 @@ pub(crate) enum Command {
         #[arg(value_name = "ID")]
         arguments: Vec<String>,
     },
-    /// Prepare the cluster for running the previous release
+    /// Prepare etcd for running its previous release; revd needs no preparation
     #[command(subcommand, after_help = "Examples:\n  revctl downgrade validate 3.6")]
     Downgrade(maintenance::Downgrade),
 }
