@@ -76,16 +76,21 @@ fn file_error(path: &Path, reason: &str) -> Stop {
 pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<OptionValues, Stop> {
     let unreadable = |reason: String| file_error(path, &reason);
     let text = file_text::decode(bytes).map_err(unreadable)?;
-    let value: Value =
-        serde_saphyr::from_str(text).map_err(|error| unreadable(syntax_error(&error, text)))?;
+    // Empty documents are left out, such as the one after a last line of `---`.
+    let documents: Vec<Value> = serde_saphyr::from_multiple(text)
+        .map_err(|error| unreadable(syntax_error(&error, text)))?;
     let mut file = FileParser { path, text, values: OptionValues::default() };
     file.values.notices.push(Notice::ConfigFile(path.display().to_string()));
-    match &value {
-        Value::Null => file.values.notices.push(Notice::EmptyFile(path.display().to_string())),
-        Value::Object(keys) => file.add_all("", keys)?,
-        Value::String(line) if line.contains('=') => {
+    match &documents[..] {
+        [] => file.values.notices.push(Notice::EmptyFile(path.display().to_string())),
+        [Value::Object(keys)] => file.add_all("", keys)?,
+        [Value::String(line)] if line.contains('=') => {
             let reason = "it looks like an environment file (NAME=value), but must be YAML \
                           (name: value)";
+            return Err(unreadable(reason.to_owned()));
+        }
+        [_, _, ..] => {
+            let reason = "it has several YAML documents; remove the `---` between them";
             return Err(unreadable(reason.to_owned()));
         }
         _ => return Err(unreadable("it is not a YAML mapping of keys to values".to_owned())),
@@ -104,7 +109,7 @@ fn syntax_error(error: &serde_saphyr::Error, text: &str) -> String {
              and put its value in quotes"
         );
     }
-    error.without_snippet().to_string()
+    error.without_snippet().render_with_formatter(&serde_saphyr::UserMessageFormatter)
 }
 
 /// A copy of `value` without passwords, for use in error messages.

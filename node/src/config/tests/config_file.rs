@@ -71,6 +71,7 @@ discovery-config: {client: {secure: {}}}
 proxy: 'off'
 no-such-key: 1
 socket-options:
+---
 ";
     let parsed = read_file(text).unwrap();
     assert_eq!(parsed.config, Config::default());
@@ -137,7 +138,8 @@ fn file_errors_are_one_line_and_name_the_file_and_the_key() {
         ("socket-options:\n\treuse-port: true", "tabs"),
         ("socket-options:\n\u{a0}reuse-port: true", "line 2 has a non-breaking space"),
         ("name: [", "cannot read configuration file /"),
-        ("name: a\nname: b", "cannot read configuration file /"),
+        ("name: a\nname: b", "key `name` is not allowed here at line 2"),
+        ("name: a\n---\nlog-level: warn", "several YAML documents"),
     ] {
         let found = file_rejection(text);
         assert!(found.contains(expected), "{text}: {found}");
