@@ -112,7 +112,8 @@ pub(super) fn decode(value: &[u8]) -> Option<Value> {
 }
 
 pub(super) fn parse_json(text: &[u8]) -> Option<Value> {
-    serde_json::from_slice(text).ok()
+    // Read as a `Value`, a field named `$serde_json::private::RawValue` would replace its object.
+    serde_json::to_value(serde_json::from_slice::<ciborium::Value>(text).ok()?).ok()
 }
 
 /// Kubernetes writes strings as byte strings, and marks real bytes with a tag.

@@ -106,7 +106,7 @@ impl Metadata {
         if !value.starts_with(b"{") {
             return (!value.starts_with(ENCRYPTED) && !value.starts_with(CBOR)).then(Self::default);
         }
-        let object: Value = serde_json::from_slice(value).ok()?;
+        let object = display::parse_json(value)?;
         let metadata = &object["metadata"];
         let uid = |it: &Value| it["uid"].as_str().unwrap_or_default().to_owned();
         let owners = metadata["ownerReferences"].as_array().into_iter().flatten();

@@ -46,6 +46,12 @@ fn object(kind: &str, fields: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
+fn json_keeps_its_field_names_numbers_and_order() {
+    let text = r#"{"z":{"$serde_json::private::RawValue":"[1]"},"a":[0.1,0.5,-3,null,true]}"#;
+    assert_eq!(parse_json(text.as_bytes()).unwrap().to_string(), text);
+}
+
+#[test]
 fn the_yaml_of_every_built_in_kind_equals_its_json() {
     let mut count = 0;
     for (stored, json) in samples() {
