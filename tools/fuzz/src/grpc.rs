@@ -17,7 +17,7 @@ use bytes::Bytes;
 use flate2::write::GzEncoder;
 use prost::Message;
 use revd_api::etcdserverpb as pb;
-use revd_server::fuzzing::{grpc_message_trailer, grpc_messages, http2_requests, request_cost};
+use revd_server::fuzzing::{grpc_messages, http2_requests, request_cost};
 use revd_server::internal::RequestHead;
 
 use crate::input::{bytes_field, headers, join, parts, split_step, tagged, tagged_parts};
@@ -74,10 +74,8 @@ fn body(input: &[u8]) -> bool {
         _ => framed(0, bytes),
     });
     let body: Vec<u8> = body.collect();
-    let [whole, split] = [usize::MAX, split_step(input)].map(|step| {
-        let (messages, error) = grpc_messages(&opening, &body, step, MESSAGE_BYTES_MAX);
-        (messages, error.as_ref().map(grpc_message_trailer))
-    });
+    let [whole, split] = [usize::MAX, split_step(input)]
+        .map(|step| grpc_messages(&opening, &body, step, MESSAGE_BYTES_MAX));
     assert_eq!(whole, split);
     let (messages, error) = whole;
     assert!(messages.iter().all(|message| message.len() <= MESSAGE_BYTES_MAX));

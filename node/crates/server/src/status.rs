@@ -10,17 +10,17 @@ macro_rules! codes {
     ($($name:ident = $number:literal, $text:literal;)+) => {
         /// A gRPC status code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Code {
+        pub(crate) enum Code {
             $(#[doc = concat!("`", $text, "`")] $name = $number,)+
         }
 
         impl Code {
             /// All codes, in numeric order.
-            pub const ALL: [Self; 17] = [$(Self::$name,)+];
+            pub(crate) const ALL: [Self; 17] = [$(Self::$name,)+];
 
             /// The name of the code, as in etcd's metrics.
             #[must_use]
-            pub const fn text(self) -> &'static str {
+            pub(crate) const fn text(self) -> &'static str {
                 match self { $(Self::$name => $text,)+ }
             }
         }
@@ -47,25 +47,16 @@ codes! {
     Unauthenticated = 16, "Unauthenticated";
 }
 
-impl Code {
-    /// The code with this number; `Unknown` if there is none.
-    #[must_use]
-    pub fn from_number(number: i32) -> Self {
-        let found = usize::try_from(number).ok().and_then(|number| Self::ALL.get(number));
-        found.copied().unwrap_or(Self::Unknown)
-    }
-}
-
 /// The code and message of a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Status {
+pub(crate) struct Status {
     code: Code,
     message: Cow<'static, str>,
 }
 
 impl Status {
     /// Creates a status. A message longer than 2 KiB is truncated.
-    pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         let mut message = message.into();
         if let Cow::Owned(truncated) = truncate(&message, ERROR_TEXT_BYTES_MAX) {
             message = truncated.into();
@@ -74,19 +65,19 @@ impl Status {
     }
 
     /// An `Internal` status, for a fault in the server or in something that it depends on.
-    pub fn internal(message: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn internal(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::Internal, message)
     }
 
     /// The status code.
     #[must_use]
-    pub const fn code(&self) -> Code {
+    pub(crate) const fn code(&self) -> Code {
         self.code
     }
 
     /// The status message.
     #[must_use]
-    pub fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         &self.message
     }
 }
@@ -107,10 +98,7 @@ mod tests {
     fn codes_have_the_numbers_of_grpc() {
         for (number, code) in Code::ALL.into_iter().enumerate() {
             assert_eq!(code as usize, number);
-            assert_eq!(Code::from_number(number as i32), code);
         }
-        assert_eq!(Code::from_number(17), Code::Unknown);
-        assert_eq!(Code::from_number(-1), Code::Unknown);
     }
 
     #[test]

@@ -20,21 +20,22 @@ macro_rules! etcd_errors {
     ($($name:ident => $code:ident, $text:literal;)+) => {
         /// An error that etcd defines. There is one variant for each message.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum EtcdError {
+        pub(crate) enum EtcdError {
             $(#[doc = concat!("`", $text, "`")] $name,)+
         }
 
         impl EtcdError {
             /// All variants, in etcd's order.
-            pub const ALL: &[Self] = &[$(Self::$name,)+];
+            #[cfg(test)]
+            const ALL: &[Self] = &[$(Self::$name,)+];
 
             /// The gRPC status code.
-            pub const fn code(self) -> Code {
+            pub(crate) const fn code(self) -> Code {
                 match self { $(Self::$name => Code::$code,)+ }
             }
 
             /// The gRPC status message.
-            pub const fn text(self) -> &'static str {
+            pub(crate) const fn text(self) -> &'static str {
                 match self { $(Self::$name => $text,)+ }
             }
         }
@@ -96,12 +97,8 @@ etcd_errors! {
     NotCapable => FailedPrecondition, "etcdserver: not capable";
     Stopped => Unavailable, "etcdserver: server stopped";
     Timeout => Unavailable, "etcdserver: request timed out";
-    TimeoutLeaderFailed => Unavailable,
-        "etcdserver: request timed out, possibly due to previous leader failure";
     TimeoutConnectionLost => Unavailable,
         "etcdserver: request timed out, possibly due to connection lost";
-    TimeoutWaitApplied => Unavailable,
-        "etcdserver: request timed out, waiting for the applied index took too long";
     Unhealthy => Unavailable, "etcdserver: unhealthy cluster";
     Corrupt => DataLoss, "etcdserver: corrupt cluster";
     NotSupportedForLearner => FailedPrecondition, "etcdserver: rpc not supported for learner";
@@ -125,7 +122,6 @@ etcd_errors! {
     ElectionNotLeader => Unknown, "election: not leader";
     ElectionLeaderMissing => Unknown, "\"leader\" field must be provided";
     SessionExpired => Unknown, "mutex: session is expired";
-    LostWatcher => Unknown, "lost watcher waiting for delete";
     DeadlineExceeded => DeadlineExceeded, "context deadline exceeded";
 }
 

@@ -51,9 +51,7 @@ const EXPECTED: &[(i32, &str)] = &[
     (9, "etcdserver: not capable"),
     (14, "etcdserver: server stopped"),
     (14, "etcdserver: request timed out"),
-    (14, "etcdserver: request timed out, possibly due to previous leader failure"),
     (14, "etcdserver: request timed out, possibly due to connection lost"),
-    (14, "etcdserver: request timed out, waiting for the applied index took too long"),
     (14, "etcdserver: unhealthy cluster"),
     (15, "etcdserver: corrupt cluster"),
     (9, "etcdserver: rpc not supported for learner"),
@@ -74,7 +72,6 @@ const EXPECTED: &[(i32, &str)] = &[
     (2, "election: not leader"),
     (2, "\"leader\" field must be provided"),
     (2, "mutex: session is expired"),
-    (2, "lost watcher waiting for delete"),
     (4, "context deadline exceeded"),
 ];
 

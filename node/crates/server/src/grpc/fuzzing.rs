@@ -5,9 +5,9 @@ use bytes::Bytes;
 use super::RequestHead;
 use super::cost::RequestCost;
 use super::wire::{self, MessageSplitter, PREFIX};
-use crate::status::Status;
 
 /// The messages of a request body that arrives `step` bytes at a time, and the error that ended it.
+/// An error is the value of the trailer `grpc-message`.
 ///
 /// # Panics
 /// The parser buffers more than one message, or leaves data unread.
@@ -17,7 +17,7 @@ pub fn grpc_messages(
     body: &[u8],
     step: usize,
     bytes_max: usize,
-) -> (Vec<Bytes>, Option<Status>) {
+) -> (Vec<Bytes>, Option<String>) {
     let (mut splitter, mut found) =
         (MessageSplitter::new(request_head.compression().clone(), bytes_max), Vec::new());
     drop(request_head.timeout_field());
@@ -25,18 +25,12 @@ pub fn grpc_messages(
         while let Some(message) = splitter.next(&mut piece) {
             match message {
                 Ok(message) => found.push(message),
-                Err(status) => return (found, Some(status)),
+                Err(status) => return (found, Some(wire::escaped(status.message()).into_owned())),
             }
         }
         assert!(piece.is_empty() && splitter.buffered() < PREFIX + bytes_max);
     }
     (found, None)
-}
-
-/// The value of the trailer `grpc-message` for a status.
-#[must_use]
-pub fn grpc_message_trailer(status: &Status) -> String {
-    wire::escaped(status.message()).into_owned()
 }
 
 /// How many bytes of the memory budget are reserved before a request is decoded.

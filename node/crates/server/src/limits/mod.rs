@@ -37,7 +37,7 @@
 //! | time that a JSON call waits while the member starts | [`STARTUP_WAIT`] | status 503 |
 //! | JSON request body | [`JSON_SIZE_FACTOR`] times the largest message | status 429 |
 //! | time to receive the rest of a JSON request body | [`BODY_TIMEOUT`] | status 400 |
-//! | websocket message | [`WEBSOCKET_MESSAGE`] | the websocket is closed |
+//! | websocket message | `WEBSOCKET_MESSAGE` | the websocket is closed |
 //! | time to receive HTTP/1.1 headers | [`HEADER_TIMEOUT`] | the connection is closed |
 //! | time without a response to a keepalive ping | `--grpc-keepalive-interval`, `--grpc-keepalive-timeout` | the connection is closed |
 //!
@@ -140,6 +140,7 @@ pub(crate) const JSON_SIZE_FACTOR: usize = 8;
 
 /// The maximum size of a websocket request in bytes. Each websocket is charged for two, because one
 /// can be arriving while the previous one is queued.
+#[cfg(feature = "websockets")]
 pub(crate) const WEBSOCKET_MESSAGE: usize = 64 * 1024;
 
 /// How long a client may take to finish a request body that it has started. Streaming requests are
