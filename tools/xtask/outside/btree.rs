@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let text = format!("{page}, version {revision}");
         tree.append(Key::new(revision, 0, 0), page.as_bytes(), text.as_bytes())?;
     }
-    tree.put(READERS, Key::new(1, 0, 0), b"17")?;
+    tree.put_row(READERS, Key::new(1, 0, 0), b"17")?;
     tree.publish();
 
     // Another thread reads an immutable snapshot while the writer continues.
@@ -43,18 +43,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     while let Some(sweep) = next.and_then(|from| tree.plan_sweep(from, 1 << 20)) {
         let swept = sweep.run(&mut |key, page| newest.get(page) == Some(&key))?;
         next = swept.next();
-        tree.adopt(swept)?;
+        tree.apply_sweep(swept)?;
     }
     tree.save(b"swept")?;
     drop((reader, tree));
 
     let tree = Tree::open_dir(&dir)?;
     assert_eq!(
-        (tree.note(), tree.get(READERS, Key::new(1, 0, 0))?),
+        (tree.checkpoint_metadata(), tree.row(READERS, Key::new(1, 0, 0))?),
         (&b"swept"[..], Some(b"17".into()))
     );
     let (reader, songs) = (tree.reader(), newest[&b"songs"[..]]);
-    let record = reader.pin().get(songs)?.map(|record| record.value().map(<[u8]>::to_vec));
+    let record = reader.pin().record(songs)?.map(|record| record.value().map(<[u8]>::to_vec));
     println!("{}", String::from_utf8(record.ok_or("it is the newest")??)?);
     Ok(())
 }

@@ -40,7 +40,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let left = tasks(&wal)?;
     assert_eq!((left.len(), left.contains("wash 2")), (8, true));
     wal.push(&left.iter().map(|task| format!("+{task}")).collect::<Vec<_>>())?;
-    wal.release_prefix(last)?; // the list as a whole is behind it
+    wal.release_segments_before(last)?; // the list as a whole is behind it
     println!("{} tasks in entries {:?}", left.len(), wal.bounds());
 
     // The same calls on a simulated disk, which loses power.
