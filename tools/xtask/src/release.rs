@@ -11,7 +11,8 @@ use cargo_metadata::MetadataCommand;
 use crate::Outcome;
 
 /// Versions and commits: the last release with the flat layout, for its upgrade, and the last
-/// release, for mixed clusters.
+/// release, for mixed clusters. In one build directory, cargo tells two copies of a workspace's
+/// package apart only by version, so the working tree must have a later one.
 const RELEASES: [(&str, &str); 2] = [
     ("0.1.1", "fd2efc35702ec85e2ed9f7b42906b8c96540dac5"),
     ("0.1.5", "bf09590058147579391a2a9c926304868805e23e"),
@@ -45,7 +46,7 @@ fn build(root: &Path, version: &str, revision: &str) -> Result<()> {
 }
 
 /// The abbreviated hash of `revision`.
-pub(crate) fn resolve(root: &Path, revision: &str) -> Result<String> {
+fn resolve(root: &Path, revision: &str) -> Result<String> {
     let commit = format!("{revision}^{{commit}}");
     output(Command::new("git").current_dir(root).args(["rev-parse", "--short", &commit])).map_err(
         |error| {
@@ -60,7 +61,7 @@ pub(crate) fn resolve(root: &Path, revision: &str) -> Result<String> {
 }
 
 /// Replaces the directory `to` with the sources of `commit`.
-pub(crate) fn export(root: &Path, commit: &str, to: &Path) -> Result<()> {
+fn export(root: &Path, commit: &str, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
@@ -74,7 +75,7 @@ pub(crate) fn export(root: &Path, commit: &str, to: &Path) -> Result<()> {
     let current = fs::read_to_string(root.join("Cargo.toml"))?;
     let mut manifest = String::new();
     for line in released.lines().take_while(|line| !line.starts_with("[profile")) {
-        manifest += &with_unique_version(line, commit);
+        manifest += line;
         manifest += "\n";
     }
     // cargo reuses a compiled dependency only under the same profile. The release's own crates are
@@ -82,16 +83,6 @@ pub(crate) fn export(root: &Path, commit: &str, to: &Path) -> Result<()> {
     let profiles = current.lines().skip_while(|line| !line.starts_with("[profile"));
     manifest.extend(profiles.filter(|line| !line.starts_with("revd-")).flat_map(|l| [l, "\n"]));
     Ok(fs::write(to.join("Cargo.toml"), manifest)?)
-}
-
-/// In one build directory, cargo tells two copies of a workspace's package apart only by version.
-fn with_unique_version(line: &str, commit: &str) -> String {
-    let is_own = line.starts_with("version = ") || line.contains("path = ");
-    let parts = line.split_once("version = \"");
-    match parts.and_then(|(start, rest)| Some((start, rest.split_once('"')?.1))) {
-        Some((start, end)) if is_own => format!("{start}version = \"0.0.0-g{commit}\"{end}"),
-        _ => line.to_owned(),
-    }
 }
 
 /// Runs a command, and returns what it printed.
