@@ -55,6 +55,7 @@ mod work;
 mod decode;
 mod encode;
 mod events;
+mod gaps;
 mod index;
 mod leases;
 mod lock;

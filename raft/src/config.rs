@@ -1,7 +1,7 @@
 //! Per-member settings: timeouts, protocol options and limits.
 
 use crate::error::ConfigError;
-use crate::number::NodeId;
+use crate::number::{NodeId, Term};
 
 /// The settings of one member. Byte limits measure each entry with
 /// [`Entry::bytes`](crate::Entry::bytes).
@@ -67,6 +67,10 @@ pub struct Config {
     pub resigns_without_quorum: bool,
     /// Maximum number of reads waiting for their read index.
     pub max_reads: usize,
+    /// The lowest term in which this member campaigns. Members whose storage was rolled back repeat
+    /// terms, so that different entries get the same index and term, and look equal. A value that
+    /// grows with every start, such as the time, prevents that. 0 by default.
+    pub campaign_term_min: Term,
 }
 
 impl Config {
@@ -90,6 +94,7 @@ impl Config {
             short_reads: false,
             resigns_without_quorum: false,
             max_reads: 65_536,
+            campaign_term_min: Term(0),
         }
     }
 

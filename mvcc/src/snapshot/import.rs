@@ -130,6 +130,14 @@ impl Import {
         }
     }
 
+    /// Reads a row of the snapshot, if it has arrived.
+    ///
+    /// # Errors
+    /// [`ImportError::Write`] if the new file cannot be read.
+    pub fn row(&self, table: Table, key: Key) -> Result<Option<Vec<u8>>, ImportError> {
+        Ok(self.staging.tree.row(table, key)?)
+    }
+
     /// True when the whole snapshot has arrived.
     #[must_use]
     pub fn is_complete(&self) -> bool {

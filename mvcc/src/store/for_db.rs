@@ -118,6 +118,7 @@ impl Store {
             leases: self.leases.clone(),
             revision: self.revision,
             compacted: self.compacted(),
+            gaps: self.gaps.clone(),
             hashes: Arc::clone(&self.hashes),
         };
         let output = read(self, state, Arc::clone(&changes));

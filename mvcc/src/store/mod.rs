@@ -82,6 +82,7 @@ mod reads;
 mod replace;
 mod replicate;
 mod retain;
+mod skip;
 mod space;
 mod tables;
 pub(crate) mod txn;
@@ -107,6 +108,7 @@ pub use crate::encode::{
 };
 pub use crate::error::{Fatal, Invalid, OpenError, ReadError, Rejected};
 pub use crate::events::Change;
+pub use crate::gaps::GAP_MARKER_PREFIX;
 pub use crate::image::{ImageJob, ImageTime};
 pub use crate::key_value::{KeyValueRef, Revision};
 pub use crate::leases::{LEASE_TTL_MAX, Lease};
@@ -140,6 +142,7 @@ use std::sync::{Arc, Weak};
 
 use crate::compaction::Compaction;
 use crate::events::Batch;
+use crate::gaps::Gaps;
 use crate::index::{Entries, Map, RecentChanges};
 use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
@@ -159,6 +162,7 @@ pub struct Store {
     leases: LeaseTable,
     numbers: LeaseNumbers,
     revision: i64,
+    gaps: Gaps,
     /// The space that deleting all keys would take.
     tombstones: revd_btree::SpaceEstimate,
     pending: Vec<Change>,
@@ -286,6 +290,14 @@ impl Store {
         // The revision can advance without a change, when a compaction from another store is
         // replayed.
         let has_advanced = self.revision > self.view.revision().0;
+        let changes = self.publish_to_readers();
+        if has_advanced {
+            self.hub.publish(&Batch { changes, revision: self.revision });
+        }
+    }
+
+    /// Returns the changes that have become visible.
+    fn publish_to_readers(&mut self) -> Vec<Change> {
         let snapshot = Snapshot {
             keys: (),
             key_count: self.keys.lock().weight().live,
@@ -293,15 +305,13 @@ impl Store {
             leases: self.leases.clone(),
             revision: self.revision,
             compacted: self.compaction.floor,
+            gaps: self.gaps.clone(),
             hashes: Arc::clone(&self.hashes),
         };
         self.view.publish(snapshot, || self.tree.publish());
         self.pin_deferred_reads();
         (self.is_changed, self.has_edited_keys) = (false, false);
-        let changes = std::mem::take(&mut self.pending);
-        if has_advanced {
-            self.hub.publish(&Batch { changes, revision: self.revision });
-        }
+        std::mem::take(&mut self.pending)
     }
 
     /// Publishes, and returns the published state as a [`Checkpoint`], with `metadata` as its

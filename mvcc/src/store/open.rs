@@ -15,6 +15,7 @@ use super::{Store, lease};
 use crate::StoreOptions;
 use crate::compaction::{Compaction, Sizes, Spans};
 use crate::error::{Fatal, OpenError};
+use crate::gaps::Gaps;
 use crate::image::Schedule;
 use crate::index::RecentChanges;
 use crate::key_value::LeaseId;
@@ -124,8 +125,9 @@ impl Store {
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
         let key_count = keys.weight().live;
+        let (compacted, gaps) = (scheduled, Gaps::load(&keys, &tree)?);
         let snapshot =
-            Snapshot { keys, key_count, recent, leases, revision, compacted: scheduled, hashes };
+            Snapshot { keys, key_count, recent, leases, revision, compacted, gaps, hashes };
         let mut store = Self::assemble((disk, tree), snapshot, numbers, compaction, options);
         let ((records, bytes), used_image) = (read, image_records.is_some());
         store.image.opened(image_records.unwrap_or(0), bytes);
@@ -161,6 +163,7 @@ impl Store {
             leases: snapshot.leases,
             numbers,
             revision: snapshot.revision,
+            gaps: snapshot.gaps,
             pending: Vec::new(),
             is_changed: false,
             compaction,

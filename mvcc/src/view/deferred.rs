@@ -240,7 +240,7 @@ impl View {
         let (snapshot, pin) = self.pinned();
         let branch = txn::branch(&self.read_context(&snapshot, pin.clone()), txn);
         let branch = self.unless_cancelled(branch.map_err(ReadError::from))?;
-        txn::check_ranges(&branch, snapshot.revision, snapshot.compacted)?;
+        txn::check_ranges(&branch, &snapshot)?;
         let revision = Revision(snapshot.revision);
         let mut response =
             TxnResponse { revision, succeeded: branch.succeeded, responses: Vec::new() };

@@ -55,11 +55,17 @@ fn visible<'r>(
     version.map(|version| records.load(key, version.pos)).transpose()
 }
 
+impl<K> Snapshot<K> {
+    fn first_start(&self, from: i64) -> i64 {
+        self.gaps.first_start(from.max(self.compacted))
+    }
+}
+
 impl View {
     /// The published state, if it has the history from revision `from` on.
     fn history_from(&self, from: i64) -> Result<(Arc<Snapshot>, Records<'static>), Rejected> {
         let (snapshot, pin) = self.pinned();
-        if from < snapshot.compacted {
+        if snapshot.first_start(from) != from {
             return Err(Rejected::Compacted);
         }
         Ok((snapshot, Records::new(pin, &[])))
@@ -75,8 +81,8 @@ impl History for View {
         View::revision(self).0
     }
 
-    fn compacted(&self) -> i64 {
-        View::compacted(self)
+    fn first_start(&self, from: i64) -> i64 {
+        self.shared.read(|state| state.latest.first_start(from))
     }
 
     fn scan(&self, from: i64, sink: &mut dyn RecordSink) -> Result<i64, ReadError> {
@@ -157,6 +163,9 @@ fn offer(
 /// Whether a record is part of the history. At the floor revision itself, only the records that
 /// compaction keeps are, whether or not a sweep has removed the others.
 fn survives(snapshot: &Snapshot, key: &[u8], pos: RecordPos) -> bool {
+    if snapshot.gaps.is_marker(pos.main as i64) {
+        return false;
+    }
     if pos.main as i64 != snapshot.compacted {
         return true;
     }

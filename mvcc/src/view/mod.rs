@@ -155,6 +155,12 @@ impl View {
         self.shared.read(|state| state.latest.compacted)
     }
 
+    /// Whether [`Store::skip_revisions`](crate::Store::skip_revisions) has skipped this revision.
+    #[must_use]
+    pub fn is_skipped(&self, revision: i64) -> bool {
+        self.shared.read(|state| state.latest.gaps.contains(revision))
+    }
+
     /// The number of existing keys.
     #[must_use]
     pub fn key_count(&self) -> i64 {
@@ -208,7 +214,7 @@ impl View {
         assert!(txn.is_read_only(), "a `View` can only run read-only transactions");
         let (snapshot, pin) = self.pinned();
         let oldest = txn::oldest_revision(txn, snapshot.revision);
-        let done = txn::read_only(&self.read_context(&snapshot, pin), snapshot.compacted, txn);
+        let done = txn::read_only(&self.read_context(&snapshot, pin), &snapshot, txn);
         self.unless_cancelled(done.map_err(|error| match error {
             ReadError::Fatal(fatal) => self.to_read_error(fatal, oldest),
             error => error,
@@ -285,7 +291,8 @@ impl Snapshot {
         if revision <= 0 {
             return Ok(self.revision as u64);
         }
-        if revision < self.compacted && !planted(Bug::ReadBelowFloor) {
+        let is_below_floor = revision < self.compacted && !planted(Bug::ReadBelowFloor);
+        if is_below_floor || self.gaps.contains(revision) {
             return Err(Rejected::Compacted);
         }
         Ok(revision as u64)

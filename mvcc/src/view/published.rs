@@ -14,6 +14,7 @@ use std::sync::Arc;
 use revd_btree::{Pin, Reader};
 
 use super::{KvHash, ReadContext};
+use crate::gaps::Gaps;
 use crate::index::{Entries, Map, RecentChanges};
 use crate::leases::LeaseTable;
 use crate::lock::{Mutex, RwLock};
@@ -33,14 +34,15 @@ pub(crate) struct Snapshot<K = Map<Entries>> {
     pub(crate) revision: i64,
     /// The compaction floor; -1 if the store was never compacted.
     pub(crate) compacted: i64,
+    pub(crate) gaps: Gaps,
     /// The hashes of the newest finished compactions, in ascending order.
     pub(crate) hashes: Arc<[KvHash]>,
 }
 
 impl<K> Snapshot<K> {
     pub(crate) fn with_keys<T>(self, keys: T) -> Snapshot<T> {
-        let Self { keys: _, key_count, recent, leases, revision, compacted, hashes } = self;
-        Snapshot { keys, key_count, recent, leases, revision, compacted, hashes }
+        let Self { keys: _, key_count, recent, leases, revision, compacted, gaps, hashes } = self;
+        Snapshot { keys, key_count, recent, leases, revision, compacted, gaps, hashes }
     }
 }
 

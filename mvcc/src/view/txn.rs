@@ -1,7 +1,7 @@
 //! Branch selection and range validation, shared by write and read-only transactions. Both happen
 //! before any operation runs.
 
-use super::{ReadContext, holds};
+use super::{ReadContext, Snapshot, holds};
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::key_value::Revision;
 use crate::request::{Op, Range, Txn};
@@ -56,18 +56,17 @@ pub(crate) fn check_range(range: &Range, revision: i64, compacted: i64) -> Resul
 }
 
 /// Checks that no selected range reads a future or compacted revision.
-pub(crate) fn check_ranges(
-    branch: &Branch<'_>,
-    revision: i64,
-    compacted: i64,
-) -> Result<(), Rejected> {
+pub(crate) fn check_ranges(branch: &Branch<'_>, state: &Snapshot) -> Result<(), Rejected> {
     let mut nested = branch.nested.iter();
     for op in branch.ops {
         match op {
-            Op::Range(range) => check_range(range, revision, compacted)?,
+            Op::Range(range) if state.gaps.contains(range.revision) => {
+                return Err(Rejected::Compacted);
+            }
+            Op::Range(range) => check_range(range, state.revision, state.compacted)?,
             Op::Txn(_) => {
                 let inner = nested.next().expect("every nested txn has a selected branch");
-                check_ranges(inner, revision, compacted)?;
+                check_ranges(inner, state)?;
             }
             _ => {}
         }
@@ -91,11 +90,11 @@ pub(super) fn oldest_revision(txn: &Txn, newest: i64) -> u64 {
 
 pub(super) fn read_only(
     context: &ReadContext<'_>,
-    compacted: i64,
+    state: &Snapshot,
     txn: &Txn,
 ) -> Result<TxnResponse, ReadError> {
     let branch = branch(context, txn)?;
-    check_ranges(&branch, context.revision, compacted)?;
+    check_ranges(&branch, state)?;
     let mut responses = Vec::with_capacity(branch.ops.len());
     for op in branch.ops {
         if let Op::Range(range) = op {

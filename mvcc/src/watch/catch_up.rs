@@ -82,7 +82,7 @@ impl Group {
     /// [`Rejected::Compacted`], or [`Fatal`]. `next` is then unchanged.
     pub(super) fn step(&mut self, context: &mut Context<'_>) -> Result<Chunk, ReadError> {
         let Context { history, listings, options, .. } = *context;
-        if self.next < history.compacted() {
+        if history.first_start(self.next) != self.next {
             return Err(Rejected::Compacted.into());
         }
         if matches!(&self.source, Source::Listing(shared) if !listings.owns(shared)) {

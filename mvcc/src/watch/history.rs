@@ -51,11 +51,12 @@ pub(crate) trait History: fmt::Debug + Send + Sync {
     /// The store's revision.
     fn revision(&self) -> i64;
 
-    /// The compaction floor; -1 if the store was never compacted.
-    fn compacted(&self) -> i64;
+    /// The first revision from `from` on at which a watcher may start: it is not below the floor,
+    /// or in a [gap](crate::gaps).
+    fn first_start(&self, from: i64) -> i64;
 
     /// Passes all records from revision `from` on to `sink`, and returns the store's revision. If
-    /// `from` is below the floor, the error is [`crate::Rejected::Compacted`].
+    /// no watcher may start there, the error is [`crate::Rejected::Compacted`].
     fn scan(&self, from: i64, sink: &mut dyn RecordSink) -> Result<i64, ReadError>;
 
     /// Like [`History::scan`], but only for the records at `positions`, which the key index has

@@ -235,7 +235,7 @@ impl Reader {
         match group.step(&mut Context { history, listings, options, limit, memory }) {
             Ok(chunk) => self.finish_step(group, chunk, at),
             Err(ReadError::Rejected(Rejected::Compacted)) => {
-                self.cancel_compacted(&group, history.compacted(), at);
+                self.cancel_compacted(&group, history.first_start(group.next), at);
             }
             Err(ReadError::Fatal(fatal)) => {
                 // After a postponement, the next poll is allowed more, and must repeat this step.

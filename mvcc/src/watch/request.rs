@@ -60,9 +60,8 @@ impl Watch {
 pub struct WatchResponse {
     /// The id of the watcher, or [`NO_WATCHER`].
     pub watch_id: i64,
-    /// The header revision. With events, or in a progress notification, the watcher has every event
-    /// up to it, unless `fragment` is set. In a reply it is the store's revision, and 0 if the
-    /// watcher was cancelled by compaction.
+    /// The header revision. The watcher has every event up to it, so for one that starts in the
+    /// past it can be below the store's revision. It is 0 if compaction has cancelled the watcher.
     pub revision: i64,
     /// This is the response to a create request.
     pub created: bool,
@@ -119,6 +118,7 @@ impl WatchResponse {
             if size < limit || open.events.is_empty() {
                 open.events.push(event);
             } else {
+                open.revision = decode::event(event.clone()).map_or(0, |it| it.kv.mod_revision - 1);
                 size = RESPONSE_OVERHEAD_BYTES_MAX + event_bytes(&event);
                 parts.push(WatchResponse { events: vec![event], ..part() });
             }

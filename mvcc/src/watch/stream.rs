@@ -42,8 +42,9 @@ const REMOVED_WATCHERS_MAX: usize = 1024;
 ///   watcher.
 /// - All events of a revision come in one response, or in the fragments of one.
 /// - A progress notification for a revision comes after every event up to it.
-/// - After a response with events, or its last fragment, the watcher has every event up to the
-///   response's revision and no later one. A new watcher can continue from the next revision.
+/// - After any response, the watcher has every event up to the response's revision, so a new
+///   watcher can continue from the next one. After a response with events, or its last fragment, it
+///   has no later event.
 ///
 /// Memory is bounded: by [`WatchOptions`] for the queue, and by the caller's requests for the
 /// watchers and replies.
@@ -132,14 +133,17 @@ impl WatchStream {
         let waker = {
             let mut hub = self.hub.lock();
             let mut state = self.mailbox.lock();
-            match state.watchers.remove(id) {
-                Some(Removed::Watcher(watcher)) => hub.remove_watcher(&watcher),
+            let revision = match state.watchers.remove(id) {
+                Some(Removed::Watcher(watcher)) => {
+                    hub.remove_watcher(&watcher);
+                    if watcher.is_synced() { hub.published } else { watcher.next() - 1 }
+                }
                 // The client already knows that the watcher was cancelled. The reply tells it that
                 // the id is free again.
-                Some(Removed::Reservation) => {}
+                Some(Removed::Reservation) => 0,
                 None => return,
-            }
-            let response = WatchResponse::empty(id, hub.published);
+            };
+            let response = WatchResponse::empty(id, revision.min(hub.published));
             state.push_reply(WatchResponse { canceled: true, ..response })
         };
         wake(waker);
@@ -340,7 +344,7 @@ impl WatchStream {
         let next = if watch.start_revision == 0 { hub.published + 1 } else { watch.start_revision };
         let watcher = Watcher::new(id, Topic { span, filter }, &watch, next);
         let handle = state.watchers.insert(hub.add_watcher(), watcher);
-        let response = WatchResponse::empty(id, hub.published);
+        let response = WatchResponse::empty(id, hub.published.min(next - 1));
         let replied = state.push_reply(WatchResponse { created: true, ..response });
         if !hub.offers(next) {
             return Ok([replied, state.push_unsynced(handle)]);

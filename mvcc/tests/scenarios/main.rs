@@ -12,6 +12,7 @@ mod releases;
 mod replay;
 mod resilience;
 mod rules;
+mod skipped_revisions;
 mod typed_api;
 mod watch;
 mod watch_wait;

@@ -181,7 +181,8 @@ impl Raft {
 
     /// Starts a new term and votes for itself. Vote requests are sent once that vote is durable.
     pub(crate) fn become_candidate(&mut self, ignore_lease: bool) {
-        self.become_follower(self.hard_state.term.next(), None);
+        let lowest = self.config.campaign_term_min.min(Term(NUMBER_MAX));
+        self.become_follower(self.hard_state.term.next().max(lowest), None);
         self.hard_state.vote = Some(self.config.id);
         self.role = Role::Candidate;
         self.votes.begin(ignore_lease);

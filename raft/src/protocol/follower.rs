@@ -81,7 +81,7 @@ impl Raft {
         // The log of every later leader contains all committed entries (section 5.4.3).
         let is_committed = previous.index <= self.commit;
         let term = self.log.term(previous.index);
-        let contradicts = is_committed && term.is_some_and(|term| term != previous.term);
+        let contradicts = is_committed && self.has_other_term(previous);
         let agrees = is_committed || term == Some(previous.term);
         planted!(self, AcceptWithoutPrevious => agrees = previous.index <= self.log.last().index);
         let offset = match agrees {
@@ -168,16 +168,20 @@ impl Raft {
             return Ok(0);
         }
         planted!(self, KeepConflictingSuffix => return Ok((last.next().0 - first.0) as usize));
-        let differs = |entry: &Entry| match self.log.term(entry.index) {
-            _ if entry.index > last => true,
-            Some(term) => term != entry.term,
-            // The entry has been compacted, so it was applied. Terms never decrease within a log.
-            None => self.log.term(self.commit).is_some_and(|committed| entry.term > committed),
-        };
+        let differs = |entry: &Entry| entry.index > last || self.has_other_term(entry.position());
         let offset = entries.iter().position(differs).unwrap_or(entries.len());
         match entries.get(offset) {
             Some(entry) if entry.index <= self.commit => Err(entry.index),
             _ => Ok(offset),
+        }
+    }
+
+    /// Whether the entry at this index, which the log has or had, is known to be another one.
+    fn has_other_term(&self, Position { index, term }: Position) -> bool {
+        match self.log.term(index) {
+            Some(own) => own != term,
+            // The entry has been compacted, so it was applied. Terms never decrease within a log.
+            None => self.log.term(self.commit).is_some_and(|committed| term > committed),
         }
     }
 

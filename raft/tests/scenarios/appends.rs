@@ -44,6 +44,24 @@ fn a_compacted_entry_conflicts_only_if_its_term_is_later_than_the_committed_one(
 }
 
 #[test]
+fn members_that_campaign_in_later_terms_after_a_rollback_conflict_with_the_lost_history() {
+    let mut cluster = Cluster::led(|config| config.campaign_term_min = Term(100));
+    assert_eq!(cluster.status(1).term, Term(100));
+    let lost = cluster.propose(1, "a");
+    cluster.settle();
+    cluster.member(3).checkpoint(0);
+    cluster.raft(1).handle(RaftInput::Transfer(id(2))).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.status(2).term, Term(101), "later terms rise by one");
+
+    let heartbeat = Rpc::Heartbeat { commit: lost.index, round: 1 };
+    cluster.arrive(RaftMessage { from: id(1), to: id(3), term: Term(200), body: heartbeat });
+    let previous = entry(lost.index.0 - 1, 200).position();
+    let other = Rpc::Append { previous, entries: Vec::new(), commit: previous.index };
+    assert!(cluster.inject(1, 3, other).unwrap_err().is_committed_conflict());
+}
+
+#[test]
 fn a_member_without_a_configuration_learns_it_from_the_first_entry() {
     let mut cluster = Cluster::default();
     cluster.add(2, State::default());

@@ -25,7 +25,7 @@ fn rule_5_1_one_created_response_precedes_all_events() {
 }
 
 #[test]
-fn rule_5_2_replies_are_in_request_order_with_the_current_revision() {
+fn rule_5_2_replies_are_in_request_order_with_a_revision_to_resume_after() {
     let world = World::new();
     let stream = world.stream();
     stream.create(key("a"));
@@ -44,7 +44,7 @@ fn rule_5_2_replies_are_in_request_order_with_the_current_revision() {
         (1, 2, true, false),
         (-1, 2, true, true),
         (0, 2, false, true),
-        (2, 2, true, false),
+        (2, 0, true, false),
     ];
     assert_eq!(replies, expected);
 }
@@ -284,9 +284,10 @@ fn rule_5_17_cancel_responds_once_and_no_event_follows() {
     stream.cancel(1);
     world.put("a", "3");
     let responses = drain(&stream);
-    for id in [live, 1] {
+    // The second watcher has not read its history yet.
+    for (id, revision) in [(live, 3), (1, 1)] {
         let last = responses.iter().rev().find(|r| r.watch_id == id).unwrap();
-        let expected = WatchResponse { canceled: true, ..WatchResponse::empty(id, 3) };
+        let expected = WatchResponse { canceled: true, ..WatchResponse::empty(id, revision) };
         assert_eq!(*last, expected);
     }
     assert_eq!(responses.iter().filter(|r| r.canceled).count(), 2);

@@ -185,7 +185,7 @@ fn rule_5_27_large_responses_are_fragmented_on_request() {
         assert_eq!(parts.iter().map(|r| r.events.len()).collect::<Vec<_>>(), [3, 3, 3, 1]);
         let flags: Vec<bool> = parts.iter().map(|r| r.fragment).collect();
         assert_eq!(flags, [true, true, true, false]);
-        assert!(parts.iter().all(|r| (r.revision, r.watch_id) == (2, 0)));
+        assert_eq!(parts.iter().map(|r| r.revision).collect::<Vec<_>>(), [1, 1, 1, 2]);
         let joined: Vec<_> = parts.iter().flat_map(|r| r.events.clone()).collect();
         assert_eq!(joined, whole[0].events);
     }

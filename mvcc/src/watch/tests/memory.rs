@@ -246,8 +246,8 @@ impl History for Memory {
         self.state.lock().revision
     }
 
-    fn compacted(&self) -> i64 {
-        self.state.lock().compacted
+    fn first_start(&self, from: i64) -> i64 {
+        self.state.lock().compacted.max(from)
     }
 
     fn scan(&self, from: i64, sink: &mut dyn RecordSink) -> Result<i64, ReadError> {

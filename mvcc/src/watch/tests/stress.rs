@@ -233,6 +233,7 @@ impl Tracked {
         assert!(!response.canceled, "{response:?}");
         assert_eq!(self.first, None);
         let asked = self.watch.start_revision;
+        assert!(asked == 0 || response.revision < asked, "{response:?}");
         self.first = Some(if asked == 0 { response.revision + 1 } else { asked });
     }
 
@@ -257,11 +258,12 @@ impl Tracked {
     fn take(&mut self, world: &World, response: &WatchResponse) {
         let events = seen(response);
         let (first, last) = (events[0].kv.mod_revision, events[events.len() - 1].kv.mod_revision);
-        assert!(response.revision >= last, "{response:?}");
+        assert!(response.revision >= last - i64::from(response.fragment), "{response:?}");
         let begins = self.events.last().is_none_or(|before| before.kv.mod_revision < first);
         assert!(begins || self.is_split, "revision {first} in two responses");
         self.events.extend(events);
         self.is_split = response.fragment;
+        self.check_header(world, response.revision);
         if !response.fragment {
             let header = response.revision;
             assert_eq!(
@@ -275,12 +277,18 @@ impl Tracked {
     fn check_progress(&self, world: &World, revision: i64) {
         let first = self.watch.start_revision;
         assert!(revision >= first, "progress at {revision} came too early: {self:?}");
+        self.check_header(world, revision);
+    }
+
+    /// A client may resume after the revision of any header.
+    fn check_header(&self, world: &World, revision: i64) {
         let expected = self.expected(world, revision).len();
         let received = self.events.iter().filter(|e| e.kv.mod_revision <= revision).count();
-        assert_eq!(received, expected, "progress at {revision} came too early: {self:?}");
+        assert_eq!(received, expected, "the header {revision} came too early: {self:?}");
     }
 
     fn finish(&mut self, world: &World, response: &WatchResponse) {
+        self.check_header(world, response.revision);
         let floor = response.compact_revision;
         self.end = if floor > 0 { End::Compacted } else { End::Canceled };
         if floor > 0 {
