@@ -193,8 +193,11 @@ startFromSnapshot:
   existingClaim: ""
   # By default the newest file.
   snapshotFilename: ""
-  # Added to the revision, also by disasterRecovery. 0 keeps the revisions and the history.
-  bumpRevision: 1000000000
+  # The timeline of `archive` to abandon, if that has a newer state. Also for disasterRecovery.
+  abandonTimeline: ""
+  # By default, the revision rises above all that clients can have seen. A number raises it by that
+  # much and compacts the history, and with 0 revisions repeat. Also for disasterRecovery.
+  bumpRevision: ""
 
 containerPorts:
   client: 2379

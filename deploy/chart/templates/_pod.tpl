@@ -80,6 +80,7 @@ Its address cannot be checked: a wildcard needs reverse DNS, and a mesh's proxy 
 {{- $path := list "/snapshots" $restore.file | compact | join "/" }}
 {{- $_ := set $env "ETCD_CLUSTER_RESTORE_FROM" $path }}
 {{- $_ = set $env "ETCD_CLUSTER_RESTORE_BUMP_REVISION" .Values.startFromSnapshot.bumpRevision }}
+{{- $_ = set $env "ETCD_CLUSTER_RESTORE_TIMELINE" .Values.startFromSnapshot.abandonTimeline }}
 {{- end }}
 {{- with $archive }}
 {{- $url := .url | default "file:///archive" }}

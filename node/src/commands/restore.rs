@@ -44,9 +44,9 @@ pub(super) fn command() -> Command {
         ))
         .args(archive::arguments())
         .arg(Arg::new("bump-revision").long("bump-revision").value_name("N").help(
-            "Increase the revision by N, so that clients that have seen revisions newer than the \
-             snapshot never see the revision decrease. For a snapshot, it requires \
-             --mark-compacted. For an archive, the default starts far above all its revisions.",
+            "Raise the revision by exactly N. For a snapshot, it requires --mark-compacted. 0 keeps \
+             the revision, as etcd does, so that revisions repeat. By default, the first leader \
+             raises it above all that clients can have seen.",
         ))
         .arg(switch("mark-compacted").help(
             "Mark all revisions below the bumped one as compacted, so that watches fail and their \
@@ -168,7 +168,7 @@ pub fn read(
                 let number = next.as_ref().and_then(|text| text.to_str()?.trim().parse().ok());
                 let number: u64 =
                     number.ok_or_else(|| usage("--bump-revision requires a number"))?;
-                snapshot.bump_revision = Some(number).filter(|number| *number > 0);
+                snapshot.bump_revision = Some(number);
             }
             Some(("mark-compacted", value)) => mark_compacted = switch(value)?,
             Some(("skip-hash-check", value)) => snapshot.skip_hash_check = switch(value)?,
@@ -181,7 +181,7 @@ pub fn read(
             _ => server_flags.push(argument),
         }
     }
-    if snapshot.bump_revision.is_some() != mark_compacted {
+    if (snapshot.bump_revision > Some(0)) != mark_compacted {
         return Err(usage("--bump-revision and --mark-compacted must be used together"));
     }
     let parsed = Config::read(server_flags, environment).map_err(Stop::Settings)?;

@@ -34,8 +34,15 @@ pub(super) fn assemble(
         point.timeline = text("cluster-restore-timeline").map(str::to_owned);
         (settings.restore_from, settings.restore_point) = (None, Some(point));
     } else {
-        for name in ["cluster-restore-at", "cluster-restore-timeline"] {
-            reject(name, "needs the URL of an archive in --cluster-restore-from")?;
+        reject("cluster-restore-at", "needs the URL of an archive in --cluster-restore-from")?;
+        let restores = text("cluster-restore-from").and(text("archive-url")).is_some();
+        match config.self_managed.as_mut().filter(|_| restores) {
+            Some(it) => it.abandoned_timeline = text("cluster-restore-timeline").map(str::to_owned),
+            None => reject(
+                "cluster-restore-timeline",
+                "needs the URL of an archive in --cluster-restore-from, or a snapshot there and \
+                 --archive-url",
+            )?,
         }
     }
     let Some(url) = text("archive-url") else {

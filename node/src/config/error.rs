@@ -28,6 +28,17 @@ pub enum Stop {
 /// Why a configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// `--data-dir` is not set, and only etcd's default directory has data.
+    #[error(
+        "{of_etcd} has the data of an etcd member, and revd's default directory {own} does not \
+         exist. To import that data, set --data-dir={of_etcd}; to start empty, set --data-dir={own}"
+    )]
+    DataOfEtcd {
+        /// revd's default directory.
+        own: String,
+        /// etcd's.
+        of_etcd: String,
+    },
     /// An argument is not a flag.
     #[error("'{0}' is not a valid flag; see 'revd --help'")]
     Positional(String),

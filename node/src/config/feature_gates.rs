@@ -29,8 +29,7 @@ pub(crate) const SUPPORTED: &[(&str, &str)] = &[
 pub(crate) const NO_EFFECT: &[(&str, &str)] = &[
     (
         "InitialCorruptCheck",
-        "Members always compare state hashes 3 s after startup. Unlike with etcd's initial check, \
-         clients are served before that comparison.",
+        "Members always compare state hashes at startup, before they serve clients.",
     ),
     (
         "CompactHashCheck",

@@ -43,9 +43,8 @@ pub(crate) fn assemble(values: &OptionValues) -> Result<Option<SelfManaged>, Err
     let mut settings = SelfManaged::new(peers.split(','), size);
     settings.secret_file = text("cluster-secret-file").map(PathBuf::from);
     settings.restore_from = text("cluster-restore-from").map(PathBuf::from);
-    if let Some(bump) = text("cluster-restore-bump-revision").and_then(|it| it.parse().ok()) {
-        settings.restore_bump_revision = bump;
-    }
+    let bump = text("cluster-restore-bump-revision");
+    settings.restore_bump_revision = bump.and_then(|it| it.parse().ok());
     Ok(Some(settings))
 }
 
@@ -136,7 +135,7 @@ mod tests {
             let parsed = Config::read(["--name=db-1".into()], variables).unwrap();
             let expected =
                 read(&format!("--name=db-1 {flags}")).unwrap().server.self_managed.clone();
-            assert_eq!(expected.as_ref().unwrap().restore_bump_revision, 7);
+            assert_eq!(expected.as_ref().unwrap().restore_bump_revision, Some(7));
             assert_eq!(format!("{:?}", parsed.config.server.self_managed), format!("{expected:?}"));
         }
     }

@@ -44,7 +44,7 @@ pub(crate) fn assemble(
     }
     let path = |name| values.text(name).filter(|path| !path.is_empty()).map(PathBuf::from);
     config.root_password_file = path("root-password-file");
-    config.data_dir = data_dir(values, &config.name, notices);
+    config.data_dir = data_dir(values, &config.name, notices).map_err(Stop::Refused)?;
     config.wal_dir = path("wal-dir");
     if values.text("initial-cluster-state") == Some("existing") {
         config.initial_cluster_state = ClusterState::Existing;
@@ -144,9 +144,13 @@ fn auto_compaction(values: &OptionValues) -> Result<AutoCompaction, Error> {
         .ok_or_else(|| Error::Retention(retention.to_owned()))
 }
 
-fn data_dir(values: &OptionValues, name: &str, notices: &mut Vec<Notice>) -> PathBuf {
+fn data_dir(
+    values: &OptionValues,
+    name: &str,
+    notices: &mut Vec<Notice>,
+) -> Result<PathBuf, Error> {
     match values.text("data-dir").filter(|path| !path.is_empty()) {
-        Some(path) => PathBuf::from(path),
+        Some(path) => Ok(PathBuf::from(path)),
         None => {
             let [own, of_etcd] = ["revd", "etcd"].map(|suffix| format!("{name}.{suffix}"));
             // In place of etcd, as in the container image, revd must find etcd's data.
@@ -154,12 +158,14 @@ fn data_dir(values: &OptionValues, name: &str, notices: &mut Vec<Notice>) -> Pat
             let is_etcd = program.is_some_and(|name| name.ends_with("etcd"));
             // `snapshot restore` writes there by default, as etcdutl does.
             let is_restored = Path::new(&of_etcd).join("member/revd").exists();
-            let path = match (is_etcd || is_restored) && !Path::new(&own).exists() {
-                true => of_etcd,
+            let path = match Path::new(&of_etcd).join("member").exists() {
+                _ if Path::new(&own).exists() => own,
+                _ if is_etcd || is_restored => of_etcd,
+                true => return Err(Error::DataOfEtcd { own, of_etcd }),
                 false => own,
             };
             notices.push(Notice::DefaultDataDir(path.clone()));
-            PathBuf::from(path)
+            Ok(PathBuf::from(path))
         }
     }
 }

@@ -515,7 +515,7 @@ async fn a_member_finds_what_was_restored_without_a_data_directory() {
 }
 
 #[tokio::test]
-async fn a_restore_takes_effect_and_its_bump_covers_the_term() {
+async fn a_restore_takes_effect_and_raises_the_term() {
     let dir = scratch();
     let mut server = Server::start(dir.path());
     put_with_retry(&mut KvClient::new(server.connect().await), "key", "value").await;
@@ -535,6 +535,6 @@ async fn a_restore_takes_effect_and_its_bump_covers_the_term() {
         let put = PutRequest { key: "key".into(), ..PutRequest::default() };
         let response = KvClient::new(server.connect().await).put(put).await.unwrap();
         let term = response.into_inner().header.unwrap().raft_term;
-        assert!(term > std::mem::replace(&mut last_term, term) + 900_000_000, "{term}");
+        assert!(term > std::mem::replace(&mut last_term, term).max(1_000_000_000), "{term}");
     }
 }

@@ -21,6 +21,7 @@ mod damage;
 mod debian_service;
 mod descriptors;
 mod differential;
+mod disasters;
 mod discovery;
 mod distributions;
 mod etcdctl;

@@ -61,6 +61,7 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, identity: Identity) -> Option<Opened> {
         store: revd_mvcc::store::StoreOptions::new(identity.owner()),
         retention: Retention::default(),
         seed: 1,
+        unix_ms: None,
     };
     recover::open(Arc::clone(disk), Path::new(DIR), settings).ok()
 }

@@ -32,7 +32,7 @@ const fn simulation(
     Simulation { crate_dir, target, test, share }
 }
 
-const SIMULATIONS: [Simulation; 18] = [
+const SIMULATIONS: [Simulation; 19] = [
     simulation("replica", "simulation", "every_promise_holds_under_every_fault", 16),
     simulation(
         "replica",
@@ -47,6 +47,12 @@ const SIMULATIONS: [Simulation; 18] = [
         4,
     ),
     simulation("replica", "simulation", "archive::restores_match_the_model_under_every_fault", 4),
+    simulation(
+        "replica",
+        "simulation",
+        "disasters::no_disaster_mixes_histories_or_repeats_revisions",
+        1,
+    ),
     simulation("raft", "simulation", "every_rule_holds_under_every_fault", 8),
     simulation("raft", "simulation", "walk::every_rule_holds_in_any_order_of_events", 4),
     simulation(

@@ -26,6 +26,9 @@ const RENEWALS_PER_TTL: u32 = 3;
 /// A failed renewal is retried after the TTL divided by this number.
 const RETRIES_PER_TTL: u32 = 20;
 
+/// A revision that rises by this much between two renewals shows a restore.
+const RESTORE_JUMP_MIN: i64 = 1_000_000_000;
+
 /// A lease that is kept alive, and that reports when it may be lost. Keys with this lease show that
 /// its owner is running.
 ///
@@ -65,10 +68,16 @@ impl<C: Channel> Client<C> {
                 sent = now;
             }
         }
-        let client = self.with_seen_revision(granted.header.unwrap_or_default().revision);
+        let revision = granted.header.unwrap_or_default().revision;
+        let client = self.with_seen_revision(revision);
         let ((sender, expiry), last_key) = (watch::channel(sent + ttl), LastKey::default());
-        let renewer =
-            Renewer { client: client.clone(), lease, expiry: sender, last_key: last_key.clone() };
+        let renewer = Renewer {
+            client: client.clone(),
+            lease,
+            expiry: sender,
+            last_key: last_key.clone(),
+            revision,
+        };
         let (renewals, runtime) = (tokio::spawn(renewer.run(ttl)), Handle::current());
         Ok(Session {
             client,
@@ -112,11 +121,13 @@ struct Renewer<C> {
     lease: i64,
     expiry: watch::Sender<Instant>,
     last_key: LastKey,
+    /// The cluster's revision at the last renewal.
+    revision: i64,
 }
 
 impl<C: Channel> Renewer<C> {
     /// Renews the lease until it is revoked or may have expired.
-    async fn run(self, mut ttl: Duration) {
+    async fn run(mut self, mut ttl: Duration) {
         let mut next = *self.expiry.borrow() - (ttl - ttl / RENEWALS_PER_TTL);
         loop {
             let expiry = *self.expiry.borrow();
@@ -147,18 +158,20 @@ impl<C: Channel> Renewer<C> {
     }
 
     /// Returns the new TTL, or `None` if the session must end.
-    async fn renew(&self, limit: Duration) -> Result<Option<Duration>, Error> {
+    async fn renew(&mut self, limit: Duration) -> Result<Option<Duration>, Error> {
         let client = self.client.clone().with_call_timeout(limit);
         let (seen, last_key) = (client.seen(), self.last_key.lock().clone());
         let renewed = client.lease_keep_alive(self.lease).await?;
         // A restored backup may have the lease, but not the session's locks. A member that lags
         // also shows a lower revision, so a linearizable read decides.
-        let is_behind = renewed.header.is_some_and(|header| header.revision < seen);
-        if let Some(key) = last_key.filter(|_| is_behind)
-            && client.current_revision(key).await? < seen
+        let revision = renewed.header.map_or(seen, |header| header.revision);
+        let has_jumped = self.revision > 0 && revision - self.revision >= RESTORE_JUMP_MIN;
+        if let Some(key) = last_key
+            && (has_jumped || revision < seen && client.current_revision(key).await? < seen)
         {
             return Ok(None);
         }
+        self.revision = revision;
         Ok((renewed.ttl > 0).then(|| duration(renewed.ttl)))
     }
 }

@@ -253,13 +253,13 @@ impl Cluster {
     }
 
     /// Starts all members from a snapshot, after [`Cluster::stop`].
-    pub(crate) async fn restore(&mut self, snapshot: &[u8]) {
+    pub(crate) async fn restore(&mut self, snapshot: &[u8], bump_revision: Option<u64>) {
         let file = self.dir.path().join("backup");
         std::fs::write(&file, snapshot).unwrap();
         for config in &mut self.configs {
             config.data_dir.as_mut_os_string().push("-restored");
             let (config, file) = (config.clone(), file.clone());
-            let snapshot = restore::Snapshot { file, bump_revision: None, skip_hash_check: false };
+            let snapshot = restore::Snapshot { file, bump_revision, skip_hash_check: false };
             tokio::task::spawn_blocking(move || restore(&config, snapshot)).await.unwrap().unwrap();
         }
         self.servers = start_all(&self.configs).await;

@@ -32,7 +32,7 @@ pub struct RestoreOptions {
     pub initial_advertise_peer_urls: String,
     /// `--skip-hash-check`
     pub skip_hash_check: bool,
-    /// `--bump-revision`, which implies `--mark-compacted`.
+    /// `--bump-revision`, which implies `--mark-compacted` unless it is 0.
     pub bump_revision: Option<u64>,
 }
 

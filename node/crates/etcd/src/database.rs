@@ -13,10 +13,12 @@ use revd_disk::{Disk, Open};
 use revd_mvcc::LeaseId;
 use revd_mvcc::store::{BulkLoader, Change, CompactionProgress, Lease};
 use revd_replica::auth::Accounts;
-use revd_replica::backup::LeaseRow;
+use revd_replica::backup::{LeaseRow, V2_BUCKET};
 use revd_replica::command::{Alarm, AlarmType};
+use revd_replica::v2::V2Import;
 
 use crate::members::Roster;
+use crate::numbers::{self, KeyHash};
 use crate::replay::Version;
 use crate::{Error, INDEX_MAX, Progress, RestoreHandle, follow};
 
@@ -65,6 +67,13 @@ impl EtcdDatabase {
     /// Verifies a snapshot against its trailing SHA-256 hash.
     pub(crate) fn verify(&self) -> Result<(), Error> {
         self.database.iter().try_for_each(Database::verify).map_err(|error| self.wrap(error))
+    }
+
+    /// etcd's `HashKV` of the whole history.
+    pub(crate) fn hash_keys(&self) -> Result<KeyHash, Error> {
+        let database = self.database.as_ref().expect("only a data directory may lack its database");
+        let corrupt = |what| Error::Damaged { path: self.path.clone(), what };
+        numbers::hash_keys(database, 0).map_err(|error| corrupt(error.to_string()))
     }
 
     fn wrap(&self, error: revd_bolt::Error) -> Error {
@@ -238,11 +247,31 @@ impl EtcdDatabase {
         Ok(compactions)
     }
 
+    /// Whether there are keys, and the revision was not bumped after the last write.
+    pub(crate) fn ends_with_write(&self) -> Result<bool, Error> {
+        let last = self.last_change()?.map(|record| KeyValue::decode(record.value));
+        Ok(last.is_some_and(|kv| kv.is_ok_and(|kv| !kv.key.is_empty())))
+    }
+
+    fn last_change(&self) -> Result<Option<Record>, Error> {
+        let last = |database: &Database| database.bucket(b"key")?.map_or(Ok(None), |it| it.last());
+        self.database.as_ref().map_or(Ok(None), last).map_err(|it| self.wrap(it))
+    }
+
+    /// The keys of the v2 API, which only a snapshot of revd has.
+    pub(crate) fn v2_keys(&self) -> Result<Option<V2Import>, Error> {
+        let mut keys = None;
+        self.each(V2_BUCKET, &mut |record| {
+            let added = keys.get_or_insert_with(|| V2Import::new(0)).add_encoded(&record.value);
+            added.map_err(|error| self.corrupt(V2_BUCKET, record, &error))
+        })?;
+        Ok(keys)
+    }
+
     /// The current revision, which a compaction may have left without a record.
     pub(crate) fn revision(&self) -> Result<i64, Error> {
         let CompactionProgress { scheduled, finished } = self.meta.compactions;
-        let last = |database: &Database| database.bucket(b"key")?.map_or(Ok(None), |it| it.last());
-        let last = self.database.as_ref().map_or(Ok(None), last).map_err(|it| self.wrap(it))?;
+        let last = self.last_change()?;
         let main = last.and_then(|it| Some(i64::from_be_bytes(*it.key.first_chunk()?)));
         Ok(main.max(scheduled).max(finished).unwrap_or(1))
     }

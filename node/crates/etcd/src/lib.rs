@@ -32,6 +32,7 @@ pub mod follow;
 mod handle;
 mod members;
 mod native_snapshot;
+pub mod numbers;
 mod replay;
 mod v2;
 mod wal;
@@ -41,7 +42,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use revd_disk::{Access, Disk, Open};
-use revd_raft::{Index, Position, Term};
+use revd_raft::{HardState, Index, Position, Term};
 use revd_replica::command::AlarmType;
 use revd_replica::v2::V2Import;
 use revd_replica::{Beginning, Command, Identity, Member, NewMember};
@@ -99,8 +100,8 @@ pub struct NewCluster {
     pub identity: Identity,
     /// The initial members.
     pub founders: Vec<Member>,
-    /// The amount by which to raise the snapshot's revision. All earlier revisions are then
-    /// compacted, so that clients which have seen later revisions notice the restore.
+    /// The amount by which to raise the snapshot's revision, and so compact all earlier ones; 0
+    /// changes nothing. With `None`, the first leader raises the revision, and the history stays.
     pub bump: Option<u64>,
     /// Whether to skip the hash check, as is needed for a `db` file copied from a data directory.
     pub skip_hash_check: bool,
@@ -253,17 +254,21 @@ fn import_member(
     }
 
     let mut member = NewMember::begin(Arc::clone(disk), dir, identity)?;
+    // Only `etcdutl snapshot restore` leaves data in front of the first entries.
+    let is_at_start = index == summary.last_bootstrap_index();
+    let restored_v2_keys = if is_at_start { source.v2_keys()? } else { None };
     let beginning = Beginning {
         applied,
         members: replay.roster.members.values().cloned().collect(),
         removed: replay.roster.removed.iter().copied().collect(),
         alarms: source.alarms()?,
         accounts: source.accounts()?,
+        steps_back: is_at_start && source.ends_with_write()?,
         compactions: source.copy(None, member.keys(), progress, &RestoreHandle::default())?,
     };
-    if let Some(keys) = &replay.v2_keys {
-        member.v2_nodes(keys)?;
-    }
+    let v2_keys = restored_v2_keys.as_ref().or(replay.v2_keys.as_ref());
+    let has_v2_keys = v2_keys.is_some();
+    v2_keys.into_iter().try_for_each(|keys| member.v2_nodes(keys))?;
     let mut copy = member.log(beginning)?;
     summary.read(&wal, index + 1..=last, &mut |entry| {
         let (command, author) = replay.translate(entry)?;
@@ -276,7 +281,6 @@ fn import_member(
     }
     write_mark(&**disk, dir, wal.end()?)?;
     copy.finish(summary.state())?;
-    let has_v2_keys = replay.v2_keys.is_some();
     Ok(ImportReport { identity, applied: index.max(committed), last, has_v2_keys })
 }
 
@@ -346,10 +350,11 @@ pub fn restore_with(
         removed: Vec::new(),
         alarms,
         accounts: source.accounts()?,
-        compactions: source.copy(bump, member.keys(), progress, handle)?,
+        compactions: source.copy(bump.filter(|it| *it > 0), member.keys(), progress, handle)?,
+        steps_back: bump.is_none(),
     };
-    let state = revd_replica::restored_state(bump.and(beginning.compactions.scheduled));
-    Ok(member.log(beginning)?.finish(state)?)
+    source.v2_keys()?.iter().try_for_each(|keys| member.v2_nodes(keys))?;
+    Ok(member.log(beginning)?.finish(HardState::default())?)
 }
 
 /// Calls `visit` for each current entry in the WAL of a stopped etcd member, with the revd command

@@ -66,12 +66,12 @@ pub(crate) fn restore(
         ) => Error::Snapshot { path: snapshot.to_owned(), error },
         other => other.into(),
     })?;
-    if let Some(bump) = cluster.bump {
+    if let Some(bump) = cluster.bump.filter(|bump| *bump > 0) {
         let last = member.keys().revision().max(compactions.scheduled.unwrap_or(0));
         compactions.scheduled = Some(last.saturating_add_unsigned(bump));
     }
     let (applied, members) = (position(1, 1), cluster.founders);
-    let beginning = Beginning { applied, members, compactions, ..Beginning::default() };
-    let state = revd_replica::restored_state(cluster.bump.and(compactions.scheduled));
-    Ok(member.log(beginning)?.finish(state)?)
+    let steps_back = cluster.bump.is_none();
+    let beginning = Beginning { applied, members, compactions, steps_back, ..Beginning::default() };
+    Ok(member.log(beginning)?.finish(revd_raft::HardState::default())?)
 }

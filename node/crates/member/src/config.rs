@@ -29,6 +29,8 @@ pub struct MemberConfig {
     pub dialler: Dialler,
     /// What the settings say about the other members. With `None`, only the member list counts.
     pub deployment: Option<Deployment>,
+    /// Whether `--force-new-cluster` is set, even if it has already acted and is ignored.
+    pub has_force_flag: bool,
     /// Whether the members manage the membership themselves.
     pub is_self_managed: bool,
     /// Whether the member keeps its changes for an archiver, in its

@@ -1,7 +1,9 @@
-//! The periodic consistency check. It fetches the state hashes of this member's peers, which the
+//! The consistency check, at the start and periodically. It fetches the state hashes of this member's peers, which the
 //! event loop compares with its own (`revd_replica::corruption_check`).
 
 use std::time::Duration;
+
+use revd_replica::corruption_check::Comparison;
 
 use crate::handle::Handle;
 
@@ -24,29 +26,36 @@ pub async fn compare(handle: Handle) {
         if handle.failure().is_some() {
             return;
         }
-        delay = if compare_once(&handle).await { interval } else { RETRY_INTERVAL.min(interval) };
+        let result = compare_once(&handle, handle.request_timeout()).await;
+        delay = if result == Comparison::Unknown { RETRY_INTERVAL.min(interval) } else { interval };
     }
 }
 
-/// Returns whether the comparison was conclusive.
-async fn compare_once(handle: &Handle) -> bool {
+/// Compares once, before the member serves clients. Returns false if its state differs from that of
+/// a majority, in which case it is about to stop.
+pub async fn agrees_at_start(handle: &Handle) -> bool {
+    !matches!(compare_once(handle, handle.options().election_timeout).await, Comparison::Differs(_))
+}
+
+/// Waits for each peer for at most `limit`, and for no further one after a conclusive response.
+async fn compare_once(handle: &Handle, limit: Duration) -> Comparison {
     let (me, members) = (handle.status().member_id, handle.members());
     let mut requests = tokio::task::JoinSet::new();
     for member in members.iter().filter(|member| member.id != me) {
         let (calls, urls, id) =
             (handle.peer_client().clone(), handle.routes().to(member.id), member.id);
-        let limit = handle.request_timeout();
         requests.spawn(async move {
             let response = tokio::time::timeout(limit, calls.hashes(&urls)).await;
             Some((id, response.ok()?.ok()?))
         });
     }
-    if requests.is_empty() {
-        return true;
-    }
-    let mut others = Vec::new();
+    let (mut others, mut result) = (Vec::new(), Comparison::Agrees);
     while let Some(response) = requests.join_next().await {
         others.extend(response.ok().flatten());
+        result = handle.compare_hashes(others.clone()).await.unwrap_or(Comparison::Unknown);
+        if result != Comparison::Unknown {
+            break;
+        }
     }
-    handle.compare_hashes(others).await.unwrap_or(false)
+    result
 }

@@ -13,12 +13,16 @@ const HEADER_BYTES: usize = 31;
 /// How a tree got its state. This determines how to treat a WAL that ends before the tree's last
 /// applied entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
 pub enum Origin {
     /// By applying the log. A WAL that ends earlier is corrupt.
     Grown,
     /// By installing a snapshot, with no entry applied since. A WAL that ends earlier predates the
     /// snapshot, and is reset.
     Installed,
+    /// Like `Installed`, after a step back in time. The revision jumps if the next entry is a new
+    /// leader's. Release 0.1.5 would not do that, and rejects this value.
+    Restored,
 }
 
 /// The metadata of one checkpoint or snapshot.
@@ -56,7 +60,7 @@ impl CheckpointMeta {
         let configuration = self.configuration.encode();
         let mut bytes = Vec::with_capacity(HEADER_BYTES + configuration.len());
         bytes.push(FORMAT);
-        bytes.push(u8::from(self.origin == Origin::Installed));
+        bytes.push(self.origin as u8);
         bytes.extend_from_slice(&self.applied.index.0.to_le_bytes());
         bytes.extend_from_slice(&self.applied.term.0.to_le_bytes());
         bytes.push(self.hash_algorithm);
@@ -84,6 +88,7 @@ impl CheckpointMeta {
         let origin = match bytes[1] {
             0 => Origin::Grown,
             1 => Origin::Installed,
+            2 => Origin::Restored,
             _ => return Err(CheckpointMetaError::Invalid("origin")),
         };
         let length =

@@ -6,7 +6,7 @@
 //! light load their latest 64 entries overlap; under heavy load they may not, but the members still
 //! share some of the multiples of 1,024.
 //!
-//! A member requests the hashes of all its peers and then checks *itself* (`judge`). It has
+//! A member requests the hashes of all its peers and then checks *itself* (`compare`). It has
 //! diverged if more than half of all members agree on a different hash at the same index. Only a
 //! majority is trusted, so a leader can find itself corrupt like any other member.
 //!
@@ -67,7 +67,7 @@ impl HashHistory {
 
 /// The result of a corruption check, for the member that ran it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub enum Comparison {
     /// Too few members have a hash at any index for which this member has one.
     Unknown,
     /// This member has the same hash as a majority.
@@ -109,11 +109,11 @@ impl fmt::Display for Difference {
 
 /// Compares a member's `own` hashes with those of the `others` that have responded. `members` is
 /// the cluster size. All hashes must be sorted by index.
-pub(crate) fn judge(
+pub(crate) fn compare(
     (me, own): (u64, &[HashAt]),
     others: &[(u64, Vec<HashAt>)],
     members: usize,
-) -> Judgement {
+) -> Comparison {
     for HashAt { index, hash } in own.iter().rev().copied() {
         let there = |hashes: &Vec<HashAt>| {
             let position = hashes.binary_search_by_key(&index, |at| at.index).ok()?;
@@ -127,15 +127,15 @@ pub(crate) fn judge(
         }
         let is_split = agreed.len() > 1 && hashes.len() >= members;
         match agreed.into_iter().find(|(_, by)| 2 * by.len() > members) {
-            Some((agreed, _)) if agreed == hash => return Judgement::Agrees,
+            Some((agreed, _)) if agreed == hash => return Comparison::Agrees,
             Some((agreed, by)) => {
-                return Judgement::Differs(Difference { index, own: hash, agreed, by });
+                return Comparison::Differs(Difference { index, own: hash, agreed, by });
             }
-            None if is_split => return Judgement::Split { index, hashes },
+            None if is_split => return Comparison::Split { index, hashes },
             None => {}
         }
     }
-    Judgement::Unknown
+    Comparison::Unknown
 }
 
 #[cfg(test)]
@@ -165,16 +165,16 @@ mod tests {
     #[test]
     fn a_member_finds_out_whether_it_differs_from_a_majority() {
         let others = [(2, correct(5_000)), (3, correct(4_990))];
-        assert_eq!(judge((1, &correct(5_000)), &others, 3), Judgement::Agrees);
+        assert_eq!(compare((1, &correct(5_000)), &others, 3), Comparison::Agrees);
         let own = history(1..=5_000, 4_995);
         // Member 3 lags: at index 4,990 all agree, at 5,000 there is no majority.
-        assert_eq!(judge((1, &own), &others, 3), Judgement::Agrees);
+        assert_eq!(compare((1, &own), &others, 3), Comparison::Agrees);
         let others = [(2, correct(5_000)), (3, correct(5_000))];
         let expected = Difference { index: 5_000, own: 5_001, agreed: 5_000, by: vec![2, 3] };
-        assert_eq!(judge((1, &own), &others, 3), Judgement::Differs(expected));
+        assert_eq!(compare((1, &own), &others, 3), Comparison::Differs(expected));
         // Member 2 finds no difference, either.
         let others = [(1, own), (3, correct(5_000))];
-        assert_eq!(judge((2, &correct(5_000)), &others, 3), Judgement::Agrees);
+        assert_eq!(compare((2, &correct(5_000)), &others, 3), Comparison::Agrees);
     }
 
     #[test]
@@ -182,20 +182,20 @@ mod tests {
         let others = [(2, correct(10_000)), (3, correct(20_000))];
         let own = history(1..=3_000, 1_500);
         let expected = Difference { index: 2_048, own: 2_049, agreed: 2_048, by: vec![2, 3] };
-        assert_eq!(judge((1, &own), &others, 3), Judgement::Differs(expected));
+        assert_eq!(compare((1, &own), &others, 3), Comparison::Differs(expected));
         let own = history(1..=3_000, 2_500);
-        assert_eq!(judge((1, &own), &others, 3), Judgement::Agrees, "not seen yet");
+        assert_eq!(compare((1, &own), &others, 3), Comparison::Agrees, "not seen yet");
     }
 
     #[test]
     fn without_a_majority_no_member_is_reported_as_diverged() {
         let own = history(1..=100, 90);
-        let split = |hashes: &[(u64, u64)]| Judgement::Split { index: 100, hashes: hashes.into() };
+        let split = |hashes: &[(u64, u64)]| Comparison::Split { index: 100, hashes: hashes.into() };
         let other = [(2, correct(100))];
-        assert_eq!(judge((1, &own), &other, 2), split(&[(2, 100), (1, 101)]));
+        assert_eq!(compare((1, &own), &other, 2), split(&[(2, 100), (1, 101)]));
         // Member 3 has not responded.
-        assert_eq!(judge((1, &history(1..=100, 1)), &other, 3), Judgement::Unknown);
-        assert_eq!(judge((1, &own), &[], 3), Judgement::Unknown);
-        assert_eq!(judge((1, &[]), &other, 2), Judgement::Unknown);
+        assert_eq!(compare((1, &history(1..=100, 1)), &other, 3), Comparison::Unknown);
+        assert_eq!(compare((1, &own), &[], 3), Comparison::Unknown);
+        assert_eq!(compare((1, &[]), &other, 2), Comparison::Unknown);
     }
 }

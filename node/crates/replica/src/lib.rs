@@ -38,8 +38,8 @@
 //! | `auto_compaction`, `space`, `health`, `identity`, `lease` | decide what the loop does unasked |
 //! | `state` | applies entries |
 //! | `consensus` | commits entries |
-//! | `job`, `peer_recovery`, `snapshot`, `raft_log` | read and write files |
-//! | `error`, `corruption_check`, `checkpoint_meta` | what the modules above exchange |
+//! | `job`, `peer_recovery`, `set_aside`, `snapshot`, `raft_log` | read and write files |
+//! | `error`, `corruption_check`, `checkpoint_meta`, `term_history` | what those exchange |
 //! | `command` | the entries, and their encoding |
 //! | `migration`, `v2`, `auth` | parts of the state, with their own commands |
 //! | `changes`, `time`, `planted` | basic types, and bugs that the simulation must find |
@@ -68,9 +68,11 @@ mod planted;
 pub mod raft_log;
 pub mod recovery;
 pub mod self_managed;
+pub mod set_aside;
 pub mod snapshot;
 mod space;
 pub mod state;
+pub mod term_history;
 mod time;
 pub mod v2;
 
@@ -102,7 +104,6 @@ pub use self::{
     raft_log::vote::Identity,
     recovery::import::{Beginning, NewMember},
     recovery::recover::{self, Opened, Report, Settings},
-    recovery::restored_term::{is_restored_term, restored_state},
     recovery::salvage::{Salvaged, quarantined_files, salvage, salvaged_members, table_contents},
     snapshot::{Incoming, Installation, Installed, Outgoing, ReceiveError, Received, TreeFile},
     space::{policy::Shortage, reserve_file::ReserveFile, retrying_disk::RetryingDisk},

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! <data dir>/refill     marker: a recovery is in progress
-//! <data dir>/damaged/   the quarantined files, kept until the next recovery
+//! <data dir>/damaged/   the quarantined files; see `set_aside`
 //! ```
 //!
 //! If the WAL is on a separate disk, its files are renamed in place to `*.damaged`.
@@ -25,7 +25,8 @@
 //! The marker records which files still have to be quarantined. Each step is idempotent, so it can
 //! be repeated after a crash:
 //!
-//! 1. The files quarantined by the previous recovery are deleted. Then the marker is persisted.
+//! 1. The files of the previous recovery are deleted if they are redundant, and otherwise get a
+//!    number. Then the marker is persisted.
 //! 2. The corrupt files are moved one by one, without overwriting files that were already moved.
 //! 3. The marker is updated to say that all files are moved. Any tree or WAL found later is new.
 //! 4. When Raft reports that the member has caught up, the marker is removed. Recovery is complete
@@ -42,6 +43,7 @@ use revd_raft::{Configuration, NodeId};
 
 pub use crate::error::causes::Lost;
 use crate::raft_log::store;
+use crate::set_aside;
 use crate::snapshot::TREE_FILE;
 
 /// The name of the marker file in the data directory.
@@ -55,7 +57,7 @@ impl Lost {
     const fn text(self) -> &'static str {
         match self {
             Self::Log => "log",
-            Self::Tree => "tree",
+            Self::Tree | Self::State => "tree",
         }
     }
 }
@@ -80,22 +82,33 @@ pub fn begin(disk: &dyn Disk, dir: &Path, lost: Lost) -> Result<(), revd_disk::E
     let marked = read(disk, dir)?;
     if marked.is_none() {
         let quarantine_dir = dir.join(DAMAGED);
+        clear_quarantine(disk, dir)?;
         disk.create_dir(&quarantine_dir)?;
-        for name in disk.list(&quarantine_dir)? {
-            disk.remove(&quarantine_dir.join(name))?;
-        }
-        disk.sync_dir(&quarantine_dir)?;
-        let log = dir.join(store::FOLDER);
-        let names = if disk.exists(&log)? { disk.list(&log)? } else { Vec::new() };
-        for name in names.iter().filter(|name| name.ends_with(QUARANTINE_SUFFIX)) {
-            disk.remove(&log.join(name))?;
-        }
+        set_aside::record_end(disk, dir, &quarantine_dir, lost == Lost::State)?;
     }
     let lost = match marked {
         Some(Some(Lost::Tree)) => Lost::Tree,
         _ => lost,
     };
     write(disk, dir, Some(lost))
+}
+
+/// Makes the names of the files that the previous recovery has quarantined available.
+fn clear_quarantine(disk: &dyn Disk, dir: &Path) -> Result<(), revd_disk::Error> {
+    let (quarantine_dir, log) = (dir.join(DAMAGED), dir.join(store::FOLDER));
+    let list = |dir| if disk.exists(dir)? { disk.list(dir) } else { Ok(Vec::new()) };
+    let in_place = list(&log)?.into_iter().filter(|name| name.ends_with(QUARANTINE_SUFFIX));
+    let mut in_place = in_place.map(|name| log.join(name));
+    if set_aside::must_keep(disk, &quarantine_dir)? {
+        let kept = set_aside::unused_name(disk, &quarantine_dir)?;
+        let number = kept.extension().unwrap_or_default();
+        in_place.try_for_each(|path| disk.rename(&path, &path.with_added_extension(number)))?;
+        return disk.rename_dir(&quarantine_dir, &kept);
+    }
+    let mut names = list(&quarantine_dir)?;
+    names.sort_by_key(|name| set_aside::deletion_order(name));
+    let mut files = in_place.chain(names.iter().map(|name| quarantine_dir.join(name)));
+    files.try_for_each(|path| disk.remove(&path))
 }
 
 /// Whether recovery from peers is in progress.
@@ -147,7 +160,7 @@ fn quarantine(
 ) -> Result<(), revd_disk::Error> {
     let quarantine_dir = dir.join(DAMAGED);
     // Hidden files belong to the directory, and not to the WAL in it.
-    for name in names.iter().filter(|it| !it.ends_with(QUARANTINE_SUFFIX) && !it.starts_with('.')) {
+    for name in names.iter().filter(|it| !it.contains(QUARANTINE_SUFFIX) && !it.starts_with('.')) {
         let (from, to) = (source_dir.join(name), quarantine_dir.join(name));
         if !disk.exists(&from)? {
             continue;
@@ -207,17 +220,24 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(revd_disk::Real::new());
         let log = dir.path().join(store::FOLDER);
         disk.link_dir(&log, other.path()).unwrap();
-        for round in 0..2 {
+        // The files of the first round are redundant, and those of the second are not.
+        let expected = [&["1.wal.damaged"][..], &["1.wal.damaged", "1.wal.damaged.1"]];
+        for round in 0..3 {
             drop(disk.open(&log.join("1.wal"), Open::new_file(Access::Buffered)).unwrap());
             begin(&*disk, dir.path(), Lost::Log).unwrap();
             // The second time, the files are already quarantined.
             for _ in 0..2 {
                 let peer_recovery = PeerRecovery::open(&disk, dir.path()).unwrap().unwrap();
-                assert_eq!(disk.list(&log).unwrap(), ["1.wal.damaged"], "round {round}");
+                let mut names = disk.list(&log).unwrap();
+                names.sort();
+                assert_eq!(names, expected[round / 2], "round {round}");
                 write(&*disk, dir.path(), Some(Lost::Log)).unwrap();
                 drop(peer_recovery);
             }
             disk.remove(&dir.path().join(MARKER_FILE)).unwrap();
+            if round == 0 {
+                set_aside::mark_redundant(&*disk, &dir.path().join(DAMAGED)).unwrap();
+            }
         }
     }
 }

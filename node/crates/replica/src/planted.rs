@@ -163,6 +163,14 @@ pub enum Bug {
     TrustFreeSpace,
     /// A learner serves linearizable reads without a read index.
     ReadLocallyAtLearner,
+    /// A restarted member campaigns in the next term, which a later copy of its data may have used.
+    RepeatTerms,
+    /// Any data is taken for a prefix of the cluster's history.
+    TakeAnyForPrefix,
+    /// Every restore raises the revision by the same amount.
+    JumpByConstant,
+    /// `--force-new-cluster` acts at every start.
+    ForceAtEachStart,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -40,8 +40,9 @@ pub struct Snapshot {
     /// A file written by `etcdctl snapshot save`, from revd or etcd. It may be compressed with gzip
     /// or zstd, or be a pipe; `-` is standard input.
     pub file: PathBuf,
-    /// How much to increase the revision. All earlier history is then compacted, so that clients
-    /// which saw revisions after the snapshot notice the restore. At most 2^55.
+    /// With `None`, the first leader raises the revision above all that clients can have seen, and
+    /// the history stays. Otherwise how much to raise it, at most 2^55, which compacts all earlier
+    /// revisions; 0 changes nothing, as in etcd.
     pub bump_revision: Option<u64>,
     /// Whether the file may lack its hash, because it was copied out of a data directory.
     pub skip_hash_check: bool,

@@ -51,9 +51,10 @@ pub(super) fn run(url: &str, arguments: &[OsString]) -> Result<ExitCode, Stop> {
             None => restore::restore_archive(config, &point)?,
         };
         let Restored { timeline, moment, start_revision, .. } = restored;
+        let at = if file.is_none() && point.bump_revision.is_none() { "far above" } else { "at" };
         let mut text = format!(
             "Restored {moment} of timeline {timeline} to {}.\n\
-             The cluster starts at revision {start_revision}; earlier revisions are compacted.\n",
+             The cluster starts {at} revision {start_revision}; earlier revisions are compacted.\n",
             file.as_ref().unwrap_or(&config.data_dir).display()
         );
         let members = InitialCluster::parse(&config.initial_cluster);
@@ -67,8 +68,8 @@ pub(super) fn run(url: &str, arguments: &[OsString]) -> Result<ExitCode, Stop> {
             };
             text += &format!(
                 "Restore each of the other members with these flags:\n  \
-                 --at {at} --timeline {timeline} --bump-revision {}\n",
-                start_revision - moment.revision
+                 --at {at} --timeline {timeline}{}\n",
+                point.bump_revision.map(|it| format!(" --bump-revision {it}")).unwrap_or_default()
             );
         }
         if file.as_deref().is_some_and(revd_files::is_standard_output) {

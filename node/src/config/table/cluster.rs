@@ -39,7 +39,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "false",
         "Remove all other members and start as a single-member cluster, keeping this member's \
          data. Use it to recover after the quorum is permanently lost. Writes that this member \
-         lacks are lost.",
+         lacks are lost. It acts once, and again only after a start without it.",
     ),
     option(
         CLUSTERING,
@@ -154,9 +154,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         SELF_MANAGED,
         "cluster-restore-bump-revision",
         Field::Custom(Kind::Count),
-        "1000000000",
-        "How much the restore of a snapshot increases the revision, so that clients notice it. It \
-         also compacts the history. 0 keeps the revision and the history.",
+        "",
+        "Raises the revision of a restored snapshot by exactly this much, and compacts the history. \
+         With 0, revisions repeat. By default, the first leader raises the revision above all that \
+         clients can have seen, and the history stays.",
     )
     .revd_only(),
     option(
@@ -174,7 +175,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         Field::Custom(Kind::Text),
         "",
         "The timeline to restore, if the archive has several. By default, 'latest' uses the \
-         newest one if all others had ended before it began.",
+         newest one if all others had ended before it began. With a snapshot, the timeline in \
+         --archive-url whose newer state to abandon.",
     )
     .revd_only(),
     option(

@@ -160,7 +160,7 @@ async fn watches(expected: &Expected) {
     expected.at(9, header!(kv.put(put("w", "2"))));
     expected.at(9, header!(kv.compact(compact(9))));
     send(create("w", 2)).await.unwrap();
-    expected.at(9, next().await.header);
+    expected.at(1, next().await.header);
     let canceled = next().await;
     assert_eq!((canceled.canceled, canceled.compact_revision), (true, 9));
     expected.at(0, canceled.header);

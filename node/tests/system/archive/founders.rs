@@ -40,6 +40,30 @@ async fn the_same_flags_found_an_empty_cluster_and_restore_it_after_each_loss() 
 
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
+async fn a_seed_is_restored_again_only_if_the_newer_timeline_is_named() {
+    let (store, mut source) = (Store::new(), Cluster::start(1));
+    set(&mut source, "seed").await;
+    let seed = store.path("seed.db");
+    revctl(&source, &format!("snapshot save {}", seed.display())).unwrap();
+    let mut cluster = configure(&store, 1);
+    cluster.flags.push(format!("--cluster-restore-from={}", seed.display()));
+    fs::create_dir(store.path("archive")).unwrap();
+    cluster.start_member(0);
+    assert_eq!(value(&mut cluster, 0).await, "seed");
+    set(&mut cluster, "newer").await;
+    archived(&mut cluster).await;
+    destroy(&mut cluster);
+
+    cluster.start_member(0);
+    let line = cluster.server(0).logs("the state to restore is at revision 2, but").await;
+    let timeline = line.split("in timeline ").nth(1).unwrap().split('.').next().unwrap();
+    cluster.kill(0);
+    cluster.start_member_with(0, &[&format!("--cluster-restore-timeline={timeline}")]);
+    assert_eq!(value(&mut cluster, 0).await, "seed");
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn three_founders_restore_a_revision_and_a_replacement_needs_no_archive() {
     let store = Store::new();
     let mut source = store.cluster(1, &[]).await;
@@ -52,7 +76,7 @@ async fn three_founders_restore_a_revision_and_a_replacement_needs_no_archive() 
     for n in 0..3 {
         assert_eq!(value(&mut cluster, n).await, "wanted");
     }
-    assert_eq!(set(&mut cluster, "later").await, RESTORED_REVISION + 1);
+    assert!(set(&mut cluster, "later").await > RESTORED_REVISION_MIN);
 
     let n = (cluster.leader().await + 1) % 3;
     cluster.kill(n);

@@ -17,8 +17,8 @@ use crate::support::{self, Server, scratch};
 
 const LAST_REVISION: &str = "revd_archive_restorable_last_revision";
 
-/// Where a cluster starts after the first restore of a small archive.
-const RESTORED_REVISION: i64 = 2_000_000_000;
+/// A restored cluster continues above this revision.
+const RESTORED_REVISION_MIN: i64 = 2_000_000_000;
 
 /// A directory for an archive, and for other files next to it.
 struct Store(tempfile::TempDir);

@@ -40,9 +40,8 @@ async fn invalid_settings_stop_the_start_before_anything_changes() {
 #[tokio::test]
 async fn a_long_outage_leaves_a_gap_and_does_not_fill_the_quota() {
     let store = Store::new();
-    let mut cluster = store.cluster(1, &["--quota-backend-bytes=4MiB", "--enable-v2"]).await;
+    let mut cluster = store.cluster(1, &["--quota-backend-bytes=4MiB"]).await;
     let (urls, archive) = (cluster.client_urls(), store.path("archive"));
-    cluster.server(0).logs("v2 keys are not archived").await;
     cluster.server(0).logs("is on the data directory's file system").await;
     fs::rename(&archive, store.path("away")).unwrap();
     // Unlike permissions, a link to itself also stops root.

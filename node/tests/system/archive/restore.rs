@@ -60,20 +60,20 @@ async fn three_members_return_to_a_time_before_a_compaction_and_a_leader_kill() 
 
     let printed = store.restore(&cluster, 0, &format!("--at {time}")).unwrap();
     assert_has(&printed, &format!("Restored revision {wanted} ({time}) of timeline "));
-    assert_has(&printed, &format!("starts at revision {RESTORED_REVISION};"));
+    assert_has(&printed, "starts far above revision ");
     let flags = printed.lines().last().unwrap();
     assert_has(&store.restore(&cluster, 1, flags).unwrap(), flags);
     (0..2).for_each(|n| cluster.start_member(n));
+    assert_eq!(value(&mut cluster, 0).await, "wanted");
     archived(&mut cluster).await;
-    // Only a late member of that cluster may start at a revision that the archive has.
-    let other = Cluster::configure(3, "http", &[]);
-    assert_has(&store.restore(&other, 0, flags).unwrap_err(), "clients have seen revision");
+    let restored = revision(&mut cluster, 0).await;
+    assert!(restored > RESTORED_REVISION_MIN);
     let lower = store.restore(&cluster, 2, &format!("{flags} --bump-revision 100"));
     assert_has(&lower.unwrap_err(), "clients have seen revision");
     store.restore(&cluster, 2, flags).unwrap();
     cluster.start_member(2);
     assert_eq!(value(&mut cluster, 2).await, "wanted");
-    assert_eq!(revision(&mut cluster, 2).await, RESTORED_REVISION);
+    assert_eq!(revision(&mut cluster, 2).await, restored);
     assert_eq!(revctl(&cluster, "user list").unwrap(), "early\n");
     let ttl = revctl(&cluster, &format!("lease timetolive --keys {lease}")).unwrap();
     assert!(ttl.contains("TTL(600s)") && ttl.contains("[leased]"), "{ttl}");
@@ -151,7 +151,7 @@ async fn etcd_restores_a_snapshot_of_an_archived_state() {
         run(restore.arg("--data-dir").arg(data(&cluster, 0))).unwrap();
         cluster.members[0].start(support::command(minor.etcd()), &[]).unwrap();
         assert_eq!(value(&mut cluster, 0).await, "wanted");
-        assert_eq!(set(&mut cluster, "next").await, RESTORED_REVISION + 1);
+        assert!(set(&mut cluster, "next").await > RESTORED_REVISION_MIN);
         assert_has(
             &revctl(&cluster, &format!("lease timetolive --keys {lease}")).unwrap(),
             "leased",

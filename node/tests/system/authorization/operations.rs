@@ -257,6 +257,7 @@ pub static OPERATIONS: &[Operation] = &[
     // Only a self-managed member serves it. `self_managed` tests that it needs the secret.
     http(PEER, "POST /revd/self-managed", Public).fails_with("404 "),
     http(PEER, "POST /revd/hashes", Public).returns("hashes"),
+    http(PEER, "POST /revd/terms", Public).returns("["),
     http(PEER, "POST /revd/lease/renew?id=1", Public).returns("3600").needs(Quorum),
     http(PEER, "POST /revd/lease/remaining?id=1", Public).returns("3600").needs(Quorum),
 

@@ -81,13 +81,25 @@ async fn the_proxy_logs_calls_serves_profiles_and_limits_pings_only_on_request()
 }
 
 #[tokio::test]
-async fn a_member_that_starts_empty_by_mistake_says_so() {
+async fn a_member_does_not_start_empty_if_data_was_meant() {
     let dir = scratch();
     std::fs::create_dir_all(dir.path().join("m0.etcd/member")).unwrap();
-    let mut command = support::revd();
-    command.current_dir(dir.path());
-    let flags = ["--data-dir=", "--force-new-cluster"];
-    let mut server = Server::start_with(command, dir.path(), &flags);
-    assert!(server.logs("etcd's default data directory").await.contains("m0.etcd"));
-    server.logs("--force-new-cluster has no effect").await;
+    let start = |flags: &[&str]| {
+        let mut command = support::revd();
+        command.current_dir(dir.path());
+        Server::start_with(command, dir.path(), flags)
+    };
+    for (flag, choice) in [
+        ("--data-dir=", "To import that data, set --data-dir=m0.etcd; to start empty"),
+        (
+            "--force-new-cluster",
+            "surviving member's directory; or, to start empty, remove the flag",
+        ),
+    ] {
+        let (status, log) = start(&[flag]).ended().await;
+        assert!(!status.success() && log.contains(choice), "{log}");
+    }
+    assert!(!dir.path().join("m0.revd").exists());
+    start(&["--data-dir=m0.revd"]).logs("ready to serve client requests").await;
+    start(&["--data-dir="]).logs("ready to serve client requests").await;
 }

@@ -15,7 +15,8 @@ fn unpack(release: &str) -> Member {
 }
 
 /// Checks the keys, their history, the lease and the users, and that the member accepts a write.
-async fn check(server: &mut Server, has_users: bool) {
+/// Returns the revision of that.
+async fn check(server: &mut Server, has_users: bool) -> i64 {
     server.logs("ready to serve client requests").await;
     let command = |line: &str| {
         let mut command = support::revctl();
@@ -33,7 +34,8 @@ async fn check(server: &mut Server, has_users: bool) {
     let leases = run("lease list");
     run(&format!("lease revoke {}", leases.lines().nth(1).unwrap()));
     assert_eq!(run("get leased"), "");
-    assert!(run("get k -w json").contains(r#""revision":10,"#));
+    let response: serde_json::Value = serde_json::from_str(&run("get k -w json")).unwrap();
+    response["header"]["revision"].as_i64().unwrap()
 }
 
 #[test]
@@ -46,7 +48,7 @@ async fn the_data_directory_of_every_release_opens_whole() {
     for release in RELEASES {
         println!("{release}");
         let member = unpack(release);
-        check(&mut member.start(REVD), release != RELEASES[0]).await;
+        assert_eq!(check(&mut member.start(REVD), release != RELEASES[0]).await, 10);
         assert!(member.path("data/member/revd/tree").exists());
     }
 }
@@ -59,7 +61,7 @@ async fn the_backups_of_every_release_are_restored_whole() {
             println!("{release}, {file}");
             std::fs::remove_dir_all(member.path("data")).unwrap();
             member.replace(Restorer::Revd, &member.path(file));
-            check(&mut member.start(REVD), true).await;
+            assert!(check(&mut member.start(REVD), true).await > 1_000_000_000);
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Tests the preflight checks before cutover. A failed check names the remedy, and leaves the
 //! source cluster unchanged.
 
+use std::time::Duration;
+
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::watch_client::WatchClient;
@@ -11,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::*;
-use crate::support::cluster::put;
+use crate::support::cluster::{get, put};
 
 #[requires(etcd, newest_etcd)]
 #[tokio::test]
@@ -21,7 +23,7 @@ async fn the_quota_and_the_request_limits_must_be_large_enough() {
         let mut etcd = Etcd::start(release, &limits).await;
         etcd.put("large", &"v".repeat(2_900_000)).await;
         let mut cluster = follow(1, &[&etcd.follow(), "--quota-backend-bytes=2000000"]).await;
-        let error = fails_with(&cluster, "take-over --force", "3 of 5 preflight checks").await;
+        let error = fails_with(&cluster, "take-over --force", "3 of 6 preflight checks").await;
         for remedy in ["--quota-backend-bytes above", "bytes=3000319", "--max-txn-ops=200"] {
             assert!(error.contains(remedy), "{error}");
         }
@@ -127,6 +129,51 @@ async fn only_clients_that_have_not_moved_block_cutover() {
         .await;
         assert!(cut_over(&cluster, "--force").await.contains("Now stop the source cluster"));
     }
+}
+
+#[requires(etcd, newest_etcd)]
+#[tokio::test]
+async fn a_client_that_keeps_reading_from_the_source_blocks_cutover() {
+    for release in [Release::Debian, Release::Newest] {
+        let mut etcd = Etcd::start(release, &[]).await;
+        let mut cluster = follow(1, &[etcd.follow()]).await;
+        let read = async |channel: Channel| {
+            let mut ticks = tokio::time::interval(Duration::from_millis(200));
+            loop {
+                ticks.tick().await;
+                get(&mut KvClient::new(channel.clone()), "k", false).await;
+            }
+        };
+        let (direct, forwarded) = (etcd.connect().await, cluster.connect(0).await);
+        // Neither a client that has moved nor a health check counts.
+        tokio::select! {
+            () = read(forwarded) => {}
+            () = async { loop { etcd.ctl("endpoint health").await; } }, if matches!(release, Release::Newest) => {}
+            () = async {
+                cut_over(&cluster, "--dry-run").await;
+                for _ in 0..3 {
+                    revctl(&cluster, "take-over --dry-run").await.unwrap();
+                }
+            } => {}
+        }
+        get(&mut KvClient::new(direct.clone()), "k", false).await;
+        get(&mut KvClient::new(direct.clone()), "k", false).await;
+        tokio::select! {
+            () = read(direct) => {}
+            _ = fails_with(&cluster, "take-over", "a client reads directly from the source") => {}
+        }
+    }
+}
+
+#[requires(etcd)]
+#[tokio::test]
+async fn keys_of_the_v2_api_block_cutover() {
+    let etcd = Etcd::start(Release::Debian, &["--enable-v2"]).await;
+    let cluster = follow(1, &[etcd.follow()]).await;
+    cut_over(&cluster, "--dry-run").await;
+    assert_eq!(support::v2::send(&etcd.url(), "PUT /v2/keys/a value=1").status, 201);
+    fails_with(&cluster, "take-over", "the source has keys of the v2 API").await;
+    assert!(cut_over(&cluster, "--force").await.contains("keys of the v2 API"));
 }
 
 #[requires(newest_etcd)]

@@ -1,4 +1,4 @@
-//! What the members responded. Nothing here is a judgement, and nothing is secret.
+//! What the members responded. Nothing here is a finding, and nothing is secret.
 
 use std::time::Duration;
 

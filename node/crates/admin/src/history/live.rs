@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use super::{Scope, Source, Span, Ttls, VisitChange, VisitKey, resolve_revision};
 use crate::failure::{Failure, Outcome};
 use crate::read::scan::{decode, failure};
-use crate::read::{Limits, NEEDS_ALL_KEYS, Replay, Scan, compacted_revision};
+use crate::read::{Limits, NEEDS_ALL_KEYS, Replay, Scan, oldest_revision};
 
 /// The history that a running cluster has kept since its last compaction.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ impl<C: Channel> LiveSource<C> {
     pub async fn open(client: Client<C>, limits: Limits, readable: Bytes) -> Outcome<Self> {
         let response = client.range(limits.probe(&readable, 0)).await;
         let header = response.map_err(|it| failure(it, &readable, 0))?.header.unwrap_or_default();
-        let first = compacted_revision(&client, limits, &readable, header.revision).await?;
+        let first = oldest_revision(&client, limits, &readable, header.revision).await?;
         let span = Span { first, last: header.revision, start: None };
         Ok(Self { client, limits, readable, cluster: header.cluster_id, span })
     }

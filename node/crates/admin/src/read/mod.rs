@@ -6,5 +6,5 @@ pub(crate) mod scan;
 mod window;
 
 pub use self::limits::Limits;
-pub use self::replay::{NEEDS_ALL_KEYS, Replay, compacted_revision};
+pub use self::replay::{NEEDS_ALL_KEYS, Replay, compacted_revision, oldest_revision};
 pub use self::scan::{Scan, exceeds_limit};

@@ -15,6 +15,9 @@ use crate::failure::{Failure, Outcome};
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(2);
 const PROGRESS_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
+/// Only a restore by revd gives a cluster such revisions.
+const RESTORED_REVISION_MIN: i64 = 1_000_000_000_000;
+
 /// Why [`Replay::new`] returns `None`.
 pub const NEEDS_ALL_KEYS: &str = "this etcd release needs a user who may read all keys";
 
@@ -93,7 +96,31 @@ impl<'a, C: Channel> Replay<'a, C> {
     }
 }
 
-/// Finds the oldest readable revision by bisection, which needs no administrator's permissions.
+/// The oldest readable revision. Later ones may have been skipped by a restore.
+pub async fn oldest_revision(
+    client: &Client<impl Channel>,
+    limits: Limits,
+    prefix: &Bytes,
+    current: i64,
+) -> Outcome<i64> {
+    let first = compacted_revision(client, limits, prefix, current).await?;
+    if first < RESTORED_REVISION_MIN {
+        return Ok(first);
+    }
+    let probe = limits.probe(prefix, 1);
+    let key = Keys::one(probe.key.clone());
+    match client.range(probe).await {
+        Err(error) if is_compacted(&error) => {}
+        read => return Ok(read.map(|_| 1)?),
+    }
+    match timeout(limits.timeout, client.watch_from(key, 1).next()).await {
+        Ok(Err(Error::Compacted { revision, .. })) => Ok(revision),
+        _ => Ok(first),
+    }
+}
+
+/// Finds the revision from which on all can be read. Bisection needs no administrator's
+/// permissions, and is cheaper for etcd than a watch.
 pub async fn compacted_revision(
     client: &Client<impl Channel>,
     limits: Limits,

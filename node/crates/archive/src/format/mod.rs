@@ -6,6 +6,7 @@ mod keys;
 mod marker;
 mod name;
 mod segment;
+mod v2;
 
 pub(crate) use files::Cache;
 pub use keys::Keys;

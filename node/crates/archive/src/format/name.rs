@@ -13,7 +13,7 @@ pub(crate) struct Id(pub(crate) [u8; 16]);
 impl Id {
     pub(crate) const NONE: Self = Self([0; 16]);
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         u128::from_str_radix(text, 16).ok().map(|number| Self(number.to_be_bytes()))
     }
 }

@@ -146,6 +146,10 @@ impl Fingerprint {
         self.add(&change.into());
     }
 
+    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+        self.hash.update(bytes);
+    }
+
     fn add(&mut self, record: &Record) {
         self.buffer.clear();
         record.encode(&mut self.buffer);

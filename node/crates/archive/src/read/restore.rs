@@ -2,26 +2,17 @@
 
 use revd_mvcc::LeaseId;
 use revd_mvcc::store::{CompactionProgress, Lease};
-use revd_raft::{Index, Term};
+use revd_raft::{HardState, Index, Term};
+use revd_replica::v2::V2Import;
 use revd_replica::{Beginning, Member, NewMember};
 
 use super::replay::Fingerprint;
 use crate::{Error, Position, Timeline};
 
-/// Far more revisions than a cluster writes while its archive lags: 11 days at 1,000 per second.
-const REVISION_STEP: i64 = 1_000_000_000;
-
 impl Timeline {
-    /// A revision for a restored cluster that is above any that the clients of these timelines have
-    /// seen. It is rounded, so that it stays the same while the archive grows a little.
-    #[must_use]
-    pub fn next_revision(all: &[Self]) -> i64 {
-        let highest = all.iter().map(Self::highest_revision).max().unwrap_or(0);
-        (highest / REVISION_STEP + 2).saturating_mul(REVISION_STEP)
-    }
-
     /// Gives `member` the state at `position`, without its history. The new cluster starts at
-    /// `revision`, which is also its compacted revision, and each lease has its granted TTL.
+    /// `revision`, which is also its compacted revision, and each lease has its granted TTL. If
+    /// it `steps_back`, its first leader raises the revision further.
     /// Returns a fingerprint that is equal for members with equal data.
     ///
     /// # Errors
@@ -29,7 +20,7 @@ impl Timeline {
     pub fn restore(
         &self,
         position: &Position,
-        revision: i64,
+        (revision, steps_back): (i64, bool),
         mut member: NewMember,
         founders: Vec<Member>,
     ) -> Result<u64, Error> {
@@ -45,15 +36,27 @@ impl Timeline {
         for (&id, &ttl) in tables.leases() {
             member.keys().lease(LeaseId(id), Lease::new(ttl))?;
         }
+        let mut v2_keys = V2Import::new(0);
+        // The v2 store can change after the last revision, and so after the last segment.
+        let is_end = self.chains.last().is_some_and(|it| it.last() == position.moment);
+        for node in self.read_v2((!is_end).then_some(position.moment.time))? {
+            fingerprint.add_bytes(&node);
+            v2_keys
+                .add_encoded(&node)
+                .map_err(|why| Error::corrupt(&self.name, why.to_string()))?;
+        }
+        if !v2_keys.is_empty() {
+            member.v2_nodes(&v2_keys)?;
+        }
         let beginning = Beginning {
             applied: revd_raft::Position { index: Index(1), term: Term(1) },
             members: founders,
             accounts: tables.accounts(),
             compactions: CompactionProgress { scheduled: Some(revision), finished: Some(revision) },
+            steps_back,
             ..Beginning::default()
         };
-        let bumped = (revision > position.moment.revision).then_some(revision);
-        member.log(beginning)?.finish(revd_replica::restored_state(bumped))?;
-        Ok(fingerprint.finish(&tables, revision))
+        member.log(beginning)?.finish(HardState::default())?;
+        Ok(fingerprint.finish(&tables, revision) ^ u64::from(steps_back))
     }
 }

@@ -155,6 +155,12 @@ impl Timeline {
         self.highest_revision
     }
 
+    /// The lowest revision that a complete file names.
+    #[must_use]
+    pub fn lowest_revision(&self) -> i64 {
+        self.segments.first().map_or(self.highest_revision, |it| it.stem.end.revision)
+    }
+
     /// What can be restored if the files are intact, oldest first. Two spans have a gap between
     /// them.
     #[must_use]

@@ -43,6 +43,10 @@ impl Timeline {
                 Err(error) => return Err(error),
             }
         }
+        match self.read_v2(None) {
+            Err(error @ Error::Corrupt { .. }) => result.problems.push(error),
+            read => drop(read?),
+        }
         result.problems.extend(self.missing_files());
         result.problems.truncate(PROBLEMS_MAX);
         Ok(result)

@@ -257,7 +257,7 @@ impl Run {
         self.cluster.stop().await;
         // No client can know of a restore at once, so the operator waits for the longest TTL.
         sleep(TTL).await;
-        self.cluster.restore(&snapshot).await;
+        self.cluster.restore(&snapshot, Some(0)).await;
         match self.read_watch(&mut watch, i64::MAX).await? {
             Some(Error::RevisionWentBack { .. }) => self.observer.is_paused.set(false),
             other => return Err(format!("a watch ends with {other:?} after a restore")),

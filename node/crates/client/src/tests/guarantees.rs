@@ -118,6 +118,13 @@ async fn a_lagging_member_is_not_mistaken_for_a_restore() {
 
 #[tokio::test]
 async fn a_restore_ends_watches_and_a_session_whose_lock_it_has_lost() {
+    tokio::join!(
+        Box::pin(restore_beside_a_session(None)),
+        Box::pin(restore_beside_a_session(Some(0)))
+    );
+}
+
+async fn restore_beside_a_session(bump: Option<u64>) {
     let mut cluster = Cluster::start(1, false).await;
     let client = cluster.client([0]).await;
     let session = client.session(Duration::from_secs(9)).await.unwrap();
@@ -125,11 +132,16 @@ async fn a_restore_ends_watches_and_a_session_whose_lock_it_has_lost() {
     let _lock = session.lock("lock").await.unwrap();
     let revision = client.put("key", "lost").await.unwrap();
     cluster.stop().await;
-    cluster.restore(&snapshot).await;
+    cluster.restore(&snapshot, bump).await;
 
     let error = timeout(TEST_TIMEOUT, client.watch_from("key", revision + 1).next()).await.unwrap();
-    let Err(Error::RevisionWentBack { seen, current, .. }) = error else { panic!("{error:?}") };
-    assert_eq!((seen, current), (revision, 1));
+    match (bump, error) {
+        (None, Err(Error::Compacted { revision: next, .. })) => assert!(next > revision),
+        (Some(_), Err(Error::RevisionWentBack { seen, current, .. })) => {
+            assert_eq!((seen, current), (revision, 1));
+        }
+        other => panic!("{other:?}"),
+    }
     timeout(TEST_TIMEOUT, session.ended()).await.unwrap();
     // A watch that starts after the restore is not affected.
     let listed = retry(async || client.list("key").await).await;

@@ -261,8 +261,10 @@ impl<C: Channel> Subscription<C> {
 
     async fn created(&mut self, index: usize, revision: i64) -> Result<(), Failure> {
         let (range, seen) = (&mut self.ranges[index], self.seen);
-        // Revision 0 means that the response has no header.
-        if (1..seen).contains(&revision) && !planted(Bug::IgnoreRollback) {
+        // Revision 0 means that the response has no header. revd reports no revision from the
+        // watch's start on.
+        let expected = if range.start_revision > 0 { range.start_revision - 1 } else { seen };
+        if (1..seen.min(expected)).contains(&revision) && !planted(Bug::IgnoreRollback) {
             // A member that lags also shows a lower revision, so a linearizable read decides.
             let key = if range.key.is_empty() { "\0".into() } else { range.key.clone() };
             let current = self.client.current_revision(key).await?;

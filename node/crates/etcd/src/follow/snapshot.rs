@@ -44,6 +44,14 @@ impl Snapshot {
         Ok(self.0.accounts()?.unwrap_or_default())
     }
 
+    /// What `HashKV` would have returned when the snapshot was taken.
+    ///
+    /// # Errors
+    /// [`Error`]
+    pub fn hash(&self) -> Result<crate::numbers::KeyHash, Error> {
+        self.0.hash_keys()
+    }
+
     /// The `local` keys that have no record in the snapshot at or before its compacted revision
     /// `floor`. They were deleted by then, even if they were created again later.
     fn deleted_keys(&self, local: &View, floor: i64) -> Result<Vec<Bytes>, Error> {

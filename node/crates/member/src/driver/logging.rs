@@ -109,20 +109,20 @@ pub(super) fn lost(lost: Lost, fatal: &Fatal) {
     );
 }
 
-/// `--force-new-cluster` is set. `survival` describes its effect, and is `None` if it already took
-/// effect at an earlier start.
-pub(super) fn forced_new_cluster(survival: Option<&Survival>) {
-    if let Some(Survival { identity, removed, index }) = survival {
-        tracing::info!(
-            "local-member-id" = %format_args!("{:x}", identity.member),
-            "cluster-id" = %format_args!("{:x}", identity.cluster),
-            "commit-index" = index,
-            "forcing restart member"
-        );
-        removed.iter().for_each(names::record_member);
-        removed.iter().for_each(|member| removed_member(*identity, member));
-    }
-    tracing::warn!("--force-new-cluster has taken effect; remove it from the configuration");
+/// `--force-new-cluster` has acted.
+pub(super) fn forced_new_cluster(Survival { identity, removed, index }: &Survival) {
+    tracing::info!(
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "commit-index" = index,
+        "forcing restart member"
+    );
+    removed.iter().for_each(names::record_member);
+    removed.iter().for_each(|member| removed_member(*identity, member));
+    tracing::warn!(
+        "--force-new-cluster has taken effect; remove it and restart, so that it can act again in \
+         a later recovery"
+    );
 }
 
 /// An operator needs this revision to tell the lost writes from those after the recovery.

@@ -30,7 +30,7 @@ mod volumes;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use revd_disk::Disk;
 use revd_net::fields::causes;
@@ -133,8 +133,12 @@ impl Driver {
         let (volumes, disk) = volumes::VolumeMeter::open(disk, dir);
         let Bootstrap { identity, founders, met, generation } = bootstrap;
         let settings = settings(&config.options, identity, founders);
-        let is_forced =
-            config.options.force_new_cluster && force_new_cluster(&config, &disk, dir, &settings)?;
+        let is_forced = config.options.force_new_cluster;
+        if is_forced {
+            let survival =
+                force_new_cluster::survive(Arc::clone(&disk), dir, &settings, &config.peer_urls)?;
+            survival.iter().for_each(logging::forced_new_cluster);
+        }
         let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
         let root = disk.absolute(dir).map_err(OpenError::from)?;
         let Opened { consensus, machine, leases, report } =
@@ -157,7 +161,7 @@ impl Driver {
         shared.routes.set_origin(origin);
         shared.cluster.write().status = initial_status(&report);
         let files = record::RecordFile::new(&shared.routes.deployment, Arc::clone(&disk), &root);
-        let record = files.open(&consensus, &machine, origin, &report, is_forced);
+        let record = files.open(&consensus, &machine, origin, &report, &config);
         let host = ServerHost {
             shared: Arc::clone(&shared),
             record: record.map_err(OpenError::from)?,
@@ -299,28 +303,6 @@ impl Drop for Driver {
     }
 }
 
-/// Removes all other members from the cluster before startup (`--force-new-cluster`).
-/// Returns whether this start has changed the membership.
-fn force_new_cluster(
-    config: &MemberConfig,
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    settings: &Settings,
-) -> Result<bool, OpenError> {
-    if !disk.exists(&dir.join(revd_replica::raft_log::vote::FILE_NAME))? {
-        tracing::warn!(
-            path = %dir.display(),
-            "--force-new-cluster has no effect, because the data directory is empty; check \
-             --data-dir"
-        );
-        return Ok(false);
-    }
-    let forced_new_cluster =
-        force_new_cluster::survive(Arc::clone(disk), dir, settings, &config.peer_urls)?;
-    logging::forced_new_cluster(forced_new_cluster.as_ref());
-    Ok(forced_new_cluster.is_some())
-}
-
 fn settings(options: &MemberOptions, identity: Identity, founders: Vec<Member>) -> Settings {
     let mut raft = revd_raft::Config::new(NodeId(identity.member));
     let ticks = |time: Duration| (time.as_millis() / TICK.as_millis()) as u32;
@@ -360,6 +342,7 @@ fn settings(options: &MemberOptions, identity: Identity, founders: Vec<Member>) 
             ..Retention::default()
         },
         seed,
+        unix_ms: SystemTime::UNIX_EPOCH.elapsed().ok().map(|it| it.as_millis() as u64),
     }
 }
 

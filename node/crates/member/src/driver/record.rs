@@ -9,6 +9,7 @@ use revd_net::url::Urls;
 use revd_replica::identity::{Addresses, Opening, Record};
 use revd_replica::{Consensus, Machine, Report};
 
+use crate::config::MemberConfig;
 use crate::peer::{Deployment, Origin, random};
 use crate::waiting;
 
@@ -34,12 +35,14 @@ impl RecordFile {
         machine: &Machine,
         origin: Option<Origin>,
         report: &Report,
-        is_forced: bool,
+        config: &MemberConfig,
     ) -> Result<Self, Error> {
         let (status, stored) = (consensus.status(), Record::load(&*self.disk, &self.dir)?);
         let (members, mut opening) = (machine.members(), Opening::default());
         (opening.term, opening.generation) = (status.term.0, members.generation());
-        (opening.is_restored, opening.is_forced) = (Origin::has_data(origin), is_forced);
+        opening.is_restored = Origin::has_data(origin);
+        opening.is_forced = config.options.force_new_cluster;
+        opening.has_force_flag = config.has_force_flag;
         opening.is_founder = report.is_new && origin == Some(Origin::Empty);
         opening.listed = Addresses::of(members.iter().flat_map(|member| &member.peer_urls));
         opening.random = random();

@@ -3,7 +3,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use revd_replica::corruption_check::HashAt;
+use revd_raft::Position;
+use revd_replica::corruption_check::{Comparison, HashAt};
+use revd_replica::term_history::TermHistory;
 use tokio::sync::oneshot;
 
 use super::{Handle, Request};
@@ -103,8 +105,13 @@ impl Handle {
     pub(crate) async fn compare_hashes(
         &self,
         others: Vec<(u64, Vec<HashAt>)>,
-    ) -> Result<bool, CallError> {
+    ) -> Result<Comparison, CallError> {
         self.call(|responder| Request::Compare { others, responder }).await
+    }
+
+    /// Returns the last applied entry, and where the terms up to it begin.
+    pub(crate) async fn term_history(&self) -> Result<(Position, TermHistory), CallError> {
+        self.call(Request::Terms).await
     }
 
     /// Reports corruption that a read has found. If the member can recover from its peers, it stops

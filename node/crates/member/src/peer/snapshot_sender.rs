@@ -273,6 +273,7 @@ mod tests {
             store,
             retention: Retention::default(),
             seed: 1,
+            unix_ms: None,
         };
         recover::open(Arc::new(Sim::new(member)), Path::new("data"), settings).unwrap()
     }

@@ -8,6 +8,7 @@
 //! | `POST /members/transfer/7` | the leader | [`transfer`] |
 //! | `POST /revd/confirm/members/…` | any member | `confirm` |
 //! | `POST /revd/hashes` | any member | [`hashes`] |
+//! | `POST /revd/terms` | any member | [`terms`] |
 //! | `POST /revd/health` | any member | `health` |
 //! | `POST /revd/entries` | any member | [`entries`] |
 //! | `POST /revd/migration` | any member | [`migration`] |
@@ -33,6 +34,7 @@ pub mod migration;
 pub mod reply;
 pub mod report;
 pub mod self_managed;
+pub mod terms;
 pub mod transfer;
 pub mod version;
 
@@ -53,6 +55,9 @@ where
         return reply;
     }
     if let Some(reply) = hashes::answer(handle, &request).await {
+        return reply;
+    }
+    if let Some(reply) = terms::respond(handle, &request).await {
         return reply;
     }
     if let Some(reply) = entries::respond(&request)

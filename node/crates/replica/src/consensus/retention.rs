@@ -19,7 +19,7 @@ enum Keep {
     AllFollowers,
     /// The followers that are receiving entries or a snapshot, from this member or from another.
     ActiveFollowers,
-    Nobody,
+    NoMember,
 }
 
 /// A snapshot being sent to a peer. The entries after the snapshot are retained until the peer has
@@ -99,7 +99,7 @@ impl Consensus {
     /// # Errors
     /// [`Fatal`] if the reported checkpoint is ahead of the applied entries.
     pub fn give_up_spare(&mut self) -> Result<(), Fatal> {
-        self.shorten(Keep::Nobody)
+        self.shorten(Keep::NoMember)
     }
 
     /// Retains the entries after these commit indexes of peers, and all for one that is unknown.
@@ -140,7 +140,7 @@ impl Consensus {
         if first > self.retained.checkpointed {
             return Ok(first <= applied);
         }
-        self.shorten(Keep::Nobody)?;
+        self.shorten(Keep::NoMember)?;
         let failed =
             Vec::from_iter(self.log.failed_fetches.lock().extract_if(.., |it| it.first <= first));
         for revd_raft::Fetch { number, .. } in failed {
@@ -153,7 +153,7 @@ impl Consensus {
         let first = match keep {
             Keep::AllFollowers => self.first_for_followers(self.retention.entries),
             Keep::ActiveFollowers => self.first_for_followers(0),
-            Keep::Nobody => Index(u64::MAX),
+            Keep::NoMember => Index(u64::MAX),
         };
         let first = first.min(self.retained.checkpointed.next());
         if first > self.retained.first {

@@ -9,8 +9,10 @@ use crate::checkpoint_meta::CheckpointMetaError;
 pub enum Lost {
     /// The WAL, or part of it. The tree is intact.
     Log,
-    /// The tree: it is corrupt, or its state has diverged.
+    /// The tree, which is corrupt.
     Tree,
+    /// The files are intact, but their state is not the cluster's.
+    State,
 }
 
 /// Why a snapshot could not be received.

@@ -17,7 +17,7 @@ pub const RESTORE_OR_SALVAGE: &str = "restore the data directory from a backup, 
 /// absent member has more than the survivor, or if the wrong survivor is chosen.
 pub const FORCE_AS_LAST_RESORT: &str = "Only if no quorum can ever return, find the intact member \
     with the newest log (the highest revd_log_last_term, then revd_log_last_index, in /metrics), \
-    stop all members, keep a copy of their data, and start that one once with \
+    stop all members, keep a copy of their data, and start that one with \
     --force-new-cluster; the cluster loses the writes that it lacks";
 
 /// Why a member's files could not be opened. The attempt changed nothing, except that it may have
@@ -245,7 +245,8 @@ impl Fatal {
                 Some(Lost::Tree)
             }
             Self::Reopen(error) if error.is_corruption() => Some(Lost::Tree),
-            Self::Differs(_) | Self::LaterCopy | Self::Damaged(_) => Some(Lost::Tree),
+            Self::Damaged(_) => Some(Lost::Tree),
+            Self::Differs(_) | Self::LaterCopy => Some(Lost::State),
             Self::Log(revd_wal::Error::Corrupt(_)) | Self::OldCopy(_) => Some(Lost::Log),
             _ => None,
         }

@@ -9,7 +9,7 @@ use revd_raft::{NodeId, RaftInput};
 
 use super::transfers::best_voter;
 use super::{Context, Event, Host};
-use crate::corruption_check::{Difference, HashAt, Judgement, judge};
+use crate::corruption_check::{Comparison, Difference, HashAt, compare};
 use crate::{Alarm, AlarmAction, AlarmType, Command, Fatal, Now};
 
 /// etcd uses this member ID for an alarm that concerns no particular member.
@@ -20,12 +20,11 @@ const CORRUPT: Alarm = Alarm { member: 0, alarm: AlarmType::Corrupt };
 pub(super) struct Consistency(Option<(Difference, Now)>);
 
 impl Consistency {
-    /// Returns whether enough members have a hash for the same entry.
     pub(super) fn compare(
         &mut self,
         mut others: Vec<(u64, Vec<HashAt>)>,
         cx: &mut Context<impl Host>,
-    ) -> bool {
+    ) -> Comparison {
         let own = cx.machine.hash_history().hashes();
         // Three voters have a majority of their own. Learners would outvote them, or by their
         // absence keep them from deciding.
@@ -33,9 +32,15 @@ impl Consistency {
         let counts = |id| voters.len() < 3 || id == cx.id.0 || voters.contains(&NodeId(id));
         let members = cx.machine.members().iter().filter(|it| counts(it.id)).count();
         others.retain(|(id, _)| counts(*id));
-        match judge((cx.id.0, &own), &others, members) {
-            Judgement::Unknown => return false,
-            Judgement::Differs(difference) if self.0.is_none() => {
+        let result = compare((cx.id.0, &own), &others, members);
+        // Until Raft has matched the logs, a difference may be that of another history. Raft then
+        // stops the member with its files in place.
+        let has_matched = cx.role.leader.is_some() && cx.machine.applied().term == cx.role.term;
+        if matches!(result, Comparison::Differs(_)) && !has_matched {
+            return Comparison::Unknown;
+        }
+        match result.clone() {
+            Comparison::Differs(difference) if self.0.is_none() => {
                 cx.emit(Event::Diverged(&difference));
                 let successor = best_voter(cx);
                 successor.into_iter().for_each(|to| cx.input(RaftInput::Transfer(to)));
@@ -44,7 +49,7 @@ impl Consistency {
                     successor.map_or(cx.now, |_| cx.now + cx.config.options.election_timeout);
                 self.0 = Some((difference, stop_at));
             }
-            Judgement::Split { index, hashes }
+            Comparison::Split { index, hashes }
                 if cx.leads() && cx.machine.alarms().all(|it| it != CORRUPT) =>
             {
                 cx.emit(Event::NoAgreement { index, hashes: &hashes });
@@ -53,7 +58,7 @@ impl Consistency {
             }
             _ => {}
         }
-        true
+        result
     }
 
     /// Fails once a member that differs may stop.

@@ -13,7 +13,7 @@ use crate::health::Monitor;
 use crate::space::margin::Margin;
 use crate::space::policy::Policy;
 use crate::state::journal::Journal;
-use crate::{Command, Consensus, Machine, Now};
+use crate::{Command, Consensus, Fatal, Machine, Now};
 
 /// A member's Raft, its state machine and its host.
 pub struct Context<H: Host> {
@@ -60,6 +60,12 @@ impl<H: Host> Context<H> {
 
     pub(super) fn quota_bytes(&self) -> u64 {
         self.machine.store().quota_bytes()
+    }
+
+    /// The error for a member that has committed entries which its leader lacks. Unless its volume
+    /// was just copied, they may be acknowledged writes that only this member has.
+    pub(super) fn conflict(&self) -> Fatal {
+        if self.host.has_just_moved() { Fatal::LaterCopy } else { Fatal::Conflict }
     }
 
     pub(super) fn monitor<T>(&self, access: impl FnOnce(&mut Monitor, Now) -> T) -> T {

@@ -173,6 +173,9 @@ impl<H: Host> EventLoop<H> {
             Request::Compare { others, responder } => {
                 H::Calls::send(responder, Ok(self.consistency.compare(others, cx)));
             }
+            Request::Terms(to) => {
+                H::Calls::send(to, Ok((cx.machine.applied(), cx.machine.term_history().clone())));
+            }
             Request::PhysicallyCompacted(to) => self.tree_jobs.sweeps.wait(to, false, cx),
             Request::Defragment(to) => self.tree_jobs.sweeps.wait(to, true, cx),
             Request::OutOfSpace { is_over_quota: true } => shortage::on_over_quota(cx),
@@ -289,7 +292,7 @@ impl<H: Host> EventLoop<H> {
         cx.host.send(output.messages);
         self.snapshots.send(&output.snapshots, cx)?;
         if let Some(install) = output.install {
-            self.snapshots.install(install.position, cx);
+            self.snapshots.install(install.position, cx)?;
         }
         if let Some(job) = output.persist {
             self.wal_writes.start(job, cx)?;
@@ -363,7 +366,7 @@ impl<H: Host> EventLoop<H> {
     fn run_timers(&mut self) -> Result<(), Fatal> {
         let cx = &mut self.cx;
         self.consistency.check(cx)?;
-        cx.shared.leases.lock().expire_by_keys(&mut cx.consensus, cx.machine.store(), cx.now);
+        cx.shared.leases.lock().expire_by_keys(&mut cx.consensus, &cx.machine, cx.now);
         if cx.expires_v2_nodes()
             && let Some(change) = self.v2_expiry.take_due(cx.machine.v2(), cx.host.wall_clock())
         {
@@ -440,6 +443,7 @@ impl<H: Host> EventLoop<H> {
         let before = std::mem::replace(&mut cx.role, role);
         self.failover.role_changed(cx);
         self.ticks.may_advance_election &= role.leader.is_none();
+        cx.shared.leases.lock().role_changed(role, cx.now);
         if !cx.leads() {
             cx.shared.leases.lock().follow();
             self.snapshots.stop(cx);
@@ -499,11 +503,7 @@ impl<H: Host> EventLoop<H> {
             Err(lost @ RaftError::Forgotten { .. }) => {
                 return Err(Fatal::Consensus(lost.to_string()));
             }
-            // Elsewhere the entries may be acknowledged writes that only this member has.
-            Err(error) if error.is_committed_conflict() && cx.host.has_just_moved() => {
-                return Err(Fatal::LaterCopy);
-            }
-            Err(error) if error.is_committed_conflict() => return Err(Fatal::Conflict),
+            Err(error) if error.is_committed_conflict() => return Err(cx.conflict()),
             Err(error) => cx.emit(Event::InputRejected(&error)),
             Ok(()) => {}
         }
@@ -515,7 +515,7 @@ impl<H: Host> EventLoop<H> {
         let cx = &mut self.cx;
         let installed = cx.machine.installed(installation)?;
         cx.consensus.installed(installed.position)?;
-        cx.shared.leases.lock().replace(installed.leases);
+        cx.shared.leases.lock().replace(installed.leases, cx.now);
         self.writes.interrupt_proposed();
         // Dropping a large index here would take longer than the leader waits for a response.
         cx.host.discard(Box::new(installed.retired), None);

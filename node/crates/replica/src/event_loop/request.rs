@@ -6,7 +6,7 @@ use bytes::Bytes;
 use revd_raft::{NodeId, RaftMessage, SnapshotOutcome};
 
 use super::{CallError, Limits, WriteResult};
-use crate::corruption_check::HashAt;
+use crate::corruption_check::{Comparison, HashAt};
 use crate::job::PersistJob;
 use crate::{DecodedEntry, Fatal, JobDone, LogDone, Now, Received};
 
@@ -51,8 +51,10 @@ pub enum Request<C: Calls> {
     Backup(Responder<C, crate::state::backup::Source>),
     /// Return the state hashes for the consistency check.
     Hashes(Responder<C, Vec<HashAt>>),
-    /// Compare them with those of these peers. The response is false if that is inconclusive.
-    Compare { others: Vec<(u64, Vec<HashAt>)>, responder: Responder<C, bool> },
+    /// Compare them with those of these peers.
+    Compare { others: Vec<(u64, Vec<HashAt>)>, responder: Responder<C, Comparison> },
+    /// Return the last applied entry, and where the terms up to it begin.
+    Terms(Responder<C, (revd_raft::Position, crate::term_history::TermHistory)>),
     /// A read found corrupt data.
     Corrupted(revd_mvcc::store::Fatal),
     /// Another thread hit a fatal error, so the member must stop.

@@ -136,14 +136,22 @@ impl Snapshots {
     }
 
     /// Raft requests this only when it has no conflicting work in flight.
-    pub(super) fn install(&mut self, position: Position, cx: &mut Context<impl Host>) {
+    pub(super) fn install(
+        &mut self,
+        position: Position,
+        cx: &mut Context<impl Host>,
+    ) -> Result<(), Fatal> {
         match self.received.take_if(|received| received.position() == position) {
+            Some(received) if received.contradicts(cx.machine.applied()) => {
+                return Err(cx.conflict());
+            }
             Some(received) => {
                 cx.emit(Event::Installing(position));
                 cx.machine.install(received, cx.consensus.log());
             }
             None => cx.input(RaftInput::InstallFailed(position)),
         }
+        Ok(())
     }
 }
 

@@ -80,6 +80,8 @@ pub struct Opening {
     pub is_founder: bool,
     /// Whether the member has just been forced to be a new cluster.
     pub is_forced: bool,
+    /// Whether `--force-new-cluster` is set, even if it is ignored.
+    pub has_force_flag: bool,
     /// The next incarnation, in case one is needed.
     pub random: u64,
 }
@@ -109,6 +111,8 @@ pub struct Record {
     former: Option<Incarnation>,
     /// The [`Placement::history_key`], and an index from which on the log is that history's own.
     history: Option<(u64, u64)>,
+    /// [`Opening::has_force_flag`] of the last start. `None` for an earlier release.
+    pub(crate) has_force_flag: Option<bool>,
 }
 
 impl Record {
@@ -117,6 +121,7 @@ impl Record {
     pub fn open(stored: Option<Self>, placement: &Placement, opening: &Opening) -> Self {
         let is_first = stored.is_none();
         let mut record = stored.unwrap_or_default();
+        record.has_force_flag = Some(opening.has_force_flag);
         record.resume_former(placement, opening.term);
         let (start, configured) = (record.classify(placement, opening), placement.addresses());
         // The same flags would give an emptied directory the same ids.
@@ -266,6 +271,9 @@ impl Record {
             let _ = match line.split_once(' ') {
                 Some(("former", rest)) => record.former.get_or_insert_default().read(rest),
                 Some(("history", rest)) => pair(rest).map(|it| record.history = Some(it)),
+                Some(("force-flag", is_set)) => {
+                    is_set.parse().ok().map(|it| record.has_force_flag = Some(it))
+                }
                 _ => record.current.read(line),
             };
         }
@@ -279,11 +287,12 @@ impl Record {
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         let former = self.former.iter().flat_map(Incarnation::lines);
         let history = self.history.map(|(key, start)| format!("history {key:x} {start:x}\n"));
+        let flag = self.has_force_flag.map(|is_set| format!("force-flag {is_set}\n"));
         let lines = self.current.lines().chain(former.map(|line| format!("former {line}")));
         replace_file(
             disk,
             &dir.join(FILE_NAME),
-            lines.chain(history).collect::<String>().as_bytes(),
+            lines.chain(history).chain(flag).collect::<String>().as_bytes(),
         )
     }
 }

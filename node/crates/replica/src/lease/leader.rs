@@ -9,16 +9,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use revd_mvcc::LeaseId;
 use revd_mvcc::store::Lease;
-use revd_mvcc::{LeaseId, Store};
 use revd_raft::{Index, Position, RaftInput, ReadId, Role, RoleChange};
 
-use crate::command::Command;
+use crate::command::{AlarmType, Command};
 use crate::consensus::Consensus;
 use crate::lease::lessor::{Due, Lessor, Now, Options, Renewal};
 use crate::lease::trust::Trust;
 use crate::planted::{Bug, planted};
-use crate::state::machine::LeaseChange;
+use crate::state::machine::{LeaseChange, Machine};
 
 /// The base of the read index ids used to confirm leadership. The ids of [`crate::Reads`] start at
 /// 1.
@@ -91,8 +91,12 @@ impl<C> Leases<C> {
     }
 
     /// Replaces all leases with those from a snapshot.
-    pub fn replace(&mut self, leases: impl IntoIterator<Item = (i64, Lease)>) {
-        self.lessor.replace(leases);
+    pub fn replace(&mut self, leases: impl IntoIterator<Item = (i64, Lease)>, now: Now) {
+        self.lessor.replace(leases, now);
+    }
+
+    pub(crate) fn role_changed(&mut self, role: RoleChange, now: Now) {
+        self.lessor.role_changed(role.leader.is_some(), now);
     }
 
     /// Renews a lease for a call. The result is delivered through [`Leases::answers`].
@@ -189,7 +193,7 @@ impl<C> Leases<C> {
             match change {
                 LeaseChange::Granted { id, ttl } => self.lessor.granted(id, ttl, now),
                 LeaseChange::Checkpointed { id, remaining } => {
-                    self.lessor.checkpointed(id, remaining);
+                    self.lessor.checkpointed(id, remaining, now);
                     self.retry_renewals(consensus, id, now);
                 }
                 LeaseChange::Revoked { id } => {
@@ -229,8 +233,18 @@ impl<C> Leases<C> {
         self.handle_due(consensus, due, now);
     }
 
-    /// Like [`Leases::expire`], but with smaller batches if the leases have many keys in `store`.
-    pub(crate) fn expire_by_keys(&mut self, consensus: &mut Consensus, store: &Store, now: Now) {
+    /// Like [`Leases::expire`], but with smaller batches if the leases have many keys.
+    pub(crate) fn expire_by_keys(
+        &mut self,
+        consensus: &mut Consensus,
+        machine: &Machine,
+        now: Now,
+    ) {
+        let store = machine.store();
+        // On a full disk, marks would take the space that deletions need.
+        if machine.has_alarm(AlarmType::NoSpace) {
+            self.lessor.postpone_marks(now);
+        }
         self.check_quorum(consensus, now);
         let due = self.lessor.due_by_keys(now, |id| store.lease_key_count(LeaseId(id)));
         self.handle_due(consensus, due, now);

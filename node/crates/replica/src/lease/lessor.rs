@@ -6,8 +6,9 @@
 //!
 //! A new leader does not know how much time had passed on the old leader's clock, so it gives every
 //! lease its full TTL plus one election timeout: a lease may outlive its TTL, but never expires
-//! early. If lease checkpoints are enabled, the leader periodically replicates the remaining TTL of
-//! long leases, and a new leader starts from that value.
+//! early. It starts from less only if a lease checkpoint shows that the lease was not renewed. The
+//! leader writes those while leaders change often (`carry_over`), and periodically for long leases
+//! if etcd's feature is enabled.
 //!
 //! A leader whose thread was paused, or that has not heard from a quorum, may have been deposed. It
 //! neither expires nor renews a lease until it has confirmed its leadership. That time does not
@@ -22,14 +23,15 @@
 //!
 //! Each lease has one timer in an ordered set, which fires no later than the lease's expiry or its
 //! next lease checkpoint. A renewal moves the deadline but not the timer, so it needs one lookup.
-//! If the timer then fires before the new deadline, it is rescheduled. Leases are never scanned
-//! periodically.
+//! If the timer then fires before the new deadline, it is rescheduled. Leases are scanned only
+//! after a leader change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use revd_mvcc::store::Lease;
 
+use super::carry_over::{LedTime, MARK_TTLS, Passes};
 use crate::planted::{Bug, planted};
 pub use crate::time::Now;
 
@@ -74,9 +76,28 @@ struct Countdown {
     timer: Option<Now>,
     /// This leader has proposed the expiry, so no renewal can undo it.
     has_expired: bool,
+    /// The lease is older than this leader's term, and was not renewed in it.
+    is_inherited: bool,
+    /// The [`LedTime`] at which the remaining TTL of its lease checkpoint runs out, if it has one.
+    checkpoint_end: u64,
 }
 
 impl Countdown {
+    fn new(lease: Lease, at: Now, led: u64) -> Self {
+        let checkpoint_end = led.saturating_add(nanoseconds(lease.remaining));
+        Self { lease, at, timer: None, has_expired: false, is_inherited: false, checkpoint_end }
+    }
+
+    /// The seconds with which to mark an inherited lease, unless it has such a mark already.
+    fn mark(&self, led: u64, term_age: u64) -> Option<i64> {
+        let left = match self.lease.remaining {
+            0 => nanoseconds(self.lease.ttl).saturating_mul(MARK_TTLS).saturating_sub(term_age),
+            _ => self.checkpoint_end.saturating_sub(led),
+        };
+        let seconds = left.div_ceil(SECOND).max(1) as i64;
+        (self.lease.remaining == 0 || seconds < self.lease.remaining).then_some(seconds)
+    }
+
     /// The deadline minus the TTL.
     fn start(&self) -> Now {
         Now(self.at.0.saturating_sub(nanoseconds(self.lease.ttl)))
@@ -165,12 +186,24 @@ pub struct Lessor {
     /// The last time in which renewals could not be processed, and the grace period after it. A
     /// deadline within it takes effect at its end.
     grace: Range<Now>,
+    led: LedTime,
+    /// `None` on a follower, and once no lease is inherited.
+    passes: Option<Passes>,
 }
 
 impl Lessor {
     /// Creates a lessor with these leases, in the follower state.
     pub fn new(options: Options, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
-        let countdown = |lease| Countdown { lease, at: Now(0), timer: None, has_expired: false };
+        Self::with_clock(options, leases, LedTime::default(), Now(0))
+    }
+
+    fn with_clock(
+        options: Options,
+        leases: impl IntoIterator<Item = (i64, Lease)>,
+        led: LedTime,
+        now: Now,
+    ) -> Self {
+        let countdown = |lease| Countdown::new(lease, Now(0), led.at(now));
         Self {
             options,
             leading: None,
@@ -184,7 +217,19 @@ impl Lessor {
             checkpointing: BTreeSet::new(),
             checkpoint_retry: Now(0),
             grace: Now(0)..Now(0),
+            led,
+            passes: None,
         }
+    }
+
+    /// Reports a change of term, role or leader.
+    pub(crate) fn role_changed(&mut self, has_leader: bool, now: Now) {
+        self.led.role_changed(has_leader, now);
+    }
+
+    /// Marks no lease for a while.
+    pub(crate) fn postpone_marks(&mut self, now: Now) {
+        self.passes.iter_mut().for_each(|passes| passes.postpone(now));
     }
 
     /// Reports that this member is the leader and has applied the first entry of its term. Restarts
@@ -202,12 +247,18 @@ impl Lessor {
         if self.is_stopped {
             return;
         }
-        let start = Now(now.0.saturating_add(self.options.election_timeout));
+        let (allowance, led) = (self.options.election_timeout, self.led.at(now));
+        self.passes = (!self.leases.is_empty()).then(|| Passes::new(&self.led, now));
         let mut timers = Vec::with_capacity(self.leases.len());
         for (&id, countdown) in &mut self.leases {
             if countdown.at == Now(0) || !planted(Bug::CountFromGrant) {
-                countdown.at = after(start, initial_ttl(countdown.lease));
+                countdown.at = after(now.plus(allowance), countdown.lease.ttl);
             }
+            if countdown.lease.remaining > 0 {
+                let left = countdown.checkpoint_end.saturating_add(allowance).saturating_sub(led);
+                countdown.at = countdown.at.min(Now(now.0.saturating_add(left)));
+            }
+            countdown.is_inherited = true;
             let checkpoint = countdown.next_checkpoint(self.options.checkpoint_interval, now);
             let timer = checkpoint.unwrap_or(countdown.at);
             (countdown.timer, countdown.has_expired) = (Some(timer), false);
@@ -226,7 +277,7 @@ impl Lessor {
     }
 
     fn clear_timers(&mut self) {
-        self.timers = BTreeSet::new();
+        (self.timers, self.passes) = (BTreeSet::new(), None);
         self.expiring.clear();
         self.in_flight = 0;
         self.checkpointing.clear();
@@ -247,14 +298,13 @@ impl Lessor {
     }
 
     /// Replaces all leases after this member, a follower, has installed a snapshot.
-    pub fn replace(&mut self, leases: impl IntoIterator<Item = (i64, Lease)>) {
-        *self = Self::new(self.options, leases);
+    pub fn replace(&mut self, leases: impl IntoIterator<Item = (i64, Lease)>, now: Now) {
+        *self = Self::with_clock(self.options, leases, self.led, now);
     }
 
     /// Adds a lease that was granted.
     pub fn granted(&mut self, id: i64, ttl: i64, now: Now) {
-        let lease = Lease::new(ttl);
-        let countdown = Countdown { lease, at: after(now, ttl), timer: None, has_expired: false };
+        let countdown = Countdown::new(Lease::new(ttl), after(now, ttl), 0);
         let old = self.leases.insert(id, countdown);
         assert!(old.is_none(), "lease {id} was granted twice");
         if self.leading.is_some() && !self.is_stopped {
@@ -274,11 +324,15 @@ impl Lessor {
     }
 
     /// Reports an applied lease checkpoint: the remaining seconds, or 0 for the full TTL.
-    pub fn checkpointed(&mut self, id: i64, remaining: i64) {
+    pub fn checkpointed(&mut self, id: i64, remaining: i64, now: Now) {
         if remaining > 0 {
             self.checkpointing.remove(&id);
         }
         if let Some(countdown) = self.leases.get_mut(&id) {
+            let end = self.led.at(now).saturating_add(nanoseconds(remaining));
+            // The seconds are rounded up, which must not add up over several checkpoints.
+            let earlier = (countdown.lease.remaining > 0).then_some(countdown.checkpoint_end);
+            countdown.checkpoint_end = earlier.map_or(end, |earlier| earlier.min(end));
             countdown.lease.remaining = remaining;
         }
     }
@@ -315,14 +369,14 @@ impl Lessor {
         if countdown.has_expired || with_grace(countdown.at, &self.grace) <= arrival {
             return Renewal::Expired;
         }
+        let ttl = countdown.lease.ttl;
+        // After a leader change the deadline may be later. Keep it, because the old leader may also
+        // have renewed the lease.
+        (countdown.at, countdown.is_inherited) = (countdown.at.max(after(now, ttl)), false);
         let is_checkpointed = countdown.lease.remaining > 0 || self.checkpointing.contains(&id);
         if is_checkpointed && !planted(Bug::RenewBehindCheckpoint) {
             return Renewal::Checkpointed { term };
         }
-        let ttl = countdown.lease.ttl;
-        // After a leader change the deadline may be later. Keep it, because the old leader may also
-        // have renewed the lease.
-        countdown.at = countdown.at.max(after(now, ttl));
         Renewal::Renewed(ttl)
     }
 
@@ -395,7 +449,9 @@ impl Lessor {
             let waits = is_checkpoint && !self.checkpointing.is_empty();
             if waits { at.max(self.checkpoint_retry) } else { at }
         });
-        timer.into_iter().chain(retry).min()
+        let free_at = if self.checkpointing.is_empty() { Now(0) } else { self.checkpoint_retry };
+        let pass = self.passes.map(|passes| passes.due.max(free_at));
+        timer.into_iter().chain(retry).chain(pass).min()
     }
 
     /// The number of leases.
@@ -489,21 +545,34 @@ impl Lessor {
             }
             self.set_timer(id, now);
         }
+        if checkpoints.is_empty() && self.checkpointing.is_empty() {
+            checkpoints = self.mark_inherited(now);
+        }
         if !checkpoints.is_empty() {
             self.checkpointing = checkpoints.iter().map(|&(id, _)| id).collect();
             self.checkpoint_retry = Now(now.0.saturating_add(self.options.retry));
         }
         (expired, checkpoints)
     }
+
+    /// Takes a step of a pass, if one is due. Returns the leases to checkpoint.
+    fn mark_inherited(&mut self, now: Now) -> Vec<(i64, i64)> {
+        let Some(passes) = self.passes.filter(|passes| passes.due <= now) else { return vec![] };
+        let (led, term_age) = (self.led.at(now), now.since(passes.term_start));
+        let (mut leases, mut has_found) = (self.leases.range(passes.from..), false);
+        let inherited = leases.by_ref().take(STEP_TIMERS_MAX);
+        let marks = inherited
+            .filter(|(_, countdown)| countdown.is_inherited && !countdown.has_expired)
+            .inspect(|_| has_found = true)
+            .filter_map(|(id, countdown)| Some((*id, countdown.mark(led, term_age)?)));
+        let marks = marks.take(CHECKPOINT_LEASES_MAX).collect();
+        self.passes = passes.after_step(leases.next().map(|(id, _)| *id), has_found, now);
+        marks
+    }
 }
 
 fn with_grace(deadline: Now, grace: &Range<Now>) -> Now {
     if grace.contains(&deadline) { grace.end } else { deadline }
-}
-
-/// The TTL in seconds with which a new leader starts a lease.
-fn initial_ttl(lease: Lease) -> i64 {
-    if lease.remaining > 0 { lease.remaining } else { lease.ttl }
 }
 
 fn after(now: Now, ttl: i64) -> Now {
@@ -522,330 +591,4 @@ pub(crate) fn by_deadline(leases: impl Iterator<Item = (Option<Now>, i64)>) -> V
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const OPTIONS: Options = Options {
-        election_timeout: SECOND,
-        longest_gap: SECOND,
-        retry: 7 * SECOND,
-        checkpoint_interval: None,
-    };
-
-    fn at(tenths: u64) -> Now {
-        Now(tenths * SECOND / 10)
-    }
-
-    fn leader() -> Lessor {
-        let mut lessor = Lessor::new(OPTIONS, []);
-        lessor.lead(2, at(0));
-        lessor
-    }
-
-    /// Advances the clock in steps shorter than `longest_gap`, and collects the leases that expire.
-    fn run(lessor: &mut Lessor, from: u64, to: u64) -> Vec<(u64, i64)> {
-        let mut expired = Vec::new();
-        for tenths in from..=to {
-            if let Due::Propose { expired: ids, checkpoints, term } = lessor.due(at(tenths)) {
-                assert_eq!((term, checkpoints), (2, Vec::new()));
-                expired.extend(ids.into_iter().map(|id| (tenths, id)));
-            }
-        }
-        expired
-    }
-
-    #[test]
-    fn a_lease_expires_at_its_deadline_and_not_before() {
-        let mut lessor = leader();
-        lessor.granted(5, 2, at(0));
-        assert_eq!(lessor.next_deadline(), Some(at(20)));
-        assert_eq!(run(&mut lessor, 0, 30), [(20, 5)]);
-        lessor.revoked(5);
-        assert_eq!(lessor.next_deadline(), None);
-    }
-
-    #[test]
-    fn a_renewal_that_arrived_in_time_succeeds_until_the_expiry_is_proposed() {
-        let mut lessor = leader();
-        lessor.granted(5, 2, at(0));
-        lessor.confirm(at(80));
-        assert_eq!(lessor.renew_since(5, at(20), at(80)), Renewal::Expired);
-        assert_eq!(lessor.renew_since(5, at(19), at(80)), Renewal::Renewed(2));
-        assert_eq!(run(&mut lessor, 80, 100), [(100, 5)]);
-        assert_eq!(lessor.renew_since(5, at(99), at(100)), Renewal::Expired);
-    }
-
-    #[test]
-    fn a_lease_that_runs_out_during_a_pause_gets_one_grace_period() {
-        let mut lessor = leader();
-        [5, 6].into_iter().for_each(|id| lessor.granted(id, 2, at(0)));
-        lessor.granted(7, 1, at(0));
-        lessor.paused(at(15), at(50));
-        lessor.confirm(at(50));
-        assert_eq!(run(&mut lessor, 50, 55), [(50, 7)]);
-        assert_eq!(lessor.renew(5, at(55)), Renewal::Renewed(2));
-        lessor.paused(at(56), at(60));
-        assert_eq!(run(&mut lessor, 60, 80), [(60, 6), (75, 5)]);
-    }
-
-    #[test]
-    fn rule_6_10_renewal_restarts_the_countdown() {
-        let mut lessor = leader();
-        lessor.granted(5, 2, at(0));
-        run(&mut lessor, 0, 15);
-        assert_eq!(lessor.renew(5, at(15)), Renewal::Renewed(2));
-        assert_eq!(lessor.remaining(5, at(20)), Some((1, 2)));
-        assert_eq!(run(&mut lessor, 15, 40), [(35, 5)]);
-    }
-
-    #[test]
-    fn rule_6_11_renewal_of_an_expired_lease_waits() {
-        let mut lessor = leader();
-        lessor.granted(5, 1, at(0));
-        run(&mut lessor, 0, 10);
-        assert_eq!(lessor.renew(5, at(11)), Renewal::Expired);
-        lessor.revoked(5);
-        assert_eq!(lessor.renew(5, at(11)), Renewal::Unknown);
-    }
-
-    #[test]
-    fn rule_6_20_an_expiry_that_is_not_applied_is_retried() {
-        let mut lessor = leader();
-        lessor.granted(5, 1, at(0));
-        assert_eq!(run(&mut lessor, 0, 100), [(10, 5), (80, 5)]);
-    }
-
-    #[test]
-    fn rule_6_22_a_new_leader_grants_the_full_ttl_plus_an_election_timeout() {
-        let mut lessor = Lessor::new(OPTIONS, [(5, Lease::new(2))]);
-        assert_eq!(lessor.due(at(500)), Due::Nothing);
-        lessor.lead(2, at(1000));
-        assert_eq!(run(&mut lessor, 1000, 1040), [(1030, 5)]);
-    }
-
-    /// The old leader may have renewed the lease after the new one was elected.
-    #[test]
-    fn rule_6_22_a_renewal_does_not_shorten_the_deadline_after_a_leader_change() {
-        let mut lessor = Lessor::new(OPTIONS, [(5, Lease::new(2))]);
-        lessor.lead(2, at(1000));
-        assert_eq!(lessor.renew(5, at(1001)), Renewal::Renewed(2));
-        assert_eq!(run(&mut lessor, 1001, 1040), [(1030, 5)]);
-    }
-
-    #[test]
-    fn rule_6_25_a_follower_expires_nothing() {
-        let mut lessor = leader();
-        lessor.granted(5, 1, at(0));
-        lessor.follow();
-        assert_eq!(run(&mut lessor, 0, 50), []);
-        assert_eq!(lessor.renew(5, at(1)), Renewal::Following);
-    }
-
-    #[test]
-    fn no_lease_expires_during_live_migration() {
-        let mut lessor = leader();
-        lessor.granted(5, 2, at(0));
-        lessor.stop();
-        lessor.granted(6, 1, at(5));
-        assert_eq!((run(&mut lessor, 0, 90), lessor.next_deadline()), (Vec::new(), None));
-        assert_eq!(lessor.renew(5, at(90)), Renewal::Renewed(2));
-        assert_eq!(lessor.remaining(5, at(90)), Some((2, 2)));
-        lessor.lead(2, at(91));
-        assert_eq!(run(&mut lessor, 91, 150), [], "expiry stays suspended in a new term");
-        lessor.resume(at(150));
-        assert_eq!(run(&mut lessor, 150, 180), [(170, 6), (180, 5)], "as after an election");
-    }
-
-    #[test]
-    fn rule_6_13_after_a_pause_leadership_is_confirmed_first() {
-        let mut lessor = leader();
-        lessor.granted(5, 1, at(0));
-        assert_eq!(lessor.due(at(60)), Due::Confirm);
-        assert_eq!(lessor.renew(5, at(60)), Renewal::Unconfirmed);
-        lessor.confirm(at(60));
-        assert_eq!(run(&mut lessor, 60, 61), [(60, 5)]);
-    }
-
-    #[test]
-    fn rule_6_13_without_a_quorum_leadership_is_confirmed_first() {
-        let mut lessor = leader();
-        lessor.granted(5, 2, at(0));
-        lessor.doubt();
-        assert_eq!(lessor.renew(5, at(1)), Renewal::Unconfirmed);
-        lessor.confirm(at(1));
-        assert_eq!(lessor.renew(5, at(1)), Renewal::Renewed(2));
-    }
-
-    /// Expires leases that have the same deadline, and returns the size of each batch.
-    fn batches(lessor: &mut Lessor, now: Now, keys: impl Fn(i64) -> usize) -> Vec<usize> {
-        let mut sizes = Vec::new();
-        while let Due::Propose { expired, .. } = lessor.due_by_keys(now, &keys) {
-            assert_eq!(
-                lessor.due_by_keys(now, &keys),
-                Due::Nothing,
-                "further leases wait for the removals"
-            );
-            assert!(lessor.next_deadline() > Some(now), "nothing is due meanwhile");
-            sizes.push(expired.len());
-            expired.into_iter().for_each(|id| lessor.revoked(id));
-        }
-        assert!(lessor.is_empty() && lessor.timers.is_empty() && lessor.in_flight == 0);
-        sizes
-    }
-
-    #[test]
-    fn rule_6_19_a_burst_expires_immediately_in_bounded_batches() {
-        let mut lessor = leader();
-        (1..=1000).for_each(|id| lessor.granted(id, 1, at(0)));
-        assert_eq!(run(&mut lessor, 0, 9), []);
-        assert_eq!(batches(&mut lessor, at(10), |_| 0), [400, 400, 200]);
-    }
-
-    #[test]
-    fn a_batch_is_smaller_where_leases_have_many_keys() {
-        let mut lessor = leader();
-        (1..=7).for_each(|id| lessor.granted(id, 1, at(0)));
-        let keys = |id| if id == 4 { 5000 } else { 199 };
-        assert_eq!(batches(&mut lessor, at(10), keys), [2, 2, 2, 1]);
-    }
-
-    #[test]
-    fn a_lost_expiry_does_not_delay_others() {
-        let mut lessor = leader();
-        (1..=3).for_each(|id| lessor.granted(id, 1, at(0)));
-        assert_eq!(run(&mut lessor, 0, 10), [(10, 1), (10, 2), (10, 3)]);
-        lessor.revoked(2);
-        lessor.granted(4, 1, at(10));
-        assert_eq!(run(&mut lessor, 11, 80), [(20, 4), (80, 1), (80, 3)]);
-    }
-
-    #[test]
-    fn rule_6_23_a_new_leader_expires_many_leases_without_delay() {
-        let mut lessor = Lessor::new(OPTIONS, (1..=1000).map(|id| (id, Lease::new(5))));
-        lessor.lead(2, at(0));
-        assert_eq!(run(&mut lessor, 0, 59), []);
-        assert_eq!(batches(&mut lessor, at(60), |_| 0), [400, 400, 200]);
-    }
-
-    const CHECKPOINTS: Options =
-        Options { checkpoint_interval: Some(CHECKPOINT_INTERVAL), ..OPTIONS };
-
-    /// Applies each checkpoint at once, and returns the time, lease and seconds of each.
-    fn checkpoints(lessor: &mut Lessor, seconds: std::ops::Range<u64>) -> Vec<(u64, i64, i64)> {
-        let mut made = Vec::new();
-        for second in seconds {
-            if let Due::Propose { checkpoints, .. } = lessor.due(at(second * 10)) {
-                for (id, remaining) in checkpoints {
-                    lessor.checkpointed(id, remaining);
-                    made.push((second, id, remaining));
-                }
-            }
-        }
-        made
-    }
-
-    #[test]
-    fn rule_6_24_long_leases_are_checkpointed_every_5_minutes() {
-        let mut lessor = Lessor::new(CHECKPOINTS, []);
-        lessor.lead(2, at(0));
-        lessor.granted(5, 1000, at(0));
-        lessor.granted(6, 300, at(0));
-        lessor.granted(7, 301, at(0));
-        let made = checkpoints(&mut lessor, 0..1000);
-        assert_eq!(made, [(300, 5, 700), (300, 7, 1), (600, 5, 400), (900, 5, 100)]);
-    }
-
-    #[test]
-    fn rule_6_24_a_renewal_waits_until_the_checkpoint_is_reset() {
-        let mut lessor = Lessor::new(CHECKPOINTS, []);
-        lessor.lead(2, at(0));
-        lessor.granted(5, 1000, at(0));
-        assert_eq!(checkpoints(&mut lessor, 0..400), [(300, 5, 700)]);
-        assert_eq!(lessor.renew(5, at(4000)), Renewal::Checkpointed { term: 2 });
-        lessor.checkpointed(5, 0);
-        assert_eq!(lessor.renew(5, at(4000)), Renewal::Renewed(1000));
-        // The timer from before the renewal fires early and is rescheduled.
-        assert_eq!(checkpoints(&mut lessor, 400..1000), [(700, 5, 700)]);
-    }
-
-    #[test]
-    fn rule_6_22_a_new_leader_starts_from_the_checkpoint() {
-        let mut lease = Lease::new(1000);
-        lease.remaining = 7;
-        let mut lessor = Lessor::new(OPTIONS, [(5, lease)]);
-        lessor.lead(2, at(0));
-        assert_eq!(lessor.remaining(5, at(0)), Some((8, 1000)));
-        assert_eq!(run(&mut lessor, 0, 100), [(80, 5)]);
-    }
-
-    #[test]
-    fn rule_6_24_a_checkpoint_has_at_most_1000_leases() {
-        let mut lessor = Lessor::new(CHECKPOINTS, []);
-        lessor.lead(2, at(0));
-        (1..=2500).for_each(|id| lessor.granted(id, 5000, at(0)));
-        checkpoints(&mut lessor, 0..300);
-        let mut sizes = Vec::new();
-        while let Due::Propose { expired, checkpoints, .. } = lessor.due(at(3000)) {
-            assert!(expired.is_empty());
-            sizes.push(checkpoints.len());
-            assert_eq!(lessor.due(at(3000)), Due::Nothing, "one at a time");
-            checkpoints.into_iter().for_each(|(id, left)| lessor.checkpointed(id, left));
-        }
-        assert_eq!(sizes, [1000, 1000, 500]);
-    }
-
-    #[test]
-    fn a_checkpoint_in_flight_does_not_undo_a_renewal() {
-        let mut lessor = Lessor::new(CHECKPOINTS, []);
-        lessor.lead(2, at(0));
-        lessor.granted(5, 1000, at(0));
-        checkpoints(&mut lessor, 0..300);
-        assert!(matches!(lessor.due(at(3000)), Due::Propose { .. }));
-        // In the log, the proposed checkpoint comes before any later proposal.
-        assert_eq!(lessor.renew(5, at(3000)), Renewal::Checkpointed { term: 2 });
-        lessor.checkpointed(5, 0);
-        assert_eq!(lessor.renew(5, at(3000)), Renewal::Checkpointed { term: 2 }, "still in flight");
-        lessor.checkpointed(5, 700);
-        lessor.checkpointed(5, 0);
-        assert_eq!(lessor.renew(5, at(3000)), Renewal::Renewed(1000));
-    }
-
-    #[test]
-    fn no_renewal_waits_for_a_rejected_checkpoint() {
-        let mut lessor = Lessor::new(CHECKPOINTS, []);
-        lessor.lead(2, at(0));
-        lessor.granted(5, 1000, at(0));
-        checkpoints(&mut lessor, 0..300);
-        assert!(matches!(lessor.due(at(3000)), Due::Propose { .. }));
-        lessor.checkpoint_refused();
-        assert_eq!(lessor.renew(5, at(3000)), Renewal::Renewed(1000));
-    }
-
-    #[test]
-    fn a_lost_checkpoint_times_out() {
-        let mut lessor = Lessor::new(CHECKPOINTS, []);
-        lessor.lead(2, at(0));
-        (5..=6).for_each(|id| lessor.granted(id, 1000 * (id - 4), at(10 * (id as u64 - 5))));
-        checkpoints(&mut lessor, 0..300);
-        assert!(matches!(lessor.due(at(3000)), Due::Propose { .. }));
-        assert_eq!(lessor.due(at(3010)), Due::Nothing, "the next checkpoint waits");
-        assert_eq!(lessor.next_deadline(), Some(at(3070)));
-        (3011..3070).for_each(|tenths| assert_eq!(lessor.due(at(tenths)), Due::Nothing));
-        let Due::Propose { checkpoints, .. } = lessor.due(at(3070)) else { panic!("nothing due") };
-        assert_eq!(checkpoints, [(6, 1694)]);
-    }
-
-    #[test]
-    fn renewals_leak_no_timers() {
-        let mut lessor = leader();
-        (1..=10).for_each(|id| lessor.granted(id, 20, at(0)));
-        for tenths in 0..1000 {
-            assert_eq!(lessor.due(at(tenths)), Due::Nothing);
-            assert_eq!(lessor.renew(1 + tenths as i64 % 10, at(tenths)), Renewal::Renewed(20));
-            assert_eq!(lessor.timers.len(), 10);
-        }
-        assert_eq!(lessor.ids()[..2], [1, 2], "sorted by remaining TTL");
-        (1..=10).for_each(|id| lessor.revoked(id));
-        assert!(lessor.timers.is_empty());
-    }
-}
+mod tests;

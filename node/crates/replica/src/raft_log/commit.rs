@@ -35,20 +35,11 @@ pub(crate) fn is_missing(commit: Position, last: Position) -> bool {
 impl CommitFile {
     /// Refers to the file of the member in `dir`.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, identity: Identity) -> Self {
-        Self::beside_wal(disk, &dir.join(super::store::FOLDER), identity)
-    }
-
-    pub(crate) fn beside_wal(disk: Arc<dyn Disk>, wal: &Path, identity: Identity) -> Self {
-        Self { disk, dir: wal.to_owned(), identity, file: None }
+        Self { disk, dir: dir.join(super::store::FOLDER), identity, file: None }
     }
 
     pub(crate) fn read(&self) -> Option<Position> {
-        let file = self.disk.open(&self.dir.join(FILE_NAME), Open::existing(Access::Read)).ok()?;
-        let mut bytes = [0; 20];
-        file.read_exact_at(&mut bytes, 0).ok()?;
-        let [index, term] = [0, 1].map(|field| u64::from_le_bytes(bytes.as_chunks().0[field]));
-        let position = Position::new(Index(index), Term(term));
-        (self.encode(position) == bytes).then_some(position)
+        read(&*self.disk, &self.dir, self.identity)
     }
 
     /// Stores the position of a committed entry, so that it survives a crash of the process.
@@ -65,7 +56,7 @@ impl CommitFile {
                 file
             }
         };
-        file.write_at(&self.encode(position), 0)?;
+        file.write_at(&encode(position, self.identity), 0)?;
         self.file = Some(file);
         Ok(())
     }
@@ -78,12 +69,22 @@ impl CommitFile {
         let synced = self.file.as_ref().map_or(Ok(()), |file| file.sync_data());
         synced.inspect_err(|_| self.file = None)
     }
+}
 
-    fn encode(&self, Position { index, term }: Position) -> Vec<u8> {
-        let fields = [index.0, term.0].map(u64::to_le_bytes).concat();
-        let checksum = crc32fast::hash(&[&self.identity.owner()[..], &fields].concat());
-        [&fields[..], &checksum.to_le_bytes()].concat()
-    }
+/// Reads the file in the directory `wal`.
+pub(crate) fn read(disk: &dyn Disk, wal: &Path, identity: Identity) -> Option<Position> {
+    let file = disk.open(&wal.join(FILE_NAME), Open::existing(Access::Read)).ok()?;
+    let mut bytes = [0; 20];
+    file.read_exact_at(&mut bytes, 0).ok()?;
+    let [index, term] = [0, 1].map(|field| u64::from_le_bytes(bytes.as_chunks().0[field]));
+    let position = Position::new(Index(index), Term(term));
+    (encode(position, identity) == bytes).then_some(position)
+}
+
+fn encode(Position { index, term }: Position, identity: Identity) -> Vec<u8> {
+    let fields = [index.0, term.0].map(u64::to_le_bytes).concat();
+    let checksum = crc32fast::hash(&[&identity.owner()[..], &fields].concat());
+    [&fields[..], &checksum.to_le_bytes()].concat()
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@
 //! 1. The new term is stored. A term without a vote is always valid.
 //! 2. The entry that removes the other members is appended, uncommitted. After a crash, the next
 //!    attempt applies it with the rest of the log.
-//! 3. A checkpoint of the database stores the result, which completes the operation.
+//! 3. A checkpoint of the database stores the result, which completes the operation. It replaces
+//!    the log, and makes the revision jump at the next election.
 //!
 //! The cluster keeps its id, so a removed member that comes back is recognised and told to stop.
 //! The survivor's log may lack the addition of some members, so it cannot list those as removed. To
@@ -21,9 +22,8 @@ use std::sync::Arc;
 
 use revd_disk::Disk;
 use revd_mvcc::Store;
-use revd_raft::{
-    Configuration, Entry, EntryKind, HardState, Index, NodeId, Persist, PersistNumber, Term,
-};
+use revd_mvcc::store::StoreOptions;
+use revd_raft::{Entry, EntryKind, HardState, Index, NodeId, Persist, PersistNumber, Term};
 use revd_wal::Wal;
 
 use crate::command::caller::Caller;
@@ -31,13 +31,15 @@ use crate::command::entry::Author;
 use crate::command::{Command, Membership, RequestId};
 use crate::consensus::Committed;
 use crate::error::OpenError;
+use crate::identity::Record;
 use crate::peer_recovery;
+use crate::planted::{Bug, planted};
 use crate::raft_log::store::{self, LogStore};
 use crate::raft_log::vote::{self, Identity, VoteFile};
 use crate::recovery::recover::{self, Settings, TREE_FILE};
 use crate::snapshot::TreeFile;
 use crate::state::machine::Machine;
-use crate::state::members::Member;
+use crate::state::members::{Member, Members};
 
 /// The number of entries applied per batch.
 const APPLY_BATCH_ENTRIES: usize = 1_000;
@@ -54,8 +56,7 @@ pub struct Survival {
 }
 
 /// Makes the stopped member in `dir` the only member of its cluster. `peer_urls` is used if the
-/// member does not know its own peer URLs. Returns `None` if there is no member in `dir`, or if it
-/// is already the only member once its log is applied.
+/// member does not know its own peer URLs. Returns `None` if there is no member in `dir`.
 ///
 /// # Errors
 /// [`OpenError`], including when the member itself was removed from its cluster.
@@ -87,19 +88,31 @@ pub fn survive(
     if machine.members().was_removed(own.0) {
         return Err(OpenError::Removed(own.0));
     }
-    let mut survival = None;
-    if *machine.configuration() != Configuration::single_voter(own) {
-        let others = machine.members().iter().filter(|member| member.id != own.0);
-        let removed = others.cloned().collect();
-        let survivor = Member { id: own.0, peer_urls: peer_urls.to_vec(), ..Member::default() };
-        let index = remove_others(&mut machine, &log, hard_state.term.next(), survivor)?;
-        survival = Some(Survival { identity, removed, index: index.0 });
-    }
-    recover::checkpoint(&mut machine)?;
-    Ok(survival)
+    let removed = machine.members().iter().filter(|member| member.id != own.0).cloned().collect();
+    let survivor = Member { id: own.0, peer_urls: peer_urls.to_vec(), ..Member::default() };
+    let index = remove_others(&mut machine, &log, hard_state.term.next(), survivor)?;
+    Ok(Some(Survival { identity, removed, index: index.0 }))
 }
 
-/// Persists and applies the entry that removes all other members.
+/// Whether `--force-new-cluster` must be ignored, because it was set at the previous start too.
+///
+/// # Errors
+/// An I/O error.
+pub fn has_acted(disk: &Arc<dyn Disk>, dir: &Path) -> Result<bool, revd_disk::Error> {
+    let Some(record) = Record::load(&**disk, dir)? else { return Ok(false) };
+    // Release 0.1.5 does not record the flag. It is more likely left over than needed again.
+    let was_set = record.has_force_flag.or_else(|| has_grown_since_forced(disk, dir));
+    Ok(was_set == Some(true) && !planted(Bug::ForceAtEachStart))
+}
+
+fn has_grown_since_forced(disk: &Arc<dyn Disk>, dir: &Path) -> Option<bool> {
+    let options = StoreOptions::new(VoteFile::open(&**disk, dir).ok()?.identity().owner());
+    let (store, _) = Store::open(Arc::clone(disk), &dir.join(TREE_FILE), options).ok()?;
+    let members = Members::load(&store).ok()?;
+    Some(members.generation() > 0 && members.iter().len() > 1)
+}
+
+/// Persists, applies and checkpoints the entry that removes all other members.
 pub(super) fn remove_others(
     machine: &mut Machine,
     log: &LogStore,
@@ -118,6 +131,11 @@ pub(super) fn remove_others(
         entries: vec![entry.clone()],
     })?;
     recover::apply(machine, vec![Committed::read(entry)])?;
+    machine.step_back();
+    recover::checkpoint(machine)?;
+    // The previous checkpoint needs the log, which the next start discards.
+    machine.renew_checkpoint()?;
+    recover::checkpoint(machine)?;
     Ok(index)
 }
 

@@ -51,6 +51,8 @@ pub struct Beginning {
     pub accounts: Option<Accounts>,
     /// How far the history was compacted.
     pub compactions: CompactionProgress,
+    /// Whether clients may have seen later states, so that the revision must jump.
+    pub steps_back: bool,
 }
 
 /// A hash of the initial state of the member in `dir`, which has not run yet: its position in the
@@ -69,7 +71,11 @@ pub fn fingerprint(disk: Arc<dyn Disk>, dir: &Path) -> Result<u64, OpenError> {
         other => Fatal::corrupt_row(format!("cannot hash the new database: {other}")),
     })?;
     let mut hash = Xxh3::new();
-    hash.update(&recover::read_checkpoint_meta(&store)?.applied.index.0.to_le_bytes());
+    let meta = recover::read_checkpoint_meta(&store)?;
+    hash.update(&meta.applied.index.0.to_le_bytes());
+    if meta.origin == Origin::Restored {
+        hash.update(b"jump");
+    }
     hash.update(&keys.hash.to_le_bytes());
     let leases = store.leases().flat_map(|(id, lease)| [id.0, lease.ttl]);
     for number in [keys.hash_revision, view.compacted()].into_iter().chain(leases) {
@@ -154,7 +160,8 @@ impl NewMember {
     /// [`OpenError`]
     pub fn log(self, beginning: Beginning) -> Result<NewLog, OpenError> {
         let Self { disk, dir, identity, mut keys } = self;
-        let Beginning { applied, members, removed, alarms, accounts, compactions } = beginning;
+        let Beginning { applied, members, removed, alarms, accounts, compactions, steps_back } =
+            beginning;
         let ids = |is_learner| {
             let these = members.iter().filter(move |member| member.is_learner == is_learner);
             these.map(|member| NodeId(member.id))
@@ -171,7 +178,7 @@ impl NewMember {
             keys.row(AUTH, key, &value)?;
         }
         let (hash_algorithm, state_hash) = StateHash::at_next_term().to_meta();
-        let origin = Origin::Installed;
+        let origin = if steps_back { Origin::Restored } else { Origin::Installed };
         let meta = CheckpointMeta { origin, applied, hash_algorithm, state_hash, configuration };
         keys.finish(compactions, &meta.encode())?;
         let mut options = crate::raft_log::store::wal_options();

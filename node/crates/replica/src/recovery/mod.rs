@@ -8,6 +8,5 @@
 pub mod force_new_cluster;
 pub mod import;
 pub mod recover;
-pub(crate) mod restored_term;
 pub(crate) mod salvage;
 pub mod stopped;

@@ -55,6 +55,7 @@ use crate::raft_log::store::{self, LogStore, Record};
 use crate::raft_log::vote::{self, Identity, VoteFile};
 use crate::snapshot::{Incoming, TreeFile};
 use crate::state::hash::StateHash;
+use crate::state::jump;
 use crate::state::machine::Machine;
 use crate::state::members::{Member, Members};
 
@@ -84,6 +85,8 @@ pub struct Settings {
     pub retention: Retention,
     /// The RNG seed.
     pub seed: u64,
+    /// The time of this start, in Unix milliseconds. Without it, terms rise only by one.
+    pub unix_ms: Option<u64>,
 }
 
 /// What was found when the member was opened.
@@ -147,6 +150,8 @@ fn open_once(
     mut settings: Settings,
 ) -> Result<Opened, OpenError> {
     let is_new = !disk.exists(&dir.join(vote::FILE_NAME))?;
+    // A new member cannot have been rolled back.
+    settings.unix_ms.take_if(|_| is_new);
     let created = is_new.then(|| bootstrap(disk, dir, &settings)).transpose()?;
     let vote = VoteFile::open(&**disk, dir)?;
     let identity = vote.identity();
@@ -252,8 +257,9 @@ fn start_consensus(
             apply(machine, vec![Committed::read(bootstrap_entry)])?;
         }
     }
-    let (config, applied) = (settings.raft.clone(), machine.applied());
+    let (mut config, applied) = (settings.raft.clone(), machine.applied());
     let configuration = machine.configuration().clone();
+    let has_learners = !configuration.learners().is_empty();
     let (mut last, mut is_only_voter) = (applied, configuration.voters() == [config.id]);
     let mut restart = InitialState::new(&config, log.hard_state(), applied, configuration);
     restart.set_first_index(Index(log.wal().bounds().0));
@@ -274,6 +280,14 @@ fn start_consensus(
     }
     if peer_recovery.is_some() && !planted(Bug::ForgetRefill) {
         restart.recovering_until_confirmed();
+    }
+    // A single member shares its entries with no other, and counts its terms as etcd does. But
+    // after a restore, its clients have seen later terms.
+    let is_restored = meta.origin == Origin::Restored || last.term == BOOTSTRAP_POSITION.term;
+    if let Some(unix_ms) = settings.unix_ms
+        && (!is_only_voter || has_learners || is_restored)
+    {
+        config.campaign_term_min = jump::first_term(log.hard_state().term, unix_ms, settings.seed);
     }
     let raft = Raft::new(config, restart, settings.seed).map_err(|error| match error {
         StartError::AheadOfTerm { .. } => OpenError::OlderThanLog(error),
@@ -388,7 +402,7 @@ fn bootstrap_entry(founders: &[Member]) -> Entry {
 pub(crate) fn join(log: &LogStore, meta: &CheckpointMeta) -> Result<(), OpenError> {
     let applied = meta.applied.index.0;
     let (first, last) = log.wal().bounds();
-    if meta.origin == Origin::Installed && first <= applied {
+    if meta.origin != Origin::Grown && first <= applied {
         return Ok(log.wal().reset(applied + 1)?);
     }
     if last < applied {

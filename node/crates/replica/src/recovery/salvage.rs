@@ -15,7 +15,7 @@ use super::recover::{self, TREE_FILE};
 use crate::error::OpenError;
 use crate::identity::{Opening, Placement, Record};
 use crate::peer_recovery::{DAMAGED, QUARANTINE_SUFFIX};
-use crate::raft_log::commit::{self, CommitFile};
+use crate::raft_log::commit;
 use crate::raft_log::store::{FOLDER, LogStore, wal_options};
 use crate::raft_log::vote::Identity;
 use crate::raft_log::vote::VoteFile;
@@ -78,7 +78,7 @@ pub fn salvage(
         apply_through(&mut machine, log.wal(), Index(u64::MAX))?;
     }
     let (revision, keys) = (machine.store().revision().0, machine.view().key_count());
-    let commit = CommitFile::beside_wal(Arc::clone(disk), wal, identity).read();
+    let commit = commit::read(&**disk, wal, identity);
     let has_committed = !commit.is_some_and(|it| commit::is_missing(it, machine.applied()));
     losses.after_revision = (!(is_intact && continues && has_committed)).then_some(revision);
 
@@ -93,7 +93,6 @@ pub fn salvage(
     let own = Member { id: identity.member, peer_urls, ..Member::default() };
     let term = term.max(machine.applied().term);
     remove_others(&mut machine, &log, term.next(), own)?;
-    recover::checkpoint(&mut machine)?;
     // The copy must not continue the original's timeline in an archive.
     let forced = Opening { is_forced: true, ..Opening::default() };
     Record::open(None, &Placement::default(), &forced).store(&**disk, to)?;

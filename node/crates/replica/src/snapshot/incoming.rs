@@ -6,6 +6,7 @@ use revd_raft::{NodeId, Position, RaftMessage, Rpc, Term};
 use super::{Claim, TreeFile};
 use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::error::causes::ReceiveError;
+use crate::term_history::{self, Lineage, TermHistory};
 
 /// A snapshot being received into a file next to the tree. All methods may block on disk I/O.
 #[derive(Debug)]
@@ -61,9 +62,11 @@ impl Incoming {
     /// [`ReceiveError`], including when the last chunk has not arrived.
     pub fn finish(self) -> Result<Received, ReceiveError> {
         let meta = CheckpointMeta::decode(self.import.metadata().unwrap_or_default())?;
-        let meta = CheckpointMeta { origin: Origin::Installed, ..meta };
+        let origin = if meta.origin == Origin::Grown { Origin::Installed } else { meta.origin };
+        let (meta, (table, key)) = (CheckpointMeta { origin, ..meta }, term_history::ROW);
+        let terms = TermHistory::decode(self.import.row(table, key)?);
         let imported = self.import.finish(&meta.encode())?;
-        Ok(Received { imported, meta, claim: self.claim })
+        Ok(Received { imported, meta, terms, claim: self.claim })
     }
 }
 
@@ -73,10 +76,16 @@ impl Incoming {
 pub struct Received {
     pub(super) imported: ImportedSnapshot,
     pub(super) meta: CheckpointMeta,
+    pub(super) terms: TermHistory,
     pub(super) claim: Claim,
 }
 
 impl Received {
+    /// Whether the snapshot's history has another entry in place of this one.
+    pub fn contradicts(&self, entry: Position) -> bool {
+        self.terms.lineage(self.meta.applied, entry) == Lineage::Diverged
+    }
+
     /// The last entry included in the snapshot.
     pub fn position(&self) -> Position {
         self.meta.applied

@@ -40,7 +40,7 @@ pub struct Installed {
 impl InstallJob {
     /// Renames the file, empties the WAL and opens the store. Each step is durable before the next.
     pub(crate) fn run(self) -> Result<Installation, Fatal> {
-        let Self { received: Received { imported, meta, claim }, file, log } = self;
+        let Self { received: Received { imported, meta, claim, .. }, file, log } = self;
         imported.install()?;
         drop(claim);
         log.wal().reset(meta.applied.index.0 + 1)?;

@@ -10,6 +10,7 @@
 //! | `alarm` | active alarms, except NOSPACE: a restored cluster has different disks |
 //! | `auth`, `authUsers`, `authRoles` | users and roles, if the auth state was ever changed |
 //! | `meta` | the compacted revision |
+//! | `revdV2` | the nodes of the v2 API, if there are any; etcd ignores this bucket |
 //! | `lease` | all leases |
 //! | `key` | the key history |
 //!
@@ -29,8 +30,11 @@ use crate::command::AlarmType;
 use crate::migration::step::PARTS;
 use crate::state::journal::JOURNAL;
 use crate::state::members::{ALARMS, CLUSTER, MEMBERS};
+use crate::v2::{self, V2};
 
 const LEASE_BUCKET: &[u8] = b"lease";
+/// The bucket with the nodes of the v2 API. The keys are sequence numbers.
+pub const V2_BUCKET: &str = "revdV2";
 const KEY_BUCKET: &[u8] = b"key";
 
 /// The maximum key length in the `key` bucket: a revision plus the tombstone marker.
@@ -67,7 +71,9 @@ pub struct LeaseRow {
 
 impl LeaseRow {
     fn new(id: LeaseId, lease: Lease) -> Self {
-        Self { id: id.0, ttl: lease.ttl, remaining: lease.remaining }
+        // etcd would take a mark that is above the TTL for the TTL.
+        let remaining = if lease.remaining > lease.ttl { 0 } else { lease.remaining };
+        Self { id: id.0, ttl: lease.ttl, remaining }
     }
 }
 
@@ -186,6 +192,11 @@ fn small_buckets(export: &Export) -> Result<Vec<Bucket>, ExportError> {
     let rows = export.rows(AUTH)?;
     if !rows.is_empty() {
         all.extend(auth_buckets(&Auth::from_rows(rows)?));
+    }
+    let nodes = v2::encoded_nodes(export.rows(V2)?)?;
+    if !nodes.is_empty() {
+        let keys = (0_u64..).map(|number| number.to_be_bytes().to_vec());
+        all.push((V2_BUCKET.as_bytes(), keys.zip(nodes).collect()));
     }
     // Such a record can only come from restoring a forged or corrupt file.
     let has_invalid_key = |(key, _): &(Vec<u8>, _)| !(1..=BBOLT_KEY_BYTES_MAX).contains(&key.len());

@@ -44,6 +44,7 @@ use crate::state::apply::{self, Demand};
 use crate::state::backup;
 use crate::state::hash::{Effects, StateHash};
 use crate::state::journal::{Recorder, replicated_row};
+use crate::state::lineage::StoredLineage;
 use crate::state::members::{ALARMS, Members};
 use crate::state::prefetch::Prefetching;
 use crate::state::responses::Responses;
@@ -73,6 +74,7 @@ pub struct Machine {
     /// The state hash after the entry `applied`.
     hash: StateHash,
     hash_history: HashHistory,
+    pub(super) lineage: StoredLineage,
     /// The location of the tree's file.
     file: TreeFile,
     /// The applied index of the newest durable checkpoint, and of the previous one, to which the
@@ -130,6 +132,7 @@ impl Machine {
         };
         let auth = Arc::new(Auth::load(&store)?);
         Ok(Self {
+            lineage: StoredLineage::load(&store, meta.origin)?,
             permissions: PublishedPermissions::new(Arc::clone(&auth)),
             v2: v2::Store::load(&store, &auth)?,
             auth,
@@ -222,6 +225,7 @@ impl Machine {
         let outcome = match entry.kind {
             EntryKind::Empty => {
                 self.v2.finish_import(&mut self.store)?;
+                self.begin_term(entry.position)?;
                 result.term_begun = Some(entry.position);
                 // The new leader may have restarted since the live migration began.
                 result.leases.extend(self.members.source().map(|_| LeaseChange::Stopped));
@@ -230,6 +234,7 @@ impl Machine {
             EntryKind::Normal => self.apply_normal(entry, result)?,
             EntryKind::Configuration => self.apply_configuration(entry, result)?,
         };
+        self.lineage.is_restored = false;
         self.hash.add(Effects {
             index: entry.position.index,
             kind: entry.kind,
@@ -418,6 +423,7 @@ impl Machine {
             return Ok(None);
         }
         Auth::save(&mut self.auth, &mut self.store)?;
+        self.lineage.save(&mut self.store)?;
         self.save_journal()?;
         let applied = self.applied.index;
         // Even if the tree came from a snapshot, the WAL has been reset to follow it by now.
@@ -500,6 +506,7 @@ impl Machine {
             applied.index = applied.index.previous();
         }
         let (hash_algorithm, state_hash) = self.hash.to_meta();
+        let origin = if self.lineage.is_restored { Origin::Restored } else { origin };
         CheckpointMeta { origin, applied, hash_algorithm, state_hash, configuration }
     }
 
@@ -524,6 +531,7 @@ impl Machine {
             Err(fatal) if fatal.is_full() => return Ok(None),
             saved => saved?,
         }
+        self.lineage.save(&mut self.store)?;
         let export = self.store.export(&self.checkpoint_meta(Origin::Installed).encode())?;
         Ok(Some(export.with_row_editor(replicated_row)))
     }
@@ -621,6 +629,7 @@ impl Machine {
             self.members = Members::load(&store)?;
         }
         self.alarms = load_alarms(&store)?;
+        self.lineage = StoredLineage::load(&store, meta.origin)?;
         if !planted(Bug::InstallWithoutUsers) {
             self.auth = Arc::new(Auth::load(&store)?);
         }

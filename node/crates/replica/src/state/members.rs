@@ -10,6 +10,7 @@
 //! | [`CLUSTER`] | (0, 0, 2) | the live migration's source cluster, as text; empty after cutover |
 //! | [`CLUSTER`] | (0, 0, 3) | the [`MigrationState`], as text |
 //! | [`CLUSTER`] | (0, 0, 4) | the target version, as text, while a downgrade is enabled |
+//! | [`CLUSTER`] | (0, 0, 5) | the [term history](crate::term_history) |
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,6 +6,8 @@ pub(crate) mod apply;
 pub mod backup;
 pub mod hash;
 pub mod journal;
+pub(crate) mod jump;
+mod lineage;
 pub mod machine;
 pub mod members;
 pub(crate) mod prefetch;

@@ -67,6 +67,17 @@ impl V2Import {
         self.state.take(&mut self.expiring, Vec::new(), vec![node]);
     }
 
+    /// Adds a node from a backup of revd.
+    ///
+    /// # Errors
+    /// If it cannot be decoded.
+    pub fn add_encoded(&mut self, row: &[u8]) -> Result<(), prost::DecodeError> {
+        let node = Node::from(<rows::NodeRow as prost::Message>::decode(row)?);
+        self.state.index = self.state.index.max(node.written);
+        self.state.take(&mut self.expiring, Vec::new(), vec![Arc::new(node)]);
+        Ok(())
+    }
+
     /// Whether there are no nodes.
     #[must_use]
     pub fn is_empty(&self) -> bool {

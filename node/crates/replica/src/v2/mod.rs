@@ -53,6 +53,7 @@ pub use node::{Action, Event, Moment, Node};
 pub use path::Path;
 pub(crate) use payload::Payload;
 pub use rows::V2;
+pub(crate) use rows::encoded_nodes;
 pub use watch::{Watch, WatchOptions};
 
 /// The index of a store that was never changed. A new single-member etcd starts here, too.
@@ -96,6 +97,14 @@ impl State {
     #[must_use]
     pub const fn is_untouched(&self) -> bool {
         self.index == FIRST_INDEX
+    }
+
+    /// All nodes, for [`V2Import::add_encoded`].
+    #[must_use]
+    pub fn encoded_nodes(&self) -> Vec<bytes::Bytes> {
+        let encode =
+            |node: &Arc<Node>| prost::Message::encode_to_vec(&rows::NodeRow::from(&**node));
+        self.nodes.below(&Path::default()).map(|node| encode(node).into()).collect()
     }
 
     /// Whether the parent of `path` exists.
@@ -333,6 +342,21 @@ impl Store {
         }
         let shown = Shown { state: Arc::clone(&self.state), auth: Arc::clone(auth) };
         self.view.publish(shown, std::mem::take(&mut self.unpublished), self.cleared);
+    }
+
+    /// Raises the index after a step back in time, and clears the history. A store that was never
+    /// used stays so.
+    pub(crate) fn skip_indexes(&mut self, store: &mut mvcc::Store, to: u64) -> Result<(), Fatal> {
+        if self.state.is_untouched() || self.state.index >= to {
+            return Ok(());
+        }
+        rows::put_state(store, StateRow { index: to, cleared: to, is_imported: false })?;
+        for (index, _) in self.history.drain(..) {
+            rows::delete_event(store, index)?;
+        }
+        Arc::make_mut(&mut self.state).index = to;
+        (self.history_bytes, self.cleared, self.is_new) = (0, to, true);
+        Ok(())
     }
 
     /// A hash of the last change's effect, for the state hash.

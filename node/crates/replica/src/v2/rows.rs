@@ -114,9 +114,21 @@ pub(super) fn all(state: StateRow, nodes: &[Arc<Node>]) -> Vec<(Key, Vec<u8>)> {
     rows
 }
 
+/// The encoded nodes among the rows of the table, for a backup.
+pub(crate) fn encoded_nodes(rows: Vec<(Key, Vec<u8>)>) -> Result<Vec<Vec<u8>>, Fatal> {
+    let state = rows.iter().find(|(key, _)| *key == STATE_ROW).map_or(&[][..], |(_, row)| row);
+    let state = StateRow::decode(state).map_err(|error| Fatal::corrupt_row(error.to_string()))?;
+    let nodes = rows.into_iter().filter(|(key, _)| key.kind == NODE && key.main <= state.index);
+    Ok(nodes.map(|(_, row)| row).collect())
+}
+
 /// Writes only the state row.
 pub(super) fn put_state(store: &mut mvcc::Store, state: StateRow) -> Result<(), Fatal> {
     store.put_row(V2, STATE_ROW, &state.encode_to_vec())
+}
+
+pub(super) fn delete_event(store: &mut mvcc::Store, index: u64) -> Result<(), Fatal> {
+    store.delete_row(V2, Key { main: index, sub: 0, kind: EVENT }).map(drop)
 }
 
 impl From<&Event> for EventRow {
@@ -196,7 +208,7 @@ impl Rows<'_> {
             store.delete_row(V2, key)?;
         }
         for index in evicted {
-            store.delete_row(V2, Key { main: *index, sub: 0, kind: EVENT })?;
+            delete_event(store, *index)?;
         }
         Ok(xxh3_64(&hashed.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<u8>>()))
     }

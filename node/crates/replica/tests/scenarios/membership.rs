@@ -225,9 +225,8 @@ fn forcing_a_new_cluster_keeps_the_whole_log() {
     let survival = survive(&disk).unwrap().expect("there is something to do");
     let removed: Vec<u64> = survival.removed.iter().map(|member| member.id).collect();
     assert_eq!((survival.identity.member, &removed[..]), (FIRST_MEMBER, &[2, 3][..]));
-    assert_eq!(survive(&disk).unwrap(), None, "it is done");
+    assert_eq!(survive(&disk).unwrap().unwrap().removed, []);
     assert_survived(&disk);
-    assert_eq!(survive(&disk).unwrap(), None, "it is already the only member");
 }
 
 #[test]

@@ -33,6 +33,7 @@ fn settings(founders: u64) -> Settings {
         store,
         retention: Retention::default(),
         seed: 1,
+        unix_ms: None,
     }
 }
 

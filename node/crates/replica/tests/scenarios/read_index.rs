@@ -33,7 +33,7 @@ const AFTER: CallId = 2;
 
 fn open(disk: &Sim, id: u64) -> Process {
     let member = Process::start(disk, settings(id, 3), config());
-    member.shared.leases.lock().replace([(LEASE, Lease::new(60))]);
+    member.shared.leases.lock().replace([(LEASE, Lease::new(60))], member.host.now);
     member
 }
 

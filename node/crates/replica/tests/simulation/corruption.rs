@@ -170,7 +170,7 @@ impl World {
         note!(self, "{}: has lost its {lost:?}", idx + 1);
         match lost {
             Lost::Log => self.totals.lost_logs += 1,
-            Lost::Tree => self.totals.lost_trees += 1,
+            Lost::Tree | Lost::State => self.totals.lost_trees += 1,
         }
         let member = &mut self.members[idx];
         // If the power fails here, the member finds the corruption again.

@@ -26,7 +26,8 @@
 //! `health` has separate experiments on leadership and interruptions, with one lasting
 //! fault. `power_loss` is a separate crash test of a single member. `self_managed` has its own
 //! world, in which the members found and change their cluster themselves. `archive` adds continuous
-//! backup to its own runs. `damage` flips bits in members that the quorum needs.
+//! backup to its own runs. `damage` flips bits in members that the quorum needs. `disasters` has
+//! rollbacks, restores and forced clusters.
 
 // Shared test code may unwrap, as tests may.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
@@ -40,6 +41,7 @@ mod compare;
 mod corruption;
 mod damage;
 mod degraded;
+mod disasters;
 mod event;
 mod faults;
 mod heal;

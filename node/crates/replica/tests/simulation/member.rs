@@ -282,6 +282,7 @@ impl Member {
             store,
             retention: plan.retention,
             seed: rng.next(),
+            unix_ms: Some(1_800_000_000_000 + self.started_at / MS),
         };
         let open =
             || ReserveFile::open(&self.disk, Path::new("/"), RESERVE_FILE_BYTES, self.free_bytes());

@@ -62,6 +62,7 @@ pub(crate) fn settings(id: u64, founders: u64) -> Settings {
         store: revd_mvcc::store::StoreOptions::new(identity.owner()),
         retention: Retention::default(),
         seed: id,
+        unix_ms: None,
     }
 }
 

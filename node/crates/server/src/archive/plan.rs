@@ -17,6 +17,9 @@ use crate::limits::REVISION_BUMP_MAX;
 /// How many revisions a restored cluster may write before its first base, and still be recognized.
 const REVISIONS_BEFORE_BASE_MAX: i64 = 1_000_000;
 
+/// Far more revisions than a cluster writes while its archive lags: 11 days at 1,000 per second.
+const REVISION_STEP: i64 = 1_000_000_000;
+
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a restore from an archive has chosen.
@@ -27,7 +30,8 @@ pub struct Restored {
     pub timeline: String,
     /// The revision and the time of the restored state.
     pub moment: Moment,
-    /// The revision at which the new cluster starts. All earlier ones are compacted.
+    /// The compacted revision of the new cluster. Without a chosen bump, its first leader continues
+    /// far above it.
     pub start_revision: i64,
 }
 
@@ -36,6 +40,7 @@ pub struct Restored {
 pub(crate) struct Plan {
     timeline: Timeline,
     target: Target,
+    steps_back: bool,
     pub(crate) outcome: Restored,
 }
 
@@ -99,7 +104,7 @@ impl Plan {
         while let [earlier @ .., last] = used
             && !earlier.is_empty()
             && last.spans().is_empty()
-            && last.highest_revision() == Timeline::next_revision(earlier)
+            && last.highest_revision() == last.lowest_revision()
         {
             used = earlier;
         }
@@ -129,11 +134,24 @@ impl Plan {
         let mut timeline = Timeline::choose(all.to_vec(), name, None)?;
         let moment = timeline.avoiding_damage(|timeline| timeline.resolve(target))?.moment();
         let start_revision = match bump_revision {
-            None => Timeline::next_revision(all),
+            None => moment.revision.saturating_add(REVISION_STEP),
+            Some(0) => moment.revision,
             Some(bump) => bumped(without_own(all, &timeline, cluster, moment, bump), moment, bump)?,
         };
         let outcome = Restored { timeline: timeline.name().to_owned(), moment, start_revision };
-        Ok(Self { timeline, target, outcome })
+        Ok(Self { timeline, target, steps_back: bump_revision.is_none(), outcome })
+    }
+
+    /// The plan for a snapshot. etcd may restore that, and raises no revision by itself.
+    pub(crate) fn for_snapshot(point: &RestorePoint) -> Result<Self, Error> {
+        let all = open(&point.location)?.timelines()?;
+        let mut plan = Self::choose(&all, point.timeline.as_deref(), point, None)?;
+        if std::mem::take(&mut plan.steps_back) {
+            let highest = all.iter().map(Timeline::highest_revision).max().unwrap_or(0);
+            plan.outcome.start_revision =
+                (highest / REVISION_STEP + 2).saturating_mul(REVISION_STEP);
+        }
+        Ok(plan)
     }
 
     /// Creates a member in `dir`, and returns the fingerprint of its data.
@@ -143,12 +161,13 @@ impl Plan {
         dir: &Path,
         initial: &Bootstrap,
     ) -> Result<u64, Error> {
-        let Self { timeline, target, outcome } = self;
+        let Self { timeline, target, steps_back, outcome } = self;
         timeline.avoiding_damage(|timeline| {
             let position = timeline.resolve(*target)?;
             outcome.moment = position.moment();
             let member = NewMember::begin(Arc::clone(disk), dir, initial.identity)?;
-            timeline.restore(&position, outcome.start_revision, member, initial.founders.clone())
+            let start = (outcome.start_revision, *steps_back);
+            timeline.restore(&position, start, member, initial.founders.clone())
         })
     }
 }
@@ -185,7 +204,7 @@ fn open(location: &Location) -> Result<Archive, Error> {
     }))
 }
 
-fn timelines(location: &Location) -> Result<Vec<Timeline>, Error> {
+pub(super) fn timelines(location: &Location) -> Result<Vec<Timeline>, Error> {
     let mut all = match open(location)?.timelines() {
         Err(Error::Empty(_)) => Vec::new(),
         all => all?,
@@ -193,23 +212,6 @@ fn timelines(location: &Location) -> Result<Vec<Timeline>, Error> {
     // A name starts with the second in which its timeline began, which two may share.
     all.sort_by_key(|it| (it.name().split('-').next().map(str::to_owned), it.highest_revision()));
     Ok(all)
-}
-
-/// Warns if a `cluster` is founded at a revision that its archive has passed. The store may hang,
-/// so this runs on a thread of its own.
-pub(crate) fn warn_of_newer_state(location: Location, cluster: u64, revision: i64) {
-    drop(std::thread::Builder::new().name("revd-archive".into()).spawn(move || {
-        let all = timelines(&location).unwrap_or_default();
-        let others = all.iter().filter(|timeline| timeline.cluster() != cluster);
-        if let Some(archived) = others.map(Timeline::highest_revision).find(|it| *it > revision) {
-            tracing::warn!(
-                revision,
-                archived,
-                "the new cluster starts from an older state than --archive-url has; to restore \
-                 that, set --cluster-restore-from to it, and empty the data directories"
-            );
-        }
-    }));
 }
 
 /// Leaves out the timeline that the first members of this same restore have started.

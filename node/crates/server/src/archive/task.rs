@@ -18,6 +18,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use super::ArchiveStatus;
+use super::v2::V2Copier;
 use crate::config::Config;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(200);
@@ -54,14 +55,10 @@ impl ArchiveTask {
         let options = Options { retention: settings.retention, ..Options::default() };
         let is_encrypted = settings.location.key_file.is_some();
         tracing::info!(url = ?archive, encrypted = is_encrypted, "continuous backup is enabled");
-        if config.enable_v2 {
-            tracing::warn!(
-                "v2 keys are not archived; save them with `revctl snapshot save --own-form`"
-            );
-        }
         let written = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&written);
         let archive = archive.with_progress(move |bytes| _ = count.fetch_add(bytes, Relaxed));
+        let v2 = V2Copier::new(archive.clone());
         let archiver = Archiver::new(archive, journal.clone(), options);
         let (flush, requests) = sync_channel(1);
         let ((jobs, queued), (finished, results)) = (sync_channel::<Job>(1), sync_channel(1));
@@ -77,7 +74,7 @@ impl ArchiveTask {
                 warn_of_shared_file_system(&dir, &config.data_dir);
             }
             let member = LocalMember::new(member, config.placement().tag());
-            Worker { archiver, member, status, jobs, results, has_job: false }.run(&requests);
+            Worker { archiver, v2, member, status, jobs, results, has_job: false }.run(&requests);
         });
         Self { journal, written, flush }
     }
@@ -141,6 +138,7 @@ fn warn_of_shared_file_system(archive: &Path, data_dir: &Path) {
 
 struct Worker {
     archiver: Archiver,
+    v2: V2Copier,
     member: LocalMember,
     status: ArchiveStatus,
     jobs: SyncSender<Job>,
@@ -155,6 +153,7 @@ impl Worker {
                 self.finish_job(done);
             }
             self.advance(Archiver::step);
+            self.copy_v2(false);
             match requests.recv_timeout(STEP_INTERVAL) {
                 Ok(request) if !request.is_closed() => break request,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -165,6 +164,7 @@ impl Worker {
         while self.advance(Archiver::flush) && !request.is_closed() {
             std::thread::sleep(STEP_INTERVAL);
         }
+        self.copy_v2(true);
         while self.has_job && !request.is_closed() {
             let Ok(done) = self.results.recv_timeout(FLUSH_TIMEOUT) else { return };
             self.finish_job(done);
@@ -183,8 +183,20 @@ impl Worker {
         if let Some(job) = self.archiver.take_job(&self.member) {
             self.has_job = self.jobs.send(job).is_ok();
         }
-        self.status.record(self.archiver.status(), events);
+        self.record(events);
         has_failed
+    }
+
+    fn copy_v2(&mut self, is_last: bool) {
+        if let Err(error) = self.v2.step(&self.member.handle, &self.archiver.status(), is_last) {
+            self.record(vec![Event::Failed(error)]);
+        }
+    }
+
+    fn record(&self, events: Vec<Event>) {
+        let mut status = self.archiver.status();
+        status.is_failing |= self.v2.is_failing;
+        self.status.record(status, events);
     }
 }
 

@@ -225,7 +225,7 @@ async fn try_join(
 }
 
 /// Checks that a new cluster may be bootstrapped: this member has not run in it before, and no peer
-/// runs etcd or started with data.
+/// runs etcd or started with data. Returns whether any peer runs.
 ///
 /// # Errors
 /// [`JoinError::Bootstrapped`], [`JoinError::Etcd`] or [`JoinError::OtherData`]. Peers that do not
@@ -233,7 +233,7 @@ async fn try_join(
 pub(crate) async fn check_unknown(
     bootstrap: &Bootstrap,
     dialler: &Dialler,
-) -> Result<(), JoinError> {
+) -> Result<bool, JoinError> {
     check_first_start(bootstrap, Origin::Empty, dialler).await
 }
 
@@ -242,7 +242,7 @@ pub(crate) async fn check_first_start(
     bootstrap: &Bootstrap,
     origin: Origin,
     dialler: &Dialler,
-) -> Result<(), JoinError> {
+) -> Result<bool, JoinError> {
     let id = bootstrap.identity.member;
     let others = bootstrap.founders.iter().filter(|member| member.id != id);
     let mut requests = tokio::task::JoinSet::new();
@@ -251,7 +251,7 @@ pub(crate) async fn check_first_start(
         requests
             .spawn(async move { (identify(&dialler, &url, BOOTSTRAP_CHECK_TIMEOUT).await, url) });
     }
-    let is_empty = origin == Origin::Empty;
+    let (is_empty, mut has_running_peer) = (origin == Origin::Empty, false);
     while let Some(response) = requests.join_next().await {
         let (list, peer_origin, url) = match response {
             Ok((Ok(PeerServer::Revd(list, peer_origin)), url)) => (list, peer_origin, url),
@@ -259,6 +259,7 @@ pub(crate) async fn check_first_start(
             Ok((Ok(PeerServer::Etcd), url)) if is_empty => return Err(JoinError::Etcd { url }),
             _ => continue,
         };
+        has_running_peer = true;
         let own = list.members.iter().find(|member| member.id == id);
         if own.is_some_and(|own| !own.client_urls.is_empty()) {
             return Err(match is_empty {
@@ -277,7 +278,7 @@ pub(crate) async fn check_first_start(
             return Err(JoinError::Removed { id });
         }
     }
-    Ok(())
+    Ok(has_running_peer)
 }
 
 /// Checks a restored or imported member list against the settings, until a member has started.

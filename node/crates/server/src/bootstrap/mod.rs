@@ -22,14 +22,14 @@ pub(crate) use identity::added_member_id;
 pub use identity::{cluster_id, member_id};
 pub(crate) use join::{JoinError, check_unknown, join};
 pub(crate) use join::{check_first_start, check_origin, check_restored_members, identify};
-pub(crate) use layout::{Contents, Layout, SetAside};
+pub(crate) use layout::{Contents, Layout, Review, SetAside};
 pub(crate) use names::{with_listed_urls, with_listed_urls_blocking};
 pub(crate) use spare::wait_until_spare;
 
 use revd_member::Bootstrap;
 use revd_replica::{Identity, Member};
 
-use crate::config::{ClusterError, Config, InitialCluster, Urls};
+use crate::config::{ClusterError, Config, Discovery, InitialCluster, Urls};
 
 /// The file in the member's directory to which a live migration downloads the source's snapshot.
 pub(crate) const SOURCE_SNAPSHOT: &str = "source.snapshot";
@@ -48,7 +48,11 @@ pub fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
         peer_urls: urls.to_strings(),
         ..Member::default()
     };
-    let founders: Vec<Member> = cluster.iter().map(member).collect();
+    let mut founders: Vec<Member> = cluster.iter().map(member).collect();
+    // The order is part of the state hash. It is that of the names, which SRV records lack.
+    if matches!(config.discovery, Some(Discovery::Srv(_))) {
+        founders.sort_by_key(|member| member.id);
+    }
     let ids: Vec<u64> = founders.iter().map(|member| member.id).collect();
     let identity = Identity { cluster: cluster_id(&ids), member: id(own_urls) };
     Ok(Bootstrap { founders, identity, ..Bootstrap::default() })

@@ -36,7 +36,7 @@ pub struct RestorePoint {
     /// The name of a timeline, or its end. Required if the archive has several.
     pub timeline: Option<String>,
     /// How far above the restored revision the cluster starts. That must be above all archived
-    /// revisions. By default it is at least 1,000,000,000 above them.
+    /// revisions, or 0. By default, the first leader chooses the revision.
     pub bump_revision: Option<u64>,
 }
 

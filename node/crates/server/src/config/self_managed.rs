@@ -26,8 +26,10 @@ pub struct SelfManaged {
     pub secret_file: Option<PathBuf>,
     /// A snapshot that the founders restore, or a directory whose newest snapshot they restore.
     pub restore_from: Option<PathBuf>,
-    /// How much that restore increases the revision; 0 keeps the revision and the history.
-    pub restore_bump_revision: u64,
+    /// As [`Snapshot::bump_revision`](crate::restore::Snapshot::bump_revision).
+    pub restore_bump_revision: Option<u64>,
+    /// A timeline in the cluster's own archive, whose newer state that restore may abandon.
+    pub abandoned_timeline: Option<String>,
     /// An archived state that the founders restore, in place of a snapshot.
     pub restore_point: Option<RestorePoint>,
 }
@@ -46,13 +48,13 @@ impl SelfManaged {
     /// Settings without a secret and without a snapshot.
     pub fn new(peers: impl IntoIterator<Item = impl Into<String>>, size: ClusterSize) -> Self {
         let peers = peers.into_iter().map(Into::into).collect();
-        let restore_bump_revision = 1_000_000_000;
         Self {
             peers,
             size,
             secret_file: None,
             restore_from: None,
-            restore_bump_revision,
+            restore_bump_revision: None,
+            abandoned_timeline: None,
             restore_point: None,
         }
     }
@@ -171,7 +173,7 @@ impl SelfManaged {
         if self.restores() && config.follow.is_some() {
             return Err("--follow needs an empty cluster; remove --cluster-restore-from".to_owned());
         }
-        if self.restore_bump_revision > crate::limits::REVISION_BUMP_MAX {
+        if self.restore_bump_revision > Some(crate::limits::REVISION_BUMP_MAX) {
             return Err("--cluster-restore-bump-revision must be at most 2^55".to_owned());
         }
         Ok(())

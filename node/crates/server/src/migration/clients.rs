@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, header};
+use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -20,6 +20,9 @@ use super::source::Source;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 const METRICS_BYTES_MAX: usize = 16 << 20;
 
+pub(super) const RANGE: (&str, &str) = ("etcdserverpb.KV", "Range");
+pub(super) const ALARM: (&str, &str) = ("etcdserverpb.Maintenance", "Alarm");
+
 /// Counts of the calls that keep a client at the source after cutover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Calls {
@@ -29,6 +32,9 @@ pub(super) struct Calls {
     pub(super) keep_alives: i64,
     /// All keep-alive streams so far. Some clients open one for each renewal.
     pub(super) keep_alives_started: i64,
+    /// The calls so far that may only read, without those of `etcdctl endpoint health`.
+    pub(super) reads_started: i64,
+    pub(super) reads_ended: i64,
 }
 
 impl Calls {
@@ -41,6 +47,15 @@ impl Calls {
                 self.keep_alives += started - ended;
                 self.keep_alives_started += started;
             }
+            ("etcdserverpb.KV", "Range" | "RangeStream" | "Txn") => {
+                self.reads_started += started;
+                self.reads_ended += ended;
+            }
+            // A health check makes one range, and lists the alarms.
+            ALARM => {
+                self.reads_started -= started;
+                self.reads_ended -= started;
+            }
             _ => {}
         }
     }
@@ -50,6 +65,8 @@ impl Calls {
             watches: with(self.watches, other.watches),
             keep_alives: with(self.keep_alives, other.keep_alives),
             keep_alives_started: with(self.keep_alives_started, other.keep_alives_started),
+            reads_started: with(self.reads_started, other.reads_started),
+            reads_ended: with(self.reads_ended, other.reads_ended),
         }
     }
 
@@ -68,6 +85,11 @@ pub(crate) struct ForwardedCall(ForwardedCalls, (&'static str, &'static str));
 impl ForwardedCalls {
     pub(super) fn now(&self) -> Calls {
         *self.0.lock()
+    }
+
+    pub(super) fn count(&self, method: (&'static str, &'static str)) -> ForwardedCall {
+        self.0.lock().count(method, 1, 0);
+        ForwardedCall(self.clone(), method)
     }
 }
 
@@ -111,19 +133,33 @@ fn parse(page: &str) -> Option<(u64, SourceMetrics)> {
 
 impl Source {
     async fn scrape(&self, url: &str) -> Option<(u64, SourceMetrics)> {
+        parse(std::str::from_utf8(&self.get(url, "/metrics").await?.1).ok()?)
+    }
+
+    /// Whether the source serves keys by the v2 API, or hides them from anonymous clients.
+    pub(super) async fn has_v2_keys(&self) -> bool {
+        let list = |url| tokio::time::timeout(SCRAPE_TIMEOUT, self.get(url, "/v2/keys/"));
+        let all = futures_util::future::join_all(self.urls().iter().map(|url| list(url))).await;
+        all.into_iter().flatten().flatten().any(|(status, body)| {
+            let listing: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+            listing["node"]["nodes"][0].is_object()
+                || (status == StatusCode::UNAUTHORIZED && listing["errorCode"].is_number())
+        })
+    }
+
+    async fn get(&self, url: &str, path: &str) -> Option<(StatusCode, Bytes)> {
         let stream = self.tls().dialler().dial_offering(url, &["http/1.1"]).await.ok()?;
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
         let (mut sender, connection) = handshake.await.ok()?;
         let host = url.split_once("://").map_or(url, |(_, host)| host);
-        let request =
-            Request::get("/metrics").header(header::HOST, host).body(Empty::<Bytes>::new());
+        let request = Request::get(path).header(header::HOST, host).body(Empty::<Bytes>::new());
         let exchange = async move {
-            let body = sender.send_request(request.ok()?).await.ok()?.into_body();
-            Limited::new(body, METRICS_BYTES_MAX).collect().await.ok()
+            let (head, body) = sender.send_request(request.ok()?).await.ok()?.into_parts();
+            let body = Limited::new(body, METRICS_BYTES_MAX).collect().await.ok()?;
+            Some((head.status, body.to_bytes()))
         };
         // The connection closes when the sender is dropped.
-        let (body, _) = tokio::join!(exchange, connection);
-        parse(std::str::from_utf8(&body?.to_bytes()).ok()?)
+        tokio::join!(exchange, connection).0
     }
 
     /// Scrapes each started member. An advertised URL may reach a different server from here, so
@@ -163,9 +199,18 @@ pub(super) struct OtherClients {
     pub(super) at_least: Calls,
     at_most: Calls,
     forwarded: Calls,
+    /// The bounds for the reads, unless a member of an earlier release does not count its own.
+    reads: Option<(i64, i64)>,
 }
 
 impl OtherClients {
+    /// How many reads other clients have at least made since an earlier count.
+    pub(super) fn reads_since(&self, earlier: &Self) -> i64 {
+        let is_comparable = self.forwarded.reads_started >= earlier.forwarded.reads_started;
+        let bounds = self.reads.zip(earlier.reads).filter(|_| is_comparable);
+        bounds.map_or(0, |((at_least, _), (_, at_most))| at_least - at_most)
+    }
+
     /// Whether another client has opened a keep-alive stream since an earlier count. A restart of a
     /// member resets its counts, and makes them incomparable.
     pub(super) fn have_renewed_since(&self, earlier: &Self) -> bool {
@@ -174,29 +219,35 @@ impl OtherClients {
     }
 }
 
-fn forwarded(reports: Reports) -> Result<Calls, String> {
-    let mut all = Vec::new();
+/// Also returns whether all members count their reads.
+fn forwarded(reports: Reports) -> Result<(Calls, bool), String> {
+    let (mut all, mut has_reads) = (Vec::new(), true);
     for (member, report) in reports {
-        all.push(report.map_err(|_| format!("{} does not respond", name(&member)))?.calls);
+        let report = report.map_err(|_| format!("{} does not respond", name(&member)))?;
+        has_reads &= report.counts_reads;
+        all.push(report.calls);
     }
-    Ok(Calls::sum(all.into_iter()))
+    Ok((Calls::sum(all.into_iter()), has_reads))
 }
 
 impl Migration {
     /// Counts a call at the source as this cluster's.
     pub(crate) fn count_call(&self, service: &'static str, method: &'static str) -> ForwardedCall {
-        self.0.forwarded.0.lock().count((service, method), 1, 0);
-        ForwardedCall(self.0.forwarded.clone(), (service, method))
+        self.0.forwarded.count((service, method))
     }
 
     pub(super) async fn other_clients(&self, source: &Source) -> Result<OtherClients, String> {
-        let before = forwarded(self.reports().await)?;
+        let (before, has_reads) = forwarded(self.reports().await)?;
         let all = Calls::sum(source.metrics().await?.into_iter().map(|metrics| metrics.calls));
-        let after = forwarded(self.reports().await)?;
+        let (after, _) = forwarded(self.reports().await)?;
         Ok(OtherClients {
             at_least: all.combine(before.combine(after, i64::max), i64::saturating_sub),
             at_most: all.combine(before.combine(after, i64::min), i64::saturating_sub),
             forwarded: after,
+            reads: has_reads.then_some((
+                all.reads_started - after.reads_started,
+                all.reads_started - before.reads_ended,
+            )),
         })
     }
 }
@@ -217,7 +268,8 @@ grpc_server_started_total{grpc_method="Watch",grpc_service="grpc.health.v1.Healt
 grpc_server_started_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease"} 5
 grpc_server_handled_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease"} 4
 "#;
-        let calls = Calls { watches: 2, keep_alives: 1, keep_alives_started: 5 };
+        let calls =
+            Calls { watches: 2, keep_alives: 1, keep_alives_started: 5, ..Calls::default() };
         let metrics = SourceMetrics { calls, auth_revision: Some(7) };
         assert_eq!(parse(page), Some((0x8e9e_05c5_2164_694d, metrics)));
         assert_eq!(parse("404 page not found\n"), None);

@@ -18,6 +18,14 @@ use super::{Error, Migration};
 const ATTEMPTS: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Who computes the hash of the source's history.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hashing {
+    /// An etcd member blocks its writes meanwhile, so this is only for when they are blocked anyway.
+    AtSource,
+    OfSnapshot,
+}
+
 impl Migration {
     /// Records a mismatch, which permanently stops replication and local reads on all members.
     pub(super) async fn diverge(&self, term: u64, why: String) -> Error {
@@ -55,7 +63,7 @@ impl Session<'_> {
     /// Compares the histories and records the result. Returns the compared revision.
     pub(super) async fn verify(&mut self) -> Result<i64, Error> {
         let (migration, term) = (self.migration, self.term);
-        let mut result = self.compare_history().await;
+        let mut result = self.compare_history(Hashing::OfSnapshot).await;
         for _ in 1..ATTEMPTS {
             if !matches!(result, Err(Error::Mismatch(_) | Error::NotCompared)) {
                 break;
@@ -64,7 +72,7 @@ impl Session<'_> {
                 migration.record(term, |state| state.phase = MigrationPhase::Unverified).await?;
             }
             self.during(|_| Box::pin(tokio::time::sleep(RETRY_INTERVAL))).await?;
-            result = self.compare_history().await;
+            result = self.compare_history(Hashing::OfSnapshot).await;
         }
         match result {
             Err(Error::Mismatch(why)) => return Err(migration.diverge(term, why).await),
@@ -78,16 +86,20 @@ impl Session<'_> {
     }
 
     /// Compares the hashes at the source's newest revision, and returns that revision.
-    pub(super) async fn compare_history(&mut self) -> Result<i64, Error> {
-        let (hash, took) = self
-            .during(|source| {
-                Box::pin(async move {
-                    let started = Instant::now();
-                    (source.hash().await, started.elapsed())
-                })
-            })
-            .await?;
-        let hash = hash?.ok_or(Error::NotCompared)?;
+    pub(super) async fn compare_history(&mut self, hashing: Hashing) -> Result<i64, Error> {
+        let (dir, started) = (self.migration.0.dir.clone(), Instant::now());
+        let (hash, took) = match self.copy_hash.take().filter(|_| hashing == Hashing::OfSnapshot) {
+            Some(of_copy) => of_copy,
+            None => {
+                let hash = self.during(|source| match hashing {
+                    Hashing::AtSource => Box::pin(async move { source.hash().await }),
+                    Hashing::OfSnapshot => {
+                        Box::pin(async move { Ok(source.hashed_snapshot(&dir).await?.1) })
+                    }
+                });
+                (hash.await??.ok_or(Error::NotCompared)?, started.elapsed())
+            }
+        };
         self.history.comparison = Throttle::after(took);
         self.migration.check_cluster_id(hash.header.cluster_id)?;
         self.catch_up(hash.header.revision).await?;

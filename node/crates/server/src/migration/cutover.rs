@@ -22,6 +22,7 @@ use revd_api::etcdserverpb::alarm_request::AlarmAction;
 use revd_replica::{Follow, MigrationPhase};
 use tokio::sync::oneshot;
 
+use super::compare::Hashing;
 use super::reports::name;
 use super::session::Session;
 use super::source::{Source, first_listening};
@@ -45,7 +46,7 @@ const COMPLETED_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CutoverOptions {
     pub(crate) dry_run: bool,
-    /// Overrides the check for clients at the source.
+    /// Overrides the checks for clients and v2 keys at the source.
     pub(crate) force: bool,
     pub(crate) source_gone: bool,
 }
@@ -184,12 +185,16 @@ impl Migration {
     /// flight.
     pub(super) async fn unblock_source(&self, source: &Source, term: u64) -> Result<(), Error> {
         let cluster = self.0.member.status().cluster_id;
-        let ours = alarm_id(cluster, 0, 0)..=alarm_id(cluster, term, u8::MAX);
-        for id in source.alarm(AlarmAction::Get, 0).await? {
-            if ours.contains(&id) {
-                source.alarm(AlarmAction::Deactivate, id).await?;
-                tracing::warn!("cutover did not complete; the source cluster accepts writes again");
-            }
+        let mut ours = source.alarm(AlarmAction::Get, 0).await?;
+        ours.retain(|id| id >> 32 == alarm_id(cluster, 0, 0) >> 32);
+        if !ours.is_empty() {
+            // If this member still leads, no later leader has raised any of them.
+            self.0.member.barrier().await.map_err(Error::Member)?;
+            self.check_term(term)?;
+        }
+        for id in ours {
+            source.alarm(AlarmAction::Deactivate, id).await?;
+            tracing::warn!("cutover did not complete; the source cluster accepts writes again");
         }
         Ok(())
     }
@@ -260,7 +265,7 @@ impl Session<'_> {
             let took = self.history.comparison.took;
             outcome.checks.push(format!(
                 "the histories are equal up to revision {revision}; comparing them took \
-                 {took:.0?}, and cutover blocks writes for about as long"
+                 {took:.0?}, and cutover blocks writes for at most about as long"
             ));
         }
         Ok(outcome)
@@ -301,7 +306,7 @@ impl Session<'_> {
         let cluster = self.migration.0.member.status().cluster_id;
         let alarm = alarm_id(cluster, self.term, self.history.attempt);
         self.source.alarm(AlarmAction::Activate, alarm).await?;
-        let revision = self.compare_history().await?;
+        let revision = self.compare_history(Hashing::AtSource).await?;
         let leases = self.sync_leases(rereads_ttls).await?;
         self.compare_leases(leases)?;
         let users = self.users_version().await?;

@@ -98,13 +98,15 @@ impl Migration {
         dir: &Path,
     ) -> Self {
         let (requests, queued) = mpsc::channel(REQUESTS_MAX);
+        let forwarded = ForwardedCalls::default();
+        let source = |(flags, tls)| Source::new(flags, tls, forwarded.clone());
         let migration = Self(Arc::new(Shared {
             member: member.clone(),
-            source: config.follow.clone().zip(tls).map(|(flags, tls)| Source::new(flags, tls)),
+            source: config.follow.clone().zip(tls).map(source),
             dir: dir.to_owned(),
             free_space: FreeSpace::default(),
             monitor: Mutex::new(Monitor::new()),
-            forwarded: ForwardedCalls::default(),
+            forwarded,
             last_error: Mutex::default(),
             is_over: tokio::sync::watch::Sender::new(false),
             requests,

@@ -109,6 +109,7 @@ impl Source {
         let mut request = tonic::Request::new(empty_range(true));
         *request.metadata_mut() = forwarded_metadata(&HeaderMap::new());
         let mut client = KvClient::new(self.callers_connection().await?);
+        let _counted = self.count_call(super::clients::RANGE);
         match within(TIMEOUT, "Range", client.range(request)).await {
             Ok(_) => Ok(false),
             Err(error) if demands_user(&error) => Ok(true),

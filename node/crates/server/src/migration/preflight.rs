@@ -11,6 +11,7 @@ use revd_client::StatusKind;
 use tonic::Code;
 
 use super::Error;
+use super::clients::OtherClients;
 use super::cutover::{CutoverOptions, Outcome};
 use super::reports::{FLAGS, Report, Reports, name};
 use super::session::Session;
@@ -30,6 +31,9 @@ const TXN_OPS_MAX: u64 = 1 << 16;
 /// Clients are counted several times, because the source's metrics lag after a call completes.
 const CLIENT_COUNTS: u32 = 3;
 const CLIENT_COUNT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long the source is observed if a client has read from it recently.
+const READERS_OBSERVATION: Duration = Duration::from_secs(2);
 
 /// The maximum number of failed checks in an error, which must fit into a gRPC trailer.
 const FAILURES_MAX: usize = 8;
@@ -96,6 +100,7 @@ impl Limit {
     async fn allows(self, source: &Source, size: u64) -> Result<bool, Error> {
         let op = |range| RequestOp { request: Some(Request::RequestRange(range)) };
         let mut client = KvClient::new(source.connection().await?);
+        let _counted = source.count_call(super::clients::RANGE);
         let result = match self {
             Self::RequestBytes => {
                 // The fields around the key take 9 or 10 bytes.
@@ -165,9 +170,11 @@ impl Session<'_> {
         checks.extend(migration.check_source_alarms(&alarms).err().map(Err));
         checks.push(Limit::RequestBytes.check(self.source, leader.flags[1]).await?);
         checks.push(Limit::TxnOps.check(self.source, leader.flags[2]).await?);
-        match self.check_clients().await? {
-            Err(why) if options.force => outcome.warnings.push(why),
-            check => checks.push(check.map_err(|why| format!("{why}, or use --force"))),
+        for check in [self.check_clients().await?, self.check_v2_keys().await?] {
+            match check {
+                Err(why) if options.force => outcome.warnings.push(why),
+                check => checks.push(check.map_err(|why| format!("{why}, or use --force"))),
+            }
         }
         let failures: Vec<_> = checks.iter().filter_map(|check| check.clone().err()).collect();
         if !failures.is_empty() {
@@ -190,7 +197,45 @@ impl Session<'_> {
                 check = self.check_clients_once().await?;
             }
         }
-        Ok(check)
+        match check {
+            Ok(_) if self.has_readers().await? => Ok(Err(
+                "a client reads directly from the source, and would get stale data after cutover: \
+                 give it this cluster's endpoints and wait 30 s"
+                    .to_owned(),
+            )),
+            check => Ok(check),
+        }
+    }
+
+    /// Whether other clients read repeatedly. A single read, such as an operator's, does not count.
+    async fn has_readers(&mut self) -> Result<bool, Error> {
+        let Ok(now) = self.count_other_clients().await? else { return Ok(false) };
+        let reads = |later: &OtherClients, earlier| later.reads_since(earlier) > 0;
+        match &self.history.other_clients {
+            [Some((_, older)), Some((_, last))] if reads(last, older) && reads(&now, last) => {
+                return Ok(true);
+            }
+            [Some((at, first)), _] | [None, Some((at, first))]
+                if at.elapsed() >= READERS_OBSERVATION && !reads(&now, first) =>
+            {
+                return Ok(false);
+            }
+            _ => {}
+        }
+        self.during(|_| Box::pin(tokio::time::sleep(READERS_OBSERVATION))).await?;
+        Ok(self.count_other_clients().await?.is_ok_and(|later| later.reads_since(&now) > 1))
+    }
+
+    async fn check_v2_keys(&mut self) -> Result<Check, Error> {
+        let has_keys = self.during(|source| Box::pin(async move { source.has_v2_keys().await }));
+        Ok(match has_keys.await? {
+            true => {
+                Err("the source has keys of the v2 API, which a live migration does not copy: \
+                         delete them, or migrate its data directories instead"
+                    .to_owned())
+            }
+            false => Ok("the source has no keys of the v2 API".to_owned()),
+        })
     }
 
     async fn check_clients_once(&mut self) -> Result<Check, Error> {

@@ -30,6 +30,8 @@ pub(super) struct Report {
     /// `None` if the file system does not report it.
     pub(super) free_bytes: Option<u64>,
     pub(super) calls: Calls,
+    /// False for release 0.1.5.
+    pub(super) counts_reads: bool,
     /// Why the member's last attempt to begin or replicate failed.
     pub(super) error: Option<String>,
 }
@@ -48,6 +50,8 @@ impl Report {
             "watches": self.calls.watches,
             "keep_alives": self.calls.keep_alives,
             "keep_alives_started": self.calls.keep_alives_started,
+            "reads_started": self.calls.reads_started,
+            "reads_ended": self.calls.reads_ended,
             "error": self.error,
         })
     }
@@ -64,7 +68,10 @@ impl Report {
                 watches: json["watches"].as_i64()?,
                 keep_alives: json["keep_alives"].as_i64()?,
                 keep_alives_started: json["keep_alives_started"].as_i64()?,
+                reads_started: json["reads_started"].as_i64().unwrap_or(0),
+                reads_ended: json["reads_ended"].as_i64().unwrap_or(0),
             },
+            counts_reads: json["reads_started"].is_i64(),
             error: json["error"].as_str().map(str::to_owned),
         })
     }
@@ -96,6 +103,7 @@ impl Migration {
             used_bytes: sizes.db_in_use.unsigned_abs(),
             free_bytes: shared.free_space.least_bytes(vec![shared.dir.clone()]),
             calls: shared.forwarded.now(),
+            counts_reads: true,
             error: error.map(|error| truncate(&error, ERROR_BYTES_MAX).into_owned()),
         }
     }

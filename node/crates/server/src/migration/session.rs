@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::clients::{ForwardedCall, OtherClients};
 use super::cutover::Request;
-use super::source::{Source, within};
+use super::source::{Source, SourceHash, within};
 use super::throttle::{Rate, Throttle};
 use super::watch::Watch;
 use super::{Error, Migration};
@@ -27,7 +27,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// For leases, users and the compaction revision, which a watch does not report.
 const SYNC_RATE: Rate = Rate { interval: Duration::from_secs(1), factor: 50 };
 
-/// For comparisons. etcd blocks its writes during one, which may delay one request in 1,000.
+/// For comparisons. Each downloads a snapshot.
 const COMPARE_RATE: Rate = Rate { interval: Duration::from_secs(30), factor: 1_000 };
 
 /// For the comparison after an interruption, until which reads are forwarded.
@@ -83,6 +83,8 @@ pub(super) struct Session<'a> {
     /// `None` while a blocking task owns it. A session that is cancelled then must not be used
     /// again.
     replicator: Option<Replicator>,
+    /// The hash of the snapshot that was just copied, and how long getting both took.
+    pub(super) copy_hash: Option<(SourceHash, Duration)>,
     watch: Watch,
     _watch_call: ForwardedCall,
 }
@@ -119,7 +121,9 @@ impl<'a> Session<'a> {
         let start = if needs_copy { there + 1 } else { replicator.watch_from() };
         let _watch_call = migration.count_call("etcdserverpb.Watch", "Watch");
         let (watch, replicator) = (Watch::open(source, start).await?, Some(replicator));
-        let mut session = Self { migration, source, term, history, replicator, watch, _watch_call };
+        let copy_hash = None;
+        let mut session =
+            Self { migration, source, term, history, replicator, copy_hash, watch, _watch_call };
         if needs_copy {
             session.copy(there).await?;
         }
@@ -152,12 +156,15 @@ impl<'a> Session<'a> {
         let (now, member) = (Instant::now(), &self.migration.0.member);
         let is_compare_due = member.migration().is_some_and(|state| match state.phase {
             MigrationPhase::Verified => self.history.comparison.is_due(COMPARE_RATE, now),
+            _ if self.copy_hash.is_some() => true,
             MigrationPhase::Copying => true,
             _ => self.history.comparison.is_due(RESUME_COMPARE_RATE, now),
         });
         if is_compare_due {
             self.verify().await?;
         }
+        // The compactions that follow would make it useless.
+        self.copy_hash = None;
         if self.history.lease_sync.is_due(SYNC_RATE, now) {
             if let Some(floor) = self.source.compaction_above(member.view().compacted()).await? {
                 self.compact(floor).await?;
@@ -219,7 +226,9 @@ impl<'a> Session<'a> {
     /// Copies a snapshot. The watch has everything after the revision `watched_after`.
     async fn copy(&mut self, watched_after: i64) -> Result<(), Error> {
         let users = self.source.users_version().await?;
-        let snapshot = self.source.snapshot(&self.migration.0.dir).await?;
+        let started = Instant::now();
+        let (snapshot, hash) = self.source.hashed_snapshot(&self.migration.0.dir).await?;
+        self.copy_hash = hash.zip(Some(started.elapsed()));
         let (migration, runtime) = (self.migration.clone(), tokio::runtime::Handle::current());
         self.on_thread(Box::new(move |replicator| {
             let member = &migration.0.member;

@@ -15,12 +15,14 @@ use revd_api::etcdserverpb::{self as pb, AlarmType, RangeRequest, ResponseHeader
 use revd_client::{Connection, Options, StatusKind};
 use revd_disk::{Access, Disk, Open, Real};
 use revd_etcd::follow::Snapshot;
+use revd_etcd::numbers::KeyHash;
 use revd_net::task::spawn_blocking;
 use revd_net::tls::TlsContext;
 use tokio::sync::{Mutex, OnceCell};
 use tonic::{Code, Status};
 
 use super::Error;
+use super::clients::{ALARM, ForwardedCall, ForwardedCalls, RANGE};
 use crate::bootstrap::SOURCE_SNAPSHOT;
 use crate::config;
 use crate::transport::dial;
@@ -49,6 +51,7 @@ struct Shared {
     tls: TlsContext,
     connection: Mutex<Option<Connection>>,
     callers_connection: OnceCell<Connection>,
+    calls: ForwardedCalls,
 }
 
 /// The TTLs of a lease at the source, in seconds.
@@ -101,16 +104,22 @@ pub(super) fn empty_range(serializable: bool) -> RangeRequest {
     RangeRequest { key: "\0".into(), count_only: true, serializable, ..RangeRequest::default() }
 }
 
-async fn read(connection: Connection, range: RangeRequest) -> Result<ResponseHeader, Error> {
-    let response = within(TIMEOUT, "Range", KvClient::new(connection).range(range)).await?;
-    let status = Status::internal("the response has no header");
-    response.into_inner().header.ok_or(Error::Source { what: "Range", status })
-}
-
 impl Source {
-    pub(super) fn new(flags: config::Source, tls: TlsContext) -> Self {
+    pub(super) fn new(flags: config::Source, tls: TlsContext, calls: ForwardedCalls) -> Self {
         let (connection, callers_connection) = (Mutex::default(), OnceCell::new());
-        Self(Arc::new(Shared { flags, tls, connection, callers_connection }))
+        Self(Arc::new(Shared { flags, tls, connection, callers_connection, calls }))
+    }
+
+    /// Counts a call as this cluster's.
+    pub(super) fn count_call(&self, method: (&'static str, &'static str)) -> ForwardedCall {
+        self.0.calls.count(method)
+    }
+
+    async fn read(&self, at: Connection, range: RangeRequest) -> Result<ResponseHeader, Error> {
+        let _counted = self.count_call(RANGE);
+        let response = within(TIMEOUT, "Range", KvClient::new(at).range(range)).await?;
+        let status = Status::internal("the response has no header");
+        response.into_inner().header.ok_or(Error::Source { what: "Range", status })
     }
 
     pub(super) fn urls(&self) -> &[String] {
@@ -174,7 +183,7 @@ impl Source {
         }
         let identify = async |url: &String| {
             let connection = self.connect(std::slice::from_ref(url)).await.ok()?;
-            Some((url.clone(), read(connection, empty_range(true)).await.ok()?.cluster_id))
+            Some((url.clone(), self.read(connection, empty_range(true)).await.ok()?.cluster_id))
         };
         let all =
             self.urls().iter().map(|url| tokio::time::timeout(IDENTIFY_TIMEOUT, identify(url)));
@@ -186,14 +195,14 @@ impl Source {
 
     /// The header of a linearizable read.
     pub(super) async fn header(&self) -> Result<ResponseHeader, Error> {
-        read(self.connection().await?, empty_range(false)).await
+        self.read(self.connection().await?, empty_range(false)).await
     }
 
     /// Whether any member of the source responds, even with an error or without a quorum.
     pub(super) async fn responds(&self) -> bool {
         let Ok(connection) = self.callers_connection().await else { return false };
         let silence = [Code::Unavailable, Code::DeadlineExceeded];
-        let read = read(connection, empty_range(true)).await;
+        let read = self.read(connection, empty_range(true)).await;
         !matches!(read, Err(Error::Source { status, .. }) if silence.contains(&status.code()))
     }
 
@@ -203,11 +212,9 @@ impl Source {
     /// etcd has decoded all history since the start revision while holding its write lock.
     pub(super) async fn compaction_above(&self, known: i64) -> Result<Option<i64>, Error> {
         let connection = self.connection().await?;
-        let is_compacted = async |revision| match read(
-            connection.clone(),
-            RangeRequest { revision, ..empty_range(true) },
-        )
-        .await
+        let is_compacted = async |revision| match self
+            .read(connection.clone(), RangeRequest { revision, ..empty_range(true) })
+            .await
         {
             Ok(_) => Ok(false),
             Err(Error::Source { status, .. }) if status.code() == Code::OutOfRange => {
@@ -238,6 +245,19 @@ impl Source {
             within(SCAN_TIMEOUT, "HashKV", call).await?.into_inner();
         let header = header.filter(|header| header.member_id == before.member_id);
         Ok(header.map(|header| SourceHash { header, hash, compact_revision }))
+    }
+
+    /// Like [`Source::hash`], but from a snapshot, which is also returned.
+    pub(super) async fn hashed_snapshot(
+        &self,
+        dir: &Path,
+    ) -> Result<(Snapshot, Option<SourceHash>), Error> {
+        let (before, snapshot) = (self.header().await?, self.snapshot(dir).await?);
+        let (hash, snapshot) = spawn_blocking(move || (snapshot.hash(), snapshot)).await?;
+        let KeyHash { hash, revision, compacted: compact_revision } = hash?;
+        let is_same_member = self.header().await?.member_id == before.member_id;
+        let header = ResponseHeader { revision, ..before };
+        Ok((snapshot, is_same_member.then_some(SourceHash { header, hash, compact_revision })))
     }
 
     /// The ids of all leases that were granted before the call, and not revoked.
@@ -281,6 +301,7 @@ impl Source {
     ) -> Result<Vec<u64>, Error> {
         let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
         let mut client = MaintenanceClient::new(self.connection().await?);
+        let _counted = self.count_call(ALARM);
         let call = client.alarm(pb::AlarmRequest { action, member_id, alarm });
         let alarms = within(TIMEOUT, "Alarm", call).await?.into_inner().alarms;
         Ok(alarms.iter().filter(|it| it.alarm == alarm).map(|it| it.member_id).collect())

@@ -68,7 +68,7 @@ pub fn archive_to_snapshot(point: &RestorePoint, file: &Path) -> Result<Restored
     if !revd_files::is_stream(file) {
         Writer::create_new(file).map_err(failed)?;
     }
-    let mut plan = Plan::new(point, None)?;
+    let mut plan = Plan::for_snapshot(point)?;
     let initial = bootstrap::found(&Config::default())?;
     let scratch = temporary_member(file);
     fs::DirBuilder::new().mode(0o700).create(&scratch).map_err(failed)?;

@@ -10,7 +10,7 @@ use revd_replica::self_managed::Process;
 use zeroize::Zeroizing;
 
 use super::Participant;
-use crate::archive::{Plan, Restored};
+use crate::archive::{Plan, Restored, Seed};
 use crate::config::{ClusterSize, SelfManaged};
 
 /// What the founders restore.
@@ -120,23 +120,51 @@ impl Participant {
 
     /// The snapshot or archived state that this process would restore now as a founder.
     pub(super) async fn snapshot(&self) -> Result<Choice, String> {
-        if let Some(point) = &self.0.settings.restore_point {
-            let plan = self.0.archive.lock().await.find(point, &self.0.config).await;
-            let failed = |why| format!("cannot use the archive in --cluster-restore-from: {why}");
-            let plan = plan.map_err(failed)?;
-            let moment = plan.as_ref().map(|plan| plan.outcome.moment);
-            let rank = moment.map(|it| (it.revision, it.time.unix_ms())).unwrap_or_default();
-            let rank = Plan::is_newest(point).then_some(rank);
-            return Ok(Choice { backup: plan.map(Backup::archived), rank });
+        let (settings, config) = (&self.0.settings, &self.0.config);
+        let (choice, seed) = match &settings.restore_point {
+            Some(point) => {
+                let plan = self.0.archive.lock().await.plan(point, config).await;
+                let failed =
+                    |why| format!("cannot use the archive in --cluster-restore-from: {why}");
+                let plan = plan.map_err(failed)?;
+                let moment = plan.as_ref().map(|plan| plan.outcome.moment);
+                let rank = moment.map(|it| (it.revision, it.time.unix_ms())).unwrap_or_default();
+                // The plan for the newest state has been compared with the own archive.
+                let is_checked = Plan::is_newest(point) || point.timeline.is_some();
+                let seed = (!is_checked).then_some(Seed::Chosen(rank.0));
+                let rank = Plan::is_newest(point).then_some(rank);
+                (Choice { backup: plan.map(Backup::archived), rank }, seed)
+            }
+            None => {
+                let choice = self.read(find_snapshot).await?;
+                let seed = match (&choice.backup, choice.rank) {
+                    _ if config.archive.is_none() => None,
+                    (None, _) => Some(Seed::Empty),
+                    (_, Some((revision, _))) => Some(Seed::Newest(revision)),
+                    (_, None) => Some(Seed::Chosen(self.read(snapshot_revision).await?)),
+                };
+                (choice, seed)
+            }
+        };
+        if let Some(seed) = seed {
+            self.0.archive.lock().await.check_seed(seed, config).await?;
         }
-        self.read(|settings| {
-            let Some(from) = &settings.restore_from else { return Ok(Choice::default()) };
-            super::snapshots::find(from, settings.restore_bump_revision).map_err(|error| {
-                format!("cannot read --cluster-restore-from {}: {error}", from.display())
-            })
-        })
-        .await
+        Ok(choice)
     }
+}
+
+fn find_snapshot(settings: &SelfManaged) -> Result<Choice, String> {
+    let Some(from) = &settings.restore_from else { return Ok(Choice::default()) };
+    super::snapshots::find(from, settings.restore_bump_revision).map_err(|it| unreadable(from, &it))
+}
+
+fn snapshot_revision(settings: &SelfManaged) -> Result<i64, String> {
+    let file = settings.restore_from.as_deref().expect("a snapshot was found");
+    super::snapshots::rank(file).map(|rank| rank.0).map_err(|error| unreadable(file, &*error))
+}
+
+fn unreadable(from: &Path, error: &dyn std::error::Error) -> String {
+    format!("cannot read --cluster-restore-from {}: {error}", from.display())
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use revd_member::Handle;
 use revd_member::peer::Deployment;
 use revd_replica::self_managed::{MemberView, Process};
 
+pub(crate) use archive::ArchiveLookup;
 pub(crate) use inputs::{RestoreSource, read_size, read_text};
 pub(crate) use startup::NewMember;
 pub(crate) use status::MembershipStatus;

@@ -23,7 +23,7 @@ const KNOWN_RANKS_MAX: usize = 4096;
 const IGNORED_SUFFIXES: [&str; 7] = [".part", ".sha256", ".md5", ".sig", ".json", ".md", ".txt"];
 
 /// Chooses the file `from`, or the newest snapshot in that directory.
-pub(super) fn find(from: &Path, bump: u64) -> io::Result<Choice> {
+pub(super) fn find(from: &Path, bump: Option<u64>) -> io::Result<Choice> {
     if !from.is_dir() {
         return Ok(Choice { backup: Some(backup(from.to_owned(), bump)?), rank: None });
     }
@@ -60,14 +60,14 @@ fn newest(dir: &Path) -> io::Result<Option<((i64, u64), PathBuf)>> {
     Ok(newest)
 }
 
-fn rank(path: &Path) -> Result<(i64, u64), Box<dyn Error + Send + Sync>> {
+pub(super) fn rank(path: &Path) -> Result<(i64, u64), Box<dyn Error + Send + Sync>> {
     /// By fingerprint, because founders look at the directory repeatedly while they wait.
     static COMPRESSED: Mutex<BTreeMap<u64, (i64, u64)>> = Mutex::new(BTreeMap::new());
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     if revd_files::is_plain_file(path)? {
         return Ok(revd_etcd::snapshot_rank(&disk, path)?);
     }
-    let (fingerprint, mut known) = (backup(path.to_owned(), 0)?.fingerprint, COMPRESSED.lock());
+    let (fingerprint, mut known) = (backup(path.to_owned(), None)?.fingerprint, COMPRESSED.lock());
     if let Some(rank) = known.get(&fingerprint) {
         return Ok(*rank);
     }
@@ -87,7 +87,7 @@ fn rank(path: &Path) -> Result<(i64, u64), Box<dyn Error + Send + Sync>> {
     Ok(rank)
 }
 
-fn backup(path: PathBuf, bump: u64) -> io::Result<Backup> {
+fn backup(path: PathBuf, bump: Option<u64>) -> io::Result<Backup> {
     if revd_files::is_standard_input(&path) || !path.metadata()?.is_file() {
         return Err(io::Error::other("the founders read it repeatedly, so it cannot be a pipe"));
     }
@@ -95,7 +95,7 @@ fn backup(path: PathBuf, bump: u64) -> io::Result<Backup> {
     let (len, mut bytes) = (file.metadata()?.len(), Vec::new());
     file.seek(SeekFrom::Start(len.saturating_sub(TAIL_BYTES)))?;
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
-    let fingerprint = hash(&[&len.to_le_bytes(), &bump.to_le_bytes(), &bytes]);
+    let fingerprint = hash(&[&len.to_le_bytes(), &bump.unwrap_or(u64::MAX).to_le_bytes(), &bytes]);
     Ok(Backup { source: RestoreSource::File(path), fingerprint })
 }
 
@@ -122,34 +122,36 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (dir, at) = (dir.path(), |name: &str| dir.path().join(name));
         std::fs::create_dir(at("lost+found")).unwrap();
-        assert!(find(dir, 0).unwrap().backup.is_none());
+        assert!(find(dir, None).unwrap().backup.is_none());
         std::fs::create_dir(at("monday")).unwrap();
-        assert!(find(dir, 0).err().unwrap().to_string().contains("but it has monday"));
+        assert!(find(dir, None).err().unwrap().to_string().contains("but it has monday"));
         for (name, revision) in [("m.db", 9_000), ("z.db", 700), ("a.db", 1)] {
             save(&at(name), revision);
         }
         for name in ["n.db.part", ".nfs1", "m.db.sha256"] {
             std::fs::write(at(name), "x").unwrap();
         }
-        let Choice { backup: Some(newest), rank } = find(dir, 0).unwrap() else { panic!("none") };
+        let Choice { backup: Some(newest), rank } = find(dir, None).unwrap() else {
+            panic!("none")
+        };
         assert!(matches!(&newest.source, RestoreSource::File(path) if *path == at("m.db")));
         assert_eq!(rank, Some((9_000, 0)));
         let fingerprint = |name, bump| find(&at(name), bump).unwrap().backup.unwrap().fingerprint;
-        assert_eq!(fingerprint("m.db", 0), newest.fingerprint);
-        assert_ne!(fingerprint("m.db", 1), newest.fingerprint);
-        assert_ne!(fingerprint("z.db", 0), newest.fingerprint);
-        assert!(find(&at("missing"), 0).is_err());
+        assert_eq!(fingerprint("m.db", None), newest.fingerprint);
+        assert_ne!(fingerprint("m.db", Some(0)), newest.fingerprint);
+        assert_ne!(fingerprint("z.db", None), newest.fingerprint);
+        assert!(find(&at("missing"), None).is_err());
 
         save(&at("plain"), 9_001);
         let mut compressed = revd_files::Writer::create(&at("b.db.zst")).unwrap();
         std::io::copy(&mut File::open(at("plain")).unwrap(), &mut compressed).unwrap();
         compressed.finish().unwrap();
         std::fs::remove_file(at("plain")).unwrap();
-        assert_eq!(find(dir, 0).unwrap().rank, Some((9_001, 0)));
+        assert_eq!(find(dir, None).unwrap().rank, Some((9_001, 0)));
         std::fs::remove_file(at("b.db.zst")).unwrap();
 
         File::options().write(true).open(at("m.db")).unwrap().set_len(20_000).unwrap();
-        let error = find(dir, 0).err().unwrap().to_string();
+        let error = find(dir, None).err().unwrap().to_string();
         assert!(error.starts_with("m.db may be the newest snapshot"), "{error}");
     }
 }

@@ -16,7 +16,6 @@ use revd_replica::self_managed::{
 
 use super::force::HAS_LEADER;
 use super::{Participant, ROUND_INTERVAL, Restart, RestoreSource, Stage, random};
-use crate::archive::warn_of_newer_state;
 
 /// How an empty process creates its member.
 pub(crate) struct NewMember {
@@ -74,14 +73,6 @@ impl Participant {
                 (_, Err(why)) => return Err(Reason::blocked(why)),
                 (other, _) => unreachable!("{other:?} is not a step of this release"),
             };
-        // A snapshot file is the operator's choice, and an archive was compared already.
-        if let Some(archive) = &self.0.config.archive
-            && let Some(revision) = rank.map(|it| it.0).or(snapshot.is_none().then_some(0))
-            && is_founder
-            && self.0.settings.restore_point.is_none()
-        {
-            warn_of_newer_state(archive.location.clone(), view.identity.cluster, revision);
-        }
         self.set_stage(Stage::Member(view.clone()));
         self.status().set(None);
         // The listing of an archive is large.

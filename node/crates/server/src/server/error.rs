@@ -54,6 +54,9 @@ pub enum StartError {
         /// The member's directory.
         path: PathBuf,
     },
+    /// The member would start an empty cluster, although its settings show that data was meant.
+    #[error("{0}")]
+    Empty(String),
     /// The initial cluster is invalid.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
@@ -134,7 +137,7 @@ fn advice(error: &DriverError) -> String {
 fn without_peers(why: &JoinError) -> &'static str {
     match why {
         JoinError::Needed => {
-            "If another voter had caught up, it has every acknowledged write: restart it once with \
+            "If another voter had caught up, it has every acknowledged write: restart it with \
              --force-new-cluster, and add this member again with an empty data directory. A \
              learner may lack writes. Without such a voter,"
         }

@@ -110,7 +110,7 @@ fn imported_origin(layout: &Layout, staging: &Path) -> Result<Origin, OpenError>
 /// Whether the member in `dir` has left the term in which a restore leaves it.
 pub(super) fn has_seen_election(layout: &Layout, dir: &Path) -> Result<bool, OpenError> {
     let term = VoteFile::open(&**layout.disk(), dir)?.state().term;
-    Ok(!revd_replica::is_restored_term(term))
+    Ok(term.0 > 1)
 }
 
 /// In the flat layout, etcd's files stay in `member` after the import. Moving them aside must not

@@ -9,7 +9,8 @@
 //! 3. determine the member and cluster ids;
 //! 4. open the member's files and start its threads;
 //! 5. serve peers;
-//! 6. publish the member's attributes to the cluster, and apply `--root-password-file`;
+//! 6. publish the member's attributes to the cluster, compare its state hash with those of its
+//!    peers, and apply `--root-password-file`;
 //! 7. serve clients, and start archiving. A self-managed member first compares its data with that
 //!    of the other processes.
 //!
@@ -36,6 +37,7 @@ use revd_net::tls::Dialler;
 use revd_replica::health::Cause;
 use revd_replica::peer_recovery;
 use revd_replica::raft_log::vote::VoteFile;
+use revd_replica::recovery::force_new_cluster;
 use revd_replica::{Lost, OpenError, Report};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -91,7 +93,7 @@ impl ServerInstance {
     /// [`StartError`]. Nothing is left running.
     pub(super) async fn start(
         disk: Arc<dyn Disk>,
-        config: Config,
+        mut config: Config,
         participant: Option<&Participant>,
         restart: Option<Restart>,
     ) -> Result<ServerInstance, StartError> {
@@ -100,6 +102,10 @@ impl ServerInstance {
         let archive = archive.map_err(|error| Invalid::Archive(error.to_string()))?;
         let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
         report::directory(&directory);
+        let has_force_flag = config.member.force_new_cluster && participant.is_none();
+        if has_force_flag && has_forced(&directory)? {
+            config.member.force_new_cluster = false;
+        }
         let (config, limit) = (Arc::new(config), listen::client_limit());
         let limit = limit.ok_or_else(too_few_descriptors)?;
         let security = ServerTls::open(&config, &directory)?;
@@ -116,6 +122,7 @@ impl ServerInstance {
             directory: &directory,
             ports: &ports,
             participant,
+            has_force_flag,
             root_password: root_password.as_ref(),
         };
         let (member, driver, membership) = match startup.bring_up(restart, &mut background).await {
@@ -211,6 +218,8 @@ pub(super) struct Startup<'a> {
     pub(super) directory: &'a DataDir,
     pub(super) ports: &'a Ports,
     participant: Option<&'a Participant>,
+    /// Whether `--force-new-cluster` is set, even if `config` ignores it.
+    has_force_flag: bool,
     root_password: Option<&'a RootPassword>,
 }
 
@@ -237,7 +246,9 @@ impl Startup<'_> {
         if let Err(error) = directory.layout().lock_member() {
             tracing::warn!(%error, "cannot lock the directory `member`");
         }
-        background.spawn(boxed(set_aside::limit(directory.layout().set_aside_data())));
+        for data in directory.layout().set_aside_data() {
+            background.spawn(boxed(set_aside::limit(data, member.clone(), ports.startup())));
+        }
         let migration = Migration::new(&member, config, ports.source_tls(), &files);
         let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
         if migration.conflicts_with_own_data() {
@@ -257,7 +268,7 @@ impl Startup<'_> {
         let is_protected = root_password.is_none() || member.permissions().is_enabled();
         let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
         let ready = async {
-            publish(&member, &mut driver).await?;
+            publish_and_compare(&member, &mut driver).await?;
             let _ = compared.clone().await;
             let Some(password) = root_password else { return Ok(()) };
             tokio::select! {
@@ -326,7 +337,7 @@ impl Startup<'_> {
         let identity = VoteFile::open(&**directory.layout().disk(), files);
         let identity = identity.map_err(DriverError::Open)?.identity();
         let initial = Bootstrap { identity, ..initial };
-        Ok(bootstrap::check_first_start(&initial, origin, dialler).await?)
+        Ok(bootstrap::check_first_start(&initial, origin, dialler).await.map(drop)?)
     }
 
     /// Opens the member's files and starts its threads. A corrupt database is set aside if the
@@ -376,7 +387,7 @@ impl Startup<'_> {
         initial: Bootstrap,
     ) -> Result<(Handle, Driver, Report), StartError> {
         let (mut member, path) = (self.config.member_config(), files.to_owned());
-        member.dialler = self.dialler.clone();
+        (member.dialler, member.has_force_flag) = (self.dialler.clone(), self.has_force_flag);
         member.deployment = Some(match self.participant {
             Some(participant) => participant.deployment().clone(),
             None => Deployment::new(self.config.placement()),
@@ -453,9 +464,38 @@ async fn transfer_leadership(handle: &Handle) {
     );
 }
 
+/// Whether `--force-new-cluster` has already acted. It would now discard the cluster that has grown
+/// from this member.
+fn has_forced(directory: &DataDir) -> Result<bool, DriverError> {
+    let layout = directory.layout();
+    let has_acted = force_new_cluster::has_acted(layout.disk(), &layout.state());
+    let has_acted = has_acted.map_err(OpenError::from)?;
+    if has_acted {
+        tracing::warn!(
+            "ignoring --force-new-cluster, because it has already acted; to force another cluster, \
+             start this member once without the flag, and then with it"
+        );
+    }
+    Ok(has_acted)
+}
+
 fn too_few_descriptors() -> StartError {
     let limit = listen::descriptor_limit().unwrap_or_default();
     StartError::Descriptors { limit, reserved: listen::RESERVED_DESCRIPTORS }
+}
+
+/// Publishes the member, and then checks that its state is that of its peers.
+async fn publish_and_compare(handle: &Handle, driver: &mut Driver) -> Result<(), StartError> {
+    // This opens the connections meanwhile, so that the comparison takes one round trip.
+    let early = consistency::agrees_at_start(handle).then(|_| std::future::pending::<Infallible>());
+    tokio::select! {
+        published = publish(handle, driver) => published?,
+        never = early => match never {},
+    }
+    match consistency::agrees_at_start(handle).await {
+        true => Ok(()),
+        false => Err(stopped(driver.ended().await)),
+    }
 }
 
 /// Publishes the member's attributes to the cluster, retrying until that succeeds or the member

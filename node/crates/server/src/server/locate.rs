@@ -9,10 +9,11 @@ use revd_net::fields::causes;
 
 use super::instance::Startup;
 use super::{StartError, blocking, import};
+use crate::archive::Seed;
 use crate::bootstrap::{self, Contents, Layout};
 use crate::config::{ClusterState, Config, InitialCluster};
 use crate::restore::{self, RestoreHandle, Snapshot};
-use crate::self_managed::{NewMember, Participant, Restart, RestoreSource};
+use crate::self_managed::{ArchiveLookup, NewMember, Participant, Restart, RestoreSource};
 
 /// The directory with the member's files, and what a new member is created from.
 pub(super) type Located = (PathBuf, Bootstrap);
@@ -24,6 +25,13 @@ pub(super) async fn configured(startup: &Startup<'_>) -> Result<Located, StartEr
     if let Some(files) = import::convert(config, directory, ports).await? {
         return Ok((files, Bootstrap::default()));
     }
+    if config.member.force_new_cluster {
+        return Err(StartError::Empty(format!(
+            "--force-new-cluster keeps a member's data, but {} has none. Set --data-dir to the \
+             surviving member's directory; or, to start empty, remove the flag",
+            directory.path().display()
+        )));
+    }
     let mut config = config.clone();
     bootstrap::discover(&mut config).await?;
     record_initial_names(&config);
@@ -32,7 +40,11 @@ pub(super) async fn configured(startup: &Startup<'_>) -> Result<Located, StartEr
         bootstrap::join(&config, dialler).await?
     } else {
         let initial = bootstrap::found(&config)?;
-        bootstrap::check_unknown(&initial, dialler).await?;
+        // A running peer may have written the archive.
+        if !bootstrap::check_unknown(&initial, dialler).await? {
+            let checked = ArchiveLookup::default().check_seed(Seed::Empty, &config).await;
+            checked.map_err(StartError::Empty)?;
+        }
         initial
     };
     Ok(create(directory.layout(), initial)?)
@@ -58,7 +70,8 @@ pub(super) async fn self_managed(
     // Without a snapshot to restore, an unfinished restore is an operator's, and is reported.
     let is_own_restore = directory.contents() == Contents::Restoring && settings.restores();
     if must_set_aside {
-        let path = blocking::run_to_completion(move || layout.set_aside()).await??;
+        let is_unused = matches!(restart, Some(Restart::Abandoned(_)));
+        let path = blocking::run_to_completion(move || layout.set_aside(is_unused)).await??;
         tracing::warn!(
             path = %path.display(),
             "set the data of the former member aside, and will start over"
@@ -94,7 +107,7 @@ pub(super) async fn self_managed(
         RestoreSource::File(_) => "restoring a snapshot",
         RestoreSource::Archive(_) => "restoring from the archive",
     });
-    let bump_revision = Some(settings.restore_bump_revision).filter(|bump| *bump > 0);
+    let bump_revision = settings.restore_bump_revision;
     let restore = move || restore_founder(&layout, bootstrap, source, bump_revision);
     blocking::run_to_completion(restore).await?.map_err(StartError::File)?;
     Ok((directory.layout().state(), Bootstrap::default()))

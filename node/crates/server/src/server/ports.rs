@@ -147,6 +147,11 @@ impl Ports {
         self.backend.start().goes_on(step);
     }
 
+    /// Sets the startup step from another task.
+    pub(super) fn startup(&self) -> Starting {
+        self.backend.start().clone()
+    }
+
     /// Routes requests to the opened member. gRPC clients wait until [`Self::admit_clients`].
     pub(super) fn attach(&self, member: &Handle, migration: Migration) -> Arc<ServiceSet> {
         let Starting { verdicts, traffic, membership, .. } = self.backend.start().clone();

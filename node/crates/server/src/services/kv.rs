@@ -8,7 +8,7 @@ use revd_member::memory::MemoryGuard;
 use revd_member::metric::RequestType;
 use revd_member::{CallError, Handle, Interruption};
 use revd_mvcc::store::{
-    Op, OpResponse, RangeResponse, ReadError, RemainingRecords, SortOrder, SortTarget,
+    Op, OpResponse, RangeResponse, ReadError, Rejected, RemainingRecords, SortOrder, SortTarget,
 };
 use revd_mvcc::{Range, View};
 use revd_replica::command::convert;
@@ -66,6 +66,10 @@ impl KvService {
             _ => Ok(()),
         }
         .map_err(errors::invalid)?;
+        // Not at apply time, where members of the previous release would accept it.
+        if matches!(command, Command::Txn(txn) if reads_skipped(self.context.member.view(), txn)) {
+            return Err(errors::read_failed(&self.context.member, Rejected::Compacted.into()));
+        }
         match command {
             Command::Put(put) => self.context.authorize_leased(account, caller, "Put", put),
             Command::DeleteRange(delete) => {
@@ -214,6 +218,15 @@ impl KvService {
         self.context.member.counters().txns.add(1);
         Ok(done.send(&self.context.member))
     }
+}
+
+/// Whether a transaction names a revision of a history that a restore has discarded.
+fn reads_skipped(view: &View, txn: &revd_mvcc::Txn) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match op {
+        Op::Range(range) => range.revision > 0 && view.is_skipped(range.revision),
+        Op::Txn(nested) => reads_skipped(view, nested),
+        _ => false,
+    })
 }
 
 fn is_in_key_order(range: &Range) -> bool {

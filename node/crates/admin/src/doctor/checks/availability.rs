@@ -12,8 +12,9 @@ pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
         let (name, url) = (member.name(), &member.url);
         let (problem, evidence, remedy) = match (&member.contact, &member.listed) {
             (Contact::Responds, _) if is_forced(member) && has_peers => (
-                format!("{name} would replace the cluster at its next start, and lose writes"),
-                "it runs with `--force-new-cluster`".to_owned(),
+                format!("{name} still has a flag that was meant for one recovery"),
+                "it runs with `--force-new-cluster`, with which etcd and revd before 0.1.6 replace \
+                 the cluster at each start".to_owned(),
                 "remove the flag from its service or script, and only then restart it".to_owned(),
             ),
             (Contact::Responds | Contact::Unreachable(_), _) if member.waits.is_some() => (

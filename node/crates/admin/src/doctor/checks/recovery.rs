@@ -111,8 +111,8 @@ fn forced_cluster(cluster: &Cluster, survivors: &[&Member]) -> String {
         ),
         (true, None) => "run `revd force-new-cluster` with its variables or --config-file".into(),
         (false, _) => {
-            "stop all members, and start it once with its usual flags and `--force-new-cluster`. \
-             Then remove that flag, and add new members"
+            "stop all members, and start it with its usual flags and `--force-new-cluster`. \
+             Then restart it without that flag, and add new members"
                 .into()
         }
     };

@@ -1,7 +1,7 @@
 //! Decides whether to count a cluster's history, and reads it.
 
 use revd_admin::du::{History, Shape};
-use revd_admin::read::{NEEDS_ALL_KEYS, Replay, Scan, compacted_revision};
+use revd_admin::read::{NEEDS_ALL_KEYS, Replay, Scan, oldest_revision};
 use revd_client::{Connection, Keys};
 
 use crate::connect::Target;
@@ -20,7 +20,7 @@ pub(super) async fn read(
     is_required: bool,
 ) -> Outcome<Option<(i64, History)>> {
     let Scan { client, limits, prefix, revision, .. } = scan;
-    let compacted = compacted_revision(client, *limits, prefix, *revision).await?;
+    let compacted = oldest_revision(client, *limits, prefix, *revision).await?;
     let revisions = revision - compacted;
     let skip = |why: String| match is_required {
         true => Err(Failure::error(format!("cannot count the history: {why}"))),

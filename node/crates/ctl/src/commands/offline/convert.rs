@@ -56,7 +56,8 @@ impl Input {
             Kind::OwnFile | Kind::EtcdFile => {
                 let identity = Identity { cluster: 1, member: 1 };
                 let founders = vec![Member { id: identity.member, ..Member::default() }];
-                let cluster = NewCluster { identity, founders, bump: None, skip_hash_check: false };
+                let cluster =
+                    NewCluster { identity, founders, bump: Some(0), skip_hash_check: false };
                 revd_etcd::restore(&disk, self.file(), &copy, cluster, &mut drop)?;
             }
         }

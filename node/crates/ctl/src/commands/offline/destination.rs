@@ -62,7 +62,7 @@ pub(crate) fn cleanup_interruption(output: &Path) -> Outcome<impl Future<Output 
 
 /// Fails if `output` is one of a member's own files. Other files in a data directory may be created
 /// and replaced, because that directory is often the only volume of a container.
-fn check_replaceable(output: &Path) -> Work {
+pub(super) fn check_replaceable(output: &Path) -> Work {
     let is_members = |path: &PathBuf| {
         // The volume may ignore case.
         let lowercase = PathBuf::from(path.as_os_str().to_ascii_lowercase());

@@ -3,9 +3,11 @@
 use std::error::Error;
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
+use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use revd_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use revd_api::etcdserverpb::{RangeRequest, SnapshotRequest, SnapshotResponse};
 use revd_client::Connection;
 use revd_mvcc::store::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
 use sha2::{Digest, Sha256};
@@ -21,6 +23,19 @@ const WRONG_HASH: &str = "the received data does not match its SHA-256 hash; try
 const WRONG_CHECKSUM: &str = "the received data does not match its checksums; try again";
 const NO_OWN_FORM: &str =
     "the endpoint is etcd or a proxy, which cannot send revd's own format; omit --own-form";
+
+/// Waits until the member has every write that was acknowledged before the call.
+///
+/// # Errors
+/// Why it cannot confirm that within `limit`.
+pub(super) async fn confirm_current(connection: Connection, limit: Duration) -> Result<(), String> {
+    let read = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
+    let mut client = KvClient::new(connection);
+    match tokio::time::timeout(limit, client.range(read)).await {
+        Ok(read) => read.map(drop).map_err(|status| status.message().to_owned()),
+        Err(_) => Err("a linearizable read has timed out".to_owned()),
+    }
+}
 
 /// Saves a snapshot at `path`, and returns the version that the server reports. `progress` is
 /// called for each part. After an error, or if the future is dropped, no new file remains.

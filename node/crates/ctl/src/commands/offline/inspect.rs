@@ -6,6 +6,7 @@ use std::time::Duration;
 use prost::Message;
 use revd_api::etcdserverpb::AlarmMember;
 use revd_bolt::Database;
+use revd_etcd::numbers;
 use revd_replica::DowngradeChange;
 use revd_replica::auth::KeyChange;
 use revd_replica::recovery::stopped::{self, Stopped};
@@ -13,10 +14,10 @@ use revd_replica::{AlarmType, Command, Member, Membership};
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc;
 
+use super::WalDir;
 use super::convert::{database_of, scratch_disk};
 use super::input::{Input, Kind, Work, with_spinner};
 use super::status::verify_file;
-use super::{WalDir, database};
 use crate::failure::{Outcome, code};
 use crate::output::text::quote;
 use crate::output::{Format, Output};
@@ -187,9 +188,9 @@ fn describe(command: &Command) -> (String, String) {
 }
 
 fn data_facts(file: &Database) -> Work<Value> {
-    let (status, compacted) = (database::status(file)?, database::compacted(file)?);
-    let count = |bucket| Work::Ok(database::records(file, bucket)?.count());
-    let mut auth = database::records(file, "auth")?.flatten();
+    let (status, compacted) = (numbers::status(file)?, numbers::compacted(file)?);
+    let count = |bucket| Work::Ok(numbers::records(file, bucket)?.count());
+    let mut auth = numbers::records(file, "auth")?.flatten();
     Ok(json!({
         "revision": status.revision.max(compacted).max(1),
         "compactRevision": compacted,
@@ -204,7 +205,7 @@ fn data_facts(file: &Database) -> Work<Value> {
 
 fn file_facts(input: &Input, file: &Database) -> Work<Value> {
     let (mut members, mut alarms) = (Vec::new(), Vec::new());
-    for record in database::records(file, "members")? {
+    for record in numbers::records(file, "members")? {
         let member: Value = serde_json::from_slice(&record?.value)?;
         let urls = |name: &str| serde_json::from_value(member[name].clone()).unwrap_or_default();
         members.push(member_json(&Member {
@@ -215,7 +216,7 @@ fn file_facts(input: &Input, file: &Database) -> Work<Value> {
             is_learner: member["isLearner"] == true,
         }));
     }
-    for record in database::records(file, "alarm")? {
+    for record in numbers::records(file, "alarm")? {
         let AlarmMember { member_id, alarm } = AlarmMember::decode(record?.key)?;
         alarms.extend(AlarmType::from_number(alarm).map(|alarm| alarm_json(member_id, alarm)));
     }

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use revd_bolt::Database;
 use revd_client::KeyValue;
+use revd_etcd::numbers;
+use revd_mvcc::store::GAP_MARKER_PREFIX;
 use revd_replica::backup::LeaseRow;
 
-use super::database;
 use super::input::{Access, Input, Kind, Work, with_spinner};
 use super::status::verify_file;
 use crate::failure::{Failure, Outcome};
@@ -38,12 +39,12 @@ impl KeyHistory {
         if matches!(input.kind, Kind::EtcdFile) {
             verify_file(input, &database)?;
         }
-        let compacted = database::compacted(&database)?.max(1);
+        let compacted = numbers::compacted(&database)?.max(1);
         let (mut revision, mut ttls) = (compacted, BTreeMap::new());
-        for kv in database::versions(&database)? {
+        for kv in numbers::versions(&database)? {
             revision = revision.max(kv?.mod_revision);
         }
-        for record in database::records(&database, "lease")? {
+        for record in numbers::records(&database, "lease")? {
             let lease = LeaseRow::decode(record?.value)?;
             ttls.insert(lease.id, lease.ttl);
         }
@@ -56,11 +57,12 @@ impl KeyHistory {
         let failed = |error: Box<dyn std::error::Error + Send + Sync>| {
             Failure::error(format!("cannot read {}: {error}", self.path.display()))
         };
-        for kv in database::versions(&self.database).map_err(failed)? {
+        for kv in numbers::versions(&self.database).map_err(failed)? {
             match kv.map_err(failed)? {
                 kv if kv.mod_revision > last => break,
-                // A restore with --bump-revision leaves a record without a key.
+                // The records that a restore leaves, with and without --bump-revision.
                 kv if kv.key.is_empty() => {}
+                kv if kv.version == 0 && kv.key.starts_with(GAP_MARKER_PREFIX.as_bytes()) => {}
                 kv => visit(kv)?,
             }
         }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revd_bolt::{Database, Layout};
+use revd_etcd::numbers;
 use revd_files::PartialFile;
 
-use super::database;
 use super::input::{Access, ETCD_DATABASE, Input, Kind, Work, in_background, with_spinner};
 use crate::commands::cluster::arguments::warn_of_ignored;
 use crate::failure::{Failure, Outcome};
@@ -90,8 +90,7 @@ async fn defragment(path: &Path) -> Work {
     let (mut file, copy) = (partial.file().try_clone()?, PartialFile::path_for(path));
     let work = move || -> Work {
         copy_records(&source, &mut file)?;
-        match database::status(&Database::open_path(copy)?)?.hash == database::status(&source)?.hash
-        {
+        match numbers::status(&Database::open_path(copy)?)?.hash == numbers::status(&source)?.hash {
             true => Ok(()),
             false => Err("the copy differs from the original, which is unchanged".into()),
         }
@@ -166,8 +165,8 @@ impl Migrate {
 
 fn schema_version(path: &Path) -> Work<String> {
     let file = Database::open_path(path)?;
-    let has = |name| database::meta(&file, name).map(|value| value.is_some());
-    Ok(match database::storage_version(&file)? {
+    let has = |name| numbers::meta(&file, name).map(|value| value.is_some());
+    Ok(match numbers::storage_version(&file)? {
         version if !version.is_empty() => version,
         _ if has("term")? && has("confState")? => "3.5.0".to_owned(),
         _ => "3.4.0".to_owned(),

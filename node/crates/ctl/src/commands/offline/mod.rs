@@ -5,7 +5,6 @@
 //! to a database in etcd's format, and `database` computes the results from that.
 
 mod convert;
-mod database;
 mod destination;
 mod download;
 mod input;

@@ -60,9 +60,10 @@ pub(crate) struct Restore {
     /// Accept a file without a valid hash, such as a copy of etcd's database file
     #[arg(long)]
     skip_hash_check: bool,
-    /// Raise the revision by N, at most 2^55. Requires --mark-compacted
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    bump_revision: u64,
+    /// Raise the revision by exactly N, at most 2^55. Requires --mark-compacted, except for 0,
+    /// with which revisions repeat as in etcd [default: above all that clients can have seen]
+    #[arg(long, value_name = "N")]
+    bump_revision: Option<u64>,
     /// Mark all earlier revisions as compacted. Requires --bump-revision
     #[arg(long)]
     mark_compacted: bool,
@@ -74,7 +75,7 @@ pub(crate) struct Restore {
 impl Restore {
     pub(super) async fn run(self, server: ServerCommands, timeout: Duration) -> Outcome {
         let path = only_path("snapshot restore", &self.paths)?;
-        if (self.bump_revision > 0) != self.mark_compacted {
+        if (self.bump_revision > Some(0)) != self.mark_compacted {
             let message = "--bump-revision and --mark-compacted must be used together";
             return Err(Failure::bad_arguments(message));
         }
@@ -104,7 +105,7 @@ impl Restore {
             initial_cluster_token: unquote(&self.initial_cluster_token).to_owned(),
             initial_advertise_peer_urls: self.initial_advertise_peer_urls.clone(),
             skip_hash_check: self.skip_hash_check,
-            bump_revision: self.mark_compacted.then_some(self.bump_revision),
+            bump_revision: self.bump_revision,
         };
         let new_data = missing_directories(&data_dir);
         let new_wal = wal_dir.as_deref().map(missing_directories).unwrap_or_default();

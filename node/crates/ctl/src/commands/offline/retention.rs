@@ -1,41 +1,85 @@
-//! `snapshot save --keep`: a directory of snapshots that are named by their time.
+//! Decides which files `snapshot save` replaces or deletes. It keeps any snapshot with a higher
+//! revision than the new one, because the cluster has then lost writes that only the file has.
 
-use std::io;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
+use revd_disk::{Disk, Real};
 
-/// Names in this format sort by time.
-const NAME_FORMAT: &str = "snapshot-%Y%m%dT%H%M%SZ.db";
+use super::input::Work;
 
-/// The path for a snapshot that is taken now.
-pub(super) fn new_path(dir: &Path) -> PathBuf {
-    dir.join(Timestamp::now().strftime(NAME_FORMAT).to_string())
+/// With `--keep`, a name is the time in this format, which sorts by time, and a suffix.
+const TIME_FORMAT: &str = "snapshot-%Y%m%dT%H%M%SZ";
+const CONFIRMED: &str = ".db";
+const UNCONFIRMED: &str = ".unconfirmed.db";
+
+/// The path in `dir` for a snapshot that is taken now.
+pub(super) fn new_path(dir: &Path, is_confirmed: bool) -> PathBuf {
+    let suffix = if is_confirmed { CONFIRMED } else { UNCONFIRMED };
+    dir.join(format!("{}{suffix}", Timestamp::now().strftime(TIME_FORMAT)))
+}
+
+/// An unused path next to `path`, with `label` in front of its extensions.
+pub(super) fn labelled(path: &Path, label: &str) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let (stem, extensions) = name.split_at(name.find('.').unwrap_or(name.len()));
+    let numbers = std::iter::once(String::new()).chain((2..).map(|n: u64| format!("-{n}")));
+    let mut paths = numbers.map(|n| path.with_file_name(format!("{stem}.{label}{n}{extensions}")));
+    paths.find(|path| path.symlink_metadata().is_err()).expect("the numbers do not end")
+}
+
+/// The revision of a snapshot; `None` if there is no such file, or it is no snapshot.
+pub(super) fn revision(path: &Path) -> Work<Option<i64>> {
+    let disk: Arc<dyn Disk> = Arc::new(Real::new());
+    let of = |path: &Path| revd_etcd::snapshot_rank(&disk, path).ok().map(|rank| rank.0);
+    if !path.is_file() || revd_files::is_plain_file(path).unwrap_or(true) {
+        return Ok(of(path));
+    }
+    let dir = path.parent().unwrap_or(Path::new(""));
+    let mut copy = tempfile::NamedTempFile::with_prefix_in(".revctl-", Path::new(".").join(dir))?;
+    match revd_files::Reader::open(path).and_then(|mut it| std::io::copy(&mut it, &mut copy)) {
+        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
+            Err(format!("cannot decompress {} to read its revision: {error}", path.display())
+                .into())
+        }
+        copied => Ok(copied.ok().and_then(|_| of(copy.path()))),
+    }
 }
 
 /// Deletes the oldest snapshots next to `saved`, so that `keep` remain, and the parts that earlier,
-/// interrupted runs have left. Files with other names stay.
-pub(super) fn prune(saved: &Path, keep: NonZeroUsize) -> io::Result<()> {
+/// interrupted runs have left. An unconfirmed snapshot counts only against others of its kind.
+/// Those with a higher revision get a name that is never deleted, and are returned.
+pub(super) fn prune(saved: &Path, keep: NonZeroUsize) -> Work<Vec<PathBuf>> {
     let dir = saved.parent().expect("the path of a snapshot has its directory");
-    let mut snapshots = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
+    let is_confirmed = !saved.to_string_lossy().ends_with(UNCONFIRMED);
+    let (newest, mut snapshots, mut kept) = (revision(saved)?, Vec::new(), Vec::new());
+    for path in std::fs::read_dir(dir)?.map(|it| Ok(it?.path())).collect::<Work<Vec<_>>>()? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let part = name.strip_suffix(".part");
+        let whole = part.unwrap_or(&name);
+        let time = whole.strip_suffix(UNCONFIRMED);
+        let time = time.or(whole.strip_suffix(CONFIRMED).filter(|_| is_confirmed));
         // `saved` is never deleted, even if the clock has been set back.
-        if DateTime::strptime(NAME_FORMAT, part.unwrap_or(&name)).is_err() || path == saved {
+        if time.is_none_or(|time| DateTime::strptime(TIME_FORMAT, time).is_err()) || path == saved {
             continue;
         }
-        if part.is_none() {
-            snapshots.push(path);
-        } else if *path < *saved {
-            std::fs::remove_file(path)?;
+        match part {
+            Some(_) if *path < *saved => std::fs::remove_file(path)?,
+            Some(_) => {}
+            None if revision(&path)? <= newest => snapshots.push(path),
+            None if is_confirmed => {
+                kept.push(labelled(&path, "kept"));
+                std::fs::rename(path, &kept[kept.len() - 1])?;
+            }
+            None => {}
         }
     }
     snapshots.sort();
-    snapshots.iter().rev().skip(keep.get() - 1).try_for_each(std::fs::remove_file)
+    snapshots.iter().rev().skip(keep.get() - 1).try_for_each(std::fs::remove_file)?;
+    Ok(kept)
 }
 
 #[cfg(test)]
@@ -58,5 +102,15 @@ mod tests {
             left.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
         left.sort();
         assert_eq!(left, kept);
+    }
+
+    #[test]
+    fn a_label_keeps_the_extensions_and_replaces_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        for expected in ["b.kept.db.gz", "b.kept-2.db.gz"] {
+            let path = labelled(&dir.path().join("b.db.gz"), "kept");
+            assert_eq!(path, dir.path().join(expected));
+            std::fs::write(path, "").unwrap();
+        }
     }
 }

@@ -9,13 +9,17 @@ use std::time::Duration;
 use revd_files::Writer;
 
 use super::convert::write_snapshot;
-use super::destination::{check_outside, cleanup_interruption, create_output};
-use super::input::{Input, with_spinner};
+use super::destination::{check_outside, check_replaceable, cleanup_interruption, create_output};
+use super::download::confirm_current;
+use super::input::{Input, Work, with_spinner};
 use super::{WalDir, download_snapshot, only_path, retention};
 use crate::connect::Target;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::{Unit, note, progress};
+
+/// How long a member may take to confirm that it is current. An election takes less.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Save a snapshot of one running member, or of a stopped data directory
 #[derive(clap::Args)]
@@ -25,7 +29,7 @@ pub(crate) struct Save {
     /// The file to write, or - for standard output. .gz and .zst select compression
     #[arg(value_name = "FILE")]
     paths: Vec<PathBuf>,
-    /// Use revd's own format. It is smaller and includes the v2 keys, but etcd cannot read it
+    /// Use revd's own format. It is smaller, but etcd cannot read it
     #[arg(long)]
     own_form: bool,
     /// Treat FILE as a directory: name the snapshot by its time, and keep only the newest N
@@ -47,43 +51,68 @@ impl Save {
         if self.data_dir.is_none() && self.wal.wal_dir.is_some() {
             note("Warning: --wal-dir is ignored, because --data-dir is not set");
         }
-        let named_by_time = self.keep.map(|_| retention::new_path(path));
-        let path = named_by_time.as_deref().unwrap_or(path);
-        let saved = match &self.data_dir {
-            Some(data_dir) => self.convert(data_dir, path).await.map(|()| String::new()),
+        let limit = context.globals.command_timeout;
+        let (saved, freshness) = match &self.data_dir {
+            Some(data_dir) => {
+                let destination = self.destination(path, true);
+                let converted = self.convert(data_dir, &destination).await;
+                (converted.map(|()| (destination, String::new())), Ok(()))
+            }
             None => {
                 let target = context.target().await?.with_local_login(true);
-                self.download(&target, path, context.globals.command_timeout).await
+                let mut freshness = Ok(());
+                (self.download(&target, path, limit, &mut freshness).await, freshness)
             }
         };
-        let version = saved.map_err(|failure| {
+        let (mut saved, version) = saved.map_err(|failure| {
             let message = format!("no snapshot was saved at {}: {failure}", path.display());
             Failure::new(code::INTERRUPTED, message)
         })?;
-        if revd_files::is_standard_output(path) {
+        if self.keep.is_none() && saved != path && freshness.is_ok() {
+            replace(path, &saved)?;
+            saved = path.to_owned();
+        }
+        if revd_files::is_standard_output(&saved) {
             note("Snapshot written to standard output");
-            return Ok(());
+        } else {
+            context.out.write(b"Snapshot saved at ")?;
+            context.out.write(saved.as_os_str().as_encoded_bytes())?;
+            context.out.write(b"\n")?;
+            if !version.is_empty() {
+                context.out.line(format_args!("Server version {version}"))?;
+            }
         }
-        context.out.write(b"Snapshot saved at ")?;
-        context.out.write(path.as_os_str().as_encoded_bytes())?;
-        context.out.write(b"\n")?;
-        if let Some(keep) = self.keep {
-            let failed = |error| Failure::error(format!("cannot delete older snapshots: {error}"));
-            retention::prune(path, keep).map_err(failed)?;
+        self.keep.map_or(Ok(()), |keep| prune(&saved, keep))?;
+        let Err(why) = freshness else { return Ok(()) };
+        let stale = format!(
+            "the snapshot may lack acknowledged writes, because the member cannot confirm that it \
+             is current ({why})"
+        );
+        if saved != path {
+            return Err(Failure::error(format!("{stale}; it has replaced no other snapshot")));
         }
-        match version.is_empty() {
-            true => Ok(()),
-            false => context.out.line(format_args!("Server version {version}")),
+        note(format_args!("Warning: {stale}"));
+        Ok(())
+    }
+
+    /// Where to write. That is not an existing file, which may have to be kept.
+    fn destination(&self, path: &Path, is_confirmed: bool) -> PathBuf {
+        match self.keep {
+            Some(_) => retention::new_path(path, is_confirmed),
+            None if revd_files::is_stream(path) || !is_snapshot_file(path) => path.to_owned(),
+            None => retention::labelled(path, if is_confirmed { "new" } else { "unconfirmed" }),
         }
     }
 
-    /// Returns the server's version.
+    /// Returns the file and the server's version. `freshness` gets the reason if the member's state
+    /// may be stale.
     async fn download(
         &self,
         target: &Target,
         path: &Path,
         limit: Option<Duration>,
-    ) -> Outcome<String> {
+        freshness: &mut Result<(), String>,
+    ) -> Outcome<(PathBuf, String)> {
         if target.endpoints.len() != 1 {
             return Err(Failure::error(
                 "a snapshot is of one member; set --endpoints to one URL, or ETCDCTL_ENDPOINTS if \
@@ -93,16 +122,20 @@ impl Save {
         let interrupted = cleanup_interruption(path)?;
         let download = async {
             let connection = target.connect(&target.endpoints).await?;
+            let wait = limit.map_or(CONFIRM_TIMEOUT, |limit| CONFIRM_TIMEOUT.min(limit / 2));
+            *freshness = confirm_current(connection.clone(), wait).await;
+            let path = self.destination(path, freshness.is_ok());
             // The size of revd's own format is not known in advance.
             let bar = progress("Saving", Unit::Bytes, (!self.own_form).then_some(0));
-            let saved = download_snapshot(connection, path, self.own_form, |part| {
+            let saved = download_snapshot(connection, &path, self.own_form, |part| {
                 bar.inc(part.blob.len() as u64);
                 bar.set_length(bar.position().saturating_add(part.remaining_bytes));
             });
-            saved.await.map_err(|error| match error.downcast::<tonic::Status>() {
+            let version = saved.await.map_err(|error| match error.downcast::<tonic::Status>() {
                 Ok(status) => Failure::from(*status),
                 Err(other) => Failure::from_error(&*other),
-            })
+            })?;
+            Ok((path, version))
         };
         tokio::select! {
             saved = download => saved,
@@ -134,6 +167,46 @@ impl Save {
         written?.map_err(|error| Failure::from_error(&*error))?;
         output.flatten().map_or(Ok(()), Writer::finish).map_err(Failure::error)
     }
+}
+
+/// Whether `path` may be an earlier snapshot. Writing to any other name reports why that fails.
+fn is_snapshot_file(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) && check_replaceable(path).is_ok()
+}
+
+/// Renames `new` to `path`. A snapshot there with a higher revision gets another name.
+fn replace(path: &Path, new: &Path) -> Outcome {
+    let replace = || -> Work {
+        if let Some(old) = retention::revision(path)?
+            && retention::revision(new)? < Some(old)
+        {
+            let kept = retention::labelled(path, "kept");
+            std::fs::hard_link(path, &kept).or_else(|_| std::fs::rename(path, &kept))?;
+            note(format_args!(
+                "Warning: the previous snapshot has a higher revision, so the cluster may have lost \
+                 writes. It is kept as {}",
+                kept.display()
+            ));
+        }
+        std::fs::rename(new, path)?;
+        Ok(std::fs::File::open(Path::new(".").join(path.parent().unwrap_or(path)))?.sync_all()?)
+    };
+    replace().map_err(|error| {
+        let (path, new) = (path.display(), new.display());
+        Failure::error(format!("the snapshot is at {new}, and cannot replace {path}: {error}"))
+    })
+}
+
+fn prune(saved: &Path, keep: NonZeroUsize) -> Outcome {
+    let failed = |error| Failure::error(format!("cannot delete older snapshots: {error}"));
+    let kept = retention::prune(saved, keep).map_err(failed)?;
+    let Some(newest) = kept.iter().max() else { return Ok(()) };
+    Err(Failure::error(format!(
+        "the cluster may have lost writes: {} earlier snapshots have a higher revision than the new \
+         one. They are kept until you delete them, the newest as {}",
+        kept.len(),
+        newest.display()
+    )))
 }
 
 #[derive(Clone)]

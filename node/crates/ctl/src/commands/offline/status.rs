@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revd_bolt::Database;
+use revd_etcd::numbers::{self, KeyHash};
 use serde_json::json;
 
-use super::database::{self, KeyHash};
 use super::input::{Access, Input, Kind, Work, with_spinner};
 use super::{WalDir, only_path};
 use crate::failure::{Failure, Outcome};
@@ -43,11 +43,11 @@ impl Status {
     pub(super) async fn run(self, out: &mut Output, timeout: Duration) -> Outcome {
         let path = only_path("snapshot status", &self.paths)?;
         let compute = |file: &Database| {
-            Ok((database::status(file)?, file.size(), database::storage_version(file)?))
+            Ok((numbers::status(file)?, file.size(), numbers::storage_version(file)?))
         };
         let ((status, size, version), verified) =
             read(path, self.wal.access(timeout), compute).await?;
-        let database::Status { hash, revision, live_keys: keys, .. } = status;
+        let numbers::Status { hash, revision, live_keys: keys, .. } = status;
         match out.format {
             Format::Simple | Format::Table => {
                 let header = ["hash", "revision", "total keys", "total size", "version"];
@@ -74,7 +74,7 @@ impl Status {
 impl Hashkv {
     pub(super) async fn run(self, out: &mut Output, timeout: Duration) -> Outcome {
         let requested = self.rev;
-        let compute = move |file: &Database| database::hash_keys(file, requested);
+        let compute = move |file: &Database| numbers::hash_keys(file, requested);
         let (KeyHash { hash, revision, compacted }, verified) =
             read(&self.path, self.wal.access(timeout), compute).await?;
         match out.format {

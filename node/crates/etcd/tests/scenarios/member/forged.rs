@@ -46,6 +46,7 @@ pub(super) fn open(disk: Arc<dyn Disk>) -> recover::Opened {
         store: revd_mvcc::store::StoreOptions::new(IDENTITY.owner()),
         retention: revd_replica::Retention::default(),
         seed: 1,
+        unix_ms: None,
     };
     recover::open(disk, Path::new("d"), settings).unwrap()
 }

@@ -241,8 +241,12 @@ impl RequestHandler {
             }
         };
         self.broadcasts.metrics().watches.add(1);
+        let from = match create.start_revision {
+            0 => header.revision + 1,
+            from => from,
+        };
         let created = WatchResponse {
-            header: Some(header),
+            header: Some(header_before(from, header)),
             watch_id: id,
             created: true,
             ..Default::default()
@@ -250,10 +254,6 @@ impl RequestHandler {
         // First, so that no progress response without this watcher follows its confirmation.
         let awaits_progress = self.stream.extend_progress();
         self.stream.reply(Message::of(&created));
-        let from = match create.start_revision {
-            0 => header.revision + 1,
-            from => from,
-        };
         let (stream, options) = (Arc::clone(&self.stream), EventOptions::of(create));
         self.broadcasts.join(Watcher { serial, stream, id, topic, from, options, awaits_progress });
         Ok(())
@@ -292,11 +292,16 @@ impl RequestHandler {
     fn cancel(&self, id: i64) {
         // If the server cancelled the watcher, the client has already been notified.
         let Some(watcher) = self.broadcasts.remove(&self.stream, id) else { return };
-        let header = Some(self.broadcasts.latest_header(None));
+        let header = Some(header_before(watcher.from, self.broadcasts.latest_header(None)));
         let reply = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
         self.stream.reply(Message::of(&reply));
         self.stream.release(&watcher);
     }
+}
+
+/// The header for a watcher that may lack the events from `revision` on. Clients resume after it.
+fn header_before(revision: i64, latest: ResponseHeader) -> ResponseHeader {
+    ResponseHeader { revision: latest.revision.min(revision - 1), ..latest }
 }
 
 /// Converts an auth error to etcd's `cancel_reason` text. Any other error ends the call.

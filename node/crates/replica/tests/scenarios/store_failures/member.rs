@@ -67,6 +67,7 @@ impl Member {
             store,
             retention: Retention::default(),
             seed: 1,
+            unix_ms: None,
         };
         let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings).unwrap();
         Self { disk, machine: opened.machine, consensus: opened.consensus, allocations: 0 }

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use revd_mvcc::store::{FIRST_APPLICATION_TABLE, Key, Table};
 use revd_mvcc::{Interval, Range, Watch};
-use revd_replica::{ApplyResult, Machine, v2};
+use revd_replica::{ApplyResult, Machine, term_history, v2};
 
 use super::kinds::NOW;
 
@@ -40,7 +40,10 @@ impl State {
         let mut state = Self::of(machine, ApplyResult::default());
         for table in FIRST_APPLICATION_TABLE..Table::COUNT {
             let mut add = |key, row: &[u8]| {
-                state.add("rows", &(table, key, row.len(), crc32fast::hash(row)));
+                // A member that stops with a full disk omits its last terms there.
+                if (Table(table), key) != term_history::ROW {
+                    state.add("rows", &(table, key, row.len(), crc32fast::hash(row)));
+                }
                 true
             };
             machine.store().scan_rows(Table(table), Key::MIN, &mut add).unwrap();

@@ -124,7 +124,7 @@ fn restore(world: &mut World, timeline: &Timeline, position: &Position) -> Check
     let mut member = Member::new(0, Vec::new(), &world.plan, &mut world.rng);
     let new = NewMember::begin(Arc::new(member.disk.clone()), Path::new(DIR), member.identity());
     let (revision, founders) = (position.moment().revision, vec![member_record(0)]);
-    timeline.restore(position, revision, new.unwrap(), founders).map_err(violation)?;
+    timeline.restore(position, (revision, false), new.unwrap(), founders).map_err(violation)?;
     member.disk.crash(world.rng.next());
     Ok(member.open(&world.plan, &mut world.rng).map_err(violation)?.machine)
 }

@@ -184,6 +184,7 @@ fn settings(rng: &mut Chance) -> Settings {
             ..Retention::default()
         },
         seed: rng.next(),
+        unix_ms: None,
     }
 }
 

@@ -150,7 +150,7 @@ pub(super) fn settings(
         upkeep_bytes: 8 << 10,
         decode_again: false,
     };
-    Settings { identity, founders, raft, log, store, retention, seed: rng.next() }
+    Settings { identity, founders, raft, log, store, retention, seed: rng.next(), unix_ms: None }
 }
 
 fn config() -> Config {

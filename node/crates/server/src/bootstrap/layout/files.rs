@@ -1,8 +1,9 @@
 //! Idempotent file operations: each is durable on return and can be repeated after a crash.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use revd_disk::{Disk, Error, Kind, Open, replace_file_with};
+pub(super) use revd_replica::set_aside::unused_name;
 
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 
@@ -127,16 +128,6 @@ pub(super) fn move_dir(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Er
     }
     move_files(disk, from, to, |_| true)?;
     remove_if_empty(disk, from)
-}
-
-/// The first of `path`, `path.1`, `path.2` and so on that does not exist.
-pub(super) fn unused_name(disk: &dyn Disk, path: &Path) -> Result<PathBuf, Error> {
-    let (mut candidate, mut number) = (path.to_owned(), 0_u64);
-    while disk.exists(&candidate)? {
-        number += 1;
-        candidate = path.with_added_extension(number.to_string());
-    }
-    Ok(candidate)
 }
 
 /// Makes the name of a directory available without deleting any file.

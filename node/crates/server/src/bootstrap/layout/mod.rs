@@ -9,7 +9,7 @@
 //! member/snap                a placeholder file: etcd needs a directory here, so it cannot start
 //! member/wal/                empty; k3s and RKE2 recognize an initialized member by it
 //! member/etcd-before-revd/   etcd's `snap` and `wal` as of the import
-//! member/revd.removed/       the state that a self-managed member has last set aside
+//! member/revd.removed/       the state that a self-managed member has set aside
 //! ```
 //!
 //! A transition is one of the operations in the table below. Each prepares its files in a staging
@@ -34,7 +34,7 @@ mod tests;
 mod upgrade;
 mod wal_link;
 
-pub(crate) use set_aside::SetAside;
+pub(crate) use set_aside::{Review, SetAside};
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};

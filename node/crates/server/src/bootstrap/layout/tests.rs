@@ -180,7 +180,7 @@ impl Case {
     fn start_over(&self, sim: &Sim) -> Result<(), DirectoryError> {
         let layout = lock_layout(&self.disk(sim), Path::new("/d"), self.wal_dir.map(Path::new))?.0;
         match layout.inspect()? {
-            Contents::Member => layout.set_aside().map(drop),
+            Contents::Member => layout.set_aside(false).map(drop),
             Contents::Empty => layout.clear_leftovers(),
             other => panic!("{other:?}"),
         }
@@ -345,20 +345,26 @@ fn a_revert_survives_a_power_cut_at_every_step_and_allows_another_import() {
 fn setting_a_member_aside_survives_a_power_cut_at_every_step() {
     for wal_dir in [None, Some("/fast")] {
         for flat in [Case::flat(wal_dir), Case::imported(wal_dir)] {
-            let case = flat.started().with("/d/member/revd.removed", &["earlier", "tree", "vote"]);
+            let aside = "/d/member/revd.removed";
+            let case = flat.started().with(aside, &["earlier", "tree", "vote"]);
             let case = case.with("/d/member/revd.removed/wal", &["7.wal", "8.wal", "7.spare"]);
-            let check = |files: &Files| {
-                let mut own = flat.files.iter().filter(|(path, text)| path == text);
-                own.all(|(path, _)| path == "/d/lock" || files.values().any(|text| text == path))
-            };
-            interrupt_everywhere(&case, |sim| case.start_over(sim).is_ok(), check);
+            let redundant = case.clone().with(aside, &["redundant"]);
+            for (case, is_kept) in [(case, true), (redundant, false)] {
+                let has = |files: &Files, content: &str| files.values().any(|it| it == content);
+                let check = |files: &Files| {
+                    let mut own = flat.files.iter().filter(|(path, text)| path == text);
+                    own.all(|(path, _)| path == "/d/lock" || has(files, path))
+                        && (!is_kept || has(files, "/d/member/revd.removed/earlier"))
+                };
+                interrupt_everywhere(&case, |sim| case.start_over(sim).is_ok(), check);
 
-            let sim = case.create();
-            case.start_over(&sim).unwrap();
-            let files = all_files(&sim);
-            assert_eq!(files["/d/member/revd.removed/tree"], "/d/tree");
-            assert!(!files.contains_key("/d/member/revd.removed/earlier"));
-            assert!(!files.keys().any(|path| path.starts_with("/fast/wal/")), "{files:#?}");
+                let sim = case.create();
+                case.start_over(&sim).unwrap();
+                let files = all_files(&sim);
+                assert_eq!(files["/d/member/revd.removed/tree"], "/d/tree");
+                assert_eq!(files.contains_key("/d/member/revd.removed.1/earlier"), is_kept);
+                assert!(!files.keys().any(|path| path.starts_with("/fast/wal/")), "{files:#?}");
+            }
         }
     }
 }

@@ -1,4 +1,7 @@
-//! Computes etcdutl's numbers from a database in etcd's format.
+//! Computes etcdutl's numbers from a database in etcd's format. Each function fails if what it
+//! reads is corrupt.
+
+#![allow(clippy::missing_errors_doc, reason = "the module's header covers all functions")]
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,7 +11,7 @@ use prost::Message;
 use revd_api::mvccpb::KeyValue;
 use revd_bolt::{Database, Record};
 
-use super::input::Work;
+type Work<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const KEY_BUCKET: &str = "key";
 
@@ -16,21 +19,27 @@ const KEY_BUCKET: &str = "key";
 const REVISION_BYTES: usize = 17;
 
 /// The result of `snapshot status`.
-#[derive(Default)]
-pub(super) struct Status {
+#[derive(Debug, Default)]
+pub struct Status {
     /// The CRC-32C of all bucket names, keys and values.
-    pub(super) hash: u32,
+    pub hash: u32,
     /// The revision of the last record; 0 if there is none.
-    pub(super) revision: i64,
-    pub(super) live_keys: usize,
+    pub revision: i64,
+    /// The number of keys that exist.
+    pub live_keys: usize,
     /// The number of records in the key history.
-    pub(super) records: u64,
+    pub records: u64,
 }
 
-pub(super) struct KeyHash {
-    pub(super) hash: u32,
-    pub(super) revision: i64,
-    pub(super) compacted: i64,
+/// The result of [`hash_keys`].
+#[derive(Clone, Copy, Debug)]
+pub struct KeyHash {
+    /// The CRC-32C of the history.
+    pub hash: u32,
+    /// The last revision that it covers.
+    pub revision: i64,
+    /// The compacted revision.
+    pub compacted: i64,
 }
 
 /// The position of a record in the key history.
@@ -64,7 +73,7 @@ fn key_of(record: &Record) -> Work<Box<[u8]>> {
 }
 
 /// The records of a bucket. A missing bucket counts as empty.
-pub(super) fn records(
+pub fn records(
     database: &Database,
     bucket: &str,
 ) -> Work<impl Iterator<Item = Result<Record, revd_bolt::Error>> + use<>> {
@@ -72,7 +81,7 @@ pub(super) fn records(
 }
 
 /// The key history, oldest first. A deletion has only its key and mod revision.
-pub(super) fn versions(database: &Database) -> Work<impl Iterator<Item = Work<KeyValue>> + use<>> {
+pub fn versions(database: &Database) -> Work<impl Iterator<Item = Work<KeyValue>> + use<>> {
     Ok(records(database, KEY_BUCKET)?.map(|record| -> Work<KeyValue> {
         let Record { key, value } = record?;
         let kv = KeyValue::decode(value).map_err(|why| corrupt(&key, &why))?;
@@ -81,7 +90,7 @@ pub(super) fn versions(database: &Database) -> Work<impl Iterator<Item = Work<Ke
 }
 
 /// A value in the `meta` bucket.
-pub(super) fn meta(database: &Database, name: &str) -> Work<Option<Bytes>> {
+pub fn meta(database: &Database, name: &str) -> Work<Option<Bytes>> {
     for record in records(database, "meta")? {
         let Record { key, value } = record?;
         if key == name {
@@ -92,12 +101,12 @@ pub(super) fn meta(database: &Database, name: &str) -> Work<Option<Bytes>> {
 }
 
 /// The storage version, such as `3.6.0`. It is empty before etcd 3.6, and in revd's snapshots.
-pub(super) fn storage_version(database: &Database) -> Work<String> {
+pub fn storage_version(database: &Database) -> Work<String> {
     Ok(String::from_utf8_lossy(&meta(database, "storageVersion")?.unwrap_or_default()).into_owned())
 }
 
 /// The revision of the last compaction, finished or not; -1 if there was none.
-pub(super) fn compacted(database: &Database) -> Work<i64> {
+pub fn compacted(database: &Database) -> Work<i64> {
     let mut compacted = -1;
     for name in ["finishedCompactRev", "scheduledCompactRev"] {
         if let Some(revision) = meta(database, name)? {
@@ -108,7 +117,7 @@ pub(super) fn compacted(database: &Database) -> Work<i64> {
 }
 
 /// Reads every page that is in use, and thereby checks the structure of the database.
-pub(super) fn status(database: &Database) -> Work<Status> {
+pub fn status(database: &Database) -> Work<Status> {
     let (mut status, mut live) = (Status::default(), HashSet::new());
     for bucket in database.buckets()? {
         status.hash = crc32c_append(status.hash, bucket.name());
@@ -130,7 +139,7 @@ pub(super) fn status(database: &Database) -> Work<Status> {
 }
 
 /// etcd's `HashKV` of the history up to revision `requested`, or of all of it for 0.
-pub(super) fn hash_keys(database: &Database, requested: i64) -> Work<KeyHash> {
+pub fn hash_keys(database: &Database, requested: i64) -> Work<KeyHash> {
     let compacted = compacted(database)?;
     let (mut current, mut live) = (compacted.max(1), HashMap::new());
     for record in records(database, KEY_BUCKET)? {
