@@ -210,6 +210,43 @@ fn an_api_server_works_with_a_read_replica_as_its_only_endpoint() {
     wait_until("all are deleted", || watcher.seen("DELETED") == created);
 }
 
+#[requires(kubernetes)]
+#[test]
+#[ignore = "long tier: cargo xtask long revctl"]
+fn an_api_server_that_keeps_running_forgets_what_a_restore_has_lost() {
+    let cluster = crate::deployment::Plan::new(Kind::Revd, 1).start();
+    let mut restored = crate::deployment::Plan::new(Kind::Revd, 0).start();
+    restored.plan = cluster.plan.clone();
+    let api = ApiServer::start(&cluster);
+    let create = |name: &str| {
+        let metadata = json!({ "name": name });
+        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+        api.create(CONFIG_MAPS, &object);
+    };
+    // Version 0 reads the API server's cache.
+    let cached = || api.list(&format!("{CONFIG_MAPS}?resourceVersion=0"));
+    create("saved");
+    let saved = api.list(CONFIG_MAPS);
+    run(&cluster, "snapshot save a.db");
+    create("lost");
+    wait_until("the cache has both", || cached().is_some_and(|it| it.len() == 2));
+
+    cluster.signal(0, rustix::process::Signal::KILL);
+    let (url, data) =
+        (format!("http://127.0.0.1:{}", cluster.plan.ports[0].1), restored.dir().join("m0"));
+    let identity =
+        format!("--name=m0 --initial-cluster=m0={url} --initial-advertise-peer-urls={url}");
+    run(&cluster, &format!("snapshot restore a.db {identity} --data-dir {}", data.display()));
+    restored.members.push(None);
+    restored.start_member(0);
+    wait_until("the cache has only the saved object", || cached() == saved);
+    let watcher = api.watch(CONFIG_MAPS);
+    create("new");
+    let all = api.list(CONFIG_MAPS).unwrap();
+    assert_eq!(all.len(), 2);
+    wait_until("the watcher has the new object", || watcher.seen("ADDED") == all);
+}
+
 #[requires(newest_etcd, kubernetes)]
 #[test]
 #[ignore = "long tier: cargo xtask long revctl"]

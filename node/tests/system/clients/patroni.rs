@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use crate::clients::wait_until_ready;
+use crate::disasters::{restore, revctl_at};
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::support::etcds::Release;
 use crate::support::free_port;
@@ -224,6 +225,14 @@ impl Nodes {
         }
     }
 
+    async fn switch_over(&self, leader: usize) {
+        let [from, to] = [leader, 1 - leader].map(|n| self.nodes[n].name);
+        let wish = json!({"leader": from, "candidate": to}).to_string();
+        let (head, transcript) =
+            self.nodes[leader].rest.send(&Request::post("/switchover", wish)).await.unwrap();
+        assert_eq!(head.status, 200, "{}\n{}", transcript.escape_ascii(), self.logs());
+    }
+
     fn logs(&self) -> String {
         let log = |node: &Node| {
             let log =
@@ -283,10 +292,7 @@ async fn run_session(from: &Path, to: &Path, programs: &Path) {
 
     let second = 1 - first;
     let [from, to] = [first, second].map(|n| nodes.nodes[n].name);
-    let wish = json!({"leader": from, "candidate": to}).to_string();
-    let (head, transcript) =
-        nodes.nodes[first].rest.send(&Request::post("/switchover", wish)).await.unwrap();
-    assert_eq!(head.status, 200, "{}\n{}", transcript.escape_ascii(), nodes.logs());
+    nodes.switch_over(first).await;
     let timeline = nodes.writes(second, timeline, 0).await;
     assert_eq!(nodes.leader().await, second, "{}", nodes.logs());
 
@@ -313,7 +319,28 @@ async fn patroni_never_has_two_primaries() {
         .await;
 }
 
-/// Verifies the expectations of the previous test against etcd.
+/// Patroni rejects members whose term has fallen.
+#[requires(patroni)]
+#[tokio::test]
+#[ignore = "long tier: cargo xtask long clients"]
+async fn patroni_continues_after_a_restore_without_a_restart() {
+    let (mut members, revd) = (Cluster::configure(3, "http", &[]), env!("CARGO_BIN_EXE_revd"));
+    run_members(&mut members, revd.as_ref()).await;
+    let nodes = Nodes::start(&members, &programs());
+    let timeline = nodes.writes(nodes.leader().await, 0, 0).await;
+    revctl_at(&members, 0, "snapshot save a.db").unwrap();
+    run_members(&mut members, revd.as_ref()).await;
+    nodes.writes(nodes.leader().await, timeline - 1, 5).await;
+    restore(&mut members, "a.db", "");
+    run_members(&mut members, revd.as_ref()).await;
+    let first = nodes.leader().await;
+    let timeline = nodes.writes(first, timeline - 1, TTL + 1).await;
+    nodes.switch_over(first).await;
+    nodes.writes(1 - first, timeline, 0).await;
+    assert_eq!(nodes.primaries().last(), Some(&nodes.nodes[1 - first].name));
+}
+
+/// Verifies the expectations of [`patroni_never_has_two_primaries`] against etcd.
 #[requires(patroni, newest_etcd)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long clients"]

@@ -22,7 +22,7 @@ fn revctl(dir: &Path, line: &str) -> Result<String, String> {
 }
 
 /// Runs `revctl` against a member, in the directory that has the first member's files.
-fn revctl_at(cluster: &Cluster, n: usize, line: &str) -> Result<String, String> {
+pub fn revctl_at(cluster: &Cluster, n: usize, line: &str) -> Result<String, String> {
     let url = cluster.members[n].client_url();
     revctl(&cluster.members[0].dir, &format!("--endpoints={url} {line}"))
 }
@@ -49,7 +49,7 @@ fn destroy(cluster: &mut Cluster) {
 }
 
 /// Replaces the data of all members with the snapshot `file`, without starting them.
-fn restore(cluster: &mut Cluster, file: &str, flags: &str) {
+pub fn restore(cluster: &mut Cluster, file: &str, flags: &str) {
     destroy(cluster);
     for member in &cluster.members {
         let (identity, data) = (member.identity_flags().join(" "), member.data_dir.display());
