@@ -44,9 +44,9 @@ pub(super) fn command() -> Command {
         ))
         .args(archive::arguments())
         .arg(Arg::new("bump-revision").long("bump-revision").value_name("N").help(
-            "Raise the revision by exactly N. For a snapshot, it requires --mark-compacted. 0 keeps \
-             the revision, as etcd does, so that revisions repeat. By default, the first leader \
-             raises it above all that clients can have seen.",
+            "Raise the revision by exactly N. For a snapshot, it requires --mark-compacted. 0 \
+             keeps the revision, as etcd does, so that revisions repeat. By default, the first \
+             leader raises it above all that clients can have seen.",
         ))
         .arg(switch("mark-compacted").help(
             "Mark all revisions below the bumped one as compacted, so that watches fail and their \

@@ -177,7 +177,7 @@ async fn a_member_that_cannot_start_keeps_its_files_until_the_others_have_a_quor
 #[ignore = "full tier: cargo xtask full"]
 async fn the_advice_for_one_damaged_member_of_two_loses_nothing() {
     let mut cluster = damage(grown_to(2, filled(7_500).await).await, 512);
-    refusal(&mut cluster, 0, "restart it once with --force-new-cluster").await;
+    refusal(&mut cluster, 0, "restart it with --force-new-cluster").await;
     cluster.start_member_with(1, &["--force-new-cluster"]);
     let (n, _) = cluster.add_with_retry(1).await;
     cluster.start_member(n);

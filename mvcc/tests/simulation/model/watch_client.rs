@@ -223,7 +223,8 @@ impl Watcher {
             let written = self.advance(model, now, &kv.key, main, put);
             self.check_previous(model, now, written, previous);
         }
-        assert!(response.revision >= self.last, "{response:?}");
+        // A fragment that ends within a revision has the one before it.
+        assert!(response.revision >= self.last - i64::from(response.fragment), "{response:?}");
         self.is_split = response.fragment;
         assert!(!self.is_split || self.watch.fragment, "{response:?}");
         if !self.is_split {

@@ -1,5 +1,5 @@
-//! The consistency check, at the start and periodically. It fetches the state hashes of this member's peers, which the
-//! event loop compares with its own (`revd_replica::corruption_check`).
+//! The consistency check, at the start and periodically. It fetches the state hashes of this
+//! member's peers, which the event loop compares with its own (`revd_replica::corruption_check`).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Data that a member has set aside may be the only copy of acknowledged writes. So it is deleted
-//! only once it is known to be a prefix of the cluster's history. Two files in its directory say so:
+//! only once it is known to be a prefix of the cluster's history. Two files beside it say so:
 //!
 //! | file | content |
 //! |---|---|

@@ -155,9 +155,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "cluster-restore-bump-revision",
         Field::Custom(Kind::Count),
         "",
-        "Raises the revision of a restored snapshot by exactly this much, and compacts the history. \
-         With 0, revisions repeat. By default, the first leader raises the revision above all that \
-         clients can have seen, and the history stays.",
+        "Raises the revision of a restored snapshot by exactly this much, and compacts the \
+         history. With 0, revisions repeat. By default, the first leader raises the revision above \
+         all that clients can have seen, and the history stays.",
     )
     .revd_only(),
     option(

@@ -278,6 +278,18 @@ async fn collect_events(stream: &mut Stream, count: usize) -> Response {
     Response::Message(all)
 }
 
+/// Whether the field is the revision of a watcher that is still behind. etcd reports the store's
+/// there, and revd an earlier one, after which the client can resume.
+fn is_resume_point(path: &str, etcd: &Fields, revd: &Fields) -> bool {
+    let Some(response) = path.strip_suffix("header.revision") else { return false };
+    let revision = |fields: &Fields| {
+        fields.get(path).map_or(Some(0), |it| it.trim_matches('"').parse::<i64>().ok())
+    };
+    let has = |name| revd.contains_key(&format!("{response}{name}"));
+    (has("created") || has("fragment"))
+        && revision(revd).zip(revision(etcd)).is_some_and(|(ours, theirs)| ours < theirs)
+}
+
 /// Index and remainder of a path into a repeated field.
 pub fn element_of<'a>(field: &str, path: &'a str) -> Option<(usize, &'a str)> {
     let (index, rest) = path.strip_prefix(field)?.strip_prefix('[')?.split_once(']')?;
@@ -326,7 +338,9 @@ impl Report {
                 let value = fields.get(path).map_or("", String::as_str);
                 visible(method, path, value).to_owned()
             };
-            self.differ(case, method, path, &of(&etcd), &of(&revd));
+            if !is_resume_point(path, &etcd, &revd) {
+                self.differ(case, method, path, &of(&etcd), &of(&revd));
+            }
         }
     }
 

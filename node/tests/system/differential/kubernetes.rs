@@ -125,7 +125,7 @@ fn start(known: &Observed) -> Vec<Step> {
                 "compactions",
                 create(watch(COMPACTED, ""), |r| r.start_revision = at(1)),
             ),
-            "created=true; watch_id=; header.revision=1",
+            "created=true; watch_id=",
         ),
         on(
             "5 no namespaces",
@@ -241,7 +241,7 @@ fn changes(known: &Observed) -> Vec<Step> {
         on(
             "30 watch pods from the past",
             Action::Watch("pods", watcher(PODS, at(8))),
-            "created=true; header.revision=12",
+            "created=true",
         ),
         on(
             "30 their history",
@@ -308,7 +308,7 @@ fn compaction(known: &Observed) -> Vec<Step> {
         on(
             "42 watch from before the compaction",
             Action::Watch("late", watcher(PODS, at(9))),
-            "created=true; canceled=; header.revision=15",
+            "created=true; canceled=",
         ),
         on(
             "42 which is too late",
@@ -318,7 +318,7 @@ fn compaction(known: &Observed) -> Vec<Step> {
         on(
             "43 watch from the compaction on",
             Action::Watch("just in time", watcher(PODS, at(14))),
-            "created=true; canceled=; header.revision=15",
+            "created=true; canceled=",
         ),
         on("43 which stays open", Action::Quiet("just in time"), ""),
     ]

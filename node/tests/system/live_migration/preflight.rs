@@ -145,10 +145,15 @@ async fn a_client_that_keeps_reading_from_the_source_blocks_cutover() {
             }
         };
         let (direct, forwarded) = (etcd.connect().await, cluster.connect(0).await);
+        let check_health = async {
+            loop {
+                etcd.ctl("endpoint health").await;
+            }
+        };
         // Neither a client that has moved nor a health check counts.
         tokio::select! {
             () = read(forwarded) => {}
-            () = async { loop { etcd.ctl("endpoint health").await; } }, if matches!(release, Release::Newest) => {}
+            () = check_health, if matches!(release, Release::Newest) => {}
             () = async {
                 cut_over(&cluster, "--dry-run").await;
                 for _ in 0..3 {

@@ -321,6 +321,8 @@ impl Group {
         let mut command = support::command(program);
         command.env("ETCDCTL_API", "3").args((program != revd()).then_some("snapshot"));
         command.arg("restore").arg(snapshot).args(self.members[n].identity_flags());
+        // The tests compare revisions and hashes with etcd's.
+        command.args((program == revd()).then_some("--bump-revision=0"));
         command.arg(self.initial_cluster_flag()).arg("--data-dir").arg(&self.members[n].data_dir);
         command
     }

@@ -18,8 +18,8 @@ struct Content {
 }
 
 impl Archive {
-    /// Stores the encoded `nodes` of the v2 store as of `time`, and deletes the copies that no state
-    /// from `oldest` on needs.
+    /// Stores the encoded `nodes` of the v2 store as of `time`, and deletes the copies that no
+    /// state from `oldest` on needs.
     ///
     /// # Errors
     /// [`Error::Store`], also if they do not fit into a file.

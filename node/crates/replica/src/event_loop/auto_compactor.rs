@@ -30,6 +30,10 @@ impl AutoCompactor {
         }
         let current = cx.machine.store().revision().0;
         let Some(revision) = policy.due(cx.now, current, cx.leads()) else { return };
+        // The revisions that a restore has skipped do not count as retained ones.
+        if cx.machine.view().is_skipped(revision) {
+            return policy.done(cx.now, false);
+        }
         cx.emit(Event::AutoCompactionStarted { revision });
         let command = Command::Compact { revision, physical: false };
         let (request, author) = (cx.shared.next_request_id(), Author::from(&Caller::Internal));

@@ -62,6 +62,10 @@ impl<H: Host> Context<H> {
         self.machine.store().quota_bytes()
     }
 
+    pub(super) fn lease_ids(&self) -> Vec<i64> {
+        self.shared.leases.lock().lessor().ids()
+    }
+
     /// The error for a member that has committed entries which its leader lacks. Unless its volume
     /// was just copied, they may be acknowledged writes that only this member has.
     pub(super) fn conflict(&self) -> Fatal {

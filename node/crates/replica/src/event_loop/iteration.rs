@@ -157,10 +157,7 @@ impl<H: Host> EventLoop<H> {
                 drop(leases);
                 H::Calls::send(responder, remaining.ok_or(CallError::NotPrimary));
             }
-            Request::LeaseIds(responder) => {
-                let ids = cx.shared.leases.lock().lessor().ids();
-                H::Calls::send(responder, Ok(ids));
-            }
+            Request::LeaseIds(to) => H::Calls::send(to, Ok(cx.lease_ids())),
             Request::CheckPromotion { id, responder } => {
                 H::Calls::send(responder, super::membership::check_promotion(&cx.consensus, id));
             }

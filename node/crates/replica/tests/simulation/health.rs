@@ -183,7 +183,9 @@ fn a_transfer_between_distant_members_that_are_just_a_quorum_takes_one_election(
         world
             .until("the highest priority leads", 30 * SECOND, |it| it.leader() == Some(1))
             .unwrap();
-        assert_eq!(term(&world), before + 1, "seed {seed}");
+        // Its first campaign after a restart is in the term that its clock gives.
+        let first = world.members[1].started_unix_ms();
+        assert_eq!(term(&world), first.max(before + 1), "seed {seed}");
     }
 }
 

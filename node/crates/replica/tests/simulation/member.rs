@@ -116,6 +116,10 @@ struct Clock {
 }
 
 impl Member {
+    pub(crate) const fn started_unix_ms(&self) -> u64 {
+        1_800_000_000_000 + self.started_at / MS
+    }
+
     /// A member that has not started yet. `idx` counts from 0.
     pub(crate) fn new(
         idx: usize,
@@ -282,7 +286,7 @@ impl Member {
             store,
             retention: plan.retention,
             seed: rng.next(),
-            unix_ms: Some(1_800_000_000_000 + self.started_at / MS),
+            unix_ms: Some(self.started_unix_ms()),
         };
         let open =
             || ReserveFile::open(&self.disk, Path::new("/"), RESERVE_FILE_BYTES, self.free_bytes());

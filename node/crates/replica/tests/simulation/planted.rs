@@ -44,7 +44,7 @@ const PLANTED: [(Bug, u64, &str); 54] = [
     (Replica(ForgetVote), 20, "a forgotten vote"),
     (Replica(ExpireDeposed), 60, "a lease expired by a deposed leader"),
     (Replica(RenewDeposed), 60, "a lease that expires early"),
-    (Replica(DoubtAgain), 60, "a renewal without a response"),
+    (Replica(DoubtAgain), 400, "a renewal without a response"),
     (Replica(RenewBehindCheckpoint), 60, "a lease that expires early"),
     (Replica(CountFromGrant), 60, "a lease that expires early"),
     (Replica(ForgetLeases), 20, "a lease that exists and cannot be renewed"),

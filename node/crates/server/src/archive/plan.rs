@@ -134,8 +134,7 @@ impl Plan {
         let mut timeline = Timeline::choose(all.to_vec(), name, None)?;
         let moment = timeline.avoiding_damage(|timeline| timeline.resolve(target))?.moment();
         let start_revision = match bump_revision {
-            None => moment.revision.saturating_add(REVISION_STEP),
-            Some(0) => moment.revision,
+            None | Some(0) => moment.revision,
             Some(bump) => bumped(without_own(all, &timeline, cluster, moment, bump), moment, bump)?,
         };
         let outcome = Restored { timeline: timeline.name().to_owned(), moment, start_revision };

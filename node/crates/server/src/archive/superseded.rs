@@ -40,7 +40,7 @@ impl OwnTimeline {
         match seed {
             _ if abandoned.is_some_and(|abandoned| name.ends_with(abandoned)) => Ok(()),
             Seed::Empty => Err(format!(
-                "the new cluster would be empty, but {has}, which a cluster at these addresses \
+                "the new cluster would be empty, but {has}, which a cluster at this address \
                  wrote. Mount the right volume, or restore the archive. To start empty, set \
                  --archive-url to a new location"
             )),
@@ -48,10 +48,10 @@ impl OwnTimeline {
             // Going back to a state of the running timeline is what a recovery is for.
             Seed::Chosen(revision) if revision >= *lowest_revision => Ok(()),
             Seed::Newest(revision) | Seed::Chosen(revision) => Err(format!(
-                "the state to restore is at revision {revision}, but {has}. To continue from there, \
-                 set --cluster-restore-from to that URL, without --cluster-restore-at. To go back, \
-                 name a timeline with --cluster-restore-timeline: that one for a snapshot, and the \
-                 one to restore for an archive"
+                "the state to restore is at revision {revision}, but {has}. To continue from \
+                 there, set --cluster-restore-from to that URL, without --cluster-restore-at. To \
+                 go back, name a timeline with --cluster-restore-timeline: that one for a \
+                 snapshot, and the one to restore for an archive"
             )),
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, StatusCode, header};
+use http::{Request, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -133,30 +133,29 @@ fn parse(page: &str) -> Option<(u64, SourceMetrics)> {
 
 impl Source {
     async fn scrape(&self, url: &str) -> Option<(u64, SourceMetrics)> {
-        parse(std::str::from_utf8(&self.get(url, "/metrics").await?.1).ok()?)
+        parse(std::str::from_utf8(&self.get(url, "/metrics").await?).ok()?)
     }
 
-    /// Whether the source serves keys by the v2 API, or hides them from anonymous clients.
+    /// Whether the source serves keys by the v2 API.
     pub(super) async fn has_v2_keys(&self) -> bool {
         let list = |url| tokio::time::timeout(SCRAPE_TIMEOUT, self.get(url, "/v2/keys/"));
         let all = futures_util::future::join_all(self.urls().iter().map(|url| list(url))).await;
-        all.into_iter().flatten().flatten().any(|(status, body)| {
+        all.into_iter().flatten().flatten().any(|body| {
             let listing: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
             listing["node"]["nodes"][0].is_object()
-                || (status == StatusCode::UNAUTHORIZED && listing["errorCode"].is_number())
         })
     }
 
-    async fn get(&self, url: &str, path: &str) -> Option<(StatusCode, Bytes)> {
+    async fn get(&self, url: &str, path: &str) -> Option<Bytes> {
         let stream = self.tls().dialler().dial_offering(url, &["http/1.1"]).await.ok()?;
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
         let (mut sender, connection) = handshake.await.ok()?;
         let host = url.split_once("://").map_or(url, |(_, host)| host);
         let request = Request::get(path).header(header::HOST, host).body(Empty::<Bytes>::new());
         let exchange = async move {
-            let (head, body) = sender.send_request(request.ok()?).await.ok()?.into_parts();
+            let body = sender.send_request(request.ok()?).await.ok()?.into_body();
             let body = Limited::new(body, METRICS_BYTES_MAX).collect().await.ok()?;
-            Some((head.status, body.to_bytes()))
+            Some(body.to_bytes())
         };
         // The connection closes when the sender is dropped.
         tokio::join!(exchange, connection).0

@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Who computes the hash of the source's history.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hashing {
-    /// An etcd member blocks its writes meanwhile, so this is only for when they are blocked anyway.
+    /// An etcd member blocks its writes meanwhile, so this is only for cutover.
     AtSource,
     OfSnapshot,
 }

@@ -100,7 +100,6 @@ impl Limit {
     async fn allows(self, source: &Source, size: u64) -> Result<bool, Error> {
         let op = |range| RequestOp { request: Some(Request::RequestRange(range)) };
         let mut client = KvClient::new(source.connection().await?);
-        let _counted = source.count_call(super::clients::RANGE);
         let result = match self {
             Self::RequestBytes => {
                 // The fields around the key take 9 or 10 bytes.
@@ -115,6 +114,14 @@ impl Limit {
                 within(TIMEOUT, "Txn", call).await.map(drop)
             }
         };
+        // The source does not count a call whose request it cannot receive.
+        let is_too_large = |error: &Error| match error {
+            Error::Source { status, .. } => status.code() == Code::ResourceExhausted,
+            _ => false,
+        };
+        if !result.as_ref().is_err_and(is_too_large) {
+            drop(source.count_call(super::clients::RANGE));
+        }
         match result {
             Err(Error::Source { status, .. })
                 if status.code() == Code::ResourceExhausted
@@ -212,7 +219,9 @@ impl Session<'_> {
         let Ok(now) = self.count_other_clients().await? else { return Ok(false) };
         let reads = |later: &OtherClients, earlier| later.reads_since(earlier) > 0;
         match &self.history.other_clients {
-            [Some((_, older)), Some((_, last))] if reads(last, older) && reads(&now, last) => {
+            [Some((_, older)), Some((_, last))]
+                if reads(last, older) && now.reads_since(older) > 1 =>
+            {
                 return Ok(true);
             }
             [Some((at, first)), _] | [None, Some((at, first))]

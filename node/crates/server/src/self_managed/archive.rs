@@ -1,5 +1,5 @@
-//! Looks up what founders need from an archive. That is slow and may hang, so it runs on a thread of
-//! its own: a process must be able to join its cluster without the archive.
+//! Looks up what founders need from an archive. That is slow and may hang, so it runs on a thread
+//! of its own: a process must be able to join its cluster without the archive.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,8 +46,8 @@ impl ArchiveLookup {
         self.plan.find(WAIT_TIMEOUT, find).await
     }
 
-    /// Checks that a new cluster may start from `seed`. An empty one may unless its archive is known
-    /// to have data, because a first start must not depend on the archive.
+    /// Checks that a new cluster may start from `seed`. An empty one may unless its archive is
+    /// known to have data, because a first start must not depend on the archive.
     pub(crate) async fn check_seed(&mut self, seed: Seed, config: &Config) -> Result<(), String> {
         let Some(archive) = &config.archive else { return Ok(()) };
         let (location, deployment) = (archive.location.clone(), config.placement().tag());

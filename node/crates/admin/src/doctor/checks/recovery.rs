@@ -112,7 +112,8 @@ fn forced_cluster(cluster: &Cluster, survivors: &[&Member]) -> String {
         (true, None) => "run `revd force-new-cluster` with its variables or --config-file".into(),
         (false, _) => {
             "stop all members, and start it with its usual flags and `--force-new-cluster`. \
-             Then restart it without that flag, and add new members"
+             If its last start had that flag, start and stop it without the flag first. Then \
+             restart it without that flag, and add new members"
                 .into()
         }
     };

@@ -16,6 +16,8 @@ const REVISIONS_PER_KEY_MIN: i64 = 10;
 /// History that was never compacted matters from this share of the quota, or this many revisions.
 const HISTORY_PERCENT: i64 = 25;
 const HISTORY_REVISIONS: i64 = 1_000_000;
+/// No stored revision takes less space.
+const REVISION_BYTES_MIN: i64 = 10;
 
 const ARCHIVE_LAG_SECONDS_MAX: i64 = 60;
 
@@ -146,9 +148,11 @@ pub(super) fn compaction(cluster: &Cluster, verdict: &mut Verdict) {
         .iter()
         .any(|(member, (compacted, ..))| *compacted > 0 || member.compacts_automatically);
     let revision = cluster.goal.revision;
+    // A restore skips revisions, which take no space.
+    let stored = revision.min(space.in_use / REVISION_BYTES_MIN);
     let is_large =
-        revision >= HISTORY_REVISIONS || percent(space.in_use, space.quota) >= HISTORY_PERCENT;
-    if !is_compacted && is_large && revision / keys.max(1) >= REVISIONS_PER_KEY_MIN {
+        stored >= HISTORY_REVISIONS || percent(space.in_use, space.quota) >= HISTORY_PERCENT;
+    if !is_compacted && is_large && stored / keys.max(1) >= REVISIONS_PER_KEY_MIN {
         verdict.report(
             Warning,
             "the history was never compacted, and will fill the quota".to_owned(),

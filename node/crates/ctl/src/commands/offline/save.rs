@@ -183,8 +183,8 @@ fn replace(path: &Path, new: &Path) -> Outcome {
             let kept = retention::labelled(path, "kept");
             std::fs::hard_link(path, &kept).or_else(|_| std::fs::rename(path, &kept))?;
             note(format_args!(
-                "Warning: the previous snapshot has a higher revision, so the cluster may have lost \
-                 writes. It is kept as {}",
+                "Warning: the previous snapshot has a higher revision, so the cluster may have \
+                 lost writes. It is kept as {}",
                 kept.display()
             ));
         }
@@ -202,8 +202,8 @@ fn prune(saved: &Path, keep: NonZeroUsize) -> Outcome {
     let kept = retention::prune(saved, keep).map_err(failed)?;
     let Some(newest) = kept.iter().max() else { return Ok(()) };
     Err(Failure::error(format!(
-        "the cluster may have lost writes: {} earlier snapshots have a higher revision than the new \
-         one. They are kept until you delete them, the newest as {}",
+        "the cluster may have lost writes: earlier snapshots ({}) have a higher revision than the \
+         new one. They are kept until you delete them, the newest as {}",
         kept.len(),
         newest.display()
     )))

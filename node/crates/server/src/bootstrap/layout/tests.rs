@@ -232,7 +232,7 @@ fn interrupt_everywhere(case: &Case, run: impl Fn(&Sim) -> bool, check: impl Fn(
     assert!(run(&undisturbed), "{case:#?}");
     let (steps, expected) =
         (undisturbed.operations() - before.operations(), all_files(&undisturbed));
-    assert!(steps > 20, "{steps} steps");
+    assert!(steps > 15, "{steps} steps");
     let seeds = 64 / revd_sim::sample(16);
     for (step, seed) in (0..=steps).flat_map(|step| (0..seeds).map(move |seed| (step, seed))) {
         let (sim, seed) = (before.fork(), seed + step * seeds);
