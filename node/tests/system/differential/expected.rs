@@ -47,6 +47,8 @@ pub fn rows(release: Release) -> &'static [Row] {
 }
 
 const NEWEST: &[Row] = rows! {
+    "5.14 a compacted watcher has no revision to resume after", "/Watch", "5.14 until it is",
+        "header.revision": "*" => "";
     "2.13 3.7 leaves out the lease if only keys are asked for", "KV/Range", "2.13", "kvs[*].lease":
         "" => "*";
     "5.23 a header covers no later event, so that a client can resume after it", "/Watch",
@@ -110,6 +112,8 @@ pub const KEYS_IN_JSON: &[Row] = rows! {
 pub const LOCKS_IN_JSON: &[Row] = &[];
 
 const DEBIAN: &[Row] = rows! {
+    "5.14 a compacted watcher has no revision to resume after", "/Watch", "5.14 until it is",
+        "header.revision": "*" => "";
     "5.23 a header covers no later event, so that a client can resume after it", "/Watch",
         "5.37 a thousand", "header.revision": "*" => "*";
     "1.20 3.4 has no header in Alarm", "/Alarm", "", "header*": "" => "*";

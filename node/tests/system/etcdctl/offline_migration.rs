@@ -146,7 +146,11 @@ async fn a_cluster_is_restored_from_etcd_and_revd_snapshots() {
         }
         for member in &cluster.members {
             let mut restore = revd();
-            restore.args(["restore", "--bump-revision=0"]).arg(&file).args(member.identity_flags());
+            restore
+                .arg("restore")
+                .arg(&file)
+                .arg("--bump-revision=0")
+                .args(member.identity_flags());
             run(restore.arg("--data-dir").arg(&member.data_dir));
         }
         cluster.run(env!("CARGO_BIN_EXE_revd")).await;
