@@ -133,7 +133,8 @@ async fn a_cluster_is_restored_from_etcd_and_revd_snapshots() {
     // The directories must outlast each round, because one of its members is the next source.
     let mut clusters = [(); 3].map(|()| Cluster::configure(3, "http", &[]));
     for (in_own_form, cluster) in [false, false, true].into_iter().zip(&mut clusters) {
-        let file = here.path().join("backup.db");
+        // The source has no quorum, so `revctl` would not replace the earlier file.
+        let file = here.path().join(if in_own_form { "own.db" } else { "backup.db" });
         if in_own_form {
             let endpoint = format!("--endpoints={}", source.client_url);
             run(crate::support::revctl()
