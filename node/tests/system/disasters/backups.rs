@@ -48,7 +48,7 @@ async fn the_backups_of_an_emptied_member_leave_the_good_ones() {
 }
 
 #[tokio::test]
-async fn a_backup_after_a_restore_replaces_the_earlier_ones() {
+async fn backups_after_a_restore_succeed_and_leave_the_last_one_before_it() {
     let mut cluster = Cluster::start(1);
     set(&mut cluster, 0, "old").await;
     revctl_at(&cluster, 0, "snapshot save a.db").unwrap();
@@ -56,8 +56,12 @@ async fn a_backup_after_a_restore_replaces_the_earlier_ones() {
     restore(&mut cluster, "a.db", "");
     cluster.start_member(0);
     value(&mut cluster, 0).await;
-    revctl_at(&cluster, 0, "snapshot save backups --keep=1").unwrap();
-    assert_eq!(backups(&cluster, "snapshot-").len(), 1);
+    for target in ["backups --keep=1", "backups/latest.db.gz"].repeat(2) {
+        revctl_at(&cluster, 0, &format!("snapshot save {target}")).unwrap();
+    }
+    let kept = backups(&cluster, ".kept.");
+    assert_eq!(Vec::from_iter(kept.iter().map(|name| value_in(&cluster, name))), ["good"; 2]);
+    assert_eq!(backups(&cluster, "").len(), 4);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Decides which files `snapshot save` replaces or deletes. It keeps any snapshot with a higher
-//! revision than the new one, because the cluster has then lost writes that only the file has.
+//! revision than the new one, because the cluster has then lost writes that only the file has,
+//! and the last snapshot before a restore.
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -10,11 +11,16 @@ use jiff::civil::DateTime;
 use revd_disk::{Disk, Real};
 
 use super::input::Work;
+use crate::output::terminal::note;
 
 /// With `--keep`, a name is the time in this format, which sorts by time, and a suffix.
 const TIME_FORMAT: &str = "snapshot-%Y%m%dT%H%M%SZ";
 const CONFIRMED: &str = ".db";
 const UNCONFIRMED: &str = ".unconfirmed.db";
+
+/// A restore raises the revision by more, and faster, than clients do.
+const JUMP_MIN: i64 = 1_000_000_000;
+const WRITES_PER_SECOND_MAX: u64 = 50_000;
 
 /// The path in `dir` for a snapshot that is taken now.
 pub(super) fn new_path(dir: &Path, is_confirmed: bool) -> PathBuf {
@@ -49,6 +55,21 @@ pub(super) fn revision(path: &Path) -> Work<Option<i64>> {
     }
 }
 
+/// Whether the cluster was restored between the snapshot at `path` and one at the revision `new`.
+pub(super) fn precedes_restore(path: &Path, new: Option<i64>) -> Work<bool> {
+    let Some((old, new)) = revision(path)?.zip(new) else { return Ok(false) };
+    let age = path.metadata()?.modified()?.elapsed().unwrap_or_default().as_secs();
+    Ok(new - old >= JUMP_MIN && new.abs_diff(old) / WRITES_PER_SECOND_MAX > age)
+}
+
+/// Gives a snapshot that may have writes which a restore has discarded a name that stays.
+pub(super) fn keep_from_restore(path: &Path) -> Work {
+    let kept = labelled(path, "kept");
+    std::fs::rename(path, &kept)?;
+    note(format_args!("The last snapshot before the restore is kept as {}", kept.display()));
+    Ok(())
+}
+
 /// Deletes the oldest snapshots next to `saved`, so that `keep` remain, and the parts that earlier,
 /// interrupted runs have left. An unconfirmed snapshot counts only against others of its kind.
 /// Those with a higher revision get a name that is never deleted, and are returned.
@@ -78,6 +99,12 @@ pub(super) fn prune(saved: &Path, keep: NonZeroUsize) -> Work<Vec<PathBuf>> {
         }
     }
     snapshots.sort();
+    if let Some(last) = snapshots.last()
+        && precedes_restore(last, newest)?
+    {
+        keep_from_restore(last)?;
+        snapshots.pop();
+    }
     snapshots.iter().rev().skip(keep.get() - 1).try_for_each(std::fs::remove_file)?;
     Ok(kept)
 }

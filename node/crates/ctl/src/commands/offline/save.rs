@@ -177,9 +177,10 @@ fn is_snapshot_file(path: &Path) -> bool {
 /// Renames `new` to `path`. A snapshot there with a higher revision gets another name.
 fn replace(path: &Path, new: &Path) -> Outcome {
     let replace = || -> Work {
-        if let Some(old) = retention::revision(path)?
-            && retention::revision(new)? < Some(old)
-        {
+        let revision = retention::revision(new)?;
+        if retention::precedes_restore(path, revision)? {
+            retention::keep_from_restore(path)?;
+        } else if revision < retention::revision(path)? {
             let kept = retention::labelled(path, "kept");
             std::fs::hard_link(path, &kept).or_else(|_| std::fs::rename(path, &kept))?;
             note(format_args!(
