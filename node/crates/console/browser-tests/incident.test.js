@@ -138,9 +138,11 @@ suite('incidents', cluster, () => cluster.start(), {
     ]) await cluster.ctl(...command.split(' '));
     await cluster.putAll([['/team/a', '1'], ['/team/b', '2'], ['/team/c', '3']]);
     await tab.page.removeLocatorHandler(tab.field('User'));
-    await open(tab, 'keys', { prefix: '/team/', key: '/team/b' });
+    await open(tab, 'keys');
     if (mode.hasUsers) await tab.click('Log out');
     await tab.logIn('ada', 'secret');
+    await tab.control('Log out').waitFor();
+    await tab.go('keys', { prefix: '/team/', key: '/team/b' });
     await eventually(async () => assert(await tab.control('Edit').isEnabled()));
     await tab.go('keys', { prefix: '/team/', key: '/team/a' });
     await tab.sees('/team/a', tab.card('Value'));

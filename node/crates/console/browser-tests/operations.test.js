@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { Cluster, WRITABLE, eventually } from './fixtures/cluster.js';
-import { suite } from './fixtures/suite.js';
+import { mode, suite } from './fixtures/suite.js';
 
 const cluster = new Cluster();
 const FLAGS = [WRITABLE, `--archive-url=file://${cluster.directory}/archive`];
@@ -102,6 +102,11 @@ suite('operations and failures', cluster, async () => {
     await tab.sees('hello', tab.card('Value'));
     for (const member of [own, other]) cluster.run(member, ...FLAGS);
     await tab.lacks('stale');
+    if (mode.hasUsers) {
+      // The restart has ended the login, and with it the view.
+      await tab.card('Health').waitFor();
+      await tab.go('keys', { key: '/greeting' });
+    }
     await tab.click('Delete');
     await tab.finish('Delete key');
     assert.equal(await cluster.get('/greeting'), null);

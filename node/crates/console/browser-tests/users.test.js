@@ -56,19 +56,6 @@ suite('with users', cluster, async () => {
     assert(await tab.control('Download snapshot').isDisabled());
   },
 
-  async 'an unsaved edit survives the end of its token'(tab) {
-    await tab.go('keys', { key: '/config/flags/new-cart' });
-    await tab.logIn('ada', 'secret');
-    await tab.click('Edit');
-    await tab.field('Value').fill('on');
-    await cluster.pipe(['user', 'passwd', 'ada', '--interactive=false'], 'changed\n');
-    await tab.logIn('ada', 'changed');
-    await tab.lacks('Log in again');
-    await tab.click('Review');
-    await tab.finish('Save anyway');
-    assert.equal(await cluster.get('/config/flags/new-cart'), 'on');
-  },
-
   async 'a read-only console disables writes even for root, and says why'(tab) {
     tab.origin = cluster.members[2].console;
     await tab.go('keys', { prefix: '/config/', key: '/config/checkout' });

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { DESKTOP } from './fixtures/browser.js';
 import { Cluster } from './fixtures/cluster.js';
 import { LARGE } from './fixtures/data.js';
 import { suite } from './fixtures/suite.js';
@@ -23,6 +24,31 @@ async function activateByKeyboard(tab, name) {
     await tab.page.keyboard.press('Tab');
   }
   await tab.page.keyboard.press('Enter');
+}
+
+/**
+ * The second click of a double click. It is aimed, because whether the button is under the pointer
+ * by itself depends on the window and the content.
+ * @param {Tab} tab @param {string} name
+ */
+async function clickAgain(tab, name) {
+  await tab.control(name, tab.dialog).hover();
+  await tab.page.mouse.down({ clickCount: 2 });
+  await tab.page.mouse.up({ clickCount: 2 });
+}
+
+/**
+ * Counts in the page, so that a test need not wait for a request that should never come.
+ * @param {Tab} tab @param {() => Promise<void>} input
+ */
+async function submissions(tab, input) {
+  const counter = await tab.page.evaluateHandle(() => {
+    const counter = { count: 0 };
+    addEventListener('submit', () => counter.count++, true);
+    return counter;
+  });
+  await input();
+  return counter.evaluate(({ count }) => count);
 }
 
 suite('writing', cluster, () => cluster.start(), {
@@ -81,8 +107,101 @@ suite('writing', cluster, () => cluster.start(), {
     await tab.checkLayout();
     await tab.click('Back to editing');
     await tab.click('Review');
-    await tab.finish('Save');
+    await tab.finish('Save anyway');
     assert.equal(await cluster.get('/registry/edited'), 'mine');
+  },
+
+  async 'the warning and the other value of a conflict stay in view while editing'(tab) {
+    await open(tab, '/merged', 'original');
+    await tab.click('Edit');
+    await tab.field('Value').fill('mine');
+    await tab.click('Review');
+    await cluster.put('/merged', 'theirs\n'.repeat(100));
+    await cluster.settle();
+    await tab.click('Save');
+    await tab.sees('Not saved');
+    await tab.click('Back to editing');
+    await tab.field('Value').fill('merged');
+    const stored = tab.dialog.getByRole('group', { name: 'Stored value' });
+    await tab.sees('theirs', stored);
+    for (const part of [tab.dialog.getByRole('alert'), stored, tab.field('Value')]) {
+      const { y, height } = await part.boundingBox() ?? assert.fail();
+      assert(y >= 0 && y + height <= DESKTOP.height, `${part} is outside the window`);
+    }
+    await tab.checkAccessibility();
+    await tab.checkLayout();
+    await tab.click('Review');
+    await tab.sees('Not saved');
+    await tab.seesDiff('theirs', 'merged');
+    await cluster.ctl('del', '/merged');
+    await cluster.settle();
+    await tab.click('Save anyway');
+    await tab.sees('deleted meanwhile');
+    await tab.click('Back to editing');
+    await tab.field('Value').fill('again');
+    await tab.sees('deleted meanwhile');
+    await tab.lacks('Stored value');
+  },
+
+  async 'the conflict of a new key stays until the user chooses another key'(tab) {
+    await open(tab, '/taken', 'theirs');
+    await tab.click('New key');
+    await tab.field('Key').fill('/taken');
+    await tab.click('Review');
+    await tab.click('Save');
+    await tab.sees('Not saved');
+    await tab.click('Back to editing');
+    await tab.field('Key').fill('/free');
+    await tab.sees('theirs', tab.dialog);
+    await tab.click('Review');
+    await tab.lacks('Not saved');
+    await tab.finish('Save');
+    assert.equal(await cluster.get('/taken'), 'theirs');
+  },
+
+  async 'a double click neither confirms nor cancels the next step'(tab) {
+    const revision = await cluster.put('/twice/key', 'old');
+    await cluster.put('/twice/key', 'new');
+    const lease = await cluster.grant();
+    await cluster.settle();
+    for (const [link, ...steps] of [
+      ['keys?key=/twice/key', 'Edit', 'Review', 'Save'],
+      ['keys?prefix=/twice/', 'New key', 'Review', 'Save'],
+      ['keys?key=/twice/key', 'Delete', 'Delete key'],
+      ['keys?prefix=/twice/', 'Export', 'Download'],
+      ['history?key=/twice/key', 'Restore this version', 'Save'],
+      [`history?scope=prefix&prefix=/twice/&revision=${revision}&view=undo`,
+        'Apply', 'Change 1 key'],
+      ['leases', 'Revoke', 'Revoke lease'],
+      ['operations', 'Download snapshot', 'Download'],
+    ]) {
+      await tab.go(link);
+      const last = steps.pop() ?? '';
+      for (const name of steps) await tab.control(name).first().click();
+      await tab.control(last, tab.dialog).waitFor();
+      assert.equal(await submissions(tab, () => clickAgain(tab, last)), 0, steps[0]);
+      await clickAgain(tab, 'Cancel');
+      await tab.finish('Cancel');
+    }
+    await cluster.ctl('lease', 'revoke', lease);
+  },
+
+  async 'a repeated Enter saves neither after Review nor after any conflict'(tab) {
+    const { keyboard } = tab.page;
+    await open(tab, '/entered', 'original');
+    await tab.click('Edit');
+    await tab.field('Value').fill('mine');
+    await activateByKeyboard(tab, 'Review');
+    await tab.seesDiff('original', 'mine');
+    assert.equal(await submissions(tab, () => keyboard.press('Enter')), 0);
+    for (const [value, name] of [['second', 'Save'], ['third', 'Save anyway']]) {
+      await cluster.put('/entered', value);
+      await cluster.settle();
+      await activateByKeyboard(tab, name);
+      await tab.seesDiff(value, 'mine');
+      assert.equal(await submissions(tab, () => keyboard.press('Enter')), 0, value);
+    }
+    assert.equal(await cluster.get('/entered'), 'third');
   },
 
   async 'a save reports a value that is already stored, and a lease that has ended'(tab) {

@@ -2,9 +2,10 @@
 
 import { failure } from './components/display.js';
 import { PAGES, shell } from './components/shell.js';
+import { watchLogin } from './lib/api.js';
 import { h, render, useLayoutEffect } from './lib/dom.js';
 import { useCall } from './lib/requests.js';
-import { useRoute } from './lib/route.js';
+import { markEntry, useRoute } from './lib/route.js';
 import history from './pages/history.js';
 import keys from './pages/keys.js';
 import leases from './pages/leases.js';
@@ -20,7 +21,7 @@ function App() {
   const { page, params } = useRoute();
   const [name, title] = PAGES.find(([name]) => name === page) ?? PAGES[0];
   const { data: session, error } = useCall('session', {}, SESSION_INTERVAL_MS);
-  const needsLogin = error?.kind === 'login';
+  useLayoutEffect(() => session && markEntry());
   useLayoutEffect(() => {
     document.title = `${title} · ${session?.member ?? 'console'} · revd`;
   }, [title, session?.member]);
@@ -31,13 +32,11 @@ function App() {
 
   if (!session) {
     return h('main', { class: 'start' },
-      needsLogin ? h(login, { hasExpired: false }) : error && failure(error));
+      error?.kind === 'login' ? h(login, null) : error && failure(error));
   }
-  // The page stays when a token expires, because it can hold an unsaved edit.
-  return shell(name, session, error,
-    h(VIEWS[name], { key: session.user, session, params }),
-    needsLogin && h(login, { hasExpired: true }));
+  return shell(name, session, error, h(VIEWS[name], { session, params }));
 }
 
+watchLogin();
 document.documentElement.dataset.theme = localStorage.getItem('revd-theme') ?? '';
 render(h(App, null), /** @type {HTMLElement} */ (document.getElementById('app')));

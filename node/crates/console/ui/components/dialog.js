@@ -20,6 +20,17 @@ function toast(message) {
 }
 
 /**
+ * The first click of a double click can open a dialog or its next step, and the second one then
+ * reaches a button that the user has not seen.
+ * @param {MouseEvent} event
+ */
+function ignoreRepeatedClick(event) {
+  if (event.detail < 2) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+/**
  * Escape and the browser's Back and Forward call `close`. Without it, the dialog stays.
  * @param {{ title: string, close?: () => void, isWide?: boolean, children?: Child }} props
  */
@@ -34,8 +45,10 @@ export function Modal({ title, close, isWide, children }) {
   // Some browsers ignore `closedby`.
   const onClose = () => (close ? close() : ref.current?.showModal());
   const closedby = close ? 'closerequest' : 'none';
-  return h('dialog', { ref, class: isWide ? 'wide' : '', 'aria-label': title, closedby, onClose },
-    h('h2', null, title), children);
+  return h('dialog', {
+    ref, class: isWide ? 'wide' : '', 'aria-label': title, closedby, onClose,
+    onClickCapture: ignoreRepeatedClick,
+  }, h('h2', null, title), children);
 }
 
 /**

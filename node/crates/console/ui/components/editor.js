@@ -10,11 +10,18 @@ import { areEqual, fromBase64, toBase64 } from '../lib/values.js';
 import { button, field, form } from './controls.js';
 import { Modal, openDialog, target, writeFailure } from './dialog.js';
 import { Diff } from './diff.js';
-import { notice } from './display.js';
+import { notice, scrollable } from './display.js';
 
 /** @typedef {{ bytes: Uint8Array, revision: string, lease: string | null }} Stored */
 /** @typedef {{ bytes: Uint8Array, typed: string | null }} Typing The form, to return to. */
-/** @typedef {{ key: string, base: Stored, bytes: Uint8Array, input?: Typing }} Draft */
+/**
+ * @typedef {object} Draft
+ * @property {string} key
+ * @property {Stored} base
+ * @property {Uint8Array} bytes
+ * @property {Typing} [input]
+ * @property {number} [conflicts] How many saves of this key have found another value.
+ */
 
 /** Protects the page. The member applies its own limit. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024;
@@ -30,6 +37,24 @@ async function read(key, revision) {
     if (!revision && CallError.from(error).kind === 'not-found') return ABSENT;
     throw error;
   }
+}
+
+/** @param {Stored} base */
+function conflict({ revision }) {
+  return notice('critical', h('strong', null, 'Not saved. '), revision === ABSENT.revision
+    ? 'The key was deleted meanwhile. Saving again creates it with your value.'
+    : `The key exists with another value since revision ${revision}. Saving again overwrites it.`);
+}
+
+/**
+ * The other value of a conflict, in the form of the text area, so that the user can copy from it.
+ * @param {{ draft: Draft }} props
+ */
+function StoredValue({ draft: { key, base, bytes } }) {
+  const { text } = useMemo(() => editable(base.bytes), [base]);
+  return div('field stored', span('', `Stored value, at revision ${base.revision}`), text === null
+    ? h(Diff, { name: key, before: base.bytes, after: bytes })
+    : scrollable('Stored value', text || span('muted', 'The value is empty.')));
 }
 
 /** @param {{ draft: Draft, isNew?: boolean, close(): void, review(draft: Draft): void }} props */
@@ -49,7 +74,7 @@ function Input({ draft, isNew, close, review }) {
     setTyped(/** @type {HTMLTextAreaElement} */ (event.target).value);
   const submit = ({ key = draft.key }) => run(() => review({
     key,
-    base: key === draft.key ? draft.base : ABSENT,
+    ...(key === draft.key ? { base: draft.base, conflicts: draft.conflicts } : { base: ABSENT }),
     bytes: typed === null ? bytes : parse(typed),
     input: { bytes, typed },
   }));
@@ -59,6 +84,8 @@ function Input({ draft, isNew, close, review }) {
       p('muted small', 'In a key, write \\\\ for a backslash and \\xNN for any byte.'),
     ] : target(draft.key),
     hint && notice('info', hint),
+    draft.conflicts ? [conflict(draft.base), draft.base !== ABSENT && h(StoredValue, { draft })]
+      : null,
     text !== null && h('label', { class: 'field' }, span('', 'Value'),
       h('textarea', { value: typed ?? text, onInput, spellcheck: false, autofocus: !isNew })),
     h('label', { class: 'row small muted' }, 'Load a file', h('input', { type: 'file', onChange })),
@@ -67,21 +94,13 @@ function Input({ draft, isNew, close, review }) {
       button('Review', null, { kind: 'primary', denial: isBusy && 'In progress' })));
 }
 
-/** @param {Stored} base */
-function conflict({ revision }) {
-  return notice('critical', h('strong', null, 'Not saved. '), revision === ABSENT.revision
-    ? 'The key was deleted meanwhile. Saving again creates it with your value.'
-    : `The key exists with another value since revision ${revision}. The difference now compares `
-      + 'it with yours, and saving again overwrites it.');
-}
-
 /** @param {import('./dialog.js').DialogProps<Draft & { isNew?: boolean, old?: Stored }>} props */
 function Editor({ title, data, close }) {
   const [draft, setDraft] = useState(/** @type {Draft} */ (data));
   const [step, setStep] = useState(data.old ? 'review' : 'input');
   const [isDirty, setDirty] = useState(false);
   const { isBusy, error, run } = useAction();
-  const { key, base, bytes } = draft;
+  const { key, base, bytes, conflicts = 0 } = draft;
   const denial = isBusy && 'In progress';
   const isBroken = useMemo(() => breaksJson(base.bytes, bytes), [base, bytes]);
   useLayoutEffect(() => {
@@ -101,8 +120,7 @@ function Editor({ title, data, close }) {
         close(`The key already has this value, since revision ${current.revision}.`);
         return;
       }
-      setDraft({ ...draft, base: current });
-      setStep('conflict');
+      setDraft({ ...draft, base: current, conflicts: conflicts + 1 });
     }
   }
   /** @param {Draft} edited */
@@ -114,7 +132,7 @@ function Editor({ title, data, close }) {
     ? h(Input, { draft, isNew: data.isNew, close, review })
     : form('stack', () => run(save),
       target(key),
-      step === 'conflict' && conflict(base),
+      conflicts > 0 && conflict(base),
       data.old?.lease && notice('warning', 'This version had a lease, which is not restored. ',
         base.lease ? 'The key keeps its current lease.' : 'The key will never expire.'),
       data.base.lease && !base.lease && !data.old?.lease
@@ -125,11 +143,12 @@ function Editor({ title, data, close }) {
       div('actions', isBusy && p('muted grow', 'Saving…'),
         button('Cancel', close, { denial }),
         button('Back to editing', () => setStep('input'), { denial }),
-        button(step === 'conflict' || isBroken ? 'Save anyway' : 'Save', null,
+        button(conflicts > 0 || isBroken ? 'Save anyway' : 'Save', null,
           { kind: 'primary', denial })));
-  // Each step opens a dialog of its own, which moves the focus to its start. A repeated Enter
-  // therefore cannot overwrite a conflicting value.
-  return h(Modal, { key: step, title, isWide: true, close: isDirty || isBusy ? undefined : close },
+  // Each step and each conflict opens a dialog of its own, which moves the focus to its start. A
+  // repeated Enter therefore cannot save what the user has not seen.
+  return h(Modal,
+    { key: step + conflicts, title, isWide: true, close: isDirty || isBusy ? undefined : close },
     h('div', { onInput: () => setDirty(true) }, content));
 }
 

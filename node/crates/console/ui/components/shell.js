@@ -31,7 +31,7 @@ function switchTheme() {
 
 /** @param {Session} session @param {CallError} [error] */
 function banner({ member, hasLeader }, error) {
-  if (error && error.kind !== 'login') {
+  if (error) {
     const problem = error.kind === 'unreachable' ? ' is unreachable' : `: ${error.message}`;
     return notice('critical', h('strong', null, `Member ${member}${problem}. `),
       'The data below is stale. If the member does not return, use the console of another one.');

@@ -1,5 +1,6 @@
 // The state of a view is in the URL: `#/PAGE?NAME=VALUE`.
 
+import { loginId } from './api.js';
 import { useLayoutEffect, useState } from './dom.js';
 
 /** @typedef {Record<string, string | undefined>} Params */
@@ -28,8 +29,21 @@ export function keyHref(key) {
   return href('keys', { prefix: key.slice(0, key.lastIndexOf('/') + 1), key });
 }
 
+/**
+ * A page cannot delete entries of the tab's history, and their URLs have keys and search texts. So
+ * each entry records the login that has shown it, and loses its URL when another one returns to it.
+ */
+export function markEntry() {
+  if (!history.state) history.replaceState(loginId, '');
+}
+
+function enter() {
+  if (history.state && history.state !== loginId) history.replaceState(null, '', location.pathname);
+  return current();
+}
+
 export function useRoute() {
-  const [route, setRoute] = useState(current);
-  useLayoutEffect(() => addEventListener('hashchange', () => setRoute(current())), []);
+  const [route, setRoute] = useState(enter);
+  useLayoutEffect(() => addEventListener('hashchange', () => setRoute(enter())), []);
   return route;
 }
