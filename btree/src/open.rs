@@ -221,7 +221,7 @@ pub(crate) struct Slots {
 /// The newest intact checkpoint, and what the writer needs to continue from it.
 pub(crate) struct Recovered {
     pub(crate) root: Root,
-    map: AllocationMap,
+    pub(crate) map: AllocationMap,
     /// The allocation map of the previous checkpoint, if that is intact. Its blocks must not be
     /// reused yet.
     fallback: Option<AllocationMap>,

@@ -36,6 +36,7 @@ pub struct ReadOnly {
     sequence: u64,
     metadata: Vec<u8>,
     last_key: Option<Key>,
+    used_blocks: u64,
 }
 
 impl ReadOnly {
@@ -52,7 +53,7 @@ impl ReadOnly {
     ) -> Result<(ReadOnly, OpenReport), OpenError> {
         options.validate()?;
         let path = disk.absolute(path)?;
-        let (state, root, opened) = load(&*disk, &path, &options)?;
+        let (state, (root, used_blocks), opened) = load(&*disk, &path, &options)?;
         let published = PublishedState::new(state);
         let tree = ReadOnly {
             disk,
@@ -63,6 +64,7 @@ impl ReadOnly {
             sequence: root.slot.sequence,
             metadata: root.commit.metadata,
             last_key: root.commit.last_key,
+            used_blocks,
         };
         Ok((tree, opened))
     }
@@ -81,12 +83,12 @@ impl ReadOnly {
         if newest == Some(self.sequence) || pages.reader_lock.get().is_some() {
             return Ok(false);
         }
-        let (state, root, _) = load(&*self.disk, &self.path, &self.options)?;
+        let (state, (root, used_blocks), _) = load(&*self.disk, &self.path, &self.options)?;
         let is_new = root.slot.sequence != self.sequence;
         self.published.replace(state);
         self.sequence = root.slot.sequence;
         self.metadata = root.commit.metadata;
-        self.last_key = root.commit.last_key;
+        (self.last_key, self.used_blocks) = (root.commit.last_key, used_blocks);
         Ok(is_new)
     }
 
@@ -113,6 +115,12 @@ impl ReadOnly {
         &self.metadata
     }
 
+    /// The bytes of the file that this checkpoint uses.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        self.used_blocks * BLOCK_BYTES as u64
+    }
+
     /// The last key ever appended to the history.
     #[must_use]
     pub fn last_key(&self) -> Option<Key> {
@@ -129,13 +137,14 @@ impl fmt::Debug for ReadOnly {
     }
 }
 
-/// Marks the newest intact checkpoint, so that the writer does not reuse its blocks, and loads it.
+/// Marks the newest intact checkpoint, so that the writer does not reuse its blocks, and loads it,
+/// with the number of its blocks.
 /// Fact 5 of the pin rule in [`pages`](crate::pages) explains why the slots are read twice.
 fn load(
     disk: &dyn Disk,
     path: &Path,
     options: &Options,
-) -> Result<(State, Root, OpenReport), OpenError> {
+) -> Result<(State, (Root, u64), OpenReport), OpenError> {
     let file = disk.open(path, Open::existing(Access::Read))?;
     if file.len()? > options.map_bytes {
         return Err(OpenError::Options("map_bytes is less than the length of the file"));
@@ -166,7 +175,7 @@ fn load(
         let fell_back = found.corruption.is_some();
         return Ok((
             state,
-            found.root,
+            (found.root, found.map.used()),
             OpenReport { sequence, fell_back, damage: found.corruption },
         ));
     }

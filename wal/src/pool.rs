@@ -45,6 +45,8 @@ pub(crate) struct Pool {
     retired: VecDeque<Arc<Segment>>,
     /// A number above that of every spare file.
     next_spare: u64,
+    /// The files of the segments with lower numbers are removed, not recycled.
+    pub(crate) recycles_from: u64,
     zeros: Buffer,
     /// The bytes that were zero-filled since the log was opened.
     pub(crate) zeroed_bytes: u64,
@@ -106,6 +108,7 @@ impl Pool {
             spares,
             retired,
             next_spare,
+            recycles_from: 0,
             zeros,
             zeroed_bytes: 0,
             planted,
@@ -285,8 +288,9 @@ impl Pool {
         let Some(mut segment) = self.retired.pop_front() else {
             return Ok(false);
         };
-        let keeps_file =
-            self.spares.len() < self.options.spares_max && segment.capacity() == self.segment_bytes;
+        let keeps_file = segment.sequence() >= self.recycles_from
+            && self.spares.len() < self.options.spares_max
+            && segment.capacity() == self.segment_bytes;
         let reclaimed = match Arc::get_mut(&mut segment) {
             Some(unshared) if keeps_file => self.recycle(unshared).map(|()| true),
             Some(unshared) => self.remove(unshared).map(|()| true),
@@ -392,6 +396,23 @@ impl Pool {
             self.directory.disk.remove(&spare.path)?;
         }
         Ok(())
+    }
+
+    /// Replaces the spares that may hold old entries by new files. It takes one at a time, so that
+    /// a full disk loses no more of them.
+    pub(crate) fn replace_recycled(&mut self) -> Result<(), DiskError> {
+        self.trim()?;
+        while let Some(position) = self.spares.iter().position(|spare| spare.recycled) {
+            self.directory.disk.remove(&self.spares[position].path)?;
+            self.spares.remove(position);
+            self.add_spare()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a released segment below `recycles_from` still has its file.
+    pub(crate) fn has_purged_file(&self) -> bool {
+        self.retired.front().is_some_and(|segment| segment.sequence() < self.recycles_from)
     }
 
     fn add_spare(&mut self) -> Result<(), DiskError> {

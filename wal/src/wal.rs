@@ -289,6 +289,31 @@ impl Wal {
         Ok(())
     }
 
+    /// Starts to purge the entries so far from the disk: the log continues in a new file, and the
+    /// files of the earlier segments are removed when they are released, not recycled. Returns the
+    /// next index. Reopening the log ends the purge.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. After [`Error::is_full`], call it again.
+    pub fn start_purge(&self) -> Result<u64, Error> {
+        let mut writer = self.writer()?;
+        self.finish_roll(&mut writer)?;
+        let mut pool = self.pool.lock();
+        pool.recycles_from = writer.segment.sequence() + 1;
+        pool.replace_recycled()?;
+        drop(pool);
+        self.roll(&mut writer, 0)?;
+        Ok(writer.boundary.next)
+    }
+
+    /// Whether a file still holds entries from before [`Wal::start_purge`].
+    #[must_use]
+    pub fn is_purging(&self) -> bool {
+        let pool = self.pool.lock();
+        pool.has_purged_file() || self.index.lock().segments[0].sequence() < pool.recycles_from
+    }
+
     /// Frees disk space by removing the spares beyond [`Options::spares_min`]. One always stays.
     ///
     /// # Errors

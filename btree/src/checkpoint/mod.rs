@@ -28,7 +28,7 @@ use crate::leaf::{Extent, MemLeaf};
 use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Epoch, Pages};
 use crate::rows::MemRows;
-use crate::space::{MapPage, Placement, Released};
+use crate::space::{ErasureStep, MapPage, Placement, Released};
 use crate::tree::{DirtyTotals, check_size};
 use crate::view::{RecentLeaf, RecentLeaves};
 use crate::{Error, Key, Tree};
@@ -162,6 +162,7 @@ struct WritePlan {
     map_locations: Vec<Arc<DiskLocation>>,
     to_zero_fill: Option<Run>,
     punched: Vec<Run>,
+    erased: Option<ErasureStep>,
     /// See [`Checkpoint::keep_cached`].
     keeps_cached: bool,
     /// See [`Options::allows_fallback`](crate::Options::allows_fallback).
@@ -243,7 +244,21 @@ impl Tree {
         self.freeze(metadata).map(Some)
     }
 
-    /// Whether a checkpoint would return space to the file system, or free it on a full disk.
+    /// Starts to erase everything that was removed or replaced so far from the file, by punching
+    /// holes or writing zeros. The next checkpoints do that, three or more, once no reader needs
+    /// the data. Closing the tree ends it. A copy-on-write file system may keep the old blocks.
+    pub fn erase_removed(&mut self) {
+        self.allocator.erase(self.sequence + 1 + u64::from(self.in_progress.is_some()));
+    }
+
+    /// Whether [`Tree::erase_removed`] needs further checkpoints.
+    #[must_use]
+    pub fn is_erasing(&self) -> bool {
+        self.allocator.is_erasing()
+    }
+
+    /// Whether a checkpoint would return space to the file system, free it on a full disk, or
+    /// advance [`Tree::erase_removed`].
     pub fn has_surplus(&mut self) -> bool {
         self.allocator.release();
         self.allocator.has_surplus()
@@ -461,6 +476,7 @@ impl Tree {
                 .collect(),
             to_zero_fill: placed.to_zero_fill,
             punched: placed.released.punched.clone(),
+            erased: placed.released.erased.clone(),
             keeps_cached: false,
             allows_fallback: self.allows_fallback,
             items,

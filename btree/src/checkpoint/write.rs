@@ -148,10 +148,9 @@ impl WritePlan {
             // From now on no crash explains damage to this checkpoint. A failure loses no data.
             let _ = vacate_other_slot(&pages, sequence);
         }
-        for run in &self.punched {
-            if !pages.punch(*run) {
-                break;
-            }
+        let holes = self.punched.iter().take_while(|run| pages.punch(**run)).count();
+        if let Some(step) = &self.erased {
+            erase(&pages, step.zeros.iter().chain(&self.punched[holes..]))?;
         }
         Ok((sequence, bytes))
     }
@@ -180,6 +179,22 @@ impl WritePlan {
             "some nodes or large values of the checkpoint were not written"
         );
     }
+}
+
+/// Fills runs with zeros, and makes that and the holes durable.
+fn erase<'a>(pages: &Pages, runs: impl Iterator<Item = &'a Run>) -> Result<(), Error> {
+    let zeros = vec![0; DIRECT_WRITE_BYTES_MIN];
+    for run in runs {
+        let end = run.offset() + run.bytes();
+        for offset in (run.offset()..end).step_by(zeros.len()) {
+            match pages.file.write_at(&zeros[..zeros.len().min((end - offset) as usize)], offset) {
+                // These blocks have no disk space, or the file system overwrites none in place.
+                Err(error) if error.is_full() => {}
+                written => written?,
+            }
+        }
+    }
+    Ok(pages.file.sync_data()?)
 }
 
 /// A buffered writer that combines adjacent runs of blocks into one system call.

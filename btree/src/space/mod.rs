@@ -19,6 +19,7 @@
 //! **Disk space.** [`surplus`] returns free blocks, in runs of any length, until they take no more
 //! than the reserve, the spare space ([`policy`]), two steps, 1 MiB and 1/8 of the used blocks.
 
+mod erasure;
 mod free;
 mod map;
 mod policy;
@@ -29,6 +30,8 @@ mod surplus;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use self::erasure::Erasure;
+pub(crate) use self::erasure::ErasureStep;
 use self::free::{Denial, FreeSpace, Need};
 use self::map::runs_of;
 pub(crate) use self::map::{AllocationMap, MapPage};
@@ -61,6 +64,7 @@ pub(crate) struct Allocator {
     retired: Retired,
     /// The number of the newest checkpoint on disk.
     durable: u64,
+    erasure: Option<Erasure>,
     pub(crate) reserve: ReserveSize,
     pub(crate) spare: Spare,
 }
@@ -88,6 +92,7 @@ pub(crate) struct Released {
     previous_map: AllocationMap,
     retired: Vec<Run>,
     pub(crate) punched: Vec<Run>,
+    pub(crate) erased: Option<ErasureStep>,
 }
 
 impl Allocator {
@@ -125,6 +130,7 @@ impl Allocator {
             written_map_pages: 1,
             retired,
             durable: sequence,
+            erasure: None,
             reserve,
             spare,
         }
@@ -260,7 +266,8 @@ impl Allocator {
         self.free.insert(for_map, true);
         self.written_map_pages = map.len() as u32;
 
-        let punched = self.take_surplus();
+        let mut punched = self.take_surplus();
+        let erased = self.erasure_step(&mut punched);
         let ahead = match total_blocks(&runs) < SMALL_CHECKPOINT_BLOCKS {
             true => (self.map.used() / 8).clamp(ZERO_FILL_BLOCKS.0, ZERO_FILL_BLOCKS.1),
             false => 0,
@@ -271,7 +278,7 @@ impl Allocator {
             runs,
             map,
             to_zero_fill,
-            released: Released { previous_map, retired, punched },
+            released: Released { previous_map, retired, punched, erased },
         })
     }
 
@@ -298,7 +305,8 @@ impl Allocator {
 
     /// Records that checkpoint `sequence` is durable. `epoch` is that of the one before it.
     pub(crate) fn finish(&mut self, sequence: u64, epoch: Arc<Epoch>, released: Released) {
-        let Released { previous_map, retired: runs, punched } = released;
+        let Released { previous_map, retired: runs, punched, erased } = released;
+        erased.into_iter().for_each(|step| self.finish_erasure_step(step));
         self.durable = sequence;
         self.retired.push(OldCheckpoint {
             successor: sequence,

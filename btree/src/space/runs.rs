@@ -63,6 +63,14 @@ impl RunSet {
         self.at_least(0).next_back()
     }
 
+    /// The first run from `block` on.
+    pub(super) fn first_from(&self, block: u32) -> Option<Run> {
+        match self.blocks_from(block) {
+            0 => self.by_block.range(block..).next().map(|(&block, &blocks)| Run { block, blocks }),
+            blocks => Some(Run { block, blocks }),
+        }
+    }
+
     /// The number of consecutive blocks in the set from `block` on.
     pub(super) fn blocks_from(&self, block: u32) -> u32 {
         self.last_before(block.saturating_add(1)).map_or(0, |run| run.end().saturating_sub(block))

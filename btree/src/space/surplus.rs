@@ -13,7 +13,7 @@ const BLOCKS_MIN: u64 = STEP_BLOCKS.0;
 
 impl Allocator {
     /// Whether another checkpoint, even without any change, would return space to the file system,
-    /// or free it on a full disk.
+    /// free it on a full disk, or erase it.
     pub(crate) fn has_surplus(&mut self) -> bool {
         let freed = self.retired.freed_by_next(&*self.pages.file);
         let can_punch = self.pages.can_punch_holes();
@@ -21,6 +21,7 @@ impl Allocator {
             || self.free.preallocated().blocks() + freed >= self.kept() + BLOCKS_MIN;
         // A full disk may reject every change, so nothing else would cause that checkpoint.
         (freed >= BLOCKS_MIN && (self.free.denial.is_some() || can_punch && is_surplus))
+            || self.can_erase()
             || can_punch
                 && (self.next_surplus(BLOCKS_MIN).is_some() || self.has_unknown_surplus(BLOCKS_MIN))
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_btree::{Key, Options, ReadOnly, Tree};
-use revd_disk::{Disk, Effect, Fault, Operation, Sim};
+use revd_disk::{Disk, Effect, Fault, Open, Operation, Sim};
 
 const PATH: &str = "/data/tree";
 
@@ -115,4 +115,36 @@ fn no_checkpoint_is_made_only_for_holes_that_cannot_be_punched() {
         drain_checkpoints(&mut tree);
     }
     assert!(disk.allocated() < full / 2, "{} of {full} bytes are left", disk.allocated());
+}
+
+fn has_old_values(disk: &Sim) -> bool {
+    let file = disk.open(Path::new(PATH), Open::read()).unwrap();
+    let mut bytes = vec![0; file.len().unwrap() as usize];
+    file.read_at(&mut bytes, 0).unwrap();
+    // Only the values of the open leaf remain, which have other bytes.
+    bytes.chunks(256).any(|part| part == [100; 256])
+}
+
+#[test]
+fn removed_values_are_erased_after_the_last_reader_with_and_without_holes() {
+    for (can_punch, is_reopened) in [(true, false), (false, false), (true, true), (false, true)] {
+        let (disk, mut tree) = create();
+        if !can_punch {
+            disk.inject(Fault::new(Operation::PunchHole, Effect::Io).forever());
+        }
+        let pin = tree.reader().pin_owned();
+        sweep(&mut tree);
+        tree.erase_removed();
+        drain_checkpoints(&mut tree);
+        assert!(tree.is_erasing() && has_old_values(&disk));
+        drop(pin);
+        if is_reopened {
+            drop(tree);
+            tree = Tree::open(disk.clone(), Path::new(PATH), options()).unwrap().0;
+            tree.erase_removed();
+        }
+        drain_checkpoints(&mut tree);
+        assert!(!tree.is_erasing() && !has_old_values(&disk), "{can_punch} {is_reopened}");
+        tree.verify().unwrap();
+    }
 }

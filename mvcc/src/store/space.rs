@@ -133,6 +133,17 @@ impl Store {
         self.tree.has_surplus()
     }
 
+    /// As [`revd_btree::Tree::erase_removed`]. Compacted records are removed by sweeps.
+    pub fn erase_removed(&mut self) {
+        self.tree.erase_removed();
+    }
+
+    /// As [`revd_btree::Tree::is_erasing`].
+    #[must_use]
+    pub fn is_erasing(&self) -> bool {
+        self.tree.is_erasing()
+    }
+
     /// The approximate size of the key space on disk, including the next checkpoint.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {

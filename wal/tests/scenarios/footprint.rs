@@ -148,3 +148,26 @@ fn a_log_converges_to_another_segment_length_in_both_directions() {
         assert!(file_lengths(&disk).iter().all(|len| *len == options.segment_bytes));
     }
 }
+
+#[test]
+fn a_purge_leaves_no_earlier_entry_in_any_file() {
+    let disk = Sim::new(1);
+    disk.create_dir(Path::new("/data")).unwrap();
+    let wal = open(&disk, options());
+    let has_entry = |name: &String| {
+        let file = disk.open(&Path::new(DIR).join(name), Open::read()).unwrap();
+        let mut bytes = vec![0; file.len().unwrap() as usize];
+        file.read_at(&mut bytes, 0).unwrap();
+        bytes.windows(5).any(|part| part == b"entry")
+    };
+    run(&wal, 620);
+    let next = wal.start_purge().unwrap();
+    wal.release_segments_before(next - 1).unwrap();
+    // These fill several segments, which must not take the released files.
+    (0..200).for_each(|_| _ = wal.push(&["later"]).unwrap());
+    assert!(wal.is_purging() && disk.list(Path::new(DIR)).unwrap().iter().any(has_entry));
+    wal.release_segments_before(next).unwrap();
+    assert!(!wal.is_purging() && !disk.list(Path::new(DIR)).unwrap().iter().any(has_entry));
+    drop(wal);
+    assert_eq!(open(&disk, options()).bounds(), (next, next + 199));
+}
