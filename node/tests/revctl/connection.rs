@@ -248,7 +248,7 @@ fn no_message_contains_a_password() {
 #[test]
 fn ignored_variables_cause_warnings() {
     let cluster = Plan::new(Kind::Revd, 1).start();
-    for variable in ["BOGUS", "HEX", "DIAL_TIMEOUT", "API"] {
+    for variable in ["BOGUS", "API"] {
         let (code, _, warning) = run(&cluster, &format!("{variable}=x get a"));
         assert!(code == 0 && warning.contains(&format!("ETCDCTL_{variable} is ignored")));
     }

@@ -1,39 +1,79 @@
-//! Tests that input which a command does not use causes a warning, and that loads and large
+//! Tests that a command uses all of its input or fails, and that loads and large
 //! revisions stay within their limits.
+
+use std::io::Read;
 
 use crate::deployment::{Kind, Plan, REVCTL, text};
 use crate::doctor::with_client;
-use crate::transfer::start_with;
-use crate::undo::{expect, output, run};
+use crate::transfer::{import, lines, spawn, start_with};
+use crate::undo::{expect, run};
 
 #[test]
-fn input_that_etcdctl_ignores_causes_a_warning() {
+fn input_that_etcdctl_ignores_fails_the_command_before_it_writes() {
     let cluster = Plan::new(Kind::Revd, 1).start();
-    let txn = |input: &str| {
+    let txn = |input: &str, code, part| {
         std::fs::write(cluster.dir().join("txn"), input).unwrap();
-        text(&output(&cluster, "txn < txn").stderr)
+        expect(&cluster, "txn < txn", code, part);
     };
-    assert_eq!(txn("version(\"a\") = \"0\"\n\nput a 1\n\n\n\n \n"), "");
-    for (input, warning) in [
-        ("value(\"a\") = \"1\" && value(\"b\") = \"2\"\n\n\n\n", "text after a comparison"),
-        ("\n\n\nput d yes\n\n", "input after line 3"),
-        ("\nput d two words\n\n\n", "only the first word"),
-        ("\nput d \"open\n\n\n", "quote that is not closed"),
-        ("\nget d --print-value-only\n\n\n", "ignores --print-value-only"),
+    txn("version(\"a\") = \"0\"\n\nput a 1\n\n\n\n \n", 0, "SUCCESS");
+    let before = run(&cluster, "get '' --prefix -w json");
+    for (input, code, part) in [
+        ("value(\"a\") = \"1\" && value(\"b\") = \"2\"\n\nput d 1\n\n\n", 3, "follows the comp"),
+        ("\nput d 1\n\n\nput e 1\n\n", 3, "ends at line 4, but more input follows"),
+        ("\nput d two words\n\n\n", 128, "line 2: 1 argument too many"),
+        ("\nput d \"open\n\n\n", 3, "line 2: a quote is not closed"),
+        // These flags change neither what is read nor what is written.
+        ("\nget d --print-value-only\n\n\n", 0, "ignores --print-value-only"),
     ] {
-        assert!(txn(input).contains(warning), "{input:?}: {}", txn(input));
+        txn(input, code, part);
     }
+    std::fs::write(cluster.dir().join("words"), "two words\n").unwrap();
     for (line, code, part) in [
-        ("put k two words", 0, "only the first word"),
-        ("get a b c", 0, "\"c\" is ignored"),
-        ("watch k b c --rev 1 -- false", 1, "\"b\" is ignored"),
-        ("version now", 0, "\"now\" is ignored"),
-        ("user add a:b --no-password", 0, "become part of the user's name"),
-        ("snapshot save a.db.xz", 0, "not compressed with xz"),
+        ("put k three secret words", 128, "2 arguments too many"),
+        ("get a b c", 128, "too many"),
+        ("watch k b c --rev 1 -- false", 128, "too many"),
+        ("watch --interactive --prefix < /dev/null", 128, "on its line"),
+        ("defrag 127.0.0.1:1", 128, "too many"),
+        ("endpoint health 127.0.0.1:1", 128, "too many"),
+        ("role grant-permission r read a b c", 128, "too many"),
+        ("user add a --interactive=false < words", 128, "the line has several"),
+        ("user add a --interactive=false < /dev/null", 128, "is empty"),
+        ("user add a:", 128, "is empty"),
+        ("user add a --no-password --new-user-password b", 128, "exclude each other"),
+        ("snapshot save a.db --wal-dir wal", 128, "needs --data-dir"),
+        ("export -o a.xz", 1, "xz is not supported"),
         ("snapshot a.db", 1, "nothing was done"),
         ("set k v", 1, "'put'"),
     ] {
-        expect(&cluster, line, code, part);
+        assert!(!expect(&cluster, line, code, part).contains("secret"));
+    }
+    let mut put = cluster.command(REVCTL);
+    let put = put.env("ETCDCTL_DIAL_TIMEOUT", "soon").args(["put", "k", "v"]).output().unwrap();
+    assert!(text(&put.stderr).contains("Error: the value of ETCDCTL_DIAL_TIMEOUT"), "{put:?}");
+    assert_eq!(run(&cluster, "get '' --prefix -w json"), before);
+    assert_eq!(run(&cluster, "user list"), "");
+    expect(&cluster, "user add a:b --no-password", 0, "become part of the user's name");
+}
+
+#[test]
+fn an_export_that_has_not_ended_is_not_imported() {
+    let cluster = Plan::new(Kind::Revd, 1).start();
+    // Lines of 64 bytes, so that a full disk cuts the output at the end of one.
+    let content = lines(10_000, 34);
+    assert_eq!(content.len(), 640_000);
+    import(&cluster, &content);
+    let mut killed = spawn(&cluster, &["export"]);
+    let (mut pipe, mut part) = (killed.stdout.take().unwrap(), vec![0]);
+    pipe.read_exact(&mut part).unwrap();
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+    pipe.read_to_end(&mut part).unwrap();
+    std::fs::write(cluster.dir().join("killed"), part).unwrap();
+    expect(&cluster, "export --rev 1000000 > failed", 1, "Error");
+    let limited = ["-c", "ulimit -f 8; exec \"$0\" export > full", REVCTL];
+    assert_eq!(cluster.command("sh").args(limited).output().unwrap().status.code(), Some(1));
+    for file in ["killed", "failed", "full"] {
+        expect(&cluster, &format!("import {file}"), 3, "nothing was imported");
     }
 }
 
@@ -43,7 +83,8 @@ fn the_json_of_get_is_imported() {
     let before = run(&cluster, "put /a blue; put /b ''; get / --prefix");
     let dump = run(&cluster, "get / --prefix -w json");
     let value: serde_json::Value = serde_json::from_str(&dump).unwrap();
-    let lines = value["kvs"].as_array().unwrap().iter().map(|kv| format!("{kv}\n")).collect();
+    let lines: String =
+        value["kvs"].as_array().unwrap().iter().map(|kv| format!("{kv}\n")).collect();
     let separate = run(&cluster, "get /a -w json") + &run(&cluster, "get /b -w json");
     let import = |input: &str, code, part| {
         std::fs::write(cluster.dir().join("dump"), input).unwrap();

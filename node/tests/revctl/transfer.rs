@@ -24,7 +24,10 @@ pub fn fails(cluster: &Deployment, arguments: &[&str], code: i32, expected: &str
     let output = cluster.revctl(arguments);
     let message = text(&output.stderr);
     assert!(message.contains(expected), "no {expected:?} in {message:?}");
-    assert_eq!((output.status.code(), text(&output.stdout)), (Some(code), String::new()));
+    // A failed export leaves an open line.
+    let stdout = text(&output.stdout);
+    let rest = stdout.strip_prefix('{').filter(|_| arguments.contains(&"export"));
+    assert_eq!((output.status.code(), rest.unwrap_or(&stdout)), (Some(code), ""));
     message
 }
 

@@ -9,7 +9,6 @@ use clap_complete::Shell;
 
 use super::tool::Tool;
 use super::words::Line;
-use crate::commands::cluster::arguments::warn_of_ignored;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::note;
 use crate::output::{Format, Output};
@@ -24,12 +23,10 @@ pub(super) fn commands(tool: Tool) -> Vec<Command> {
         Command::new(name).about(about).after_help(format!("Examples:\n  revctl {name}{example}"))
     };
     let words = Arg::new("COMMAND").action(ArgAction::Append).value_parser(value_parser!(OsString));
-    // etcd's tools ignore surplus arguments of `version` and `options`.
-    let ignored = words.clone().hide(true);
     let shell = Arg::new("SHELL").required(true).help("The shell that loads the script");
     let directory = Arg::new("DIRECTORY").required(true).help("Created if it does not exist");
     let mut commands = vec![
-        command("version", "Print the version", "").arg(&ignored),
+        command("version", "Print the version", ""),
         command("completion", "Print a completion script for a shell", " bash > completion.bash")
             .arg(shell.value_parser(["bash", "zsh", "fish", "powershell"])),
         command("help", "Print the help of a command", " snapshot restore")
@@ -37,7 +34,7 @@ pub(super) fn commands(tool: Tool) -> Vec<Command> {
     ];
     if tool != Tool::Etcdutl {
         commands.extend([
-            command("options", "List the options that all commands accept", "").arg(ignored),
+            command("options", "List the options that all commands accept", ""),
             command("man", "Write a man page for each command", " /usr/local/share/man/man1")
                 .arg(directory.value_parser(value_parser!(PathBuf)).value_hint(ValueHint::DirPath)),
         ]);
@@ -48,9 +45,6 @@ pub(super) fn commands(tool: Tool) -> Vec<Command> {
 /// Runs the command that `matches` selects, if it is one of [`commands`].
 pub(super) fn run(tool: Tool, matches: &ArgMatches) -> Option<Outcome> {
     let (name, matches) = matches.subcommand()?;
-    if ["version", "options"].contains(&name) {
-        warn_of_ignored(&Vec::from_iter(matches.get_raw("COMMAND").into_iter().flatten()));
-    }
     Some(match name {
         "version" => print_version(tool),
         "options" => print_options(tool),

@@ -27,6 +27,8 @@ pub(super) struct Variables {
     flags: Vec<Arg>,
     /// The variables that have a valid value.
     usable: Vec<String>,
+    /// The variables that have an invalid one.
+    invalid: Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -48,7 +50,7 @@ impl Variables {
         let flag = self.flags.iter().find(|flag| name_of(flag) == name);
         let problem = match (flag, name) {
             (Some(flag), _) if accepts(flag, value) => return self.usable.push(name.to_owned()),
-            (Some(_), _) => "its value is invalid",
+            (Some(_), _) => return self.invalid.push(name.to_owned()),
             // The watch command reads them.
             (None, "ETCDCTL_WATCH_KEY" | "ETCDCTL_WATCH_RANGE_END") => return,
             (None, "ETCDCTL_API") if value == "3" => return,
@@ -70,6 +72,9 @@ impl Variables {
     /// variable, even an empty one.
     pub(super) fn check(&self, matches: &ArgMatches) -> Outcome {
         self.warnings.iter().for_each(note);
+        if let Some(name) = self.invalid.first() {
+            return Err(Failure::error(format!("the value of {name} is invalid; see --help")));
+        }
         let is_set_twice = |flag: &&Arg| {
             matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine)
                 && std::env::var_os(name_of(flag)).is_some()

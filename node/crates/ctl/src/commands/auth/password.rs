@@ -4,7 +4,6 @@ use std::io::{self, BufRead, IsTerminal, Read};
 
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
-use crate::output::terminal::note;
 use crate::stdin;
 
 /// Far more than the 72 bytes that bcrypt accepts.
@@ -50,14 +49,14 @@ fn ask(out: &mut Output, prompt: &str) -> Outcome<String> {
 
 fn read_word() -> Outcome<String> {
     let line = read_line().map_err(unreadable)?;
-    let mut words = line.split_whitespace();
-    let password = words.next().unwrap_or_default();
-    if password.is_empty() {
-        note("Warning: the password is empty, because standard input starts with no word");
-    } else if words.next().is_some() {
-        note("Warning: only the first word on standard input is used as the password");
+    match Vec::from_iter(line.split_whitespace())[..] {
+        [password] => Ok(password.to_owned()),
+        [] => Err(Failure::bad_arguments("the password on standard input is empty")),
+        _ => Err(Failure::bad_arguments(
+            "--interactive=false reads one word, but the line has several; without that flag, \
+             give the whole line twice",
+        )),
     }
-    Ok(password.to_owned())
 }
 
 fn read_line() -> io::Result<String> {

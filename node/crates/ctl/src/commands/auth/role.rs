@@ -9,7 +9,7 @@ use revd_api::etcdserverpb::AuthRoleGetResponse;
 use revd_client::Keys;
 
 use super::{ROOT, confirm};
-use crate::commands::cluster::arguments::{Surplus, exactly, warn_of_ignored, wrong_number};
+use crate::commands::cluster::arguments::{Surplus, exactly, reject_surplus, wrong_number};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::text::quote;
@@ -77,12 +77,13 @@ pub(crate) struct Extent {
 impl Extent {
     /// The keys that `key`, the arguments after it, and the flags select.
     fn keys(&self, key: &OsStr, rest: &[OsString]) -> Outcome<Keys> {
-        // etcdctl reads no range end after an empty key.
-        let (end, ignored) = match rest {
-            [end, ignored @ ..] if !key.is_empty() => (Some(end), ignored),
+        // etcdctl reads no range end after an empty key, so its scripts may write `"" ""`.
+        let (end, surplus) = match rest {
+            [end, surplus @ ..] if !key.is_empty() => (Some(end), surplus),
+            [end] if end.is_empty() => (None, &[][..]),
             _ => (None, rest),
         };
-        warn_of_ignored(ignored);
+        reject_surplus(surplus)?;
         match (self.prefix, self.from_key, end) {
             (true, false, None) => Ok(Keys::prefix(bytes(key))),
             (false, true, None) => Ok(Keys::from_on(bytes(key))),

@@ -126,7 +126,8 @@ impl Add {
         let [argument] = exactly(arguments, "a user name")?;
         let flag = new_user_password.filter(|password| !password.is_empty());
         if no_password && flag.is_some() {
-            note("Warning: --new-user-password is ignored, because --no-password is set");
+            let problem = "--new-user-password and --no-password exclude each other; remove one";
+            return Err(Failure::bad_arguments(problem));
         }
         if (no_password || flag.is_some()) && argument.contains(':') {
             note("Warning: the colon and the text after it become part of the user's name");
@@ -136,6 +137,10 @@ impl Add {
             (Some(password), _) => (&*argument, password),
             (None, Some(("", _))) => {
                 return Err(Failure::bad_arguments("the user name is empty; use USER:PASSWORD"));
+            }
+            (None, Some((_, ""))) => {
+                let problem = "the password after the colon is empty; give one, or --no-password";
+                return Err(Failure::bad_arguments(problem));
             }
             (None, Some((name, password))) => (name, password.to_owned()),
             (None, None) => (&*argument, source.read(&mut context.out, &argument)?),

@@ -1,7 +1,6 @@
 //! Checks of positional arguments. clap cannot make them, because they fail with exit code 128.
 
 use crate::failure::{Failure, Outcome};
-use crate::output::terminal::note;
 
 /// The positional arguments of a command that takes none.
 #[derive(clap::Args)]
@@ -11,20 +10,22 @@ pub(crate) struct Surplus {
 }
 
 impl Surplus {
-    pub(crate) fn reject(self) -> Outcome {
-        exactly(self.surplus, "no arguments").map(|[]| ())
-    }
-
-    /// For the commands that etcdctl runs despite surplus arguments.
-    pub(crate) fn ignore(&self) {
-        warn_of_ignored(&self.surplus);
+    pub(crate) fn reject(&self) -> Outcome {
+        reject_surplus(&self.surplus)
     }
 }
 
-pub(crate) fn warn_of_ignored(arguments: &[impl std::fmt::Debug]) {
-    for argument in arguments {
-        note(format_args!("Warning: the argument {argument:?} is ignored; see --help"));
-    }
+/// Fails for arguments that etcdctl ignores. They are not quoted, because one may be a secret.
+pub(crate) fn reject_surplus<T>(arguments: &[T]) -> Outcome {
+    let surplus = match arguments.len() {
+        0 => return Ok(()),
+        1 => "1 argument".to_owned(),
+        count => format!("{count} arguments"),
+    };
+    Err(Failure::bad_arguments(format!(
+        "{surplus} too many; quote text that has spaces, give a switch its value as in \
+         --flag=true, or see --help"
+    )))
 }
 
 /// Requires `N` arguments, which `expected` describes.

@@ -40,7 +40,7 @@ pub(crate) enum Command {
 impl Command {
     pub(super) async fn run(self, context: &mut Context, selection: Selection) -> Outcome {
         let (Self::Health(surplus) | Self::Status(surplus) | Self::Hashkv { surplus, .. }) = &self;
-        surplus.ignore();
+        surplus.reject()?;
         let is_local = !matches!(self, Self::Health(_));
         let target = context.target().await?.with_local_login(is_local);
         let endpoints = selection.endpoints(&target).await?;

@@ -35,7 +35,7 @@ impl Defrag {
                 directory.display()
             )));
         }
-        self.surplus.ignore();
+        self.surplus.reject()?;
         let target = context.target().await?;
         let endpoints = self.selection.endpoints(&target).await?;
         let mut failed = 0;
@@ -142,7 +142,7 @@ impl Downgrade {
             Self::Validate(version) => (DowngradeAction::Validate, version.text()?),
             Self::Enable(version) => (DowngradeAction::Enable, version.text()?),
             Self::Cancel(surplus) => {
-                surplus.ignore();
+                surplus.reject()?;
                 (DowngradeAction::Cancel, String::new())
             }
         };

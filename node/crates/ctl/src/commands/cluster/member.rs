@@ -86,7 +86,7 @@ impl Command {
                 print_change(&mut context.out, "MemberPromoteResponse", &response, &sentence)
             }
             Self::List { consistency, surplus } => {
-                surplus.ignore();
+                surplus.reject()?;
                 let linearizable = is_linearizable(&consistency)?;
                 let target = context.target().await?.with_local_login(!linearizable);
                 let response = target.client().await?.member_list(linearizable).await?;

@@ -26,7 +26,7 @@ pub(crate) enum Command {
     /// List and disarm alarms
     #[command(subcommand, after_help = "Examples:\n  revctl alarm list")]
     Alarm(alarm::Command),
-    /// Release the unused space in the database of each endpoint, one after another
+    /// Release the unused space of each endpoint, and erase its compacted values
     #[command(after_help = "Examples:\n  revctl defrag --cluster --command-timeout 5m")]
     Defrag(maintenance::Defrag),
     /// Make another member the leader

@@ -9,7 +9,6 @@ use revd_files::Reader;
 use revd_net::task::spawn_blocking;
 
 use crate::failure::{Failure, Outcome, code};
-use crate::output::terminal::note;
 use crate::stdin;
 use crate::syntax::go_flags;
 
@@ -74,28 +73,24 @@ pub(super) fn parse<T: clap::Parser>(words: &[OsString]) -> Result<T, String> {
 }
 
 /// Splits a line at white space. A word in double quotes may have Go's escapes, and one in single
-/// quotes is literal. As in etcdctl, a quote within a word is literal, and one that is not closed
-/// is dropped.
+/// quotes is literal. As in etcdctl, a quote within a word is literal.
 pub(super) fn words(line: &[u8]) -> Result<Vec<OsString>, String> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
-    while let [first, after @ ..] = rest {
+    while let [first, ..] = rest {
         let word;
         (word, rest) = match first {
             b'"' | b'\'' => match split_quoted(rest) {
-                Some((inner, rest)) if *first == b'"' => (Some(unescape(inner)?), rest),
-                Some((inner, rest)) => (Some(inner.to_vec()), rest),
-                None => {
-                    note("Warning: a quote that is not closed is ignored");
-                    (None, after)
-                }
+                Some((inner, rest)) if *first == b'"' => (unescape(inner)?, rest),
+                Some((inner, rest)) => (inner.to_vec(), rest),
+                None => return Err("a quote is not closed on its line".to_owned()),
             },
             _ => {
                 let (word, rest) = split_word(rest);
-                (Some(word.to_vec()), rest)
+                (word.to_vec(), rest)
             }
         };
-        words.extend(word.map(OsString::from_vec));
+        words.push(OsString::from_vec(word));
         rest = rest.trim_ascii_start();
     }
     Ok(words)

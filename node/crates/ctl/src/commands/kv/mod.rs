@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use revd_client::Keys;
 
 use self::objects::ObjectFlags;
-use crate::commands::cluster::arguments::warn_of_ignored;
+use crate::commands::cluster::arguments::reject_surplus;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::syntax::bytes;
@@ -51,8 +51,8 @@ fn select_keys(operands: &[OsString], prefix: bool, from_key: bool) -> Outcome<K
         ([key], true, _) => return Ok(Keys::prefix(bytes(key))),
         ([key], _, true) => return Ok(Keys::from_on(bytes(key))),
         ([key], ..) => return Ok(Keys::one(bytes(key))),
-        ([key, end, ignored @ ..], false, false) => {
-            warn_of_ignored(ignored);
+        ([key, end, surplus @ ..], false, false) => {
+            reject_surplus(surplus)?;
             return Ok(Keys::from_wire(bytes(key), bytes(end)));
         }
         (_, true, _) => "a range end and --prefix exclude each other; use one of them",

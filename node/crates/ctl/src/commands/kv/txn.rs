@@ -13,7 +13,6 @@ use super::write::{Del, Put};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
-use crate::output::terminal::note;
 
 /// etcdctl has no timeout for transactions, so the default of 5 s could fail a script that works.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,15 +62,14 @@ impl Txn {
             success: reader.list("success requests (get, put, del):", parse_request).await?,
             failure: reader.list("failure requests (get, put, del):", parse_request).await?,
         };
-        let lines = reader.lines;
-        let (response, has_more) = tokio::join!(client.txn(txn.into()), input::has_more_text());
-        if has_more {
-            note(format_args!(
-                "Warning: the input after line {lines} is ignored, because each empty line ends \
-                 one of the three lists; remove the extra empty lines"
-            ));
+        if input::has_more_text().await {
+            return Err(invalid(format!(
+                "the third list ends at line {}, but more input follows, so nothing was executed; \
+                 each empty line ends a list, so remove the extra ones",
+                reader.lines
+            )));
         }
-        out.txn(&response?)
+        out.txn(&client.txn(txn.into()).await?)
     }
 }
 
@@ -141,7 +139,7 @@ fn parse_comparison(line: &[u8]) -> Outcome<Compare> {
         invalid(r#"a comparison looks like mod("key") > "0", with these quotes and spaces"#)
     })?;
     if !rest.is_empty() {
-        note("Warning: the text after a comparison is ignored; write each one on its own line");
+        return Err(invalid("text follows the comparison; write each one on its own line"));
     }
     let operator = match operator {
         b"=" => CompareResult::Equal,

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::input::{self, integer, invalid};
 use super::{ObjectFlags, select_keys};
-use crate::commands::cluster::arguments::warn_of_ignored;
+use crate::commands::cluster::arguments::reject_surplus;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::note;
@@ -65,9 +65,10 @@ impl Watch {
         let implied = operands_from_environment()?;
         self.objects.apply(&mut context.out)?;
         if self.interactive {
-            warn_of_ignored(&[&self.operands[..], &self.command].concat());
+            reject_surplus(&[&self.operands[..], &self.command].concat())?;
             if self.prefix || self.prev_kv || self.progress_notify || self.rev.is_some() {
-                note("Warning: --interactive ignores the other flags; write them on its lines");
+                let problem = "--interactive takes the flags of a watch on its line of input";
+                return Err(Failure::bad_arguments(problem));
             }
             return interact(context, &implied).await;
         }
@@ -104,19 +105,13 @@ impl Watch {
     }
 
     fn request(&self) -> Outcome<WatchCreateRequest> {
-        // etcdctl uses only the first of three or more operands.
-        let (operands, ignored) = match &self.operands[..] {
-            all @ [_, _, _, ..] => all.split_at(1),
-            all => (all, &[][..]),
-        };
-        warn_of_ignored(ignored);
         Ok(WatchCreateRequest {
             start_revision: self.rev.unwrap_or(0),
             prev_kv: self.prev_kv,
             // Even if they are not printed, they keep the revision at which an idle watch would
             // resume from being compacted.
             progress_notify: true,
-            ..request::watch(select_keys(operands, self.prefix, false)?)
+            ..request::watch(select_keys(&self.operands, self.prefix, false)?)
         })
     }
 }

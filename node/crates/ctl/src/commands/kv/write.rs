@@ -9,6 +9,7 @@ use revd_api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use revd_client::request;
 
 use super::{input, select_keys};
+use crate::commands::cluster::arguments::reject_surplus;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::{Unit, note, progress};
@@ -62,11 +63,8 @@ impl Put {
             ([], _) => return Err(Failure::bad_arguments("put needs a key and a value")),
             ([key], true) => (key, Bytes::new()),
             (_, true) => return Err(Failure::bad_arguments("--ignore-value allows no value")),
-            ([key, value, ignored @ ..], false) => {
-                // They are not quoted, because they may be part of a secret.
-                if !ignored.is_empty() {
-                    note("Warning: only the first word after the key is stored; quote the value");
-                }
+            ([key, value, surplus @ ..], false) => {
+                reject_surplus(surplus)?;
                 (key, bytes(value))
             }
             ([key], false) => match read_value()? {

@@ -9,7 +9,7 @@ use revd_api::etcdserverpb::LeaseKeepAliveResponse;
 use revd_client::{Client, Connection};
 use tokio::time::{Instant, sleep_until};
 
-use crate::commands::cluster::arguments::warn_of_ignored;
+use crate::commands::cluster::arguments::reject_surplus;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
 use crate::output::Format;
@@ -57,7 +57,7 @@ pub(crate) enum Action {
     #[command(after_help = "Examples:\n  revctl lease list")]
     List {
         #[arg(hide = true)]
-        ignored: Vec<String>,
+        surplus: Vec<String>,
     },
     /// Renew a lease until it is revoked or revctl is stopped
     #[command(after_help = "Examples:\n  revctl lease keep-alive 694d7a1c2b3e4f05")]
@@ -89,8 +89,8 @@ impl Command {
                 let lease = context.client().await?.lease_time_to_live(id, keys).await;
                 print::time_to_live(&mut context.out, &lease.map_err(failure)?, keys)
             }
-            Action::List { ignored } => {
-                warn_of_ignored(&ignored);
+            Action::List { surplus } => {
+                reject_surplus(&surplus)?;
                 let leases = context.client().await?.lease_list().await.map_err(failure)?;
                 print::list(&mut context.out, &leases)
             }

@@ -9,7 +9,7 @@ use revd_client::{Client, Connection};
 use super::generator::{Interrupt, Length, Load, Measurements};
 use super::quota::Room;
 use super::scratch::Scratch;
-use crate::commands::cluster::arguments::warn_of_ignored;
+use crate::commands::cluster::arguments::reject_surplus;
 use crate::connect::Target;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
@@ -65,7 +65,7 @@ pub(crate) struct Afterwards {
     #[arg(long)]
     auto_defrag: bool,
     #[arg(hide = true)]
-    ignored: Vec<OsString>,
+    surplus: Vec<OsString>,
 }
 
 struct Size {
@@ -96,7 +96,7 @@ impl Check {
     pub(super) async fn run(self, context: &mut Context) -> Outcome {
         let (Self::Perf { prefix, load, afterwards }
         | Self::Datascale { prefix, load, afterwards }) = &self;
-        warn_of_ignored(&afterwards.ignored);
+        reject_surplus(&afterwards.surplus)?;
         let run = Run::start(context, prefix, Size::parse(load)?).await?;
         // etcdctl runs any load, so this rejects only one that is certain to fill the quota.
         let needed = match self {

@@ -9,7 +9,6 @@ use revd_files::Writer;
 use super::input::{ETCD_DATABASE, Work, is_member_file};
 use crate::context::interruption;
 use crate::failure::Outcome;
-use crate::output::terminal::note;
 
 /// The parts of a data directory that may be mount points or symbolic links.
 const PARTS: [&str; 9] = [
@@ -43,7 +42,7 @@ pub(crate) fn create_output(path: &Path) -> io::Result<Writer> {
         check_replaceable(path).map_err(io::Error::other)?;
     }
     if let Some(format) = revd_files::unsupported_compression(path) {
-        note(format_args!("Warning: the file is not compressed with {format}; use .gz or .zst"));
+        return Err(io::Error::other(format!("{format} is not supported; use .gz or .zst")));
     }
     Writer::create(path)
 }

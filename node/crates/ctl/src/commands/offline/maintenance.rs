@@ -10,7 +10,7 @@ use revd_etcd::numbers;
 use revd_files::PartialFile;
 
 use super::input::{Access, ETCD_DATABASE, Input, Kind, Work, in_background, with_spinner};
-use crate::commands::cluster::arguments::warn_of_ignored;
+use crate::commands::cluster::arguments::reject_surplus;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::note;
 
@@ -28,7 +28,7 @@ pub(super) struct Defrag {
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     #[arg(hide = true)]
-    ignored: Vec<PathBuf>,
+    surplus: Vec<PathBuf>,
 }
 
 /// Check that a stopped etcd's database has a storage version. Changing it needs etcd's own etcdutl
@@ -60,12 +60,15 @@ async fn open(data_dir: &Path, access: Access<'_>) -> Outcome<(Input, bool)> {
 
 impl Defrag {
     pub(super) async fn run(self, timeout: Duration) -> Outcome {
-        warn_of_ignored(&self.ignored);
+        reject_surplus(&self.surplus)?;
         let access = Access { timeout, is_exclusive: true, ..Access::default() };
         let (_locked, is_etcd) = open(&self.data_dir, access).await?;
         if !is_etcd {
             let name = self.data_dir.display();
-            note(format_args!("{name} is unchanged: revd returns free space while it runs."));
+            note(format_args!(
+                "{name} is unchanged: revd returns free space while it runs. To erase \
+                 compacted values, run `revctl defrag` at the running member."
+            ));
             return Ok(());
         }
         let path = self.data_dir.join(ETCD_DATABASE);

@@ -49,7 +49,7 @@ impl Save {
             return Err(Failure::bad_arguments("--keep needs a directory"));
         }
         if self.data_dir.is_none() && self.wal.wal_dir.is_some() {
-            note("Warning: --wal-dir is ignored, because --data-dir is not set");
+            return Err(Failure::bad_arguments("--wal-dir needs --data-dir"));
         }
         let limit = context.globals.command_timeout;
         let (saved, freshness) = match &self.data_dir {

@@ -1,7 +1,11 @@
 //! `export`: writes a prefix to standard output, or to a file that appears only when complete.
+//!
+//! Until an export is complete, its output ends within a line, so `import` rejects it.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Seek, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -21,6 +25,7 @@ use crate::output::terminal::{Unit, note, progress};
 use crate::output::{CLOSED_PIPE_CODE, Format};
 
 const PART_BYTES: usize = 64 << 10;
+const LINE_END: &[u8] = b"}\n";
 
 #[derive(clap::Args)]
 pub(crate) struct Export {
@@ -40,6 +45,16 @@ impl Export {
         if !matches!(context.out.format, Format::Simple | Format::Json) {
             return Err(context.out.unsupported());
         }
+        let is_redirected = !context.out.is_terminal
+            && self.output.as_deref().is_none_or(revd_files::is_standard_output);
+        let exported = self.export(context, prefix).await;
+        if exported.is_err() && is_redirected {
+            drop(open_a_line());
+        }
+        exported
+    }
+
+    async fn export(self, context: &Context, prefix: Bytes) -> Outcome {
         let path = self.output.unwrap_or_else(|| "-".into());
         if self.state.source.reads(&path) {
             return Err(Failure::bad_arguments(
@@ -69,6 +84,17 @@ impl Export {
         }
         Ok(())
     }
+}
+
+/// Ends standard output with `{`, because no keys at all would be a valid export, and so would be
+/// the lines before a full disk.
+fn open_a_line() -> io::Result<()> {
+    let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    output.write_all(b"{").or_else(|_| {
+        let last = output.seek(io::SeekFrom::End(-1))?;
+        output.set_len(last)?;
+        output.write_all(b"{")
+    })
 }
 
 enum Keys {
@@ -153,8 +179,9 @@ async fn copy(
             record::write(kv, &mut lines);
             leased += u64::from(kv.lease != 0);
             if lines.len() >= PART_BYTES {
-                write(&lines).map_err(failed(path))?;
-                lines.clear();
+                let written = lines.len() - LINE_END.len();
+                write(&lines[..written]).map_err(failed(path))?;
+                lines.drain(..written);
             }
         }
         exported += kvs.len() as u64;

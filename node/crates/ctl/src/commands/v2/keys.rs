@@ -14,7 +14,6 @@ use super::response::{index, is_directory, print, print_children};
 use super::{text, until_interrupted};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
-use crate::output::terminal::note;
 
 /// The largest request body that servers accept.
 const VALUE_BYTES_MAX: u64 = 10 << 20;
@@ -112,8 +111,6 @@ pub(super) struct Key {
     /// The path of the key or directory
     #[arg(id = "key", index = 1, value_name = "KEY")]
     path: OsString,
-    #[arg(index = 2, hide = true)]
-    ignored: Vec<OsString>,
 }
 
 #[derive(clap::Args)]
@@ -132,8 +129,6 @@ pub(super) struct File {
     key: OsString,
     /// The value. The default is standard input
     value: Option<OsString>,
-    #[arg(hide = true)]
-    ignored: Vec<OsString>,
     /// Seconds until the key expires
     #[arg(long, value_name = "SECONDS")]
     ttl: Option<i64>,
@@ -218,7 +213,6 @@ impl Command {
 
 impl Key {
     fn request(&self, method: Method, query: Form) -> Request {
-        warn_about(&self.ignored);
         Request::new(method, path(&self.path, query))
     }
 }
@@ -231,7 +225,6 @@ impl ReadFlags {
 
 impl File {
     fn request(&self, method: Method, query: Form) -> Outcome<Request> {
-        warn_about(&self.ignored);
         let value = self.value.clone().map_or_else(read_value, Ok)?;
         let body = Form::default().with("value", value).into_body(self.ttl);
         Ok(Request { body: Some(body), ..Request::new(method, path(&self.key, query)) })
@@ -341,12 +334,5 @@ fn read_value() -> Outcome<OsString> {
             Err(Failure::error("the value on standard input exceeds the v2 API's 10 MiB"))
         }
         Ok(_) => Ok(OsString::from_vec(value)),
-    }
-}
-
-/// etcdctl ignores extra operands, so scripts may have them.
-fn warn_about(ignored: &[OsString]) {
-    if !ignored.is_empty() {
-        note("Warning: ignoring the extra arguments; global flags must precede the command");
     }
 }
