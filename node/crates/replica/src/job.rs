@@ -26,6 +26,8 @@ pub enum Job {
     Fetch(FetchJob),
     /// Remove a prefix of the log.
     Release(ReleaseJob),
+    /// Do a step of removing the WAL's old files.
+    Purge(PurgeJob),
     /// Preallocate WAL space for future entries.
     LogUpkeep(LogUpkeepJob),
     /// Write the tree's checkpoint.
@@ -60,10 +62,23 @@ pub enum LogDone {
     Fetched(Fetched),
     /// The entries are released. Their files may be deleted later, by [`Job::LogUpkeep`].
     Released,
+    /// The state of a purge after a step.
+    Purged(Purge),
     /// The outcome of WAL preallocation.
     Upkeep(Prepared),
     /// The completion of recovery from peers is recorded on disk.
     Refilled,
+}
+
+/// The progress of removing the WAL's files with all entries so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purge {
+    /// The log has to continue in a new file.
+    Requested,
+    /// The files go once the entries before this one are released.
+    Before(Index),
+    /// They are gone.
+    Done,
 }
 
 /// The result of [`Job::LogUpkeep`].
@@ -129,6 +144,15 @@ pub struct ReleaseJob {
     pub(crate) before: Index,
 }
 
+/// See [`Job::Purge`].
+#[derive(Debug)]
+pub struct PurgeJob {
+    pub(crate) log: Arc<LogStore>,
+    pub(crate) purge: Purge,
+    /// The first entry that is retained.
+    pub(crate) first: Index,
+}
+
 /// See [`Job::LogUpkeep`].
 #[derive(Debug)]
 pub struct LogUpkeepJob {
@@ -192,6 +216,7 @@ impl Job {
                 unless_full(job.log.wal().release_segments_before(job.before.0))?;
                 Ok(JobDone::Log(LogDone::Released))
             }
+            Self::Purge(job) => Ok(JobDone::Log(LogDone::Purged(job.run()?))),
             Self::LogUpkeep(job) => job.run().map(JobDone::Log),
             Self::Checkpoint(job) => {
                 let done = match job.checkpoint.write().map_err(mvcc::store::Fatal::before_change) {
@@ -235,6 +260,18 @@ impl PersistJob {
     /// The size of the job's entries in bytes.
     pub fn bytes(&self) -> usize {
         self.persist.entries.iter().map(|entry| entry.data.len()).sum()
+    }
+}
+
+impl PurgeJob {
+    fn run(self) -> Result<Purge, Fatal> {
+        let wal = self.log.wal();
+        if self.purge == Purge::Requested {
+            let next = unless_full(wal.start_purge())?;
+            return Ok(next.map_or(self.purge, |next| Purge::Before(Index(next))));
+        }
+        unless_full(wal.release_segments_before(self.first.0))?;
+        Ok(if wal.is_purging() { self.purge } else { Purge::Done })
     }
 }
 

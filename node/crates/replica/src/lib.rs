@@ -93,7 +93,7 @@ pub use self::{
     consensus::{Committed, Consensus, Output, Retention},
     error::{FORCE_AS_LAST_RESORT, RESTORE_OR_SALVAGE},
     error::{Fatal, OpenError},
-    job::{Job, JobDone, JobQueue, LogDone, Prepared, TreeDone},
+    job::{Job, JobDone, JobQueue, LogDone, Prepared, Purge, TreeDone},
     lease::leader::{Leases, NotLeader, Renewed},
     lease::lessor::{self, Due, Lessor, Renewal},
     lease::trust::RevocationDelay,

@@ -251,6 +251,10 @@ impl Consensus {
                 RaftInput::Fetched(fetched)
             }
             LogDone::Released => return Ok(()),
+            LogDone::Purged(purge) => {
+                self.retained.purge = Some(purge);
+                return Ok(());
+            }
             LogDone::Refilled => {
                 self.raft.recovered();
                 return Ok(());

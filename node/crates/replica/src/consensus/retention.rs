@@ -8,7 +8,7 @@ use revd_raft::{Index, NodeId, PeerStatus, ProgressState, RaftInput, SnapshotOut
 
 use super::Consensus;
 use crate::error::Fatal;
-use crate::job::{Job, LogDone, ReleaseJob};
+use crate::job::{Job, LogDone, Purge, PurgeJob, ReleaseJob};
 use crate::snapshot::Outgoing;
 
 /// For whom the log keeps entries that no checkpoint needs.
@@ -42,6 +42,8 @@ pub(super) struct Retained {
     transfers: BTreeMap<NodeId, SnapshotTransfer>,
     /// See [`Consensus::keep_for_peers`].
     peer_commit: Option<Index>,
+    /// `None` while a step is in flight.
+    pub(super) purge: Option<Purge>,
 }
 
 impl Retained {
@@ -53,6 +55,7 @@ impl Retained {
             bytes_max: u64::MAX,
             transfers: BTreeMap::new(),
             peer_commit: None,
+            purge: Some(Purge::Done),
         }
     }
 
@@ -92,6 +95,28 @@ impl Consensus {
     pub(crate) fn shrink_log(&mut self) -> Result<(), Fatal> {
         self.trim_spare_files();
         self.shorten(Keep::ActiveFollowers)
+    }
+
+    /// Starts to remove the files with all entries so far. Returns false if it must be called again.
+    pub(crate) fn start_purge(&mut self) -> bool {
+        self.retained.purge.as_mut().map(|purge| *purge = Purge::Requested).is_some()
+    }
+
+    /// Starts the next step of the purge. Returns whether it is complete. It waits for checkpoints
+    /// and for the active followers; the others will need a snapshot.
+    pub(crate) fn continue_purge(&mut self) -> Result<bool, Fatal> {
+        if let Some(purge) = self.retained.purge.take_if(|purge| *purge != Purge::Done) {
+            self.shorten(Keep::ActiveFollowers)?;
+            let (log, first) = (Arc::clone(&self.log), self.retained.first);
+            self.jobs.push(Job::Purge(PurgeJob { log, purge, first }));
+        }
+        Ok(self.retained.purge.is_some())
+    }
+
+    /// Whether the purge waits for checkpoints of entries up to `applied`.
+    pub(crate) fn purge_needs_checkpoint(&self, applied: Index) -> bool {
+        let Retained { purge, checkpointed, .. } = self.retained;
+        matches!(purge, Some(Purge::Before(next)) if checkpointed < next.previous().min(applied))
     }
 
     /// Releases the entries that are retained only for followers, to free space for new entries.

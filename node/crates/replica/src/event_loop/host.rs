@@ -93,7 +93,7 @@ impl Volumes {
 
     /// Whether the host measures the volumes after this job.
     pub fn are_changed_by(job: &Job) -> bool {
-        matches!(job, Job::Checkpoint(_) | Job::Release(_) | Job::LogUpkeep(_))
+        matches!(job, Job::Checkpoint(_) | Job::Release(_) | Job::Purge(_) | Job::LogUpkeep(_))
     }
 
     pub(super) fn is_far_from_full(self) -> bool {

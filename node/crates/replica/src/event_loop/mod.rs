@@ -27,6 +27,7 @@ mod membership;
 mod monitoring;
 mod own_urls;
 mod pulses;
+mod purge;
 mod reads;
 mod reclaim;
 mod shortage;

@@ -58,7 +58,7 @@ pub(super) fn awaits_readers(cx: &Context<impl Host>) -> bool {
 }
 
 /// Makes the next checkpoint replace the one before the last, which still needs old entries.
-fn renew_checkpoint(cx: &mut Context<impl Host>) -> Result<(), Fatal> {
+pub(super) fn renew_checkpoint(cx: &mut Context<impl Host>) -> Result<(), Fatal> {
     cx.machine.renew_checkpoint().or_else(|fatal| if fatal.is_full() { Ok(()) } else { Err(fatal) })
 }
 

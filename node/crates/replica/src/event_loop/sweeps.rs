@@ -196,6 +196,16 @@ impl<C: Calls> Sweeps<C> {
         self.waiters.push(Waiter { responder, floor, is_defragmentation, checkpoints: 0 });
     }
 
+    /// Takes a defragmentation whose records are removed.
+    pub(super) fn take_defragmentation(
+        &mut self,
+        cx: &Context<impl Host>,
+    ) -> Option<Responder<C, ()>> {
+        let is_swept =
+            |it: &Waiter<C>| it.is_defragmentation && cx.machine.store().has_swept(it.floor);
+        self.waiters.iter().position(is_swept).map(|at| self.waiters.remove(at).responder)
+    }
+
     pub(super) fn is_defragmenting(&self) -> bool {
         self.waiters.iter().any(|waiter| waiter.is_defragmentation)
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::checkpoints::CheckpointSchedule;
 use super::damage::Damage;
+use super::purge::Purge;
 use super::reclaim::{limit_spare_space, needs_space_of};
 use super::sweeps::Sweeps;
 use super::{Calls, Config, Context, Event, Host, shortage};
@@ -18,6 +19,7 @@ const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct TreeJobs<C: Calls> {
     pub(super) sweeps: Sweeps<C>,
+    purge: Purge<C>,
     pub(super) damage: Damage,
     /// When to update the reported database size.
     sizes_at: Option<Now>,
@@ -34,6 +36,7 @@ impl<C: Calls> TreeJobs<C> {
         }
         Self {
             sweeps: Sweeps::new(),
+            purge: Purge::new(),
             damage,
             sizes_at: None,
             journal_at: config.journal.then_some(now),
@@ -45,7 +48,11 @@ impl<C: Calls> TreeJobs<C> {
         let Self { sizes_at, journal_at, spare_at, .. } = *self;
         let checkpoint = cx.checkpoints.due().filter(|_| cx.machine.can_begin_checkpoint());
         let (sweep, scrub) = (self.sweeps.deadline(cx), self.damage.deadline());
-        [checkpoint, sweep, scrub, sizes_at, journal_at, spare_at].into_iter().flatten().min()
+        let purge = self.purge.deadline();
+        [checkpoint, sweep, purge, scrub, sizes_at, journal_at, spare_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Schedules what follows from applying entries of this many bytes.
@@ -91,6 +98,10 @@ impl<C: Calls> TreeJobs<C> {
         }
         self.sweeps.start(self.damage.is_known(), cx)?;
         self.damage.poll(cx)?;
+        while let Some(responder) = self.sweeps.take_defragmentation(cx) {
+            self.purge.start(responder, cx);
+        }
+        self.purge.poll(cx)?;
         if self.sizes_at.take_if(|at| *at <= now).is_some() {
             cx.publish_sizes();
         }
@@ -98,11 +109,14 @@ impl<C: Calls> TreeJobs<C> {
         let ahead = cx.machine.applied().index.0 - cx.machine.checkpointed().0;
         let needs_checkpoint = is_due(cx.checkpoints.due())
             || ahead >= u64::from(cx.config.options.checkpoint_entries.max(1))
-            || self.sweeps.is_checkpoint_awaited(cx);
+            || self.sweeps.is_checkpoint_awaited(cx)
+            || (cx.machine.store().is_erasing() && cx.machine.has_surplus());
         // A checkpoint that cannot start yet stays due.
         let checkpoints = needs_checkpoint && cx.machine.can_begin_checkpoint();
         if checkpoints || is_due(self.spare_at) {
-            self.spare_at = limit_spare_space(self.sweeps.is_defragmenting(), cx)?;
+            let is_defragmenting =
+                self.sweeps.is_defragmenting() || cx.machine.store().is_erasing();
+            self.spare_at = limit_spare_space(is_defragmenting, cx)?;
         }
         if checkpoints { self.start_checkpoint(cx) } else { Ok(()) }
     }

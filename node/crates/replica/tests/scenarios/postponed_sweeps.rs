@@ -78,8 +78,10 @@ fn a_defragmentation_removes_them_without_pauses() {
     let mut member = start();
     member.call(0, Request::Defragment);
     member.settle().unwrap();
-    assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
     assert_eq!(member.machine.store().postponed_bytes(), 0);
+    // The purge polls.
+    member.pass(std::time::Duration::from_millis(20));
+    assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
 }
 
 #[test]

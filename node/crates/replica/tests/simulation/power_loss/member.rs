@@ -192,7 +192,7 @@ fn stage_of(job: &Job) -> Stage {
     match job {
         Job::Persist(_) => Stage::Persist,
         Job::Fetch(_) => Stage::Fetch,
-        Job::Release(_) => Stage::Release,
+        Job::Release(_) | Job::Purge(_) => Stage::Release,
         Job::LogUpkeep(_) => Stage::LogUpkeep,
         Job::Checkpoint(_) => Stage::Checkpoint,
         Job::Sweep(_) | Job::Scrub(_) => Stage::Sweep,
