@@ -133,8 +133,8 @@ options: jwt,priv-key={{ $directory }}/{{ $key.filename | default "jwt-token.pem
 {{- if (.Values.console).enabled -}}
 {{- $port := .Values.console.port | default 2390 | int -}}
 port: {{ $port }}
-{{- if .Values.console.expose }}
 {{- $tls := include "revd.tls" (dict "root" . "side" "client") | fromYaml }}
+{{- if .Values.console.expose }}
 {{- $password := include "revd.rootPassword" . | fromYaml }}
 {{- if not (and (eq $tls.scheme "https") (or $password.enforced $tls.mutual)) }}
 {{- fail (print "console.expose needs auth.client.secureTransport, and users or client "
@@ -143,7 +143,7 @@ port: {{ $port }}
 url: https://0.0.0.0:{{ $port }}
 exposed: true
 {{- else }}
-url: http://127.0.0.1:{{ $port }}
+url: {{ if $tls.mutual }}https{{ else }}http{{ end }}://127.0.0.1:{{ $port }}
 {{- end }}
 {{- end -}}
 {{- end -}}

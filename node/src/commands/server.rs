@@ -32,6 +32,7 @@ enum Outcome {
 
 /// Parses the server flags in `arguments`, and runs the server.
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
+    signals::survive_hangup();
     match Config::read_reloadable(arguments.iter().cloned(), Vec::from_iter(process::environment()))
     {
         Ok((parsed, reloader)) => run(parsed, reloader),
@@ -90,7 +91,7 @@ async fn serve(config: revd_server::Config, reloader: Option<Reloader>) -> Outco
     let mut reloaded = None;
     let early_reloads = async {
         loop {
-            reloaded = Some(reloads.next().await);
+            reloaded = Some(reloads.next(|| None).await);
         }
     };
     let started = tokio::select! {
@@ -136,8 +137,10 @@ async fn run_until_stopped(
     data_dir: &str,
 ) -> Outcome {
     let outcome = loop {
+        let member = server.member();
+        let in_use = move || u64::try_from(member.sizes().db_in_use).ok();
         tokio::select! {
-            config = reloads.next() => server.reconfigure(config),
+            config = reloads.next(in_use) => server.reconfigure(config),
             number = signals.recv() => break Outcome::Signal(number),
             ended = server.ended() => {
                 if let Err(reason) = ended {

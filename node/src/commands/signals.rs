@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use revd_files::PartialFile;
-use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::Reloader;
@@ -38,27 +38,32 @@ impl ShutdownSignals {
     }
 }
 
-/// Reloads the configuration file at each SIGHUP. Without one, the signal keeps its default effect.
-pub(super) struct Reloads(Option<(Signal, Reloader)>);
+/// At each SIGHUP, reopens the log file and reloads the configuration file, if there are any.
+pub(super) struct Reloads(Signal, Option<Reloader>);
 
 impl Reloads {
     /// Must be called within a Tokio runtime.
     pub(super) fn install(reloader: Option<Reloader>) -> std::io::Result<Self> {
-        let hangup = reloader.as_ref().map(|_| signal(SignalKind::hangup())).transpose()?;
-        Ok(Self(hangup.zip(reloader)))
+        Ok(Self(signal(SignalKind::hangup())?, reloader))
     }
 
     /// Waits for a valid configuration. Cancel safe.
-    pub(super) async fn next(&mut self) -> revd_server::Config {
-        while let Some((hangup, reloader)) = &mut self.0
-            && hangup.recv().await.is_some()
-        {
-            if let Some(config) = reloader.reload() {
-                return config;
+    pub(super) async fn next(&mut self, in_use: impl Fn() -> Option<u64>) -> revd_server::Config {
+        while self.0.recv().await.is_some() {
+            crate::log::reopen();
+            match self.1.as_mut().map(|reloader| reloader.reload(in_use())) {
+                Some(Some(config)) => return config,
+                Some(None) => {}
+                None => tracing::info!("received SIGHUP; there is no configuration file to reload"),
             }
         }
         std::future::pending().await
     }
+}
+
+/// Keeps a SIGHUP from ending the process before [`Reloads`] handles it.
+pub(super) fn survive_hangup() {
+    drop(signal_hook::flag::register(SIGHUP, std::sync::Arc::default()));
 }
 
 /// Makes a write beyond `ulimit -f` fail as on a full disk, instead of terminating the process.

@@ -39,6 +39,28 @@ pub enum Error {
         /// etcd's.
         of_etcd: String,
     },
+    /// A key or a variable is unknown, and nearly a known one.
+    #[error("{given} is unknown, and would be ignored; write {meant}, or remove it")]
+    Misspelled {
+        /// The name that was given.
+        given: String,
+        /// The known name.
+        meant: String,
+    },
+    /// A flag or a variable asks for a protection that the configuration file lacks.
+    #[error(
+        "{given} would be ignored, because a configuration file replaces all flags and variables; \
+         set {key} in the file instead"
+    )]
+    BesideFile {
+        /// The flag or the variable.
+        given: String,
+        /// The key for it.
+        key: &'static str,
+    },
+    /// A value would keep the member from serving its clients.
+    #[error("{0}")]
+    TooLow(String),
     /// An argument is not a flag.
     #[error("'{0}' is not a valid flag; see 'revd --help'")]
     Positional(String),
@@ -190,7 +212,12 @@ pub enum Notice {
     /// These feature gates are unknown.
     UnknownGates(Vec<String>),
     /// A key in the configuration file matches no option.
-    UnknownKey(String),
+    UnknownKey {
+        /// The key.
+        key: String,
+        /// The option that it is a misspelling of, if any.
+        meant: Option<&'static str>,
+    },
     /// A flag is set that etcd also ignores.
     IgnoredFlag(String),
     /// `--data-dir` is not set, so this default directory is used.
@@ -251,8 +278,8 @@ impl Notice {
             Notice::UnknownGates(names) => {
                 tracing::warn!(gates = list(names).as_slice(), "unrecognized feature gates");
             }
-            Notice::UnknownKey(key) => {
-                tracing::warn!(key = %key, "unrecognized key in the configuration file");
+            Notice::UnknownKey { key, meant } => {
+                tracing::warn!(key = %key, "did-you-mean" = meant, "unrecognized key in the configuration file");
             }
             Notice::IgnoredFlag(name) => {
                 tracing::warn!(flag = %name, "ignoring a flag that etcd no longer supports");

@@ -2,7 +2,7 @@
 //!
 //! As in etcd, a configuration file replaces all other flags and environment variables. A key is
 //! either a flag name or one of etcd's nested keys. Keys are case-insensitive, and `_` may replace
-//! `-`. An unknown key is ignored with a warning. An empty value leaves the option unset.
+//! `-`. An unknown key is ignored with a warning, unless `mistakes` rejects it. An empty value leaves the option unset.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use serde_json::{Map, Number, Value};
 
 use super::option_values::{AddError, OptionValues, Origin};
 use super::value::{self, Kind};
-use super::{Error, Notice, Stop, file_text, options};
+use super::{Error, Notice, Stop, file_text, mistakes, options};
 
 /// The size limit for the file, far above any real configuration.
 const FILE_BYTES_MAX: usize = 1 << 20;
@@ -170,7 +170,16 @@ impl FileParser<'_> {
                 Some((name, text)) => format!("{name}:{}", redact::value(name, text)),
                 None => key.to_owned(),
             };
-            self.values.notices.push(Notice::UnknownKey(key));
+            let is_empty = value.is_null() || value.as_str() == Some("");
+            if name.contains("transport-security.") && !is_empty {
+                let section = name.split('.').next().unwrap_or_default();
+                let known =
+                    NESTED_KEYS.iter().filter_map(|it| it.0.strip_prefix(section)?.get(1..));
+                let known = Vec::from_iter(known).join(", ");
+                return Err(self.key_error(&key, format!("unknown key; this section has {known}")));
+            }
+            let meant = meant(&name).filter(|_| !is_empty);
+            self.values.notices.push(Notice::UnknownKey { key, meant });
             return Ok(());
         };
         let kind = options::kind(option);
@@ -220,6 +229,13 @@ fn option_of(key: &str) -> Option<&'static str> {
     let in_section = NESTED_KEYS.iter().find(|(path, _)| *path == key).map(|(_, name)| *name);
     let by_name = || options::names().find(|name| *name == key);
     in_section.or_else(by_name).filter(|name| !matches!(*name, "config-file" | "version"))
+}
+
+/// The option or section that an unknown key is a misspelling of, if any.
+fn meant(key: &str) -> Option<&'static str> {
+    let sections = NESTED_KEYS.iter().filter_map(|(path, _)| path.split('.').next());
+    let known = options::names().chain(NESTED_KEYS.iter().map(|(path, _)| *path)).chain(sections);
+    mistakes::intended(key.split([':', '=']).next().unwrap_or(key), known)
 }
 
 /// Converts a YAML value to the text that a flag would have, or to `None` if it is empty. `line` is

@@ -28,6 +28,7 @@ mod flags;
 pub mod fuzzing;
 pub(crate) mod legacy;
 mod migration;
+mod mistakes;
 pub(crate) mod no_effect;
 mod option_values;
 pub(crate) mod options;
@@ -115,7 +116,10 @@ impl Config {
         let path = config_file(&values, &variables);
         if let Some(path) = &path {
             let ignored = ignored(&values, &variables);
-            values = file::read(path)?;
+            // What else is wrong with an ignored variable does not matter.
+            variables.into_iter().for_each(|variable| drop(variable.add(&mut values)));
+            let overridden = std::mem::replace(&mut values, file::read(path)?);
+            mistakes::check_overridden(&overridden, &values).map_err(Stop::Refused)?;
             notices.clear();
             if !ignored.is_empty() {
                 notices.push(Notice::NotCounted(ignored));
@@ -124,6 +128,7 @@ impl Config {
             variables.into_iter().try_for_each(|variable| variable.add(&mut values))?;
         }
         notices.append(&mut values.notices);
+        mistakes::check_spelling(&notices, is_check_only).map_err(Stop::Refused)?;
         let gates = feature_gates::parse(&values, &mut notices).map_err(Stop::Refused)?;
         let mut config = validate::assemble(&values, &gates, &mut notices)?;
         archive::assemble(&mut config.server, &values, &environment)
@@ -139,12 +144,15 @@ impl Config {
         validate::check(&config.server)?;
         let rows = || report::rows(&config.server, &values);
         if is_check_only {
+            let in_use = revd_server::internal::stored_bytes(&config.server.data_dir);
+            reload::check_limits(&config.server, None, in_use).map_err(Stop::Refused)?;
             return Err(Stop::Checked { report: report::table(rows()), notices });
         }
         // A pipe would be empty the next time, and so would reset every setting.
         let reloader = path.filter(|path| path.is_file()).map(|path| Reloader {
             is_empty: values.iter().next().is_none(),
             running: rows(),
+            limits: config.server.reloadable.clone(),
             path,
             environment,
         });

@@ -48,6 +48,7 @@ use outputs::Sinks;
 use queue::Queue;
 use tracing_subscriber::layer::SubscriberExt;
 
+pub(crate) use outputs::reopen;
 pub use outputs::{InvalidOutputs, Outputs, Unusable};
 #[doc(inline)]
 pub use revd_net::fields::{causes, list, took};

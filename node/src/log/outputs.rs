@@ -3,6 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::journal::{self, Journal};
 use super::rotation::{InvalidRotation, RotatingFile, Rotation};
@@ -109,7 +110,10 @@ impl Outputs {
                 Output::Stderr => Box::new(io::stderr()),
                 Output::Stdout => Box::new(io::stdout()),
                 Output::File(path) => {
-                    self.file(path).map_err(|source| Unusable { place: path.clone(), source })?
+                    let file = self.file(path);
+                    let file = file.map_err(|source| Unusable { place: path.clone(), source })?;
+                    let (outputs, path) = (self.clone(), path.clone());
+                    Box::new(LogFile { file, outputs, path, opened: REOPENINGS.load(Relaxed) })
                 }
                 Output::Journal => {
                     let place = PathBuf::from(journal::SOCKET_PATH);
@@ -136,6 +140,38 @@ impl Outputs {
             }
         }
         Ok(Box::new(append(path)?))
+    }
+}
+
+static REOPENINGS: AtomicU64 = AtomicU64::new(0);
+
+/// Has each log file opened again before its next line, because logrotate may have moved it.
+pub(crate) fn reopen() {
+    REOPENINGS.fetch_add(1, Relaxed);
+}
+
+struct LogFile {
+    file: Box<dyn Write + Send>,
+    outputs: Outputs,
+    path: PathBuf,
+    /// The value of [`REOPENINGS`] when it was opened.
+    opened: u64,
+}
+
+impl Write for LogFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let wanted = REOPENINGS.load(Relaxed);
+        // If the path cannot be opened, the lines keep going to the old file.
+        if std::mem::replace(&mut self.opened, wanted) != wanted
+            && let Ok(file) = self.outputs.file(&self.path)
+        {
+            self.file = file;
+        }
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
     }
 }
 

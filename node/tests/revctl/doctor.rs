@@ -177,7 +177,7 @@ fn a_single_member_on_loopback_is_healthy_and_is_not_written_to() {
             index() == before
         });
         let summary = "No problems found. Members: 1 of 1 examined. \
-                       Checks: 9 passed, 0 failed, 0 skipped, 5 not applicable.\n";
+                       Checks: 10 passed, 0 failed, 0 skipped, 5 not applicable.\n";
         let output = cluster.revctl(&["doctor", LONG_TIMEOUTS[0], LONG_TIMEOUTS[1]]);
         assert_eq!(text(&output.stdout), summary);
         assert_eq!(cluster.revctl(&["doctor", "-w", "table"]).status.code(), Some(4));
@@ -562,7 +562,7 @@ fn findings_have_colour_only_on_a_terminal() {
     cluster.kill_member(0);
     let piped = text(&cluster.revctl(&["doctor"]).stdout);
     assert!(piped.starts_with("CRITICAL members: ") && !piped.contains('\x1b'), "{piped}");
-    assert!(piped.contains("1 failed, 14 skipped (1 of them only in part"), "{piped}");
+    assert!(piped.contains("1 failed, 15 skipped (1 of them only in part"), "{piped}");
     let mut terminal = Terminal::revctl(&cluster, "doctor");
     assert_eq!(terminal.exit_code(), 12);
     terminal.expect("\x1b[31mCRITICAL\x1b[0m members");

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::support::certificates::Authority;
 use crate::support::{self, free_port, scratch};
 
 /// Runs the binary to completion in `dir`.
@@ -159,6 +160,43 @@ fn check_config_starts_nothing() {
     assert!(
         rejected(dir.path(), &["--check-config", "--election-timeout=1"], &[]).contains("5 times")
     );
+}
+
+#[test]
+fn a_protection_that_would_not_be_enforced_fails_the_start_and_the_check() {
+    let dir = scratch();
+    Authority::new(dir.path(), "ca").issue("server");
+    let write = |name, text| std::fs::write(dir.path().join(name), text).unwrap();
+    write("plain", "name: a");
+    std::fs::create_dir_all(dir.path().join("used/member")).unwrap();
+    write("nested", "client-transport-security:\n  client-cert-auht: true");
+    write("password", "root-pasword-file: plain");
+    let tls = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1 \
+               --cert-file=server.crt --key-file=server.key";
+    let peer = "--listen-peer-urls=https://127.0.0.1:2 --peer-auto-tls";
+    let console = "--trusted-ca-file=ca.pem --listen-console-urls=http://127.0.0.1:3";
+    for (line, part) in [
+        ("--client-cert-auth --trusted-ca-file=ca.pem", "--listen-client-urls has no https URL"),
+        ("--auto-tls", "--auto-tls has no effect"),
+        ("--peer-client-cert-auth --peer-trusted-ca-file=ca.pem", "--listen-peer-urls has no"),
+        (&format!("{tls} --client-cert-auth"), "--client-cert-auth needs --trusted-ca-file"),
+        (&format!("{tls} --client-cert-allowed-hostname=a"), "needs --trusted-ca-file"),
+        (&format!("{tls} --client-crl-file=crl"), "needs --trusted-ca-file"),
+        (&format!("{tls} {console}"), "would bypass the client certificates"),
+        (&format!("{peer} --peer-trusted-ca-file=ca.pem"), "accepts every peer"),
+        ("--config-file=plain --client-cert-auth", "set client-cert-auth in the file"),
+        ("--config-file=plain --root-password-file=plain", "set root-password-file in the file"),
+        ("--config-file=plain --data-dir=used", "set data-dir in the file"),
+        ("--config-file=nested", "this section has"),
+        ("--config-file=password", "root-password-file"),
+    ] {
+        for line in [line, &format!("--check-config {line}")] {
+            let error = rejected(dir.path(), &Vec::from_iter(line.split(' ')), &[]);
+            assert!(error.contains(part), "{line}: {error}");
+        }
+    }
+    let misspelled = rejected(dir.path(), &[], &[("ETCD_CLIENT_CERT_AUHT", "true")]);
+    assert!(misspelled.contains("ETCD_CLIENT_CERT_AUTH"), "{misspelled}");
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn both_ports_have_etcds_http_endpoints() {
     let (head, body) = send(&client, "GET /health");
     assert!(head.starts_with("http/1.1 200 ok"), "{head}");
     assert!(head.contains("content-type: text/plain; charset=utf-8"), "{head}");
-    assert!(head.contains("access-control-allow-origin: *"), "{head}");
+    assert!(!head.contains("access-control-allow-origin"), "{head}");
     assert_eq!(body, "{\"health\":\"true\",\"reason\":\"\"}");
     let version = concat!(
         r#"{"etcdserver":"3.7.0","etcdcluster":"3.7.0","storage":"3.7.0","revd":""#,

@@ -39,6 +39,7 @@ mod membership;
 mod migration;
 mod monitoring;
 mod operations;
+mod purge;
 mod reload;
 mod robustness;
 mod self_managed;

@@ -1,6 +1,5 @@
 //! SIGHUP, which reloads the configuration file.
 
-use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 
 use revd_api::etcdserverpb as pb;
@@ -11,7 +10,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::Channel;
 
 use crate::support::cluster::{eventually, put};
-use crate::support::{Server, free_port, revd, scratch};
+use crate::support::http::{Client, Request as HttpRequest};
+use crate::support::{Server, free_port, revctl, revd, scratch};
 
 struct Configured {
     server: Server,
@@ -19,6 +19,7 @@ struct Configured {
     file: PathBuf,
     /// The lines that place the member.
     base: String,
+    url: String,
     _dir: tempfile::TempDir,
 }
 
@@ -38,12 +39,29 @@ impl Configured {
         let mut server = Server::start_on(ports, revd(), dir.path(), &[&flag]);
         let mut kv = KvClient::new(server.connect().await);
         put(&mut kv, "key", "value").await.unwrap();
-        Self { server, kv, file, base, _dir: dir }
+        Self { server, kv, file, base, url: format!("http://127.0.0.1:{}", ports.0), _dir: dir }
     }
 
     fn reload(&self, more: &str) {
         std::fs::write(&self.file, format!("{}{more}", self.base)).unwrap();
         self.server.signal(Signal::HUP);
+    }
+
+    /// Waits for this line among the metrics, and returns the report of `doctor`.
+    async fn report_with(&self, metric: &str) -> String {
+        let request = HttpRequest { method: "GET".into(), ..HttpRequest::post("/metrics", "") };
+        eventually(async || {
+            let (_, body) = Client::new(&self.url).send(&request).await.unwrap();
+            String::from_utf8(body)
+                .unwrap()
+                .lines()
+                .any(|it| it == metric)
+                .then_some(())
+                .ok_or(metric)
+        })
+        .await;
+        let output = revctl().args(["doctor", "--endpoints", &self.url]).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
     }
 
     async fn put_large(&mut self) -> Result<(), tonic::Status> {
@@ -66,8 +84,8 @@ async fn a_raised_quota_ends_the_alarm_and_an_invalid_file_changes_nothing() {
     it.server.logs("may be incomplete").await;
     put(&mut it.kv, "key", "value").await.unwrap_err();
 
-    it.reload("quota-backend-bytes: 10MB\nsnapshot-count: 5\nmax-txn-op: 1");
-    assert!(it.server.logs("unrecognized key").await.contains("max-txn-op"));
+    it.reload("quota-backend-bytes: 10MB\nsnapshot-count: 5\nowner: team");
+    assert!(it.server.logs("unrecognized key").await.contains("owner"));
     let changed = it.server.logs("changed a setting").await;
     assert!(
         changed.contains(r#""quota-backend-bytes","from":"1000000","to":"10000000""#),
@@ -91,18 +109,53 @@ async fn compaction_the_log_level_and_the_limits_for_clients_change() {
     it.kv.txn(txn).await.unwrap();
 
     it.put_large().await.unwrap();
-    it.reload("experimental-max-client-bytes: 1MB");
+    it.reload("experimental-max-client-bytes: 1600kB");
     let rejection = eventually(async || it.put_large().await.err().ok_or("it is accepted")).await;
     assert!(rejection.message().contains("too much memory"), "{rejection}");
 }
 
 #[tokio::test]
-async fn without_a_configuration_file_the_signal_ends_the_process() {
+async fn a_mistake_fails_the_reload_and_the_check_and_shows_in_the_metrics() {
+    let mut it = Configured::start("quota-backend-bytes: 10MB").await;
+    it.put_large().await.unwrap();
+    // The check reads the size from a checkpoint.
+    assert!(revctl().args(["defrag", "--endpoints", &it.url]).output().unwrap().status.success());
+    for (line, part) in [
+        ("quota-backend-byte: 10MB", "write quota-backend-bytes"),
+        ("quota-backend-bytes: 500kB", "would reject writes"),
+        ("max-txn-ops: 0", "every transaction"),
+        ("experimental-max-client-bytes: 8", "less than one request"),
+    ] {
+        it.reload(line);
+        assert!(it.server.logs(part).await.contains("nothing changed"), "{line}");
+        let check =
+            revd().args(["--check-config", "--config-file"]).arg(&it.file).output().unwrap();
+        assert!(!check.status.success() && String::from_utf8_lossy(&check.stderr).contains(part));
+    }
+    it.put_large().await.unwrap();
+    let report = it.report_with("revd_config_last_reload_successful 0").await;
+    assert!(report.contains("has rejected its configuration file"), "{report}");
+    it.reload("snapshot-count: 5");
+    let report = it.report_with("revd_config_settings_pending_restart 1").await;
+    assert!(report.contains("does not use all settings"), "{report}");
+    it.reload("");
+    let report = it.report_with("revd_config_settings_pending_restart 0").await;
+    assert!(!report.contains("configuration file"), "{report}");
+}
+
+#[tokio::test]
+async fn without_a_configuration_file_the_signal_only_reopens_the_log_file() {
     let dir = scratch();
     // A child inherits an ignored signal, as under `nohup`, but not a handler.
     let _handler = signal(SignalKind::hangup()).unwrap();
-    let mut server = Server::start(dir.path());
-    server.logs("ready to serve client requests").await;
+    let log = dir.path().join("member.log");
+    let flag = format!("--log-outputs={}", log.display());
+    let mut server = Server::start_with(revd(), dir.path(), &[&flag]);
+    let mut kv = KvClient::new(server.connect().await);
+    put(&mut kv, "key", "value").await.unwrap();
+    std::fs::rename(&log, dir.path().join("member.log.1")).unwrap();
     server.signal(Signal::HUP);
-    assert_eq!(server.ended().await.0.signal(), Some(Signal::HUP.as_raw()));
+    let read = || std::fs::read_to_string(&log).unwrap_or_default();
+    eventually(async || read().contains("received SIGHUP").then_some(()).ok_or_else(read)).await;
+    put(&mut kv, "key", "value").await.unwrap();
 }

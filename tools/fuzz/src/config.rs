@@ -62,6 +62,7 @@ const SETTINGS: [&[(&str, &str)]; 6] = [
         ("cors", "http://localhost"),
     ],
     &[
+        ("listen-client-urls", "https://127.0.0.1:2379"),
         ("cert-file", "a.pem"),
         ("key-file", "a.key"),
         ("tls-min-version", "TLS1.2"),
@@ -78,7 +79,8 @@ const SETTINGS: [&[(&str, &str)]; 6] = [
 ];
 
 const SECTIONS: &str = "%YAML 1.2\n---\nName: &name a # comment\ninitial_cluster_token: *name\n\
-    log-outputs: [stderr]\nclient-transport-security:\n  auto-tls: yes\n  allowed-cn:\n    - b\n\
+    log-outputs: [stderr]\nclient-transport-security:\n  auto-tls: yes\n  allowed-cn:\n    - b\n  \
+    trusted-ca-file: c\nlisten-client-urls: https://0.0.0.0:1\n\
     snapshot-count: 1e4\nunknown: {a: !!str 0x10, b: ~}\ndata-dir: >-\n  data\n";
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {

@@ -15,6 +15,7 @@ use tokio_rustls::TlsStream;
 
 use crate::socket::Socket;
 use crate::tls::Dialler;
+use crate::tls::RevocationCheck;
 
 pub use crate::detached::Detached;
 pub use crate::sender::Sender;
@@ -35,6 +36,7 @@ struct TlsConnection {
     stream: TlsStream<Socket>,
     /// The common name of the client certificate.
     certificate_name: Option<String>,
+    revocation: RevocationCheck,
 }
 
 /// A socket that a listener has accepted, and that is not registered with a runtime yet.
@@ -87,8 +89,13 @@ impl Connection {
     }
 
     /// Wraps a TLS stream after its handshake.
-    pub(crate) fn secure(stream: TlsStream<Socket>, certificate_name: Option<String>) -> Self {
-        let stream = Stream::Secure(Box::new(TlsConnection { stream, certificate_name }));
+    pub(crate) fn secure(
+        stream: TlsStream<Socket>,
+        certificate_name: Option<String>,
+        revocation: RevocationCheck,
+    ) -> Self {
+        let stream =
+            Stream::Secure(Box::new(TlsConnection { stream, certificate_name, revocation }));
         Self { stream, unread: Bytes::new() }
     }
 
@@ -185,39 +192,42 @@ impl Connection {
     /// # Errors
     /// The runtime cannot deregister the socket.
     pub fn detach(self, read: &[u8]) -> io::Result<Detached> {
-        let (socket, tls) = self.stream.into_parts();
-        Ok(Detached::new(socket.into_fd()?, tls, [read, &self.unread].concat().into()))
+        let (socket, tls, revocation) = self.stream.into_parts();
+        Ok(Detached::new(socket.into_fd()?, tls, revocation, [read, &self.unread].concat().into()))
     }
 
     /// Gives up reading, so that any thread can write. The runtime must keep running.
     #[must_use]
     pub fn into_sender(self) -> Sender {
-        let (socket, tls) = self.stream.into_parts();
-        Sender::new(socket, tls)
+        let (socket, tls, revocation) = self.stream.into_parts();
+        Sender::new(socket, tls, revocation)
     }
 }
 
 impl Stream {
-    fn into_parts(self) -> (Socket, Option<Session>) {
-        fn split(parts: (Socket, impl Into<Session>)) -> (Socket, Option<Session>) {
-            (parts.0, Some(parts.1.into()))
+    fn into_parts(self) -> (Socket, Option<Session>, RevocationCheck) {
+        fn split(parts: (Socket, impl Into<Session>)) -> (Socket, Session) {
+            (parts.0, parts.1.into())
         }
-        match self {
-            Self::Plain(socket) => (socket, None),
-            Self::Secure(secure) => match secure.stream {
-                TlsStream::Client(stream) => split(stream.into_inner()),
-                TlsStream::Server(stream) => split(stream.into_inner()),
-            },
-        }
+        let secure = match self {
+            Self::Plain(socket) => return (socket, None, RevocationCheck::default()),
+            Self::Secure(secure) => secure,
+        };
+        let (socket, session) = match secure.stream {
+            TlsStream::Client(stream) => split(stream.into_inner()),
+            TlsStream::Server(stream) => split(stream.into_inner()),
+        };
+        (socket, Some(session), secure.revocation)
     }
 }
 
-/// Evaluates an expression for either kind of stream.
+/// Evaluates an expression for either kind of stream, unless its certificate is revoked.
 macro_rules! either {
     ($connection:expr, $stream:ident => $result:expr) => {
         match $connection {
             Stream::Plain($stream) => $result,
             Stream::Secure(secure) => {
+                secure.revocation.pass()?;
                 let $stream = &mut secure.stream;
                 $result
             }

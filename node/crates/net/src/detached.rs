@@ -6,12 +6,15 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use bytes::Bytes;
 use rustix::net::RecvFlags;
 
+use crate::tls::RevocationCheck;
+
 /// A connection that can only be read, and that no runtime polls. A read fails with `WouldBlock` if
 /// no bytes are available. See [`Connection::detach`](crate::connection::Connection::detach).
 #[derive(Debug)]
 pub struct Detached {
     socket: Socket,
     tls: Option<Box<rustls::Connection>>,
+    revocation: RevocationCheck,
     unread: Bytes,
 }
 
@@ -23,8 +26,18 @@ struct Socket {
 }
 
 impl Detached {
-    pub(crate) fn new(fd: OwnedFd, tls: Option<rustls::Connection>, unread: Bytes) -> Self {
-        Self { socket: Socket { fd, is_drained: false }, tls: tls.map(Box::new), unread }
+    pub(crate) fn new(
+        fd: OwnedFd,
+        tls: Option<rustls::Connection>,
+        revocation: RevocationCheck,
+        unread: Bytes,
+    ) -> Self {
+        Self {
+            socket: Socket { fd, is_drained: false },
+            tls: tls.map(Box::new),
+            revocation,
+            unread,
+        }
     }
 
     /// Whether the last read is known to have returned all available bytes, which saves the read
@@ -59,6 +72,7 @@ impl Read for Detached {
             return Ok(count);
         }
         let Some(tls) = &mut self.tls else { return self.socket.read(bytes) };
+        self.revocation.pass()?;
         loop {
             match tls.reader().read(bytes) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use parking_lot::Mutex;
 
 use crate::socket::Socket;
+use crate::tls::RevocationCheck;
 
 /// A connection on which the remote side sends no data. A thread that has a short message writes it
 /// with [`Sender::try_write`], which is cheaper than waking a task, and leaves any remainder to
@@ -14,11 +15,16 @@ use crate::socket::Socket;
 pub struct Sender {
     socket: Socket,
     tls: Option<Mutex<rustls::Connection>>,
+    revocation: RevocationCheck,
 }
 
 impl Sender {
-    pub(crate) fn new(socket: Socket, tls: Option<rustls::Connection>) -> Self {
-        Self { socket, tls: tls.map(Mutex::new) }
+    pub(crate) fn new(
+        socket: Socket,
+        tls: Option<rustls::Connection>,
+        revocation: RevocationCheck,
+    ) -> Self {
+        Self { socket, tls: tls.map(Mutex::new), revocation }
     }
 
     /// Writes as much as possible without waiting, and returns how many bytes it has taken. With
@@ -29,6 +35,7 @@ impl Sender {
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let mut socket = Nonblocking(&self.socket);
         let Some(tls) = &self.tls else { return zero_if_blocked(socket.write(bytes)) };
+        self.revocation.pass()?;
         let mut tls = tls.lock();
         let taken = tls.writer().write(bytes)?;
         while tls.wants_write() && zero_if_blocked(tls.write_tls(&mut socket))? > 0 {}

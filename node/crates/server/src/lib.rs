@@ -94,11 +94,14 @@ pub use server::{Channel, Server, StartError};
 /// For revd's binary and its tests. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::bootstrap::{DiscoveryError, cluster_id, discover, found, member_id};
+    pub use crate::bootstrap::{
+        DiscoveryError, cluster_id, discover, found, member_id, stored_bytes,
+    };
     pub use crate::grpc::{RequestHead, Services, Traffic};
     pub use crate::observability::MemberFacts;
     pub use crate::observability::health_results::{Check, Kind};
     pub use crate::observability::profiles::serve as serve_profile;
+    pub use crate::observability::reloads::report_reload;
     pub use crate::router::Offer;
     pub use crate::services::{PREVIOUS_RELEASE, routes};
 }

@@ -177,6 +177,7 @@ pub(super) fn main(arguments: &[OsString]) -> ExitCode {
 
 /// Starts the proxy, and returns the number of the signal that stops it.
 async fn serve(kind: ProxyKind, config: Config) -> Result<i32, Box<dyn Error>> {
+    signals::survive_hangup();
     let mut signals = ShutdownSignals::install()?;
     let start = async {
         // Either proxy runs until it is dropped.

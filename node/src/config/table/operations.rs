@@ -17,7 +17,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         HTTP,
         "cors",
         Field::List(|c| &mut c.cors),
-        "*",
+        "",
         "Origins that may make cross-origin (CORS) requests, such as https://example.com. '*' \
          allows all.",
     ),
@@ -25,9 +25,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         HTTP,
         "host-whitelist",
         Field::List(|c| &mut c.host_whitelist),
-        "*",
+        "",
         "Host names to accept in the Host header of HTTP requests without TLS, as protection \
-         against DNS rebinding. '*' allows all.",
+         against DNS rebinding. '*' allows all. By default, browsers must use an IP address, \
+         localhost or an advertised name, and other clients may use any.",
     ),
     option(
         HTTP,

@@ -52,7 +52,7 @@ experimental-enable-lease-checkpoint: true
     let empty = read_file("").unwrap();
     assert_eq!(empty.config, Config::default());
     assert!(empty.notices.iter().any(|notice| matches!(notice, Notice::EmptyFile(_))));
-    let ignored = ["--name", "--pre-vote", "ETCD_CERT_FILE", "ETCD_NAME"].map(String::from);
+    let ignored = ["--name", "--pre-vote", "ETCD_MAX_WALS", "ETCD_NAME"].map(String::from);
     assert!(empty.notices.contains(&Notice::NotCounted(ignored.into())), "{:?}", empty.notices);
 }
 
@@ -75,7 +75,9 @@ socket-options:
 ";
     let parsed = read_file(text).unwrap();
     assert_eq!(parsed.config, Config::default());
-    assert!(parsed.notices.contains(&Notice::UnknownKey("no-such-key".into())));
+    assert!(
+        parsed.notices.contains(&Notice::UnknownKey { key: "no-such-key".into(), meant: None })
+    );
 }
 
 #[test]

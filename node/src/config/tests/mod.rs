@@ -256,13 +256,16 @@ fn unknown_flags_and_bad_values_are_usage_errors() {
 #[test]
 fn tls_options_come_from_flags_variables_and_file_sections() {
     let flags = ["--cert-file=a", "--key-file=b", "--client-cert-auth", "--tls-min-version=TLS1.3"];
+    let flags =
+        [&flags[..], &["--trusted-ca-file=c", "--listen-client-urls=https://0.0.0.0:1"]].concat();
     let parsed = read_with(&flags, &[("ETCD_PEER_AUTO_TLS", "true")]).unwrap();
     let (client, peer) = (&parsed.config.server.client_tls, &parsed.config.server.peer_tls);
     assert_eq!((&*client.cert_file, &*client.key_file, client.client_cert_auth), ("a", "b", true));
     assert!(peer.auto_tls && parsed.config.server.tls.min_version == "TLS1.3");
     let file = "\
-client-transport-security: {cert-file: a, key-file: b, allowed-cn: [c, d]}
-peer-transport-security: {cert-file: a, key-file: b, allowed-hostname: [e]}
+client-transport-security: {cert-file: a, key-file: b, trusted-ca-file: g, allowed-cn: [c, d]}
+peer-transport-security: {cert-file: a, key-file: b, trusted-ca-file: g, allowed-hostname: [e]}
+listen-peer-urls: https://0.0.0.0:2
 client-crl-file: f
 self-signed-cert-validity: 0
 cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]
@@ -362,8 +365,15 @@ fn every_etcd_flag_and_variable_is_accepted() {
             _ => example(options::kind(name)),
         };
         let flag = format!("--{name}={text}");
-        assert!(read_with(&[&flag], &[]).is_ok(), "{flag}");
-        assert!(read_with(&[], &[(&options::variable(name), text)]).is_ok(), "{name}");
+        // An option of TLS needs a listener with TLS, and most need a CA.
+        let is_tls = table::options().any(|it| it.name == name && it.group == "TLS");
+        let tls = "--listen-client-urls=https://0.0.0.0:1 --listen-peer-urls=https://0.0.0.0:2 \
+                   --cert-file=a --key-file=a --trusted-ca-file=a \
+                   --peer-cert-file=a --peer-key-file=a --peer-trusted-ca-file=a";
+        let is_other = |it: &&str| is_tls && !it.starts_with(&format!("--{name}="));
+        let others = Vec::from_iter(tls.split(' ').filter(is_other));
+        assert!(read_with(&[&others[..], &[&flag]].concat(), &[]).is_ok(), "{flag}");
+        assert!(read_with(&others, &[(&options::variable(name), text)]).is_ok(), "{name}");
     }
 }
 
@@ -570,7 +580,7 @@ fn read_file(text: &str) -> Result<Parsed, Stop> {
     std::fs::write(file.path(), text).unwrap();
     let path = file.path().to_str().unwrap();
     let flags = ["--name=flag", "--pre-vote", "--config-file", path];
-    let environment = [("ETCD_NAME", "variable"), ("ETCD_CERT_FILE", "x")];
+    let environment = [("ETCD_NAME", "variable"), ("ETCD_MAX_WALS", "x")];
     let by_flag = read_with(&flags, &environment);
     let by_variable = read_with(&["--name=flag"], &[("ETCD_CONFIG_FILE", path)]);
     assert_eq!(by_flag.is_ok(), by_variable.is_ok());

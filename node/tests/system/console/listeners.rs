@@ -25,17 +25,15 @@ fn unsafe_or_incomplete_settings_are_rejected_with_a_remedy() {
 async fn https_uses_the_client_certificates_and_only_http1() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");
-    let (own, secure, plain) =
-        (authority.issue("own"), Console::new("https"), Console::new("http"));
+    let (own, secure) = (authority.issue("own"), Console::new("https"));
     let (mut cluster, [_]) = start(&[
-        &format!("{},{}", secure.flag(), plain.url),
+        &secure.flag(),
         &format!("--cert-file={}", own.cert),
         &format!("--key-file={}", own.key),
         &format!("--trusted-ca-file={}", authority.file),
         "--client-cert-auth",
     ])
     .await;
-    assert!(cluster.server(0).logs("the web console has no TLS").await.contains(&plain.url));
     let with = |issuer: &Authority, name| Console {
         dialler: issuer.issue(name).dialler(&authority.file),
         ..secure.clone()

@@ -178,7 +178,8 @@ async fn every_query_names_series_that_a_member_exports() {
     // Some series need a certificate, a peer, a write or an alarm.
     let dir = scratch();
     let pair = Authority::new(dir.path(), "ca").issue("member");
-    let mut cluster = Cluster::start_with(2, &["--cert-file", &pair.cert, "--key-file", &pair.key]);
+    let mut cluster =
+        Cluster::start_with(2, &["--peer-cert-file", &pair.cert, "--peer-key-file", &pair.key]);
     put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let member_id = cluster.id(0).await;
     let mut maintenance = MaintenanceClient::new(cluster.connect(0).await);

@@ -143,7 +143,9 @@ fn check_private(path: &Path) -> usize {
 #[tokio::test]
 async fn data_snapshots_and_restored_members_are_private_under_any_umask() {
     let dir = scratch();
-    let mut server = Server::start_with(revd(), dir.path(), &["--auto-tls"]);
+    let metrics =
+        format!("--listen-metrics-urls=https://127.0.0.1:{}", crate::support::free_port());
+    let mut server = Server::start_with(revd(), dir.path(), &["--auto-tls", &metrics]);
     server.logs("serving client traffic").await;
     let run = |line: String| {
         let mut revctl = crate::support::command(env!("CARGO_BIN_EXE_revctl"));

@@ -2,6 +2,7 @@
 //! `revd-replica` covers the races; these tests cover the files, the messages and the restarts.
 
 mod copies;
+mod peer_port;
 mod pods;
 mod restores;
 

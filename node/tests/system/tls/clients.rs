@@ -3,11 +3,15 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_api::etcdserverpb::watch_client::WatchClient;
+use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_net::connection::Connection;
 use revd_requires::requires;
 
-use crate::support::certificates::{Authority, Pair, expired, openssl, presenting};
-use crate::support::cluster::WAIT_TIMEOUT;
+use crate::support::certificates::{Authority, Pair, channel, expired, openssl, presenting};
+use crate::support::cluster::{WAIT_TIMEOUT, eventually, put};
 use crate::support::{self, Server, free_port, scratch};
 
 /// A server with TLS on its client port, and the CA of its certificate.
@@ -266,4 +270,51 @@ async fn etcdctl_works_with_a_certificate() {
     assert!(found.trim_end() == large, "{} bytes", found.len());
     let rejected = etcdctl(Stdio::null(), &["--command-timeout", "1s", "get", "a"]);
     assert_eq!(rejected, "", "without a certificate");
+}
+
+#[tokio::test]
+async fn a_generated_certificate_does_not_turn_off_the_check_of_clients() {
+    let (dir, url) = (scratch(), format!("https://127.0.0.1:{}", free_port()));
+    let authority = Authority::new(dir.path(), "ca");
+    let flags = ["--auto-tls", "--listen-client-urls", &url, "--trusted-ca-file", &authority.file];
+    let mut server = Server::start_with(support::revd(), dir.path(), &flags);
+    server.logs("serving client traffic").await;
+    let generated = dir.path().join("data/fixtures/client/cert.pem");
+    for (issuer, is_accepted) in [(&authority, true), (&Authority::new(dir.path(), "other"), false)]
+    {
+        let dialler = issuer.issue("client").dialler(generated.to_str().unwrap());
+        let written = match channel(&dialler, &url).await {
+            Ok(channel) => put(&mut KvClient::new(channel), "k", "v").await.is_ok(),
+            Err(_) => false,
+        };
+        assert_eq!(written, is_accepted);
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_ends_the_open_connections_of_that_certificate() {
+    let secure = start(&["--trusted-ca-file=DIR/ca.pem", "--client-crl-file=DIR/crl"]).await;
+    let [good, bad] = ["good", "bad"].map(|name| secure.authority.issue(name));
+    secure.authority.revoke("crl", &[], true);
+    let url = format!("https://127.0.0.1:{}", secure.port);
+    let connect = async |pair: &Pair| {
+        let channel = channel(&pair.dialler(&secure.authority.file), &url).await;
+        let channel = channel.map_err(|error| error.to_string())?;
+        put(&mut KvClient::new(channel.clone()), "k", "v").await.map_err(|it| it.to_string())?;
+        Ok::<_, String>(channel)
+    };
+    let mut kv = KvClient::new(eventually(async || connect(&good).await).await);
+    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let watch =
+        WatchClient::new(connect(&bad).await.unwrap()).watch(tokio_stream::iter([create])).await;
+    let mut watch = watch.unwrap().into_inner();
+    assert!(watch.message().await.unwrap().unwrap().created);
+    secure.authority.revoke("crl", &[&bad], true);
+    eventually(async || {
+        put(&mut kv, "k", "v").await.unwrap();
+        watch.message().await.err().ok_or("the watcher still gets events")
+    })
+    .await;
+    put(&mut kv, "k", "v").await.unwrap();
 }

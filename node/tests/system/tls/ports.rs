@@ -289,7 +289,6 @@ async fn settings_that_protect_nothing_are_warned_about() {
         format!("--listen-client-urls=https://127.0.0.1:{}", free_port()),
         format!("--cert-file={}", pair.cert),
         format!("--key-file={}", pair.key),
-        format!("--client-crl-file={}", authority.revoke("list", &[], false)),
         format!("--peer-trusted-ca-file={}", authority.file),
     ];
     let command = support::revd();
@@ -297,7 +296,6 @@ async fn settings_that_protect_nothing_are_warned_about() {
     for text in [
         "a certificate has expired",
         "clients and peers will reject",
-        "do not restrict clients",
         "ignoring the trusted CA file",
     ] {
         assert!(server.logs(text).await.contains("\"warn\""));

@@ -324,6 +324,8 @@ async fn one_ca_for_clients_and_peers_is_warned_about_unless_peer_names_are_rest
             &format!("--peer-trusted-ca-file={peer_ca}"),
             &format!("--peer-cert-allowed-cn={names}"),
             &*format!("--trusted-ca-file={}", clients.file),
+            &format!("--listen-client-urls=https://127.0.0.1:{}", free_port()),
+            "--auto-tls",
         ];
         let (data, program) = (scratch(), support::revd());
         let mut server = Server::start_with(program, data.path(), &flags);

@@ -146,7 +146,8 @@ impl TlsPort {
             address::check(leaf, from.ip()).await.map_err(io::Error::other)?;
         }
         let name = attempt.certificate.take().map(|leaf| leaf.common_name.unwrap_or_default());
-        Ok(Connection::secure(stream.into(), name))
+        let revocation = super::RevocationCheck::new(&self.context, stream.get_ref().1);
+        Ok(Connection::secure(stream.into(), name, revocation))
     }
 
     async fn handshake(

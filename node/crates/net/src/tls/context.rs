@@ -22,7 +22,7 @@ use super::verifier::{Revocation, Rules, SharedVerifier, Trust, Verifier};
 use super::x509::{TrustStore, Usage};
 
 /// The minimum time between two checks of the files.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The protocol names for ALPN.
 pub(super) const HTTP2: &[u8] = b"h2";
@@ -101,15 +101,6 @@ impl TlsContext {
                  authenticated"
             );
         }
-        let has_names = !(settings.allowed_cn.is_empty() && settings.allowed_hostname.is_empty());
-        let restricts = has_names || !settings.crl_file.is_empty();
-        if restricts && !settings.asks_for_certificate() {
-            tracing::warn!(
-                endpoint = role.endpoint(),
-                "client certificates are not required, so the revocation list and the allowed \
-                 names do not restrict clients; set a trusted CA file"
-            );
-        }
         let mut files = Files::of(role, &settings);
         let (_, errors) = files.refresh();
         if let Some(error) = errors.into_iter().next() {
@@ -167,18 +158,12 @@ impl TlsContext {
             .filter(|name| !name.is_empty())
     }
 
-    /// Whether both contexts require client certificates and trust a common CA. CAs are compared by
-    /// their public keys. Two contexts without a CA file share the system's CAs.
+    /// Whether both contexts trust a common CA for client certificates. CAs are compared by their
+    /// public keys.
     #[must_use]
     pub fn shares_ca_with(&self, other: &Self) -> bool {
         let store = |context: &Self| context.0.state.lock().files.roots.as_ref()?.value().cloned();
-        let are_required =
-            [self, other].iter().all(|context| context.0.settings.asks_for_certificate());
-        are_required
-            && match (store(self), store(other)) {
-                (Some(one), Some(other)) => one.shares_key_with(&other),
-                (one, other) => one.is_none() && other.is_none(),
-            }
+        store(self).zip(store(other)).is_some_and(|(one, other)| one.shares_key_with(&other))
     }
 
     /// The name to verify server certificates against; empty for the host in the URL.

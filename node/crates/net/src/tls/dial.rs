@@ -130,7 +130,8 @@ impl Dialler {
             };
             with_text(&error, format!("TLS handshake with {url} failed: {why}"))
         })?;
-        Ok(Connection::secure(stream.into(), None))
+        let revocation = super::RevocationCheck::new(context, stream.get_ref().1);
+        Ok(Connection::secure(stream.into(), None, revocation))
     }
 
     async fn connect(&self, url: &Url) -> io::Result<Socket> {

@@ -40,6 +40,7 @@ mod pem;
 mod protocol;
 mod rejection;
 mod reload;
+mod revocation;
 pub mod self_signed;
 mod settings;
 mod sni;
@@ -54,6 +55,7 @@ pub use context::{End, TlsContext, TlsError};
 pub use dial::Dialler;
 pub use protocol::{Protocol, ProtocolError};
 pub(crate) use rejection::explained;
+pub(crate) use revocation::RevocationCheck;
 pub use settings::{Settings, SettingsError, TlsRole};
 
 /// The timeout for a new connection's first bytes, handshake and DNS lookups together, as in etcd.

@@ -60,12 +60,12 @@ pub fn complete(
         written.map_err(|error| unusable(&error))?;
         tracing::info!(path = %certificate.display(), "created cert file");
     }
-    // All other settings are dropped: no certificate is requested or verified.
     Ok(Settings {
         cert_file: certificate.display().to_string(),
         key_file: key.display().to_string(),
-        auto_tls: true,
-        ..Settings::default()
+        // With a CA file, the generated certificate is used as a configured one would be.
+        auto_tls: settings.trusted_ca_file.is_empty(),
+        ..settings
     })
 }
 

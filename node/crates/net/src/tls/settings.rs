@@ -69,8 +69,7 @@ pub struct Settings {
     pub allowed_cn: Vec<String>,
     /// A remote certificate must be valid for one of these host names, unless the list is empty.
     pub allowed_hostname: Vec<String>,
-    /// Whether to use a self-signed certificate. Client certificates are then not requested, and
-    /// server certificates are not verified.
+    /// Whether to use a self-signed certificate. Server certificates are then not verified.
     pub auto_tls: bool,
     /// The name to verify server certificates against; the dialled host if empty.
     pub server_name: String,
@@ -90,6 +89,23 @@ pub enum SettingsError {
         /// The flag of the missing file.
         missing: String,
     },
+    /// Certificates are required or restricted, but any public CA could issue one.
+    #[error(
+        "{given} needs {ca}, which names the CAs whose certificates are accepted. To accept all \
+         that this system trusts, name its bundle, such as /etc/ssl/certs/ca-certificates.crt"
+    )]
+    NoCa {
+        /// The flag that asks for it.
+        given: String,
+        /// The flag of the CA file.
+        ca: String,
+    },
+    /// Peers would present self-signed certificates, which no CA has issued.
+    #[error(
+        "--peer-auto-tls accepts every peer, so it cannot be combined with {0}. Set \
+         --peer-cert-file and --peer-key-file instead, or remove {0}"
+    )]
+    SelfSignedPeers(String),
     /// Both allowed common names and allowed host names are set.
     #[error("{cn} and {hostname} cannot both be set: choose one of them")]
     TwoNames {
@@ -113,6 +129,19 @@ impl Settings {
         !self.auto_tls && (self.client_cert_auth || !self.trusted_ca_file.is_empty())
     }
 
+    /// The flag of a setting that asks for client certificates, if there is one.
+    #[must_use]
+    pub fn certificate_demand(&self, role: TlsRole) -> Option<String> {
+        let settings = [
+            ("client-cert-auth", self.client_cert_auth),
+            ("cert-allowed-cn", !self.allowed_cn.is_empty()),
+            ("cert-allowed-hostname", !self.allowed_hostname.is_empty()),
+            ("crl-file", !self.crl_file.is_empty()),
+            ("trusted-ca-file", !self.trusted_ca_file.is_empty()),
+        ];
+        settings.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| role.flag(name))
+    }
+
     /// Validates the combination of settings, without reading the files.
     ///
     /// # Errors
@@ -134,7 +163,18 @@ impl Settings {
             let (cn, hostname) = (role.flag("cert-allowed-cn"), role.flag("cert-allowed-hostname"));
             return Err(SettingsError::TwoNames { cn, hostname });
         }
-        Ok(())
+        let listens = matches!(role, TlsRole::Clients | TlsRole::Members);
+        match self.certificate_demand(role).filter(|_| listens) {
+            Some(given)
+                if role == TlsRole::Members && self.auto_tls && self.cert_file.is_empty() =>
+            {
+                Err(SettingsError::SelfSignedPeers(given))
+            }
+            Some(given) if self.trusted_ca_file.is_empty() => {
+                Err(SettingsError::NoCa { given, ca: role.flag("trusted-ca-file") })
+            }
+            _ => Ok(()),
+        }
     }
 }
 

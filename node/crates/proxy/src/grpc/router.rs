@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::StreamExt;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, ORIGIN};
 use http::request::Parts;
 use http::{Method, Request, Response};
 use http_body_util::Full;
@@ -125,7 +125,9 @@ pub(super) fn is_open_ended(request: &Request<Body>) -> bool {
 fn is_grpc(request: &Request<Body>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
     let subtype = kind.and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    // A web page can send such a request over HTTP/1.1, after it has rebound its DNS name.
     request.method() == Method::POST
+        && !request.headers().contains_key(ORIGIN)
         && subtype.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
         && request.uri().path_and_query().is_some_and(|path| is_method_path(path.as_str()))
 }

@@ -170,10 +170,7 @@ impl Auth {
     /// Whether `change`, which has led to `next`, may have taken a permission from a user.
     fn may_restrict(&self, change: &Change, next: &Self) -> bool {
         match change {
-            Change::AddUser { .. }
-            | Change::SetPassword { .. }
-            | Change::GrantRole { .. }
-            | Change::AddRole { .. } => false,
+            Change::AddUser { .. } | Change::GrantRole { .. } | Change::AddRole { .. } => false,
             // A grant may replace a wider permission for the same range.
             Change::Grant { role, .. } => {
                 let count = |auth: &Self| auth.role(role).map(Role::permission_count);
@@ -181,6 +178,7 @@ impl Auth {
             }
             Change::Enable { .. }
             | Change::Disable
+            | Change::SetPassword { .. }
             | Change::DeleteUser { .. }
             | Change::RevokeRole { .. }
             | Change::DeleteRole { .. }

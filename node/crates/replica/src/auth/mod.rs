@@ -31,6 +31,7 @@ mod role_index;
 mod rows;
 mod token_keys;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -265,6 +266,26 @@ impl Auth {
     /// The names of all roles, sorted.
     pub fn roles(&self) -> impl ExactSizeIterator<Item = &str> {
         self.roles.keys().map(|name| &**name)
+    }
+
+    /// Whether the caller's password has changed since it was authenticated.
+    #[must_use]
+    pub fn has_new_password(&self, caller: &Caller) -> bool {
+        let Caller::User { name, auth_revision } = caller else { return false };
+        self.is_enabled && self.user(name).is_some_and(|it| it.password_since > *auth_revision)
+    }
+
+    /// The caller as if it had been authenticated in this state, so that changes to other users and
+    /// to roles do not fail its requests. `None` if it [has a new password](Self::has_new_password).
+    #[must_use]
+    pub fn renewed<'a>(&self, caller: &'a Caller) -> Option<Cow<'a, Caller>> {
+        match caller {
+            Caller::User { name, auth_revision } if *auth_revision < self.revision => {
+                let renewed = Caller::User { name: name.clone(), auth_revision: self.revision };
+                (!self.has_new_password(caller)).then_some(Cow::Owned(renewed))
+            }
+            _ => Some(Cow::Borrowed(caller)),
+        }
     }
 
     /// Checks that the caller is authenticated, if authentication is enabled.

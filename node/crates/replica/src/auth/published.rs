@@ -89,7 +89,8 @@ impl PublishedPermissions {
         self.0.stamp.load(Ordering::Acquire)
     }
 
-    /// Like [`Self::version`], but changes only if a user may have lost a permission, or
+    /// Like [`Self::version`], but changes only if a user may have lost a permission or a
+    /// password, or
     /// authentication was enabled or disabled.
     #[must_use]
     pub fn restrictions(&self) -> u64 {
@@ -173,7 +174,7 @@ mod tests {
             (Change::GrantRole { user: name(), role: name() }, false),
             (Change::Enable { secret: Secret([1; 32]) }, true),
             (add(user()), false),
-            (Change::SetPassword { name: user(), hash: PasswordHash::default() }, false),
+            (Change::SetPassword { name: user(), hash: PasswordHash::default() }, true),
             (Change::AddRole { name: role() }, false),
             (Change::GrantRole { user: user(), role: role() }, false),
             (grant(Type::Readwrite), false),

@@ -1,5 +1,6 @@
 //! The [`Authenticator`]: logs users in, and identifies callers by token or client certificate.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -138,13 +139,14 @@ impl Authenticator {
                 Verification::Invalid => Err(invalid),
                 Verification::NotYetApplied => return Err(NotYetApplied),
             },
-            Issuer::Jwt(jwt) => {
-                let user = |Claims { user, revision }| Caller::User {
-                    name: user,
-                    auth_revision: revision,
-                };
-                jwt.verify(token, SystemTime::now()).map(user).ok_or(invalid)
-            }
+            Issuer::Jwt(jwt) => match jwt.verify(token, SystemTime::now()) {
+                Some(claims) if claims.revision > auth.revision() => return Err(NotYetApplied),
+                Some(Claims { user, revision }) if revision >= auth.disabled_at() => {
+                    let caller = Caller::User { name: user, auth_revision: revision };
+                    auth.renewed(&caller).map(Cow::into_owned).ok_or(invalid)
+                }
+                _ => Err(invalid),
+            },
             Issuer::Disabled => Err(invalid),
         })
     }

@@ -25,7 +25,7 @@ impl Authenticator {
             None => None,
             Some(IdentitySource::Certificate(name)) => Some(&**name),
             Some(IdentitySource::Service(caller)) => {
-                return Ok(caller.at(self.permissions.auth().revision()));
+                return Ok(caller.renewed(&self.permissions.auth()));
             }
         };
         self.caller(metadata, certificate).map(CallerIdentity::from)
@@ -57,8 +57,10 @@ impl Authenticator {
         caller: &CallerIdentity,
         method: &'static str,
     ) -> Result<(), EtcdError> {
-        let caller = verified_caller(caller, method)?;
-        self.permissions.auth().check_admin(caller).map_err(|why| deny(caller, method, why))
+        let auth = self.permissions.auth();
+        let caller = caller.renewed(&auth);
+        let caller = verified_caller(&caller, method)?;
+        auth.check_admin(caller).map_err(|why| deny(caller, method, why))
     }
 }
 

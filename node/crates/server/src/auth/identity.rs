@@ -1,8 +1,9 @@
 //! The identity of a caller, and the access level that each method requires.
 
+use std::borrow::Cow;
 use std::ops::Deref;
 
-use revd_replica::Caller;
+use revd_replica::{Auth, Caller};
 
 use crate::errors::EtcdError;
 
@@ -25,8 +26,8 @@ pub(crate) enum IdentitySource {
     /// The common name of the client certificate (mutual TLS), if certificate authentication is
     /// enabled.
     Certificate(String),
-    /// An in-process call that another service makes on behalf of this caller. The caller's
-    /// credentials are not checked again.
+    /// An in-process call that another service makes on behalf of this caller. It ends only with
+    /// a change of the caller's password.
     Service(CallerIdentity),
 }
 
@@ -65,14 +66,10 @@ impl CallerIdentity {
         Ok(Caller::Internal).into()
     }
 
-    /// The same caller at another auth revision.
-    pub(crate) fn at(&self, revision: u64) -> Self {
-        match self.0.as_deref() {
-            Some(Ok(Caller::User { name, .. })) => {
-                Ok(Caller::User { name: name.clone(), auth_revision: revision }).into()
-            }
-            _ => self.clone(),
-        }
+    /// The same caller in a later state. It is invalid if its password has changed.
+    pub(crate) fn renewed(&self, auth: &Auth) -> Self {
+        let renewed = |caller| auth.renewed(caller).ok_or(EtcdError::InvalidAuthToken);
+        self.known().and_then(renewed).map(Cow::into_owned).into()
     }
 }
 

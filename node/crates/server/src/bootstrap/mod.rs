@@ -26,7 +26,14 @@ pub(crate) use layout::{Contents, Layout, Review, SetAside};
 pub(crate) use names::{with_listed_urls, with_listed_urls_blocking};
 pub(crate) use spare::wait_until_spare;
 
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::Real;
 use revd_member::Bootstrap;
+use revd_mvcc::store::btree::{Options, ReadOnly};
+use revd_replica::raft_log::vote::VoteFile;
+use revd_replica::recover::TREE_FILE;
 use revd_replica::{Identity, Member};
 
 use crate::config::{ClusterError, Config, Discovery, InitialCluster, Urls};
@@ -56,6 +63,15 @@ pub fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
     let ids: Vec<u64> = founders.iter().map(|member| member.id).collect();
     let identity = Identity { cluster: cluster_id(&ids), member: id(own_urls) };
     Ok(Bootstrap { founders, identity, ..Bootstrap::default() })
+}
+
+/// The bytes in use at the last checkpoint in a data directory, even of a running member. `None` if
+/// that cannot be read.
+#[must_use]
+pub fn stored_bytes(data_dir: &Path) -> Option<u64> {
+    let (disk, dir) = (Arc::new(Real::new()), data_dir.join("member/revd"));
+    let options = Options::new(VoteFile::open(&*disk, &dir).ok()?.identity().owner());
+    Some(ReadOnly::open(disk, &dir.join(TREE_FILE), options).ok()?.0.used_bytes())
 }
 
 #[cfg(test)]

@@ -8,8 +8,6 @@ pub(crate) fn is_local(url: &Url) -> bool {
 }
 
 /// Whether a TLS listener with these settings accepts only clients with a verified certificate.
-pub(crate) fn requires_certificates(tls: &TlsSettings) -> bool {
-    // A configured certificate turns `auto_tls` off.
-    let is_self_signed = tls.auto_tls && tls.cert_file.is_empty();
-    !is_self_signed && (tls.client_cert_auth || !tls.trusted_ca_file.is_empty())
+pub(crate) const fn requires_certificates(tls: &TlsSettings) -> bool {
+    !tls.trusted_ca_file.is_empty()
 }

@@ -89,9 +89,10 @@ pub struct Config {
     pub console_allow_writes: bool,
     /// Whether other processes may listen on the same ports (`SO_REUSEPORT`).
     pub reuse_port: bool,
-    /// The accepted `Host` names of clients' HTTP requests; any if empty or `*`.
+    /// The accepted `Host` names of clients' HTTP requests; any with `*`. If it is empty, only
+    /// browsers are limited, to IP addresses and the server's own names.
     pub host_whitelist: Vec<String>,
-    /// The origins that CORS allows, such as `https://pages.example:8443`; any if empty or `*`.
+    /// The origins that CORS allows, such as `https://pages.example:8443`; any with `*`.
     pub cors: Vec<String>,
     /// Whether to serve the JSON gateway under `/v3/`.
     pub json_gateway: bool,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use revd_member::MemberOptions;
 use revd_net::tls::{ProtocolError, SettingsError, TlsRole};
 
-use super::{Config, Discovery, Url, Urls, is_local};
+use super::{Config, Discovery, TlsSettings, Url, Urls, is_local, requires_certificates};
 
 /// The flag with the listen URLs for peers.
 const PEER_URLS: &str = "listen-peer-urls";
@@ -62,6 +62,16 @@ pub enum Invalid {
         url: Url,
         /// Whether the client or the peer settings lack the certificate.
         side: TlsRole,
+    },
+    /// A TLS setting has no effect, because no listener of its side has TLS.
+    #[error(
+        "{given} has no effect, because --{urls} has no https URL; change that, or remove {given}"
+    )]
+    NoTlsListener {
+        /// The flag that asks for TLS.
+        given: String,
+        /// The setting with the URLs.
+        urls: &'static str,
     },
     /// The client or the peer TLS settings are inconsistent.
     #[error(transparent)]
@@ -120,6 +130,12 @@ pub enum Invalid {
          or listen on 127.0.0.1"
     )]
     ConsoleWithoutTls(Url),
+    /// The console would admit local users whom the client port rejects.
+    #[error(
+        "--listen-console-urls {0} would bypass the client certificates that --trusted-ca-file \
+         requires; use an https URL"
+    )]
+    ConsoleWithoutCertificates(Url),
     /// Other machines could use the console anonymously. Only a start can detect this.
     #[error(
         "--listen-console-urls {0} is not a loopback address, so it needs authentication, which \
@@ -167,8 +183,20 @@ impl Config {
                     return Err(Invalid::NoCertificate { name, url: url.clone(), side: role });
                 }
             }
+            let mut own = self.listen_urls().into_iter().filter(|(name, _)| has_role(name));
+            if !own.any(|(_, urls)| urls.iter().any(Url::is_secure))
+                && let Some(given) = tls_demand(role, settings)
+            {
+                let urls = if role == TlsRole::Members { PEER_URLS } else { "listen-client-urls" };
+                return Err(Invalid::NoTlsListener { given, urls });
+            }
         }
-        Ok(())
+        let mut clients = self.listen_client_urls.iter().chain(&self.listen_client_http_urls);
+        let is_mandatory = requires_certificates(&self.client_tls) && clients.all(Url::is_secure);
+        match self.listen_console_urls.iter().find(|url| is_mandatory && !url.is_secure()) {
+            Some(url) => Err(Invalid::ConsoleWithoutCertificates(url.clone())),
+            None => Ok(()),
+        }
     }
 
     /// All lists of listen URLs, each with its flag name.
@@ -242,6 +270,17 @@ impl Config {
     }
 }
 
+/// The flag of a setting that asks for TLS at a listener. A member without TLS needs its peer
+/// certificate and CA to dial those that have it.
+fn tls_demand(role: TlsRole, settings: &TlsSettings) -> Option<String> {
+    let demand = settings.certificate_demand(role);
+    if role == TlsRole::Members {
+        return demand.filter(|flag| *flag != role.flag("trusted-ca-file"));
+    }
+    let own = if settings.cert_file.is_empty() { "auto-tls" } else { "cert-file" };
+    demand.or_else(|| settings.has_certificate().then(|| role.flag(own)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -289,6 +328,7 @@ mod tests {
         assert_eq!(why, expected);
         let why = validation_error(|config| {
             config.client_tls.auto_tls = true;
+            config.listen_client_urls = urls("https://127.0.0.1:2");
             config.listen_peer_urls = urls("https://127.0.0.1:1");
         });
         assert!(why.ends_with("or --peer-auto-tls"), "{why}");

@@ -78,9 +78,8 @@ impl Login {
                 return None;
             }
             Proof::Certificate => IdentitySource::Certificate(name),
-            // Each call gets the current auth revision.
-            Proof::Password { .. } => {
-                IdentitySource::Service(Ok(Principal::User { name, auth_revision: 0 }).into())
+            &Proof::Password { password_since: auth_revision, .. } => {
+                IdentitySource::Service(Ok(Principal::User { name, auth_revision }).into())
             }
         }))
     }

@@ -82,13 +82,6 @@ fn log_urls(config: &Config, listener: &Listener) {
     for url in listener.urls() {
         let writes = config.console_allow_writes;
         tracing::info!(url = url.as_str(), "allows-writes" = writes, "serving the web console");
-        if !url.is_secure() && requires_certificates(&config.client_tls) {
-            tracing::warn!(
-                url = url.as_str(),
-                "the web console has no TLS, so users of this machine can reach it without a \
-                 client certificate; use an https URL in --listen-console-urls"
-            );
-        }
     }
 }
 

@@ -50,8 +50,7 @@ async fn an_exposed_console_never_serves_anonymously() {
     assert!(error.contains("192.0.2.1") && error.contains("--root-password-file"), "{error}");
     config.client_tls.trusted_ca_file = "ca.pem".to_owned();
     assert_eq!(check_exposure(&config, services).await, Ok(()));
-    // A self-signed listener ignores the CA.
-    config.client_tls.auto_tls = true;
+    (config.client_tls.trusted_ca_file, config.client_tls.auto_tls) = (String::new(), true);
     assert!(check_exposure(&config, services).await.is_err());
 
     let (mut auth, root) = (AuthClient::new(server.channel()), || "root".to_owned());

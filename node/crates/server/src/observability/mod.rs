@@ -16,6 +16,7 @@ pub(crate) mod member;
 pub(crate) mod metrics;
 pub(crate) mod probe;
 pub(crate) mod profiles;
+pub(crate) mod reloads;
 pub(crate) mod starting;
 pub(crate) mod traces;
 mod vars;

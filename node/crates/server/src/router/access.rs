@@ -1,16 +1,17 @@
 //! Browser access control for the HTTP client endpoints: CORS and the host whitelist.
 //!
-//! Any web page can make a browser send requests to the server. `--host-whitelist` restricts the
-//! `Host` header, which defeats DNS rebinding, and `--cors` restricts the origins whose scripts may
-//! read responses. Neither applies to gRPC, which browsers do not speak, or to the metrics ports.
+//! Any web page can make a browser send requests to the server. So a request of another origin
+//! needs `--cors`, and a page whose own DNS name leads to the server (DNS rebinding) is recognized by
+//! its `Host` header. Neither applies to gRPC, which browsers do not speak, or to the metrics ports.
 
 use std::future::Future;
+use std::net::IpAddr;
 
 use crate::transport::reply::{self, Reply};
 use bytes::Bytes;
 use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
-    HeaderValue, ORIGIN,
+    ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
+    ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderValue, ORIGIN,
 };
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
@@ -22,35 +23,64 @@ use crate::config::{Config, parse_origin};
 /// The wildcard for all hosts or all origins.
 const ALL: &str = "*";
 
-/// The hosts and origins that may use the HTTP endpoints. [`Access::default`] allows all.
-#[derive(Clone, Debug, Default)]
+/// The hosts and origins that may use the HTTP endpoints.
+#[derive(Clone, Debug)]
 pub(crate) struct Access {
-    /// The allowed values of the `Host` header, or `None` to allow all.
-    hosts: Option<Vec<String>>,
-    /// The origins whose scripts may read responses, or `None` to allow all.
+    hosts: Hosts,
+    /// The other origins that may use them, or `None` to allow all.
     origins: Option<Vec<Origin>>,
+}
+
+/// The allowed values of the `Host` header.
+#[derive(Clone, Debug)]
+enum Hosts {
+    All,
+    Listed(Vec<String>),
+    /// Any, except that a browser must use an IP address or one of these names of the server.
+    OwnForBrowsers(Vec<String>),
 }
 
 impl Access {
     /// The access policy that `config` specifies.
     #[must_use]
     pub(crate) fn of(config: &Config) -> Self {
-        let listed = |list: &[String]| {
-            let is_all = list.is_empty() || list.iter().any(|item| item == ALL);
-            (!is_all).then(|| list.to_vec())
+        let has_all = |list: &[String]| list.iter().any(|item| item == ALL);
+        let hosts = match &config.host_whitelist[..] {
+            [] if !has_all(&config.cors) => {
+                let urls = config.advertise_client_urls.iter();
+                let own = urls.map(|url| url.host().to_owned()).chain(["localhost".to_owned()]);
+                Hosts::OwnForBrowsers(own.collect())
+            }
+            list if list.is_empty() || has_all(list) => Hosts::All,
+            list => Hosts::Listed(list.to_vec()),
         };
-        let origins = listed(&config.cors);
-        Self {
-            hosts: listed(&config.host_whitelist),
-            origins: origins
-                .map(|list| list.iter().filter_map(|text| parse_origin(text)).collect()),
-        }
+        let origins = config.cors.iter().filter_map(|text| parse_origin(text));
+        Self { hosts, origins: (!has_all(&config.cors)).then(|| origins.collect()) }
     }
 
     /// The policy for TLS connections. It ignores the host, because a page that rebinds its DNS
     /// name has no certificate that matches the server.
     pub(crate) fn with_tls(&self) -> Self {
-        Self { hosts: None, origins: self.origins.clone() }
+        Self { hosts: Hosts::All, origins: self.origins.clone() }
+    }
+
+    fn allows_host(&self, request: &Parts) -> bool {
+        let host = host(request);
+        match &self.hosts {
+            Hosts::All => true,
+            Hosts::Listed(hosts) => hosts.iter().any(|allowed| name(allowed) == host),
+            Hosts::OwnForBrowsers(names) => {
+                !is_from_page(request)
+                    || host.parse::<IpAddr>().is_ok()
+                    || names.iter().any(|own| own.eq_ignore_ascii_case(host))
+                    || self.is_listed(request.headers.get(ORIGIN))
+            }
+        }
+    }
+
+    fn is_listed(&self, site: Option<&HeaderValue>) -> bool {
+        let site = site.and_then(|site| parse_origin(site.to_str().ok()?));
+        self.origins.as_ref().zip(site).is_some_and(|(origins, site)| origins.contains(&site))
     }
 
     /// Returns `response` with CORS headers, or status 421 if the host is not allowed. An OPTIONS
@@ -60,11 +90,8 @@ impl Access {
         request: &Parts,
         response: impl Future<Output = Response<B>>,
     ) -> Response<B> {
-        if let Some(hosts) = &self.hosts {
-            let host = host(request);
-            if !hosts.iter().any(|allowed| name(allowed) == host) {
-                return misdirected(host).map(B::from);
-            }
+        if !self.allows_host(request) {
+            return misdirected(host(request)).map(B::from);
         }
         let mut reply = match request.method {
             Method::OPTIONS => Response::new(Full::new(Bytes::new()).into()),
@@ -78,27 +105,20 @@ impl Access {
     /// simple requests from any origin and only hide the response. An origin that matches the
     /// `Host` header is allowed: it is the server itself, or a proxy in front of it.
     pub(crate) fn allows_api_call(&self, request: &Parts) -> bool {
-        let (Some(allowed), Some(site)) = (&self.origins, request.headers.get(ORIGIN)) else {
+        let Some(site) = request.headers.get(ORIGIN).filter(|_| self.origins.is_some()) else {
             return true;
         };
-        let site = site.to_str().unwrap_or_default();
-        let authority = site.split_once("://").map(|(_, authority)| authority);
+        let authority = site.to_str().ok().and_then(|site| Some(site.split_once("://")?.1));
         let own = request.headers.get(HOST).and_then(|host| host.to_str().ok());
-        parse_origin(site).is_some_and(|site| allowed.contains(&site))
-            || (own.is_some() && authority == own)
+        self.is_listed(Some(site)) || (own.is_some() && authority == own)
     }
 
     /// Adds the CORS headers, if the origin is allowed.
     fn allow<B>(&self, site: Option<&HeaderValue>, reply: &mut Response<B>) {
-        let allowed = match &self.origins {
-            None => HeaderValue::from_static(ALL),
-            Some(origins) => {
-                let from = site.and_then(|site| parse_origin(site.to_str().ok()?));
-                match site.filter(|_| from.is_some_and(|from| origins.contains(&from))) {
-                    Some(site) => site.clone(),
-                    None => return,
-                }
-            }
+        let allowed = match site {
+            _ if self.origins.is_none() => HeaderValue::from_static(ALL),
+            Some(site) if self.is_listed(Some(site)) => site.clone(),
+            _ => return,
         };
         for (header, value) in [
             (
@@ -114,6 +134,17 @@ impl Access {
             reply.headers_mut().insert(header, value);
         }
     }
+}
+
+/// Whether a page may have sent a request that returns more than monitoring data. A page's `GET` to
+/// its own origin has no `Origin`, but always a language. Node's `fetch` sends one too, along with a
+/// header that browsers omit for plaintext sites, and that no script can set.
+fn is_from_page(Parts { headers, uri, .. }: &Parts) -> bool {
+    let is_browser =
+        headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode");
+    let monitoring = ["/health", "/livez", "/readyz", "/metrics", "/version"];
+    let is_private = !monitoring.iter().any(|path| uri.path().starts_with(path));
+    headers.contains_key(ORIGIN) || (is_browser && is_private)
 }
 
 /// The host name of a request, without its port.
@@ -174,15 +205,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_hosts_and_origins_are_allowed_by_default() {
-        for open in [access(&[], &[]), access(&["a", "*"], &["*"])] {
+    async fn a_wildcard_allows_all_hosts_and_origins() {
+        for open in [access(&[], &["*"]), access(&["a", "*"], &["*"])] {
             for headers in [&[("host", "x")][..], &[], &[("host", "x"), ("origin", "http://x")]] {
                 assert_eq!(send(&open, "GET", headers).await, (404, Some("*".into())));
                 assert_eq!(send(&open, "OPTIONS", headers).await, (200, Some("*".into())));
             }
         }
         let (request, ()) = Request::new(()).into_parts();
-        let reply = Access::default().answer(&request, async { reply::text("") }).await;
+        let reply = access(&[], &["*"]).answer(&request, async { reply::text("") }).await;
         let headers = &reply.headers()["access-control-allow-headers"];
         assert_eq!(headers, "accept, content-type, authorization");
         let methods = &reply.headers()["access-control-allow-methods"];
@@ -191,7 +222,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_under_another_host_name_is_misdirected() {
-        let access = access(&["foo.bar", "127.0.0.1", "::1"], &[]);
+        let access = access(&["foo.bar", "127.0.0.1", "::1"], &["*"]);
         for host in ["foo.bar", "foo.bar:2379", "127.0.0.1:1", "[::1]:1", "[::1]"] {
             assert_eq!(send(&access, "GET", &[("host", host)]).await.0, 404, "{host}");
         }
@@ -204,9 +235,33 @@ mod tests {
         assert_eq!(send(&access, "GET", &[]).await.0, 421);
     }
 
+    #[test]
+    fn by_default_only_a_browser_needs_a_name_of_the_server() {
+        let advertise_client_urls = crate::config::Urls::parse("http://db.example:1").unwrap();
+        let access = Access::of(&Config { advertise_client_urls, ..Config::default() });
+        let (page, language) = ([("origin", "http://x")], [("accept-language", "en")]);
+        let node = [language[0], ("sec-fetch-mode", "cors")];
+        for (path, headers, is_rejected) in [
+            ("/v3/kv/range", &page[..], true),
+            ("/v2/keys/", &language, true),
+            ("/debug/vars", &language, true),
+            ("/health", &language, false),
+            ("/v2/keys/", &node, false),
+            ("/v3/kv/range", &[], false),
+        ] {
+            for host in ["news.example:1", "DB.example:1", "localhost", "10.0.0.1:1", "[::1]:1"] {
+                let request = Request::builder().uri(path).header(HOST, host);
+                let request =
+                    headers.iter().fold(request, |it, (name, value)| it.header(*name, *value));
+                let is_allowed = access.allows_host(&request.body(()).unwrap().into_parts().0);
+                assert_eq!(is_allowed, !is_rejected || !host.starts_with("news"), "{path} {host}");
+            }
+        }
+    }
+
     #[tokio::test]
     async fn listed_origins_may_read_responses() {
-        let access = access(&[], &["http://a.example:80", "https://b.example", "http://c:81/"]);
+        let access = access(&["*"], &["http://a.example:80", "https://b.example", "http://c:81/"]);
         for site in ["http://a.example", "https://b.example:443", "http://c:81"] {
             let allowed = send(&access, "GET", &[("origin", site)]).await;
             assert_eq!(allowed, (404, Some(site.to_owned())));
@@ -226,7 +281,7 @@ mod tests {
             }
             access.allows_api_call(&request.body(()).unwrap().into_parts().0)
         };
-        let (open, listed) = (access(&[], &[]), access(&[], &["http://a.example"]));
+        let (open, listed) = (access(&[], &["*"]), access(&[], &["http://a.example"]));
         for (site, expected) in [
             ("http://a.example", true),
             ("https://a.example", false),
@@ -238,6 +293,7 @@ mod tests {
             let headers = [("host", "here:2379"), ("origin", site)];
             assert!(allows(&open, &headers), "{site}");
             assert_eq!(allows(&listed, &headers), expected, "{site}");
+            assert_eq!(allows(&access(&[], &[]), &headers), site.contains("here"), "{site}");
         }
         assert!(allows(&listed, &[("host", "here:2379")]), "not a browser request");
         assert!(!allows(&listed, &[("origin", "null")]));

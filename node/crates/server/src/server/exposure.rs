@@ -75,7 +75,7 @@ mod tests {
             ("http://0.0.0.0:2380", "", false, true),
             ("http://10.0.0.1:2380", "ca.pem", false, true),
             ("https://10.0.0.1:2380", "", false, true),
-            ("https://10.0.0.1:2380", "ca.pem", true, true),
+            ("https://10.0.0.1:2380", "", true, true),
             ("https://10.0.0.1:2380", "ca.pem", false, false),
             ("http://localhost:2380", "", false, false),
             ("http://[::1]:2380", "", false, false),

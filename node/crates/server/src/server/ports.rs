@@ -339,7 +339,7 @@ impl Ports {
         for listener in listeners {
             let open = Gate::default();
             open.open();
-            let router = self.router(Offer::Monitoring, Access::default(), open);
+            let router = self.router(Offer::Monitoring, Access::of(&self.config), open);
             self.serve_with(listener, router, bounds.clone(), Place::Here);
         }
     }

@@ -77,6 +77,13 @@ impl AuthService {
                 Status::new(Code::FailedPrecondition, text)
             })?;
         }
+        // The state machine does not check the age of a token here, and this member may lag.
+        if matches!(caller, Caller::User { .. }) {
+            self.read_barrier().await?;
+            if self.context.member.permissions().auth().has_new_password(caller) {
+                return Err(EtcdError::InvalidAuthToken.into());
+            }
+        }
         let applied = self.context.member.write(caller, Command::Auth(change)).await;
         let applied = applied.map_err(errors::write_failed)?;
         Ok(self.context.header.at(applied.revision, applied.term))

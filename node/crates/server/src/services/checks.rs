@@ -13,8 +13,8 @@ use revd_member::Handle;
 use revd_mvcc::View;
 use revd_mvcc::store::ReadError;
 use revd_net::task::{BoxFuture, boxed};
+use revd_replica::Command;
 use revd_replica::auth::{LeaseKeys, LeaseVisitor, Needs, Pass, Refused};
-use revd_replica::{Auth, Caller, Command};
 
 use super::ServerContext;
 use super::blocking::{self, Attempt};
@@ -239,10 +239,11 @@ impl ServiceContext {
     ) -> Result<Result<Pass, Status>, ReadError> {
         let pass = self.member.permissions().pass();
         let Some(auth) = pass.auth() else { return Ok(Ok(pass)) };
-        let checked = match verified_caller(caller, method) {
-            Ok(caller) => {
-                auth.check(caller, request, leases)?.map_err(|why| deny(caller, method, why))
+        let checked = match verified_caller(caller, method).map(|it| auth.renewed(it)) {
+            Ok(Some(caller)) => {
+                auth.check(&caller, request, leases)?.map_err(|why| deny(&caller, method, why))
             }
+            Ok(None) => Err(EtcdError::InvalidAuthToken),
             Err(why) => Err(why),
         };
         Ok(checked.map(|_| pass).map_err(Status::from))
@@ -296,14 +297,6 @@ impl ServiceContext {
             let Some(pass) = self.try_authorize(attempt, caller, method, request)? else {
                 return Ok(None);
             };
-            // A JWT may carry an auth revision that this member has not reached.
-            let is_same_revision = |auth: &Auth| match &**caller {
-                Caller::User { auth_revision, .. } => *auth_revision == auth.revision(),
-                Caller::Anonymous | Caller::Internal => true,
-            };
-            if !pass.auth().is_none_or(is_same_revision) {
-                break;
-            }
             let done = attempt.if_done(read());
             let done = done.map_err(|why| errors::read_failed(&self.member, why))?;
             let Some((done, revision)) = done else { return Ok(None) };

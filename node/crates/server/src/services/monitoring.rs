@@ -94,6 +94,7 @@ impl Member for ServerContext {
     fn families(&self) -> Vec<Family> {
         let mut all = self.member.families();
         all.push(features(&self.config));
+        all.extend(crate::observability::reloads::families());
         all.extend(self.tls.as_ref().map(ServerTls::family));
         all
     }

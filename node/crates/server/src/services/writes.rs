@@ -13,7 +13,8 @@ use revd_member::memory::MemoryGuard;
 use revd_member::{CallError, Handle, WriteError};
 use revd_mvcc::Txn;
 use revd_mvcc::store::{DeferredReads, Op};
-use revd_replica::{Applied, Caller, Command};
+use revd_replica::auth::Refused;
+use revd_replica::{Applied, Caller, Command, Rejected};
 
 use crate::grpc::Traffic;
 use crate::limits::{Account, Acquisition, Capacity, FairSemaphore, Permit, Waiter};
@@ -30,6 +31,9 @@ const CAPACITY: Capacity = Capacity {
     reserve: 64 << 10,
     queued_max: revd_replica::event_loop::QUEUE_LEN_MAX,
 };
+
+/// Each retry needs another change to users or roles between a write's proposal and its entry.
+const AUTH_RETRIES_MAX: u32 = 100;
 
 type Outcome = Result<(Applied, Option<DeferredReads>), WriteError>;
 
@@ -59,6 +63,35 @@ impl WriteQueue {
     /// The member holds `memory` and the write's permit until it has applied or dropped the write,
     /// so a client cannot exceed its share by cancelling calls.
     pub(crate) fn submit<'a>(
+        &'a self,
+        write: Write<'_>,
+        memory: Option<MemoryGuard>,
+    ) -> impl Future<Output = Outcome> + Send + use<'a> {
+        if !matches!(write.caller, Caller::User { .. }) {
+            return Left(self.submit_once(write, memory));
+        }
+        let (account, mut caller) = (write.account.clone(), write.caller.clone());
+        let (command, bytes) = (write.command, write.bytes);
+        // The state machine rejects a write if any user or role has changed since its caller was
+        // authenticated. That concerns the caller only if its own password is new.
+        Right(Box::pin(async move {
+            let mut retries = 0..AUTH_RETRIES_MAX;
+            loop {
+                let write =
+                    Write { account: &account, caller: &caller, command: command.clone(), bytes };
+                let outcome = self.submit_once(write, memory.clone()).await;
+                if !is_outdated(&outcome) || retries.next().is_none() {
+                    return outcome;
+                }
+                match self.member.permissions().auth().renewed(&caller) {
+                    Some(renewed) => caller = renewed.into_owned(),
+                    None => return outcome,
+                }
+            }
+        }))
+    }
+
+    fn submit_once<'a>(
         &'a self,
         write: Write<'_>,
         memory: Option<MemoryGuard>,
@@ -121,6 +154,13 @@ impl WriteQueue {
         metrics.waits.record(arrival.elapsed());
         self.propose(permit, &caller, command, memory, arrival).await
     }
+}
+
+const fn is_outdated(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Err(WriteError::NotApplied(CallError::Rejected(Rejected::Auth(Refused::OldRevision))))
+    )
 }
 
 /// The comparisons of a transaction and the operations of its longer branch, but at least one.

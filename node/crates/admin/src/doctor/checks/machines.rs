@@ -134,6 +134,33 @@ fn downgrade(cluster: &Cluster, verdict: &mut Verdict) {
     }
 }
 
+pub(super) fn configuration(cluster: &Cluster, verdict: &mut Verdict) {
+    verdict.is_applicable = false;
+    for member in &cluster.members {
+        let (name, Ok(metrics)) = (member.name(), &member.metrics) else { continue };
+        let Some(is_adopted) = metrics.integer("revd_config_last_reload_successful") else {
+            continue;
+        };
+        verdict.is_applicable = true;
+        if is_adopted == 0 {
+            verdict.report(
+                Warning,
+                format!("{name} has rejected its configuration file, and may not start with it"),
+                "revd_config_last_reload_successful is 0".to_owned(),
+                "correct what `revd --check-config` or its log output names, and reload".to_owned(),
+            );
+        } else if let Some(pending @ 1..) = metrics.integer("revd_config_settings_pending_restart")
+        {
+            verdict.report(
+                Warning,
+                format!("{name} does not use all settings in its configuration file"),
+                format!("revd_config_settings_pending_restart is {pending}"),
+                "restart it, or undo the changes that its log output names".to_owned(),
+            );
+        }
+    }
+}
+
 pub(super) fn certificates(cluster: &Cluster, verdict: &mut Verdict) {
     verdict.is_applicable = false;
     for (member, expiry) in verdict.gather(cluster, |member| member.certificate_expiry.clone()) {

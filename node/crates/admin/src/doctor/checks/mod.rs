@@ -82,7 +82,7 @@ pub struct Verdict {
 
 type Check = fn(&Cluster, &mut Verdict);
 
-const CHECKS: [(&str, Check); 14] = [
+const CHECKS: [(&str, Check); 15] = [
     ("members", availability::members),
     ("quorum", availability::quorum),
     ("fault-tolerance", availability::fault_tolerance),
@@ -95,6 +95,7 @@ const CHECKS: [(&str, Check); 14] = [
     ("disk", machines::disk),
     ("clocks", machines::clocks),
     ("versions", machines::versions),
+    ("configuration", machines::configuration),
     ("certificates", machines::certificates),
     ("authentication", machines::authentication),
 ];

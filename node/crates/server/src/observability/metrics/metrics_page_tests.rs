@@ -97,7 +97,7 @@ async fn scrape_server() -> (String, Vec<Family>) {
     let mut config = Config::new("n1", dir.path().join("data"));
     let archive = format!("file://{}/archive", dir.path().display());
     config.archive = Some(ArchiveSettings::new(ArchiveLocation::new(&archive, None, [])));
-    config.listen_client_urls = Urls::parse("http://127.0.0.1:0").unwrap();
+    config.listen_client_urls = Urls::parse("http://127.0.0.1:0,https://127.0.0.1:0").unwrap();
     (config.extensive_metrics, config.client_tls.auto_tls) = (true, true);
     config.follow = Some(Source { endpoints: vec![url.clone()], ..Source::default() });
     let (service_name, instance_id) = Default::default();

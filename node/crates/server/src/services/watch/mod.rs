@@ -118,7 +118,6 @@ impl WatchService {
             step_units: 0,
             is_finished: false,
         };
-        stream.registered.observe(self.context.member.permissions().restrictions());
         // Register the first watchers now, so that they see every write after this call even if the
         // client starts reading later.
         poll_fn(|cx| Poll::Ready(stream.process_requests(cx))).await?;
@@ -247,7 +246,14 @@ impl OpenStream {
             let before = work::done();
             let polled = self.events.poll(cx, &self.watchers, &self.credentials.account)?;
             // After the poll, so that the users and roles are at least as new as the response.
-            self.registered.observe(self.context.member.permissions().restrictions());
+            let permissions = self.context.member.permissions();
+            if self.registered.observe(permissions.restrictions())
+                && permissions.auth().has_new_password(&self.credentials.identity)
+            {
+                // With this code, clients log in again and resume their watches.
+                let why = "revd: the user's password has changed; log in again";
+                return Poll::Ready(Err(Status::new(Code::Unavailable, why)));
+            }
             let Poll::Ready(response) = polled else {
                 self.reauthorize_idle();
                 self.auth_changes.wake_on_change(cx);

@@ -139,11 +139,13 @@ impl Watchers {
         self.requested.push_back(None);
     }
 
-    /// Records the current version of the users and roles.
-    pub(super) fn observe(&mut self, version: u64) {
-        if std::mem::replace(&mut self.version, version) != version {
+    /// Records the current version of the users and roles. Returns whether it is a new one.
+    pub(super) fn observe(&mut self, version: u64) -> bool {
+        let is_new = std::mem::replace(&mut self.version, version) != version;
+        if is_new {
             self.unchecked = self.by_id.len();
         }
+        is_new
     }
 
     /// Whether a watcher has not been checked at the observed version.

@@ -63,9 +63,9 @@ async fn send(
     body: Body,
 ) -> Response<Incoming> {
     let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
-    let mut request = Request::builder().method(method).uri(format!("http://here{path}"));
+    let mut request = Request::builder().method(method).uri(format!("http://localhost{path}"));
     if !is_http2 {
-        request = request.uri(path).header("host", "here");
+        request = request.uri(path).header("host", "localhost");
     }
     for (name, value) in headers {
         request = request.header(*name, *value);
@@ -329,7 +329,7 @@ async fn websocket(
         headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     // The key and the accept value are the example from RFC 6455.
     let request = format!(
-        "GET {path} HTTP/1.1\r\nhost: here\r\nconnection: Upgrade\r\nupgrade: WebSocket\r\n\
+        "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: Upgrade\r\nupgrade: WebSocket\r\n\
          sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n{headers}\r\n"
     );
     stream.write_all(request.as_bytes()).await.unwrap();

@@ -394,12 +394,7 @@ async fn a_waiter_keeps_its_identity_when_users_change() {
     let held = root.lock("name", 0).await.unwrap();
     let waiter = ada.enqueue("name", ada.lease(2).await).await;
     let denied = ada.enqueue("name", ada.lease(3).await).await;
-    let password = pb::AuthUserChangePasswordRequest {
-        name: "ada".into(),
-        password: "new".into(),
-        ..Default::default()
-    };
-    world.change("UserChangePassword", &password, &token).await;
+    world.change("RoleAdd", &pb::AuthRoleAddRequest { name: "other".into() }, &token).await;
     root.unlock(&held.key).await.unwrap();
     assert_eq!(waiter.await.unwrap().unwrap().key, "name/2");
     // A waiter is authorized with its user's current permissions.
@@ -408,6 +403,20 @@ async fn a_waiter_keeps_its_identity_when_users_change() {
     root.unlock(b"name/2").await.unwrap();
     assert_eq!(error_of(denied.await.unwrap()), unknown("etcdserver: permission denied"));
     root.wait_for_queue("name", <[KeyValue]>::is_empty).await;
+    world.server.stop().await;
+}
+
+#[tokio::test]
+async fn a_password_change_ends_a_waiter_and_removes_its_key() {
+    let world = World::with_auth(&[(Readwrite, "name/", "name0")]).await;
+    let (ada, root) = (Caller::user(&world, "ada").await, Caller::user(&world, "root").await);
+    root.lock("name", 0).await.unwrap();
+    let waiter = ada.enqueue("name", ada.lease(2).await).await;
+    let (name, password) = ("ada".into(), "new".into());
+    let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    world.change("UserChangePassword", &change, root.token.as_ref().unwrap()).await;
+    waiter.await.unwrap().unwrap_err();
+    root.wait_for_queue("name", |queue| queue.len() == 1).await;
     world.server.stop().await;
 }
 

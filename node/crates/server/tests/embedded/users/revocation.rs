@@ -25,7 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::codegen::Service;
 
-use super::world::{World, grant, with_token};
+use super::world::{NO_PASSWORD, World, grant, with_token};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -265,8 +265,8 @@ async fn a_watcher_outlives_its_token_and_unrelated_changes() {
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
     let password = pb::AuthUserChangePasswordRequest {
-        name: "ada".into(),
-        password: "new".into(),
+        name: "root".into(),
+        password: "root's password".into(),
         ..Default::default()
     };
     world.change("UserChangePassword", &password, &world.token("root").await).await;
@@ -293,4 +293,75 @@ async fn an_observer_ends_when_its_user_loses_the_permission() {
     let end = tokio::time::timeout(TIMEOUT, observed.message()).await.expect("it ends");
     assert!(end.as_ref().is_err_and(|end| end.message().contains("permission denied")), "{end:?}");
     world.server.stop().await;
+}
+
+/// Servers with revd's own tokens and with JWTs, in which `ada` may use all keys.
+async fn with_each_kind_of_token(test: impl AsyncFn(&World)) {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, [7; 32]).unwrap();
+    for kind in ["simple", &format!("jwt,sign-method=HS256,priv-key={}", key.path().display())] {
+        let world = World::on(Sim::new(1), |config| config.auth.token = kind.into()).await;
+        world.enable_auth(&[(Type::Readwrite, "\0", "\0")]).await;
+        test(&world).await;
+        world.server.stop().await;
+    }
+}
+
+fn new_password(user: &str) -> pb::AuthUserChangePasswordRequest {
+    let (name, password) = (user.into(), format!("{user}'s password"));
+    pb::AuthUserChangePasswordRequest { name, password, ..Default::default() }
+}
+
+#[tokio::test]
+async fn a_password_change_ends_the_streams_and_the_tokens_of_that_user() {
+    with_each_kind_of_token(async |world| {
+        let (ada, root) = (world.token("ada").await, world.token("root").await);
+        let mut election = ElectionClient::new(world.server.channel());
+        let campaign = CampaignRequest { name: "e".into(), lease: 0, value: "first".into() };
+        election.campaign(with_token(campaign, Some(&root))).await.unwrap();
+        let observed = election.observe(with_token(LeaderRequest { name: "e".into() }, Some(&ada)));
+        let mut observed = observed.await.unwrap().into_inner();
+        observed.message().await.unwrap();
+        let mut stream = Stream::open(world, Some(&ada), &["a"]).await;
+        let mut other = Stream::open(world, Some(&root), &["a"]).await;
+
+        world.change("UserChangePassword", &new_password("ada"), &root).await;
+        put(world, "a", &root).await;
+        assert_eq!(stream.responses.message().await.unwrap_err().code(), tonic::Code::Unavailable);
+        tokio::time::timeout(TIMEOUT, observed.message()).await.expect("it ends").unwrap_err();
+        assert_eq!(other.event().await, 0);
+        Stream::open(world, Some(&world.token("ada").await), &["a"]).await;
+
+        world.change("UserChangePassword", &new_password("root"), &root).await;
+        let again = "/etcdserverpb.Auth/UserChangePassword";
+        let rejected = world.outcome(again, &new_password("root"), Some(&root)).await;
+        assert_eq!(rejected.unwrap_err(), "etcdserver: invalid auth token");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn changes_to_one_user_fail_no_call_of_another() {
+    with_each_kind_of_token(async |world| {
+        let (ada, root) = (world.token("ada").await, world.token("root").await);
+        let is_changing = std::cell::Cell::new(true);
+        let changes = async {
+            for n in 0..100 {
+                let name = format!("user{n}");
+                let add =
+                    pb::AuthUserAddRequest { name, options: NO_PASSWORD, ..Default::default() };
+                world.change("UserAdd", &add, &root).await;
+            }
+            is_changing.set(false);
+        };
+        let calls = async {
+            while is_changing.get() {
+                put(world, "a", &ada).await;
+                let get = pb::RangeRequest { key: "a".into(), ..Default::default() };
+                world.outcome("/etcdserverpb.KV/Range", &get, Some(&ada)).await.unwrap();
+            }
+        };
+        tokio::join!(changes, calls);
+    })
+    .await;
 }

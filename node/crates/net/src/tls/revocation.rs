@@ -1,0 +1,55 @@
+//! Ends an open connection once the certificate of its remote side is revoked.
+
+use std::io;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use rustls::CommonState;
+
+use super::context::{REFRESH_INTERVAL, TlsContext};
+use super::verifier::Revocation;
+use super::x509::Certificate;
+
+/// Each read and write of a connection passes this first. It is empty without a revocation list.
+#[derive(Default)]
+pub(crate) struct RevocationCheck(Option<Box<Chain>>);
+
+struct Chain {
+    context: TlsContext,
+    serials: Vec<Vec<u8>>,
+    passed_at: Mutex<Instant>,
+}
+
+impl std::fmt::Debug for RevocationCheck {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RevocationCheck")
+    }
+}
+
+impl RevocationCheck {
+    pub(super) fn new(context: &TlsContext, session: &CommonState) -> Self {
+        let has_list = !matches!(context.rules().revocation, Revocation::None);
+        Self(session.peer_certificates().filter(|_| has_list).map(|chain| {
+            let serials = chain.iter().filter_map(|der| Some(Certificate::parse(der).ok()?.serial));
+            let (context, passed_at) = (context.clone(), Mutex::new(Instant::now()));
+            Box::new(Chain { context, serials: serials.collect(), passed_at })
+        }))
+    }
+
+    /// A list that cannot be read ends no connection, because it may be about to be replaced.
+    pub(crate) fn pass(&self) -> io::Result<()> {
+        let Some(chain) = &self.0 else { return Ok(()) };
+        let mut passed_at = chain.passed_at.lock();
+        if passed_at.elapsed() < REFRESH_INTERVAL {
+            return Ok(());
+        }
+        if let Revocation::Listed(revoked) = &chain.context.rules().revocation
+            && chain.serials.iter().any(|serial| revoked.contains(serial))
+        {
+            let why = "the certificate of the remote side has been revoked";
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
+        }
+        *passed_at = Instant::now();
+        Ok(())
+    }
+}
