@@ -7,14 +7,14 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use revd_mvcc::{
-    Compare, DeleteRange, Interval, LeaseId, Options, Put, Range, Store, Txn, View, Watch,
-};
+use revd_mvcc::store::StoreOptions;
+use revd_mvcc::{Compare, DeleteRange, Interval, LeaseId, Put, Range, Store, Txn, View, Watch};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let temp = tempfile::tempdir()?;
     let (disk, path) = (Arc::new(revd_disk::Real::new()), temp.path().join("tree"));
-    let mut store = Store::create(disk.clone(), &path, Options::new(*b"embedded example"), b"")?;
+    let mut store =
+        Store::create(disk.clone(), &path, StoreOptions::new(*b"embedded example"), b"")?;
 
     // Handles for other threads: one to read, one to watch.
     let view = store.view();
@@ -65,7 +65,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     );
 
     drop((store, view, watch));
-    let (store, opened) = Store::open(disk, &path, Options::new(*b"embedded example"))?;
+    let (store, opened) = Store::open(disk, &path, StoreOptions::new(*b"embedded example"))?;
     println!("reopened at revision {} from {} records", store.revision(), opened.records);
     print(&store.view(), 0)
 }

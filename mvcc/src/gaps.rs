@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use revd_btree::{Key, Tree};
+use revd_btree::{Key, Pin};
 
 use crate::error::Fatal;
 use crate::index::{Entries, Map};
@@ -17,7 +17,7 @@ use crate::index::{Entries, Map};
 /// writes. The last revision before the gap follows, in decimal digits.
 pub const GAP_MARKER_PREFIX: &str = "\0revd/gap-after/";
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Gap {
     after: i64,
     /// The revision of the marker.
@@ -25,7 +25,7 @@ struct Gap {
 }
 
 /// The gaps of a history. Cheap to clone.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gaps(Arc<[Gap]>);
 
 pub(crate) fn marker_key(after: i64) -> Bytes {
@@ -33,19 +33,19 @@ pub(crate) fn marker_key(after: i64) -> Bytes {
 }
 
 impl Gaps {
-    pub(crate) fn load(keys: &Map<Entries>, tree: &Tree) -> Result<Self, Fatal> {
-        let (reader, mut gaps) = (tree.reader(), Vec::new());
+    pub(crate) fn load(keys: &Map<Entries>, pin: &Pin<'_>) -> Result<Self, Fatal> {
+        let mut gaps = Vec::new();
         for (key, entry) in keys.range(GAP_MARKER_PREFIX.as_bytes(), None) {
             let Some(number) = key.strip_prefix(GAP_MARKER_PREFIX.as_bytes()) else { break };
             let Ok(after) = String::from_utf8_lossy(number).parse::<u64>() else { continue };
             let Some(marker) = entry.since(after.saturating_add(2)).next() else { continue };
             // A client can write such a key too, but not without a record in between.
-            let pin = reader.pin();
             let next = pin.history(Key::new(after + 1, 0, 0)).next().transpose()?;
             if marker.is_tombstone() && next.is_some_and(|it| it.key.main == marker.main) {
                 gaps.push(Gap { after: after as i64, end: marker.main as i64 });
             }
         }
+        gaps.sort_by_key(|gap| gap.end);
         Ok(Self(gaps.into()))
     }
 
@@ -55,6 +55,15 @@ impl Gaps {
 
     pub(crate) fn contains(&self, revision: i64) -> bool {
         self.0.iter().any(|gap| gap.after < revision && revision < gap.end)
+    }
+
+    /// The revision that is `count` before `revision`, not counting the skipped ones.
+    #[cfg(feature = "db")]
+    pub(crate) fn before(&self, revision: i64, count: i64) -> i64 {
+        let crossed = self.0.iter().rev().filter(|gap| gap.end <= revision);
+        let cross =
+            |at: i64, gap: &Gap| if at < gap.end { at - (gap.end - gap.after - 1) } else { at };
+        crossed.fold(revision - count, cross)
     }
 
     pub(crate) fn is_marker(&self, revision: i64) -> bool {

@@ -78,23 +78,6 @@ impl Interval {
         Self::starting_at("")
     }
 
-    /// The same keys, each after `prefix`.
-    #[cfg(feature = "db")]
-    pub(crate) fn within(&self, prefix: &Bytes) -> Self {
-        let join = |key: &Bytes| Bytes::from([&prefix[..], key].concat());
-        let end = match self.end() {
-            _ if self.is_single() => Bytes::new(),
-            Some(end) => join(end),
-            None => Self::prefix(prefix.clone()).end,
-        };
-        // The empty key stays invalid.
-        if self.is_single() && self.start.is_empty() {
-            self.clone()
-        } else {
-            Self { start: join(&self.start), end }
-        }
-    }
-
     /// The `key` and the `range_end` of a request for these keys.
     pub(crate) fn into_request(self) -> (Bytes, Bytes) {
         (self.start, self.end)

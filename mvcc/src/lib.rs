@@ -26,11 +26,13 @@
 //! | to | use |
 //! |---|---|
 //! | read and write keys | [`Db`], [`Iter`] |
-//! | keep kinds of keys apart | [`db::Table`] |
+//! | keep kinds of keys apart | [`Table`] |
 //! | write several keys atomically | [`WriteBatch`]; [`Transaction`] if you read them first |
 //! | read one state, or an earlier one | [`Snapshot`] |
 //! | follow the changes, and resume after a restart | [`Watcher`] |
-//! | set the quota, or how much history to keep | [`db::Options`], [`Retention`] |
+//! | set the quota, or how much history to keep | [`Options`], [`Retention`] |
+//! | read from another process | [`ReadOnlyDb`] |
+//! | copy a store | [`Db::backup`], [`Backup`] |
 //! | build a replicated store, with a log of your own | the module [`store`] |
 //!
 //! All keys must fit in memory; the values need not. The README has the guarantees and the limits.
@@ -77,19 +79,22 @@ pub mod db;
 #[cfg(test)]
 mod interleavings;
 
+#[cfg(feature = "stream")]
+pub use db::WatcherStream;
 #[cfg(feature = "db")]
 #[doc(inline)]
-pub use db::{Db, Error, Iter, Retention, Snapshot, Transaction, Watcher, WriteBatch};
+pub use db::{
+    Backup, BoxError, Db, Error, FileError, Iter, Keys, Options, Pending, ReadOnlyDb, RepairReport,
+    Result, Retention, Snapshot, Table, Transaction, Watcher, WriteBatch,
+};
 pub use events::Event;
 pub use interval::Interval;
-pub use key_value::{KeyValue, LeaseId};
+pub use key_value::{KeyValue, KeyValueRef, LeaseId};
 #[cfg(any(test, feature = "planted-bugs"))]
 #[doc(hidden)]
 pub use planted::{Bug, with_bug};
 pub use snapshot::salvage::Losses;
-pub use store::{
-    Compare, DeleteRange, Hub, Put, Quota, Range, Store, StoreOptions as Options, Txn, View, Watch,
-};
+pub use store::{Compare, DeleteRange, Hub, Put, Quota, Range, Store, Txn, View, Watch};
 /// Dependencies whose types appear in the API.
 pub use {bytes::Bytes, revd_disk as disk};
 

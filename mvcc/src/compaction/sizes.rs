@@ -154,6 +154,11 @@ impl Sizes {
         self.history
     }
 
+    #[cfg(feature = "db")]
+    pub(crate) fn live(&self) -> Amount {
+        self.live
+    }
+
     /// Each floor that would compact more, in ascending order, with the history that it leaves.
     #[cfg(feature = "db")]
     pub(crate) fn floors(&self) -> impl Iterator<Item = (i64, Amount)> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{BoxError, Db, Error, Pending, Result, Transaction, WriteBatch, copy, transaction};
-use crate::{DeleteRange, Interval, LeaseId};
+use crate::{Interval, LeaseId};
 
 /// Writing without blocking, on any async runtime or none. Each call queues the write at once, and
 /// it takes effect before that of any later call, blocking or not. Reads see it once it is durable.
@@ -19,22 +19,24 @@ impl Db {
         &self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
-        lease: LeaseId,
+        lease: impl Into<LeaseId>,
     ) -> Pending<i64> {
-        self.shared.inbox.submit_put(key.as_ref(), value.as_ref(), lease)
+        self.shared.inbox.submit_put(&self.scope.key(key.as_ref()), value.as_ref(), lease.into())
     }
 
     /// Like [`Db::delete`].
     pub fn delete_async(&self, key: impl AsRef<[u8]>) -> Pending<bool> {
-        let delete = DeleteRange::new(copy(key));
-        self.shared.inbox.submit(delete.key.len(), move |writer| Ok(writer.delete(&delete)? > 0))
+        let (scope, key) = (self.scope.clone(), copy(key));
+        self.shared
+            .inbox
+            .submit(key.len(), move |writer| Ok(writer.delete(&scope, key.into())? > 0))
     }
 
     /// Like [`Db::delete_range`].
     pub fn delete_range_async(&self, keys: impl Into<Interval>) -> Pending<u64> {
-        let delete = DeleteRange::new(keys);
-        let bytes = delete.key.len() + delete.range_end.len();
-        self.shared.inbox.submit(bytes, move |writer| writer.delete(&delete).map(i64::unsigned_abs))
+        let (scope, keys) = (self.scope.clone(), keys.into());
+        let bytes = keys.start().len() + keys.end().map_or(0, |end| end.len());
+        self.shared.inbox.submit(bytes, move |writer| Ok(writer.delete(&scope, keys)? as u64))
     }
 
     /// Like [`Db::delete_prefix`].
@@ -44,8 +46,25 @@ impl Db {
 
     /// Like [`Db::write`].
     pub fn write_async(&self, batch: WriteBatch) -> Pending<i64> {
-        let (bytes, writes) = (batch.bytes(), batch.into_writes());
+        let (bytes, writes) = (batch.bytes(), batch.into_writes(&self.scope));
         self.shared.inbox.submit(bytes, move |writer| writes?.apply(writer))
+    }
+
+    /// Like [`Db::compare_and_swap`].
+    pub fn compare_and_swap_async<V: AsRef<[u8]>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: Option<V>,
+        new: Option<V>,
+    ) -> Pending<bool> {
+        let (scope, key, values) =
+            (self.scope.clone(), copy(key), [expected, new].map(|it| it.map(copy)));
+        let bytes = key.len() + values.iter().flatten().map(|value| value.len()).sum::<usize>();
+        self.shared.inbox.submit(bytes, move |writer| {
+            let [expected, new] = values;
+            transaction::run(writer, &scope, |txn| txn.compare_and_swap(key, expected, new))?
+                .map_err(|it| Error::of_panic(&*it))?
+        })
     }
 
     /// Like [`Db::transact`], but `body` runs on the store's thread. A panic in it is
@@ -54,8 +73,9 @@ impl Db {
         &self,
         body: impl FnOnce(&mut Transaction<'_>) -> Result<T, BoxError> + Send + 'static,
     ) -> Pending<T> {
-        self.shared.inbox.submit(0, move |writer| {
-            transaction::run(writer, body)?
+        let scope = self.scope.clone();
+        self.shared.inbox.submit(size_of_val(&body), move |writer| {
+            transaction::run(writer, &scope, body)?
                 .map_err(|it| Error::of_panic(&*it))?
                 .map_err(Error::of_body)
         })
@@ -66,8 +86,9 @@ impl Db {
         &self,
         body: impl FnOnce(&mut Transaction<'_>) -> Result<T, E> + Send + 'static,
     ) -> Pending<Result<T, E>> {
-        self.shared.inbox.submit(0, move |writer| {
-            transaction::run(writer, body)?.map_err(|it| Error::of_panic(&*it))
+        let scope = self.scope.clone();
+        self.shared.inbox.submit(size_of_val(&body), move |writer| {
+            transaction::run(writer, &scope, body)?.map_err(|it| Error::of_panic(&*it))
         })
     }
 
@@ -77,13 +98,14 @@ impl Db {
     }
 
     /// Like [`Db::keep_alive`].
-    pub fn keep_alive_async(&self, lease: LeaseId) -> Pending<()> {
-        let renewal = self.shared.inbox.begin_renewal(lease);
+    pub fn keep_alive_async(&self, lease: impl Into<LeaseId>) -> Pending<()> {
+        let renewal = self.shared.inbox.begin_renewal(lease.into());
         self.shared.inbox.submit(0, move |writer| writer.renew(renewal?))
     }
 
     /// Like [`Db::revoke_lease`].
-    pub fn revoke_lease_async(&self, lease: LeaseId) -> Pending<()> {
+    pub fn revoke_lease_async(&self, lease: impl Into<LeaseId>) -> Pending<()> {
+        let lease = lease.into();
         self.shared.inbox.submit(0, move |writer| writer.revoke(lease))
     }
 }

@@ -1,30 +1,81 @@
 //! Copies an open store into the directory of a new one.
 
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::{Buf, Bytes};
 use revd_disk::Disk;
 use revd_wal::Wal;
 
-use super::error::{Error, Result};
-use super::format::Progress;
+use super::error::{Error, FileError, Result};
+use super::format::{Progress, put_all, take_all};
 use super::open::{TREE, WAL};
 use super::options;
+use super::settings::unless_full;
 use super::shared::Shared;
-use crate::{Export, ExportError, Import};
+use crate::{Export, ExportError, Import, ImportError};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
+/// Starts the metadata of a stream. The highest lease ID follows.
+const STREAM_KIND: &[u8] = b"Db";
+
+/// One state of a store with its history, its leases and its options, as a stream of bytes for
+/// [`Db::restore`](super::Db::restore). Like a [`Snapshot`](super::Snapshot), it keeps the disk
+/// space of that state until it is dropped.
+#[derive(Debug)]
+pub struct Backup {
+    export: Export,
+    unread: Bytes,
+    path: Arc<Path>,
+}
+
+impl Backup {
+    pub(super) fn begin(shared: &Shared) -> Result<Self> {
+        shared.wait_for_earlier()?;
+        let export = shared.between_writes(|writer| {
+            unless_full(writer.store_deadlines())?;
+            let mut metadata = STREAM_KIND.to_vec();
+            put_all(&[writer.progress.last_lease as u64], &mut metadata);
+            Ok(writer.store.export(&metadata))
+        })?;
+        let path = Arc::clone(&shared.tree_path);
+        Ok(Self {
+            export: export.map_err(|it| export_error(it, &path))?,
+            unread: Bytes::new(),
+            path,
+        })
+    }
+
+    /// The revision of its state.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.export.revision().0
+    }
+}
+
+/// An error holds an [`Error`].
+impl Read for Backup {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        if self.unread.is_empty() {
+            let chunk = self.export.next_chunk(CHUNK_BYTES);
+            self.unread =
+                chunk.map_err(|it| export_error(it, &self.path))?.unwrap_or_default().into();
+        }
+        let len = bytes.len().min(self.unread.len());
+        self.unread.copy_to_slice(&mut bytes[..len]);
+        Ok(len)
+    }
+}
+
 pub(super) fn write(shared: &Shared, to: &Path) -> Result<i64> {
-    let disk = &shared.options.disk;
     shared.wait_for_earlier()?;
     let backups = shared.between_writes(|writer| Ok(Arc::clone(&writer.backups)))?;
-    let (_running, export, progress) = shared
-        .between_writes(|writer| Ok((backups.read(), writer.store.export(b""), writer.progress)))?;
-    let export = export.map_err(|error| export_error(error, shared))?;
-    let revision = export.revision().0;
-    let progress = Progress { last_lease: progress.last_lease, ..Progress::of_new_store() };
-    fill_new(&**disk, to, "back up", || copy(shared, export, progress, to)).map(|()| revision)
+    // In this order, because a writer may wait for the running backups.
+    let (disk, backup) = (&shared.options.disk, Backup::begin(shared)?);
+    let _running = backups.read();
+    fill_new(&**disk, to, "back up", || copy(disk, backup, to))
 }
 
 /// Has `fill` write a store into an empty directory, and empties that again after an error.
@@ -58,25 +109,48 @@ fn empty(disk: &dyn Disk, dir: &Path) -> Result<(), revd_disk::Error> {
 }
 
 /// The tree gets its name last. Until then, its temporary name marks the copy as incomplete.
-fn copy(shared: &Shared, mut export: Export, progress: Progress, to: &Path) -> Result<()> {
-    let (disk, failed) = (&shared.options.disk, |error| Error::of_import(error, to));
+pub(super) fn copy(disk: &Arc<dyn Disk>, mut from: impl Read, to: &Path) -> Result<i64> {
+    let failed = |error| match error {
+        ImportError::Chunk(_) | ImportError::Record { .. } | ImportError::Unfinished { .. } => {
+            Error::Invalid(format!("cannot restore the backup: {error}"))
+        }
+        error => Error::of_import(error, to),
+    };
     let import = Import::begin(Arc::clone(disk), &to.join(TREE), options::for_store());
-    let mut import = import.map_err(failed)?;
-    while let Some(chunk) = export.next_chunk(CHUNK_BYTES).map_err(|it| export_error(it, shared))? {
-        import.push(&chunk).map_err(failed)?;
+    let (mut import, mut buffer) = (import.map_err(failed)?, vec![0; CHUNK_BYTES]);
+    loop {
+        match from.read(&mut buffer) {
+            Ok(0) => break,
+            Ok(len) => import.push(&buffer[..len]).map_err(failed)?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error.downcast().unwrap_or_else(|it| unreadable(it, to))),
+        }
     }
+    let last_lease = import.metadata().and_then(|it| take_all(&mut it.strip_prefix(STREAM_KIND)?));
+    let Some([last_lease]) = last_lease else {
+        return Err(Error::Invalid(
+            "cannot restore the backup: it is not one of a `Db`".to_owned(),
+        ));
+    };
+    let progress = Progress { last_lease: last_lease as i64, ..Progress::of_new_store() };
     let imported = import.finish(&progress.encode()).map_err(failed)?;
     let wal = Wal::open(Arc::clone(disk), &to.join(WAL), options::for_wal());
     wal.map_err(Error::of_wal_open)?
         .0
         .set_metadata(progress.wal_metadata())
         .map_err(|error| Error::of_wal(error, &to.join(TREE)))?;
-    imported.install().map_err(failed)
+    let revision = imported.revision().0;
+    imported.install().map_err(failed).map(|()| revision)
 }
 
-fn export_error(error: ExportError, shared: &Shared) -> Error {
+fn unreadable(error: io::Error, to: &Path) -> Error {
+    let text = format!("cannot read the backup for {}: {error}", to.display());
+    Error::Io(FileError::new(to, text).caused_by(error).with_advice("check its source, and retry"))
+}
+
+fn export_error(error: ExportError, path: &Path) -> Error {
     match error {
-        ExportError::Fatal(fatal) => Error::of_store(fatal, &shared.tree_path),
+        ExportError::Fatal(fatal) => Error::of_store(fatal, path),
         error => Error::Invalid(format!("cannot start a backup: {error}")),
     }
 }

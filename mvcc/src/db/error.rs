@@ -43,7 +43,7 @@ pub enum Error {
         /// The oldest one that is left.
         oldest: i64,
     },
-    /// The revision does not exist yet.
+    /// The revision does not exist yet, or the store has gone back in time.
     #[error("revision {revision} does not exist yet; the latest one is {latest}")]
     FutureRevision {
         /// The revision in the call.
@@ -54,7 +54,7 @@ pub enum Error {
     /// The write would exceed the [quota](super::Options::quota).
     #[error(
         "cannot add {added} bytes: the store uses {used} bytes of its quota of {quota}; delete \
-         keys or raise the quota; with manual retention, also compact"
+         keys or raise the quota; if you have set a retention, also compact"
     )]
     QuotaExceeded {
         /// The bytes that the write needs.
@@ -64,7 +64,7 @@ pub enum Error {
         /// The quota.
         quota: u64,
     },
-    /// The disk has no space for the write. Unless retention is manual, the store may have
+    /// The disk has no space for the write. With the default retention, the store may have
     /// compacted its history in an attempt to make room.
     #[error(transparent)]
     DiskFull(FileError),
@@ -74,8 +74,13 @@ pub enum Error {
     /// Too many asynchronous writes are waiting.
     #[error("too many asynchronous writes are waiting; await some of them, and retry")]
     QueueFull,
-    /// The watcher has ended, because the store was closed or after another error.
-    #[error("the watcher has ended, because the store was closed or after an earlier error")]
+    /// An earlier write has failed with this error, and its [`Pending`](super::Pending) was dropped.
+    /// The next blocking write returns this instead of writing, and so does
+    /// [`Db::close`](super::Db::close).
+    #[error("an earlier asynchronous write has failed, and its result was dropped: {0}")]
+    Unobserved(#[source] Box<Error>),
+    /// The store is closed, or the watcher has ended after another error.
+    #[error("the store is closed, or the watcher has ended after an earlier error")]
     Closed,
     /// The body of a transaction has returned this error. Use `downcast_ref` to get it back.
     #[error("{0}")]
@@ -286,6 +291,10 @@ impl Error {
         Self::of_body(
             format!("the transaction has panicked: {}", text.unwrap_or("no message")).into(),
         )
+    }
+
+    pub(super) fn newer_release(path: &Path) -> Self {
+        Self::Invalid(format!("{} was written by a newer release of revd-mvcc", path.display()))
     }
 
     pub(super) fn in_transaction() -> Self {

@@ -136,11 +136,11 @@ fn take_change(rest: &mut &[u8]) -> Option<Change> {
     Some(Change { is_put: version > 0, sub, kv })
 }
 
-fn put_all(numbers: &[u64], out: &mut Vec<u8>) {
+pub(super) fn put_all(numbers: &[u64], out: &mut Vec<u8>) {
     numbers.iter().for_each(|number| put_varint(*number, out));
 }
 
-fn take_all<const N: usize>(rest: &mut &[u8]) -> Option<[u64; N]> {
+pub(super) fn take_all<const N: usize>(rest: &mut &[u8]) -> Option<[u64; N]> {
     let mut numbers = [0; N];
     numbers.iter_mut().try_for_each(|number| take_varint(rest).map(|taken| *number = taken))?;
     Some(numbers)

@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::copy;
 use super::error::{Error, Result};
-use super::pending::{Pending, Slot};
+use super::pending::{Pending, Slot, Unobserved};
 use super::shared::Shared;
 use super::writer::Writer;
 use crate::index::PREFETCH_KEYS;
@@ -24,6 +24,7 @@ const QUEUE_BYTES_MAX: usize = 256 << 20;
 /// These bound the time for which one group holds up other writes.
 const GROUP_WRITES_MAX: usize = 1024;
 const GROUP_BYTES_MAX: usize = 2 << 20;
+const GROUP_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// The delay before a revocation that has failed is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -51,6 +52,7 @@ pub(super) struct Inbox {
     state: Mutex<State>,
     changed: Condvar,
     taken: Condvar,
+    pub(super) unobserved: Arc<Unobserved>,
 }
 
 #[derive(Default)]
@@ -62,6 +64,8 @@ struct State {
     /// The TTL and the deadline of each lease that has not expired.
     leases: BTreeMap<LeaseId, (Duration, Instant)>,
     deadlines: BTreeSet<(Instant, LeaseId)>,
+    /// The leases whose deadline is stored, so that a renewal must be written.
+    with_deadline: BTreeSet<LeaseId>,
     /// The next group may revoke this many more leases, so that grants cannot outrun expiry.
     recent_grants: usize,
     /// The number of writes that have ever left `jobs`.
@@ -92,6 +96,7 @@ impl Inbox {
         self.push(bytes, |slot, _| {
             Job::Other(Box::new(move |writer| {
                 let result = apply(writer);
+                slot.announce(&result);
                 Completion::Other(Box::new(move |committed| slot.fill(committed.and(result))))
             }))
         })
@@ -121,12 +126,14 @@ impl Inbox {
         bytes: usize,
         job: impl FnOnce(Arc<Slot<T>>, &mut BytesMut) -> Job,
     ) -> Pending<T> {
-        let (pending, slot) = Pending::new();
+        let (pending, slot) = Pending::new(&self.unobserved);
         let mut state = self.state.lock();
-        if state.jobs.len() == QUEUE_WRITES_MAX || state.bytes >= QUEUE_BYTES_MAX {
+        if state.is_closed || state.jobs.len() == QUEUE_WRITES_MAX || state.bytes >= QUEUE_BYTES_MAX
+        {
+            let error = if state.is_closed { Error::Closed } else { Error::QueueFull };
             // Dropping `job` runs the application's code.
             drop(state);
-            slot.fill(Err(Error::QueueFull));
+            slot.fill(Err(error));
             return pending;
         }
         let job = job(slot, &mut state.buffer);
@@ -156,11 +163,24 @@ impl Inbox {
         Ok(Renewal { inbox: Arc::clone(self), id })
     }
 
-    pub(super) fn renew_lease(&self, id: LeaseId) -> Result<()> {
+    /// Restarts a lease's timer. Returns its TTL if the renewal must be written.
+    pub(super) fn renew_lease(&self, id: LeaseId) -> Result<Option<Duration>> {
         let mut state = self.state.lock();
         let ttl = state.unschedule(id).ok_or(Error::LeaseNotFound(id))?;
         state.schedule(id, ttl, ttl);
-        Ok(())
+        Ok(state.with_deadline.contains(&id).then_some(ttl))
+    }
+
+    pub(super) fn set_has_deadline(&self, id: LeaseId, has_deadline: bool) {
+        let leases = &mut self.state.lock().with_deadline;
+        _ = if has_deadline { leases.insert(id) } else { leases.remove(&id) };
+    }
+
+    /// The time that is left of each lease without a stored deadline. The caller must store them.
+    pub(super) fn take_missing_deadlines(&self) -> Vec<(LeaseId, Duration)> {
+        let (State { leases, with_deadline, .. }, now) = (&mut *self.state.lock(), Instant::now());
+        let missing = leases.iter().filter(|(id, _)| with_deadline.insert(**id));
+        missing.map(|(id, (_, deadline))| (*id, *deadline - now)).collect()
     }
 
     pub(super) fn time_left(&self, id: LeaseId) -> Result<Duration> {
@@ -169,7 +189,9 @@ impl Inbox {
     }
 
     pub(super) fn end_lease(&self, id: LeaseId) {
-        self.state.lock().unschedule(id);
+        let mut state = self.state.lock();
+        state.unschedule(id);
+        state.with_deadline.remove(&id);
     }
 
     pub(super) fn close(&self, others: Option<Vec<JoinHandle<()>>>) {
@@ -230,11 +252,13 @@ impl State {
         Some(ttl)
     }
 
-    /// Takes up to `count` jobs, and subtracts their size from `bytes_left`.
+    /// Takes up to `count` jobs, and subtracts their size from `bytes_left`. Only the size of a put
+    /// is known beforehand, so any other job is the last.
     fn take_jobs(&mut self, count: usize, bytes_left: &mut usize) -> Vec<Job> {
         let mut jobs = Vec::with_capacity(count.min(self.jobs.len()));
         while jobs.len() < count
             && *bytes_left > 0
+            && !matches!(jobs.last(), Some(Job::Other(_)))
             && let Some((bytes, job)) = self.jobs.pop_front()
         {
             (self.bytes, *bytes_left) = (self.bytes - bytes, bytes_left.saturating_sub(bytes));
@@ -271,15 +295,23 @@ pub(super) fn run(shared: Arc<Shared>) {
         let committed = shared.write_now(|writer| {
             expired.retain(|id| matches!(writer.revoke(*id), Err(Error::DiskFull(_))));
             // Writes that arrive meanwhile share the sync.
-            loop {
+            let start = Instant::now();
+            while completions.is_empty() || start.elapsed() < GROUP_TIME_MAX {
                 let count = GROUP_WRITES_MAX - completions.len();
                 let jobs = shared.inbox.state.lock().take_jobs(count, &mut bytes_left);
                 if jobs.is_empty() {
-                    return Ok(());
+                    break;
                 }
                 shared.inbox.taken.notify_all();
+                let before = writer.store.unpublished().len();
+                let is_unknown = matches!(jobs.last(), Some(Job::Other(_)));
                 apply(jobs, writer, &mut completions);
+                let added = writer.store.unpublished().get(before..).filter(|_| is_unknown);
+                let bytes =
+                    added.into_iter().flatten().map(|it| it.kv.key.len() + it.kv.value.len());
+                bytes_left = bytes_left.saturating_sub(bytes.sum());
             }
+            Ok(())
         });
         let mut state = shared.inbox.state.lock();
         state.deadlines.extend(expired.into_iter().map(|id| (Instant::now() + RETRY_DELAY, id)));
@@ -308,7 +340,11 @@ fn apply(jobs: Vec<Job>, writer: &mut Writer, completions: &mut Vec<Completion>)
             }),
         );
         completions.extend(jobs.by_ref().take(PREFETCH_KEYS).map(|job| match job {
-            Job::Put(put, slot) => Completion::Put(writer.put(put), slot),
+            Job::Put(put, slot) => {
+                let result = writer.put(put);
+                slot.announce(&result);
+                Completion::Put(result, slot)
+            }
             Job::Other(job) => job(writer),
         }));
     }

@@ -9,12 +9,14 @@ use bytes::{Buf, Bytes};
 
 use super::error::{Error, Result};
 use super::overlay::Overlay;
+use super::scope::{Span, after};
 use super::snapshot::Snapshot;
 use crate::index::{Entries, Map, RecordPos};
-use crate::{Interval, KeyValue, KeyValueRef};
+use crate::{KeyValue, KeyValueRef};
 
-/// An iterator reads one key first, and then this multiple each time, up to the limits.
-const CHUNK_GROWTH: usize = 10;
+/// An iterator reads one key first, then this many, and then twice as many each time, up to the
+/// limits. So a page costs at most about twice its keys.
+const CHUNK_KEYS_MIN: usize = 12;
 const CHUNK_KEYS_MAX: usize = 128;
 const CHUNK_BYTES_MAX: usize = 32 << 10;
 
@@ -32,25 +34,24 @@ pub struct Iter<'a> {
     overlay: Option<Overlay>,
     transaction: PhantomData<&'a ()>,
     has_values: bool,
-    /// The keys that were not read yet: from the first bound on, and below the second one.
-    unread: Option<(Bytes, Option<Bytes>)>,
+    /// The keys that were not read yet, in order.
+    unread: VecDeque<Span>,
     /// What was read at each end, in the order in which that end returns it.
     read: [VecDeque<KeyValue>; 2],
     chunk_keys: usize,
-    /// The length of a table's prefix, which the returned keys lack.
-    pub(super) hidden: usize,
+    /// Whether it returns the keys as they are stored.
+    is_raw: bool,
 }
 
-/// The keys of an [`Iter`] without their values. They are in memory, so it cannot fail. At the
-/// latest revision, `count` takes logarithmic time.
+/// The keys of an [`Iter`] without their values. They are in memory, so it cannot fail. `count`
+/// takes logarithmic time, plus time for the changes since its revision.
 #[derive(Debug)]
 #[must_use = "an iterator reads nothing until it is consumed"]
 pub struct Keys<'a>(Iter<'a>);
 
 impl<'a> Iter<'a> {
-    pub(super) fn new(base: Snapshot, overlay: Option<Overlay>, keys: &Interval) -> Self {
-        let end = if keys.is_single() { Some(after(keys.start())) } else { keys.end().cloned() };
-        let unread = (!keys.is_empty()).then(|| (keys.start().clone(), end));
+    pub(super) fn new(base: Snapshot, unread: VecDeque<Span>) -> Self {
+        let overlay = base.writes.as_ref().and_then(|writes| writes.lock().overlay(&base.state));
         Self {
             base,
             overlay,
@@ -59,13 +60,17 @@ impl<'a> Iter<'a> {
             unread,
             read: Default::default(),
             chunk_keys: 1,
-            hidden: 0,
+            is_raw: false,
         }
     }
 
     /// Returns only the keys, and reads nothing from the disk.
     pub fn keys(self) -> Keys<'a> {
         Keys(Self { has_values: false, ..self })
+    }
+
+    pub(super) fn stored_keys(self) -> Keys<'a> {
+        Self { is_raw: true, ..self }.keys()
     }
 
     /// The keys, and the revision at which to read them.
@@ -77,15 +82,16 @@ impl<'a> Iter<'a> {
     fn step(&mut self, is_reverse: bool) -> Option<Result<KeyValue>> {
         let near = usize::from(is_reverse);
         while self.read[near].is_empty()
-            && let Some((start, end)) = self.unread.take()
+            && let Some((start, end)) =
+                if is_reverse { self.unread.pop_back() } else { self.unread.pop_front() }
         {
             if let Err(error) = self.read_chunk(start, end, is_reverse) {
-                self.read = Default::default();
+                (self.read, self.unread) = Default::default();
                 return Some(Err(error));
             }
         }
         let mut kv = self.read[near].pop_front().or_else(|| self.read[1 - near].pop_back())?;
-        kv.key.advance(self.hidden);
+        kv.key.advance(if self.is_raw { 0 } else { self.base.scope.added_len(&kv.key) });
         Some(Ok(kv))
     }
 
@@ -98,11 +104,12 @@ impl<'a> Iter<'a> {
         });
         self.load(&wanted, &mut chunk)?;
         let is_complete = has_all && chunk.len() == wanted.len();
-        self.chunk_keys = (CHUNK_GROWTH * chunk.len()).clamp(1, CHUNK_KEYS_MAX);
-        self.unread = chunk.back().filter(|_| !is_complete).map(|last| match is_reverse {
-            true => (start, Some(last.key.clone())),
-            false => (after(&last.key), end),
-        });
+        self.chunk_keys = (2 * chunk.len()).clamp(CHUNK_KEYS_MIN, CHUNK_KEYS_MAX);
+        match chunk.back().filter(|_| !is_complete) {
+            Some(last) if is_reverse => self.unread.push_back((start, Some(last.key.clone()))),
+            Some(last) => self.unread.push_front((after(&last.key), end)),
+            None => {}
+        }
         self.read[usize::from(is_reverse)] = chunk;
         Ok(())
     }
@@ -138,11 +145,6 @@ fn to_owned(loaded: &[KeyValueRef<'_>]) -> impl Iterator<Item = KeyValue> {
         let (key, value) = (keys.split_to(key.len()), values.split_to(value.len()));
         KeyValue { key, create_revision, mod_revision, version, value, lease }
     })
-}
-
-/// The first key after `key`.
-fn after(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }
 
 impl Iterator for Iter<'_> {
@@ -183,15 +185,12 @@ impl Iterator for Keys<'_> {
     }
 
     fn count(self) -> usize {
-        let ((keys, at), Iter { base, unread, read, .. }) = (self.0.index(), &self.0);
-        if base.revision() < base.state.revision {
-            return self.fold(0, |count, _| count + 1);
-        }
-        let unread = unread.as_ref().map_or(0, |(start, end)| {
-            keys.count((start, end.as_deref()), at, crate::WorkLimit::NONE)
-                .expect("it has no limit")
-        });
-        unread as usize + read[0].len() + read[1].len()
+        let ((keys, at), Iter { unread, read, .. }) = (self.0.index(), &self.0);
+        let count = |(start, end): &Span| {
+            let count = keys.count((start, end.as_deref()), at, crate::WorkLimit::NONE);
+            count.expect("it has no limit") as usize
+        };
+        unread.iter().map(count).sum::<usize>() + read[0].len() + read[1].len()
     }
 }
 

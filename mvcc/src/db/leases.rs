@@ -1,19 +1,28 @@
-//! Grants and revokes leases. With [`Options::leases_expire_while_closed`](super::Options), a table
-//! also has the time of day at which each one expires. The inbox has the running timers.
+//! Grants and revokes leases. The inbox has their running timers, and a table has the time of day at
+//! which they expire.
+//!
+//! By default a lease has no such *deadline* while it may be renewed without a write. Closing stores
+//! them all. Opening gives a lease without one its full TTL, and stores that deadline, which the
+//! next renewal removes again.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use revd_btree::Table;
 
 use super::error::{Error, Result};
 use super::format::Group;
 use super::inbox::Renewal;
+use super::settings::unless_full;
 use super::writer::Writer;
 use crate::store::{KeyWrite, put_space};
 use crate::{
     FIRST_APPLICATION_TABLE, Fatal, Key, LEASE_TTL_MAX, LeaseId, Rejected, SpaceEstimate, Store,
-    Table,
 };
 
-const DEADLINES: Table = Table(FIRST_APPLICATION_TABLE);
+pub(super) const DEADLINES: Table = Table(FIRST_APPLICATION_TABLE);
+
+/// Stands for no deadline.
+pub(super) const RENEWED: u64 = u64::MAX;
 
 pub(super) fn whole_seconds(ttl: Duration) -> Result<i64> {
     let seconds = i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000).max(1)).ok();
@@ -27,8 +36,18 @@ pub(super) const fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(ttl.unsigned_abs())
 }
 
-fn now() -> Duration {
+pub(super) fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The time until the deadline in a row, if it has one.
+pub(super) fn time_left(row: &[u8]) -> Option<Duration> {
+    let deadline = u64::from_le_bytes(row.try_into().ok()?);
+    (deadline != RENEWED).then(|| Duration::from_millis(deadline).saturating_sub(now()))
+}
+
+fn deadline_in(left: Duration) -> u64 {
+    (now() + left).as_millis() as u64
 }
 
 fn row(lease: LeaseId) -> Key {
@@ -74,10 +93,14 @@ impl Writer {
         self.progress.last_lease = lease.0;
         self.group.granted.push((lease, ttl));
         self.inbox.add_lease(lease, seconds(ttl));
-        self.store_deadline(lease)
+        match self.settings.options.stores_renewals {
+            Some(true) => self.log_deadline(lease, deadline_in(seconds(ttl))),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn revoke(&mut self, lease: LeaseId) -> Result<()> {
+        self.skip_lost_revisions()?;
         self.apply(lease, |store| store.revoke(lease))?;
         self.group.revoked.push(lease);
         self.inbox.end_lease(lease);
@@ -85,42 +108,53 @@ impl Writer {
     }
 
     pub(super) fn renew(&mut self, renewal: Renewal) -> Result<()> {
-        self.inbox.renew_lease(renewal.id).and_then(|()| self.store_deadline(renewal.id))
+        let Some(ttl) = self.inbox.renew_lease(renewal.id)? else { return Ok(()) };
+        let is_exact = self.settings.options.stores_renewals == Some(true);
+        self.log_deadline(renewal.id, if is_exact { deadline_in(ttl) } else { RENEWED })
     }
 
-    /// Records that the lease's TTL starts now.
-    fn store_deadline(&mut self, lease: LeaseId) -> Result<()> {
-        let ttl = self.store.lease(lease).ok_or(Error::LeaseNotFound(lease))?.ttl;
-        if self.stores_deadlines {
-            let deadline = (now() + seconds(ttl)).as_millis() as u64;
-            self.run(|store| store.put_row(DEADLINES, row(lease), &deadline.to_le_bytes()))?;
-            self.group.deadlines.push((lease, deadline));
-        }
+    fn log_deadline(&mut self, lease: LeaseId, deadline: u64) -> Result<()> {
+        self.put_deadline(lease, deadline)?;
+        self.group.deadlines.push((lease, deadline));
         Ok(())
+    }
+
+    fn put_deadline(&mut self, lease: LeaseId, deadline: u64) -> Result<()> {
+        self.inbox.set_has_deadline(lease, true);
+        self.run(|store| store.put_row(DEADLINES, row(lease), &deadline.to_le_bytes()))
+    }
+
+    /// Stores the deadlines that are missing, for the next checkpoint or a backup.
+    pub(super) fn store_deadlines(&mut self) -> Result<()> {
+        if self.settings.options.stores_renewals == Some(false) {
+            return Ok(());
+        }
+        let missing = self.inbox.take_missing_deadlines();
+        missing
+            .into_iter()
+            .try_for_each(|(lease, left)| self.put_deadline(lease, deadline_in(left)))
     }
 
     /// Starts the timers after opening, and revokes the leases that have expired meanwhile.
     pub(super) fn resume_leases(&mut self) -> Result<()> {
-        let mut has_dropped_rows = false;
+        let restarts = self.settings.options.stores_renewals == Some(false);
         for (id, lease) in Vec::from_iter(self.store.leases()) {
-            if !self.stores_deadlines {
+            if restarts {
                 // Renewals will not update it.
-                has_dropped_rows |= self.run(|store| store.delete_row(DEADLINES, row(id)))?;
+                self.needs_checkpoint |= self.run(|store| store.delete_row(DEADLINES, row(id)))?;
             }
             let stored = self.run(|store| store.row(DEADLINES, row(id)))?;
-            let deadline = stored.and_then(|it| it.try_into().ok()).map(u64::from_le_bytes);
-            let left = deadline.map(|it| Duration::from_millis(it).saturating_sub(now()));
-            let ttl = seconds(lease.ttl);
+            let (ttl, left) = (seconds(lease.ttl), stored.as_deref().and_then(time_left));
             // The clock may have been set back.
             self.inbox.start_lease(id, ttl, left.map_or(ttl, |left| left.min(ttl)));
-            let done = match left {
-                None => self.store_deadline(id),
-                Some(Duration::ZERO) => self.revoke(id),
-                Some(_) => Ok(()),
-            };
+            self.inbox.set_has_deadline(id, left.is_some());
             // A full store must open, so that keys can be deleted.
-            done.or_else(|it| if matches!(it, Error::DiskFull(_)) { Ok(()) } else { Err(it) })?;
+            unless_full(match left {
+                None if !restarts => self.log_deadline(id, deadline_in(ttl)),
+                Some(Duration::ZERO) => self.revoke(id),
+                _ => Ok(()),
+            })?;
         }
-        if has_dropped_rows { self.save() } else { self.commit() }
+        self.commit().and_then(|()| self.sync())
     }
 }

@@ -32,6 +32,9 @@ const OVERDUE_BYTES: u64 = 32 << 20;
 /// How often an idle store looks whether snapshots still keep space.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a write stays in memory only, without a sync for each write.
+const SYNC_DELAY: Duration = Duration::from_millis(500);
+
 const SWEEPS_PER_ROUND: usize = 32;
 
 /// Concurrent appends can keep adding to the WAL's maintenance, which must not delay a checkpoint.
@@ -55,7 +58,7 @@ pub(super) struct Maintenance {
 struct Schedule {
     /// The checkpoints that are due even without changes.
     checkpoints_due: u32,
-    /// When the next revisions outlive their retention period.
+    /// When the next revisions outlive their retention period, or a sync is due.
     next_expiry: Option<Instant>,
     /// When the store becomes idle, unless it is already.
     idle_at: Option<Duration>,
@@ -179,7 +182,11 @@ impl Schedule {
             self.idle_at = writer.store.keep_spare(now, spare_max);
             writer.limits.is_busy = self.idle_at.is_some() && spare_max > 0;
             writer.apply_limits(writer.store.revision().0)?;
-            self.next_expiry = writer.limits.next_expiry;
+            if writer.unlogged_since.is_some_and(|since| since.elapsed() >= SYNC_DELAY) {
+                writer.sync()?;
+            }
+            let sync_at = writer.unlogged_since.map(|since| since + SYNC_DELAY);
+            self.next_expiry = writer.limits.next_expiry.into_iter().chain(sync_at).min();
             if std::mem::take(&mut writer.has_swept) {
                 self.checkpoints_due = CHECKPOINTS_TO_FREE;
             }
@@ -232,11 +239,14 @@ fn sweep(shared: &Shared, is_wanted: impl FnOnce(u64, u64) -> bool) -> Result<bo
 fn checkpoint(shared: &Shared, is_due: impl FnOnce(&mut Writer, u64) -> bool) -> Result<()> {
     let (mut logged_before, slot) = (shared.maintenance.checkpointing.lock(), &shared.checkpoint);
     let begun = shared.between_writes(|writer| {
-        let (logged, metadata) = (writer.wal.bytes_written().batches, writer.progress.encode());
+        let logged = writer.wal.bytes_written().batches;
         if !is_due(writer, logged - *logged_before) {
             return Ok(None);
         }
         *logged_before = logged;
+        // Later entries must continue the last checkpoint too, until this one is durable.
+        writer.sync()?;
+        let metadata = writer.progress.encode();
         Ok(Some((writer.run(|store| store.checkpoint(&metadata))?, slot.lock())))
     })?;
     let Some((checkpoint, mut result)) = begun else { return Ok(()) };

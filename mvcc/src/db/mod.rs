@@ -27,8 +27,11 @@ mod open;
 mod options;
 mod overlay;
 mod pending;
+mod read_only;
 mod retention;
 mod salvage;
+mod scope;
+mod settings;
 mod shared;
 mod snapshot;
 mod space;
@@ -39,11 +42,13 @@ mod watcher;
 mod writer;
 
 use std::fmt;
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+pub use backup::Backup;
 pub use batch::WriteBatch;
 use bytes::Bytes;
 pub use error::{BoxError, Error, FileError, Result};
@@ -51,17 +56,20 @@ pub use iter::{Iter, Keys};
 pub use open::RepairReport;
 pub use options::{Options, Retention};
 pub use pending::Pending;
+pub use read_only::ReadOnlyDb;
 pub use snapshot::Snapshot;
 pub use table::Table;
 pub use transaction::Transaction;
 pub use watcher::Watcher;
+#[cfg(feature = "stream")]
+pub use watcher::WatcherStream;
 
-use crate::{DeleteRange, Put};
+use crate::Put;
 #[doc(no_inline)]
-pub use crate::{Event, Interval, KeyValue, LeaseId, Losses};
+pub use crate::{Event, Interval, KeyValue, KeyValueRef, LeaseId, Losses};
 use error::Call;
+use scope::Scope;
 use shared::{Shared, Threads};
-use writer::Writer;
 
 /// A durable key-value store with revisions, transactions, watches and leases.
 ///
@@ -92,12 +100,15 @@ pub struct Db {
     // The order matters: the last clone drops this first, and then waits for the threads.
     shared: Arc<Shared>,
     threads: Arc<Threads>,
+    scope: Scope,
+    /// Counts the handles other than tables.
+    owners: Option<Arc<()>>,
 }
 
 /// Opening and closing.
 impl Db {
-    /// Opens the store in the directory `dir`, or creates both. After a crash, it recovers every
-    /// write that had returned.
+    /// Opens the store in the directory `dir` with the options that it remembers, or creates both.
+    /// After a crash, it recovers every write that had returned.
     ///
     /// # Errors
     /// [`Error::Locked`] if it is open already. [`Error::Corrupt`] if durable data is damaged or
@@ -106,36 +117,46 @@ impl Db {
         Self::open_with(dir, Options::default())
     }
 
-    /// Like [`Db::open`], with other options. They are not stored.
+    /// Like [`Db::open`], with other options.
     ///
     /// # Errors
-    /// As [`Db::open`].
+    /// As [`Db::open`]. [`Error::Invalid`] if an option is impossible.
     pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<Self> {
-        let shared = Arc::new(open::open(dir.as_ref(), options)?);
-        shared.between_writes(Writer::resume_leases)?;
-        Ok(Self { threads: Arc::new(Threads::start(&shared)?), shared })
+        let mut writer = open::open(dir.as_ref(), &options)?;
+        if writer.limits.is_automatic {
+            // The store may be closed again before its thread runs.
+            writer.apply_limits(writer.store.revision().0)?;
+            writer.commit()?;
+        }
+        writer.save_settings()?;
+        writer.resume_leases()?;
+        let scope = Scope::new(Arc::clone(&writer.path), writer.settings.layout.clone());
+        let (shared, owners) = (Arc::new(Shared::new(writer, options)), Some(Arc::default()));
+        Ok(Self { threads: Arc::new(Threads::start(&shared)?), shared, scope, owners })
     }
 
-    /// Finishes the queued writes, and closes the store. So does dropping the last clone, but that
-    /// cannot report an error.
+    /// Finishes the queued writes, and closes the store. So does dropping the last clone and table,
+    /// but that cannot report an error. Writes through a [`Table`] then fail with
+    /// [`Error::Closed`], and its reads see the last state.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if a clone or a [`Table`] keeps it open. Otherwise it is closed, and the
-    /// error is that which had stopped its writes, or that of its last checkpoint.
+    /// [`Error::Invalid`] if a clone keeps it open. Otherwise it is closed, and the error is that
+    /// which had stopped its writes, [`Error::Unobserved`], or that of its last checkpoint.
     pub fn close(self) -> Result<()> {
         // Queued transactions may own clones.
-        let finished = self.shared.write(|_| Ok(()));
-        let text = "the store stays open, because it has other clones or tables; drop them first";
-        drop(Arc::into_inner(self.threads).ok_or_else(|| Error::Invalid(text.to_owned()))?);
-        finished.and(self.shared.between_writes(Writer::save))
+        self.shared.wait_for_earlier()?;
+        let finished = self.shared.write_now(|_| Ok(()));
+        let text = "the store stays open, because it has other clones; drop them first";
+        self.owners.and_then(Arc::into_inner).ok_or_else(|| Error::Invalid(text.to_owned()))?;
+        self.threads.stop();
+        let closed = self.shared.close();
+        finished.and(self.shared.inbox.unobserved.check()).and(closed)
     }
 
-    /// Reads the current state of the store in `dir`, without changing or locking any file. On
-    /// Linux, this also works while another process writes. The snapshot does not follow later
-    /// writes, and opening takes time in proportion to the number of keys.
+    /// The current state of the store in `dir`, as a [`ReadOnlyDb`] reads it.
     ///
     /// # Errors
-    /// As [`Db::open`]; [`Error::Invalid`] if there is no store.
+    /// As [`ReadOnlyDb::open`].
     pub fn open_read_only(dir: impl AsRef<Path>) -> Result<Snapshot> {
         Self::open_read_only_with(dir, Options::default())
     }
@@ -145,12 +166,29 @@ impl Db {
     /// # Errors
     /// As [`Db::open_read_only`].
     pub fn open_read_only_with(dir: impl AsRef<Path>, options: Options) -> Result<Snapshot> {
-        open::read_only(dir.as_ref(), &options).map_err(|it| it.of_call(Call::OpenReadOnly))
+        Ok(ReadOnlyDb::open_with(dir, options)?.snapshot())
     }
 
-    /// Checks the checksums of all data that the store in `dir` needs. Like
-    /// [`Db::open_read_only`], it changes and locks nothing. [`Db::verify`] also checks the
-    /// structure.
+    /// Creates a store in the new or empty directory `to`, from the bytes of a [`Backup`]. Returns
+    /// its revision. [`Db::open`] opens it, as a [copy](Db::backup).
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the bytes are incomplete or damaged, and as [`Db::backup`].
+    pub fn restore(from: impl Read, to: impl AsRef<Path>) -> Result<i64> {
+        Self::restore_with(from, to, Options::default())
+    }
+
+    /// Like [`Db::restore`], on the [disk](Options::disk) of `options`.
+    ///
+    /// # Errors
+    /// As [`Db::restore`].
+    pub fn restore_with(from: impl Read, to: impl AsRef<Path>, options: Options) -> Result<i64> {
+        let (disk, to) = (&options.disk, to.as_ref());
+        backup::fill_new(&**disk, to, "restore", || backup::copy(disk, from, to))
+    }
+
+    /// As [`Db::verify`], for the store in `dir`. Like [`Db::open_read_only`], it changes and locks
+    /// nothing.
     ///
     /// # Errors
     /// [`Error::Corrupt`] for the first damage, and as [`Db::open_read_only`].
@@ -167,7 +205,7 @@ impl Db {
         Self::repair_with(dir, Options::default())
     }
 
-    /// Like [`Db::repair`], with the options that the store is opened with.
+    /// Like [`Db::repair`], on the [disk](Options::disk) of `options`.
     ///
     /// # Errors
     /// As [`Db::repair`].
@@ -185,7 +223,7 @@ impl Db {
         Self::salvage_with(from, to, Options::default())
     }
 
-    /// Like [`Db::salvage`], with the options that the store is opened with.
+    /// Like [`Db::salvage`], on the [disk](Options::disk) of `options`.
     ///
     /// # Errors
     /// As [`Db::salvage`].
@@ -205,28 +243,51 @@ impl Db {
     /// # Errors
     /// If the file cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        if let Some(base) = self.transaction_base() {
-            return base.get(key);
+        if let Some(state) = transaction::state(&self.scope) {
+            return state.get(key);
         }
-        let path = &self.shared.tree_path;
-        self.shared.view.value(key.as_ref()).map_err(|fatal| Error::of_store(fatal, path))
+        let value = self.shared.view.value(&self.scope.key(key.as_ref()));
+        value.map_err(|fatal| Error::of_store(fatal, self.scope.path()))
     }
 
-    /// The value of a key, with its revisions, its version and the number of its [`LeaseId`].
+    /// The value of a key, with its revisions, its version and its lease.
     ///
     /// # Errors
     /// If the file cannot be read.
     pub fn get_key_value(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
-        self.snapshot().get_key_value(key)
+        self.state().get_key_value(key)
+    }
+
+    /// Passes a key to `read` without copying its value, if it exists.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let dir = tempfile::tempdir()?;
+    /// # let db = revd_mvcc::Db::open(&dir)?;
+    /// let revision = db.put("video", vec![0; 100_000])?;
+    /// let found = db.get_with("video", |kv| (kv.value.len(), kv.mod_revision))?;
+    /// assert_eq!(found, Some((100_000, revision)));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn get_with<T>(
+        &self,
+        key: impl AsRef<[u8]>,
+        read: impl FnOnce(KeyValueRef<'_>) -> T,
+    ) -> Result<Option<T>> {
+        self.state().get_with(key, read)
     }
 
     /// Whether a key exists. This reads nothing from the disk.
     #[must_use]
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.snapshot().contains_key(key)
+        self.state().contains_key(key)
     }
 
-    /// Iterates over all keys, from either end. Those of [tables](Table) come last.
+    /// Iterates over all keys, from either end.
     #[doc(alias("first", "last"))]
     pub fn iter(&self) -> Iter<'static> {
         self.range(..)
@@ -234,19 +295,21 @@ impl Db {
 
     /// Iterates over a range of keys, such as `"a".."b"`, `"a"..` or `..`, from either end.
     pub fn range(&self, keys: impl Into<Interval>) -> Iter<'static> {
-        self.snapshot().range(keys)
+        self.state().into_range(&keys.into())
     }
 
     /// Iterates over the keys that start with `prefix`, from either end.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Iter<'static> {
-        self.snapshot().prefix(prefix)
+        self.range(Interval::prefix(copy(prefix)))
     }
 
-    /// The current state, which later writes and compactions do not change.
+    /// The current state, which later writes and compactions do not change. In the body of a
+    /// transaction, that is the state before it.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        self.transaction_base()
-            .unwrap_or_else(|| Snapshot::of(&self.shared.view, &self.shared.tree_path))
+        let mut state = self.state();
+        state.writes = None;
+        state
     }
 
     /// The state at a revision.
@@ -260,23 +323,23 @@ impl Db {
     /// The revision of the latest write.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        self.transaction_base().map_or_else(|| self.shared.view.revision().0, |it| it.revision())
+        transaction::state(&self.scope)
+            .map_or_else(|| self.shared.view.revision().0, |it| it.revision())
     }
 
     /// The oldest revision that can be read or watched.
     #[must_use]
     pub fn oldest_revision(&self) -> i64 {
-        self.transaction_base()
+        transaction::state(&self.scope)
             .map_or_else(|| self.shared.view.compacted(), |it| it.state.compacted)
             .max(1)
     }
 
-    /// The number of keys.
+    /// The number of keys, without those of other tables. This takes logarithmic time.
     #[doc(alias("len", "is_empty"))]
     #[must_use]
     pub fn key_count(&self) -> u64 {
-        self.transaction_base()
-            .map_or_else(|| self.shared.view.key_count().unsigned_abs(), |it| it.state.key_count)
+        self.state().key_count()
     }
 
     /// The size of the keys, their values and their history, which the quota limits.
@@ -288,11 +351,13 @@ impl Db {
     /// The quota that is in effect, in bytes.
     #[must_use]
     pub fn quota(&self) -> u64 {
-        self.shared.options.effective_quota().bytes()
+        self.shared.quota.bytes()
     }
 
-    fn transaction_base(&self) -> Option<Snapshot> {
-        transaction::base(&self.shared.tree_path)
+    /// What reads see, which includes the writes of a transaction that runs on this thread.
+    fn state(&self) -> Snapshot {
+        transaction::state(&self.scope)
+            .unwrap_or_else(|| Snapshot::of(&self.shared.view, &self.scope))
     }
 }
 
@@ -302,17 +367,16 @@ impl Db {
     /// Watches a range of keys, such as `"a".."b"` or `..`.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if `from` is too old.
+    /// [`Error::Compacted`] if `from` is too old. [`Error::FutureRevision`] if it is beyond the next
+    /// revision.
     pub fn watch_range(&self, keys: impl Into<Interval>, from: i64) -> Result<Watcher> {
-        let base = self.transaction_base().filter(|_| from == 0);
-        let from = base.map_or(from, |base| base.revision() + 1);
-        Watcher::new(&self.shared, keys.into(), from)
+        Watcher::new(&self.shared, &self.scope, &keys.into(), from)
     }
 
     /// Watches the keys that start with `prefix`.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if `from` is too old.
+    /// As [`Db::watch_range`].
     pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>, from: i64) -> Result<Watcher> {
         self.watch_range(Interval::prefix(copy(prefix)), from)
     }
@@ -320,7 +384,7 @@ impl Db {
     /// Watches one key.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if `from` is too old.
+    /// As [`Db::watch_range`].
     pub fn watch(&self, key: impl AsRef<[u8]>, from: i64) -> Result<Watcher> {
         self.watch_range(copy(key), from)
     }
@@ -346,15 +410,14 @@ impl Db {
         Ok(self.delete_range(copy(key))? > 0)
     }
 
-    /// Deletes a range of keys atomically. Returns their number. **A range without an end includes
-    /// all [tables](Table#tables-and-plain-keys).**
+    /// Deletes a range of keys atomically. Returns their number.
     ///
     /// # Errors
     /// [`Error::DiskFull`] if the disk is full and there are more than about a million keys.
     /// Delete smaller ranges then.
     pub fn delete_range(&self, keys: impl Into<Interval>) -> Result<u64> {
-        let delete = DeleteRange::new(keys);
-        self.shared.write_queued(move |writer| writer.delete(&delete)).map(i64::unsigned_abs)
+        let (scope, keys) = (self.scope.clone(), keys.into());
+        self.shared.write_queued(move |writer| writer.delete(&scope, keys)).map(i64::unsigned_abs)
     }
 
     /// Deletes the keys that start with `prefix`, atomically. Returns their number.
@@ -383,50 +446,41 @@ impl Db {
     /// # Errors
     /// As [`Db::put_with_lease`]. Nothing is written then.
     pub fn write(&self, batch: WriteBatch) -> Result<i64> {
-        let writes = batch.into_writes()?;
+        let writes = batch.into_writes(&self.scope)?;
         self.shared.write_queued(move |writer| writes.apply(writer))
     }
 
     /// Sets a key to `new` if its value is `expected`, atomically, and returns whether it was.
-    /// `None` stands for a key that does not exist. Like [`Db::put`], it detaches the key from its
-    /// lease; to keep that, use [`Transaction::put_with_lease`].
+    /// `None` stands for a key that does not exist. The key keeps its lease.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let dir = tempfile::tempdir()?;
     /// # let db = revd_mvcc::Db::open(&dir)?;
-    /// assert!(db.compare_and_swap("owner", None, Some(b"ann"))?);
+    /// assert!(db.compare_and_swap("owner", None, Some("ann"))?);
     /// assert!(!db.compare_and_swap("owner", None, Some(b"bob"))?);
-    /// assert!(db.compare_and_swap("owner", Some(b"ann"), None)?);
+    /// assert!(db.compare_and_swap("owner", db.get("owner")?, Some("bob".into()))?);
+    /// assert!(db.compare_and_swap("owner", Some("bob"), None)?);
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
     /// As [`Db::put`].
-    pub fn compare_and_swap(
+    pub fn compare_and_swap<V: AsRef<[u8]>>(
         &self,
         key: impl AsRef<[u8]>,
-        expected: Option<&[u8]>,
-        new: Option<&[u8]>,
+        expected: Option<V>,
+        new: Option<V>,
     ) -> Result<bool> {
-        writer::check(key.as_ref(), new.unwrap_or_default())?;
-        self.try_transact(|txn| {
-            let is_expected = txn.get(&key)?.as_deref() == expected;
-            match new {
-                Some(value) if is_expected => txn.put(key, value)?,
-                None if is_expected => _ = txn.delete(key)?,
-                _ => {}
-            }
-            Ok(is_expected)
-        })
+        self.try_transact(|txn| txn.compare_and_swap(key, expected, new))
     }
 
     /// Runs `body` once, on the latest state. If it succeeds, all its writes take effect
     /// atomically, at one revision. If it fails or panics, none does.
     ///
     /// Transactions never conflict, because other writes wait while `body` runs. So keep it short.
-    /// On its thread, reads of the `Db` see all earlier writes, but not yet the transaction's own.
+    /// On its thread, reads of the `Db` and of its tables also see the transaction's own writes.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -461,14 +515,13 @@ impl Db {
         &self,
         body: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let outcome = self.shared.write(|writer| transaction::run(writer, body))?;
+        let outcome = self.shared.write(|writer| transaction::run(writer, &self.scope, body))?;
         outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
-/// Leases. When a lease expires or is revoked, its keys are deleted at one revision. Opening the
-/// store restarts each lease at its full time to live (TTL), unless
-/// [`Options::leases_expire_while_closed`] is set.
+/// Leases. When a lease expires or is revoked, its keys are deleted at one revision. Its time to
+/// live (TTL) [also passes while the store is closed](Options::leases_expire_while_closed).
 impl Db {
     /// Creates a lease. The TTL is rounded up to whole seconds. IDs are never reused.
     ///
@@ -486,38 +539,45 @@ impl Db {
         &self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
-        lease: LeaseId,
+        lease: impl Into<LeaseId>,
     ) -> Result<i64> {
-        let put = Put { lease: lease.0, ..Put::new(copy(key), copy(value)) };
+        let put = Put { lease: lease.into().0, ..Put::new(self.scope.owned_key(key), copy(value)) };
         self.shared.write_queued(move |writer| writer.put(put))
     }
 
-    /// Restarts a lease at its full TTL. By default this writes nothing, and does not block.
+    /// Restarts a lease at its full TTL. By default, only its first renewal after an opening or a
+    /// backup is a write. The others do not block.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
-    pub fn keep_alive(&self, lease: LeaseId) -> Result<()> {
-        if !self.shared.options.stores_deadlines {
-            return self.shared.inbox.renew_lease(lease);
+    pub fn keep_alive(&self, lease: impl Into<LeaseId>) -> Result<()> {
+        let lease = lease.into();
+        if self.shared.inbox.renew_lease(lease)?.is_none() {
+            return Ok(());
+        }
+        if transaction::state(&self.scope).is_some() {
+            // It cannot be written before that transaction.
+            drop(self.keep_alive_async(lease));
+            return Ok(());
         }
         let renewal = self.shared.inbox.begin_renewal(lease)?;
-        self.shared.write(|writer| writer.renew(renewal))
+        self.shared.write_now(|writer| writer.renew(renewal))
     }
 
     /// The time until a lease expires.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
-    pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
-        self.shared.inbox.time_left(lease)
+    pub fn time_to_live(&self, lease: impl Into<LeaseId>) -> Result<Duration> {
+        self.shared.inbox.time_left(lease.into())
     }
 
     /// Removes a lease, and deletes its keys.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
-    pub fn revoke_lease(&self, lease: LeaseId) -> Result<()> {
-        self.shared.write(|writer| writer.revoke(lease))
+    pub fn revoke_lease(&self, lease: impl Into<LeaseId>) -> Result<()> {
+        self.shared.write(|writer| writer.revoke(lease.into()))
     }
 }
 
@@ -541,27 +601,55 @@ impl Db {
         maintenance::catch_up(&self.shared)
     }
 
-    /// Reads all stored data, and checks its checksums and its structure. Writes wait meanwhile.
+    /// Waits until all earlier writes are durable: the queued ones, and those that were made
+    /// [without a sync](Options::sync_each_write).
+    ///
+    /// # Errors
+    /// [`Error::Unobserved`], and if the disk fails.
+    #[doc(alias("flush", "persist"))]
+    pub fn sync(&self) -> Result<()> {
+        self.shared.write(|_| Ok(()))?;
+        self.shared.between_writes(writer::Writer::sync)
+    }
+
+    /// Reads all stored data, and checks its checksums and that the index agrees with it. Writes
+    /// continue meanwhile.
     ///
     /// # Errors
     /// [`Error::Corrupt`] for the first damage.
     pub fn verify(&self) -> Result<()> {
         self.shared.wait_for_earlier()?;
-        self.shared.between_writes(|writer| {
+        let (wal, state) = self.shared.between_writes(|writer| {
             writer.finish_checkpoint();
-            writer.store.verify().map_err(|fatal| Error::of_store(fatal, &writer.path))?;
-            writer.wal.verify().map(drop).map_err(|error| Error::of_wal(error, &writer.path))
-        })
+            if self.shared.options.store.tests_images {
+                // This also checks the writer's own invariants.
+                writer.store.verify().map_err(|fatal| Error::of_store(fatal, &writer.path))?;
+            }
+            Ok((Arc::clone(&writer.wal), Snapshot::of(&self.shared.view, &self.scope)))
+        })?;
+        state.verify()?;
+        wal.verify().map(drop).map_err(|error| Error::of_wal(error, self.scope.path()))
     }
 
     /// Copies the store with its history to the directory `to`, which must be empty or absent,
     /// while writes continue. Returns the revision of the copy. [`Db::open`] opens it.
+    ///
+    /// The original goes on to use the next revisions. So the first write to a copy *skips* to a
+    /// revision of 16 digits, and a watcher that resumes from one in between gets an error.
     ///
     /// # Errors
     /// If `to` cannot be written. It is then left empty. After a crash, an incomplete copy cannot
     /// be opened.
     pub fn backup(&self, to: impl AsRef<Path>) -> Result<i64> {
         backup::write(&self.shared, to.as_ref())
+    }
+
+    /// Like [`Db::backup`], as a stream of bytes for [`Db::restore`].
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if 16 backups are running.
+    pub fn backup_stream(&self) -> Result<Backup> {
+        Backup::begin(&self.shared)
     }
 }
 

@@ -6,15 +6,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revd_btree::ReadOnly;
 use revd_disk::Disk;
 use revd_wal::{Replay, Wal};
 
 use super::error::{Error, FileError, Result};
 use super::format::{Group, Progress};
-use super::options::{self, Options};
-use super::shared::Shared;
-use super::snapshot::Snapshot;
+use super::options::{self, Options, Remembered};
+use super::settings::Settings;
 use super::writer::Writer;
 use crate::{Change, Store};
 
@@ -29,31 +27,33 @@ const OTHER_CONTENTS: [(&str, &str); 4] = [
     ("tree.import.new", "an incomplete backup"),
 ];
 
-/// How often a read-only open is tried while a writer removes the entries that it needs.
-const READ_ATTEMPTS: u32 = 10;
-
 /// What [`Db::repair`](super::Db::repair) has found and done.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RepairReport {
     /// The corruption that was found. If there is none, nothing was changed.
     pub corruption: Vec<String>,
-    /// The revision of the repaired store. Any later writes are lost, and their revisions will be
-    /// used again.
+    /// The revision of the repaired store. Any later writes are lost, and the next write
+    /// [skips their revisions](super::Db::backup).
     pub revision: i64,
     /// The damaged files, as they were. Remove them when you have no more use for them.
     pub saved_files: Vec<PathBuf>,
 }
 
-pub(super) fn open(dir: &Path, options: Options) -> Result<Shared> {
+pub(super) fn open(dir: &Path, options: &Options) -> Result<Writer> {
+    // The retention is checked against the quota that the store remembers.
+    Remembered { retention: None, ..options.remembered }.check()?;
     if !options.creates
         && !options.disk.exists(&dir.join(TREE))?
         && !options.disk.exists(&dir.join(WAL))?
     {
         return Err(Error::NotFound(dir.to_owned()));
     }
-    let (mut store, wal, path) = open_files(dir, &options)?;
+    let (mut store, wal, path) = open_files(dir, options)?;
     let mut progress = read_progress(store.checkpoint_metadata(), &path)?;
+    let has_no_group = progress.groups == 0 && store.revision().0 > 1;
+    let stored = Settings::read(&store.view().pin(), &path)?;
+    let is_copy = has_no_group || (progress.groups == 0 && stored.is_some());
     let entries = wal.replay(progress.next_index).map_err(|error| match error {
         revd_wal::Error::Missing { .. } => mismatch(&path),
         error => Error::of_wal(error, &path),
@@ -61,7 +61,16 @@ pub(super) fn open(dir: &Path, options: Options) -> Result<Shared> {
     replay_into(&mut store, entries?, &mut progress, &path)?;
     // The WAL does not say which compactions the application has requested.
     store.remove_compacted();
-    Ok(Shared::new(Writer::new(store, wal, path, &options, progress), options))
+    let mut settings = stored.unwrap_or_else(|| first_settings(&store));
+    settings.options = options.remembered.or(settings.options);
+    // The original may have continued. So may an earlier release in this copy, which is harmless.
+    settings.must_skip |= is_copy;
+    settings.options.check()?;
+    Ok(Writer::new(store, wal, path, options, (progress, settings)))
+}
+
+fn first_settings(store: &Store) -> Settings {
+    Settings::first(&store.view().snapshot(), store.bytes_in_use())
 }
 
 /// Returns the store at its last checkpoint, its WAL and the path of its tree.
@@ -110,9 +119,7 @@ fn check_unused(disk: &dyn Disk, dir: &Path) -> Result<()> {
 }
 
 pub(super) fn read_progress(metadata: &[u8], path: &Path) -> Result<Progress> {
-    Progress::decode(metadata).ok_or_else(|| {
-        Error::Invalid(format!("{} was written by a newer release of revd-mvcc", path.display()))
-    })
+    Progress::decode(metadata).ok_or_else(|| Error::newer_release(path))
 }
 
 fn mismatch(path: &Path) -> Error {
@@ -125,7 +132,7 @@ fn mismatch(path: &Path) -> Error {
 }
 
 /// Passes the groups that follow `progress` to `apply`, and advances it.
-fn replay(
+pub(super) fn replay(
     mut entries: Replay,
     progress: &mut Progress,
     path: &Path,
@@ -156,26 +163,6 @@ fn replay_into(
     })
 }
 
-pub(super) fn read_only(dir: &Path, options: &Options) -> Result<Snapshot> {
-    let (disk, dir) = (&options.disk, &options.disk.absolute(dir)?);
-    let path = Arc::<Path>::from(dir.join(TREE));
-    check_exists(&**disk, dir)?;
-    let opened = ReadOnly::open(Arc::clone(disk), &path, options::for_store().tree());
-    let (mut tree, _) = opened.map_err(|error| Error::of_open(error.into(), &path))?;
-    let mut attempts = 1..READ_ATTEMPTS;
-    let (changes, compacted) = loop {
-        match read_wal(disk, &tree, &path) {
-            Err(_) if attempts.next().is_some() => {}
-            read => break read?,
-        }
-        tree.refresh().map_err(|error| Error::of_open(error.into(), &path))?;
-    };
-    let pin = tree.reader().pin_owned();
-    let state = crate::store::read_state(&tree, &changes, compacted);
-    let state = state.map_err(|fatal| Error::of_store(fatal, &path))?;
-    Ok(Snapshot::new(Arc::new(state), pin, Some(changes.into()), path))
-}
-
 pub(super) fn check_exists(disk: &dyn Disk, dir: &Path) -> Result<()> {
     match disk.exists(&dir.join(TREE))? {
         true => Ok(()),
@@ -184,30 +171,16 @@ pub(super) fn check_exists(disk: &dyn Disk, dir: &Path) -> Result<()> {
     }
 }
 
-/// The changes since the checkpoint, and the revision of the last compaction among them.
-fn read_wal(disk: &Arc<dyn Disk>, tree: &ReadOnly, path: &Path) -> Result<(Vec<Change>, i64)> {
-    let mut progress = read_progress(tree.checkpoint_metadata(), path)?;
-    let wal_dir = path.with_file_name(WAL);
-    let entries = revd_wal::replay_read_only(Arc::clone(disk), &wal_dir, progress.next_index);
-    let (mut all, mut compacted) = (Vec::new(), -1);
-    replay(entries.map_err(Error::of_wal_open)?, &mut progress, path, |group, changes| {
-        all.extend(changes);
-        compacted = group.compacted.unwrap_or(compacted);
-        Ok(())
-    })?;
-    Ok((all, compacted))
-}
-
 pub(super) fn repair(dir: &Path, mut options: Options) -> Result<RepairReport> {
     // A rebuild of the index finds damaged leaves.
     options.store.loads_image = false;
     let (disk, wal_dir) = (&options.disk, dir.join(WAL));
     check_exists(&**disk, dir)?;
     let mut report = RepairReport { corruption: Vec::new(), revision: 0, saved_files: Vec::new() };
-    match open(dir, options.clone()) {
+    match open(dir, &options) {
         Err(Error::Corrupt(_)) => {}
         // Corruption in entries that the tree has already is no reason to drop later ones.
-        opened => return Ok(RepairReport { revision: opened?.view.revision().0, ..report }),
+        opened => return Ok(RepairReport { revision: opened?.store.revision().0, ..report }),
     }
     if revd_wal::exists(&**disk, &wal_dir)? {
         let repaired = revd_wal::repair(Arc::clone(disk), &wal_dir, &options::for_wal());
@@ -226,9 +199,13 @@ pub(super) fn repair(dir: &Path, mut options: Options) -> Result<RepairReport> {
             report.corruption.push(error.without_advice());
             // The remaining entries cannot be applied, so the store continues after them.
             progress.next_index = wal.bounds().1 + 1;
-            store.save(&progress.encode()).map_err(|fatal| Error::of_store(fatal, &path))?;
         }
         replayed => replayed?,
     }
+    let settings = Settings::read(&store.view().pin(), &path)?;
+    let settings =
+        Settings { must_skip: true, ..settings.unwrap_or_else(|| first_settings(&store)) };
+    let saved = settings.put(&mut store).and_then(|()| store.save(&progress.encode()));
+    saved.map_err(|fatal| Error::of_store(fatal, &path))?;
     Ok(RepairReport { revision: store.revision().0, ..report })
 }

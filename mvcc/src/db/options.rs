@@ -16,7 +16,12 @@ const STORE_ID: [u8; 16] = *b"revd-mvcc Db\0\0\0\0";
 /// Half of what the file can have, which leaves room for snapshots and checkpoints.
 const QUOTA_MAX: u64 = 32 << 30;
 
-/// The settings of a [`Db`](super::Db).
+/// Less than an empty store needs.
+const QUOTA_MIN: u64 = 16 << 10;
+
+/// The settings of a [`Db`](super::Db). A store remembers its [quota](Options::quota), its
+/// [retention](Options::retention) and how [leases expire](Options::leases_expire_while_closed),
+/// and keeps each that you do not set.
 ///
 /// ```
 /// use revd_mvcc::db::{Options, Retention};
@@ -26,15 +31,48 @@ const QUOTA_MAX: u64 = 32 << 30;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Options {
-    quota: u64,
+    pub(super) remembered: Remembered,
     pub(super) creates: bool,
-    pub(super) stores_deadlines: bool,
-    pub(super) retention: Retention,
-    /// The old versions and tombstones that suffice as the history.
-    pub(super) versions: u64,
+    pub(super) syncs: bool,
     pub(super) maintains_in_background: bool,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) store: crate::StoreOptions,
+}
+
+/// The options that a store remembers, as far as they are set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Remembered {
+    pub(super) quota: Option<u64>,
+    pub(super) retention: Option<Retention>,
+    pub(super) stores_renewals: Option<bool>,
+}
+
+impl Remembered {
+    pub(super) fn or(self, stored: Self) -> Self {
+        Self {
+            quota: self.quota.or(stored.quota),
+            retention: self.retention.or(stored.retention),
+            stores_renewals: self.stores_renewals.or(stored.stores_renewals),
+        }
+    }
+
+    pub(super) fn quota(self) -> Quota {
+        self.quota.map_or(Quota::DEFAULT, Quota::new)
+    }
+
+    pub(super) fn check(self) -> Result<()> {
+        let quota = self.quota().bytes();
+        Err(Error::Invalid(match self.retention {
+            _ if !(QUOTA_MIN..=QUOTA_MAX).contains(&quota) => {
+                let limits = format!("at least {QUOTA_MIN}, and at most {QUOTA_MAX}");
+                format!("a quota of {quota} bytes is impossible; set {limits}")
+            }
+            Some(Retention::Bytes(bytes)) if bytes > quota => {
+                format!("a retention of {bytes} bytes is too large; set at most the quota, {quota}")
+            }
+            _ => return Ok(()),
+        }))
+    }
 }
 
 /// How much history a store keeps, for watches and for reads of earlier revisions. Compaction runs
@@ -42,15 +80,19 @@ pub struct Options {
 /// it reaches 1.25 times that of the data and its history, or half of it once writes pause. Writers
 /// help with that if they get ahead. [`Db::compact`](super::Db::compact) frees all of it.
 ///
-/// Current data comes first: the store keeps less history if less than 10% of the quota is free,
-/// if that makes a write fit, or if the history exceeds both 16 MiB and the free disk space. Only
-/// [`Retention::Manual`] prevents that.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Only the default gives way to current data. With any other, a write that does not fit beside
+/// the history fails.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
+    /// The least of 100,000 revisions, 250,000 old versions and tombstones, and the size of the
+    /// current data or 64 MiB if that is more. It keeps less if under 10% of the quota is free, if
+    /// that makes a write fit, or if the history exceeds both 16 MiB and the free disk space.
+    #[default]
+    Automatic,
     /// This many revisions before the latest one.
     Revisions(u64),
-    /// The revisions of this period. Those from before the store was opened count as written then.
+    /// The revisions of this period, by the system's clock. It passes while the store is closed.
     Period(Duration),
     /// Everything, until you call [`Db::compact`](super::Db::compact).
     Manual,
@@ -61,12 +103,9 @@ pub enum Retention {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            quota: Quota::DEFAULT.bytes(),
+            remembered: Remembered::default(),
             creates: true,
-            stores_deadlines: false,
-            retention: Retention::Revisions(100_000),
-            // More than that many writes of one key each can leave.
-            versions: 250_000,
+            syncs: true,
             maintains_in_background: true,
             disk: Arc::new(Real::new()),
             store: for_store(),
@@ -77,15 +116,23 @@ impl Default for Options {
 impl Options {
     /// Limits the size of the keys, their values and their history, in bytes. At the limit, puts
     /// fail until there is space again; reads, deletions and compaction still work. The files take
-    /// more space than this. Default: 2 GiB. The most is 32 GiB; see [`Options::check`].
-    pub fn quota(self, bytes: u64) -> Self {
-        Self { quota: bytes, ..self }
+    /// more space than this. Default: 2 GiB. The most is 32 GiB.
+    pub fn quota(mut self, bytes: u64) -> Self {
+        self.remembered.quota = Some(bytes);
+        self
     }
 
-    /// Sets how much history is kept. Default: 100,000 revisions, or as many as have left the
-    /// latest 250,000 old versions and tombstones, if those are fewer.
-    pub fn retention(self, retention: Retention) -> Self {
-        Self { retention, versions: u64::MAX, ..self }
+    /// Sets how much history is kept. Default: [`Retention::Automatic`].
+    pub fn retention(mut self, retention: Retention) -> Self {
+        self.remembered.retention = Some(retention);
+        self
+    }
+
+    /// With `false`, a write returns before it is durable, which is within about a second, or at
+    /// [`Db::sync`](super::Db::sync). A crash, also of the process alone, then loses the last
+    /// writes, but never one before another that stays. It is not remembered. Default: `true`.
+    pub fn sync_each_write(self, syncs: bool) -> Self {
+        Self { syncs, ..self }
     }
 
     /// With `false`, opening fails with [`Error::NotFound`] if there is no store. Default: `true`.
@@ -93,34 +140,23 @@ impl Options {
         Self { creates, ..self }
     }
 
-    /// With `true`, a lease's time also passes while the store is closed, by the system's clock.
-    /// Each renewal is then a write. Default: `false`, which restarts each lease at its full TTL.
-    pub fn leases_expire_while_closed(self, stores_deadlines: bool) -> Self {
-        Self { stores_deadlines, ..self }
+    /// By default, a lease's time passes while the store is closed, by the system's clock.
+    /// Renewals are not written, so after a crash, each lease that was granted or renewed in that
+    /// run gets its full TTL once more.
+    ///
+    /// With `true`, each renewal is a write, and a crash extends no lease. With `false`, each
+    /// opening restarts all leases at their full TTL.
+    pub fn leases_expire_while_closed(mut self, stores_renewals: bool) -> Self {
+        self.remembered.stores_renewals = Some(stores_renewals);
+        self
     }
 
-    /// Returns these options if all are within their limits. Opening accepts others too, and uses
-    /// the limit instead, which [`Db::quota`](super::Db::quota) shows.
+    /// Returns these options if all are possible. Opening checks that too.
     ///
     /// # Errors
     /// [`Error::Invalid`], which names the option and its limit.
     pub fn check(self) -> Result<Self> {
-        let invalid = |name, bytes, limit| {
-            Err(Error::Invalid(format!(
-                "a {name} of {bytes} bytes is too large; set at most {limit}"
-            )))
-        };
-        match self.retention {
-            _ if self.quota > QUOTA_MAX => invalid("quota", self.quota, QUOTA_MAX),
-            Retention::Bytes(bytes) if bytes > self.quota => {
-                invalid("retention", bytes, self.quota)
-            }
-            _ => Ok(self),
-        }
-    }
-
-    pub(super) fn effective_quota(&self) -> Quota {
-        Quota::new(self.quota.min(QUOTA_MAX))
+        self.remembered.check().map(|()| self)
     }
 
     /// With `false`, maintenance happens only in [`Db::maintain`](super::Db::maintain), so that a

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::backup::fill_new;
 use super::error::{Error, Result};
-use super::open::{TREE, WAL, check_exists, read_progress, repair};
+use super::open::{TREE, WAL, check_exists, open, read_progress, repair};
 use super::options::{self, Options};
 use crate::Losses;
 use crate::snapshot::salvage;
@@ -24,6 +24,13 @@ pub(super) fn write(from: &Path, to: &Path, options: &Options) -> Result<Losses>
         let losses = losses.map_err(|error| Error::of_import(error, to))?;
         let repaired = repair(to, options.clone())?;
         let is_complete = is_intact && repaired.corruption.is_empty();
-        Ok(Losses { after_revision: (!is_complete).then_some(repaired.revision), ..losses })
+        let losses =
+            Losses { after_revision: (!is_complete).then_some(repaired.revision), ..losses };
+        let lost = losses.revisions.iter().map(|revisions| *revisions.end());
+        let last_lost = lost.chain(losses.values.iter().map(|(_, revision)| *revision)).max();
+        let mut writer = open(to, options)?;
+        writer.settings.must_skip |= !losses.is_empty();
+        writer.settings.watchable = last_lost.map_or(writer.settings.watchable, |last| last + 1);
+        writer.save_settings().map(|()| losses)
     })
 }

@@ -12,14 +12,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::error::{Error, FileError, Result};
 use super::inbox::{self, Inbox};
 use super::maintenance::{self, Debt, Maintenance};
 use super::options::Options;
 use super::writer::{CheckpointSlot, SweepSlot, Writer};
-use crate::{Hub, ImageTime, View};
+use crate::{Hub, Quota, View};
 
 /// Bounds the time for which the first write of a group waits for later ones.
 const GROUP_WRITES_MAX: usize = 256;
@@ -31,7 +31,8 @@ fn this_thread() -> usize {
 }
 
 pub(super) struct Shared {
-    writer: Mutex<(Writer, Followers)>,
+    /// `None` once the store is closed.
+    writer: Mutex<Option<(Writer, Followers)>>,
     queue: Mutex<Queue>,
     /// The writes that wait for `writer`. Each will commit, or leave that to a later one.
     waiting: AtomicUsize,
@@ -47,6 +48,9 @@ pub(super) struct Shared {
     pub(super) failure: Arc<OnceLock<Error>>,
     pub(super) tree_path: Arc<Path>,
     pub(super) options: Options,
+    pub(super) quota: Quota,
+    /// See [`Settings::watchable`](super::settings::Settings::watchable).
+    pub(super) watchable: i64,
 }
 
 /// The result of the next commit, if any thread waits for it. Each of these holds a reference.
@@ -77,7 +81,9 @@ impl Shared {
             failure: Arc::clone(&writer.failure),
             tree_path: Arc::clone(&writer.path),
             options,
-            writer: Mutex::new((writer, None)),
+            quota: writer.quota,
+            watchable: writer.settings.watchable,
+            writer: Mutex::new(Some((writer, None))),
         }
     }
 
@@ -88,7 +94,7 @@ impl Shared {
 
     pub(super) fn write<T>(&self, apply: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
         self.wait_for_earlier()?;
-        self.write_now(apply)
+        self.write_now(|writer| self.inbox.unobserved.report().and_then(|()| apply(writer)))
     }
 
     /// Applies a write, and waits for its commit. So does a write that has failed or changed
@@ -96,8 +102,9 @@ impl Shared {
     pub(super) fn write_now<T>(&self, apply: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
         self.check_unlocked()?;
         self.waiting.fetch_add(1, Relaxed);
-        let mut locked = self.lock();
+        let locked = self.lock();
         self.waiting.fetch_sub(1, Relaxed);
+        let mut locked = locked?;
         let resumed = self.resume(&mut locked);
         let (writer, followers) = &mut *locked.guard;
         // It takes its writes from their queue, even if the writer rejects them.
@@ -126,6 +133,8 @@ impl Shared {
         apply: impl FnOnce(&mut Writer) -> Result<i64> + Send + 'static,
     ) -> Result<i64> {
         self.wait_for_earlier()?;
+        let apply =
+            |writer: &mut Writer| writer.inbox.unobserved.report().and_then(|()| apply(writer));
         let (apply, mut queue) = (Box::new(apply), self.queue.lock());
         if queue.writes.len() == GROUP_WRITES_MAX {
             drop(queue);
@@ -150,7 +159,7 @@ impl Shared {
         work: impl FnOnce(&mut Writer) -> Result<T>,
     ) -> Result<T> {
         self.check_unlocked()?;
-        let mut locked = self.lock();
+        let mut locked = self.lock()?;
         self.resume(&mut locked)?;
         if locked.guard.1.is_some() {
             self.commit(&mut locked)?;
@@ -184,30 +193,31 @@ impl Shared {
         if is_in_body { Err(Error::in_transaction()) } else { Ok(()) }
     }
 
-    fn lock(&self) -> Locked<'_> {
-        let guard = self.writer.lock();
+    fn lock(&self) -> Result<Locked<'_>> {
+        let guard = MutexGuard::try_map(self.writer.lock(), Option::as_mut);
+        let guard = guard.map_err(|_| Error::Closed)?;
         self.holder.store(this_thread(), Relaxed);
-        Locked { guard, holder: &self.holder }
+        Ok(Locked { guard, holder: &self.holder })
+    }
+
+    /// Releases the files. The threads must have ended, or be about to.
+    pub(super) fn close(&self) -> Result<()> {
+        let mut locked = self.writer.lock();
+        let Some((mut writer, followers)) = locked.take() else { return Ok(()) };
+        let committed = writer.commit();
+        followers.inspect(|followers| _ = followers.get_or_init(|| committed.clone()));
+        committed.and_then(|()| writer.close())
     }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // The WAL has everything. The checkpoint and the image only speed up the next open.
-        let writer = &mut self.writer.get_mut().0;
-        // The first checkpoint gives all leaves their fingerprints, and the second has the token.
-        if writer.commit().is_ok()
-            && let Ok(Some(image)) =
-                writer.save().and_then(|()| writer.plan_image(ImageTime::Closing))
-            && writer.save().is_ok()
-        {
-            let _ = image.run();
-        }
+        let _ = self.close();
     }
 }
 
 struct Locked<'a> {
-    guard: MutexGuard<'a, (Writer, Followers)>,
+    guard: MappedMutexGuard<'a, (Writer, Followers)>,
     holder: &'a AtomicUsize,
 }
 
@@ -220,12 +230,12 @@ impl Drop for Locked<'_> {
 /// The threads of a store. Dropping this finishes the queued writes, and closes the store.
 pub(super) struct Threads {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Threads {
     pub(super) fn start(shared: &Arc<Shared>) -> Result<Self> {
-        let mut threads = Self { shared: Arc::clone(shared), threads: Vec::new() };
+        let mut threads = Self { shared: Arc::clone(shared), threads: Mutex::default() };
         threads.spawn("revd-db-writes", inbox::run)?;
         if shared.options.maintains_in_background {
             threads.spawn("revd-db-maint", |shared| maintenance::run(&shared))?;
@@ -242,18 +252,27 @@ impl Threads {
             let error = FileError::new(path, text).caused_by(error);
             Error::Io(error.with_advice("raise the limits on threads and memory, and retry"))
         };
-        self.threads.push(thread.map_err(failed)?);
+        self.threads.get_mut().push(thread.map_err(failed)?);
         Ok(())
+    }
+
+    /// Finishes the queued writes.
+    pub(super) fn stop(&self) {
+        let mut threads = std::mem::take(&mut *self.threads.lock());
+        if threads.is_empty() {
+            return;
+        }
+        self.shared.maintenance.close();
+        // The body of an asynchronous transaction may own the last handle.
+        let current = thread::current().id();
+        let own = threads.extract_if(.., |it| it.thread().id() == current).next();
+        self.shared.inbox.close(own.map(|_| std::mem::take(&mut threads)));
+        threads.into_iter().for_each(|thread| drop(thread.join()));
     }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.shared.maintenance.close();
-        // The body of an asynchronous transaction may own the last handle.
-        let current = thread::current().id();
-        let own = self.threads.extract_if(.., |it| it.thread().id() == current).next();
-        self.shared.inbox.close(own.map(|_| std::mem::take(&mut self.threads)));
-        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+        self.stop();
     }
 }

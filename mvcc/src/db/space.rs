@@ -29,7 +29,7 @@ impl Writer {
                 // It writes nothing if there is nothing to free.
                 self.save()?;
                 checkpoints += 1;
-            } else if self.store.remove_compacted() {
+            } else if self.store.remove_compacted() || self.apply_retention_exactly()? {
                 continue;
             } else if matches!(shortage, Error::DiskFull(_)) && self.backups.is_locked() {
                 // A backup keeps the blocks of its state.
@@ -64,10 +64,20 @@ impl Writer {
         Ok(is_removed)
     }
 
+    /// Returns whether there was more history than an explicit retention asks for.
+    fn apply_retention_exactly(&mut self) -> Result<bool> {
+        let (oldest, latest) = (self.store.compacted().max(1), self.store.revision().0);
+        let floor = match self.limits.retention {
+            Retention::Automatic => 0,
+            _ => self.floor(latest, false)?.min(latest),
+        };
+        if floor > oldest { self.compact(floor).map(|()| true) } else { Ok(false) }
+    }
+
     /// A write that will be rejected must not cost the history.
     fn fits_without_history(&mut self, estimate: SpaceEstimate) -> Result<bool> {
-        let (quota, is_manual) = (self.quota, self.limits.retention == Retention::Manual);
-        Ok(!is_manual
+        let (quota, is_default) = (self.quota, self.limits.retention == Retention::Automatic);
+        Ok(is_default
             && self.run(|store| {
                 let (used, missing) = (store.bytes_in_use(), store.missing_bytes(estimate)?);
                 // The tree reports one shortage at a time. A further one may have the write's size.
@@ -90,15 +100,14 @@ impl Writer {
     }
 
     /// Starts to remove what is compacted, or else compacts the older half of the history. Returns
-    /// false if that is not allowed or cannot help.
+    /// false if that cannot help.
     fn shrink_history(&mut self) -> Result<bool> {
         if self.store.remove_compacted() {
             return Ok(true);
         }
         let (oldest, latest) = (self.store.compacted().max(1), self.store.revision().0);
         let has_history = oldest < latest && self.store.stats().spare > 0;
-        if !has_history || self.store.is_compacting() || self.limits.retention == Retention::Manual
-        {
+        if !has_history || self.store.is_compacting() {
             return Ok(false);
         }
         self.compact(latest - (latest - oldest) / 2).map(|()| true)

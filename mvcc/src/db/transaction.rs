@@ -4,84 +4,82 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::copy;
 use super::error::{Error, Result};
 use super::iter::Iter;
 use super::leases::whole_seconds;
-use super::overlay::Overlay;
+use super::overlay::Writes;
+use super::scope::Scope;
 use super::snapshot::Snapshot;
 use super::writer::{Writer, check};
-use crate::{Interval, KeyValue, LeaseId, Store};
+use crate::{Interval, KeyValue, KeyValueRef, LeaseId, Store};
 
 thread_local! {
-    /// The state before each transaction whose body runs on this thread, one for each store.
-    static BASES: RefCell<Vec<Snapshot>> = const { RefCell::new(Vec::new()) };
+    /// The state of each transaction whose body runs on this thread, one for each store.
+    static STATES: RefCell<Vec<Snapshot>> = const { RefCell::new(Vec::new()) };
 }
 
-/// What a read of the store at `path` must see, if this thread is in the body of its transaction.
-/// The published state may lack the earlier writes of the group.
-pub(super) fn base(path: &Path) -> Option<Snapshot> {
-    let is_same = |base: &&Snapshot| std::ptr::eq(base.path(), path);
-    BASES.try_with(|bases| bases.borrow().iter().find(is_same).cloned()).ok()?
-}
-
-/// The version that a put of the running transaction will create.
-fn next_version(store: &Store, key: &Bytes, put: &(Bytes, LeaseId)) -> KeyValue {
-    let (mod_revision, (value, LeaseId(lease))) = (store.revision().0 + 1, put.clone());
-    let (create_revision, version) = store.generation(key).unwrap_or((mod_revision, 0));
-    KeyValue { key: key.clone(), create_revision, mod_revision, version: version + 1, value, lease }
+/// What a read in `scope` must see, if this thread is in the body of a transaction of its store.
+/// The published state lacks the writes of that, and may lack the earlier writes of the group.
+pub(super) fn state(scope: &Scope) -> Option<Snapshot> {
+    let is_same = |state: &&Snapshot| std::ptr::eq(state.path(), scope.path());
+    let find = |states: &RefCell<Vec<Snapshot>>| {
+        states.borrow().iter().find(is_same).map(|state| state.within(scope.clone()))
+    };
+    STATES.try_with(find).ok()?
 }
 
 /// The argument of [`Db::transact`](super::Db::transact). Its reads see its own writes. Watchers
 /// get one event for each key that it has changed, in the order of the keys.
 pub struct Transaction<'a> {
     store: &'a Store,
-    base: Snapshot,
-    effects: Effects,
-    /// Created for the first iterator.
-    overlay: OnceLock<Overlay>,
-    /// The keys that were put with each lease.
-    leased: BTreeMap<LeaseId, Vec<Bytes>>,
-    last_lease: i64,
+    state: Snapshot,
+    leases: &'a Mutex<Leases>,
 }
 
 #[derive(Default)]
-struct Effects {
-    /// The last write of each key; `None` for the deletion of a stored key.
-    writes: BTreeMap<Bytes, Option<(Bytes, LeaseId)>>,
+struct Leases {
+    /// The highest ID before the transaction.
+    last: i64,
     /// The TTL of each new lease.
     granted: Vec<i64>,
     revoked: BTreeSet<LeaseId>,
+    /// The stored keys that were put with each lease.
+    keys: BTreeMap<LeaseId, Vec<Bytes>>,
 }
 
 /// Runs a transaction. A panic is returned, because other writes may be waiting for this thread to
 /// commit them.
 pub(super) fn run<T, E>(
     writer: &mut Writer,
+    scope: &Scope,
     body: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
 ) -> Result<std::thread::Result<Result<T, E>>> {
     // After a failure, the store may hold writes that are not durable.
     writer.run(|_| Ok(()))?;
-    let (path, last_lease) = (Arc::clone(&writer.path), writer.progress.last_lease);
-    let (outcome, effects) = writer.store.with_unpublished(|store, state, changes| {
-        let base = Snapshot::new(Arc::new(state), store.view().pin_owned(), Some(changes), path);
+    writer.skip_lost_revisions()?;
+    let leases = Mutex::new(Leases { last: writer.progress.last_lease, ..Leases::default() });
+    let (outcome, writes) = writer.store.with_unpublished(|store, state, changes| {
+        let pin = store.view().pin_owned();
+        let mut state = Snapshot::new(Arc::new(state), pin, Some(changes), scope.clone());
+        state.writes = Some(Arc::default());
         // This fails only in the destructor of another thread-local value.
-        let _ = BASES.try_with(|bases| bases.borrow_mut().push(base.clone()));
-        let (effects, overlay, leased) = Default::default();
-        let mut txn = Transaction { store, base, effects, overlay, leased, last_lease };
+        let _ = STATES.try_with(|states| states.borrow_mut().push(state.clone()));
+        let mut txn = Transaction { store, state, leases: &leases };
         let outcome = catch_unwind(AssertUnwindSafe(|| body(&mut txn)));
-        let _ = BASES.try_with(|bases| bases.borrow_mut().pop());
-        (outcome, txn.effects)
+        let _ = STATES.try_with(|states| states.borrow_mut().pop());
+        (outcome, std::mem::take(&mut *txn.writes()).last)
     });
     if let Ok(Ok(_)) = outcome {
-        writer.write_with_leases(Vec::from_iter(effects.writes), &effects.granted)?;
-        effects.revoked.into_iter().try_for_each(|lease| writer.revoke(lease))?;
+        let Leases { granted, revoked, .. } = leases.into_inner();
+        writer.write_with_leases(Vec::from_iter(writes), &granted)?;
+        revoked.into_iter().try_for_each(|lease| writer.revoke(lease))?;
     }
     Ok(outcome)
 }
@@ -98,7 +96,7 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// If the file cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        Ok(self.get_key_value(key)?.map(|kv| kv.value))
+        self.state.get(key)
     }
 
     /// As [`Db::get_key_value`](super::Db::get_key_value).
@@ -106,17 +104,32 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// If the file cannot be read.
     pub fn get_key_value(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
-        if let Some((key, put)) = self.effects.writes.get_key_value(key.as_ref()) {
-            return Ok(put.as_ref().map(|put| next_version(self.store, key, put)));
-        }
-        self.base.get_key_value(key)
+        self.state.get_key_value(key)
+    }
+
+    /// As [`Db::get_with`](super::Db::get_with).
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn get_with<T>(
+        &self,
+        key: impl AsRef<[u8]>,
+        read: impl FnOnce(KeyValueRef<'_>) -> T,
+    ) -> Result<Option<T>> {
+        self.state.get_with(key, read)
+    }
+
+    /// As [`Db::key_count`](super::Db::key_count).
+    #[doc(alias("len", "is_empty"))]
+    #[must_use]
+    pub fn key_count(&self) -> u64 {
+        self.state.key_count()
     }
 
     /// As [`Db::contains_key`](super::Db::contains_key).
     #[must_use]
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
-        let written = self.effects.writes.get(key.as_ref());
-        written.map_or_else(|| self.base.contains_key(&key), Option::is_some)
+        self.state.contains_key(key)
     }
 
     /// As [`Db::iter`](super::Db::iter). You can write while you iterate.
@@ -127,16 +140,7 @@ impl<'a> Transaction<'a> {
 
     /// As [`Db::range`](super::Db::range). You can write while you iterate.
     pub fn range(&self, keys: impl Into<Interval>) -> Iter<'a> {
-        let new = || {
-            let mut overlay = Overlay::new(self.base.state.keys.clone());
-            for (key, put) in &self.effects.writes {
-                overlay.write(key, put.as_ref().map(|put| next_version(self.store, key, put)));
-            }
-            overlay
-        };
-        let has_writes = !self.effects.writes.is_empty();
-        let overlay = has_writes.then(|| self.overlay.get_or_init(new).clone());
-        Iter::new(self.base.clone(), overlay, &keys.into())
+        self.state.range(keys)
     }
 
     /// As [`Db::prefix`](super::Db::prefix). You can write while you iterate.
@@ -149,7 +153,7 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// [`Error::Invalid`] for an empty key, or a value over 64 MiB.
     #[doc(alias("insert"))]
-    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         self.put_with_lease(key, value, LeaseId(0))
     }
 
@@ -158,22 +162,13 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// [`Error::LeaseNotFound`], and as [`Transaction::put`].
     pub fn put_with_lease(
-        &mut self,
+        &self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
-        lease: LeaseId,
+        lease: impl Into<LeaseId>,
     ) -> Result<()> {
-        check(key.as_ref(), value.as_ref())?;
-        let (key, put) = (copy(key), (copy(value), lease));
-        if lease != LeaseId(0) {
-            self.check_lease(lease)?;
-            self.leased.entry(lease).or_default().push(key.clone());
-        }
-        if let Some(overlay) = self.overlay.get_mut() {
-            overlay.write(&key, Some(next_version(self.store, &key, &put)));
-        }
-        self.effects.writes.insert(key, Some(put));
-        Ok(())
+        let put = Some((value.as_ref(), lease.into()));
+        self.write_stored(&self.scope().key(key.as_ref()), put).map(drop)
     }
 
     /// Deletes a key. Returns whether it existed.
@@ -181,28 +176,45 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// [`Error::Invalid`] for an empty key.
     #[doc(alias("remove"))]
-    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let (key, writes) = (key.as_ref(), &mut self.effects.writes);
-        check(key, b"")?;
-        self.overlay.get_mut().into_iter().for_each(|overlay| overlay.write(key, None));
-        let was_stored = self.store.generation(key).is_some();
-        let written = if was_stored { writes.insert(copy(key), None) } else { writes.remove(key) };
-        Ok(written.map_or(was_stored, |kv| kv.is_some()))
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.write_stored(&self.scope().key(key.as_ref()), None)
+    }
+
+    /// As [`Db::compare_and_swap`](super::Db::compare_and_swap).
+    ///
+    /// # Errors
+    /// As [`Transaction::put`].
+    pub fn compare_and_swap<V: AsRef<[u8]>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: Option<V>,
+        new: Option<V>,
+    ) -> Result<bool> {
+        let [expected, new] = [&expected, &new].map(|value| value.as_ref().map(V::as_ref));
+        check(key.as_ref(), new.unwrap_or_default())?;
+        let found = self.get_with(&key, |kv| (Some(kv.value) == expected, kv.lease))?;
+        let (is_expected, lease) = found.unwrap_or((expected.is_none(), 0));
+        if is_expected {
+            let put = new.map(|value| (value, LeaseId(lease)));
+            self.write_stored(&self.scope().key(key.as_ref()), put)?;
+        }
+        Ok(is_expected)
     }
 
     /// Deletes a range of keys. Returns their number.
     ///
     /// # Errors
     /// As [`Transaction::delete`].
-    pub fn delete_range(&mut self, keys: impl Into<Interval>) -> Result<u64> {
-        self.range(keys).keys().map(|key| self.delete(key).map(u64::from)).sum()
+    pub fn delete_range(&self, keys: impl Into<Interval>) -> Result<u64> {
+        let keys = self.range(keys).stored_keys();
+        keys.map(|key| self.write_stored(&key, None).map(u64::from)).sum()
     }
 
     /// Deletes the keys that start with `prefix`. Returns their number.
     ///
     /// # Errors
     /// As [`Transaction::delete`].
-    pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> Result<u64> {
+    pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
         self.delete_range(Interval::prefix(copy(prefix)))
     }
 
@@ -210,35 +222,65 @@ impl<'a> Transaction<'a> {
     ///
     /// # Errors
     /// As [`Db::grant_lease`](super::Db::grant_lease).
-    pub fn grant_lease(&mut self, ttl: Duration) -> Result<LeaseId> {
-        self.effects.granted.push(whole_seconds(ttl)?);
-        Ok(LeaseId(self.last_lease + self.effects.granted.len() as i64))
+    pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
+        let mut leases = self.leases.lock();
+        leases.granted.push(whole_seconds(ttl)?);
+        Ok(LeaseId(leases.last + leases.granted.len() as i64))
     }
 
     /// Removes a lease, and deletes its keys.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
-    pub fn revoke_lease(&mut self, lease: LeaseId) -> Result<()> {
-        self.check_lease(lease)?;
+    pub fn revoke_lease(&self, lease: impl Into<LeaseId>) -> Result<()> {
+        let lease = lease.into();
+        let mut leases = self.existing(lease)?;
         let stored =
-            self.store.lease_keys(lease).map_err(|it| Error::of_store(it, self.base.path()))?;
-        for key in stored.into_iter().chain(self.leased.remove(&lease).unwrap_or_default()) {
-            let written = self.effects.writes.get(&key).and_then(Option::as_ref);
-            if written.is_none_or(|put| put.1 == lease) {
-                self.delete(key)?;
+            self.store.lease_keys(lease).map_err(|it| Error::of_store(it, self.state.path()))?;
+        let mut writes = self.writes();
+        for key in stored.into_iter().chain(leases.keys.remove(&lease).unwrap_or_default()) {
+            if writes.last.get(&key).and_then(Option::as_ref).is_none_or(|put| put.1 == lease) {
+                writes.delete(&self.state.state, &key);
             }
         }
-        self.effects.revoked.insert(lease);
+        leases.revoked.insert(lease);
         Ok(())
     }
 
-    fn check_lease(&self, lease: LeaseId) -> Result<()> {
-        let Effects { granted, revoked, .. } = &self.effects;
+    pub(super) fn scope(&self) -> &Scope {
+        &self.state.scope
+    }
+
+    pub(super) fn within(&self, scope: Scope) -> Self {
+        Self { state: self.state.within(scope), ..*self }
+    }
+
+    /// Sets or deletes a stored key. Returns whether it has deleted one.
+    pub(super) fn write_stored(&self, key: &[u8], put: Option<(&[u8], LeaseId)>) -> Result<bool> {
+        check(key, put.unwrap_or_default().0)?;
+        let Some((value, lease)) = put else {
+            return Ok(self.writes().delete(&self.state.state, key));
+        };
+        let key = copy(key);
+        if lease != LeaseId(0) {
+            self.existing(lease)?.keys.entry(lease).or_default().push(key.clone());
+        }
+        self.writes().put(&self.state.state, key, (copy(value), lease));
+        Ok(false)
+    }
+
+    fn writes(&self) -> MutexGuard<'_, Writes> {
+        self.state.writes.as_ref().expect("the state of a transaction has its writes").lock()
+    }
+
+    /// Fails unless the lease exists.
+    fn existing(&self, lease: LeaseId) -> Result<MutexGuard<'a, Leases>> {
+        let leases = self.leases.lock();
         let is_new =
-            (self.last_lease + 1..=self.last_lease + granted.len() as i64).contains(&lease.0);
-        let exists = (is_new || self.store.lease(lease).is_some()) && !revoked.contains(&lease);
-        if exists { Ok(()) } else { Err(Error::LeaseNotFound(lease)) }
+            (leases.last + 1..=leases.last + leases.granted.len() as i64).contains(&lease.0);
+        let exists =
+            (is_new || self.store.lease(lease).is_some()) && !leases.revoked.contains(&lease);
+        if exists { Ok(leases) } else { Err(Error::LeaseNotFound(lease)) }
     }
 }
 

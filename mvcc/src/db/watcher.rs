@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
@@ -10,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Buf;
 
 use super::error::{Error, Result};
+use super::scope::Scope;
 use super::shared::Shared;
 use crate::watch::ThreadWaker;
 use crate::{Event, Fatal, Interval, Watch, WatchStream};
@@ -51,8 +51,9 @@ const KEPT_EVENTS: usize = 64;
 /// ```
 ///
 /// The [`Retention`](super::Retention) must cover the time for which the consumer is stopped.
-/// Otherwise it gets [`Error::Compacted`], and starts as a new consumer does: it reads its keys
-/// from a [`Db::snapshot`](super::Db::snapshot), and takes that one's revision as its position.
+/// Otherwise it gets [`Error::Compacted`]. After a restore, a repair or a salvage that has lost
+/// changes, it gets that or [`Error::FutureRevision`]. It then starts as a new consumer does: it
+/// reads its keys from a [`Db::snapshot`](super::Db::snapshot), and takes that one's revision as its position.
 #[derive(Debug)]
 #[must_use = "a watcher does nothing unless it is read"]
 pub struct Watcher {
@@ -63,16 +64,21 @@ pub struct Watcher {
     next_revision: i64,
     /// The last result of [`Watcher::complete_revision`].
     complete: i64,
-    /// The length of a table's prefix, which the returned keys lack.
-    pub(super) hidden: usize,
+    scope: Scope,
+    is_range: bool,
     failure: Arc<OnceLock<Error>>,
-    path: Arc<Path>,
 }
 
 impl Watcher {
-    pub(super) fn new(shared: &Shared, keys: Interval, from: i64) -> Result<Self> {
-        let oldest = shared.view.compacted();
-        let next_revision = if from == 0 { shared.view.revision().0 + 1 } else { from };
+    pub(super) fn new(shared: &Shared, scope: &Scope, keys: &Interval, from: i64) -> Result<Self> {
+        // In a transaction, the earlier writes of its group have not been published.
+        let unpublished = super::transaction::state(scope).map(|state| state.revision());
+        let latest = unpublished.unwrap_or_else(|| shared.view.revision().0);
+        let next_revision = if from == 0 { latest + 1 } else { from };
+        let (keys, oldest) = (scope.interval(keys), shared.view.compacted().max(shared.watchable));
+        if from > latest + 1 {
+            return Err(Error::FutureRevision { revision: from, latest });
+        }
         if from < 0 {
             return Err(Error::Invalid(format!("cannot watch from the negative revision {from}")));
         }
@@ -83,13 +89,15 @@ impl Watcher {
             return Err(Error::Compacted { revision: from, oldest });
         }
         Ok(Self {
-            stream: Some(shared.hub.watch(Watch { start_revision: from, ..Watch::new(keys) })),
+            is_range: !keys.is_single(),
+            stream: Some(
+                shared.hub.watch(Watch { start_revision: next_revision, ..Watch::new(keys) }),
+            ),
             events: VecDeque::new(),
             next_revision,
             complete: next_revision - 1,
-            hidden: 0,
+            scope: scope.clone(),
             failure: Arc::clone(&shared.failure),
-            path: Arc::clone(&shared.tree_path),
         })
     }
 
@@ -139,7 +147,9 @@ impl Watcher {
         while let (None, Some(stream)) = (self.events.front(), &self.stream) {
             let error = match ready!(stream.poll_next(context.waker())) {
                 Ok(response) if !response.canceled => {
-                    self.events.extend(response.changes());
+                    let is_wanted =
+                        |it: &Event| !(self.is_range && self.scope.is_excluded(&it.kv.key));
+                    self.events.extend(response.changes().filter(is_wanted));
                     continue;
                 }
                 Ok(response) => {
@@ -147,13 +157,15 @@ impl Watcher {
                     Some(Error::Compacted { revision, oldest })
                 }
                 Err(Fatal::Closed) => self.failure.get().cloned(),
-                Err(fatal) => Some(Error::of_store(fatal, &self.path)),
+                Err(fatal) => Some(Error::of_store(fatal, self.scope.path())),
             };
             self.stream = None;
             return Poll::Ready(error.map(Err));
         }
         let mut event = self.events.pop_front();
-        event.iter_mut().for_each(|event| event.kv.key.advance(self.hidden));
+        event
+            .iter_mut()
+            .for_each(|event| event.kv.key.advance(self.scope.added_len(&event.kv.key)));
         if self.events.is_empty() && self.events.capacity() > KEPT_EVENTS {
             self.events = VecDeque::new();
         }
@@ -163,21 +175,8 @@ impl Watcher {
 
     /// The changes as a `Stream`. Needs the feature `stream`.
     #[cfg(feature = "stream")]
-    pub fn into_stream(self) -> impl futures_core::Stream<Item = Result<Event>> + Send + Unpin {
-        // On the watcher itself, the methods of `StreamExt` would clash with those of `Iterator`.
-        struct Changes(Watcher);
-
-        impl futures_core::Stream for Changes {
-            type Item = Result<Event>;
-
-            fn poll_next(
-                self: std::pin::Pin<&mut Self>,
-                context: &mut Context<'_>,
-            ) -> Poll<Option<Self::Item>> {
-                self.get_mut().0.poll_next(context)
-            }
-        }
-        Changes(self)
+    pub fn into_stream(self) -> WatcherStream {
+        WatcherStream(self)
     }
 
     fn block(&mut self, deadline: Option<Instant>) -> Poll<Option<Result<Event>>> {
@@ -193,12 +192,38 @@ impl Watcher {
     }
 }
 
+/// A [`Watcher`] as a `Stream`, whose methods would clash with those of its `Iterator`.
+#[cfg(feature = "stream")]
+#[derive(Debug)]
+#[must_use = "a watcher does nothing unless it is read"]
+pub struct WatcherStream(Watcher);
+
+#[cfg(feature = "stream")]
+impl WatcherStream {
+    /// The watcher, for [`Watcher::complete_revision`] and [`Watcher::is_within_revision`].
+    pub fn watcher(&mut self) -> &mut Watcher {
+        &mut self.0
+    }
+}
+
+#[cfg(feature = "stream")]
+impl futures_core::Stream for WatcherStream {
+    type Item = Result<Event>;
+
+    fn poll_next(
+        self: std::pin::Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Self::Item>> {
+        self.get_mut().0.poll_next(context)
+    }
+}
+
 impl Iterator for Watcher {
     type Item = Result<Event>;
 
     fn next(&mut self) -> Option<Self::Item> {
         // No write is published before the body of a transaction returns.
-        let deadline = super::transaction::base(&self.path).map(|_| Instant::now());
+        let deadline = super::transaction::state(&self.scope).map(|_| Instant::now());
         loop {
             match self.block(deadline) {
                 Poll::Ready(next) => return next,

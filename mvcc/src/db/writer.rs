@@ -8,6 +8,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
 use revd_wal::Wal;
@@ -15,15 +16,18 @@ use revd_wal::Wal;
 use super::error::{Error, Result};
 use super::format::{Group, Progress};
 use super::inbox::Inbox;
-use super::leases::seconds;
+use super::leases::{RENEWED, seconds};
 use super::options::Options;
 use super::retention::Limits;
+use super::scope::Scope;
+use super::settings::{Settings, unless_full};
+use super::transaction;
 use crate::record::check_len;
 use crate::request::check_key;
 use crate::store::{KeyWrite, put_space};
 use crate::{
-    CheckpointResult, DeleteRange, Fatal, Invalid, LeaseId, Put, Quota, Rejected, Store,
-    SweepJobResult,
+    CheckpointResult, DeleteRange, Fatal, ImageTime, Interval, Invalid, LeaseId, Put, Quota,
+    Rejected, Store, SweepJobResult,
 };
 
 /// A larger group is not logged, because its checkpoint is due anyway.
@@ -31,6 +35,9 @@ const ENTRY_BYTES_MAX: usize = 8 << 20;
 
 /// The memory for changes since the last checkpoint. Beyond it, writes wait for the next one.
 const DIRTY_BYTES_MAX: u64 = 64 << 20;
+
+/// Without a sync for each write, one is due after this many bytes.
+const UNLOGGED_BYTES_MAX: usize = 4 << 20;
 
 /// The largest buffer that is kept for the next entry.
 const KEPT_BUFFER_BYTES: usize = 256 << 10;
@@ -49,7 +56,9 @@ pub(super) struct Writer {
     pub(super) wal: Arc<Wal>,
     pub(super) path: Arc<Path>,
     pub(super) inbox: Arc<Inbox>,
-    pub(super) stores_deadlines: bool,
+    pub(super) settings: Settings,
+    /// Whether each commit is durable.
+    pub(super) syncs: bool,
     /// Each running backup has a read lock. Taken after the writer's lock.
     pub(super) backups: Arc<RwLock<()>>,
     pub(super) quota: Quota,
@@ -57,7 +66,12 @@ pub(super) struct Writer {
     /// As of the last commit, except for `last_lease`.
     pub(super) progress: Progress,
     pub(super) group: Group,
-    entry: Vec<u8>,
+    /// The entries of the committed groups that the WAL lacks, and where each of them starts.
+    unlogged: (Vec<u8>, Vec<usize>),
+    /// When the first of them was committed.
+    pub(super) unlogged_since: Option<Instant>,
+    /// Whether the WAL cannot continue the last checkpoint, because it lacks a change.
+    pub(super) needs_checkpoint: bool,
     /// Locked while a checkpoint is written in the background, and then holds its result. Taken
     /// after the writer's lock.
     pub(super) checkpoint: CheckpointSlot,
@@ -77,20 +91,23 @@ impl Writer {
         wal: Wal,
         path: Arc<Path>,
         options: &Options,
-        progress: Progress,
+        (progress, settings): (Progress, Settings),
     ) -> Self {
         Self {
             store,
             wal: Arc::new(wal),
             path,
             inbox: Arc::default(),
-            stores_deadlines: options.stores_deadlines,
+            syncs: options.syncs,
             backups: Arc::default(),
-            quota: options.effective_quota(),
-            limits: Limits::new(options),
+            quota: settings.options.quota(),
+            limits: Limits::new(options, settings.options.retention.unwrap_or_default()),
+            settings,
             progress,
             group: Group::default(),
-            entry: Vec::new(),
+            unlogged: Default::default(),
+            unlogged_since: None,
+            needs_checkpoint: false,
             checkpoint: Arc::default(),
             sweep: Arc::default(),
             has_swept: false,
@@ -101,16 +118,27 @@ impl Writer {
 
     pub(super) fn put(&mut self, put: Put) -> Result<i64> {
         check(&put.key, &put.value)?;
-        self.store.check_put(&put).map_err(|_| Error::LeaseNotFound(LeaseId(put.lease)))?;
         self.write_all(&mut [(put.key, Some((put.value, LeaseId(put.lease))))])
     }
 
-    pub(super) fn delete(&mut self, delete: &DeleteRange) -> Result<i64> {
-        Ok(self.apply(LeaseId(0), |store| store.delete_range(delete))?.deleted)
+    /// Returns the number of deleted keys.
+    pub(super) fn delete(&mut self, scope: &Scope, keys: Interval) -> Result<i64> {
+        if scope.has_exclusions() && !keys.is_single() {
+            let deleted = transaction::run(self, scope, |txn| txn.delete_range(keys))?;
+            return Ok(deleted.map_err(|it| Error::of_panic(&*it))?? as i64);
+        }
+        self.skip_lost_revisions()?;
+        let delete = DeleteRange::new(scope.interval(&keys));
+        Ok(self.apply(LeaseId(0), |store| store.delete_range(&delete))?.deleted)
     }
 
     /// As [`Store::write_all`], within the quota. Returns the revision.
     pub(super) fn write_all(&mut self, writes: &mut [KeyWrite]) -> Result<i64> {
+        let mut leases = writes.iter().filter_map(|(_, put)| Some(put.as_ref()?.1));
+        if let Some(lease) = leases.find(|id| id.0 != 0 && self.store.lease(*id).is_none()) {
+            return Err(Error::LeaseNotFound(lease));
+        }
+        self.skip_lost_revisions()?;
         let space = put_space(writes);
         if space.records > 0 {
             self.admit(space)?;
@@ -206,9 +234,12 @@ impl Writer {
             }
             durable => durable.map_err(|error| self.fail(error))?,
         }
-        let granted = std::mem::take(&mut self.group).granted.into_iter();
-        for (id, ttl) in granted.filter(|(id, _)| self.store.lease(*id).is_some()) {
+        let Group { granted, deadlines, .. } = std::mem::take(&mut self.group);
+        for (id, ttl) in granted.into_iter().filter(|(id, _)| self.store.lease(*id).is_some()) {
             self.inbox.start_lease(id, seconds(ttl), seconds(ttl));
+        }
+        for (id, _) in deadlines.into_iter().filter(|(_, deadline)| *deadline == RENEWED) {
+            self.inbox.set_has_deadline(id, false);
         }
         self.store.publish();
         Ok(())
@@ -218,15 +249,52 @@ impl Writer {
     fn log(&mut self) -> Result<bool> {
         let changes = self.store.unpublished();
         let bytes: usize = changes.iter().map(|it| 64 + it.kv.key.len() + it.kv.value.len()).sum();
-        if bytes > ENTRY_BYTES_MAX || self.store.dirty_bytes() > DIRTY_BYTES_MAX {
+        let is_large = bytes > ENTRY_BYTES_MAX || self.store.dirty_bytes() > DIRTY_BYTES_MAX;
+        if is_large || self.needs_checkpoint {
             return Ok(false);
         }
-        self.group.encode(self.progress.groups, changes, &mut self.entry);
-        let appended = self.wal.append(self.progress.next_index, &[&self.entry]);
-        self.entry.clear();
-        self.entry.shrink_to(KEPT_BUFFER_BYTES);
+        let (entries, starts) = &mut self.unlogged;
+        starts.push(entries.len());
+        self.group.encode(self.progress.groups, changes, entries);
+        if !self.syncs && entries.len() < UNLOGGED_BYTES_MAX {
+            self.unlogged_since.get_or_insert_with(Instant::now);
+            return Ok(true);
+        }
+        self.append_unlogged()
+    }
+
+    /// Makes the committed groups durable.
+    pub(super) fn sync(&mut self) -> Result<()> {
+        self.check_writable()?;
+        self.append_unlogged().map_err(|error| self.fail(error))?;
+        if self.needs_checkpoint { self.save() } else { Ok(()) }
+    }
+
+    /// Discards the entries that the WAL lacks, after which only a checkpoint can have them.
+    fn drop_unlogged(&mut self) {
+        let (entries, starts) = &mut self.unlogged;
+        self.needs_checkpoint |= !starts.is_empty();
+        entries.clear();
+        entries.shrink_to(KEPT_BUFFER_BYTES);
+        starts.clear();
+        self.unlogged_since = None;
+    }
+
+    /// Returns false if the entries need a checkpoint instead.
+    fn append_unlogged(&mut self) -> Result<bool> {
+        let (bytes, starts) = &self.unlogged;
+        let entry = |at: usize| &bytes[starts[at]..*starts.get(at + 1).unwrap_or(&bytes.len())];
+        let (entries, count) = (Vec::from_iter((0..starts.len()).map(entry)), starts.len() as u64);
+        if count == 0 {
+            return Ok(true);
+        }
+        let appended = self.wal.append(self.progress.next_index, &entries);
+        self.drop_unlogged();
         match appended {
-            Ok(()) => self.progress.next_index += 1,
+            Ok(()) => {
+                self.progress.next_index += count;
+                self.needs_checkpoint = false;
+            }
             Err(error) if error.is_full() => return Ok(false),
             // The tree needs no further descriptor.
             Err(revd_wal::Error::Disk(error)) if error.is_out_of_descriptors() => return Ok(false),
@@ -238,9 +306,28 @@ impl Writer {
     /// Writes a checkpoint on this thread. It publishes nothing.
     pub(super) fn save(&mut self) -> Result<()> {
         self.finish_checkpoint();
+        self.drop_unlogged();
         let metadata = self.progress.encode();
         self.run(|store| store.save_unpublished(&metadata))?;
+        self.needs_checkpoint = false;
         self.release_wal();
+        Ok(())
+    }
+
+    /// Writes what the next opening needs, and what makes it faster.
+    pub(super) fn close(mut self) -> Result<()> {
+        self.commit()?;
+        self.sync()?;
+        self.syncs = true;
+        self.sample_for_closing();
+        unless_full(self.store_deadlines().and_then(|()| self.put_settings().map(drop)))?;
+        // The first checkpoint gives all leaves their fingerprints, and the second has the token.
+        self.save()?;
+        if let Ok(Some(image)) = self.plan_image(ImageTime::Closing)
+            && self.save().is_ok()
+        {
+            let _ = image.run();
+        }
         Ok(())
     }
 

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use revd_btree::{Key, Pin, Tree};
+use std::path::Path;
+
+use revd_btree::{Key, Pin};
 use revd_disk::Disk;
 
 use super::file::BlockReader;
@@ -32,17 +34,17 @@ pub(crate) struct Loaded {
 
 /// `None` if the tree has no usable image with this `token`. `floor` is its compact revision.
 pub(crate) fn load(
-    (disk, tree): (&dyn Disk, &Tree),
+    (disk, tree, pin): (&dyn Disk, &Path, &Pin<'_>),
     (token, floor): (u64, i64),
     leases: &LeaseTable,
     options: &StoreOptions,
 ) -> Option<Loaded> {
-    let mut file = BlockReader::open(disk, &path_of(tree.path()), token)?;
+    let mut file = BlockReader::open(disk, &path_of(tree), token)?;
     let (&[has_checksums, kind], mut rest) =
         file.read()?.strip_prefix(MAGIC)?.split_first_chunk()?;
     let end = Key::new(take_varint(&mut rest)?, take_varint(&mut rest)?, kind);
     (has_checksums == u8::from(options.records_hashes)).then_some(())?;
-    let changes = Changes::find(&tree.reader().pin(), file.read()?, end)?;
+    let changes = Changes::find(pin, file.read()?, end)?;
     let mut rest = file.read()?;
     let (spans, garbage) = (Spans::decode(&mut rest, options)?, Garbage::decode(rest)?);
 

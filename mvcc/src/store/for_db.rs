@@ -1,11 +1,14 @@
 //! What [`Db`](crate::Db) needs from a store beyond its public interface.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_btree::{Key, ReadOnly, Reserve, SpaceEstimate};
+use revd_disk::Disk;
 
-use super::open::decode_revision;
+use super::load::{self, Source};
+use super::open::{decode_revision, read_leases};
 use super::space::{record_space, tombstone_space};
 use super::tables::{META, SCHEDULED_COMPACTION_ROW};
 use super::write::prefetch_keys;
@@ -13,10 +16,12 @@ use super::{Outcome, ReplicatedBatch, Store};
 use crate::compaction::{Allowance, Sizes};
 use crate::error::Fatal;
 use crate::events::Change;
-use crate::index::{IndexBuilder, NewRecord, PREFETCH_KEYS, RecentChanges, RecordPos};
+use crate::gaps::Gaps;
+use crate::index::{NewRecord, PREFETCH_KEYS, RecentChanges, RecordPos};
 use crate::key_value::LeaseId;
-use crate::record;
+use crate::leases::LeaseNumbers;
 use crate::view::Snapshot;
+use crate::{StoreOptions, record};
 
 /// A key, and its new value and lease. `None` deletes it.
 pub(crate) type KeyWrite = (Bytes, Option<(Bytes, LeaseId)>);
@@ -95,6 +100,10 @@ impl Store {
         self.image.records > 0
     }
 
+    pub(crate) fn gaps(&self) -> &Gaps {
+        &self.gaps
+    }
+
     pub(crate) fn sizes(&self) -> &Sizes {
         &self.compaction.sizes
     }
@@ -131,48 +140,62 @@ impl Store {
     }
 
     /// The create revision and the version of a key, if it exists.
-    pub(crate) fn generation(&self, key: &[u8]) -> Option<(i64, i64)> {
+    fn generation(&self, key: &[u8]) -> Option<(i64, i64)> {
         let keys = self.keys.lock();
         let (create, version) = keys.get(key).filter(|entry| entry.is_live())?.generation();
         Some((create as i64, version as i64))
     }
 }
 
-/// Indexes the records of a tree, followed by `changes` and by a compaction at `compacted`. The
-/// result has no leases.
+/// The state of a tree, followed by `changes` and by a compaction at `compacted`. It has no leases,
+/// and its index only says whether a key has one. It continues an `earlier` state of the same store
+/// if that is possible.
 pub(crate) fn read_state(
+    (disk, path, options): (&dyn Disk, &Path, &StoreOptions),
     tree: &ReadOnly,
-    changes: &[Change],
-    compacted: i64,
+    (changes, compacted): (&[Change], i64),
+    earlier: Option<&Snapshot>,
 ) -> Result<Snapshot, Fatal> {
     let (pin, row) = (tree.pin(), SCHEDULED_COMPACTION_ROW);
-    let compacted = compacted.max(decode_revision(row, pin.row(META, row)?)?);
-    let mut builder = IndexBuilder::new(compacted);
-    for stored in pin.history(Key { main: 0, sub: 0, kind: 0 }) {
+    let floor = decode_revision(row, pin.row(META, row)?)?;
+    let mut last = tree.last_key().map_or((0, 0), |key| (key.main, key.sub));
+    // A sweep may have removed the deletions that the earlier state lacks.
+    let earlier = earlier.filter(|it| floor <= it.revision);
+    let (mut keys, known) = match earlier {
+        Some(earlier) => (earlier.keys.clone(), earlier.revision as u64),
+        None => {
+            let (reader, leases) =
+                (tree.reader(), read_leases(&pin, &mut LeaseNumbers::default())?);
+            let source = Source { tree: (&reader, path, 0), leases: &leases, floor, options };
+            (source.index(disk)?.keys, last.0)
+        }
+    };
+    for stored in pin.history(Key::new(known + 1, 0, 0)) {
         let stored = stored?;
         let pos = record::pos(stored.key)?;
-        let record::Head { create, version, .. } = record::decode_head(pos, stored.head)?;
-        let written = NewRecord { pos, create, version, lease: 0 };
-        builder.add(record::user_key(&stored)?, written, &mut |_| {});
+        let record::Head { create, version, lease, .. } = record::decode_head(pos, stored.head)?;
+        let written = NewRecord { pos, create, version, lease: (lease != 0).into() };
+        load::add(&mut keys, record::user_key(&stored)?, written);
     }
-    let mut last = tree.last_key().map_or((0, 0), |key| (key.main, key.sub));
     for Change { is_put, sub, kv } in changes {
-        let (main, before) = (kv.mod_revision as u64, last);
-        last = record::check_external(before, *is_put, *sub, kv.as_ref())
+        let main = kv.mod_revision as u64;
+        last = record::check_external(last, *is_put, *sub, kv.as_ref())
             .map_err(|reason| Fatal::BadRecord { main, sub: *sub, reason })?;
+        let (pos, lease) = (RecordPos::new(main, *sub, !is_put), (kv.lease != 0).into());
         let (create, version) = (kv.create_revision as u64, kv.version as u64);
-        let written =
-            NewRecord { pos: RecordPos::new(main, *sub, !is_put), create, version, lease: 0 };
-        builder.add(&kv.key, written, &mut |_| {});
+        if main > known {
+            load::add(&mut keys, &kv.key, NewRecord { pos, create, version, lease });
+        }
     }
-    let (keys, revision) = (builder.finish(&mut |_| {}), (last.0 as i64).max(compacted).max(1));
-    let recent = RecentChanges::since(revision);
-    Ok(Snapshot {
-        key_count: keys.weight().live,
-        keys,
-        recent,
-        revision,
-        compacted,
-        ..Snapshot::default()
-    })
+    let (compacted, gaps) = (compacted.max(floor), Gaps::load(&keys, &pin)?);
+    let revision = (last.0 as i64).max(compacted).max(1);
+    if earlier.is_some_and(|it| revision < it.revision || gaps != it.gaps) {
+        // The store has gone back in time.
+        return read_state((disk, path, options), tree, (changes, compacted), None);
+    }
+    if compacted > earlier.map_or(floor, |it| it.compacted) {
+        load::trim(&mut keys, compacted as u64, &mut Vec::new());
+    }
+    let (recent, key_count) = (RecentChanges::since(revision), keys.weight().live);
+    Ok(Snapshot { key_count, keys, recent, revision, compacted, gaps, ..Snapshot::default() })
 }

@@ -2,7 +2,9 @@
 //! records after it, or else from all records. Large values are not read. Compacted records that
 //! are still in the file are left out, so the new index is already compacted.
 
-use revd_btree::{Key, Tree};
+use std::path::Path;
+
+use revd_btree::{Key, Reader};
 use revd_disk::Disk;
 
 use super::tables::{IMAGE_ROW, META};
@@ -27,7 +29,8 @@ pub(super) struct Index {
 
 /// What the index is built from.
 pub(super) struct Source<'a> {
-    pub(super) tree: &'a Tree,
+    /// The tree, its path, and its number of records, which only the reports of progress need.
+    pub(super) tree: (&'a Reader, &'a Path, u64),
     pub(super) leases: &'a LeaseTable,
     pub(super) floor: i64,
     pub(super) options: &'a StoreOptions,
@@ -53,19 +56,15 @@ impl Source<'_> {
 
     /// Leaves it to the rebuild to report a tree that cannot be read.
     fn load(&self, disk: &dyn Disk) -> Option<Index> {
-        let Self { tree, leases, floor, options } = *self;
-        let row = tree.row(META, IMAGE_ROW).ok()?.filter(|_| options.loads_image)?;
+        let Self { tree: (reader, path, _), leases, floor, options } = *self;
+        let pin = reader.pin();
+        let row = pin.row(META, IMAGE_ROW).ok()?.filter(|_| options.loads_image)?;
         let token = u64::from_le_bytes(row.try_into().ok()?);
         let Loaded { mut keys, mut spans, garbage, end, mut dead } =
-            image::load((disk, tree), (token, floor), leases, options)?;
+            image::load((disk, path, &pin), (token, floor), leases, options)?;
         let image_records = Some(keys.weight().records() + dead.len() as u64);
-        let read = self.read_records(end, &mut spans, |key, written, _| {
-            let NewRecord { pos, create, version, lease } = written;
-            keys.modify(key, |entry| match entry {
-                Some(mut entry) => (None, entry.add(pos, create, version, lease, -1)),
-                None => (Some(KeyEntry::new(pos, create, version, lease)), ()),
-            });
-        });
+        let read =
+            self.read_records(end, &mut spans, |key, written, _| add(&mut keys, key, written));
         u64::try_from(floor).into_iter().for_each(|floor| trim(&mut keys, floor, &mut dead));
         dead.sort_unstable();
         dead.into_iter().for_each(|pos| spans.add_dead(pos, 0));
@@ -79,8 +78,7 @@ impl Source<'_> {
         spans: &mut Spans,
         mut add: impl FnMut(&[u8], NewRecord, &mut Spans),
     ) -> Result<(u64, u64), Fatal> {
-        let Self { tree, leases, options, .. } = *self;
-        let (total, reader) = (tree.stats().records, tree.reader());
+        let Self { tree: (reader, _, total), leases, options, .. } = *self;
         let (pin, mut records, mut bytes, mut reported) = (reader.pin(), 0, 0, 0);
         for stored in pin.history(from) {
             let stored = stored?;
@@ -107,8 +105,16 @@ impl Source<'_> {
     }
 }
 
+pub(super) fn add(keys: &mut Map<Entries>, key: &[u8], written: NewRecord) {
+    let NewRecord { pos, create, version, lease } = written;
+    keys.modify(key, |entry| match entry {
+        Some(mut entry) => (None, entry.add(pos, create, version, lease, -1)),
+        None => (Some(KeyEntry::new(pos, create, version, lease)), ()),
+    });
+}
+
 /// Moves the records that are compacted at `floor` to `dead`.
-fn trim(keys: &mut Map<Entries>, floor: u64, dead: &mut Vec<RecordPos>) {
+pub(super) fn trim(keys: &mut Map<Entries>, floor: u64, dead: &mut Vec<RecordPos>) {
     let mut from = Vec::new();
     loop {
         let mut next = None;

@@ -356,19 +356,7 @@ impl Store {
         self.leases.assert_invariants();
         self.compaction.sizes.assert_describes(&self.keys());
         self.tree.verify()?;
-        let context = self.read_context();
-        for (key, entry) in context.keys.range(b"", None) {
-            let floor = u64::try_from(self.compaction.floor).unwrap_or(0);
-            for pos in entry.since(floor + 1).chain(entry.survivor(floor)) {
-                let meta = context.records.load_head(key, pos)?;
-                let is_newest = pos == entry.pos();
-                if is_newest && (meta.create, meta.version) != entry.generation() {
-                    let reason = "its create revision or version differs from the index";
-                    return Err(Fatal::BadRecord { main: pos.main, sub: pos.sub(), reason });
-                }
-            }
-        }
-        Ok(())
+        self.read_context().verify(self.compaction.floor)
     }
 
     /// Whether the write that `prefetch` describes could run now without waiting for the disk.

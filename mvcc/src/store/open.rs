@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use revd_btree::{Key, SpaceEstimate, Tree};
+use revd_btree::{Key, Pin, SpaceEstimate, Tree};
 use revd_disk::{Disk, Real};
 
 use super::load::{Index, Source};
@@ -108,8 +108,11 @@ impl Store {
         let scheduled = read_revision(&tree, SCHEDULED_COMPACTION_ROW)?;
         let finished = read_revision(&tree, FINISHED_COMPACTION_ROW)?;
         let mut numbers = LeaseNumbers::default();
-        let mut leases = read_leases(&tree, &mut numbers)?;
-        let source = Source { tree: &tree, leases: &leases, floor: scheduled, options: &options };
+        let mut leases = read_leases(&tree.reader().pin(), &mut numbers)?;
+        let (reader, records) = (tree.reader(), tree.stats().records);
+        let tree_file = (&reader, tree.path(), records);
+        let source =
+            Source { tree: tree_file, leases: &leases, floor: scheduled, options: &options };
         let Index { keys, spans, garbage, image_records, read } = source.index(&*disk)?;
         if leases.count() > 0 {
             for (key, entry) in keys.range(b"", None).filter(|(_, entry)| entry.lease() > 0) {
@@ -125,7 +128,7 @@ impl Store {
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
         let key_count = keys.weight().live;
-        let (compacted, gaps) = (scheduled, Gaps::load(&keys, &tree)?);
+        let (compacted, gaps) = (scheduled, Gaps::load(&keys, &tree.reader().pin())?);
         let snapshot =
             Snapshot { keys, key_count, recent, leases, revision, compacted, gaps, hashes };
         let mut store = Self::assemble((disk, tree), snapshot, numbers, compaction, options);
@@ -218,22 +221,16 @@ pub(super) fn decode_revision(row: Key, value: Option<&[u8]>) -> Result<i64, Fat
     })
 }
 
-fn read_leases(tree: &Tree, numbers: &mut LeaseNumbers) -> Result<LeaseTable, Fatal> {
+pub(super) fn read_leases(pin: &Pin<'_>, numbers: &mut LeaseNumbers) -> Result<LeaseTable, Fatal> {
     let mut leases = LeaseTable::default();
-    let mut bad = None;
-    tree.scan_rows(LEASES, Key { main: 0, sub: 0, kind: 0 }, &mut |key, row| {
+    for row in pin.rows(LEASES, Key::MIN) {
+        let (key, row) = row?;
         let id = LeaseId(key.main as i64);
-        let decoded = Lease::decode(row).filter(|_| key == lease::row(id));
-        match decoded {
-            Some(lease) => leases.grant(numbers, id, lease),
-            None => bad = Some(id),
-        }
-        bad.is_none()
-    })?;
-    match bad {
-        Some(id) => Err(Fatal::corrupt_row(format!("the row of lease {id} cannot be decoded"))),
-        None => Ok(leases),
+        let lease = Lease::decode(row).filter(|_| key == lease::row(id));
+        let bad = || Fatal::corrupt_row(format!("the row of lease {id} cannot be decoded"));
+        leases.grant(numbers, id, lease.ok_or_else(bad)?);
     }
+    Ok(leases)
 }
 
 #[cfg(test)]

@@ -146,6 +146,23 @@ impl<'a> ReadContext<'a> {
         Ok((found, count.unwrap_or(visible as i64), more))
     }
 
+    /// Checks that the tree has each record of the index that a compaction at `floor` keeps.
+    pub(crate) fn verify(&self, floor: i64) -> Result<(), Fatal> {
+        let floor = u64::try_from(floor).unwrap_or(0);
+        for (key, entry) in self.keys.range(b"", None) {
+            let kept = entry.since(floor + 1).chain(entry.survivor(floor));
+            // The index of a view may have records that are not published yet.
+            for pos in kept.filter(|pos| pos.main <= self.revision as u64) {
+                let meta = self.records.load_head(key, pos)?;
+                if pos == entry.pos() && (meta.create, meta.version) != entry.generation() {
+                    let reason = "its create revision or version differs from the index";
+                    return Err(Fatal::BadRecord { main: pos.main, sub: pos.sub(), reason });
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The record of `key` that is visible at revision `at`.
     pub(crate) fn get(&self, key: &[u8], at: u64) -> Result<Option<KeyValueRef<'_>>, Fatal> {
         let version = self.keys.get(key).and_then(|entry| entry.visible_at(at));

@@ -66,7 +66,8 @@ impl Model {
 
     /// Makes one call, and changes the model as if it had succeeded.
     fn step(&mut self, db: &Db, rng: &mut Chance) -> Result<(), Error> {
-        let (key, len) = (vec![b'a' + rng.below(8) as u8], rng.pick(&[10, 3000, 9000, 150_000]));
+        let key = vec![rng.pick(b"abcdefg\xff")];
+        let len = rng.pick(&[10, 3000, 9000, 150_000]);
         let (value, lease) = (vec![rng.next() as u8; len], self.leases.last().copied());
         let mut put = |keys: &[&[u8]], lease| {
             let written = keys.iter().map(|key| (key.to_vec(), (value.clone(), lease)));
@@ -108,7 +109,11 @@ impl Model {
             }
             (9, _) => {
                 put(&[&key, b"z"], 0);
-                db.transact(|txn| Ok(txn.put(&key, &value).and(txn.put("z", &value))?))
+                db.transact(|txn| {
+                    // No plain range sees or deletes it.
+                    txn.table("t").put("k", "")?;
+                    Ok(txn.put(&key, &value).and(txn.put("z", &value))?)
+                })
             }
             _ => {
                 put(&[&key], 0);
@@ -223,4 +228,49 @@ fn any_damage_to_a_closed_store_is_harmless_or_an_error_that_names_the_file() {
     });
     println!("harmless, errors: {counts:?}");
     assert!(counts.0 > 100 && counts.1 > 100);
+}
+
+/// Puts numbered keys into a restored copy, with a sync after some. Returns how many were synced,
+/// how many were tried, and the highest revision that has been returned.
+fn write_to_copy(disk: impl Disk + 'static, syncs: bool) -> (usize, usize, i64) {
+    let (mut synced, mut tried, mut revision) = (0, 0, 0);
+    let Ok(db) = Db::open_with("/db", manual().sync_each_write(syncs).disk(disk)) else {
+        return (0, 0, 0);
+    };
+    while tried < 30 {
+        tried += 1;
+        let Ok(written) = db.put([tried as u8], vec![0; 300_000]) else { break };
+        revision = written;
+        let is_durable = syncs || (tried % 7 == 0 && db.sync().is_ok());
+        synced = if is_durable { tried } else { synced };
+        if tried % 20 == 0 && db.maintain().is_err() {
+            break;
+        }
+    }
+    (synced, tried, revision)
+}
+
+#[test]
+fn a_power_cut_leaves_a_prefix_of_the_writes_and_repeats_no_revision() {
+    let (original, copy) = (open(Sim::new(1)).unwrap(), Sim::new(2));
+    Db::restore_with(original.backup_stream().unwrap(), "/db", manual().disk(copy.clone()))
+        .unwrap();
+    for syncs in [false, true] {
+        let healthy = copy.fork();
+        let (first, mut lost) = (healthy.operations(), 0);
+        write_to_copy(healthy.clone(), syncs);
+        for moment in first..healthy.operations() {
+            let disk = copy.fork();
+            let (synced, tried, revision) =
+                write_to_copy(Failure::PowerCut.at(&disk, moment), syncs);
+            disk.crash(moment);
+            let db = open(disk).unwrap_or_else(|error| panic!("at {moment}: {error}"));
+            let keys = Vec::from_iter(db.iter().keys().map(|key| usize::from(key[0])));
+            assert!((synced..=tried).contains(&keys.len()), "at {moment}: {keys:?}, {synced}");
+            assert_eq!(keys, Vec::from_iter(1..=keys.len()), "at {moment}");
+            assert!(db.put("next", "").unwrap() > revision.max(1 << 32), "at {moment}");
+            lost += usize::from(keys.len() + 1 < tried);
+        }
+        assert_eq!(lost > 0, !syncs);
+    }
 }

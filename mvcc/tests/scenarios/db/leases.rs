@@ -65,8 +65,8 @@ fn with_the_option_a_lease_continues_from_its_last_renewal_after_a_crash() {
     assert!(
         is_fresh(&db, renewed) && db.time_to_live(long).unwrap() <= HOUR - Duration::from_secs(1)
     );
-    // A run without the option may have renewed it.
-    let (_, _db, disk) = crashed(disk.fork(), Options::default());
+    // A run that stores no deadlines may have renewed it.
+    let (_, _db, disk) = crashed(disk.fork(), Options::default().leases_expire_while_closed(false));
     assert!(is_fresh(&crashed(disk.fork(), options).1, long));
 }
 

@@ -31,12 +31,12 @@ fn at_the_quota_only_puts_fail_and_they_resume_after_a_deletion() {
 }
 
 #[test]
-fn history_gives_way_to_current_data_unless_it_is_compacted_manually() {
-    for retention in [Retention::Revisions(u64::MAX), Retention::Manual] {
+fn history_gives_way_to_current_data_unless_a_retention_is_set() {
+    for retention in [Retention::Automatic, Retention::Revisions(u64::MAX), Retention::Manual] {
         let options = Options::default().quota(1 << 20).retention(retention);
         let db = open(&Sim::new(1), options.background_maintenance(false));
         let written = (0..1000).take_while(|_| db.put("key", VALUE).is_ok());
-        assert_eq!(written.count() == 1000, retention != Retention::Manual);
+        assert_eq!(written.count() == 1000, retention == Retention::Automatic);
         db.compact(db.revision()).unwrap();
         db.put("key", VALUE).unwrap();
     }
@@ -102,7 +102,7 @@ fn the_history_follows_the_retention() {
 
 #[test]
 fn maintenance_ends_at_the_quota_and_on_a_full_disk() {
-    for quota in [1 << 20, u64::MAX] {
+    for quota in [1 << 20, 32 << 30] {
         let disk = Sim::new(1);
         disk.set_capacity(16 << 20);
         let db = open(&disk, Options::default().quota(quota).background_maintenance(false));
@@ -119,7 +119,7 @@ fn maintenance_ends_at_the_quota_and_on_a_full_disk() {
 
 #[test]
 fn overwrites_that_outrun_the_maintenance_make_room_themselves() {
-    for quota in [1 << 20, u64::MAX] {
+    for quota in [1 << 20, 32 << 30] {
         let disk = Sim::new(1);
         disk.set_capacity(20 << 20);
         let db = open(&disk, Options::default().quota(quota));
@@ -165,7 +165,7 @@ fn compacted_records_stay_until_they_take_a_third_of_the_space_or_that_is_needed
         assert_eq!(db.oldest_revision(), db.revision());
         db.bytes_in_use()
     };
-    for (quota, percent) in [(u64::MAX, 135..155), (2_500_000, 100..115)] {
+    for (quota, percent) in [(32 << 30, 135..155), (2_500_000, 100..115)] {
         let options = Options::default().retention(Retention::Revisions(0)).quota(quota);
         let db = open(&Sim::new(1), options.background_maintenance(false));
         let live = write(&db, 0..2_000);
@@ -211,7 +211,7 @@ fn a_full_disk_allows_deletions_although_a_snapshot_keeps_what_compaction_rewrit
 
 #[test]
 fn a_rejected_write_leaves_the_history_alone() {
-    for (quota, capacity) in [(16 << 20, u64::MAX), (u64::MAX, 40 << 20)] {
+    for (quota, capacity) in [(16 << 20, u64::MAX), (32 << 30, 40 << 20)] {
         let disk = Sim::new(1);
         disk.set_capacity(capacity);
         let db = open(&disk, Options::default().quota(quota).background_maintenance(false));
@@ -224,10 +224,9 @@ fn a_rejected_write_leaves_the_history_alone() {
 
 #[test]
 fn the_history_is_limited_in_bytes_and_leaves_half_of_a_shared_disk() {
-    for (retention, capacity, kept) in [
-        (Retention::Bytes(10 << 20), u64::MAX, 9..14),
-        (Retention::Revisions(100_000), 160 << 20, 30..80),
-    ] {
+    for (retention, capacity, kept) in
+        [(Retention::Bytes(10 << 20), u64::MAX, 9..14), (Retention::Automatic, 160 << 20, 30..80)]
+    {
         let disk = Sim::new(1);
         disk.set_capacity(capacity);
         let db = open(&disk, Options::default().retention(retention).background_maintenance(false));
@@ -247,8 +246,7 @@ fn the_history_is_limited_in_bytes_and_leaves_half_of_a_shared_disk() {
 #[test]
 fn an_option_beyond_its_limit_is_reported() {
     let options = Options::default().quota(u64::MAX);
-    assert!(options.clone().check().unwrap_err().to_string().contains("at most 34359738368"));
-    assert_eq!(open(&Sim::new(1), options).quota(), 32 << 30);
+    assert!(options.check().unwrap_err().to_string().contains("at most 34359738368"));
     assert!(
         Options::default().check().unwrap().retention(Retention::Bytes(3 << 30)).check().is_err()
     );

@@ -56,7 +56,7 @@ fn tables_whose_names_are_prefixes_of_each_other_match_separate_maps() {
         let used = NAMES.iter().zip(&models).filter(|(_, model)| !model.is_empty());
         assert_eq!(db.table_names(), Vec::from_iter(used.map(|it| *it.0)));
     }
-    assert_eq!(list(db.range(..[0xff])), "plain=value");
+    assert_eq!(list(db.iter()), "plain=value");
     assert!(matches!(db.table("a").put("", "value"), Err(Error::Invalid(_))));
 }
 

@@ -16,7 +16,7 @@ fn reads_of_the_db_in_a_body_see_the_earlier_writes_of_its_group() {
     let inner = db.clone();
     let second = db.transact_async(move |txn| {
         txn.put("b", "2")?;
-        assert_eq!((inner.revision(), inner.key_count(), other.revision()), (2, 1, 1));
+        assert_eq!((inner.revision(), inner.key_count(), other.revision()), (2, 2, 1));
         assert_eq!(inner.get("a")?.unwrap(), "1");
         Ok((inner.snapshot(), inner.watch_range(.., 0)?))
     });

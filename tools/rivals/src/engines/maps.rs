@@ -65,10 +65,10 @@ pub(crate) const MAPS: &[(&str, Open)] = &[
     ("fjall", |dir| Ok(Box::new(super::fjall::create(dir)?))),
 ];
 
-/// The default retention counts revisions, so it would keep gigabytes of batches, and no run would
-/// reach level space. The quota must not be what limits the space.
+/// The default retention keeps as much history as data, and the rivals keep none.
+/// The quota must not be what limits the space.
 fn db_options() -> Options {
-    Options::default().retention(Retention::Bytes(16 << 20)).quota(u64::MAX)
+    Options::default().retention(Retention::Bytes(16 << 20)).quota(32 << 30)
 }
 
 pub(super) const MISSING: &str = "a key is missing";

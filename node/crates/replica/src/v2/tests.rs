@@ -18,7 +18,7 @@ struct Fixture {
 
 fn fixture() -> Fixture {
     let disk = Sim::new(1);
-    let mut options = mvcc::Options::new([0; 16]);
+    let mut options = mvcc::store::StoreOptions::new([0; 16]);
     options.map_bytes = 1 << 30;
     options.reserve_bytes = 256 << 10;
     let file = FilePath::new("tree");
