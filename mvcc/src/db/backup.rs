@@ -14,7 +14,7 @@ use super::open::{TREE, WAL};
 use super::options;
 use super::settings::unless_full;
 use super::shared::Shared;
-use crate::{Export, ExportError, Import, ImportError};
+use crate::{Export, ExportError, Import, ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -117,14 +117,16 @@ pub(super) fn copy(disk: &Arc<dyn Disk>, mut from: impl Read, to: &Path) -> Resu
         error => Error::of_import(error, to),
     };
     let import = Import::begin(Arc::clone(disk), &to.join(TREE), options::for_store());
-    let (mut import, mut buffer) = (import.map_err(failed)?, vec![0; CHUNK_BYTES]);
-    loop {
-        match from.read(&mut buffer) {
-            Ok(0) => break,
-            Ok(len) => import.push(&buffer[..len]).map_err(failed)?,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error.downcast().unwrap_or_else(|it| unreadable(it, to))),
-        }
+    let (mut import, mut chunk) = (import.map_err(failed)?, Vec::new());
+    let mut extend = |chunk: &mut Vec<u8>, len: usize| {
+        let read = from.by_ref().take((len - chunk.len()) as u64).read_to_end(chunk);
+        read.map_err(|error| error.downcast().unwrap_or_else(|other| unreadable(other, to)))
+    };
+    while extend(&mut chunk, SNAPSHOT_HEADER_BYTES)? > 0 {
+        let len = snapshot_chunk_len(&chunk).map_err(|error| failed(error.into()))?;
+        extend(&mut chunk, len)?;
+        import.push(&chunk).map_err(failed)?;
+        chunk.clear();
     }
     let last_lease = import.metadata().and_then(|it| take_all(&mut it.strip_prefix(STREAM_KIND)?));
     let Some([last_lease]) = last_lease else {

@@ -155,6 +155,6 @@ impl Writer {
                 _ => Ok(()),
             })?;
         }
-        self.commit().and_then(|()| self.sync())
+        self.commit().and_then(|()| unless_full(self.sync()))
     }
 }

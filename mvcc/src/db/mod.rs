@@ -123,12 +123,15 @@ impl Db {
     /// As [`Db::open`]. [`Error::Invalid`] if an option is impossible.
     pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<Self> {
         let mut writer = open::open(dir.as_ref(), &options)?;
+        // They must be durable before any group.
+        writer.save_settings()?;
         if writer.limits.is_automatic {
             // The store may be closed again before its thread runs.
+            let samples = writer.settings.samples.clone();
             writer.apply_limits(writer.store.revision().0)?;
             writer.commit()?;
+            writer.needs_checkpoint |= writer.settings.samples != samples;
         }
-        writer.save_settings()?;
         writer.resume_leases()?;
         let scope = Scope::new(Arc::clone(&writer.path), writer.settings.layout.clone());
         let (shared, owners) = (Arc::new(Shared::new(writer, options)), Some(Arc::default()));
