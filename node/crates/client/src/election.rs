@@ -32,7 +32,8 @@ use crate::watch::{Changes, Watch};
 pub struct Leadership<C: Channel>(Place<C>);
 
 impl<C: Channel> Session<C> {
-    /// Waits until this session is the leader of the named election. Observers see `value`.
+    /// Waits until the caller is the leader of the named election. Observers see `value`; change it
+    /// with [`Leadership::proclaim`]. Tasks that share a session take turns, as for a lock.
     ///
     /// # Errors
     /// As [`Session::lock`].

@@ -18,14 +18,14 @@ use crate::session::Session;
 pub struct Lock<C: Channel>(Place<C>);
 
 impl<C: Channel> Session<C> {
-    /// Waits until no other session holds the named lock, and acquires it. Waiters are served in
-    /// the order of their arrival.
+    /// Waits until the named lock is free, and acquires it. Sessions are served in the order of
+    /// their arrival.
     ///
     /// Keep the session for as long as the lock. A dropped session stops renewing its lease, and
     /// the lock is lost when that expires.
     ///
-    /// Tasks that share a session do not exclude each other. The lock belongs to the task that
-    /// acquired it last, and a release by the others has no effect.
+    /// Tasks that share a session exclude each other, too: the next one joins the queue when the
+    /// previous one has left it. So a task that asks again for a lock that it holds waits for ever.
     ///
     /// # Errors
     /// [`Error::LeaseEnded`] or [`Error::PlaceLost`] as soon as the lock can no longer be acquired;
@@ -39,9 +39,11 @@ impl<C: Channel> Session<C> {
     /// # Errors
     /// As [`Session::lock`].
     pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Option<Lock<C>>, Error> {
-        let queue = self.queue(name);
+        let name = name.as_ref();
         let attempt = async {
-            // Check first: entering would take the key from another task with the same session.
+            let Ok(guard) = self.name_mutex(name).try_lock_owned() else { return Ok(None) };
+            let queue = self.queue(name, guard);
+            // A read is cheaper than entering and leaving.
             if queue.is_taken().await? {
                 return Ok(None);
             }

@@ -27,7 +27,7 @@ use revd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use revd_api::etcdserverpb::watch_create_request::FilterType;
 use revd_api::mvccpb::KeyValue;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -64,6 +64,9 @@ pub struct Queue<C> {
     is_held_by_lease: bool,
     /// Held while entering or leaving the queue.
     entry_lock: Arc<Mutex<()>>,
+    /// Makes a session's other tasks wait for this name. Each place and each cleanup task has a
+    /// clone, so the next task enters only after the key is deleted, and gets a new fencing token.
+    _name_guard: Option<Arc<OwnedMutexGuard<()>>>,
     /// The runtime that deletes the key of a dropped place: the session's, or else the one in which
     /// the queue was entered.
     runtime: Option<Handle>,
@@ -94,7 +97,6 @@ impl<C: Channel> Queue<C> {
         let end = format!("{sign}{:x}", lease.unsigned_abs());
         let key = [&prefix, end.as_bytes()].concat().into();
         let (cleanup_client, keys) = (client.clone(), Keys::prefix(prefix));
-        let entry_lock = Arc::default();
         Self {
             client,
             cleanup_client,
@@ -102,7 +104,8 @@ impl<C: Channel> Queue<C> {
             key,
             lease,
             is_held_by_lease: false,
-            entry_lock,
+            entry_lock: Arc::default(),
+            _name_guard: None,
             runtime: None,
         }
     }
@@ -123,10 +126,10 @@ impl<C: Channel> Queue<C> {
         Self { cleanup_client, ..self }
     }
 
-    /// Serializes entering and leaving with a session's other queues, and runs the cleanup of
-    /// dropped places in the session's runtime.
-    pub(crate) fn of_session(self, entry_lock: &Arc<Mutex<()>>, runtime: &Handle) -> Self {
-        Self { entry_lock: Arc::clone(entry_lock), runtime: Some(runtime.clone()), ..self }
+    /// Keeps a session's other tasks out of the queue, and runs the cleanup of dropped places in
+    /// the session's runtime.
+    pub(crate) fn of_session(self, name_guard: OwnedMutexGuard<()>, runtime: &Handle) -> Self {
+        Self { _name_guard: Some(Arc::new(name_guard)), runtime: Some(runtime.clone()), ..self }
     }
 
     /// Whether the queue has any key.

@@ -1,15 +1,16 @@
 //! Sessions: leases that are kept alive in the background, and that report when they may have
 //! expired.
 
+use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -45,8 +46,8 @@ pub struct Session<C> {
     last_key: LastKey,
     renewals: JoinHandle<()>,
     runtime: Handle,
-    /// Held while entering or leaving a queue with this lease.
-    entry_lock: Arc<Mutex<()>>,
+    /// A lease has only one key in a queue, so its tasks take turns, by the queue's name.
+    names: parking_lot::Mutex<HashMap<Vec<u8>, Weak<Mutex<()>>>>,
 }
 
 type LastKey = Arc<parking_lot::Mutex<Option<Bytes>>>;
@@ -86,7 +87,7 @@ impl<C: Channel> Client<C> {
             last_key,
             renewals,
             runtime,
-            entry_lock: Arc::default(),
+            names: parking_lot::Mutex::default(),
         })
     }
 
@@ -230,10 +231,26 @@ impl<C> Session<C> {
 }
 
 impl<C: Channel> Session<C> {
-    /// The queue with this name, for the lease of this session.
-    pub(crate) fn queue(&self, name: impl AsRef<[u8]>) -> Queue<C> {
-        Queue::new(self.client.clone(), name, self.lease)
-            .of_session(&self.entry_lock, &self.runtime)
+    /// The mutex that a task holds for as long as it has the session's key in the named queue.
+    pub(crate) fn name_mutex(&self, name: &[u8]) -> Arc<Mutex<()>> {
+        let mut names = self.names.lock();
+        if let Some(mutex) = names.get(name).and_then(Weak::upgrade) {
+            return mutex;
+        }
+        if names.len() == names.capacity() {
+            names.retain(|_, mutex| mutex.strong_count() > 0);
+            // So that the next search for unused names comes only after as many new ones.
+            let used = names.len();
+            names.reserve(used);
+        }
+        let mutex = Arc::default();
+        names.insert(name.to_vec(), Arc::downgrade(&mutex));
+        mutex
+    }
+
+    /// The queue with this name, for the task that holds its [mutex](Self::name_mutex).
+    pub(crate) fn queue(&self, name: &[u8], guard: OwnedMutexGuard<()>) -> Queue<C> {
+        Queue::new(self.client.clone(), name, self.lease).of_session(guard, &self.runtime)
     }
 
     /// Enters a queue, and waits until the session is at its head.
@@ -243,7 +260,8 @@ impl<C: Channel> Session<C> {
         value: Option<Bytes>,
     ) -> Result<Place<C>, Error> {
         let wait = async {
-            let mut place = self.queue(name).enter(value).await?;
+            let guard = self.name_mutex(name).lock_owned().await;
+            let mut place = self.queue(name, guard).enter(value).await?;
             place.first().await?;
             Ok(place)
         };
@@ -306,6 +324,15 @@ mod tests {
         };
         let client = scripted::client(&["http://a", "http://b"], reply).await;
         client.session(Duration::from_secs(10)).await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_session_forgets_only_the_names_that_no_task_uses() {
+        let session = session(|| Reply::Silence).await;
+        let _held = session.name_mutex(b"held").lock_owned().await;
+        (0..1_000_u32).for_each(|name| drop(session.name_mutex(&name.to_le_bytes())));
+        assert!(session.names.lock().len() < 10);
+        assert!(session.name_mutex(b"held").try_lock().is_err());
     }
 
     #[tokio::test(start_paused = true)]

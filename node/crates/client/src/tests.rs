@@ -60,15 +60,16 @@ async fn a_session_outlives_its_ttl_and_reports_a_revoked_lease() {
 }
 
 #[tokio::test]
-async fn a_lock_that_its_session_acquired_again_is_not_released_by_the_first_task() {
+async fn a_key_that_its_lease_entered_again_is_not_deleted_by_the_first_place() {
     let (server, client) = start().await;
-    let session = client.session(Duration::from_secs(9)).await.unwrap();
-    let first = session.lock("lock").await.unwrap();
-    let second = session.lock("lock").await.unwrap();
-    first.release().await.unwrap();
+    let lease = client.lease(Duration::from_secs(600)).await.unwrap();
+    let queue = crate::queue::Queue::new(client.clone(), "lock", lease);
+    let first = queue.clone().enter(None).await.unwrap();
+    let second = queue.enter(None).await.unwrap();
+    first.leave().await.unwrap();
     assert!(client.get(second.key().clone()).await.unwrap().is_some());
     let key = second.key().clone();
-    second.release().await.unwrap();
+    second.leave().await.unwrap();
     assert!(client.get(key).await.unwrap().is_none());
     server.stop().await;
 }

@@ -55,6 +55,58 @@ async fn try_lock_does_not_wait_and_leaves_no_key() {
 }
 
 #[tokio::test]
+async fn tasks_that_share_a_session_take_turns_with_ascending_fencing_tokens() {
+    let (server, client) = start().await;
+    let (session, last) = (client.session(TTL).await.unwrap(), std::cell::Cell::new(0));
+    // Without exclusion, another task acquires the lock during this call.
+    let work = async |token: i64, is_held| {
+        assert!(last.replace(token) < token);
+        assert!(client.txn(Txn::new().when(is_held)).await.unwrap().succeeded);
+        assert_eq!(last.get(), token);
+    };
+    let locks = async |is_dropped: bool| {
+        for _ in 0..5 {
+            let lock = session.lock("name").await.unwrap();
+            work(lock.revision(), lock.is_held()).await;
+            if !is_dropped {
+                lock.release().await.unwrap();
+            }
+        }
+    };
+    let leads = async |value: &'static str| {
+        for _ in 0..5 {
+            let leadership = session.campaign("name", value).await.unwrap();
+            work(leadership.revision(), leadership.is_held()).await;
+            assert_eq!(client.leader("name").await.unwrap().unwrap().kv.unwrap().value, value);
+        }
+    };
+    let all = async { tokio::join!(locks(true), locks(false), leads("one"), leads("other")) };
+    timeout(TEST_TIMEOUT, Box::pin(all)).await.unwrap();
+    let (one, other) = tokio::join!(session.try_lock("free"), session.try_lock("free"));
+    assert!(one.unwrap().is_some() != other.unwrap().is_some());
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_wait_for_a_task_of_the_same_session_can_be_cancelled_and_ends_with_the_session() {
+    let (server, client) = start().await;
+    let session = client.session(Duration::from_secs(3)).await.unwrap();
+    let held = session.lock("lock").await.unwrap();
+    tokio::select! {
+        biased;
+        _ = session.lock("lock") => panic!("two tasks hold the lock"),
+        other = session.lock("another name") => drop(other.unwrap()),
+    }
+    assert!(client.txn(Txn::new().when(held.is_held())).await.unwrap().succeeded);
+    drop(held);
+    let _held = timeout(TEST_TIMEOUT, session.lock("lock")).await.unwrap().unwrap();
+    client.revoke(session.lease()).await.unwrap();
+    let waited = timeout(TEST_TIMEOUT, session.lock("lock")).await.unwrap();
+    assert!(matches!(waited, Err(Error::LeaseEnded { .. })));
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_watch_starts_when_it_is_created() {
     let (server, client) = start().await;
     let mut watch = client.watch_from("key", 0);
