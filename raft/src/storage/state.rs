@@ -31,7 +31,7 @@ pub trait State {
     /// Applies 1 to 256 commands, and pushes the response of each to the empty `responses`. The
     /// member applies all commands this way. The default calls [`State::apply`] for each; override
     /// it to let them share a transaction or a sync. A durable state must store the index of the
-    /// *last* command that it applies, or it gets the later ones again after a restart.
+    /// *last* command that it applies.
     ///
     /// Each member forms its own batches, so the effect must be that of applying them one by one.
     ///
@@ -51,7 +51,7 @@ pub trait State {
 
     /// For a durable state, the last index that it got in `apply`, `save` or `restore`, or 0. Store
     /// it atomically with the data: after a restart, only later commands are applied. The member
-    /// stops if it is too high, or too low after `save` or `restore`.
+    /// stops with [`Error::WrongApplied`](super::Error::WrongApplied) at any other index.
     ///
     /// With `None`, the member keeps a snapshot in its own directory, and restores that at startup.
     fn applied(&self) -> Option<Index>;

@@ -63,11 +63,7 @@ impl<S: State> Member<S> {
         if count > commands.len() || (count < commands.len() && result.is_ok()) {
             return Err(Error::WrongResponses { commands: commands.len(), responses: count });
         }
-        // A state may skip the index of a command that changes nothing, which is safe to repeat.
-        let expected = commands[..count].last().map_or(before, |it| it.0);
-        if self.state.applied() > Some(expected) {
-            self.check_applied("apply", expected)?;
-        }
+        self.check_applied("apply", commands[..count].last().map_or(before, |it| it.0))?;
         result
     }
 

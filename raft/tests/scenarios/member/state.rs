@@ -101,11 +101,12 @@ fn a_state_that_forgets_an_index_fails_at_once_and_continues_once_it_is_correcte
 }
 
 #[test]
-fn a_state_may_skip_the_index_of_a_command() {
+fn a_state_that_does_not_store_the_index_of_its_last_command_fails_at_once() {
     let mut member = open(&Sim::new(1), 1, 1, Count { forgetful: "apply", ..Count::default() });
     member.run(|_, _| {}).unwrap();
-    let request = member.propose("").unwrap();
-    assert_eq!(member.run(|_, _| {}).unwrap()[0].0, request);
+    member.propose("").unwrap();
+    let error = member.run(|_, _| {}).unwrap_err();
+    assert!(matches!(error, Error::WrongApplied { expected: Index(2), found: Index(0), .. }));
 }
 
 /// Applies batches until its disk is full.
@@ -178,6 +179,7 @@ fn a_batch_whose_responses_do_not_match_its_effect_stops_the_member() {
     for count in [0, 1] {
         assert!(matches!(error(2, count), Error::WrongApplied { found: Index(3), .. }));
     }
+    assert!(matches!(error(2, 3), Error::WrongApplied { expected: Index(4), found: Index(3), .. }));
 }
 
 /// Three voters in simulated time, of which the first leads. Each runs once per tick unless it is
