@@ -1,16 +1,14 @@
 //! A [`Member`] for a small state in memory, with a simpler trait.
 
-use std::fmt;
 use std::io::{self, Cursor, Read};
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use revd_wal::disk::{Disk, Real};
 
-use super::{Completion, Error, Member, RequestId, SnapshotStream, State};
-use crate::{ConfChange, Config, Configuration, Index, NodeId, Raft, RaftError};
+use super::{Completion, Error, Member, SnapshotStream, State};
+use crate::{Config, Configuration, Index, NodeId, RaftError};
 
 /// The state that is replicated. It lives in memory: after a restart, the driver restores it from
 /// the latest snapshot, and applies the later commands again.
@@ -22,7 +20,7 @@ pub trait StateMachine {
     /// if the command is malformed.
     fn apply(&mut self, command: &[u8]) -> Self::Response;
 
-    /// Encodes the whole state.
+    /// Encodes the whole state. The member waits for this, so a large state should be a [`State`].
     fn snapshot(&self) -> Vec<u8>;
 
     /// Replaces the whole state by one that [`StateMachine::snapshot`] has encoded.
@@ -64,6 +62,7 @@ impl<S: StateMachine> State for InMemory<S> {
 
 /// One member of a replicated service whose state is in memory. It is a [`Member`], and also has
 /// all methods of that. The crate's README has an example.
+#[derive(Debug)]
 pub struct Driver<S: StateMachine>(Member<InMemory<S>>);
 
 #[allow(clippy::missing_errors_doc, reason = "`Member` documents them")]
@@ -95,46 +94,6 @@ impl<S: StateMachine> Driver<S> {
         &self.0.state().0
     }
 
-    /// As [`Member::raft`].
-    pub const fn raft(&self) -> &Raft {
-        self.0.raft()
-    }
-
-    /// As [`Member::set_snapshot_entries`].
-    pub fn set_snapshot_entries(&mut self, entries: u64) {
-        self.0.set_snapshot_entries(entries);
-    }
-
-    /// As [`Member::tick`].
-    pub fn tick(&mut self) {
-        self.0.tick();
-    }
-
-    /// As [`Member::receive`].
-    pub fn receive(&mut self, message: impl Into<Bytes>) -> Result<(), Error> {
-        self.0.receive(message)
-    }
-
-    /// As [`Member::propose`].
-    pub fn propose(&mut self, command: impl AsRef<[u8]>) -> Result<RequestId, RaftError> {
-        self.0.propose(command)
-    }
-
-    /// As [`Member::read`].
-    pub fn read(&mut self) -> Result<RequestId, RaftError> {
-        self.0.read()
-    }
-
-    /// As [`Member::change`].
-    pub fn change(&mut self, change: impl Into<ConfChange>) -> Result<RequestId, RaftError> {
-        self.0.change(change)
-    }
-
-    /// As [`Member::transfer_leadership`].
-    pub fn transfer_leadership(&mut self, to: NodeId) -> Result<(), RaftError> {
-        self.0.transfer_leadership(to)
-    }
-
     /// As [`Member::run`].
     pub fn run(
         &mut self,
@@ -155,14 +114,5 @@ impl<S: StateMachine> Deref for Driver<S> {
 impl<S: StateMachine> DerefMut for Driver<S> {
     fn deref_mut(&mut self) -> &mut Self::Target {
         &mut self.0
-    }
-}
-
-impl<S: fmt::Debug + StateMachine> fmt::Debug for Driver<S>
-where
-    S::Response: fmt::Debug,
-{
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

@@ -47,6 +47,12 @@ pub enum Error {
          starts with an empty directory"
     )]
     OtherCluster(NodeId),
+    /// The sender or the recipient of a message had another directory. The others can continue.
+    #[error(
+        "member {0} has lost its directory, and with it its votes and entries; start it with that \
+         directory, or remove it and add a member with a new ID"
+    )]
+    LostDirectory(NodeId),
     /// The settings or the stored state are invalid.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -78,8 +84,8 @@ pub enum Error {
     /// A durable [`State`](super::State) does not report the index that it was given.
     #[error(
         "after State::{method}, State::applied returns {found}, but must return {expected}; make \
-         the state machine store each index with its data, also one that changes nothing else, \
-         and open the member again"
+         the state machine store each index with its data, also one that changes nothing else; \
+         replace the member if its state has the effects of commands after {found}"
     )]
     WrongApplied {
         /// The method that was called; `apply` also stands for `apply_batch`.

@@ -1,5 +1,5 @@
-//! The files of a member: `wal/` has the log, the term and the vote, and `snapshot` the latest
-//! snapshot.
+//! The files of a member: `wal/` has the log, the term and the vote, `snapshot` the latest
+//! snapshot, and `incarnations` [those](super::incarnations) of this member and its peers.
 //!
 //! A new member makes the WAL, then the snapshot with its initial configuration, and then the WAL's
 //! metadata. So either file without the other proves a loss.
@@ -7,7 +7,7 @@
 //! The snapshot is replaced first, and the log is shortened to match. Opening repeats that second
 //! step, so a crash between the two does no harm.
 
-use std::io::Read;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,9 +15,8 @@ use bytes::Buf;
 use revd_wal::Wal;
 use revd_wal::disk::Disk;
 
-use super::addresses;
-use super::snapshot::{Head, NewFile, StoredState, next_chunk};
-use super::{Error, Snapshot};
+use super::snapshot::{Head, NewFile, StoredState};
+use super::{Error, Snapshot, addresses, incarnations};
 use crate::{
     Config, Configuration, Entry, Fetch, Fetched, HardState, Index, InitialState, NodeId, Persist,
     Position,
@@ -25,8 +24,9 @@ use crate::{
 
 const WAL: &str = "wal";
 const SNAPSHOT: &str = "snapshot";
-const OWN_SNAPSHOT: &str = "snapshot.new";
-const INCOMING_SNAPSHOT: &str = "snapshot.incoming";
+const INCARNATIONS: &str = "incarnations";
+pub(super) const OWN_SNAPSHOT: &str = "snapshot.new";
+pub(super) const INCOMING_SNAPSHOT: &str = "snapshot.incoming";
 
 /// Keeps other users of `revd-wal` from opening the log.
 const STORE_ID: [u8; 16] = *b"revd-raft log\0\0\0";
@@ -50,8 +50,9 @@ pub struct Storage {
     pub(super) cluster: u64,
     starts: u64,
     hard_state: HardState,
-    /// The position of the snapshot.
-    saved: Position,
+    /// The position of the snapshot, and the length of its file.
+    pub(super) saved: (Position, u64),
+    pub(super) incarnations: BTreeMap<NodeId, u64>,
 }
 
 impl Storage {
@@ -69,7 +70,7 @@ impl Storage {
         config: &Config,
         initial: Configuration,
     ) -> Result<(Self, InitialState, Snapshot), Error> {
-        let initial = Head::new(Position::default(), initial, [].into());
+        let initial = Snapshot::new(Position::default(), initial, "").head();
         let (storage, state, head, stored) =
             Self::open_streamed(disk, dir.as_ref(), config, initial, &mut |_| {})?;
         if !head.has_state {
@@ -95,9 +96,9 @@ impl Storage {
         let mut options = revd_wal::Options::default();
         (options.owner, options.segment_bytes) = (STORE_ID, 16 << 20);
         let (wal, _) = Wal::open(Arc::clone(&disk), &wal_dir, options)?;
-        let (hard_state, saved) = Default::default();
+        let (id, (hard_state, saved, incarnations)) = (config.id, Default::default());
         let mut storage =
-            Self { disk, dir, wal, id: config.id, cluster: 0, starts: 0, hard_state, saved };
+            Self { disk, dir, wal, id, cluster: 0, starts: 0, hard_state, saved, incarnations };
         match &storage.wal.metadata()[..] {
             [] if storage.wal.bounds() == (1, 0) => storage.create(initial)?,
             metadata => storage.read_metadata(metadata)?,
@@ -108,8 +109,15 @@ impl Storage {
             }
         }
         let (snapshot, stored) = storage.read_snapshot()?;
-        storage.saved = snapshot.position;
+        storage.saved = (snapshot.position, stored.len);
         let state = storage.recover(config, &snapshot, visit)?;
+        // Releases up to 0.1.5 lack the file. A new member must not use that of a lost log.
+        let path = storage.dir.join(INCARNATIONS);
+        if storage.starts > 0 && storage.disk.exists(&path)? {
+            let known = StoredState::open(&*storage.disk, &path)?.1.into_bytes()?;
+            storage.incarnations.extend(incarnations::decode(&known));
+        }
+        storage.add_incarnations(&incarnations::encode([(&id, &incarnations::random())]))?;
         storage.starts += 1;
         storage.store(storage.hard_state)?;
         Ok((storage, state, snapshot, stored))
@@ -124,7 +132,7 @@ impl Storage {
     /// The position of the latest snapshot.
     #[must_use]
     pub const fn snapshot_position(&self) -> Position {
-        self.saved
+        self.saved.0
     }
 
     /// Stores the hard state, and then the changes to the log.
@@ -170,10 +178,10 @@ impl Storage {
     pub fn compact(&mut self, snapshot: &Snapshot, retained: u64) -> Result<Index, Error> {
         let index = snapshot.position.index;
         assert!(
-            (self.saved.index.0..=self.wal.bounds().1).contains(&index.0),
+            (self.saved.0.index.0..=self.wal.bounds().1).contains(&index.0),
             "the snapshot at {index} is older than the stored one, or ahead of the durable log"
         );
-        self.write_snapshot(snapshot.head(), &mut &snapshot.data[..])?;
+        self.write_snapshot(snapshot.head(), &snapshot.data)?;
         self.wal.remove_prefix(index.0.saturating_sub(retained) + 1)?;
         Ok(Index(self.wal.bounds().0 - 1))
     }
@@ -184,7 +192,7 @@ impl Storage {
     /// The snapshot may have taken effect, so do not report `InstallFailed`. After
     /// [`Error::is_full`], repeat the call before any other change to the log.
     pub fn install(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
-        self.write_snapshot(snapshot.head(), &mut &snapshot.data[..])?;
+        self.write_snapshot(snapshot.head(), &snapshot.data)?;
         Ok(self.wal.reset(snapshot.position.index.0 + 1)?)
     }
 
@@ -192,21 +200,33 @@ impl Storage {
         StoredState::open(&*self.disk, &self.dir.join(SNAPSHOT))
     }
 
-    pub(super) fn write_snapshot(&mut self, head: Head, state: &mut dyn Read) -> Result<(), Error> {
-        let mut file = NewFile::create(Arc::clone(&self.disk), self.dir.join(OWN_SNAPSHOT), head)?;
-        while let chunk @ [_, ..] = &next_chunk(state).map_err(Error::State)?[..] {
-            file.append(chunk)?;
-        }
+    pub(super) fn write_snapshot(&mut self, head: Head, state: &[u8]) -> Result<(), Error> {
+        let mut file = self.begin_file(OWN_SNAPSHOT, head)?;
+        file.append(state)?;
         self.replace_snapshot(&mut file)
     }
 
-    /// There can be only one at a time.
-    pub(super) fn begin_incoming(&self, head: Head) -> Result<NewFile, Error> {
-        Ok(NewFile::create(Arc::clone(&self.disk), self.dir.join(INCOMING_SNAPSHOT), head)?)
+    /// There can be only one of each name at a time.
+    pub(super) fn begin_file(&self, name: &str, head: Head) -> Result<NewFile, Error> {
+        Ok(NewFile::create(Arc::clone(&self.disk), self.dir.join(name), head)?)
     }
 
     pub(super) fn replace_snapshot(&mut self, file: &mut NewFile) -> Result<(), Error> {
-        Ok(file.finish(&self.dir.join(SNAPSHOT)).map(|()| self.saved = file.head.position)?)
+        file.finish(&self.dir.join(SNAPSHOT))?;
+        self.saved = (file.head.position, file.len);
+        Ok(())
+    }
+
+    /// Stores those of the encoded incarnations whose IDs have none yet.
+    pub(super) fn add_incarnations(&mut self, given: &[u8]) -> Result<(), Error> {
+        if incarnations::decode(given).any(|it| !self.incarnations.contains_key(&it.0)) {
+            let all = incarnations::decode(given).chain(self.incarnations.clone()).collect();
+            let mut file = self.begin_file("incarnations.new", Head::default())?;
+            file.append(&incarnations::encode(&all))?;
+            file.finish(&self.dir.join(INCARNATIONS))?;
+            self.incarnations = all;
+        }
+        Ok(())
     }
 
     pub(super) fn free_bytes(&self) -> u64 {
@@ -229,7 +249,7 @@ impl Storage {
             let members = [initial.encode(), addresses::encode(&head.addresses)].concat();
             self.cluster = 1 + u64::from(crc32fast::hash(&members));
         }
-        self.write_snapshot(head, &mut std::io::empty())
+        self.write_snapshot(head, &[])
     }
 
     /// Makes the log continue the snapshot, and loads it.

@@ -39,6 +39,8 @@ pub(super) struct Envelope {
     /// The sender's address, which may be empty.
     pub(super) sender: String,
     pub(super) notice: Option<Notice>,
+    /// Empty with a chunk, and from release 0.1.5.
+    pub(super) incarnations: Bytes,
 }
 
 /// A rejected pre-vote in the first term, which the core ignores.
@@ -48,16 +50,16 @@ pub(super) fn without_effect(from: NodeId, to: NodeId) -> RaftMessage {
     RaftMessage { from, to, term: Term(1), body }
 }
 
-pub(super) fn trailer(sender: &str, notice: Option<&Notice>) -> Vec<u8> {
+pub(super) fn trailer(sender: &str, notice: Option<&Notice>, incarnations: &[u8]) -> Vec<u8> {
     let (tag, numbers, data): (u8, &[u64], &[u8]) = match notice {
-        None => (0, &[], &[]),
-        Some(Notice::Leaderless) => (1, &[], &[]),
-        Some(Notice::Removed(index)) => (2, &[index.0], &[]),
+        None => (0, &[], incarnations),
+        Some(Notice::Leaderless) => (1, &[], incarnations),
+        Some(Notice::Removed(index)) => (2, &[index.0], incarnations),
         Some(Notice::Chunk(it)) => {
             (3, &[it.id.0.0, it.id.1, it.offset, it.checksum.into()], &it.data)
         }
-        Some(Notice::Stored(id, offset)) => (4, &[id.0.0, id.1, *offset], &[]),
-        Some(Notice::Cancelled(id)) => (5, &[id.0.0, id.1], &[]),
+        Some(Notice::Stored(id, offset)) => (4, &[id.0.0, id.1, *offset], incarnations),
+        Some(Notice::Cancelled(id)) => (5, &[id.0.0, id.1], incarnations),
     };
     let mut out = Vec::new();
     addresses::put(sender, &mut out);
@@ -81,26 +83,26 @@ pub(super) fn decode(mut bytes: Bytes) -> Result<Envelope, FormatError> {
     if matches!(message.body, Rpc::Snapshot { .. }) {
         return Err(FormatError::Invalid("kind of message"));
     }
-    let (sender, notice) = decode_trailer(&bytes).ok_or(FormatError::Short("trailer"))?;
-    Ok(Envelope { cluster, message, sender, notice })
+    decode_trailer(cluster, message, &bytes).ok_or(FormatError::Short("trailer"))
 }
 
-fn decode_trailer(bytes: &Bytes) -> Option<(String, Option<Notice>)> {
+fn decode_trailer(cluster: u64, message: RaftMessage, bytes: &Bytes) -> Option<Envelope> {
     let mut rest = &bytes[..];
     let (sender, tag) = (addresses::take(&mut rest)?.to_owned(), rest.try_get_u8().ok()?);
     let mut number = || rest.try_get_u64_le().ok();
     let notice = match tag {
-        1 => Notice::Leaderless,
-        2 => Notice::Removed(Index(number()?)),
+        1 => Some(Notice::Leaderless),
+        2 => Some(Notice::Removed(Index(number()?))),
         3 => {
             let (id, offset, checksum) =
                 ((Term(number()?), number()?), number()?, number()? as u32);
-            Notice::Chunk(Chunk { id, offset, checksum, data: bytes.slice_ref(rest) })
+            Some(Notice::Chunk(Chunk { id, offset, checksum, data: bytes.slice_ref(rest) }))
         }
-        4 => Notice::Stored((Term(number()?), number()?), number()?),
-        5 => Notice::Cancelled((Term(number()?), number()?)),
+        4 => Some(Notice::Stored((Term(number()?), number()?), number()?)),
+        5 => Some(Notice::Cancelled((Term(number()?), number()?))),
         // A later release may add tags.
-        _ => return Some((sender, None)),
+        _ => None,
     };
-    Some((sender, Some(notice)))
+    let incarnations = bytes.slice_ref(if matches!(tag, 0..=2 | 4 | 5) { rest } else { &[] });
+    Some(Envelope { cluster, message, sender, notice, incarnations })
 }

@@ -11,6 +11,7 @@ mod addresses;
 mod driver;
 mod error;
 mod files;
+mod incarnations;
 mod member;
 mod message;
 mod requests;

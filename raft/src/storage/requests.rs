@@ -38,7 +38,6 @@ pub enum Outcome<R> {
 }
 
 /// A request that has no outcome yet.
-#[derive(Debug)]
 pub(super) struct Request {
     deadline: u64,
     pub(super) awaits: Awaited,
@@ -68,7 +67,6 @@ pub(super) fn decode_entry(data: &[u8]) -> Option<(NodeId, RequestId, &[u8])> {
     Some((NodeId(u64::from_le_bytes(*proposer)), RequestId(u64::from_le_bytes(*request)), payload))
 }
 
-#[derive(Debug)]
 pub(super) struct Requests<R> {
     pub(super) open: BTreeMap<RequestId, Request>,
     pub(super) completions: Vec<Completion<R>>,

@@ -20,6 +20,9 @@ const CHECKSUM_BYTES: u64 = 4;
 /// The unit in which snapshots are read, written and sent. No head is longer.
 pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 
+/// A new file is synced after this many bytes, so that its last sync does not block for long.
+const SYNC_BYTES: u64 = 8 << 20;
+
 /// The state of a state machine after one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -40,12 +43,13 @@ impl Snapshot {
     }
 
     pub(super) fn head(&self) -> Head {
-        Head::new(self.position, self.configuration.clone(), Addresses::new())
+        let (position, configuration) = (self.position, self.configuration.clone());
+        Head { position, configuration, addresses: Addresses::new(), has_state: true }
     }
 }
 
 /// All of a snapshot but its state.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default)]
 pub(super) struct Head {
     pub(super) position: Position,
     pub(super) configuration: Configuration,
@@ -55,14 +59,6 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub(super) const fn new(
-        position: Position,
-        configuration: Configuration,
-        addresses: Addresses,
-    ) -> Self {
-        Self { position, configuration, addresses, has_state: true }
-    }
-
     pub(super) fn encode(&self) -> Vec<u8> {
         let is_extended = !(self.has_state && self.addresses.is_empty());
         let mut out = if is_extended { EXTENDED_MAGIC } else { MAGIC }.to_vec();
@@ -89,12 +85,8 @@ impl Head {
         };
         let configuration = Configuration::decode(field()?).ok()?;
         let (has_state, listed) = if magic == MAGIC { &[1] } else { field()? }.split_first()?;
-        Some(Self {
-            position,
-            configuration,
-            addresses: addresses::decode(listed)?,
-            has_state: *has_state == 1,
-        })
+        let addresses = addresses::decode(listed)?;
+        Some(Self { position, configuration, addresses, has_state: *has_state == 1 })
     }
 }
 
@@ -105,7 +97,6 @@ pub(super) fn next_chunk(stream: &mut dyn Read) -> io::Result<Vec<u8>> {
 }
 
 /// A snapshot's file under a temporary name. Dropping it frees its space.
-#[derive(Debug)]
 pub(super) struct NewFile {
     disk: Arc<dyn Disk>,
     /// `None` once it is renamed.
@@ -131,7 +122,7 @@ impl NewFile {
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), disk::Error> {
         self.file.write_at(bytes, CHECKSUM_BYTES + self.len)?;
         (self.len, self.checksum) = (self.len + bytes.len() as u64, checksum(self.checksum, bytes));
-        Ok(())
+        if self.len % SYNC_BYTES < bytes.len() as u64 { self.file.sync_data() } else { Ok(()) }
     }
 
     /// Replaces the file `to`, atomically and durably. It can be repeated.
@@ -163,6 +154,7 @@ pub(super) fn checksum(before: u32, bytes: &[u8]) -> u32 {
 pub(super) struct StoredState {
     file: Arc<dyn File>,
     offset: u64,
+    pub(super) len: u64,
 }
 
 impl StoredState {
@@ -186,11 +178,11 @@ impl StoredState {
             .filter(|_| found.to_le_bytes() == expected)
             .ok_or_else(|| corrupt("is corrupt"))?;
         let offset = CHECKSUM_BYTES + head.encode().len() as u64;
-        Ok((head, Self { file, offset }))
+        Ok((head, Self { file, offset, len }))
     }
 
     pub(super) fn into_bytes(self) -> Result<Vec<u8>, disk::Error> {
-        let mut bytes = vec![0; (self.file.len()? - self.offset) as usize];
+        let mut bytes = vec![0; (self.len - self.offset) as usize];
         self.file.read_exact_at(&mut bytes, self.offset).map(|()| bytes)
     }
 }

@@ -4,8 +4,9 @@
 //! After a timeout, the sender repeats only the small first chunk. The current one counts as lost
 //! once that has overtaken it, because copies would queue up on a slow link.
 
-use std::{fmt, io};
+use std::io;
 
+use super::files::INCOMING_SNAPSHOT;
 use super::message::{Chunk, Notice, TransferId};
 use super::snapshot::{Head, NewFile, checksum, next_chunk};
 use super::{Error, SnapshotStream, Storage};
@@ -44,17 +45,11 @@ pub(super) enum Step {
 }
 
 impl Outgoing {
-    pub(super) fn new(
-        id: TransferId,
-        head: &Head,
-        stream: SnapshotStream,
-        now: u64,
-        timeout: u64,
-    ) -> Self {
+    pub(super) fn new(id: TransferId, head: &Head, stream: SnapshotStream, now: u64) -> Self {
         let data = head.encode();
         let chunk = Chunk { id, offset: 0, checksum: checksum(0, &data), data: data.into() };
         let (position, first, stage) = (head.position, chunk.clone(), Stage::Unsent);
-        Self { position, stream, first, chunk, stage, first_sent: now, due: now, wait: timeout }
+        Self { position, stream, first, chunk, stage, first_sent: now, due: now, wait: 0 }
     }
 
     pub(super) fn acknowledge(&mut self, notice: &Notice) {
@@ -68,6 +63,7 @@ impl Outgoing {
     }
 
     pub(super) fn step(&mut self, now: u64, timeout: u64) -> io::Result<Step> {
+        self.wait = self.wait.max(timeout);
         if self.stage == Stage::Stored {
             if self.chunk.data.is_empty() {
                 return Ok(Step::Delivered);
@@ -94,13 +90,6 @@ impl Outgoing {
     }
 }
 
-impl fmt::Debug for Outgoing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the snapshot at {}, byte {}", self.position, self.chunk.offset)
-    }
-}
-
-#[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) from: NodeId,
     pub(super) id: TransferId,
@@ -122,12 +111,8 @@ pub(super) fn store(
     {
         // Both files have the same name.
         *incoming = None;
-        *incoming = Some(Incoming {
-            from,
-            id: chunk.id,
-            file: storage.begin_incoming(head)?,
-            last_heard: now,
-        });
+        let file = storage.begin_file(INCOMING_SNAPSHOT, head)?;
+        *incoming = Some(Incoming { from, id: chunk.id, file, last_heard: now });
     }
     let Some(mut current) = incoming.take_if(|it| it.id == chunk.id) else { return Ok(false) };
     let is_repeated = chunk.offset < current.file.len && !chunk.data.is_empty();
@@ -140,7 +125,7 @@ pub(super) fn store(
 }
 
 /// What a leader remembers of a follower's last transfer. Times are in ticks.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Default)]
 pub(super) struct CatchUp {
     /// The log keeps the entries after this snapshot, until that time.
     pub(super) index: Index,

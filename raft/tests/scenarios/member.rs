@@ -1,5 +1,7 @@
 //! The bounds of a `storage::Member` under faults, its removal, and the way out of a lost quorum.
 
+mod directory;
+mod saving;
 mod state;
 
 use std::sync::Arc;

@@ -9,7 +9,7 @@ mod service;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use revd_disk::{Disk, Open, Sim};
 use revd_raft::storage::{self, Error, Outcome, Recipient, RequestId, SnapshotStream, State};
@@ -25,6 +25,8 @@ struct List {
     applied: Index,
     /// Set if the list is durable.
     disk: Option<Arc<dyn Disk>>,
+    /// The zeros that follow the commands in a snapshot.
+    padding_bytes: u64,
 }
 
 type Driver = storage::Member<List>;
@@ -48,7 +50,7 @@ impl List {
             file.read_exact_at(&mut bytes, 0)?;
         }
         let mut commands = decode(&bytes);
-        Ok(Self { applied: Index(commands.pop().unwrap_or(0)), commands, disk })
+        Ok(Self { applied: Index(commands.pop().unwrap_or(0)), commands, disk, padding_bytes: 0 })
     }
 }
 
@@ -82,13 +84,15 @@ impl State for List {
     }
 
     fn snapshot(&mut self) -> io::Result<SnapshotStream> {
-        Ok(Box::new(io::Cursor::new(encode(&self.commands))))
+        let padding = io::repeat(0).take(self.padding_bytes);
+        Ok(Box::new(io::Cursor::new(encode(&self.commands)).chain(padding)))
     }
 
     fn restore(&mut self, index: Index, snapshot: &mut dyn Read) -> io::Result<()> {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
         (self.commands, self.applied) = (decode(&bytes), index);
+        self.commands.retain(|command| *command != 0);
         Ok(())
     }
 }
@@ -106,11 +110,27 @@ fn open(disk: impl Disk + 'static, id: u64) -> Result<Driver, Error> {
     Ok(driver)
 }
 
+/// What each founder sends to the others if it starts with an empty directory, by their IDs.
+static EMPTIED: LazyLock<BTreeMap<(NodeId, NodeId), Vec<u8>>> = LazyLock::new(|| {
+    let mut messages = BTreeMap::new();
+    for id in 1..=3 {
+        let mut driver = open(Sim::new(id), id).unwrap();
+        for _ in 0..12 {
+            driver.tick();
+            driver.run(|to, it| drop(messages.insert((NodeId(id), to.id), it))).unwrap();
+        }
+    }
+    assert_eq!(messages.len(), 6);
+    messages
+});
+
 struct Member {
     disk: Sim,
     driver: Option<Driver>,
     /// What its peers may rely on.
     promised: HardState,
+    /// The leaders whose messages it has accepted.
+    leaders: BTreeSet<NodeId>,
     /// The command of each write. A read has the number of writes that it must see.
     requests: BTreeMap<RequestId, u64>,
 }
@@ -133,6 +153,7 @@ revd_sim::totals! {
     restarts: "restarts after a failure",
     stalls: "runs that waited for disk space",
     reads: "linearizable reads",
+    rejected: "messages of emptied members that were rejected after a restart",
 }
 
 impl Cluster {
@@ -148,6 +169,7 @@ impl Cluster {
                 disk,
                 driver: driver.ok(),
                 promised: HardState::default(),
+                leaders: BTreeSet::new(),
                 requests: BTreeMap::new(),
             }
         };
@@ -163,6 +185,7 @@ impl Cluster {
     fn restart(&mut self, at: usize) {
         let member = &mut self.members[at];
         member.disk.crash(self.rng.next());
+        member.leaders.extend(member.driver.as_ref().and_then(|it| it.raft().status().leader));
         member.requests.clear();
         let reopened = open(member.disk.clone(), at as u64 + 1).or_else(|error| {
             assert!(error.is_full(), "{error}");
@@ -174,6 +197,12 @@ impl Cluster {
         assert!(
             found.term > term || (found.term == term && vote.is_none_or(|_| found.vote == vote))
         );
+        for leader in &member.leaders {
+            let Some(message) = EMPTIED.get(&(*leader, NodeId(at as u64 + 1))) else { continue };
+            let received = member.driver.as_mut().unwrap().receive(message.clone());
+            assert!(matches!(received, Err(Error::LostDirectory(id)) if id == *leader));
+            self.totals.rejected += 1;
+        }
     }
 
     fn run_member(&mut self, at: usize) {
@@ -298,12 +327,51 @@ fn check(failure: Failure) -> Totals {
 #[test]
 fn a_power_cut_in_any_operation_loses_no_acknowledged_write_and_no_vote() {
     let totals = check(Failure::PowerCut);
-    assert!(totals.restarts > totals.moments / 2 && totals.reads > 0);
+    assert!(totals.restarts > totals.moments / 2 && totals.reads > 0 && totals.rejected > 0);
 }
 
 #[test]
 fn a_member_waits_out_a_full_disk_from_any_operation_on() {
     assert!(check(Failure::FullDisk).stalls > 0);
+}
+
+/// A single voter writes `commands`, while each snapshot takes three runs. Returns the last one
+/// that was acknowledged, and the state.
+fn write_while_saving(disk: impl Disk + 'static, commands: u64) -> (u64, Option<Vec<u64>>) {
+    let (config, initial) = (Config::new(NodeId(1)), Configuration::single_voter(NodeId(1)));
+    let list = List { padding_bytes: 2 << 20, ..List::open(None).unwrap() };
+    let Ok(mut driver) = Driver::open_with(Arc::new(disk), "/raft", config, initial, [], list)
+    else {
+        return (0, None);
+    };
+    driver.set_snapshot_entries(4);
+    let mut acknowledged = 0;
+    for command in 0..=commands {
+        let request = (command > 0).then(|| driver.propose(command.to_le_bytes()).unwrap());
+        let expected = request.map(|id| (id, Outcome::Applied(command as usize - 1)));
+        if !driver.run(|_, _| {}).is_ok_and(|ended| ended == expected.as_slice()) {
+            return (acknowledged, None);
+        }
+        acknowledged = command;
+    }
+    (acknowledged, Some(driver.state().commands.clone()))
+}
+
+#[test]
+fn a_failure_in_any_operation_of_a_save_over_several_runs_loses_no_write() {
+    let healthy = Sim::new(1);
+    assert_eq!(write_while_saving(healthy.clone(), 10).0, 10);
+    for failure in [Failure::PowerCut, Failure::FullDisk] {
+        for moment in 0..healthy.operations() {
+            let disk = Sim::new(moment);
+            let (acknowledged, _) = write_while_saving(failure.at(&disk, moment), 10);
+            disk.crash(moment);
+            disk.heal();
+            let found = write_while_saving(disk, 0).1.unwrap();
+            assert!(found.iter().copied().eq(1..=found.len() as u64), "{moment}: {found:?}");
+            assert!(found.len() as u64 >= acknowledged, "{moment}: {found:?}");
+        }
+    }
 }
 
 #[test]

@@ -17,7 +17,6 @@ const RUNS_PER_TIMEOUT: u32 = 5;
 
 /// Limits the commands of a run. There is no clock, but the ticks that the caller passes in after a
 /// run tell how long it has taken at most.
-#[derive(Debug)]
 pub(super) struct Pace {
     /// The ticks that a run should take.
     target: u64,
@@ -64,7 +63,7 @@ impl Pace {
 pub(super) struct Backlog {
     /// At most [`Config::max_committed_bytes`]. Later entries wait in the log.
     entries: VecDeque<Entry>,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// The commit indexes that are not applied yet, each with the tick at which a run has first
     /// left it so. At most one for each tick.
     commits: VecDeque<(u64, Index)>,
@@ -73,10 +72,6 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
-    }
-
-    pub(super) const fn bytes(&self) -> usize {
-        self.bytes
     }
 
     pub(super) fn append(&mut self, entries: &mut Vec<Entry>) {

@@ -9,6 +9,7 @@ mod run;
 mod snapshots;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use super::message::Notice;
 use super::requests::{Awaited, Forwarded, Requests, encode_entry};
 use super::snapshot::{Head, NewFile};
 use super::transfer::{CatchUp, Incoming, Outgoing};
-use super::{Error, Outcome, RequestId, State, Storage};
+use super::{Error, Outcome, RequestId, SnapshotStream, State, Storage};
 use crate::{
     ChangeError, ChangeStep, ConfChange, Config, Configuration, Entry, Index, InitialState, NodeId,
     Position, Raft, RaftError, RaftInput, RaftOutput, ReadId, Role,
@@ -62,7 +63,6 @@ pub struct Recipient<'a> {
 ///
 /// The network may lose, delay, reorder and duplicate messages. A member does not authenticate its
 /// peers, and tells two clusters apart only if their initial members or addresses differ.
-#[derive(Debug)]
 pub struct Member<S: State> {
     config: Config,
     raft: Raft,
@@ -87,6 +87,8 @@ pub struct Member<S: State> {
     incoming: Option<Incoming>,
     /// The snapshot that the core is going to install.
     received: Option<NewFile>,
+    /// This member's own snapshot, while the runs write it.
+    saving: Option<(NewFile, SnapshotStream)>,
     requests: Requests<S::Response>,
     forwarded: Forwarded,
     /// A fatal error, for the next run to return.
@@ -97,7 +99,7 @@ pub struct Member<S: State> {
     leader_heard: u64,
     /// When a full disk may next cause a snapshot.
     make_room_at: u64,
-    snapshot_entries: u64,
+    snapshot_entries: Option<u64>,
     /// The entries and their bytes since the last attempt to take a snapshot.
     unsaved: (u64, u64),
 }
@@ -108,7 +110,7 @@ impl<S: State> Member<S> {
     ///
     /// `voters` counts only if there is no member in `dir` yet. To found a cluster, pass the same
     /// IDs and addresses on all of its members. To join one, pass none, and have its leader add
-    /// this member. Never use an ID again with an empty directory: it would forget its votes.
+    /// this member. Its peers reject an ID that they have seen with another directory.
     ///
     /// # Errors
     /// As [`Storage::open`]; [`Error::Restore`]; [`Error::OtherState`]; [`Error::WrongApplied`].
@@ -136,7 +138,8 @@ impl<S: State> Member<S> {
         addresses: impl IntoIterator<Item = (NodeId, String)>,
         state: S,
     ) -> Result<Self, Error> {
-        let initial = Head::new(Position::default(), initial, addresses.into_iter().collect());
+        let (position, addresses) = (Position::default(), addresses.into_iter().collect());
+        let initial = Head { position, configuration: initial, addresses, has_state: true };
         initial.addresses.values().try_for_each(|address| addresses::check(address))?;
         let mut unapplied = Unapplied::default();
         let visit = &mut |entry: &Entry| unapplied.append(entry);
@@ -161,24 +164,26 @@ impl<S: State> Member<S> {
             catching_up: BTreeMap::new(),
             incoming: None,
             received: None,
+            saving: None,
             forwarded: Forwarded::default(),
             failure: None,
             disk_failure: None,
             ticks: 0,
             leader_heard: 0,
             make_room_at: 0,
-            snapshot_entries: 10_000,
+            snapshot_entries: None,
             unsaved: (0, 0),
         };
         member.restore(head, stored).map(|()| member)
     }
 
-    /// Takes a snapshot after this many entries, or after 64 MiB. Default: 10,000.
+    /// Takes a snapshot after this many entries at the latest. By default, one is due after 10,000
+    /// entries or 64 MiB, once the log has grown by the size of the previous snapshot.
     ///
     /// The log keeps half as many for slow followers, and all that follow a snapshot that it
     /// is sending. But it keeps at most 1 GiB for them, and no more than the disk has free.
     pub fn set_snapshot_entries(&mut self, entries: u64) {
-        self.snapshot_entries = entries.max(1);
+        self.snapshot_entries = Some(entries.max(1));
     }
 
     /// This member's state, which may lag. For a linearizable read, call [`Member::read`] first.
@@ -252,7 +257,7 @@ impl<S: State> Member<S> {
             return Err(RaftError::TooLarge { bytes, limit });
         }
         if self.lags_by(OWN_BACKLOG_TIMEOUTS) && !self.is_waiting_for_space() {
-            let waiting = self.backlog.bytes();
+            let waiting = self.backlog.bytes;
             return Err(RaftError::Full { uncommitted: waiting, bytes, limit: waiting });
         }
         self.request(|raft, id| {
@@ -277,17 +282,10 @@ impl<S: State> Member<S> {
     /// # Errors
     /// As [`Raft::propose_conf_change`]; [`ChangeError::NotLearner`].
     pub fn change(&mut self, change: impl Into<ConfChange>) -> Result<RequestId, RaftError> {
-        let change = change.into();
-        let steps = match &change {
-            ConfChange::Simple(step) => std::slice::from_ref(step),
-            ConfChange::Joint { steps, .. } => steps,
-            ConfChange::Noop | ConfChange::Leave => &[],
-        };
-        for step in steps {
-            if matches!(step, ChangeStep::AddVoter(id) if !self.raft.configuration().contains(*id))
-            {
-                return Err(ChangeError::NotLearner(step.node()).into());
-            }
+        let (change, members) = (change.into(), self.raft.configuration());
+        let next = members.apply(&change).unwrap_or_default();
+        if let Some(id) = next.voters().iter().find(|id| !members.contains(**id)) {
+            return Err(ChangeError::NotLearner(*id).into());
         }
         self.request(|raft, id| propose_change(raft, id, &change, &change.encode()))
     }
@@ -353,12 +351,8 @@ impl<S: State> Member<S> {
     /// A wrong index would show only at a later start: as commands that are skipped or repeated, or
     /// as a state that the shortened log does not continue.
     fn check_applied(&self, method: &'static str, expected: Index) -> Result<(), Error> {
-        match self.state.applied() {
-            Some(found) if found != expected => {
-                Err(Error::WrongApplied { method, expected, found })
-            }
-            _ => Ok(()),
-        }
+        let wrong = self.state.applied().filter(|found| *found != expected);
+        wrong.map_or(Ok(()), |found| Err(Error::WrongApplied { method, expected, found }))
     }
 
     fn lags_by(&self, timeouts: u64) -> bool {
@@ -373,6 +367,12 @@ impl<S: State> Member<S> {
     fn handle(&mut self, input: RaftInput) {
         let failure = self.raft.handle(input).err().filter(RaftError::is_fatal);
         self.failure = self.failure.take().or(failure);
+    }
+}
+
+impl<S: State> fmt::Debug for Member<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Member").field(&self.storage.dir).field(&self.raft.status()).finish()
     }
 }
 

@@ -6,7 +6,7 @@ use super::{Member, PEER_BACKLOG_TIMEOUTS};
 use crate::storage::message::{self, Chunk, Envelope, Notice};
 use crate::storage::requests::encode_entry;
 use crate::storage::snapshot::NewFile;
-use crate::storage::{Error, State, transfer};
+use crate::storage::{Error, State, incarnations, transfer};
 use crate::{ConfChange, NodeId, RaftInput, RaftMessage, Role, Rpc, Term};
 
 /// The most senders outside the configuration whose addresses are kept.
@@ -16,9 +16,10 @@ impl<S: State> Member<S> {
     /// Handles a message that another member's [`Member::run`] has sent.
     ///
     /// # Errors
-    /// [`Error::Message`]; [`Error::OtherCluster`]. The member can continue.
+    /// [`Error::Message`]; [`Error::OtherCluster`]; [`Error::LostDirectory`]. It can continue.
     pub fn receive(&mut self, message: impl Into<Bytes>) -> Result<(), Error> {
-        let Envelope { cluster, message, sender, notice } = message::decode(message.into())?;
+        let Envelope { cluster, message, sender, notice, incarnations } =
+            message::decode(message.into())?;
         let from = message.from;
         if ![0, cluster].contains(&self.storage.cluster) {
             return Err(Error::OtherCluster(from));
@@ -27,15 +28,17 @@ impl<S: State> Member<S> {
         if message.to != self.config.id || self.is_waiting_for_space() {
             return Ok(());
         }
+        for (id, given) in incarnations::decode(&incarnations) {
+            let is_other = self.storage.incarnations.get(&id).is_some_and(|it| *it != given);
+            if is_other && [from, message.to].contains(&id) {
+                return Err(Error::LostDirectory(id));
+            }
+        }
         self.storage.cluster = cluster;
         self.record_sender(from, sender);
-        match notice {
-            Some(notice) => {
-                let handled = self.on_notice(from, notice);
-                self.disk_failure = self.disk_failure.take().or(handled.err());
-            }
-            None => self.on_message(message),
-        }
+        let stored = self.storage.add_incarnations(&incarnations);
+        let handled = stored.and_then(|()| self.dispatch(message, notice));
+        self.disk_failure = self.disk_failure.take().or(handled.err());
         Ok(())
     }
 
@@ -68,12 +71,14 @@ impl<S: State> Member<S> {
         self.handle(RaftInput::Message(message));
     }
 
-    fn on_notice(&mut self, from: NodeId, notice: Notice) -> Result<(), Error> {
+    fn dispatch(&mut self, message: RaftMessage, notice: Option<Notice>) -> Result<(), Error> {
+        let from = message.from;
         match notice {
-            Notice::Leaderless => self.tell_if_removed(from),
-            Notice::Removed(index) => self.removed_at = self.removed_at.max(Some(index)),
-            Notice::Chunk(chunk) => return self.on_chunk(from, &chunk),
-            _ => self.outgoing.get_mut(&from).into_iter().for_each(|it| it.acknowledge(&notice)),
+            None => self.on_message(message),
+            Some(Notice::Leaderless) => self.tell_if_removed(from),
+            Some(Notice::Removed(index)) => self.removed_at = self.removed_at.max(Some(index)),
+            Some(Notice::Chunk(chunk)) => return self.on_chunk(from, &chunk),
+            Some(it) => _ = self.outgoing.entry(from).and_modify(|own| own.acknowledge(&it)),
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Member, Recipient, propose_change};
 use crate::storage::message::{self, Notice};
 use crate::storage::requests::Awaited;
-use crate::storage::{Completion, Error, Outcome, RequestId, State};
+use crate::storage::{Completion, Error, Outcome, RequestId, State, incarnations};
 use crate::{ChangeStep, ConfChange, NodeId, RaftInput, RaftMessage, Role};
 
 pub(super) type Transport<'a> = &'a mut dyn FnMut(Recipient<'_>, Vec<u8>);
@@ -108,8 +108,11 @@ impl<S: State> Member<S> {
     }
 
     fn trailer(&self, notice: Option<&Notice>) -> Vec<u8> {
-        let id = self.config.id;
-        message::trailer(self.unapplied.of(id).next().or(self.address(id)).unwrap_or(""), notice)
+        let (id, members) = (self.config.id, self.raft.configuration());
+        let address = self.unapplied.of(id).next().or(self.address(id)).unwrap_or("");
+        let known = self.storage.incarnations.iter();
+        let current = known.filter(|it| *it.0 == id || members.contains(*it.0));
+        message::trailer(address, notice, &incarnations::encode(current))
     }
 
     pub(super) fn send_notice(&self, to: NodeId, notice: &Notice, send: Transport<'_>) {

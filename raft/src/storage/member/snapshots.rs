@@ -6,17 +6,19 @@ use super::apply::new_command;
 use super::backlog::Backlog;
 use super::run::Transport;
 use super::{Member, start};
+use crate::storage::files::OWN_SNAPSHOT;
 use crate::storage::message::Notice;
 use crate::storage::requests::Awaited;
-use crate::storage::snapshot::{Head, StoredState};
+use crate::storage::snapshot::{CHUNK_BYTES, Head, StoredState, next_chunk};
 use crate::storage::transfer::{Outgoing, Step, TIMEOUTS_MAX};
 use crate::storage::{Error, Outcome, State, addresses};
 use crate::{
     Configuration, Index, ProgressState, RaftInput, RaftOutput, SnapshotOutcome, SnapshotRequest,
 };
 
-/// A snapshot is due after this many bytes of entries, whatever their number. On a small disk, it
-/// is due after half of the free space, but not before the minimum.
+/// A snapshot is due after this many entries or bytes, but no fewer bytes than the last one has. On
+/// a small disk, it is due after half of the spare space, but not before the minimum.
+const UNSAVED_ENTRIES_MAX: u64 = 10_000;
 const UNSAVED_BYTES_MAX: u64 = 64 << 20;
 const UNSAVED_BYTES_MIN: u64 = 4 << 20;
 
@@ -55,7 +57,7 @@ impl<S: State> Member<S> {
         }
         self.addresses.retain(|member, _| *member == id);
         let head = Head { configuration: Configuration::single_voter(id), ..self.head() };
-        self.save(head.clone())?;
+        self.save(head.clone(), true)?;
         self.storage.wal.reset(self.applied.index.0 + 1)?;
         self.unapplied.remove_through(self.applied.index);
         let initial = self.storage.recover(&self.config, &head, &mut |_| {})?;
@@ -67,7 +69,8 @@ impl<S: State> Member<S> {
     }
 
     fn head(&self) -> Head {
-        Head::new(self.applied, self.raft.configuration().clone(), self.addresses.clone())
+        let (position, configuration) = (self.applied, self.raft.configuration().clone());
+        Head { position, configuration, addresses: self.addresses.clone(), has_state: true }
     }
 
     /// Whether the state is exactly that after the last applied entry.
@@ -83,9 +86,8 @@ impl<S: State> Member<S> {
             return Err(Error::OtherState { path: self.storage.dir.clone(), applied, first, last });
         }
         if applied < first {
-            self.state.restore(first, &mut BufReader::new(stored)).map_err(|error| match error
-                .kind()
-            {
+            let restored = self.state.restore(first, &mut BufReader::new(stored));
+            restored.map_err(|error| match error.kind() {
                 io::ErrorKind::StorageFull => Error::State(error),
                 _ if error.get_ref().is_none() => Error::Restore(error.into()),
                 _ => Error::Restore(error.into_inner().expect("it has a cause")),
@@ -97,7 +99,7 @@ impl<S: State> Member<S> {
         self.unapplied.remove_through(first);
         // A durable state needs no second copy.
         let is_copy = head.has_state && first > Index(0) && self.state.applied() == Some(first);
-        if is_copy { unless_full(self.save(head)) } else { Ok(()) }
+        if is_copy { unless_full(self.save(head, true)) } else { Ok(()) }
     }
 
     /// It can be repeated after an error.
@@ -108,7 +110,7 @@ impl<S: State> Member<S> {
             // Each attempt reads the whole snapshot.
             return Err(Error::State(io::ErrorKind::StorageFull.into()));
         }
-        self.pace.was_busy = true;
+        (self.pace.was_busy, self.saving) = (true, None);
         self.storage.replace_snapshot(file)?;
         let (wal, Index(last)) = (&self.storage.wal, position.index);
         if wal.bounds() != (last + 1, last) {
@@ -123,30 +125,56 @@ impl<S: State> Member<S> {
         Ok(self.raft.handle(RaftInput::Installed(position))?)
     }
 
-    fn save(&mut self, head: Head) -> Result<(), Error> {
-        self.pace.was_busy = true;
+    /// Unless `is_urgent`, this only starts to write a large snapshot.
+    fn save(&mut self, head: Head, is_urgent: bool) -> Result<(), Error> {
+        (self.pace.was_busy, self.saving) = (true, None);
         if self.state.applied().is_none() {
-            let mut stream = self.state.snapshot().map_err(Error::State)?;
-            return self.storage.write_snapshot(head, &mut stream);
+            let stream = self.state.snapshot().map_err(Error::State)?;
+            self.saving = Some((self.storage.begin_file(OWN_SNAPSHOT, head)?, stream));
+            return self.continue_save(is_urgent);
         }
         self.state.save(head.position.index).map_err(Error::State)?;
         self.check_applied("save", head.position.index)?;
-        self.storage.write_snapshot(Head { has_state: false, ..head }, &mut io::empty())
+        self.storage.write_snapshot(Head { has_state: false, ..head }, &[])
+    }
+
+    /// Writes one chunk if no command waits, and as many as keep up with the growth of the log.
+    /// Writes all if the log could otherwise take the space that the rest needs.
+    fn continue_save(&mut self, is_urgent: bool) -> Result<(), Error> {
+        let Some((mut file, mut stream)) = self.saving.take() else { return Ok(()) };
+        let rest = self.storage.saved.1.saturating_sub(file.len);
+        let is_urgent = is_urgent || self.storage.free_bytes() < rest + UNSAVED_BYTES_MAX;
+        let len_min = self.unsaved.1.max(file.len + u64::from(self.backlog.is_empty()));
+        while is_urgent || file.len < len_min {
+            self.pace.was_busy = true;
+            let chunk = next_chunk(&mut stream).map_err(Error::State)?;
+            file.append(&chunk)?;
+            if (chunk.len() as u64) < CHUNK_BYTES {
+                return self.storage.replace_snapshot(&mut file);
+            }
+        }
+        self.saving = Some((file, stream));
+        Ok(())
     }
 
     pub(super) fn compact_if_due(&mut self) -> Result<(), Error> {
-        let (entries, bytes) = self.unsaved;
-        let is_long = bytes >= UNSAVED_BYTES_MIN
-            && bytes >= UNSAVED_BYTES_MAX.min(self.storage.free_bytes() / 2);
-        if entries < self.snapshot_entries && !is_long {
+        let ((entries, bytes), size) = (self.unsaved, self.storage.saved.1);
+        let entries_max = self.snapshot_entries.unwrap_or(UNSAVED_ENTRIES_MAX);
+        let has_many = entries >= entries_max && (bytes >= size || self.snapshot_entries.is_some());
+        let spare = || self.storage.free_bytes().saturating_sub(size);
+        let is_long =
+            bytes >= UNSAVED_BYTES_MIN && bytes >= UNSAVED_BYTES_MAX.max(size).min(spare() / 2);
+        match self.saving {
+            Some(_) => unless_full(self.continue_save(false))?,
+            None if has_many || is_long => self.save_applied(false)?,
+            None => return Ok(()),
+        }
+        if self.saving.is_some() {
             return Ok(());
         }
-        self.save_applied()?;
-        let needed = self
-            .raft
-            .peers()
-            .filter_map(|it| Some(self.catching_up.get(&it.id)?.index.max(it.matched)));
-        let retained = self.applied.index.0.saturating_sub(self.snapshot_entries / 2);
+        let (peers, sent) = (self.raft.peers(), &self.catching_up);
+        let needed = peers.filter_map(|it| Some(sent.get(&it.id)?.index.max(it.matched)));
+        let retained = self.applied.index.0.saturating_sub(entries_max / 2);
         let wal = &self.storage.wal;
         let bytes_max = RETAINED_BYTES_MAX
             .min(self.storage.free_bytes().saturating_add(wal.capacity_bytes()) / 2);
@@ -157,22 +185,22 @@ impl<S: State> Member<S> {
 
     /// Gives up all that is kept for followers, and the log that a snapshot can replace.
     pub(super) fn make_room(&mut self) -> Result<(), Error> {
-        self.incoming = None;
+        (self.incoming, self.saving) = (None, None);
         if self.output.install.is_none() {
             self.remove_before(u64::MAX)?;
-            self.save_applied()?;
+            self.save_applied(true)?;
             self.remove_before(u64::MAX)?;
         }
         Ok(self.storage.wal.trim_spares()?)
     }
 
-    fn save_applied(&mut self) -> Result<(), Error> {
+    fn save_applied(&mut self, is_urgent: bool) -> Result<(), Error> {
         let unsaved = self.storage.snapshot_position().index.next()..=self.raft.status().persisted;
         if !(self.can_snapshot() && unsaved.contains(&self.applied.index)) {
             return Ok(());
         }
         self.unsaved = (0, 0);
-        unless_full(self.save(self.head()))
+        unless_full(self.save(self.head(), is_urgent))
     }
 
     /// Removes entries, as far as the stored snapshot covers them.
@@ -195,8 +223,7 @@ impl<S: State> Member<S> {
             }
         };
         let id = (term, self.requests.next_id().0);
-        self.outgoing
-            .insert(to, Outgoing::new(id, &head, stream, self.ticks, self.election_ticks()));
+        self.outgoing.insert(to, Outgoing::new(id, &head, stream, self.ticks));
         Ok(())
     }
 
