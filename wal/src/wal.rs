@@ -239,6 +239,12 @@ impl Wal {
         self.release_segments_before(before)
     }
 
+    /// The index that the next entry gets.
+    #[must_use]
+    pub fn next_index(&self) -> u64 {
+        self.bounds().1 + 1
+    }
+
     /// The record that [`Wal::set_metadata`] has stored; empty if there is none.
     #[must_use]
     pub fn metadata(&self) -> Vec<u8> {

@@ -100,7 +100,7 @@ impl Db {
     /// Like [`Db::keep_alive`].
     pub fn keep_alive_async(&self, lease: impl Into<LeaseId>) -> Pending<()> {
         let renewal = self.shared.inbox.begin_renewal(lease.into());
-        self.shared.inbox.submit(0, move |writer| writer.renew(renewal?))
+        self.shared.inbox.submit(0, move |writer| writer.renew(renewal?)).optional()
     }
 
     /// Like [`Db::revoke_lease`].

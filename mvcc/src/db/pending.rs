@@ -59,6 +59,8 @@ struct State<T> {
     waker: Option<Waker>,
     /// Whether the `Pending` is dropped, and no error was reported for it.
     is_abandoned: bool,
+    /// Whether a failure loses nothing.
+    is_optional: bool,
 }
 
 impl<T> Slot<T> {
@@ -85,8 +87,8 @@ impl<T> Slot<T> {
 impl<T> Drop for Pending<T> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.is_abandoned = true;
-        if let Some(Err(error)) = &state.result {
+        state.is_abandoned = !state.is_optional;
+        if let (Some(Err(error)), true) = (&state.result, state.is_abandoned) {
             self.0.unobserved.add(error);
         }
     }
@@ -94,9 +96,20 @@ impl<T> Drop for Pending<T> {
 
 impl<T> Pending<T> {
     pub(super) fn new(unobserved: &Arc<Unobserved>) -> (Self, Arc<Slot<T>>) {
-        let state = Mutex::new(State { result: None, waker: None, is_abandoned: false });
+        let state = Mutex::new(State {
+            result: None,
+            waker: None,
+            is_abandoned: false,
+            is_optional: false,
+        });
         let slot = Arc::new(Slot { state, unobserved: Arc::clone(unobserved) });
         (Self(Arc::clone(&slot)), slot)
+    }
+
+    /// Makes its error no [`Error::Unobserved`].
+    pub(super) fn optional(self) -> Self {
+        self.0.state.lock().is_optional = true;
+        self
     }
 
     /// Blocks until the write is durable. Do not call this in the body of a transaction, for which

@@ -12,6 +12,7 @@ fn the_error_of_a_dropped_write_fails_the_next_blocking_one_and_the_closing() {
     let is_unobserved = |error| matches!(error, Error::Unobserved(_));
     db.put_async("", "seen").wait().unwrap_err();
     drop(db.transact_async(|_| Err::<(), _>("its own error".into())));
+    drop(db.keep_alive_async(LeaseId(9)));
     db.put("key", "1").unwrap();
     drop(db.transact_async(move |_| Ok(gate.recv()?)));
     drop(db.put_with_lease_async("key", "2", LeaseId(9)));
