@@ -12,6 +12,10 @@ const VERSION: u64 = 1;
 /// Only an entry that has deadlines gets this version, so that 0.1.3 can read the others.
 const WITH_DEADLINES: u64 = 2;
 
+/// The version of the checkpoint metadata. It keeps out 0.1.5, which would ignore the settings, and
+/// so store keys where later releases do not look for them.
+const WITH_SETTINGS: u64 = 2;
+
 /// What a checkpoint stores besides the key space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Progress {
@@ -43,7 +47,7 @@ impl Progress {
     pub(super) fn encode(self) -> Vec<u8> {
         let mut out = Vec::new();
         put_all(
-            &[VERSION, self.id, self.groups, self.next_index, self.last_lease as u64],
+            &[WITH_SETTINGS, self.id, self.groups, self.next_index, self.last_lease as u64],
             &mut out,
         );
         out
@@ -52,7 +56,7 @@ impl Progress {
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let [version, id, groups, next_index, last_lease] = take_all(&mut bytes)?;
         let progress = Self { id, groups, next_index, last_lease: last_lease as i64 };
-        (version == VERSION && bytes.is_empty()).then_some(progress)
+        (matches!(version, VERSION | WITH_SETTINGS) && bytes.is_empty()).then_some(progress)
     }
 
     /// Advances past a group that is in the WAL.
@@ -169,7 +173,7 @@ mod tests {
         assert_eq!(entry, [2, 9, 0, 0, 0, 0, 5, 7]);
 
         let progress = Progress { id: 9, groups: 2, next_index: 3, last_lease: 4 };
-        assert_eq!(progress.encode(), [1, 9, 2, 3, 4]);
+        assert_eq!(progress.encode(), [2, 9, 2, 3, 4]);
         assert_eq!(Progress::decode(&[1, 9, 2, 3, 4]), Some(progress));
     }
 }

@@ -66,7 +66,14 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Writer> {
     // The original may have continued. So may an earlier release in this copy, which is harmless.
     settings.must_skip |= is_copy;
     settings.options.check()?;
-    Ok(Writer::new(store, wal, path, options, (progress, settings)))
+    if settings.must_skip {
+        // The IDs of the lost leases may still be in use too.
+        progress.last_lease = progress.last_lease.max(super::leases::now().as_micros() as i64);
+    }
+    let unchanged = settings.options.retention.is_none().then(|| store.revision().0);
+    let mut writer = Writer::new(store, wal, path, options, (progress, settings));
+    writer.limits.unchanged = unchanged;
+    Ok(writer)
 }
 
 fn first_settings(store: &Store) -> Settings {

@@ -31,6 +31,9 @@ pub(super) struct Limits {
     pub(super) is_automatic: bool,
     /// Whether writes continue, for which sweeps are postponed further.
     pub(super) is_busy: bool,
+    /// The revision at the opening, if no retention was ever set. An earlier release may have had
+    /// one, so the default applies only once this run has written.
+    pub(super) unchanged: Option<i64>,
     disk: Arc<dyn Disk>,
     /// The bytes in use and the free bytes on the disk, when those were last measured.
     measured: Option<(u64, u64)>,
@@ -45,6 +48,7 @@ impl Limits {
             is_automatic: options.maintains_in_background,
             is_busy: options.maintains_in_background,
             disk: Arc::clone(&options.disk),
+            unchanged: None,
             measured: None,
             next_expiry: None,
         }
@@ -142,6 +146,7 @@ impl Writer {
             if gaps.before(latest, kept + slack) > oldest { gaps.before(latest, kept) } else { 0 }
         };
         Ok(match self.limits.retention {
+            Retention::Automatic if self.limits.unchanged == Some(self.store.revision().0) => 0,
             Retention::Automatic => {
                 let floor = by_count(AUTOMATIC_REVISIONS).max(self.floor_by_amount());
                 floor.max(self.floor_by_space())

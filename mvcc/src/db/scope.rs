@@ -49,12 +49,12 @@ impl Layout {
             }
         }
         // A binary key can look like a table's. One in four random bytes passes as a letter, so
-        // fewer than one in a thousand stores of random keys has such a name.
+        // about one in 300 stores of random keys has such a name.
         let is_table = |name: &str, rows: u64| {
-            let is_letter = |it: char| it.is_ascii_alphanumeric() || " -_".contains(it);
+            let is_letter = |it: char| it.is_alphanumeric() || " -_".contains(it);
             let odds = if name.chars().all(is_letter) { 4_u64 } else { 2 };
             let evidence = odds.saturating_pow(name.len() as u32).saturating_mul(rows);
-            !name.is_empty() && evidence >= 16 * binary_keys
+            !name.is_empty() && evidence >= 4 * binary_keys
         };
         let shared = rows.into_iter().map(|(name, rows)| (name.to_owned(), is_table(name, rows)));
         Self { marks, shared: shared.collect() }

@@ -78,7 +78,10 @@ fn a_stream_restores_tables_and_leases_unless_it_is_cut_or_damaged() {
     db.backup_stream().unwrap().read_to_end(&mut bytes).unwrap();
     let copy = open(&restore(&bytes[..]).unwrap(), Options::default());
     assert_eq!(list(copy.table("t").iter()), "key=value");
-    assert!(copy.time_to_live(lease).is_ok() && copy.grant_lease(Duration::ZERO).unwrap() > lease);
+    assert!(
+        copy.time_to_live(lease).is_ok()
+            && copy.grant_lease(Duration::ZERO).unwrap() > db.grant_lease(Duration::ZERO).unwrap()
+    );
     let middle = bytes.len() / 2;
     let damaged = [&bytes[..middle], &[!bytes[middle]], &bytes[middle + 1..]].concat();
     for bytes in [&bytes[..bytes.len() - 1], &damaged, b"", b"some other file"] {

@@ -53,6 +53,19 @@ fn a_long_history_of_an_earlier_release_stays() {
 }
 
 #[test]
+fn a_tool_that_only_reads_discards_no_history_of_an_earlier_release() {
+    let disk = of_earlier_release((0..150_000).map(|_| b"key".to_vec()));
+    for _ in 0..2 {
+        let db = open(&disk, Options::default());
+        db.maintain().unwrap();
+        assert_eq!(db.oldest_revision(), 1);
+    }
+    let db = open(&disk, Options::default());
+    db.put("key", "new").unwrap();
+    assert!(db.oldest_revision() > 1);
+}
+
+#[test]
 fn only_the_default_retention_gives_way_to_a_write() {
     let open =
         |retention| open(&Sim::new(1), Options::default().quota(2 << 20).retention(retention));
