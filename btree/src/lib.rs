@@ -72,6 +72,7 @@ mod cache;
 mod correction;
 mod file_map;
 mod format;
+mod marks;
 mod open;
 mod pages;
 mod planted;

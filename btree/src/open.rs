@@ -22,6 +22,7 @@ use crate::format::{
 };
 use crate::leaf::{LeafPart, LeafSize, LeafView, reopen};
 use crate::link::{Changes, DiskLocation, Link};
+use crate::marks::needed_maps;
 use crate::pages::{Epoch, Pages};
 use crate::reader::{PublishedState, State};
 use crate::space::{AllocationMap, Allocator, MapPage};
@@ -321,8 +322,8 @@ fn assemble(
     fallback: Option<AllocationMap>,
 ) -> Result<Tree, Error> {
     let Root { slot, commit } = root;
-    let allocator =
-        Allocator::new(pages.clone(), options, slot.sequence, map, fallback.unwrap_or_default());
+    let older = needed_maps(&pages, slot.sequence, fallback);
+    let allocator = Allocator::new(pages.clone(), options, slot.sequence, map, older);
     let (state, size) = load_state(pages.clone(), &commit)?;
     let open = state.open.as_ref().zip(size);
     let open = open.map(|((leaf, _), size)| OpenLeaf { leaf: leaf.clone(), size });
@@ -455,6 +456,16 @@ fn read_root(
     if commit.store_id != store_id {
         return Err(pages.corrupt(block, "the commit record belongs to another store", 1, 0));
     }
+    let map = read_map(pages, &commit)?;
+    if verify_manifest {
+        for pointer in &commit.manifest {
+            pages.check_or_repair(*pointer)?;
+        }
+    }
+    Ok((Root { slot, commit }, map))
+}
+
+pub(crate) fn read_map(pages: &Pages, commit: &Commit) -> Result<AllocationMap, Error> {
     let mut map = Vec::new();
     for &(block, crc) in &commit.map {
         let pointer = Pointer { block, blocks: 1, crc };
@@ -463,12 +474,7 @@ fn read_root(
         map.push(MapPage { words, location: Arc::new(DiskLocation::of(pointer)) });
     }
     check_map_end(pages, &map)?;
-    if verify_manifest {
-        for pointer in &commit.manifest {
-            pages.check_or_repair(*pointer)?;
-        }
-    }
-    Ok((Root { slot, commit }, AllocationMap::new(map)))
+    Ok(AllocationMap::new(map))
 }
 
 /// Checks that no used block is past the end of the file.

@@ -36,10 +36,11 @@
 //!    mark. If the reader set its mark later, its second read found n + 2, and it retried. If the
 //!    reader uses checkpoint n + 1, it marks n + 1 before it releases n.
 //!
-//!    A writer that opens the file at checkpoint n knows only the maps of n and n - 1. If a
-//!    checkpoint older than n is marked, it reuses no block that the file then had until that mark
-//!    is gone. If a reader marks a checkpoint older than n - 1 after the writer has checked for
-//!    marks, the reader's second read finds checkpoint n, and the reader retries.
+//!    A writer that opens the file at checkpoint n reads the maps of n, of n - 1, and of those
+//!    whose [location](crate::marks) is marked. If another checkpoint before n is marked, or a
+//!    reader has yet to select one, it reuses no block that the file then had until all those marks
+//!    are gone. A reader that starts after the writer has checked for marks finds checkpoint n or a
+//!    later one.
 //!
 //! 6. The file is locked against other writers while a `Tree` or one of its `Checkpoint`s exists.
 //!    Readers in the same process may outlive both. The file then keeps a mark on their behalf, as
@@ -125,6 +126,8 @@ pub(crate) struct Pages {
     can_punch_holes: AtomicBool,
     /// Keeps writers away from a file that is open read-only, where they would not see a mark.
     pub(crate) reader_lock: OnceLock<Lock>,
+    /// The handle with which a reader [marks](crate::marks) the location of its checkpoint.
+    pub(crate) location_mark: OnceLock<Arc<dyn File>>,
 }
 
 impl Pages {
@@ -157,6 +160,7 @@ impl Pages {
             poisoned: AtomicBool::new(false),
             can_punch_holes: AtomicBool::new(true),
             reader_lock: OnceLock::new(),
+            location_mark: OnceLock::new(),
         })
     }
 

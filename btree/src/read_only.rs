@@ -4,9 +4,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revd_disk::{Access, Disk, Kind, Open};
+use revd_disk::{Access, Disk, File, Kind, Open};
 
 use crate::format::BLOCK_BYTES;
+use crate::marks::{UNDECIDED, location_of};
 use crate::open::{Root, check_header, load_state, read_slots, recover};
 use crate::pages::Pages;
 use crate::reader::{Pin, PublishedState, Reader, State};
@@ -22,8 +23,8 @@ const ATTEMPTS: u32 = 100;
 /// ([`revd_disk::File::mark`]), tells the writer not to reuse the checkpoint's blocks. It is
 /// released when the last pin on that checkpoint is dropped, or when the process exits.
 ///
-/// A long-lived reader keeps the blocks of its checkpoint and of the next one. If the writer is
-/// restarted meanwhile, it keeps all blocks that the file then has.
+/// A long-lived reader keeps the blocks of its checkpoint, however often the writer is restarted.
+/// The writer of the next checkpoint also keeps those of that one.
 ///
 /// Where the file system has no such locks, the reader takes the writer's lock instead. The file
 /// can then be open only once.
@@ -151,6 +152,9 @@ fn load(
     }
     let pages = Arc::new(Pages::new(path.to_owned(), file, None, options.map_bytes)?);
     check_header(&pages, options)?;
+    let second = disk.open(path, Open::existing(Access::Read))?;
+    let location = Arc::clone(pages.location_mark.get_or_init(|| second));
+    mark(disk, &pages, &*location, UNDECIDED)?;
     for attempt in 1..=ATTEMPTS {
         // A slot that is being written may look corrupt. It counts as corrupt only if it stays so.
         let before = read_slots(&pages)?;
@@ -159,7 +163,7 @@ fn load(
         }
         // If neither slot is valid, `recover` reports that below.
         let oldest = before.slots.last().map_or(0, |slot| slot.sequence);
-        mark(disk, &pages, oldest)?;
+        mark(disk, &pages, &*pages.file, oldest)?;
         let slots = read_slots(&pages)?;
         let newest = slots.slots.first().map_or(0, |slot| slot.sequence);
         if !(oldest..=oldest + 1).contains(&newest) || (!slots.is_intact() && attempt < ATTEMPTS) {
@@ -170,7 +174,8 @@ fn load(
         pages.grown_to(blocks);
         let found = recover(&pages, slots, options.owner)?;
         let sequence = found.root.slot.sequence;
-        mark(disk, &pages, sequence)?;
+        mark(disk, &pages, &*pages.file, sequence)?;
+        mark(disk, &pages, &*location, location_of(found.root.slot.commit))?;
         let (state, _) = load_state(pages, &found.root.commit)?;
         let fell_back = found.corruption.is_some();
         return Ok((
@@ -182,8 +187,13 @@ fn load(
     Err(OpenError::Busy { file: path.to_owned() })
 }
 
-fn mark(disk: &dyn Disk, pages: &Pages, sequence: u64) -> Result<(), revd_disk::Error> {
-    match pages.file.mark(sequence) {
+fn mark(
+    disk: &dyn Disk,
+    pages: &Pages,
+    handle: &dyn File,
+    at: u64,
+) -> Result<(), revd_disk::Error> {
+    match handle.mark(at) {
         Err(error) if error.kind() == Kind::Unsupported => {}
         marked => return marked,
     }

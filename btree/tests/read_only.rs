@@ -200,6 +200,16 @@ fn a_second_process_reads_while_the_first_one_writes() {
         assert!(newest > held && newest <= 500 + turn * 1_200, "turn {turn}: {newest}");
         last = newest;
     }
+    // A restarted writer finds the checkpoint that the second process reads.
+    let pinned_max = tree.stats().used_bytes;
+    for _ in 0..10 {
+        round(&mut tree, 2_000);
+        drop(tree);
+        tree = Tree::open(Arc::new(Real::new()), &path, options()).unwrap().0;
+        assert!(tree.stats().pinned_bytes <= pinned_max, "{:?}", tree.stats());
+    }
+    writeln!(stdin, "walk").unwrap();
+    assert_eq!(answers()[0], last);
     // The mark of a process ends when the process dies.
     child.kill().unwrap();
     child.wait().unwrap();

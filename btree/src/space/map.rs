@@ -97,9 +97,9 @@ impl AllocationMap {
     }
 }
 
-/// The runs below `end` whose bits are set. `word` is like [`AllocationMap::word`].
-pub(super) fn runs_of(end: u32, word: impl Fn(u32) -> u64) -> Vec<Run> {
-    let (mut runs, mut block) = (Vec::<Run>::new(), 0);
+/// The runs within `blocks` whose bits are set. `word` is like [`AllocationMap::word`].
+pub(super) fn runs_of(blocks: Run, word: impl Fn(u32) -> u64) -> Vec<Run> {
+    let (mut runs, mut block, end) = (Vec::<Run>::new(), blocks.block, blocks.end());
     while block < end {
         let bits = word(block) >> (block % 64);
         let equal = bits.trailing_ones().max(bits.trailing_zeros());

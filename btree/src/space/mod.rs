@@ -33,7 +33,6 @@ use std::sync::Arc;
 use self::erasure::Erasure;
 pub(crate) use self::erasure::ErasureStep;
 use self::free::{Denial, FreeSpace, Need};
-use self::map::runs_of;
 pub(crate) use self::map::{AllocationMap, MapPage};
 use self::policy::{ReserveSize, Spare};
 use self::retired::{OldCheckpoint, Retired};
@@ -96,29 +95,26 @@ pub(crate) struct Released {
 }
 
 impl Allocator {
-    /// Continues from checkpoint `sequence`. `fallback` is the map of the one before it.
+    /// Continues from checkpoint `sequence`. `older` has the maps of the earlier ones that may be
+    /// needed, by their numbers, or is `None` if they are unknown.
     pub(crate) fn new(
         pages: Arc<Pages>,
         options: &Options,
         sequence: u64,
         mut map: AllocationMap,
-        fallback: AllocationMap,
+        older: Option<BTreeMap<u64, AllocationMap>>,
     ) -> Self {
         let end = pages.blocks();
         assert!(end >= FIRST_FREE_BLOCK, "the file is too small for its header and root slots");
         map.set_used(Run { block: 0, blocks: FIRST_FREE_BLOCK }, true);
-        let mut old =
-            OldCheckpoint { successor: sequence, epoch: Epoch::new(), map: None, runs: Vec::new() };
-        old.map = (!old.is_marked(&*pages.file)).then_some(fallback);
-        let kept = |block| old.map.as_ref().map_or(u64::MAX, |map| map.word(block));
+        let older = match older {
+            Some(maps) => maps.into_iter().map(|(number, map)| (number + 1, Some(map))).collect(),
+            None => vec![(sequence, None)],
+        };
+        let (retired, unused) = Retired::new(end, &map, older);
         let mut free =
             FreeSpace::new(pages.clone(), (options.map_bytes / BLOCK_BYTES as u64) as u32);
-        for run in runs_of(end, |block| !map.word(block) & !kept(block)) {
-            free.insert(run, false);
-        }
-        old.runs = runs_of(end, |block| !map.word(block) & kept(block));
-        let mut retired = Retired::new(end);
-        retired.push(old);
+        unused.into_iter().for_each(|run| free.insert(run, false));
         let reserve =
             ReserveSize { max: options.reserve_bytes.div_ceil(BLOCK_BYTES as u64), wanted: 0 };
         let (claims, spare) = Default::default();

@@ -8,6 +8,8 @@
 //!
 //! A leaf that loses no record is rewritten only to merge all of it with a neighbour. Moving just a
 //! part would leave it underfull in turn, and the rewriting would cascade through all later leaves.
+//! So the last block of each rewritten series of leaves is partly empty. A *repack* removes that
+//! padding: it is a sweep that keeps all records, and moves them regardless.
 
 mod plan;
 pub(crate) mod unreadable;
@@ -15,7 +17,7 @@ pub(crate) mod unreadable;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::format::{LEAF_BYTES, LeafTotals, Pointer, Run, blocks_of, total_blocks};
+use crate::format::{BLOCK_BYTES, LEAF_BYTES, LeafTotals, Pointer, Run, blocks_of, total_blocks};
 use crate::history::{HistoryEdit, preload_inner_nodes};
 use crate::inner::{Child, Replacement};
 use crate::leaf::{Extent, LeafPart, LeafSize, LeafView, MemLeaf, RawRecord, Value};
@@ -170,12 +172,28 @@ impl Sweep {
     ///
     /// [`Error::Corrupt`] or [`Error::Disk`] if a leaf cannot be read.
     pub fn run(self, keep: &mut dyn FnMut(Key, &[u8]) -> bool) -> Result<SweepResult, Error> {
-        self.run_with(keep, &mut |_, _, error| Err(error))
+        self.run_with(LeafPacker::default(), keep, &mut |_, _, error| Err(error))
+    }
+
+    /// Copies all records into leaves that are as full as appended ones. The result changes nothing
+    /// unless that saves a block. Unreadable leaves stay as they are.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Corrupt`] or [`Error::Disk`] if the leaves cannot be listed or decoded.
+    pub fn repack(self) -> Result<SweepResult, Error> {
+        let (packer, next) = (LeafPacker { moves_all: true, ..LeafPacker::default() }, self.next);
+        let packed = self.run_with(packer, &mut |_, _| true, &mut |_, _, _| Ok(true))?;
+        if packed.after.blocks < packed.before.blocks {
+            return Ok(packed);
+        }
+        Ok(SweepResult { new: packed.old.clone(), after: packed.before, next, ..packed })
     }
 
     /// `keep_unreadable` decides for a whole leaf, by the keys that it may have.
     fn run_with(
         mut self,
+        mut leaves: LeafPacker,
         keep: &mut dyn FnMut(Key, &[u8]) -> bool,
         keep_unreadable: &mut dyn FnMut(Range<Key>, Pointer, Error) -> Result<bool, Error>,
     ) -> Result<SweepResult, Error> {
@@ -184,7 +202,6 @@ impl Sweep {
         }
         let on_disk = self.leaves.iter().filter_map(|(_, link)| Child::Link(link).on_disk());
         self.pages.prefetch(on_disk, self.epoch.scope());
-        let mut leaves = LeafPacker::default();
         let highs = self.leaves.iter().skip(1).map(|(low, _)| *low).chain([self.end]);
         for ((low, link), high) in self.leaves.iter().zip(highs) {
             let bytes;
@@ -250,6 +267,13 @@ impl SweepResult {
         self.before.bytes
     }
 
+    /// The unused bytes in the blocks of the resulting leaves. A [repack](Sweep::repack) of them
+    /// saves no more than that.
+    #[must_use]
+    pub fn padding_bytes(&self) -> u64 {
+        self.after.blocks * BLOCK_BYTES as u64 - self.after.bytes
+    }
+
     /// The number of records that were kept.
     #[must_use]
     pub fn kept(&self) -> u64 {
@@ -266,6 +290,8 @@ impl SweepResult {
 /// Packs the records that a sweep keeps into new leaves.
 #[derive(Default)]
 struct LeafPacker {
+    /// Whether it also splits leaves that lose no record.
+    moves_all: bool,
     done: Replacement,
     filling: Option<(LeafSize, LeafPart)>,
     /// The old leaf, while the leaf being filled has exactly its records. Reusing it saves a write.
@@ -323,8 +349,8 @@ impl LeafPacker {
         }
         self.kept += kept.len() as u64;
         self.before.add(view.encoded_len());
-        let keeps_all = kept.len() == view.count();
-        if keeps_all && view.encoded_len() > SMALL_LEAF_BYTES {
+        let may_stay = kept.len() == view.count() && !self.moves_all;
+        if may_stay && view.encoded_len() > SMALL_LEAF_BYTES {
             self.finish();
             self.after.add(view.encoded_len());
             self.done.push((low, link.clone()));
@@ -338,14 +364,14 @@ impl LeafPacker {
         });
         // Start a new leaf, to avoid rewriting an unchanged leaf (this one or the previous one) for
         // only a partial merge.
-        if !fits && (keeps_all || self.unchanged.is_some()) {
+        if !fits && (may_stay || self.unchanged.is_some()) {
             self.finish();
         }
         let begins = self.filling.is_none();
         for record in &kept {
             self.push(record);
         }
-        self.unchanged = (begins && keeps_all).then(|| (low, link.clone()));
+        self.unchanged = (begins && may_stay).then(|| (low, link.clone()));
         Ok(())
     }
 

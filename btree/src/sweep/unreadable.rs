@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::{RemovedExtent, Sweep, SweepResult};
+use super::{LeafPacker, RemovedExtent, Sweep, SweepResult};
 use crate::format::LeafTotals;
 use crate::verify::Unaccounted;
 use crate::{Error, Key};
@@ -26,15 +26,19 @@ pub fn sweep_ranges(sweeps: Vec<Sweep>, ranges: &[Range<Key>]) -> Result<Vec<Swe
     };
     let (mut results, mut removed, mut last) = (Vec::new(), Vec::new(), None);
     for (nth, sweep) in sweeps.into_iter().enumerate() {
-        results.push(sweep.run_with(&mut keep, &mut |leaf, pointer, error| {
-            if ranges.iter().any(|it| it.start <= leaf.start && leaf.end <= it.end) {
-                removed.push(pointer);
-                last = Some((nth, error));
-                return Ok(false);
-            }
-            let overlaps = ranges.iter().any(|it| it.start < leaf.end && leaf.start < it.end);
-            if overlaps { Err(error) } else { Ok(true) }
-        })?);
+        results.push(sweep.run_with(
+            LeafPacker::default(),
+            &mut keep,
+            &mut |leaf, pointer, error| {
+                if ranges.iter().any(|it| it.start <= leaf.start && leaf.end <= it.end) {
+                    removed.push(pointer);
+                    last = Some((nth, error));
+                    return Ok(false);
+                }
+                let overlaps = ranges.iter().any(|it| it.start < leaf.end && leaf.start < it.end);
+                if overlaps { Err(error) } else { Ok(true) }
+            },
+        )?);
     }
     let Some((nth, error)) = last else { return Ok(results) };
     let lost = Unaccounted::find(&pages, sequence)?;

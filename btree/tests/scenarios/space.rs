@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_btree::{Error, Key, Options, Pin, ReadOnly, Tree};
-use revd_disk::{Effect, Fault, Operation, Sim};
+use revd_disk::{Disk, Effect, Fault, Open, Operation, Sim};
 
 const PATH: &str = "/tree";
 const MIB: u64 = 1 << 20;
@@ -128,4 +128,68 @@ fn readers_keep_only_what_they_can_see() {
         records.filter(|it| it.value().unwrap() == [it.key.main as u8; 5_000]).count()
     };
     assert!(pins.iter().all(|pin| count(pin) >= 420));
+}
+
+/// Opens the file, replaces all its records by 2 MiB of new ones, and closes it. Returns the
+/// bytes that opening has kept for readers.
+fn replace_all(disk: &Arc<Sim>) -> u64 {
+    let mut tree = Tree::open(disk.clone(), Path::new(PATH), options()).unwrap().0;
+    let kept_bytes = tree.stats().retired_bytes;
+    sweep(&mut tree, |_| false);
+    assert!(append(&mut tree, 5_000, 2 * MIB) >= 2 * MIB, "{:?}", tree.stats());
+    kept_bytes
+}
+
+#[test]
+fn readers_keep_only_their_checkpoints_while_the_writer_restarts() {
+    let (disk, mut readers) = (create().0, Vec::new());
+    for round in 0..40 {
+        let kept_bytes = replace_all(&disk);
+        assert!(kept_bytes <= readers.len() as u64 * MIB * 9 / 4, "{round}: {kept_bytes}");
+        let open = || ReadOnly::open(disk.clone(), Path::new(PATH), options()).unwrap().0;
+        readers.extend((round % 20 == 1).then(open));
+    }
+    assert!(disk.allocated() < 16 * MIB, "{}", disk.allocated());
+    for reader in readers {
+        let pin = reader.pin();
+        let records = pin.history(Key::MIN).map(Result::unwrap);
+        let intact = records.filter(|it| it.value().unwrap() == [it.key.main as u8; 5_000]);
+        assert!(intact.count() >= 420);
+    }
+}
+
+/// See "Readers in other processes" in FORMAT.md.
+#[test]
+fn a_restarted_writer_keeps_all_blocks_for_a_reader_without_a_location() {
+    for is_undecided in [false, true] {
+        let disk = create().0;
+        replace_all(&disk);
+        let reader = ReadOnly::open(disk.clone(), Path::new(PATH), options()).unwrap().0;
+        let other = disk.open(Path::new(PATH), Open::read()).unwrap();
+        other.mark(if is_undecided { 1 << 62 } else { reader.sequence() + 1 }).unwrap();
+        let kept_bytes = [(); 4].map(|()| replace_all(&disk));
+        assert!(kept_bytes[3] > 5 * MIB, "{kept_bytes:?}");
+        drop(other);
+        assert!(replace_all(&disk) < MIB * 9 / 4);
+    }
+}
+
+#[test]
+fn a_repack_changes_only_leaves_that_then_take_fewer_blocks() {
+    let (_, mut tree) = create();
+    append(&mut tree, 1_000, MIB);
+    let repack = |tree: &mut Tree| {
+        let packed = tree.plan_sweep(Key::MIN, usize::MAX).unwrap().repack().unwrap();
+        tree.apply_sweep(packed).unwrap();
+        let has_changed = tree.dirty_bytes() > 0;
+        tree.save(b"").unwrap();
+        (has_changed, tree.verify().unwrap())
+    };
+    assert!(!repack(&mut tree).0);
+    // Every second leaf loses three of its 15 records, but none of its blocks.
+    sweep(&mut tree, |main| main % 30 >= 3);
+    let (before, (has_changed, after)) = (tree.verify().unwrap(), repack(&mut tree));
+    assert!(has_changed && after.records == before.records);
+    assert!(after.leaf_bytes < before.leaf_bytes * 92 / 100, "{before:?} {after:?}");
+    assert!(!repack(&mut tree).0);
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use revd_btree::{Error, Key, OpenError, Table, Tree};
+use revd_btree::{Error, Key, OpenError, ReadOnly, Table, Tree};
 use revd_disk::{Disk, Sim};
 use revd_sim::Chance;
 
@@ -38,6 +38,30 @@ fn random_workloads_agree_with_the_model() {
         }
         run.publish();
         run.check();
+        run.tree.verify().unwrap();
+    }
+}
+
+#[test]
+fn readers_in_other_processes_keep_their_states_through_restarts_of_the_writer() {
+    for seed in 0..20 {
+        println!("SEED={seed}");
+        let (disk, mut options) = (disk(seed), options());
+        options.allows_fallback = seed % 2 == 0;
+        let tree = Tree::create(disk.clone(), Path::new(PATH), options.clone()).unwrap();
+        let (mut run, mut readers) = (Run::new(tree, seed), Vec::new());
+        for _ in 0..30 {
+            (0..run.rng.below(40)).for_each(|_| run.step().unwrap());
+            match run.rng.below(4) {
+                0 => {
+                    let opened = ReadOnly::open(disk.clone(), Path::new(PATH), options.clone());
+                    readers.push((opened.unwrap().0, run.durable.clone()));
+                }
+                1 => readers.retain(|_| !run.rng.one_in(3)),
+                _ => run = run.reopen_with(disk.clone(), options.clone()),
+            }
+            readers.iter().for_each(|(reader, model)| model.read_all(&reader.reader()).unwrap());
+        }
         run.tree.verify().unwrap();
     }
 }

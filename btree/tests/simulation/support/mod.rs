@@ -295,7 +295,10 @@ impl Run {
         let (start, end) = sweep.range();
         let (modulus, stay) = (1 + self.rng.below(6), self.rng.below(3));
         let keep = |key: Key| (key.main + key.sub) % modulus < stay;
-        let Ok(swept) = sweep.run(&mut |key, _| keep(key)) else { return };
+        // These are two of the three combinations that keep every record.
+        let repacks = stay == 2 && modulus <= 2;
+        let swept = if repacks { sweep.repack() } else { sweep.run(&mut |key, _| keep(key)) };
+        let Ok(swept) = swept else { return };
         let removed: Vec<Key> =
             self.live.records.range(start..end).map(|(k, _)| *k).filter(|k| !keep(*k)).collect();
         assert_eq!(swept.removed(), removed.len() as u64);
@@ -332,9 +335,13 @@ impl Run {
 
     /// Drops the tree and its outstanding jobs, and opens the file again.
     pub fn reopen(self, disk: Arc<dyn Disk>) -> Run {
+        self.reopen_with(disk, options())
+    }
+
+    pub fn reopen_with(self, disk: Arc<dyn Disk>, options: Options) -> Run {
         let Run { tree, rng, next, durable, big, frozen, .. } = self;
         drop((tree, frozen));
-        let (tree, opened) = Tree::open(disk, Path::new(PATH), options()).unwrap();
+        let (tree, opened) = Tree::open(disk, Path::new(PATH), options).unwrap();
         assert!(!opened.fell_back);
         let next = next.max(tree.last_key().map_or(0, |key| key.main));
         let mut run = Run::new(tree, 0);
