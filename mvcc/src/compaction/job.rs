@@ -31,6 +31,8 @@ pub(crate) enum Step {
         ranges: Vec<Range<Key>>,
         end: Key,
     },
+    /// `None` if no leaf is left.
+    Repack(Option<Sweep>),
     /// Only the writer has work, when it applies the result.
     InWriter,
 }
@@ -52,11 +54,13 @@ pub(crate) enum StepResult {
         swept: Vec<SweepResult>,
         end: Key,
     },
+    /// `None` ends the repack.
+    Repack(Option<SweepResult>),
     InWriter,
 }
 
 impl SweepJob {
-    /// Lists or hashes compacted records, or rewrites some leaves without them.
+    /// Lists or hashes compacted records, rewrites some leaves without them, or repacks some.
     ///
     /// # Errors
     /// [`Fatal`] if the tree cannot be read. The store must no longer be used.
@@ -80,6 +84,11 @@ impl SweepJob {
                 Ok(swept) => StepResult::Sweep { swept, end },
                 Err(error) => skip_leaf(error, ranges[0].start..end, &ranges)?,
             },
+            Step::Repack(sweep) => match sweep.map(Sweep::repack).transpose() {
+                // Nothing depends on a repack, so damage only ends it.
+                Err(error) if error.is_unreadable() => StepResult::Repack(None),
+                packed => StepResult::Repack(packed?),
+            },
             Step::InWriter => StepResult::InWriter,
         };
         Ok(SweepJobResult { in_flight: self.in_flight, done })
@@ -102,6 +111,7 @@ impl SweepJobResult {
         match &self.done {
             StepResult::Sweep { swept, .. } => swept.iter().map(SweepResult::bytes_read).sum(),
             StepResult::Scan(scanned) => scanned.bytes_read,
+            StepResult::Repack(Some(packed)) => packed.bytes_read(),
             _ => 0,
         }
     }

@@ -14,6 +14,8 @@
 //! covers the whole history, but the scan reads only the spans that have changed, and combines the
 //! checksums of the others.
 //!
+//! While no pass has work, the same jobs carry out a [repack].
+//!
 //! The tree has none of this state. Opening a store rebuilds or loads it together with the index.
 
 mod checksum;
@@ -21,6 +23,7 @@ mod garbage;
 mod job;
 mod pace;
 mod pass;
+mod repack;
 mod scan;
 mod sizes;
 mod spans;
@@ -31,6 +34,7 @@ pub(crate) use job::{Step, StepResult};
 pub use job::{SweepJob, SweepJobResult};
 pub(crate) use pace::Allowance;
 pub(crate) use pass::{Compaction, Phase};
+pub(crate) use repack::{REPACK_STEP_BYTES, Repack};
 use scan::{PassHash, Scan, ScanResult};
 pub(crate) use sizes::Sizes;
 pub(crate) use spans::Spans;

@@ -23,7 +23,7 @@ pub(crate) struct Allowance {
     /// Of the size of the current data and its history.
     percent: u64,
     bytes_min: u64,
-    bytes_max: u64,
+    pub(crate) bytes_max: u64,
     /// A pass sweeps the spans with this share of dead bytes, even if it need not.
     pub(super) share_max: usize,
 }

@@ -29,7 +29,7 @@ impl Writer {
                 // It writes nothing if there is nothing to free.
                 self.save()?;
                 checkpoints += 1;
-            } else if self.store.remove_compacted() {
+            } else if self.store.remove_compacted() || self.store.repack(0) {
                 continue;
             } else if matches!(shortage, Error::DiskFull(_)) && self.backups.is_locked() {
                 // A backup keeps the blocks of its state.

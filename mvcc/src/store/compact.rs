@@ -16,11 +16,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use revd_btree::{Key, Reserve, SpaceEstimate};
+use revd_btree::{Key, Reserve, SpaceEstimate, SweepResult};
 
 use super::tables::{FINISHED_COMPACTION_ROW, META, SCHEDULED_COMPACTION_ROW};
 use super::{Outcome, Store};
-use crate::compaction::{Allowance, Phase, Step, StepResult, SweepJob, SweepJobResult};
+use crate::compaction::{
+    Allowance, Phase, REPACK_STEP_BYTES, Step, StepResult, SweepJob, SweepJobResult,
+};
 use crate::error::{Fatal, Rejected};
 use crate::index::TrimResult;
 use crate::key_value::Revision;
@@ -69,10 +71,26 @@ impl Store {
         })
     }
 
-    /// Whether compacted records are still waiting to be removed.
+    /// Whether compacted records are still waiting to be removed, or leaves to be repacked.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
-        self.compaction.has_work() || self.has_garbage()
+        self.compaction.has_work() || self.has_garbage() || self.is_repacking()
+    }
+
+    /// Lets the jobs of [`Store::plan_sweep`] refill the leaves that compactions have left partly
+    /// empty, which brings the store to about the size of a fresh copy. They read all leaves.
+    ///
+    /// Returns false, and costs nothing, if a repack is running, or if it could save no more than
+    /// `allowed_bytes` or 1/64 of the store. So pass half of the space that is left, at any time.
+    pub fn repack(&mut self, allowed_bytes: u64) -> bool {
+        let end = self.tree.last_key().unwrap_or(Key::MIN);
+        self.repack.start(allowed_bytes, self.tree.bytes_in_use(), end)
+    }
+
+    /// Whether [`Store::repack`] needs further jobs. Closing the store ends it.
+    #[must_use]
+    pub fn is_repacking(&self) -> bool {
+        self.repack.next().is_some()
     }
 
     /// The bytes by which the writes are ahead of the sweep jobs; 0 if they are not. Garbage stays
@@ -146,7 +164,11 @@ impl Store {
         if self.is_poisoned || self.is_sweeping() {
             return None;
         }
-        let step = if self.has_garbage() { self.plan_sweeps() } else { Ok(self.plan_pass()) };
+        let step = match self.repack.next() {
+            _ if self.has_garbage() => self.plan_sweeps(),
+            Some(from) if !self.compaction.has_work() => self.plan_repack(from),
+            _ => Ok(self.plan_pass()),
+        };
         let step = Box::new(step.transpose()?);
         let in_flight = Arc::new(());
         self.sweep_in_flight = Arc::downgrade(&in_flight);
@@ -172,8 +194,13 @@ impl Store {
         self.compaction.plan(&self.options)
     }
 
+    fn plan_repack(&mut self, from: Key) -> Result<Option<Step>, Fatal> {
+        let budget = self.sweep_budget(self.options.sweep_bytes.min(REPACK_STEP_BYTES))?;
+        Ok(budget.map(|budget| Step::Repack(self.tree.plan_sweep(from, budget))))
+    }
+
     fn plan_sweeps(&mut self) -> Result<Option<Step>, Fatal> {
-        let Some(budget) = self.sweep_budget()? else { return Ok(None) };
+        let Some(budget) = self.sweep_budget(self.options.sweep_bytes)? else { return Ok(None) };
         let (ranges, end) = self.compaction.garbage.lowest(self.first_retained());
         let sweeps = self.tree.plan_sweeps(&ranges, budget)?;
         // The last sweep ends before the first range only if no record is left in the ranges.
@@ -183,8 +210,8 @@ impl Store {
 
     /// How many bytes the next job may rewrite. The old leaves become free only after the new ones
     /// are written, so a checkpoint that outgrew a full disk could never be written.
-    fn sweep_budget(&mut self) -> Result<Option<usize>, Fatal> {
-        let usual = (self.options.sweep_bytes as u64).min(self.tree.bytes_in_use());
+    fn sweep_budget(&mut self, bytes_max: usize) -> Result<Option<usize>, Fatal> {
+        let usual = (bytes_max as u64).min(self.tree.bytes_in_use());
         // A sweep frees nothing that a reader holds.
         let reserve = if self.options.cancels_readers { Reserve::None } else { Reserve::Half };
         for budget in [usual, 0] {
@@ -217,8 +244,15 @@ impl Store {
             }
             match done.done {
                 StepResult::Sweep { swept, end } => {
+                    let padding_bytes = swept.iter().map(SweepResult::padding_bytes).sum();
                     swept.into_iter().try_for_each(|swept| store.tree.apply_sweep(swept))?;
+                    store.repack.swept(padding_bytes, &store.tree.stats());
                     store.compaction.garbage.clear_before(end);
+                    store.is_changed = true;
+                }
+                StepResult::Repack(packed) => {
+                    store.repack.advance(packed.as_ref());
+                    packed.into_iter().try_for_each(|packed| store.tree.apply_sweep(packed))?;
                     store.is_changed = true;
                 }
                 StepResult::Unreadable(ranges) => store.compaction.add_unread_garbage(ranges),

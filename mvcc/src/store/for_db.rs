@@ -86,9 +86,10 @@ impl Store {
         self.compaction.request_complete_pass()
     }
 
-    /// The general form of [`Store::postpone_sweeps`].
+    /// The general form of [`Store::postpone_sweeps`]. The space that is left limits padding too.
     pub(crate) fn allow_garbage(&mut self, allowance: Allowance) {
         self.compaction.allowance = allowance;
+        self.repack(allowance.bytes_max);
     }
 
     pub(crate) fn has_image(&self) -> bool {

@@ -169,6 +169,7 @@ pub struct Store {
     /// There are unpublished changes other than those in `pending`.
     is_changed: bool,
     compaction: Compaction,
+    repack: crate::compaction::Repack,
     image: crate::image::Schedule,
     /// Alive while a sweep job or its result exists. If the job is dropped, another can be planned.
     sweep_in_flight: Weak<()>,

@@ -155,6 +155,7 @@ impl Store {
         tree.reserve_for(tombstones);
         Self {
             image: Schedule::new(disk, tree.path(), options.tests_images),
+            repack: crate::compaction::Repack::new(&tree.stats()),
             tree,
             tombstones,
             keys,

@@ -9,6 +9,7 @@ mod db;
 mod full_disk;
 #[cfg(feature = "db")]
 mod releases;
+mod repack;
 mod replay;
 mod resilience;
 mod rules;

@@ -275,6 +275,7 @@ impl World {
         }
         let may_postpone = !self.random.one_in(8);
         self.store().postpone_sweeps(may_postpone);
+        self.store().repack(if may_postpone { u64::MAX } else { 0 });
         self.sweep = self.store().plan_sweep();
         if self.sweep.is_some() { "sweep" } else { "nothing to sweep" }
     }

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Operation, Sim};
+use revd_mvcc::Put;
 use revd_sim::Counts;
 use revd_sim::runs::{self, All, Seeds};
 
@@ -203,6 +204,40 @@ fn power_fails_at_every_change_of_a_workload() {
             assert!(count >= 500 / one_in, "{count} points: {kind}");
         }
     }
+}
+
+#[test]
+fn power_fails_at_every_change_of_a_repack() {
+    let sim = Sim::new(1);
+    sim.create_dir(Path::new("/data")).unwrap();
+    let disk = RecordingDisk::new(sim);
+    let mut workload = Workload::new(workload::create(disk.files()).unwrap(), 1);
+    // Every second leaf loses three of its 15 records, but none of its blocks.
+    for key in (0..150).chain((0..150).filter(|key| key % 30 < 3)) {
+        let put = Put::new(format!("{key:020}"), vec![key as u8; 1_010]);
+        workload.store.put(&put).unwrap().unwrap();
+        workload.model.put(&put).unwrap();
+    }
+    workload.model.now.floor = workload.model.now.revision;
+    workload.store.compact(workload.model.now.floor).unwrap().unwrap();
+    while workload.store.is_compacting() {
+        workload.sweep().unwrap();
+    }
+    workload.image().unwrap();
+    workload.checkpoint().unwrap();
+    disk.take();
+
+    let (mut coverage, before) = (Coverage::default(), workload.store.stats().tree.leaf_bytes);
+    assert!(workload.store.repack(0));
+    while workload.store.is_repacking() {
+        let durable = workload.durable.clone();
+        workload.sweep().and(workload.sweep()).and(workload.checkpoint()).unwrap();
+        let states = vec![&durable, &workload.durable];
+        coverage.explore(disk.take(), "repack", &Expected { model: &workload.model, states });
+    }
+    workload.compare();
+    assert!(workload.store.stats().tree.leaf_bytes < before);
+    assert!(coverage.counts.of("repack Write") >= 100, "{}", coverage.counts);
 }
 
 #[test]

@@ -157,6 +157,9 @@ impl Workload {
             }
             None => {
                 self.store.publish();
+                if !self.store.is_compacting() {
+                    self.store.repack(0);
+                }
                 self.sweep = self.store.plan_sweep();
             }
         }
