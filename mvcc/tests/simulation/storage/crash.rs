@@ -211,9 +211,12 @@ fn power_fails_at_every_change_of_a_repack() {
     let sim = Sim::new(1);
     sim.create_dir(Path::new("/data")).unwrap();
     let disk = RecordingDisk::new(sim);
-    let mut workload = Workload::new(workload::create(disk.files()).unwrap(), 1);
+    let (mut options, path) = (workload::options(), Path::new(workload::TREE));
+    options.sweep_bytes = 64 << 10;
+    let store = revd_mvcc::Store::create(disk.files(), path, options, &[0; 8]).unwrap();
+    let mut workload = Workload::new(store, 1);
     // Every second leaf loses three of its 15 records, but none of its blocks.
-    for key in (0..150).chain((0..150).filter(|key| key % 30 < 3)) {
+    for key in (0..300).chain((0..300).filter(|key| key % 30 < 3)) {
         let put = Put::new(format!("{key:020}"), vec![key as u8; 1_010]);
         workload.store.put(&put).unwrap().unwrap();
         workload.model.put(&put).unwrap();
