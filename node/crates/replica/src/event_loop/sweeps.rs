@@ -8,6 +8,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use revd_mvcc::Store;
 use revd_mvcc::store::SweepJobResult;
 
 use super::{Calls, Context, Event, Host, Responder};
@@ -67,8 +68,17 @@ struct Waiter<C: Calls> {
     responder: Responder<C, ()>,
     floor: i64,
     is_defragmentation: bool,
+    /// A defragmentation repacks the leaves once, after those records are removed.
+    needs_repack: bool,
     /// The checkpoints that have started since that compaction finished.
     checkpoints: u32,
+}
+
+impl<C: Calls> Waiter<C> {
+    fn is_swept(&self, store: &Store) -> bool {
+        let awaits_repack = self.needs_repack || (self.is_defragmentation && store.is_repacking());
+        store.has_swept(self.floor) && !awaits_repack
+    }
 }
 
 impl<C: Calls> Sweeps<C> {
@@ -110,6 +120,7 @@ impl<C: Calls> Sweeps<C> {
     fn start_step(&mut self, is_damaged: bool, cx: &mut Context<impl Host>) -> Result<(), Fatal> {
         let has_space = cx.host.volumes().is_far_from_full() && !is_short_of_space(cx);
         cx.machine.store.postpone_sweeps(has_space && !is_damaged && self.waiters.is_empty());
+        self.start_repack(cx);
         let is_compacting = cx.machine.is_compacting();
         cx.shared.is_compacting.store(is_compacting, Relaxed);
         if !is_compacting {
@@ -132,6 +143,22 @@ impl<C: Calls> Sweeps<C> {
             None => cx.checkpoints.no_later_than(cx.now),
         }
         Ok(())
+    }
+
+    /// Repacks for a defragmentation, or if padding may take half of what the quota has left.
+    fn start_repack(&mut self, cx: &mut Context<impl Host>) {
+        let store = &mut cx.machine.store;
+        if store.is_repacking() {
+            return;
+        }
+        let (quota, used) = (cx.config.limits.quota, store.quota_bytes());
+        let mut allowed = quota.map_or(u64::MAX, |quota| quota.saturating_sub(used) / 2);
+        for waiter in &mut self.waiters {
+            if store.has_swept(waiter.floor) && std::mem::take(&mut waiter.needs_repack) {
+                allowed = 0;
+            }
+        }
+        store.repack(allowed);
     }
 
     pub(super) fn done(
@@ -193,16 +220,17 @@ impl<C: Calls> Sweeps<C> {
     ) {
         self.drop_cancelled_calls();
         let floor = cx.machine.store().compacted();
-        self.waiters.push(Waiter { responder, floor, is_defragmentation, checkpoints: 0 });
+        let needs_repack = is_defragmentation;
+        let waiter = Waiter { responder, floor, is_defragmentation, needs_repack, checkpoints: 0 };
+        self.waiters.push(waiter);
     }
 
-    /// Takes a defragmentation whose records are removed.
+    /// Takes a defragmentation whose records are removed, and whose repack has ended.
     pub(super) fn take_defragmentation(
         &mut self,
         cx: &Context<impl Host>,
     ) -> Option<Responder<C, ()>> {
-        let is_swept =
-            |it: &Waiter<C>| it.is_defragmentation && cx.machine.store().has_swept(it.floor);
+        let is_swept = |it: &Waiter<C>| it.is_defragmentation && it.is_swept(cx.machine.store());
         self.waiters.iter().position(is_swept).map(|at| self.waiters.remove(at).responder)
     }
 
@@ -216,7 +244,7 @@ impl<C: Calls> Sweeps<C> {
 
     /// Returns whether a call waits for nothing but checkpoints.
     pub(super) fn is_checkpoint_awaited(&self, cx: &Context<impl Host>) -> bool {
-        self.waiters.first().is_some_and(|it| cx.machine.store().has_swept(it.floor))
+        self.waiters.first().is_some_and(|it| it.is_swept(cx.machine.store()))
     }
 
     /// Called when a checkpoint starts, or has nothing to write. Calls wait for a fixed number of
@@ -227,7 +255,7 @@ impl<C: Calls> Sweeps<C> {
             cx.checkpoints.make_prompt(cx.now);
         }
         let is_done = |waiter: &mut Waiter<C>| {
-            waiter.checkpoints += u32::from(cx.machine.store().has_swept(waiter.floor));
+            waiter.checkpoints += u32::from(waiter.is_swept(cx.machine.store()));
             waiter.checkpoints > if has_started { CHECKPOINTS_UNTIL_FREE } else { 0 }
         };
         self.waiters.extract_if(.., is_done).for_each(|waiter| C::send(waiter.responder, Ok(())));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use revd_disk::Sim;
 use revd_mvcc::Put;
 use revd_replica::{Bug, Caller, Command, with_bug};
+use revd_sim::Chance;
 
 use crate::support::{Process, Request, Response, config_with, settings};
 
@@ -82,6 +83,48 @@ fn a_defragmentation_removes_them_without_pauses() {
     // The purge polls.
     member.pass(std::time::Duration::from_millis(20));
     assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
+}
+
+/// Writes 2 MB, and overwrites half of it at random, with frequent physical compactions. Also
+/// returns the size before the overwrites.
+fn overwrite_with_quota(quota: Option<u64>) -> (Process, u64) {
+    let config = config_with(|it| it.limits.quota = quota);
+    let mut member = Process::start(&Sim::new(1), settings(1, 1), config);
+    for key in 0..2_000 {
+        member.execute(&Caller::Anonymous, put(key, 1_000)).unwrap();
+    }
+    member.checkpoint().unwrap();
+    let (fresh_bytes, mut rng) = (member.machine.store().bytes_in_use(), Chance::new(1));
+    for nth in 1..=1_000 {
+        let done = member.execute(&Caller::Anonymous, put(rng.below(2_000), 1_000)).unwrap();
+        if nth % 20 == 0 {
+            let compact = Command::Compact { revision: done.revision, physical: true };
+            member.execute(&Caller::Anonymous, compact).unwrap();
+            member.call(0, Request::PhysicallyCompacted);
+            member.settle().unwrap();
+            assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
+        }
+    }
+    (member, fresh_bytes)
+}
+
+#[test]
+fn a_defragmentation_restores_the_size_of_a_fresh_copy() {
+    let (mut member, fresh_bytes) = overwrite_with_quota(None);
+    let percent = |member: &Process| member.machine.store().bytes_in_use() * 100 / fresh_bytes;
+    assert!(percent(&member) >= 110, "{}", percent(&member));
+    member.call(0, Request::Defragment);
+    member.settle().unwrap();
+    assert!(percent(&member) <= 102, "{}", percent(&member));
+    member.pass(Duration::from_millis(20));
+    assert!(matches!(member.host.calls.take_response(0), Some(Response::Done)));
+}
+
+#[test]
+fn overwrites_near_the_quota_need_no_defragmentation() {
+    let (member, fresh_bytes) = overwrite_with_quota(Some(2_250_000));
+    assert!(fresh_bytes > 2_250_000 / 100 * 91, "{fresh_bytes}");
+    assert_eq!(member.machine.alarms().count(), 0);
 }
 
 #[test]
