@@ -27,6 +27,12 @@ impl Store {
         self.retained_after = revision;
     }
 
+    /// The revision of the last call of [`Store::retain_after`].
+    #[must_use]
+    pub fn retained_after(&self) -> i64 {
+        self.retained_after
+    }
+
     pub(super) fn first_retained(&self) -> Key {
         Key::new(self.retained_after.max(0) as u64 + 1, 0, 0)
     }

@@ -171,14 +171,16 @@ impl FileParser<'_> {
                 None => key.to_owned(),
             };
             let is_empty = value.is_null() || value.as_str() == Some("");
-            if name.contains("transport-security.") && !is_empty {
+            let is_off = is_empty || value.as_bool() == Some(false);
+            if name.contains("transport-security.") && !is_off {
                 let section = name.split('.').next().unwrap_or_default();
                 let known =
                     NESTED_KEYS.iter().filter_map(|it| it.0.strip_prefix(section)?.get(1..));
                 let known = Vec::from_iter(known).join(", ");
                 return Err(self.key_error(&key, format!("unknown key; this section has {known}")));
             }
-            let meant = meant(&name).filter(|_| !is_empty);
+            let meant =
+                meant(&name).filter(|it| !(is_empty || is_off && mistakes::is_protection(it)));
             self.values.notices.push(Notice::UnknownKey { key, meant });
             return Ok(());
         };

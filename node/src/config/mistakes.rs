@@ -16,7 +16,7 @@ const PROTECTIONS: [&str; 7] = [
     "host-whitelist",
 ];
 
-fn is_protection(name: &str) -> bool {
+pub(super) fn is_protection(name: &str) -> bool {
     PROTECTIONS.contains(&name)
         || name.ends_with("-transport-security")
         || table::options().any(|it| it.name == name && it.group == "TLS")
@@ -29,8 +29,12 @@ pub(super) fn intended<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> 
 }
 
 /// Fails for a misspelled protection. With `is_strict`, a running member is not at stake, and any
-/// misspelled key fails.
-pub(super) fn check_spelling(notices: &[Notice], is_strict: bool) -> Result<(), Error> {
+/// misspelled key fails. A variable is harmless if the option that it resembles `is_set`.
+pub(super) fn check_spelling(
+    notices: &[Notice],
+    is_strict: bool,
+    is_set: impl Fn(&str) -> bool,
+) -> Result<(), Error> {
     for notice in notices {
         let (given, meant) = match notice {
             Notice::UnknownKey { key, meant: Some(meant) } if is_strict || is_protection(meant) => {
@@ -41,7 +45,13 @@ pub(super) fn check_spelling(notices: &[Notice], is_strict: bool) -> Result<(), 
                 let option = name.to_lowercase().replace('_', "-").replacen("etcd-", "", 1);
                 // Scripts around etcd have many short variables of their own.
                 let known = options::names().filter(|known| known.len() >= 9);
-                let Some(meant) = intended(&option, known).filter(|it| is_protection(it)) else {
+                let meant = match &*option {
+                    // Their names up to etcd 3.3.
+                    "ca-file" => Some("trusted-ca-file"),
+                    "peer-ca-file" => Some("peer-trusted-ca-file"),
+                    _ => intended(&option, known),
+                };
+                let Some(meant) = meant.filter(|it| is_protection(it) && !is_set(it)) else {
                     continue;
                 };
                 (name.to_owned(), options::variable(meant))

@@ -128,7 +128,8 @@ impl Config {
             variables.into_iter().try_for_each(|variable| variable.add(&mut values))?;
         }
         notices.append(&mut values.notices);
-        mistakes::check_spelling(&notices, is_check_only).map_err(Stop::Refused)?;
+        mistakes::check_spelling(&notices, is_check_only, |name| values.has(name))
+            .map_err(Stop::Refused)?;
         let gates = feature_gates::parse(&values, &mut notices).map_err(Stop::Refused)?;
         let mut config = validate::assemble(&values, &gates, &mut notices)?;
         archive::assemble(&mut config.server, &values, &environment)

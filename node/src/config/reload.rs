@@ -107,7 +107,7 @@ impl Reloader {
             Ok((parsed, Some(new))) => {
                 let config = &parsed.config.server;
                 let in_use = in_use.or_else(|| stored_bytes(&config.data_dir));
-                mistakes::check_spelling(&parsed.notices, true)
+                mistakes::check_spelling(&parsed.notices, true, |_| false)
                     .and_then(|()| check_limits(config, Some(&self.limits), in_use))
                     .map_err(|error| error.to_string())?;
                 Ok((parsed, new.running))

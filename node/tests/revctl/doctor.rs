@@ -176,8 +176,12 @@ fn a_single_member_on_loopback_is_healthy_and_is_not_written_to() {
             assert_healthy(&cluster);
             index() == before
         });
-        let summary = "No problems found. Members: 1 of 1 examined. \
-                       Checks: 10 passed, 0 failed, 0 skipped, 5 not applicable.\n";
+        // etcd cannot reload its configuration.
+        let (passed, others) = if kind == Kind::Revd { (10, 5) } else { (9, 6) };
+        let summary = format!(
+            "No problems found. Members: 1 of 1 examined. \
+             Checks: {passed} passed, 0 failed, 0 skipped, {others} not applicable.\n"
+        );
         let output = cluster.revctl(&["doctor", LONG_TIMEOUTS[0], LONG_TIMEOUTS[1]]);
         assert_eq!(text(&output.stdout), summary);
         assert_eq!(cluster.revctl(&["doctor", "-w", "table"]).status.code(), Some(4));

@@ -30,6 +30,7 @@ fn input_that_etcdctl_ignores_fails_the_command_before_it_writes() {
     std::fs::write(cluster.dir().join("words"), "two words\n").unwrap();
     for (line, code, part) in [
         ("put k three secret words", 128, "2 arguments too many"),
+        ("del a --prev-kv true", 128, "--prev-kv=true"),
         ("get a b c", 128, "too many"),
         ("watch k b c --rev 1 -- false", 128, "too many"),
         ("watch --interactive --prefix < /dev/null", 128, "on its line"),

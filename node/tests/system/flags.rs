@@ -195,6 +195,8 @@ fn a_protection_that_would_not_be_enforced_fails_the_start_and_the_check() {
             assert!(error.contains(part), "{line}: {error}");
         }
     }
+    let former = rejected(dir.path(), &[], &[("ETCD_PEER_CA_FILE", "ca.pem")]);
+    assert!(former.contains("ETCD_PEER_TRUSTED_CA_FILE"), "{former}");
     let misspelled = rejected(dir.path(), &[], &[("ETCD_CLIENT_CERT_AUHT", "true")]);
     assert!(misspelled.contains("ETCD_CLIENT_CERT_AUTH"), "{misspelled}");
 }

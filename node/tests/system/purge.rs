@@ -23,8 +23,8 @@ async fn defragment(cluster: &mut Cluster, n: usize) {
 }
 
 /// Writes the secret between `filler` values of 100 kB, and purges it from the first `up` members.
-async fn purge(size: usize, up: usize, filler: usize) {
-    let mut cluster = Cluster::start(size);
+async fn purge(size: usize, up: usize, filler: usize, flags: &[&str]) {
+    let mut cluster = Cluster::start_with(size, flags);
     let mut kv = cluster.kv(0).await;
     put_with_retry(&mut kv, "secret/small", SECRET).await;
     put(&mut kv, "secret/large", &SECRET.repeat(10_000)).await.unwrap();
@@ -55,12 +55,19 @@ async fn purge(size: usize, up: usize, filler: usize) {
 
 #[tokio::test]
 async fn a_purged_value_is_in_no_file() {
-    purge(1, 1, 0).await;
+    purge(1, 1, 0, &[]).await;
+}
+
+/// A member keeps compacted records until the archive has them.
+#[tokio::test]
+async fn a_purged_value_is_in_no_file_of_members_with_an_archive() {
+    let archive = crate::support::scratch();
+    purge(3, 3, 0, &[&format!("--archive-url=file://{}", archive.path().display())]).await;
 }
 
 /// The WAL has recycled files by then, and entries for the member that is down.
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
 async fn a_purged_value_is_in_no_file_of_a_cluster_with_a_member_down() {
-    purge(3, 2, 1_000).await;
+    purge(3, 2, 1_000, &[]).await;
 }

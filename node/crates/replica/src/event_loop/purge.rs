@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::reclaim::renew_checkpoint;
-use super::{Calls, Context, Host, Responder};
+use super::{CallError, Calls, Context, Host, Responder};
 use crate::{Fatal, Now};
 
 /// Nothing reports that a reader or a follower has finished, so a purge polls, ever more rarely.
@@ -54,6 +54,12 @@ impl<C: Calls> Purge<C> {
             self.running = None;
             cx.publish_sizes();
             self.responders.drain(..).for_each(|responder| C::send(responder, Ok(())));
+        }
+        // Its last entries may never be committed, and they share a file with the old ones.
+        let status = cx.consensus.status();
+        let is_blocked = status.leader.is_none() && status.commit < status.persisted;
+        if is_blocked && !cx.machine.store().is_erasing() {
+            self.responders.drain(..).for_each(|to| C::send(to, Err(CallError::NoLeader)));
         }
         Ok(())
     }

@@ -193,6 +193,7 @@ impl<C: Calls> Sweeps<C> {
     ) {
         self.drop_cancelled_calls();
         let floor = cx.machine.store().compacted();
+        cx.journal.iter().for_each(|journal| journal.hasten(floor));
         self.waiters.push(Waiter { responder, floor, is_defragmentation, checkpoints: 0 });
     }
 
@@ -201,8 +202,11 @@ impl<C: Calls> Sweeps<C> {
         &mut self,
         cx: &Context<impl Host>,
     ) -> Option<Responder<C, ()>> {
-        let is_swept =
-            |it: &Waiter<C>| it.is_defragmentation && cx.machine.store().has_swept(it.floor);
+        let store = cx.machine.store();
+        // The archive must have the compacted records first.
+        let is_swept = |it: &Waiter<C>| {
+            it.is_defragmentation && store.retained_after() >= it.floor && store.has_swept(it.floor)
+        };
         self.waiters.iter().position(is_swept).map(|at| self.waiters.remove(at).responder)
     }
 
@@ -216,7 +220,8 @@ impl<C: Calls> Sweeps<C> {
 
     /// Returns whether a call waits for nothing but checkpoints.
     pub(super) fn is_checkpoint_awaited(&self, cx: &Context<impl Host>) -> bool {
-        self.waiters.first().is_some_and(|it| cx.machine.store().has_swept(it.floor))
+        let first = self.waiters.iter().find(|it| !it.is_defragmentation);
+        first.is_some_and(|it| cx.machine.store().has_swept(it.floor))
     }
 
     /// Called when a checkpoint starts, or has nothing to write. Calls wait for a fixed number of
@@ -227,7 +232,8 @@ impl<C: Calls> Sweeps<C> {
             cx.checkpoints.make_prompt(cx.now);
         }
         let is_done = |waiter: &mut Waiter<C>| {
-            waiter.checkpoints += u32::from(cx.machine.store().has_swept(waiter.floor));
+            let is_swept = cx.machine.store().has_swept(waiter.floor);
+            waiter.checkpoints += u32::from(is_swept && !waiter.is_defragmentation);
             waiter.checkpoints > if has_started { CHECKPOINTS_UNTIL_FREE } else { 0 }
         };
         self.waiters.extract_if(.., is_done).for_each(|waiter| C::send(waiter.responder, Ok(())));

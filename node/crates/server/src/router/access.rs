@@ -11,7 +11,7 @@ use crate::transport::reply::{self, Reply};
 use bytes::Bytes;
 use http::header::{
     ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
-    ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderValue, ORIGIN,
+    ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderValue, ORIGIN, UPGRADE, USER_AGENT,
 };
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
@@ -144,7 +144,10 @@ fn is_from_page(Parts { headers, uri, .. }: &Parts) -> bool {
         headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode");
     let monitoring = ["/health", "/livez", "/readyz", "/metrics", "/version"];
     let is_private = !monitoring.iter().any(|path| uri.path().starts_with(path));
-    headers.contains_key(ORIGIN) || (is_browser && is_private)
+    // Libraries for websockets send an origin too. A page cannot change the headers of one.
+    let is_library = headers.contains_key(UPGRADE)
+        && !(headers.contains_key(ACCEPT_LANGUAGE) || headers.contains_key(USER_AGENT));
+    (headers.contains_key(ORIGIN) && !is_library) || (is_browser && is_private)
 }
 
 /// The host name of a request, without its port.
@@ -248,6 +251,8 @@ mod tests {
             ("/health", &language, false),
             ("/v2/keys/", &node, false),
             ("/v3/kv/range", &[], false),
+            ("/v3/watch", &[page[0], ("upgrade", "websocket")], false),
+            ("/v3/watch", &[page[0], ("upgrade", "websocket"), language[0]], true),
         ] {
             for host in ["news.example:1", "DB.example:1", "localhost", "10.0.0.1:1", "[::1]:1"] {
                 let request = Request::builder().uri(path).header(HOST, host);

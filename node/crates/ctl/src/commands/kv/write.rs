@@ -120,6 +120,12 @@ impl Del {
         }
         let keys = select_keys(&self.operands, self.prefix, self.from_key)?;
         if let ([key, end], false) = (&self.operands[..], self.range) {
+            if ["true", "false"].iter().any(|value| end.eq_ignore_ascii_case(value)) {
+                return Err(Failure::bad_arguments(
+                    "give a switch its value as in --prev-kv=true; if that word is the end of a \
+                     range, add --range",
+                ));
+            }
             note(format_args!(
                 "Warning: deleting all keys from {} up to {} in {RANGE_DELAY:?}; press Ctrl-C to \
                  cancel, or use --range to skip this delay",

@@ -76,7 +76,8 @@ pub struct Progress {
     pub pending_since: Option<u64>,
     /// The approximate size of the changes in the journal.
     pub bytes: u64,
-    /// Whether the journal has reached a quarter of a limit.
+    /// Whether the journal has reached a quarter of a limit, or keeps history that a
+    /// defragmentation could erase.
     pub is_urgent: bool,
     /// Nothing is recorded while a live migration runs.
     pub is_suspended: bool,
@@ -161,6 +162,8 @@ struct Shared {
     /// The total size of the key changes up to `end`, and how much of it may be retained.
     written: u64,
     bytes_max: u64,
+    /// See [`Journal::hasten`].
+    purged: i64,
     memory_max: usize,
     /// The name of the timeline that has this member's history; empty if unknown.
     timeline: String,
@@ -199,9 +202,15 @@ impl Journal {
             pending_since: shared.lost_since.or(shared.first_time()),
             bytes,
             is_urgent: bytes > shared.bytes_max / 4
+                || shared.purged > shared.entries.start.revision
                 || shared.entries.memory() > shared.memory_max / 4,
             is_suspended: shared.is_suspended,
         }
+    }
+
+    /// Makes the changes up to `revision` urgent.
+    pub(crate) fn hasten(&self, revision: i64) {
+        self.0.lock().purged = revision;
     }
 
     /// The timeline of the last successful [`Journal::release`]. It survives restarts.

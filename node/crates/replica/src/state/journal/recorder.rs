@@ -80,6 +80,7 @@ impl Machine {
             auth: Arc::clone(&self.auth),
             written: 0,
             bytes_max: UNLIMITED_QUOTA_BYTES_MAX,
+            purged: 0,
             memory_max: MEMORY_BYTES_MAX,
             timeline: String::new(),
             location: None,
