@@ -220,6 +220,7 @@ impl<C: Calls> Sweeps<C> {
     ) {
         self.drop_cancelled_calls();
         let floor = cx.machine.store().compacted();
+        cx.journal.iter().for_each(|journal| journal.hasten(floor));
         let needs_repack = is_defragmentation;
         let waiter = Waiter { responder, floor, is_defragmentation, needs_repack, checkpoints: 0 };
         self.waiters.push(waiter);
@@ -230,7 +231,11 @@ impl<C: Calls> Sweeps<C> {
         &mut self,
         cx: &Context<impl Host>,
     ) -> Option<Responder<C, ()>> {
-        let is_swept = |it: &Waiter<C>| it.is_defragmentation && it.is_swept(cx.machine.store());
+        let store = cx.machine.store();
+        // The archive must have the compacted records first.
+        let is_swept = |it: &Waiter<C>| {
+            it.is_defragmentation && store.retained_after() >= it.floor && it.is_swept(store)
+        };
         self.waiters.iter().position(is_swept).map(|at| self.waiters.remove(at).responder)
     }
 
@@ -244,7 +249,8 @@ impl<C: Calls> Sweeps<C> {
 
     /// Returns whether a call waits for nothing but checkpoints.
     pub(super) fn is_checkpoint_awaited(&self, cx: &Context<impl Host>) -> bool {
-        self.waiters.first().is_some_and(|it| it.is_swept(cx.machine.store()))
+        let first = self.waiters.iter().find(|it| !it.is_defragmentation);
+        first.is_some_and(|it| it.is_swept(cx.machine.store()))
     }
 
     /// Called when a checkpoint starts, or has nothing to write. Calls wait for a fixed number of
@@ -255,7 +261,8 @@ impl<C: Calls> Sweeps<C> {
             cx.checkpoints.make_prompt(cx.now);
         }
         let is_done = |waiter: &mut Waiter<C>| {
-            waiter.checkpoints += u32::from(waiter.is_swept(cx.machine.store()));
+            let is_swept = waiter.is_swept(cx.machine.store());
+            waiter.checkpoints += u32::from(is_swept && !waiter.is_defragmentation);
             waiter.checkpoints > if has_started { CHECKPOINTS_UNTIL_FREE } else { 0 }
         };
         self.waiters.extract_if(.., is_done).for_each(|waiter| C::send(waiter.responder, Ok(())));
