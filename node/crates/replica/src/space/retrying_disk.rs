@@ -75,6 +75,14 @@ impl Disk for RetryingDisk {
         self.disk.rename(from, to)
     }
 
+    fn rename_dir(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        self.disk.rename_dir(from, to)
+    }
+
+    fn remove_dir(&self, path: &Path) -> Result<(), Error> {
+        self.disk.remove_dir(path)
+    }
+
     fn remove(&self, path: &Path) -> Result<(), Error> {
         self.disk.remove(path)
     }
