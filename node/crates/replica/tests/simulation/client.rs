@@ -302,7 +302,7 @@ impl World {
         if let Some(command) = self.migration_step() {
             return self.write(command);
         }
-        if !self.healing && self.rng.permille(2) {
+        if !self.healing && self.rng.permille(2) && self.plan.compactions > 0 {
             return What::Defragment;
         }
         let is_over_quota =
