@@ -63,7 +63,7 @@ struct Pair {
 async fn pair() -> Pair {
     let dirs = [scratch(), scratch()];
     let start = |program, dir: &tempfile::TempDir| {
-        Server::start_with(support::command(program), dir.path(), &["--enable-v2=true"])
+        Server::start_with(support::command(program), dir.path(), &["--enable-v2=true", "--cors=*"])
     };
     let mut etcd = start("etcd", &dirs[0]);
     let mut revd = start(env!("CARGO_BIN_EXE_revd"), &dirs[1]);

@@ -80,15 +80,18 @@ pub const PATHS: &[(&str, &str)] = &[
 /// The name of a script in this directory, and the flags of the servers that it runs on.
 type Script = (&'static str, &'static [&'static str]);
 
+/// etcd's default, but not revd's.
+const ALL_ORIGINS: &str = "--cors=*";
+
 const SCRIPTS: &[Script] = &[
-    ("paths", &[]),
-    ("values", &[]),
-    ("streams", &[]),
-    ("users", &["--bcrypt-cost=4"]),
+    ("paths", &[ALL_ORIGINS]),
+    ("values", &[ALL_ORIGINS]),
+    ("streams", &[ALL_ORIGINS]),
+    ("users", &[ALL_ORIGINS, "--bcrypt-cost=4"]),
     ("sites", &["--cors=http://app.example:8080", "--host-whitelist=localhost,db.example"]),
 ];
 
-const LOCKS: &[Script] = &[("locks", &[])];
+const LOCKS: &[Script] = &[("locks", &[ALL_ORIGINS])];
 
 /// The headers that clients look at.
 const HEADERS: &[&str] = &[
