@@ -14,8 +14,8 @@ use super::snapshot::Snapshot;
 use crate::index::{Entries, Map, RecordPos};
 use crate::{KeyValue, KeyValueRef};
 
-/// An iterator reads one key first, then this many, and then twice as many each time, up to the
-/// limits. So a page costs at most about twice its keys.
+/// An iterator reads one key first, then this many, and then as many as it has read so far, up
+/// to the limits. So a page costs at most about twice its keys.
 const CHUNK_KEYS_MIN: usize = 12;
 const CHUNK_KEYS_MAX: usize = 128;
 const CHUNK_BYTES_MAX: usize = 32 << 10;
@@ -39,6 +39,7 @@ pub struct Iter<'a> {
     /// What was read at each end, in the order in which that end returns it.
     read: [VecDeque<KeyValue>; 2],
     chunk_keys: usize,
+    read_keys: usize,
     /// Whether it returns the keys as they are stored.
     is_raw: bool,
 }
@@ -60,6 +61,7 @@ impl<'a> Iter<'a> {
             unread,
             read: Default::default(),
             chunk_keys: 1,
+            read_keys: 0,
             is_raw: false,
         }
     }
@@ -104,7 +106,8 @@ impl<'a> Iter<'a> {
         });
         self.load(&wanted, &mut chunk)?;
         let is_complete = has_all && chunk.len() == wanted.len();
-        self.chunk_keys = (2 * chunk.len()).clamp(CHUNK_KEYS_MIN, CHUNK_KEYS_MAX);
+        self.read_keys += chunk.len();
+        self.chunk_keys = self.read_keys.min(2 * chunk.len()).clamp(CHUNK_KEYS_MIN, CHUNK_KEYS_MAX);
         match chunk.back().filter(|_| !is_complete) {
             Some(last) if is_reverse => self.unread.push_back((start, Some(last.key.clone()))),
             Some(last) => self.unread.push_front((after(&last.key), end)),

@@ -104,8 +104,12 @@ async fn a_stalled_reader_also_gives_way_if_another_process_fills_the_disk() {
     rewrite(&channel, 60, 60).await;
     let mut maintenance = MaintenanceClient::new(server.connect().await);
     let _snapshot = maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap();
-    rewrite(&channel, 60, 60).await;
-    MaintenanceClient::new(channel.clone()).defragment(pb::DefragmentRequest {}).await.unwrap();
+    // It waits for the reader, and meanwhile the member keeps no spare space.
+    let mut other = MaintenanceClient::new(channel.clone());
+    rewrite(&channel, 60, 50).await;
+    let defragmented =
+        tokio::spawn(async move { other.defragment(pb::DefragmentRequest {}).await });
+    rewrite(&channel, 60, 10).await;
 
     disk.fill();
     let (mut kv, value) = (KvClient::new(channel), "x".repeat(MB as usize));
@@ -113,6 +117,7 @@ async fn a_stalled_reader_also_gives_way_if_another_process_fills_the_disk() {
         put(&mut kv, &format!("new/{number}"), &value).await.unwrap();
     }
     server.logs("cancelled slow reads").await;
+    tokio::time::timeout(WAIT_TIMEOUT, defragmented).await.unwrap().unwrap().unwrap();
 }
 
 /// Three members, each on its own disk.
