@@ -74,8 +74,8 @@ pub enum Error {
     /// Too many asynchronous writes are waiting.
     #[error("too many asynchronous writes are waiting; await some of them, and retry")]
     QueueFull,
-    /// An earlier write has failed with this error, and its [`Pending`](super::Pending) was dropped.
-    /// The next blocking write returns this instead of writing, and so does
+    /// An earlier write has failed with this error, and its [`Pending`](super::Pending) was
+    /// dropped. The next blocking write returns this instead of writing, and so does
     /// [`Db::close`](super::Db::close).
     #[error("an earlier asynchronous write has failed, and its result was dropped: {0}")]
     Unobserved(#[source] Box<Error>),

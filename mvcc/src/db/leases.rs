@@ -1,9 +1,9 @@
-//! Grants and revokes leases. The inbox has their running timers, and a table has the time of day at
-//! which they expire.
+//! Grants and revokes leases. The inbox has their running timers, and a table has the time of day
+//! at which they expire.
 //!
-//! By default a lease has no such *deadline* while it may be renewed without a write. Closing stores
-//! them all. Opening gives a lease without one its full TTL, and stores that deadline, which the
-//! next renewal removes again.
+//! By default a lease has no such *deadline* while it may be renewed without a write. Closing
+//! stores them all. Opening gives a lease without one its full TTL, and stores that deadline, which
+//! the next renewal removes again.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -370,8 +370,8 @@ impl Db {
     /// Watches a range of keys, such as `"a".."b"` or `..`.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if `from` is too old. [`Error::FutureRevision`] if it is beyond the next
-    /// revision.
+    /// [`Error::Compacted`] if `from` is too old. [`Error::FutureRevision`] if it is beyond the
+    /// next revision.
     pub fn watch_range(&self, keys: impl Into<Interval>, from: i64) -> Result<Watcher> {
         Watcher::new(&self.shared, &self.scope, &keys.into(), from)
     }

@@ -53,7 +53,8 @@ const KEPT_EVENTS: usize = 64;
 /// The [`Retention`](super::Retention) must cover the time for which the consumer is stopped.
 /// Otherwise it gets [`Error::Compacted`]. After a restore, a repair or a salvage that has lost
 /// changes, it gets that or [`Error::FutureRevision`]. It then starts as a new consumer does: it
-/// reads its keys from a [`Db::snapshot`](super::Db::snapshot), and takes that one's revision as its position.
+/// reads its keys from a [`Db::snapshot`](super::Db::snapshot), and takes that one's revision as
+/// its position.
 #[derive(Debug)]
 #[must_use = "a watcher does nothing unless it is read"]
 pub struct Watcher {

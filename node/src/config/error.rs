@@ -279,7 +279,11 @@ impl Notice {
                 tracing::warn!(gates = list(names).as_slice(), "unrecognized feature gates");
             }
             Notice::UnknownKey { key, meant } => {
-                tracing::warn!(key = %key, "did-you-mean" = meant, "unrecognized key in the configuration file");
+                tracing::warn!(
+                    key = %key,
+                    "did-you-mean" = meant,
+                    "unrecognized key in the configuration file"
+                );
             }
             Notice::IgnoredFlag(name) => {
                 tracing::warn!(flag = %name, "ignoring a flag that etcd no longer supports");

@@ -2,7 +2,8 @@
 //!
 //! As in etcd, a configuration file replaces all other flags and environment variables. A key is
 //! either a flag name or one of etcd's nested keys. Keys are case-insensitive, and `_` may replace
-//! `-`. An unknown key is ignored with a warning, unless `mistakes` rejects it. An empty value leaves the option unset.
+//! `-`. An unknown key is ignored with a warning, unless `mistakes` rejects it. An empty value
+//! leaves the option unset.
 
 use std::path::Path;
 

@@ -162,10 +162,12 @@ async fn a_timeline_without_a_base_is_skipped_unless_it_has_writes() {
     for writes in [false, true] {
         cluster.start_member(0);
         assert_eq!(value(&mut cluster, 0).await, "first");
+        // Otherwise only the base might have the write.
+        archived(&mut cluster).await;
         if writes {
             set(&mut cluster, "second").await;
+            archived(&mut cluster).await;
         }
-        archived(&mut cluster).await;
         destroy(&mut cluster);
         fs::remove_dir_all(bases().find(|it| *it != first).unwrap()).unwrap();
     }

@@ -37,13 +37,11 @@ pub const CASES: &[Case] = &[
     case!("Auth/UserAdd", "", Constant, |w| {
         change(w, "Auth/UserAdd", |n| user_without_password(name("added", n))).await
     }),
-    case!("Auth/UserChangePassword", "", Constant, |w| {
-        change(w, "Auth/UserChangePassword", |_| pb::AuthUserChangePasswordRequest {
-            name: name(TEAM, 0),
-            password: PASSWORD.to_owned(),
-            ..Default::default()
-        })
-        .await
+    case!("Auth/UserChangePassword", "", AtMostLinear, |w| {
+        w.add_user("forgetful", &[]).await;
+        let (name, password) = ("forgetful".into(), PASSWORD.into());
+        let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+        removal(w, "Auth/UserChangePassword", request).await
     }),
     case!("Auth/UserGrantRole", "with many permissions", Constant, |w| {
         change(w, "Auth/UserGrantRole", |n| membership(name("user", n), LARGE_ROLE)).await

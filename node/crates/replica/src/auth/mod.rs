@@ -276,7 +276,8 @@ impl Auth {
     }
 
     /// The caller as if it had been authenticated in this state, so that changes to other users and
-    /// to roles do not fail its requests. `None` if it [has a new password](Self::has_new_password).
+    /// to roles do not fail its requests. `None` if it [has a new
+    /// password](Self::has_new_password).
     #[must_use]
     pub fn renewed<'a>(&self, caller: &'a Caller) -> Option<Cow<'a, Caller>> {
         match caller {

@@ -97,7 +97,8 @@ impl Consensus {
         self.shorten(Keep::ActiveFollowers)
     }
 
-    /// Starts to remove the files with all entries so far. Returns false if it must be called again.
+    /// Starts to remove the files with all entries so far. Returns false if it must be called
+    /// again.
     pub(crate) fn start_purge(&mut self) -> bool {
         self.retained.purge.as_mut().map(|purge| *purge = Purge::Requested).is_some()
     }

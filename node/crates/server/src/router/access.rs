@@ -1,8 +1,9 @@
 //! Browser access control for the HTTP client endpoints: CORS and the host whitelist.
 //!
 //! Any web page can make a browser send requests to the server. So a request of another origin
-//! needs `--cors`, and a page whose own DNS name leads to the server (DNS rebinding) is recognized by
-//! its `Host` header. Neither applies to gRPC, which browsers do not speak, or to the metrics ports.
+//! needs `--cors`, and a page whose own DNS name leads to the server (DNS rebinding) is recognized
+//! by its `Host` header. Neither applies to gRPC, which browsers do not speak, or to the metrics
+//! ports.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -137,8 +138,8 @@ impl Access {
 }
 
 /// Whether a page may have sent a request that returns more than monitoring data. A page's `GET` to
-/// its own origin has no `Origin`, but always a language. Node's `fetch` sends one too, along with a
-/// header that browsers omit for plaintext sites, and that no script can set.
+/// its own origin has no `Origin`, but always a language. Node's `fetch` sends one too, along with
+/// a header that browsers omit for plaintext sites, and that no script can set.
 fn is_from_page(Parts { headers, uri, .. }: &Parts) -> bool {
     let is_browser =
         headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode");
