@@ -289,11 +289,12 @@ impl Writer {
             return Ok(true);
         }
         let appended = self.wal.append(self.progress.next_index, &entries);
+        let needed_checkpoint = self.needs_checkpoint;
         self.drop_unlogged();
         match appended {
             Ok(()) => {
                 self.progress.next_index += count;
-                self.needs_checkpoint = false;
+                self.needs_checkpoint = needed_checkpoint;
             }
             Err(error) if error.is_full() => return Ok(false),
             // The tree needs no further descriptor.
