@@ -18,6 +18,11 @@ fn world(seed: u64, priorities: &[i32]) -> World {
 }
 
 fn world_with(seed: u64, priorities: &[i32], delay: Time) -> World {
+    world_adjusted(seed, priorities, delay, |_| {})
+}
+
+/// Applies `adjust` to the plan before any time has passed.
+fn world_adjusted(seed: u64, priorities: &[i32], delay: Time, adjust: fn(&mut Plan)) -> World {
     let mut rng = Chance::new(seed);
     let mut plan = Plan::new(&mut rng, 0);
     plan.voters = priorities.len() as u64;
@@ -36,6 +41,7 @@ fn world_with(seed: u64, priorities: &[i32], delay: Time) -> World {
     let deferral = plan.config.deferral;
     plan.config = crate::support::config();
     (plan.config.options.checkpoint_entries, plan.config.deferral) = (30, deferral);
+    adjust(&mut plan);
     let mut world = World::planned(plan, rng, None).expect("a world begins");
     world.pass(6 * SECOND).unwrap();
     world.totals.leaders = 0;
@@ -462,9 +468,10 @@ fn a_member_whose_full_disk_hides_a_change_of_voters_knows_whether_it_is_needed(
 /// It may become the leader, and a peer on an equally full disk has no room for a snapshot.
 #[test]
 fn a_follower_that_reclaims_space_keeps_the_entries_that_a_responsive_peer_lacks() {
-    for seed in seeds() {
-        let mut world = world(seed, &[0; 5]);
-        world.plan.compactions = 0;
+    let mut checked = 0;
+    for seed in 0..16 {
+        // A defragmentation would remove entries too.
+        let mut world = world_adjusted(seed, &[0; 5], MS / 10, |plan| plan.compactions = 0);
         let [full, behind] = [1, 2].map(|offset| (world.leader().unwrap() + offset) % 5);
         let status = |world: &World, idx: usize| world.members[idx].process().consensus.status();
         world.begin_lasting(behind, Lasting::SmallMtu);
@@ -474,12 +481,18 @@ fn a_follower_that_reclaims_space_keeps_the_entries_that_a_responsive_peer_lacks
         world.until("it is short", 300 * SECOND, |it| is_unavailable(it, full)).unwrap();
         world.clients.quiet = true;
         world.pass(3 * SECOND).unwrap();
+        // A member that cannot write its WAL gives up all entries that it keeps for others.
+        if world.members[full].process().host.has_wal_stalled {
+            continue;
+        }
+        checked += 1;
         let lacked = status(&world, behind).commit.next();
         let has_dropped = |it: &World| status(it, full).first > lacked;
         assert!(!has_dropped(&world), "seed {seed}");
         world.begin_lasting(behind, Lasting::Down);
         world.until("it drops them for a peer that is down", 2 * SECOND, has_dropped).unwrap();
     }
+    assert!(checked >= 4, "only {checked} of 16 runs have kept a writable WAL");
 }
 
 #[test]

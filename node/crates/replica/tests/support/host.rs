@@ -69,6 +69,8 @@ pub(crate) struct TestHost {
     /// What is to be written to the commit file.
     pub(crate) committed: Option<Position>,
     pub(crate) pulse: Option<Pulse>,
+    /// Whether a write to the WAL has ever found the disk full.
+    pub(crate) has_wal_stalled: bool,
     pub(crate) damage: Option<std::sync::Arc<revd_mvcc::internal::DamageReport>>,
     pub(crate) heartbeat_at: Now,
     pub(crate) rejects_calls: Cell<bool>,
@@ -97,6 +99,7 @@ impl TestHost {
             prefetch: None,
             committed: None,
             pulse: None,
+            has_wal_stalled: false,
             damage: None,
             heartbeat_at: now,
             rejects_calls: Cell::new(false),
@@ -162,6 +165,7 @@ impl Host for TestHost {
             }
             Event::Appended(id) => self.check_quota(id, state.machine.store().quota_bytes()),
             Event::Damage(report) => self.damage = report.cloned(),
+            Event::WritesStalled(revd_replica::Shortage::WalDisk, _) => self.has_wal_stalled = true,
             Event::Members { .. } => out.cluster_changed = true,
             Event::Installed(_) => out.is_replaced = true,
             Event::JournalDiscarded { .. } => out.has_discarded_journal = true,
