@@ -637,7 +637,7 @@ impl Db {
     /// Copies the store with its history to the directory `to`, which must be empty or absent,
     /// while writes continue. Returns the revision of the copy. [`Db::open`] opens it.
     ///
-    /// The original goes on to use the next revisions. So the first write to a copy *skips* to a
+    /// The original itself uses the next revisions. So the first write to a copy *skips* to a
     /// revision of 16 digits, and a watcher that resumes from one in between gets an error.
     ///
     /// # Errors
