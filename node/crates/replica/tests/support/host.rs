@@ -165,12 +165,14 @@ impl Host for TestHost {
             }
             Event::Appended(id) => self.check_quota(id, state.machine.store().quota_bytes()),
             Event::Damage(report) => self.damage = report.cloned(),
-            Event::WritesStalled(revd_replica::Shortage::WalDisk, _) => self.has_wal_stalled = true,
             Event::Members { .. } => out.cluster_changed = true,
             Event::Installed(_) => out.is_replaced = true,
             Event::JournalDiscarded { .. } => out.has_discarded_journal = true,
             Event::Resigned(transfer) => out.transfers.push(transfer),
-            Event::WritesStalled(..) => out.waits += 1,
+            Event::WritesStalled(shortage, _) => {
+                out.waits += 1;
+                self.has_wal_stalled |= shortage == revd_replica::Shortage::WalDisk;
+            }
             Event::LeaderSuspected { .. } => out.suspicions += 1,
             Event::ProposalsLost(count) => out.lost += count as u64,
             Event::ReadIndexFailed => out.retried_reads += 1,
