@@ -1,6 +1,7 @@
 //! SIGHUP, which reloads the configuration file.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::kv_client::KvClient;
@@ -141,6 +142,31 @@ async fn a_mistake_fails_the_reload_and_the_check_and_shows_in_the_metrics() {
     it.reload("");
     let report = it.report_with("revd_config_settings_pending_restart 0").await;
     assert!(!report.contains("configuration file"), "{report}");
+}
+
+fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
+        Err(_) => [(path.to_owned(), std::fs::read(path).unwrap())].into(),
+    }
+}
+
+#[tokio::test]
+async fn the_check_changes_no_file_of_the_member() {
+    let mut it = Configured::start("").await;
+    it.put_large().await.unwrap();
+    // A running member would change its files itself.
+    it.server.terminate();
+    std::fs::write(&it.file, format!("{}quota-backend-bytes: 500kB", it.base)).unwrap();
+    let data_dir = it.file.with_file_name("data");
+    let before = contents(&data_dir);
+    let check = revd().args(["--check-config", "--config-file"]).arg(&it.file).output().unwrap();
+    assert!(String::from_utf8_lossy(&check.stderr).contains("would reject writes"), "{check:?}");
+    let after = contents(&data_dir);
+    assert!(before.keys().eq(after.keys()));
+    for (path, bytes) in before {
+        assert!(bytes == after[&path], "{} has changed", path.display());
+    }
 }
 
 #[tokio::test]

@@ -114,31 +114,23 @@ impl VoteFile {
     pub fn open(disk: &dyn Disk, dir: &Path) -> Result<Self, OpenError> {
         let path = dir.join(FILE_NAME);
         let file = disk.open(&path, Open::existing(Access::Direct))?;
-        let mut bytes = Buffer::zeroed(FILE_BYTES);
-        if file.len()? != FILE_BYTES as u64 {
-            return Err(corrupt(&path, "the file has the wrong length"));
-        }
-        file.read_exact_at(&mut bytes, 0)?;
-        let copies = [0, BLOCK + IDENTITY_COPY_OFFSET, 2 * BLOCK + IDENTITY_COPY_OFFSET];
-        let intact =
-            copies.into_iter().find(|&at| has_valid_checksum(&bytes[at..], IDENTITY_BYTES));
-        let identity = read_identity(&path, &bytes[intact.unwrap_or(0)..])?;
-        let newest = [1, 2]
-            .into_iter()
-            .filter_map(|n| Some((read_record(&bytes[n * BLOCK..], identity.member)?, n)))
-            .max_by_key(|((sequence, _), _)| *sequence);
-        let Some(((sequence, state), newest)) = newest else {
-            return Err(corrupt(
-                &path,
-                "neither copy of the vote is valid; this member must join again under a new id",
-            ));
-        };
+        let Contents { identity, is_identity_intact, sequence, state, newest } =
+            Contents::read(&*file, &path)?;
         let mut vote = Self { file, identity, sequence, state };
         vote.write(state, [3 - newest, newest])?;
-        if intact != Some(0) {
+        if !is_identity_intact {
             vote.write_block(0, &identity_block(identity))?;
         }
         Ok(vote)
+    }
+
+    /// Reads the identity and writes nothing, so the member may be running.
+    ///
+    /// # Errors
+    /// As [`VoteFile::open`].
+    pub fn read_identity(disk: &dyn Disk, dir: &Path) -> Result<Identity, OpenError> {
+        let path = dir.join(FILE_NAME);
+        Ok(Contents::read(&*disk.open(&path, Open::read())?, &path)?.identity)
     }
 
     /// The identity of the member.
@@ -187,6 +179,42 @@ impl VoteFile {
             self.file.sync_data()?;
         }
         Ok(())
+    }
+}
+
+/// What the valid copies in a vote file hold.
+struct Contents {
+    identity: Identity,
+    /// False if the identity was taken from one of its copies.
+    is_identity_intact: bool,
+    sequence: u64,
+    state: HardState,
+    /// The block from which the record was taken.
+    newest: usize,
+}
+
+impl Contents {
+    fn read(file: &dyn File, path: &Path) -> Result<Self, OpenError> {
+        let mut bytes = Buffer::zeroed(FILE_BYTES);
+        if file.len()? != FILE_BYTES as u64 {
+            return Err(corrupt(path, "the file has the wrong length"));
+        }
+        file.read_exact_at(&mut bytes, 0)?;
+        let copies = [0, BLOCK + IDENTITY_COPY_OFFSET, 2 * BLOCK + IDENTITY_COPY_OFFSET];
+        let intact =
+            copies.into_iter().find(|&at| has_valid_checksum(&bytes[at..], IDENTITY_BYTES));
+        let identity = read_identity(path, &bytes[intact.unwrap_or(0)..])?;
+        let newest = [1, 2]
+            .into_iter()
+            .filter_map(|n| Some((read_record(&bytes[n * BLOCK..], identity.member)?, n)))
+            .max_by_key(|((sequence, _), _)| *sequence);
+        let Some(((sequence, state), newest)) = newest else {
+            return Err(corrupt(
+                path,
+                "neither copy of the vote is valid; this member must join again under a new id",
+            ));
+        };
+        Ok(Self { identity, is_identity_intact: intact == Some(0), sequence, state, newest })
     }
 }
 

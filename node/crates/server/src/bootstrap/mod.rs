@@ -70,7 +70,7 @@ pub fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
 #[must_use]
 pub fn stored_bytes(data_dir: &Path) -> Option<u64> {
     let (disk, dir) = (Arc::new(Real::new()), data_dir.join("member/revd"));
-    let options = Options::new(VoteFile::open(&*disk, &dir).ok()?.identity().owner());
+    let options = Options::new(VoteFile::read_identity(&*disk, &dir).ok()?.owner());
     Some(ReadOnly::open(disk, &dir.join(TREE_FILE), options).ok()?.0.used_bytes())
 }
 
