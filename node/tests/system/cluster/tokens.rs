@@ -104,6 +104,27 @@ async fn the_original_rejects_the_tokens_of_a_copy_and_of_a_restored_snapshot() 
 }
 
 #[tokio::test]
+async fn a_restart_changes_neither_a_revoked_jwt_nor_a_valid_one() {
+    let dir = scratch();
+    let key = dir.path().join("key");
+    std::fs::write(&key, [b'k'; 64]).unwrap();
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.display());
+    let start = || Server::start_with(support::revd(), dir.path(), &[CHEAP, &jwt]);
+    let mut server = start();
+    enable(&mut server).await;
+    let revoked = log_in(&mut server).await;
+    assert!(run_as_root(&server, &["auth", "disable"]).status.success());
+    let mut client = AuthClient::new(server.connect().await);
+    client.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    let valid = log_in(&mut server).await;
+    assert!(run_as_root(&server, &["role", "add", "other"]).status.success());
+    server.terminate();
+    let mut server = start();
+    assert!(!accepts(&mut server, &revoked).await);
+    assert!(accepts(&mut server, &valid).await);
+}
+
+#[tokio::test]
 async fn tokens_outlive_their_issuer_and_a_rotation_reaches_a_member_that_was_down() {
     let mut cluster = Cluster::start_with(3, &[CHEAP]);
     cluster.leader().await;

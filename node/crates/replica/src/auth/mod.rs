@@ -220,8 +220,9 @@ impl Auth {
         self.revision
     }
 
-    /// The auth revision at which authentication was last disabled. It is not stored, so it is 0
-    /// if that has not happened since the state was loaded.
+    /// The auth revision at which authentication was last disabled, or 0. If the state came from a
+    /// backup, an import or 0.1.5, which do not record that, it is at least the revision of that
+    /// state. Members may therefore differ, and applying an entry must not depend on it.
     #[must_use]
     pub const fn disabled_at(&self) -> u64 {
         self.disabled_at

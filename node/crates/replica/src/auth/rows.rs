@@ -3,7 +3,7 @@
 //!
 //! | key (main, sub, kind) | value |
 //! |---|---|
-//! | (0, 0, 0) | the state row: protobuf {1: enabled, 2: auth revision, 3: secret, 4: key space revision, 5: uses token keys, 6: token key epoch, repeated 7: token key} |
+//! | (0, 0, 0) | the state row: protobuf {1: enabled, 2: auth revision, 3: secret, 4: key space revision, 5: uses token keys, 6: token key epoch, repeated 7: token key, optional 8: auth revision of the last disabling} |
 //! | (number, auth revision, 1) | protobuf {1: etcd's `authpb.User`, 2: auth revision of the password} |
 //! | (number, auth revision, 2) | protobuf: etcd's `authpb.Role` |
 //! | (number, auth revision, 3) | empty: the user or role was deleted |
@@ -119,6 +119,10 @@ struct StateRow {
     token_key_epoch: u64,
     #[prost(message, repeated, tag = "7")]
     token_keys: Vec<KeyRow>,
+    /// 0.1.5 ignores and drops it. Backups and imports omit it, so that both releases compute the
+    /// same fingerprint of a new member. No other hash covers this row.
+    #[prost(uint64, optional, tag = "8")]
+    disabled_at: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -262,6 +266,8 @@ impl Auth {
         let mut auth = Self {
             is_enabled: state.is_enabled,
             revision: state.revision,
+            // Without a record, any change may have been that one.
+            disabled_at: state.disabled_at.unwrap_or(state.revision),
             secret: Secret(secret),
             token_keys,
             since: state.since,
@@ -426,6 +432,7 @@ impl Auth {
             uses_token_keys: self.token_keys.is_in_use,
             token_key_epoch: self.token_keys.epoch,
             token_keys: self.token_keys.iter().map(KeyRow::from).collect(),
+            disabled_at: Some(self.disabled_at),
         };
         store.put_row(AUTH, STATE_ROW, &state.encode_to_vec())?;
         for row in rows {

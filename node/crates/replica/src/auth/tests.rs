@@ -336,8 +336,8 @@ fn summary(auth: &Auth) -> String {
     });
     let (users, roles): (Vec<_>, Vec<_>) = (users.collect(), auth.roles.iter().collect());
     let holders: Vec<_> = auth.holders.iter().collect();
-    let Auth { is_enabled, revision, secret, .. } = auth;
-    format!("{is_enabled} {revision} {:?} {users:?} {roles:?} {holders:?}", secret.0)
+    let Auth { is_enabled, revision, disabled_at, secret: Secret(secret), .. } = auth;
+    format!("{is_enabled} {revision} {disabled_at} {secret:?} {users:?} {roles:?} {holders:?}")
 }
 
 #[test]
@@ -660,6 +660,20 @@ fn key_changes_survive_the_log_and_the_tree_but_not_a_backup() {
     let key = revd_btree::Key::MIN;
     let row = without_secret(key, &store.row(AUTH, key).unwrap().unwrap());
     assert_eq!(Auth::from_rows(vec![(key, row)]).unwrap().token_keys(), &TokenKeys::default());
+}
+
+#[test]
+fn a_backup_has_the_state_row_of_0_1_5_which_counts_as_just_disabled() {
+    let mut store = store(&Sim::new(1));
+    let mut auth = Auth::default();
+    for change in initial_changes().iter().chain(&[Change::Disable, add_user("bob")]) {
+        auth = auth.apply(&mut store, change).unwrap().unwrap();
+    }
+    assert_eq!(auth.disabled_at(), auth.revision() - 1);
+    let key = revd_btree::Key::MIN;
+    let row = without_secret(key, &store.row(AUTH, key).unwrap().unwrap());
+    assert_eq!(row, [&[2 << 3, auth.revision() as u8, 3 << 3 | 2, 32][..], &[0; 32]].concat());
+    assert_eq!(Auth::from_rows(vec![(key, row)]).unwrap().disabled_at(), auth.revision());
 }
 
 #[test]
