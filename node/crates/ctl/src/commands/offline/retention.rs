@@ -55,19 +55,30 @@ pub(super) fn revision(path: &Path) -> Work<Option<i64>> {
     }
 }
 
-/// Whether the cluster was restored between the snapshot at `path` and one at the revision `new`.
-pub(super) fn precedes_restore(path: &Path, new: Option<i64>) -> Work<bool> {
-    let Some((old, new)) = revision(path)?.zip(new) else { return Ok(false) };
+/// Whether the cluster was restored between the snapshot at `path`, which has the revision `old`,
+/// and one at the revision `new`.
+fn precedes_restore(path: &Path, old: Option<i64>, new: Option<i64>) -> Work<bool> {
+    let Some((old, new)) = old.zip(new) else { return Ok(false) };
     let age = path.metadata()?.modified()?.elapsed().unwrap_or_default().as_secs();
     Ok(new - old >= JUMP_MIN && new.abs_diff(old) / WRITES_PER_SECOND_MAX > age)
 }
 
-/// Gives a snapshot that may have writes which a restore has discarded a name that stays.
-pub(super) fn keep_from_restore(path: &Path) -> Work {
+/// Gives the snapshot at `path` a name that stays, if it may have writes that one at the revision
+/// `new` lacks. Returns whether it has. The file also stays at `path` if the file system has hard
+/// links, so that a failure to replace it leaves a snapshot there.
+pub(super) fn keep_if_needed(path: &Path, old: Option<i64>, new: Option<i64>) -> Work<bool> {
+    let what = if new < old {
+        "Warning: the previous snapshot has a higher revision, so the cluster may have lost \
+         writes. It"
+    } else if precedes_restore(path, old, new)? {
+        "The last snapshot before the restore"
+    } else {
+        return Ok(false);
+    };
     let kept = labelled(path, "kept");
-    std::fs::rename(path, &kept)?;
-    note(format_args!("The last snapshot before the restore is kept as {}", kept.display()));
-    Ok(())
+    std::fs::hard_link(path, &kept).or_else(|_| std::fs::rename(path, &kept))?;
+    note(format_args!("{what} is kept as {}", kept.display()));
+    Ok(true)
 }
 
 /// Deletes the oldest snapshots next to `saved`, so that `keep` remain, and the parts that earlier,
@@ -90,22 +101,26 @@ pub(super) fn prune(saved: &Path, keep: NonZeroUsize) -> Work<Vec<PathBuf>> {
         match part {
             Some(_) if *path < *saved => std::fs::remove_file(path)?,
             Some(_) => {}
-            None if revision(&path)? <= newest => snapshots.push(path),
-            None if is_confirmed => {
-                kept.push(labelled(&path, "kept"));
-                std::fs::rename(path, &kept[kept.len() - 1])?;
-            }
-            None => {}
+            None => match revision(&path)? {
+                old if old <= newest => snapshots.push((path, old)),
+                _ if is_confirmed => {
+                    kept.push(labelled(&path, "kept"));
+                    std::fs::rename(path, &kept[kept.len() - 1])?;
+                }
+                _ => {}
+            },
         }
     }
     snapshots.sort();
-    if let Some(last) = snapshots.last()
-        && precedes_restore(last, newest)?
+    if let Some((last, old)) = snapshots.last()
+        && keep_if_needed(last, *old, newest)?
     {
-        keep_from_restore(last)?;
+        if last.exists() {
+            std::fs::remove_file(last)?;
+        }
         snapshots.pop();
     }
-    snapshots.iter().rev().skip(keep.get() - 1).try_for_each(std::fs::remove_file)?;
+    snapshots.iter().rev().skip(keep.get() - 1).try_for_each(|it| std::fs::remove_file(&it.0))?;
     Ok(kept)
 }
 
@@ -129,6 +144,17 @@ mod tests {
             left.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
         left.sort();
         assert_eq!(left, kept);
+    }
+
+    #[test]
+    fn a_kept_snapshot_stays_at_its_path_until_it_is_replaced() {
+        for new in [1, 2_000_000_000] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("b.db");
+            std::fs::write(&path, "").unwrap();
+            assert!(keep_if_needed(&path, Some(2), Some(new)).unwrap());
+            assert!(path.exists() && dir.path().join("b.kept.db").exists());
+        }
     }
 
     #[test]

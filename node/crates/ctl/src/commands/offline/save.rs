@@ -174,21 +174,10 @@ fn is_snapshot_file(path: &Path) -> bool {
     path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) && check_replaceable(path).is_ok()
 }
 
-/// Renames `new` to `path`. A snapshot there with a higher revision gets another name.
+/// Renames `new` to `path`. A snapshot there that may have other writes gets another name.
 fn replace(path: &Path, new: &Path) -> Outcome {
     let replace = || -> Work {
-        let revision = retention::revision(new)?;
-        if retention::precedes_restore(path, revision)? {
-            retention::keep_from_restore(path)?;
-        } else if revision < retention::revision(path)? {
-            let kept = retention::labelled(path, "kept");
-            std::fs::hard_link(path, &kept).or_else(|_| std::fs::rename(path, &kept))?;
-            note(format_args!(
-                "Warning: the previous snapshot has a higher revision, so the cluster may have \
-                 lost writes. It is kept as {}",
-                kept.display()
-            ));
-        }
+        retention::keep_if_needed(path, retention::revision(path)?, retention::revision(new)?)?;
         std::fs::rename(new, path)?;
         Ok(std::fs::File::open(Path::new(".").join(path.parent().unwrap_or(path)))?.sync_all()?)
     };
