@@ -18,8 +18,9 @@ const TIME_FORMAT: &str = "snapshot-%Y%m%dT%H%M%SZ";
 const CONFIRMED: &str = ".db";
 const UNCONFIRMED: &str = ".unconfirmed.db";
 
-/// A restore raises the revision by more, and faster, than clients do.
-const JUMP_MIN: i64 = 1_000_000_000;
+/// Half of the usual `--bump-revision`, because the discarded writes reduce the jump.
+const JUMP_MIN: i64 = 500_000_000;
+/// Half of the rate at which the revision for a restore rises with the clock.
 const WRITES_PER_SECOND_MAX: u64 = 50_000;
 
 /// The path in `dir` for a snapshot that is taken now.
@@ -60,7 +61,10 @@ pub(super) fn revision(path: &Path) -> Work<Option<i64>> {
 fn precedes_restore(path: &Path, old: Option<i64>, new: Option<i64>) -> Work<bool> {
     let Some((old, new)) = old.zip(new) else { return Ok(false) };
     let age = path.metadata()?.modified()?.elapsed().unwrap_or_default().as_secs();
-    Ok(new - old >= JUMP_MIN && new.abs_diff(old) / WRITES_PER_SECOND_MAX > age)
+    // Clients can cause such a jump too, but not as fast, and they double the revision only in the
+    // first intervals between a cluster's snapshots.
+    let is_too_fast = new.abs_diff(old) / WRITES_PER_SECOND_MAX > age;
+    Ok(new - old >= JUMP_MIN && (is_too_fast || new - old > old))
 }
 
 /// Gives the snapshot at `path` a name that stays, if it may have writes that one at the revision
@@ -154,6 +158,26 @@ mod tests {
             std::fs::write(&path, "").unwrap();
             assert!(keep_if_needed(&path, Some(2), Some(new)).unwrap());
             assert!(path.exists() && dir.path().join("b.kept.db").exists());
+        }
+    }
+
+    #[test]
+    fn a_restore_is_told_from_the_writes_of_a_busy_cluster() {
+        const BILLION: i64 = 1_000_000_000;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (old, new, hours, expected) in [
+            // A snapshot at revision 100 was restored with a step of a billion.
+            (900, BILLION + 100, 0, true),
+            (900, BILLION + 100, 24, true),
+            (9 * BILLION + 900, 10 * BILLION + 100, 1, true),
+            // 23,000 writes per second.
+            (2 * BILLION, 4 * BILLION, 24, false),
+            (900, 1_000_000, 0, false),
+        ] {
+            let age = std::time::Duration::from_secs(hours * 3_600);
+            file.as_file().set_modified(std::time::SystemTime::now() - age).unwrap();
+            let found = precedes_restore(file.path(), Some(old), Some(new)).unwrap();
+            assert_eq!(found, expected, "from {old} to {new} in {hours} h");
         }
     }
 
