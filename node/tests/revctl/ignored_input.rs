@@ -79,6 +79,25 @@ fn an_export_that_has_not_ended_is_not_imported() {
 }
 
 #[test]
+fn a_redirected_export_is_invalid_before_its_first_key_and_exact_at_its_end() {
+    let cluster = Plan::new(Kind::Revd, 1).start();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut export = crate::support::revctl();
+    export.args(["export", "--endpoints", &silent.local_addr().unwrap().to_string()]);
+    let file = std::fs::File::create(cluster.dir().join("killed")).unwrap();
+    let mut killed = export.stdout(file).spawn().unwrap();
+    let _connection = silent.accept().unwrap();
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+    expect(&cluster, "import killed", 3, "nothing was imported");
+
+    let read = |name| std::fs::read_to_string(cluster.dir().join(name)).unwrap();
+    run(&cluster, "put a 1; export b > none; export > all; export b >> all; export >> all");
+    assert_eq!(read("none"), "");
+    assert_eq!(read("all"), "{\"key\":\"a\",\"value\":\"1\"}\n".repeat(2));
+}
+
+#[test]
 fn the_json_of_get_is_imported() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let before = run(&cluster, "put /a blue; put /b ''; get / --prefix");

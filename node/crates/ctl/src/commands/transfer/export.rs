@@ -1,6 +1,7 @@
 //! `export`: writes a prefix to standard output, or to a file that appears only when complete.
 //!
-//! Until an export is complete, its output ends within a line, so `import` rejects it.
+//! Until an export is complete, its output ends within a line, so `import` rejects it. Only a pipe
+//! is empty until the first key, because an export without keys could not take a byte back.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -47,14 +48,15 @@ impl Export {
         }
         let is_redirected = !context.out.is_terminal
             && self.output.as_deref().is_none_or(revd_files::is_standard_output);
-        let exported = self.export(context, prefix).await;
+        let is_line_open = is_redirected && open_the_first_line();
+        let exported = self.export(context, prefix, is_line_open).await;
         if exported.is_err() && is_redirected {
             drop(open_a_line());
         }
         exported
     }
 
-    async fn export(self, context: &Context, prefix: Bytes) -> Outcome {
+    async fn export(self, context: &Context, prefix: Bytes, is_line_open: bool) -> Outcome {
         let path = self.output.unwrap_or_else(|| "-".into());
         if self.state.source.reads(&path) {
             return Err(Failure::bad_arguments(
@@ -71,7 +73,7 @@ impl Export {
         let interrupted = cleanup_interruption(&target)?;
         let output = create_output(&target).map_err(failed(&path))?;
         let (exported, leased) = tokio::select! {
-            counts = copy(&mut keys, has_bar, output, &path) => counts?,
+            counts = copy(&mut keys, has_bar, is_line_open, output, &path) => counts?,
             () = interrupted => {
                 let why = format!("the export was interrupted; {} was not written", path.display());
                 return Err(Failure::new(code::INTERRUPTED, why));
@@ -86,13 +88,28 @@ impl Export {
     }
 }
 
+fn standard_output() -> io::Result<File> {
+    Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
+}
+
+/// Writes `{` if standard output is a regular file, and returns whether it has.
+fn open_the_first_line() -> bool {
+    standard_output().is_ok_and(|mut output| {
+        output.metadata().is_ok_and(|it| it.is_file()) && output.write_all(b"{").is_ok()
+    })
+}
+
+fn remove_last_byte(output: &mut File) -> io::Result<()> {
+    let last = output.seek(io::SeekFrom::End(-1))?;
+    output.set_len(last)
+}
+
 /// Ends standard output with `{`, because no keys at all would be a valid export, and so would be
 /// the lines before a full disk.
 fn open_a_line() -> io::Result<()> {
-    let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let mut output = standard_output()?;
     output.write_all(b"{").or_else(|_| {
-        let last = output.seek(io::SeekFrom::End(-1))?;
-        output.set_len(last)?;
+        remove_last_byte(&mut output)?;
         output.write_all(b"{")
     })
 }
@@ -158,10 +175,12 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> Failure {
     }
 }
 
-/// Returns the number of keys, and of those that have a lease.
+/// Returns the number of keys, and of those that have a lease. With `is_line_open`, the output
+/// already has the first byte.
 async fn copy(
     keys: &mut Keys,
     has_bar: bool,
+    is_line_open: bool,
     mut output: Writer,
     path: &Path,
 ) -> Outcome<(u64, u64)> {
@@ -178,16 +197,38 @@ async fn copy(
         for kv in &kvs {
             record::write(kv, &mut lines);
             leased += u64::from(kv.lease != 0);
-            if lines.len() >= PART_BYTES {
+            exported += 1;
+            if exported == 1 || lines.len() >= PART_BYTES {
+                let start = usize::from(exported == 1 && is_line_open);
                 let written = lines.len() - LINE_END.len();
-                write(&lines[..written]).map_err(failed(path))?;
+                write(&lines[start..written]).map_err(failed(path))?;
                 lines.drain(..written);
             }
         }
-        exported += kvs.len() as u64;
         bar.iter().for_each(|bar| bar.set_position(exported));
     }
     write(&lines).map_err(failed(path))?;
+    if exported == 0 && is_line_open {
+        standard_output().and_then(|mut it| remove_last_byte(&mut it)).map_err(failed(path))?;
+    }
     output.finish().map_err(failed(path))?;
     Ok((exported, leased))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_key_is_written_at_once_without_its_line_end() {
+        let (dir, (sender, receiver)) = (tempfile::tempdir().unwrap(), mpsc::channel(1));
+        let kv = KeyValue { key: "k".into(), ..KeyValue::default() };
+        assert!(sender.try_send(Ok(Some(vec![kv]))).is_ok());
+        let (mut keys, path) = (Keys::Stored(receiver), dir.path().join("export"));
+        let copy = copy(&mut keys, false, false, Writer::create(&path).unwrap(), &path);
+        let mut copy = std::pin::pin!(copy);
+        assert!(tokio::time::timeout(std::time::Duration::ZERO, &mut copy).await.is_err());
+        let part = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
+        assert_eq!(std::fs::read_to_string(part).unwrap(), r#"{"key":"k","value":"""#);
+    }
 }
