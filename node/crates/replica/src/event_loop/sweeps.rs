@@ -220,7 +220,10 @@ impl<C: Calls> Sweeps<C> {
     ) {
         self.drop_cancelled_calls();
         let floor = cx.machine.store().compacted();
-        cx.journal.iter().for_each(|journal| journal.hasten(floor));
+        // A physical compaction does not wait for the archive.
+        if is_defragmentation && let Some(journal) = &cx.journal {
+            journal.hasten(floor);
+        }
         let needs_repack = is_defragmentation;
         let waiter = Waiter { responder, floor, is_defragmentation, needs_repack, checkpoints: 0 };
         self.waiters.push(waiter);

@@ -79,6 +79,20 @@ fn the_journal_has_the_time_of_a_change_in_milliseconds() {
 }
 
 #[test]
+fn only_a_defragmentation_waits_for_the_archive_and_makes_it_urgent() {
+    let mut member = start(Config { journal: true, ..config() });
+    put(&mut member);
+    let revision = put(&mut member);
+    member.execute(&Caller::Anonymous, Command::Compact { revision, physical: true }).unwrap();
+    for waits in [false, true] {
+        member.call(0, if waits { Request::Defragment } else { Request::PhysicallyCompacted });
+        member.pass(Duration::from_secs(1));
+        assert_eq!(member.host.calls.take_response(0).is_none(), waits);
+        assert_eq!(member.journal.as_ref().unwrap().progress().is_urgent, waits);
+    }
+}
+
+#[test]
 fn a_compaction_pauses_between_its_steps() {
     let mut member = start(config_with(|it| it.limits.compaction_pause = Duration::from_secs(1)));
     let mut revision = 0;
