@@ -26,6 +26,8 @@ pub(super) struct TreeJobs<C: Calls> {
     journal_at: Option<Now>,
     /// When to call [`limit_spare_space`] if no checkpoint is due earlier.
     spare_at: Option<Now>,
+    /// Whether a checkpoint has finished since the last call of [`Self::start_due_jobs`].
+    has_checkpointed: bool,
 }
 
 impl<C: Calls> TreeJobs<C> {
@@ -41,6 +43,7 @@ impl<C: Calls> TreeJobs<C> {
             sizes_at: None,
             journal_at: config.journal.then_some(now),
             spare_at: Some(now),
+            has_checkpointed: false,
         }
     }
 
@@ -101,6 +104,8 @@ impl<C: Calls> TreeJobs<C> {
         while let Some(responder) = self.sweeps.take_defragmentation(cx) {
             self.purge.start(responder, cx);
         }
+        // `has_surplus` queries file locks, and a reader can block an erasure for a long time.
+        let may_erase = std::mem::take(&mut self.has_checkpointed) || is_due(self.purge.deadline());
         self.purge.poll(cx)?;
         if self.sizes_at.take_if(|at| *at <= now).is_some() {
             cx.publish_sizes();
@@ -110,7 +115,7 @@ impl<C: Calls> TreeJobs<C> {
         let needs_checkpoint = is_due(cx.checkpoints.due())
             || ahead >= u64::from(cx.config.options.checkpoint_entries.max(1))
             || self.sweeps.is_checkpoint_awaited(cx)
-            || (cx.machine.store().is_erasing() && cx.machine.has_surplus());
+            || (may_erase && cx.machine.store().is_erasing() && cx.machine.has_surplus());
         // A checkpoint that cannot start yet stays due.
         let checkpoints = needs_checkpoint && cx.machine.can_begin_checkpoint();
         if checkpoints || is_due(self.spare_at) {
@@ -159,6 +164,7 @@ impl<C: Calls> TreeJobs<C> {
                     swept_bytes: written.swept_bytes(),
                 });
                 self.sizes_at = Some(cx.now);
+                self.has_checkpointed = true;
                 // Blocks that this checkpoint no longer uses are freed only by later checkpoints.
                 // So keep scheduling one more until a checkpoint has nothing to write.
                 cx.checkpoints.reclaim(cx.now);
