@@ -46,6 +46,13 @@ impl Detached {
     pub fn is_drained(&self) -> bool {
         self.socket.is_drained
     }
+
+    /// Completes when the certificate of the remote side is revoked. The caller must then close the
+    /// connection: reads do not check that, because it needs file I/O.
+    pub fn revocation(&self) -> impl Future<Output = io::Error> + Send + use<> {
+        let check = self.revocation.clone();
+        async move { check.failure().await }
+    }
 }
 
 impl AsFd for Detached {
@@ -72,7 +79,6 @@ impl Read for Detached {
             return Ok(count);
         }
         let Some(tls) = &mut self.tls else { return self.socket.read(bytes) };
-        self.revocation.pass()?;
         loop {
             match tls.reader().read(bytes) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}

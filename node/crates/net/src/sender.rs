@@ -35,7 +35,6 @@ impl Sender {
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let mut socket = Nonblocking(&self.socket);
         let Some(tls) = &self.tls else { return zero_if_blocked(socket.write(bytes)) };
-        self.revocation.pass()?;
         let mut tls = tls.lock();
         let taken = tls.writer().write(bytes)?;
         while tls.wants_write() && zero_if_blocked(tls.write_tls(&mut socket))? > 0 {}
@@ -55,11 +54,20 @@ impl Sender {
     /// An I/O error.
     pub async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         self.socket.writable().await?;
+        self.revocation.pass()?;
         self.try_write(bytes)
     }
 
-    /// Waits until the connection has ended, or the remote side has sent data. Cancel safe.
+    /// Waits until the connection has ended, or the remote side has sent data or its certificate is
+    /// revoked, which [`Sender::try_write`] does not check. Cancel safe.
     pub async fn failure(&self) -> io::Error {
+        tokio::select! {
+            error = self.read_failure() => error,
+            error = self.revocation.failure() => error,
+        }
+    }
+
+    async fn read_failure(&self) -> io::Error {
         loop {
             match self.socket.readable().await.and_then(|()| self.try_read()) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}

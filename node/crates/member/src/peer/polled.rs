@@ -38,7 +38,7 @@ struct PolledStream<F> {
 }
 
 /// Has `poller` pass each message and its size to `on_frame`, until that returns false, the stream
-/// ends, or the future is dropped.
+/// ends, the peer's certificate is revoked, or the future is dropped.
 pub(super) async fn read(
     poller: &Poller,
     on_partial: OnPartial,
@@ -46,11 +46,15 @@ pub(super) async fn read(
     on_frame: impl Fn(RaftMessage, usize) -> bool + Send + 'static,
 ) -> Result<(), FrameError> {
     let (sender, ended) = oneshot::channel();
+    let revocation = connection.revocation();
     let (chunk, frames) = (vec![0; READ_BUFFER_BYTES], FrameBuffer::default());
     let stream =
         PolledStream { connection, chunk, frames, on_frame, on_partial, ended: Some(sender) };
     let _registration = poller.register(stream)?;
-    ended.await.unwrap_or(Ok(()))
+    tokio::select! {
+        ended = ended => ended.unwrap_or(Ok(())),
+        error = revocation => Err(error.into()),
+    }
 }
 
 impl<F: Fn(RaftMessage, usize) -> bool> PolledStream<F> {

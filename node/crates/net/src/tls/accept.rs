@@ -230,6 +230,8 @@ mod tests {
     use super::*;
     use crate::tls::{Protocol, Settings, TlsRole};
 
+    const SERIAL: u64 = 7;
+
     type Authority = CertifiedIssuer<'static, KeyPair>;
 
     fn authority(dir: &Path) -> Authority {
@@ -245,6 +247,7 @@ mod tests {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.distinguished_name.push(DnType::CommonName, common);
+        params.serial_number = Some(SERIAL.into());
         let key = KeyPair::generate().unwrap();
         let [cert_file, key_file] = ["crt", "key"].map(|end| dir.join(format!("{common}.{end}")));
         std::fs::write(&cert_file, params.signed_by(&key, issuer).unwrap().pem()).unwrap();
@@ -307,6 +310,46 @@ mod tests {
         assert!(found == sent);
         drop(far);
         sender.failure().await;
+    }
+
+    fn revoke(path: &str, issuer: &Authority, serial: u64) {
+        let time = rcgen::date_time_ymd(2020, 1, 1);
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: time,
+            next_update: rcgen::date_time_ymd(2100, 1, 1),
+            crl_number: serial.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![rcgen::RevokedCertParams {
+                serial_number: serial.into(),
+                revocation_time: time,
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        let new = format!("{path}.new");
+        std::fs::write(&new, list.signed_by(issuer).unwrap().der()).unwrap();
+        std::fs::rename(new, path).unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_revocation_is_read_by_a_task_and_not_by_direct_reads_and_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let issuer = authority(dir.path());
+        let mut one = member(dir.path(), &issuer, "one", &["127.0.0.1"]);
+        one.crl_file = dir.path().join("crl").display().to_string();
+        revoke(&one.crl_file, &issuer, SERIAL + 1);
+        let (near, far) = dial(&one, &one).await;
+        let (sender, mut far) = (near.unwrap().into_sender(), far.unwrap().detach(&[]).unwrap());
+        revoke(&one.crl_file, &issuer, SERIAL);
+        tokio::time::sleep(crate::tls::context::REFRESH_INTERVAL).await;
+        let read = std::io::Read::read(&mut far, &mut [0]);
+        assert_eq!(read.unwrap_err().kind(), ErrorKind::WouldBlock);
+        assert_eq!(sender.try_write(&[1]).unwrap(), 1);
+        let written = sender.write(&[2]).await;
+        for error in [written.unwrap_err(), sender.failure().await, far.revocation().await] {
+            assert!(error.to_string().contains("revoked"), "{error}");
+        }
     }
 
     #[tokio::test]

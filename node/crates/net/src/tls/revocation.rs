@@ -1,6 +1,7 @@
 //! Ends an open connection once the certificate of its remote side is revoked.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -10,9 +11,10 @@ use super::context::{REFRESH_INTERVAL, TlsContext};
 use super::verifier::Revocation;
 use super::x509::Certificate;
 
-/// Each read and write of a connection passes this first. It is empty without a revocation list.
-#[derive(Default)]
-pub(crate) struct RevocationCheck(Option<Box<Chain>>);
+/// Each read and write by a task passes this first. It may read files, so for a connection that
+/// another thread uses, a task awaits [`Self::failure`]. It is empty without a revocation list.
+#[derive(Clone, Default)]
+pub(crate) struct RevocationCheck(Option<Arc<Chain>>);
 
 struct Chain {
     context: TlsContext,
@@ -32,8 +34,20 @@ impl RevocationCheck {
         Self(session.peer_certificates().filter(|_| has_list).map(|chain| {
             let serials = chain.iter().filter_map(|der| Some(Certificate::parse(der).ok()?.serial));
             let (context, passed_at) = (context.clone(), Mutex::new(Instant::now()));
-            Box::new(Chain { context, serials: serials.collect(), passed_at })
+            Arc::new(Chain { context, serials: serials.collect(), passed_at })
         }))
+    }
+
+    /// Waits until [`Self::pass`] fails. Cancel safe.
+    pub(crate) async fn failure(&self) -> io::Error {
+        let Some(chain) = &self.0 else { return std::future::pending().await };
+        loop {
+            if let Err(error) = self.pass() {
+                return error;
+            }
+            let elapsed = chain.passed_at.lock().elapsed();
+            tokio::time::sleep(REFRESH_INTERVAL.saturating_sub(elapsed)).await;
+        }
     }
 
     /// A list that cannot be read ends no connection, because it may be about to be replaced.
