@@ -110,6 +110,9 @@ async fn a_stalled_reader_also_gives_way_if_another_process_fills_the_disk() {
     let defragmented =
         tokio::spawn(async move { other.defragment(pb::DefragmentRequest {}).await });
     rewrite(&channel, 60, 10).await;
+    // Without a reader it would have finished by now. A slow machine cannot fail this.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    assert!(!defragmented.is_finished(), "the defragmentation has not waited for the reader");
 
     disk.fill();
     let (mut kv, value) = (KvClient::new(channel), "x".repeat(MB as usize));
