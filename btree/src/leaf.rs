@@ -175,6 +175,12 @@ impl LeafPart {
         LeafPart { start, ..LeafPart::default() }
     }
 
+    /// An empty part with the memory for a leaf of records that take `encoded_len` bytes each.
+    pub(crate) fn for_leaf(encoded_len: usize) -> LeafPart {
+        let slots = Vec::with_capacity(LEAF_BYTES / encoded_len + 1);
+        LeafPart { slots, cells: Vec::with_capacity(LEAF_BYTES), ..LeafPart::default() }
+    }
+
     /// Takes the records, and leaves an empty part that follows `start` records. The result has
     /// little unused capacity, because it stays in memory until the next checkpoint.
     pub(crate) fn take(&mut self, start: usize) -> LeafPart {
@@ -265,11 +271,16 @@ impl LeafPart {
     }
 }
 
+/// Full leaves keep the capacity of their buffers. These are then all alike, so the allocator hands
+/// out those of written leaves again, without splitting or merging any.
+fn is_compact<T>(buffer: &Vec<T>) -> bool {
+    buffer.capacity() <= buffer.len() + buffer.len() / 8
+}
+
 /// Moves the elements into a vector with little spare capacity, and leaves `buffer` ready for as
 /// many again. Copies them if necessary, because shrinking in place would fragment the heap.
 fn take_compact<T: Copy>(buffer: &mut Vec<T>) -> Vec<T> {
-    let len = buffer.len();
-    if buffer.capacity() <= len + len / 8 {
+    if is_compact(buffer) {
         return std::mem::replace(buffer, Vec::with_capacity(buffer.capacity()));
     }
     let compact = buffer.clone();
@@ -305,7 +316,9 @@ impl MemLeaf {
 
     /// Creates a leaf from the records that a sweep keeps. Nothing is appended to it later.
     pub(crate) fn from_sweep(first: Key, mut part: LeafPart) -> Arc<MemLeaf> {
-        part.cells.shrink_to_fit();
+        if !is_compact(&part.cells) {
+            part.cells.shrink_to_fit();
+        }
         let leaf = MemLeaf { is_from_sweep: true, ..MemLeaf::new(first) };
         leaf.parts.push(part);
         Arc::new(leaf)

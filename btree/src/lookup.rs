@@ -36,11 +36,11 @@ pub fn cached_records<'a>(
     group(view, keys).map(move |found| found.and_then(to_record))
 }
 
-/// One of the lookups of a group, at a node.
+/// A lookup that has reached its leaf.
 struct Search<'a> {
     bytes: &'a [u8],
     block: u32,
-    /// The separators around the node.
+    /// The separators around the leaf. The second one may be too high.
     keys: Range<Key>,
 }
 
@@ -69,31 +69,30 @@ pub(crate) fn group<'a>(
 fn find_leaves<'a>(view: View<'a>, keys: &[Key], searches: &mut [Option<Search<'a>>]) {
     let verified = view.pages.verified(view.scope);
     let Link::Disk(pointer) = *view.base else { return };
-    let Some(bytes) = verified(pointer) else { return };
-    let Some(root) = DiskInner::parse(bytes) else { return };
+    let Some(root) = verified(pointer).and_then(DiskInner::parse) else { return };
     let end = view.first_unindexed_key().unwrap_or(Key::MAX);
-    for (key, search) in keys.iter().zip(&mut *searches) {
-        *search = (*key < end).then_some(Search { bytes, block: 0, keys: Key::MIN..end });
-    }
-    for level in (1..=root.level).rev() {
-        let (mut nodes, mut children) = ([root; GROUP_LEN], [const { None }; GROUP_LEN]);
-        for (search, node) in searches.iter_mut().zip(&mut nodes) {
-            match search.as_ref().and_then(|it| DiskInner::parse(it.bytes)) {
-                Some(parsed) if parsed.level == level => *node = parsed,
-                _ => *search = None,
-            }
-        }
-        let firsts = DiskInner::lower_bounds(&nodes, keys);
+    // A lookup that has failed repeats the root, so that the loops need no branches for it.
+    let (mut nodes, mut is_left) = ([root; GROUP_LEN], [false; GROUP_LEN]);
+    keys.iter().zip(&mut is_left).for_each(|(key, is_left)| *is_left = *key < end);
+    for level in (1..root.level).rev() {
+        let (firsts, mut children) = (DiskInner::lower_bounds(&nodes, keys), [None; GROUP_LEN]);
         for (at, key) in keys.iter().enumerate() {
-            children[at] = nodes[at].child_from(*key, firsts[at]);
+            children[at] = nodes[at].child_from(*key, firsts[at]).and_then(|it| verified(it.0));
+            children[at].and_then(<[u8]>::first).into_iter().for_each(prefetch_line);
         }
-        for (search, child) in searches.iter_mut().zip(children) {
-            *search = search.take().zip(child).and_then(|(parent, (child, low, high))| {
-                let keys = low..high.unwrap_or(parent.keys.end);
-                Some(Search { bytes: verified(child)?, block: child.block, keys })
-            });
+        for at in 0..keys.len() {
+            let child = children[at].and_then(DiskInner::parse).filter(|it| it.level == level);
+            (nodes[at], is_left[at]) = (child.unwrap_or(root), is_left[at] && child.is_some());
         }
-        searches.iter().flatten().filter_map(|it| it.bytes.first()).for_each(prefetch_line);
+    }
+    let firsts = DiskInner::lower_bounds(&nodes, keys);
+    for (at, key) in keys.iter().enumerate().filter(|(at, _)| is_left[*at]) {
+        if let Some((child, low, high)) = nodes[at].child_from(*key, firsts[at])
+            && let Some(bytes) = verified(child)
+        {
+            searches[at] =
+                Some(Search { bytes, block: child.block, keys: low..high.unwrap_or(end) });
+        }
     }
 }
 

@@ -56,6 +56,7 @@
 //! checksum in the parent. Later reads trust the mapping, until the blocks are reused or
 //! [`CacheMap`] finds that the kernel may have evicted them. Decoders always check all bounds.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -252,6 +253,18 @@ impl Pages {
     pub(crate) fn load(&self, pointer: Pointer) -> Result<Vec<u8>, Error> {
         let bytes = self.load_unchecked(pointer)?;
         self.compare(pointer, crate::format::checksum(&bytes)).map(|()| bytes)
+    }
+
+    /// As [`Pages::load`], but borrows blocks that an earlier read has left in the page cache.
+    pub(crate) fn load_unless_cached<'a>(
+        &'a self,
+        pointer: Pointer,
+        scope: ReadScope<'a>,
+    ) -> Result<Cow<'a, [u8]>, Error> {
+        let Some(bytes) = self.verified(scope)(pointer) else {
+            return Ok(self.load(pointer)?.into());
+        };
+        self.compare(pointer, crate::format::checksum(bytes)).map(|()| bytes.into())
     }
 
     /// As [`Pages::load`], but corrects one wrong byte in the copy of a node.

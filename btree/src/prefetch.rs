@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::format::Pointer;
 use crate::inner::Child;
 use crate::leaf::{LeafView, Value};
-use crate::view::{Seek, View, descend};
+use crate::view::{Parent, Seek, View, descend, descend_to_parent};
 use crate::{Key, Pin};
 
 /// The maximum number of leaves that a scan requests at once. Readahead stays within twice as many
@@ -82,9 +82,18 @@ pub(crate) fn records(view: View<'_>, keys: &[Key]) {
 /// Lists the leaves from `from` on without reading them: the keys that each is for, and its first
 /// block and checksum if it is on disk. The list lacks the newest leaves, and ends at an error.
 pub fn leaves(pin: &Pin<'_>, from: Key) -> impl Iterator<Item = (Range<Key>, Option<[u32; 2]>)> {
-    let (view, mut at) = (pin.view(), from);
+    let (view, mut at, mut siblings) = (pin.view(), from, Vec::new());
     std::iter::from_fn(move || {
-        let (pointer, next) = locate(view, at)?;
+        // One descent yields all leaves of a node but the last, whose end is in another node.
+        if siblings.is_empty()
+            && view.first_unindexed_key().is_none_or(|first| at < first)
+            && let Ok(Some(Parent { node, index, .. })) =
+                descend_to_parent(Child::Link(view.base), Seek::At(at), view.pages, view.scope)
+        {
+            let leaf = |index| (node.child(index).on_disk(), Some(node.key(index + 1)));
+            siblings.extend((index..node.count() - 1).rev().map(leaf));
+        }
+        let (pointer, next) = siblings.pop().or_else(|| locate(view, at))?;
         let keys = at..next.filter(|next| *next > at)?;
         at = keys.end;
         Some((keys, pointer.map(|it| [it.block, it.crc])))

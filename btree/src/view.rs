@@ -244,7 +244,7 @@ pub(crate) fn descend<'a>(
 pub(crate) struct Parent<'a> {
     pub(crate) node: InnerView<'a>,
     /// The index of the child.
-    index: usize,
+    pub(crate) index: usize,
     /// The separator of the next inner node, if there is one.
     pub(crate) high: Option<Key>,
 }

@@ -85,7 +85,7 @@ pub use system::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::mapping::has_address_space;
-    pub use crate::system::{can_change_scheduling, prefetch_line, shares_blocks};
+    pub use crate::system::{can_change_scheduling, prefetch_line, prefetch_lines, shares_blocks};
 }
 
 /// The unit of direct writes, in bytes: the size of a file system block. A memory page may be

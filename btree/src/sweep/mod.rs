@@ -210,9 +210,9 @@ impl Sweep {
                 link => {
                     let pointer =
                         link.pointer().expect("a leaf that is not in memory has a disk location");
+                    let loaded = self.pages.load_unless_cached(pointer, self.epoch.scope());
                     bytes =
-                        match self.pages.load(pointer).or_else(|it| self.pages.repair(pointer, it))
-                        {
+                        match loaded.or_else(|it| self.pages.repair(pointer, it).map(Into::into)) {
                             Err(error) if error.is_unreadable() => {
                                 if keep_unreadable(*low..high, pointer, error)? {
                                     leaves.keep_unreadable(*low, link);
@@ -386,8 +386,9 @@ impl LeafPacker {
         if self.filling.as_ref().is_some_and(|(size, _)| !size.has_space(record.key, len)) {
             self.finish();
         }
-        let (size, part) =
-            self.filling.get_or_insert_with(|| (LeafSize::new(record.key), LeafPart::default()));
+        let (size, part) = self
+            .filling
+            .get_or_insert_with(|| (LeafSize::new(record.key), LeafPart::for_leaf(len)));
         size.add(len);
         part.push(record);
         self.unchanged = None;

@@ -56,9 +56,22 @@ pub fn free_bytes(path: &std::path::Path) -> Option<u64> {
 /// Starts to load the first bytes of `value` into the CPU's cache. Unlike after an ordinary load,
 /// the CPU does not stop for them a few hundred instructions later.
 #[inline]
-#[allow(unsafe_code, unused_unsafe, reason = "not all compilers declare the intrinsic safe")]
 pub fn prefetch_line<T>(value: &T) {
-    let _address = std::ptr::from_ref(value).cast::<i8>();
+    prefetch(std::ptr::from_ref(value).cast());
+}
+
+/// As [`prefetch_line`], for all of `value` up to the 24 lines that a CPU can load in parallel.
+#[inline]
+pub fn prefetch_lines<T: ?Sized>(value: &T) {
+    const LINE_BYTES: usize = 64;
+    let (start, len) = (std::ptr::from_ref(value).cast::<i8>(), size_of_val(value));
+    let lines = if len == 0 { 0 } else { (start.addr() % LINE_BYTES + len).div_ceil(LINE_BYTES) };
+    (0..lines.min(24)).for_each(|line| prefetch(start.wrapping_add(line * LINE_BYTES)));
+}
+
+#[inline]
+#[allow(unsafe_code, unused_unsafe, reason = "not all compilers declare the intrinsic safe")]
+fn prefetch(_address: *const i8) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     // SAFETY: The instruction needs SSE, which every x86-64 CPU has.
     unsafe {
