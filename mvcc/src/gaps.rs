@@ -11,7 +11,7 @@ use bytes::Bytes;
 use revd_btree::{Key, Pin};
 
 use crate::error::Fatal;
-use crate::index::{Entries, Map};
+use crate::index::KeyIndex;
 
 /// How the key of the tombstone begins that [`Store::skip_revisions`](crate::Store::skip_revisions)
 /// writes. The last revision before the gap follows, in decimal digits.
@@ -33,7 +33,7 @@ pub(crate) fn marker_key(after: i64) -> Bytes {
 }
 
 impl Gaps {
-    pub(crate) fn load(keys: &Map<Entries>, pin: &Pin<'_>) -> Result<Self, Fatal> {
+    pub(crate) fn load(keys: &KeyIndex, pin: &Pin<'_>) -> Result<Self, Fatal> {
         let mut gaps = Vec::new();
         for (key, entry) in keys.range(GAP_MARKER_PREFIX.as_bytes(), None) {
             let Some(number) = key.strip_prefix(GAP_MARKER_PREFIX.as_bytes()) else { break };

@@ -17,7 +17,7 @@
 use bytes::Bytes;
 
 use crate::error::Fatal;
-use crate::index::{Map, Plain, RecordPos};
+use crate::index::{Map, RecordPos, Weighted};
 use crate::key_value::LeaseId;
 use crate::work::WorkLimit;
 
@@ -63,13 +63,13 @@ struct LeaseEntry {
     number: u32,
 }
 
-impl Plain for LeaseEntry {}
+impl Weighted for LeaseEntry {}
 
 /// All leases of a store at one moment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseTable {
-    granted: Map<Vec<LeaseEntry>>,
-    attached: Map<Vec<()>>,
+    granted: Map<LeaseEntry>,
+    attached: Map<()>,
 }
 
 /// Assigns 32-bit short numbers to leases, starting at 1, because an index entry has only 4 bytes
@@ -117,6 +117,9 @@ impl LeaseTable {
 
     /// The short number of a lease; 0 if `id` is 0 or there is no such lease.
     pub(crate) fn number(&self, id: LeaseId) -> u32 {
+        if id.0 == 0 {
+            return 0;
+        }
         self.granted.get(&sortable(id)).map_or(0, |granted| granted.number)
     }
 
@@ -187,7 +190,7 @@ impl LeaseTable {
 
     pub(crate) fn set(&mut self, id: LeaseId, lease: Lease) {
         self.granted.modify(&sortable(id), |granted| {
-            if let Some(mut granted) = granted {
+            if let Some(granted) = granted {
                 granted.lease = lease;
             }
             (None, ())

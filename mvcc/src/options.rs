@@ -19,8 +19,8 @@ pub struct StoreOptions {
     /// The maximum number of revisions per sweep job, though a job may exceed it by up to 32 KiB
     /// of records. Default: unlimited, so only `sweep_bytes` applies.
     pub sweep_revisions: u64,
-    /// The maximum number of index entries that the writer visits per sweep job. Writes wait
-    /// meanwhile. Default: 1000, which takes well under 1 ms.
+    /// About how many deleted keys the writer removes from the index per sweep job, or a quarter of
+    /// the old versions. Writes wait meanwhile. Default: 1000, which takes well under 1 ms.
     pub sweep_keys: usize,
     /// The number of bytes that an import buffers in memory before making its progress durable.
     /// Default: 16 MiB.

@@ -49,6 +49,14 @@ pub enum Bug {
     ReturnPartOfRevision,
     /// A watcher becomes synced while the hub leaves the next revision to the history.
     SyncBeforeSkippedRevision,
+    /// A search of a key's history follows a link that skips the wanted record.
+    SkipPastRevision,
+    /// A trim also removes the records that the revision after the floor has replaced.
+    TrimBeyondFloor,
+    /// A trim reports a replaced tombstone again when it reaches the front of the queue.
+    TrimTombstoneTwice,
+    /// A pass overlooks the tombstones that were replaced after its floor.
+    KeepReplacedTombstones,
     /// An image of the index is used although it is of another history.
     ForeignImage,
     /// The checksums of an image are not compared.

@@ -115,6 +115,7 @@ fn encode_head(is_put: bool, kv: KeyValueRef<'_>, head: &mut Vec<u8>) -> bool {
 }
 
 /// Decodes a head.
+#[inline]
 pub(crate) fn decode_head(pos: RecordPos, head: &[u8]) -> Result<Head<'_>, Fatal> {
     try_decode_head(pos, head).ok_or(Fatal::BadRecord {
         main: pos.main,
@@ -123,6 +124,7 @@ pub(crate) fn decode_head(pos: RecordPos, head: &[u8]) -> Result<Head<'_>, Fatal
     })
 }
 
+#[inline]
 fn try_decode_head(pos: RecordPos, head: &[u8]) -> Option<Head<'_>> {
     let (&flags, mut rest) = head.split_first()?;
     let (mut create, mut version, mut lease) = (0, 0, 0);
@@ -144,6 +146,7 @@ fn try_decode_head(pos: RecordPos, head: &[u8]) -> Option<Head<'_>> {
 }
 
 /// The key and the value of a record.
+#[inline]
 pub(crate) fn key_and_value<'a>(
     record: &Record<'a>,
     key_location: KeyLocation<'a>,
@@ -160,6 +163,7 @@ pub(crate) fn key_and_value<'a>(
 }
 
 /// A record as clients see it.
+#[inline]
 pub(crate) fn key_value<'a>(record: &Record<'a>) -> Result<KeyValueRef<'a>, Fatal> {
     let pos = pos(record.key)?;
     let head = decode_head(pos, record.head)?;
@@ -238,6 +242,9 @@ pub(crate) fn check(key: Key, head: &[u8], value: &[u8]) -> Result<(), &'static 
     }
 }
 
+/// Fewer records are looked up one by one.
+pub(crate) const GROUP_LEN_MIN: usize = 4;
+
 /// Loads records from the published tree and from the writer's unpublished changes.
 #[derive(Clone)]
 pub(crate) struct Records<'a> {
@@ -274,18 +281,18 @@ impl<'a> Records<'a> {
         wanted: &[(&[u8], RecordPos)],
         bytes_max: usize,
     ) -> Result<Vec<KeyValueRef<'_>>, Fatal> {
-        let keys = Vec::from_iter(wanted.iter().map(|(_, pos)| tree_key(*pos)));
-        let (mut loaded, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        for (record, &(key, pos)) in self.pin.records(&keys).zip(wanted) {
-            let kv = match record? {
-                Some(record) => key_value(&record)?,
-                None => self.load(key, pos)?,
-            };
-            check_key(pos, kv.key == key)?;
-            loaded.push(kv);
-            bytes += key.len() + kv.value.len();
-            if bytes >= bytes_max {
-                break;
+        let (mut loaded, mut bytes) = (Vec::with_capacity(wanted.len()), 0);
+        for group in wanted.chunks(GROUP_LEN) {
+            let found =
+                (group.len() >= GROUP_LEN_MIN).then(|| self.load_group(group.iter().copied()));
+            for (at, &(key, pos)) in group.iter().enumerate() {
+                let kv =
+                    found.as_ref().and_then(|it| it[at]).map_or_else(|| self.load(key, pos), Ok)?;
+                loaded.push(kv);
+                bytes += key.len() + kv.value.len();
+                if bytes >= bytes_max {
+                    return Ok(loaded);
+                }
             }
         }
         Ok(loaded)

@@ -7,6 +7,7 @@ use revd_btree::{Key, Sweep, SweepResult};
 
 use super::{PassHash, Scan, ScanResult, garbage, unreadable};
 use crate::error::Fatal;
+use crate::index::{Front, Queue};
 use crate::view::View;
 
 /// A bounded step of compaction, which any thread may run.
@@ -24,6 +25,8 @@ pub struct SweepJob {
 pub(crate) enum Step {
     /// Starts the hash of a compaction from the first floor to the second.
     StartHash(i64, i64),
+    /// Lists up to this many of the records that a floor has compacted.
+    Trim(Arc<Queue>, u64, usize),
     Scan(Scan),
     /// Removes all garbage before `end`.
     Sweep {
@@ -47,6 +50,7 @@ pub struct SweepJobResult {
 #[derive(Debug)]
 pub(crate) enum StepResult {
     StartHash(PassHash),
+    Trim(Front),
     Scan(ScanResult),
     /// The step is to be repeated once this garbage, which ends with an unreadable leaf, is gone.
     Unreadable(Vec<Range<Key>>),
@@ -76,6 +80,7 @@ impl SweepJob {
             Step::StartHash(previous, floor) => {
                 StepResult::StartHash(PassHash::start(previous, floor, self.view.snapshot()))
             }
+            Step::Trim(queue, floor, len_max) => StepResult::Trim(queue.front(floor, len_max)),
             Step::Scan(scan) => {
                 let keys = scan.first()..Key::MAX;
                 scan.run(&self.view).map(StepResult::Scan).or_else(|it| skip_leaf(it, keys, &[]))?

@@ -73,11 +73,11 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn new(allowed: u64, garbage: u64, needed: Amount, untrimmed: Amount) -> Self {
+    pub(super) fn new(allowed: u64, garbage: u64, needed: Amount, index_visits: u64) -> Self {
         Self {
             credit: (START_BYTES + allowed.saturating_sub(garbage)) as i64,
             phase_bytes: allowed / 8,
-            index_visits: needed.records + 2 * untrimmed.records,
+            index_visits,
             tree_bytes: needed.space() + garbage,
         }
     }

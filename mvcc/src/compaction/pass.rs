@@ -1,9 +1,9 @@
 //! Decides when a pass starts and what it sweeps, and advances it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use revd_btree::Key;
 
 use super::garbage::Garbage;
@@ -11,14 +11,24 @@ use super::pace::{Allowance, Pace};
 use super::scan::{PassHash, Progress, Scan, ScanResult};
 use super::sizes::{Amount, Sizes};
 use super::{Spans, Step};
-use crate::index::RecordPos;
+use crate::index::{Front, KeyIndex, RecordPos};
 use crate::key_value::KeyValueRef;
+use crate::lock::RwLock;
 use crate::options::StoreOptions;
+use crate::planted::{Bug, planted};
 use crate::view::{COMPACTION_HASHES_MAX, KvHash, View};
 
 /// The spans list up to this many dead records per key. Beyond that, lookups in the index are
 /// cheap, and the lists would take more memory than it does.
 const LISTED_PER_KEY: u64 = 2;
+/// A store with few keys lists this many, which take 1.5 MB.
+const LISTED_MIN: u64 = 1 << 17;
+
+/// A step takes this many records from the queue for each key that it may visit.
+const TRIMMED_PER_KEY: usize = 4;
+
+/// Finding a leaf of the index costs as much as a visit to this many of its tombstones.
+const LEAF_VISITS: usize = 8;
 
 /// What a pass is to do.
 #[derive(Clone, Copy, Debug)]
@@ -33,10 +43,13 @@ struct Request {
 #[derive(Debug)]
 pub(crate) enum Phase {
     StartHash(i64),
-    /// From this key on.
-    Trim(Bytes),
-    /// With the share of dead bytes from which a span is swept, once that is chosen.
-    Scan(Option<usize>),
+    /// Takes the replaced records from the front of the queue.
+    Trim,
+    /// Removes the deleted keys from this one on. That follows, so that a put is dead in its span no
+    /// later than its tombstone. After the last key, it removes the replaced tombstones.
+    TrimTombstones(Option<Vec<u8>>),
+    /// With whether the spans to sweep are selected.
+    Scan(bool),
     Finish,
 }
 
@@ -62,6 +75,9 @@ pub(crate) struct Compaction {
     /// What the scan has selected for the sweeps.
     pub(crate) garbage: Garbage,
     spans: Spans,
+    /// The tombstones in the queue, each with the revision that has replaced it. A compaction may
+    /// remove one long before it reaches the front.
+    replaced_tombstones: BTreeMap<RecordPos, u64>,
     pass: Option<Pass>,
     /// The requested passes that have not started, oldest first.
     waiting: VecDeque<Request>,
@@ -70,7 +86,12 @@ pub(crate) struct Compaction {
 impl Compaction {
     /// The state after opening. The rebuilt index has no compacted records, but the file may. Their
     /// pass has no hash, because some may be gone.
-    pub(crate) fn resume(floor: i64, finished: i64, mut spans: Spans, sizes: Sizes) -> Self {
+    pub(crate) fn resume(
+        (floor, finished): (i64, i64),
+        mut spans: Spans,
+        keys: &KeyIndex,
+        revision: i64,
+    ) -> Self {
         spans.close();
         let is_unfinished = floor > finished || spans.dead_bytes() > 0;
         let request = Request { floor, previous: None, is_complete: false };
@@ -78,9 +99,10 @@ impl Compaction {
             floor,
             finished,
             allowance: Allowance::NONE,
-            sizes,
+            sizes: Sizes::of(keys, revision),
             garbage: Garbage::default(),
             spans,
+            replaced_tombstones: keys.queue().records().filter(|it| it.0.is_tombstone()).collect(),
             pass: None,
             waiting: is_unfinished.then_some(request).into_iter().collect(),
         }
@@ -96,6 +118,9 @@ impl Compaction {
     pub(crate) fn add(&mut self, pos: RecordPos, before: Option<RecordPos>, kv: KeyValueRef<'_>) {
         self.spans.push(pos, Some(kv));
         self.sizes.add(pos, before);
+        if let Some(tombstone) = before.filter(|before| before.is_tombstone()) {
+            self.replaced_tombstones.insert(tombstone, pos.main);
+        }
         self.pass.iter_mut().for_each(|pass| pass.pace.written(Amount::of(pos).space()));
     }
 
@@ -169,7 +194,7 @@ impl Compaction {
 
     /// Starts a pass if one is due. Its floor must be published, so that no read needs what it
     /// removes. So must the records of its spans, which the scan replaces by what it can read.
-    pub(crate) fn start_pass(&mut self, published: &View, has_unpublished: bool) {
+    pub(crate) fn start_pass(&mut self, published: &View, has_unpublished: bool, deleted: u64) {
         let unrequested = Request { floor: self.floor, previous: None, is_complete: false };
         let request = self.waiting.front().copied().unwrap_or(unrequested);
         let last_revision = self.spans.last_revision(request.floor);
@@ -180,11 +205,11 @@ impl Compaction {
         }
         let (needed, untrimmed) = (self.sizes.needed(), self.sizes.untrimmed());
         let allowed = self.allowance.bytes(needed) / self.waiting.len().max(1) as u64;
-        let pace = Pace::new(allowed, self.garbage_bytes(), needed, untrimmed);
+        let pace = Pace::new(allowed, self.garbage_bytes(), needed, untrimmed.records + deleted);
         let phase = match request.previous {
             Some(previous) => Phase::StartHash(previous),
-            None if untrimmed.records == 0 && request.floor == self.finished => Phase::Scan(None),
-            None => Phase::Trim(Bytes::new()),
+            None if untrimmed.records == 0 && request.floor == self.finished => Phase::Scan(false),
+            None => Phase::Trim,
         };
         // The scan reads the published tree. The garbage of earlier passes is still there if it is
         // retained, or if its sweep is not published.
@@ -200,17 +225,22 @@ impl Compaction {
         self.pass.as_ref().map(|pass| (pass.request.floor, &pass.phase))
     }
 
-    pub(crate) fn plan(&mut self, limits: &StoreOptions) -> Option<Step> {
+    pub(crate) fn plan(&mut self, limits: &StoreOptions, keys: &KeyIndex) -> Option<Step> {
         let Pass { request, phase, progress, has_complete_lists, .. } = self.pass.as_mut()?;
         Some(match phase {
             Phase::StartHash(previous) => Step::StartHash(*previous, request.floor),
-            Phase::Trim(_) | Phase::Finish => Step::InWriter,
-            Phase::Scan(share) => {
-                let allowed = self.allowance.bytes(self.sizes.needed());
-                let left = if request.is_complete { 0 } else { allowed / 4 * 3 };
-                let share = share.get_or_insert_with(|| self.spans.share_that_leaves(left));
-                let share = self.allowance.share_max.min(*share);
-                let target = (request.floor, share, *has_complete_lists);
+            Phase::Trim => {
+                let len_max = limits.sweep_keys.max(1).saturating_mul(TRIMMED_PER_KEY);
+                Step::Trim(Arc::clone(keys.queue()), request.floor.max(0) as u64, len_max)
+            }
+            Phase::TrimTombstones(_) | Phase::Finish => Step::InWriter,
+            Phase::Scan(is_selected) => {
+                if !std::mem::replace(is_selected, true) {
+                    let allowed = self.allowance.bytes(self.sizes.needed());
+                    let left = if request.is_complete { 0 } else { allowed / 4 * 3 };
+                    self.spans.select(left, self.allowance.share_max);
+                }
+                let target = (request.floor, *has_complete_lists);
                 Step::Scan(Scan::new(&self.spans, target, progress.clone(), limits))
             }
         })
@@ -218,23 +248,61 @@ impl Compaction {
 
     pub(crate) fn hash_started(&mut self, hash: PassHash) {
         let pass = running(&mut self.pass);
-        (pass.progress.hash, pass.phase) = (Some(hash), Phase::Trim(Bytes::new()));
+        (pass.progress.hash, pass.phase) = (Some(hash), Phase::Trim);
     }
 
-    /// The writer has visited this many of the index's `keys`, and removed these records.
-    pub(crate) fn trimmed(
-        &mut self,
-        (visited, keys): (u64, u64),
-        mut records: Vec<RecordPos>,
-        next: Option<Bytes>,
-    ) {
+    /// The writer has removed these records from the queue.
+    pub(crate) fn trimmed(&mut self, front: Front, keys: &KeyIndex) {
         let pass = running(&mut self.pass);
-        pass.pace.trimmed(visited + records.len() as u64);
-        pass.phase = next.map_or(Phase::Scan(None), Phase::Trim);
-        records.sort_unstable();
+        pass.pace.trimmed(front.records.len() as u64);
+        if front.is_complete {
+            let has_tombstones = keys.weight().deleted > 0 || !self.replaced_tombstones.is_empty();
+            let first = Phase::TrimTombstones(Some(Vec::new()));
+            pass.phase = if has_tombstones { first } else { Phase::Scan(false) };
+        }
+        self.add_dead(front.records, keys.weight().live);
+    }
+
+    /// One step of [`Phase::TrimTombstones`], which visits about `left` tombstones.
+    pub(crate) fn trim_tombstones(&mut self, keys: &RwLock<KeyIndex>, mut left: usize) {
+        let (pass, mut dead) = (running(&mut self.pass), Vec::new());
+        let (floor, Phase::TrimTombstones(from)) = (pass.request.floor as u64, &mut pass.phase)
+        else {
+            unreachable!("a pass changes only through the results of its own jobs")
+        };
+        while left > 0
+            && let Some(key) = from.take()
+            && let Some((next, seen)) = keys.write().remove_deleted(floor, &key, &mut dead)
+        {
+            pass.pace.trimmed(seen as u64);
+            (*from, left) = (Some(next), left.saturating_sub(seen.max(LEAF_VISITS)));
+        }
+        let mut last = None;
+        while left > 0
+            && let Some(first) = self.replaced_tombstones.first_entry()
+            && first.key().main < floor
+        {
+            let (pos, replaced_at) = first.remove_entry();
+            // Otherwise it has left with the front of the queue.
+            if replaced_at > floor && !planted(Bug::KeepReplacedTombstones) {
+                pass.pace.trimmed(1);
+                dead.push(*last.insert(pos));
+            }
+            left -= 1;
+        }
+        last.into_iter().for_each(|last| keys.write().remove_replaced_tombstones(last));
+        if left > 0 {
+            pass.phase = Phase::Scan(false);
+        }
+        dead.sort_unstable();
+        self.add_dead(dead, keys.read().weight().live);
+    }
+
+    /// These records, in ascending order, have left an index that has this many `keys`.
+    fn add_dead(&mut self, records: Vec<RecordPos>, keys: u64) {
         for pos in records {
             self.sizes.trim(pos);
-            self.spans.add_dead(pos, LISTED_PER_KEY * keys);
+            self.spans.add_dead(pos, LISTED_MIN.max(LISTED_PER_KEY * keys));
         }
     }
 
@@ -257,7 +325,7 @@ impl Compaction {
         if let Some(pass) = self.pass.as_mut().filter(|pass| !matches!(pass.phase, Phase::Finish)) {
             pass.progress.hash = None;
             if let Phase::StartHash(_) = pass.phase {
-                pass.phase = Phase::Trim(Bytes::new());
+                pass.phase = Phase::Trim;
             }
         }
     }

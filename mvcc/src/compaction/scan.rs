@@ -1,4 +1,5 @@
-//! Reads spans, to list the ranges of their dead records and to compute a compaction's hash.
+//! Lists the ranges of the dead records in spans, and computes a compaction's hash. It reads a span
+//! only for its checksum, or if that has no list.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -56,6 +57,14 @@ enum Action {
     Hash,
     Backfill,
     Sweep,
+    /// Sweeps the listed records, without reading the span.
+    SweepListed,
+}
+
+impl Action {
+    fn reads(self) -> bool {
+        !matches!(self, Self::Skip | Self::SweepListed)
+    }
 }
 
 /// One step of a scan.
@@ -84,17 +93,19 @@ pub(crate) struct ScanResult {
 }
 
 impl Scan {
-    /// Plans to sweep the next spans that have at least this `share` of dead bytes. Unless
-    /// `has_complete_lists`, the tree may have dead records that no span lists.
+    /// Plans to sweep the next spans that are selected. Unless `has_complete_lists`, the tree may
+    /// have dead records that no span lists.
     pub(super) fn new(
         spans: &Spans,
-        (floor, share, has_complete_lists): (i64, usize, bool),
+        (floor, has_complete_lists): (i64, bool),
         progress: Progress,
         limits: &StoreOptions,
     ) -> Self {
         let (mut planned, mut bytes) = (Vec::new(), 0);
         for span in spans.unscanned(floor) {
-            let action = if span.dead_bytes > 0 && span.dead_share() >= share {
+            let action = if span.is_selected && span.dead.is_some() && !spans.has_checksums {
+                Action::SweepListed
+            } else if span.is_selected {
                 Action::Sweep
             } else if span.is_stale || (progress.hash.is_some() && span.last.main as i64 > floor) {
                 Action::Hash
@@ -103,7 +114,8 @@ impl Scan {
             } else {
                 Action::Skip
             };
-            let needs_list = action != Action::Skip && has_complete_lists;
+            let needs_list =
+                action == Action::SweepListed || (action.reads() && has_complete_lists);
             planned.push((if needs_list { span.clone() } else { span.without_list() }, action));
             bytes += if action == Action::Skip { 0 } else { span.bytes as usize };
             if bytes >= limits.sweep_bytes.max(1) {
@@ -123,14 +135,16 @@ impl Scan {
         let mut done = ScanResult { progress, ..ScanResult::default() };
         // A copy of the index slows the writer down.
         let (pin, snapshot) = (view.pin(), LazyCell::new(|| view.snapshot()));
-        let read = self.spans.iter().filter(|(_, action)| *action != Action::Skip);
+        let read = self.spans.iter().filter(|(_, action)| action.reads());
         pin.prefetch(read.flat_map(|(span, _)| [span.first, span.last]).map(tree_key));
         for (span, action) in &self.spans {
-            let mut dead = span.dead.as_ref().map(|dead| {
+            let sorted = span.dead.as_ref().map(|dead| {
                 let mut sorted = Vec::from_iter(dead.iter().copied().map(RecordPos::unpack));
-                sorted.sort_unstable();
-                sorted.into_iter().peekable()
+                // The list consists of a few sorted runs.
+                sorted.sort_by_key(|pos| pos.number());
+                sorted
             });
+            let mut dead = sorted.as_ref().map(|sorted| sorted.iter().copied().peekable());
             let is_dead = |pos: RecordPos, key: &[u8]| match &mut dead {
                 _ if pos.main as i64 > self.floor => false,
                 Some(dead) => {
@@ -147,6 +161,7 @@ impl Scan {
                     done.skip(span);
                     None
                 }
+                Action::SweepListed => Some(Some(done.sweep(span, sorted.iter().flatten()))),
                 _ => Some(self.read(span, *action, is_dead, &pin, &mut done)?),
             };
             if *action == Action::Backfill {
@@ -171,9 +186,6 @@ impl Scan {
         pin: &Pin<'_>,
         done: &mut ScanResult,
     ) -> Result<Option<Span>, Fatal> {
-        // Without its tombstone, a postponed put would bring its key back at the next start.
-        let keeps_tombstones =
-            done.progress.has_passed_postponed && !planted(Bug::TombstoneBeforePostponed);
         let (mut rest, mut scratch) = (None::<Span>, Vec::new());
         let values_end = if self.has_checksums { tree_key(span.last) } else { Key::MIN };
         for stored in pin.history(tree_key(span.first)).with_values(values_end) {
@@ -202,7 +214,7 @@ impl Scan {
             });
             checksum.filter(|_| is_hashed).into_iter().for_each(|it| done.add_to_hash(it));
 
-            if is_dead && action == Action::Sweep && !(keeps_tombstones && pos.is_tombstone()) {
+            if is_dead && action == Action::Sweep && done.may_remove(pos) {
                 done.add_garbage(pos);
             } else {
                 let rest = rest.get_or_insert_with(|| Span::at(pos));
@@ -225,6 +237,31 @@ impl Scan {
 }
 
 impl ScanResult {
+    /// Without its tombstone, a postponed put would bring its key back at the next start.
+    fn may_remove(&self, pos: RecordPos) -> bool {
+        !(pos.is_tombstone() && self.progress.has_passed_postponed)
+            || planted(Bug::TombstoneBeforePostponed)
+    }
+
+    /// Returns what is left of the span. Its bounds stay, even if that seems to be nothing.
+    fn sweep<'a>(&mut self, span: &Span, dead: impl Iterator<Item = &'a RecordPos>) -> Span {
+        let (mut rest, mut next) = (span.without_dead(), None);
+        for &pos in dead {
+            self.records_read += 1;
+            if self.may_remove(pos) {
+                self.is_in_garbage = next == Some((pos.main, pos.sub()));
+                next = Some((pos.main, pos.sub() + 1));
+                self.add_garbage(pos);
+            } else {
+                rest.bytes += space(pos);
+                rest.add_dead(pos);
+            }
+        }
+        self.is_in_garbage = false;
+        self.kept_bytes += u64::from(rest.bytes);
+        rest
+    }
+
     fn skip(&mut self, span: &Span) {
         self.progress.hash.take_if(|_| span.is_unread);
         self.add_to_hash(span.checksum);

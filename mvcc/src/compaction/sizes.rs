@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::{AddAssign, Sub};
 
-use crate::index::{Entries, Map, RecordPos, from_class, to_class};
+use crate::index::{KeyIndex, RecordPos, from_class, to_class};
 
 /// About what the tree adds to each key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 16;
@@ -65,23 +65,19 @@ pub(crate) struct Sizes {
 
 impl Sizes {
     /// Measures an index that has no compacted records.
-    pub(crate) fn of(keys: &Map<Entries>, revision: i64) -> Self {
+    pub(crate) fn of(keys: &KeyIndex, revision: i64) -> Self {
         let (mut sizes, mut by_age) = (Self::default(), Vec::new());
         let mut add_old = |floor: u64, pos| {
             let class = to_class(revision as u64 + 1 - floor, AGE_BITS) as usize;
             by_age.resize(by_age.len().max(class + 1), Amount::default());
             by_age[class] += Amount::of(pos);
         };
-        keys.for_each(|_, entry| {
-            let mut put = None;
-            entry.for_each_record(|record| {
-                put.take().into_iter().for_each(|put| add_old(record.pos.main, put));
-                match record.pos.is_tombstone() {
-                    true => add_old(record.pos.main + 1, record.pos),
-                    false => put = Some(record.pos),
-                }
-            });
-            put.into_iter().for_each(|put| sizes.live += Amount::of(put));
+        for (pos, replaced_at) in keys.queue().records() {
+            add_old(if pos.is_tombstone() { pos.main + 1 } else { replaced_at }, pos);
+        }
+        keys.for_each(|_, entry| match entry.pos() {
+            pos if pos.is_tombstone() => add_old(pos.main + 1, pos),
+            pos => sizes.live += Amount::of(pos),
         });
         for (class, amount) in by_age.into_iter().enumerate().rev() {
             sizes.old += amount;
@@ -168,6 +164,11 @@ impl Sizes {
         })
     }
 
+    /// The number of records in the index.
+    pub(crate) fn records(&self) -> u64 {
+        self.live.records + self.old.records
+    }
+
     /// The current data and its history.
     pub(super) fn needed(&self) -> Amount {
         let mut needed = self.live;
@@ -182,7 +183,7 @@ impl Sizes {
 
     /// # Panics
     /// If the sums are not those of `keys`. Only a bug in this crate can cause that.
-    pub(crate) fn assert_describes(&self, keys: &Map<Entries>) {
+    pub(crate) fn assert_describes(&self, keys: &KeyIndex) {
         let exact = Self::of(keys, keys.weight().newest as i64);
         assert_eq!((self.live, self.old), (exact.live, exact.old), "the sizes are not the index's");
     }

@@ -15,9 +15,13 @@ use crate::key_value::KeyValueRef;
 use crate::options::StoreOptions;
 use crate::view::{hash_record, hashed_len};
 
-/// The size limit of a span with several records. Removing one record reads its whole span, and
-/// each span takes 80 bytes of memory.
-const SPAN_BYTES: u32 = 32 << 10;
+/// Neighbouring spans of about this size are a *region*, which is swept as a whole. Smaller ones
+/// would free scattered blocks, and each jump in the file costs as much as writing 30 KB.
+const REGION_BYTES: u32 = 512 << 10;
+
+/// The size limit of a span with a checksum and several records. Removing one record reads its
+/// whole span, and each span takes 80 bytes of memory. Other spans are as large as a region.
+const HASHED_SPAN_BYTES: u32 = 32 << 10;
 
 /// The maximum number of spans in one step of a scan. The writer copies them twice.
 const STEP_SPANS_MAX: usize = 1024;
@@ -38,6 +42,8 @@ pub(super) struct Span {
     pub(super) is_stale: bool,
     /// The checksum lacks a record whose value was not read.
     pub(super) is_unread: bool,
+    /// The running pass is to sweep it.
+    pub(super) is_selected: bool,
 }
 
 impl Span {
@@ -53,6 +59,7 @@ impl Span {
             dead: Some(Vec::new()),
             is_stale: false,
             is_unread: false,
+            is_selected: false,
         }
     }
 
@@ -61,16 +68,16 @@ impl Span {
     }
 
     pub(super) fn add_dead(&mut self, pos: RecordPos) {
-        // Opening may report a tombstone twice.
-        let bytes = space(pos).min(self.bytes - self.dead_bytes);
-        self.dead_bytes += bytes;
-        self.tombstone_bytes += if pos.is_tombstone() { bytes } else { 0 };
+        // The record may have been removed with an unreadable leaf, and so not be counted.
+        self.dead_bytes += space(pos);
+        self.bytes = self.bytes.max(self.dead_bytes);
+        self.tombstone_bytes += if pos.is_tombstone() { space(pos) } else { 0 };
         self.dead.iter_mut().for_each(|dead| dead.push(pos.pack()));
     }
 
-    /// How much of it is dead, from 0 to [`SHARES`].
-    pub(super) fn dead_share(&self) -> usize {
-        (u64::from(self.dead_bytes) * SHARES as u64 / u64::from(self.bytes)) as usize
+    /// The same bounds, with only the records that are not dead.
+    pub(super) fn without_dead(&self) -> Self {
+        Self { last: self.last, bytes: self.bytes - self.dead_bytes, ..Self::at(self.first) }
     }
 
     pub(super) fn without_list(&self) -> Self {
@@ -100,8 +107,6 @@ pub(super) fn space(pos: RecordPos) -> u32 {
 /// The sums of the dead records in all spans.
 #[derive(Debug, Default)]
 struct Dead {
-    /// By [`Span::dead_share`].
-    by_share: [u64; SHARES + 1],
     bytes: u64,
     tombstone_bytes: u64,
     listed: u64,
@@ -111,7 +116,6 @@ impl Dead {
     /// `sign` is 1 to add a span, and -1 to subtract it.
     fn count(&mut self, span: &Span, sign: i64) {
         let add = |sum: &mut u64, term: u64| *sum = sum.wrapping_add_signed(sign * term as i64);
-        add(&mut self.by_share[span.dead_share()], span.dead_bytes.into());
         add(&mut self.bytes, span.dead_bytes.into());
         add(&mut self.tombstone_bytes, span.tombstone_bytes.into());
         add(&mut self.listed, span.listed());
@@ -138,21 +142,20 @@ impl Spans {
         Self { has_checksums: options.records_hashes, ..Self::default() }
     }
 
+    fn span_bytes(&self) -> u32 {
+        if self.has_checksums { HASHED_SPAN_BYTES } else { REGION_BYTES }
+    }
+
     /// Adds the newest record. Without `kv`, a later scan has to read it for its checksum.
     pub(crate) fn push(&mut self, pos: RecordPos, kv: Option<KeyValueRef<'_>>) {
-        let has_space = |span: &Span| span.bytes + space(pos) <= SPAN_BYTES;
+        let bytes_max = self.span_bytes();
+        let has_space = |span: &Span| span.bytes + space(pos) <= bytes_max;
         if !(std::mem::replace(&mut self.is_open, true) && self.list.last().is_some_and(has_space))
         {
             self.list.push(Span::at(pos));
         }
         let span = self.list.last_mut().expect("a span is open");
-        if span.dead_bytes == 0 {
-            span.push(pos);
-        } else {
-            self.dead.count(span, -1);
-            span.push(pos);
-            self.dead.count(span, 1);
-        }
+        span.push(pos);
         match kv {
             _ if !self.has_checksums => {}
             None => span.is_unread = true,
@@ -171,7 +174,9 @@ impl Spans {
     /// Records that a record has left the index. The spans list up to `listed_max` of them.
     pub(crate) fn add_dead(&mut self, pos: RecordPos, listed_max: u64) {
         assert!(self.gap.is_empty(), "spans cannot be searched during a scan");
-        self.last_found = self.find(pos);
+        if !self.list.get(self.last_found).is_some_and(|it| (it.first..=it.last).contains(&pos)) {
+            self.last_found = self.find(pos);
+        }
         // An unreadable leaf may be removed before the index is trimmed.
         let Some(span) = self.list.get_mut(self.last_found).filter(|span| span.first <= pos) else {
             return;
@@ -200,18 +205,40 @@ impl Spans {
         self.dead.bytes
     }
 
-    /// The highest share such that sweeping the spans which have it leaves at most `bytes`.
-    pub(super) fn share_that_leaves(&self, bytes: u64) -> usize {
+    /// Each region, with its dead bytes and their share of it, from 0 to [`SHARES`].
+    fn regions(&mut self) -> impl Iterator<Item = (&mut [Span], u64, usize)> {
+        let mut filled = 0;
+        let regions = self.list.chunk_by_mut(move |last, next| {
+            filled += last.bytes;
+            filled *= u32::from(filled + next.bytes <= REGION_BYTES);
+            filled > 0
+        });
+        regions.map(|spans| {
+            let sum = |of: fn(&Span) -> u32| spans.iter().map(|it| u64::from(of(it))).sum::<u64>();
+            let (dead, all) = (sum(|span| span.dead_bytes), sum(|span| span.bytes));
+            (spans, dead, (dead * SHARES as u64 / all.max(1)) as usize)
+        })
+    }
+
+    /// Selects the regions with the most dead bytes until at most `bytes` are left, and all that
+    /// have `share_max`. A span with only dead records costs nothing, and is selected too.
+    pub(super) fn select(&mut self, bytes: u64, share_max: usize) {
+        let mut by_share = [0; SHARES + 1];
+        self.regions().for_each(|(_, dead, share)| by_share[share] += dead);
         // Tombstones stay while an earlier record does. Once they matter, everything must go.
-        if 3 * self.dead.tombstone_bytes >= bytes {
-            return 0;
-        }
         let mut left = self.dead.tombstone_bytes;
+        let share_max = if 3 * left >= bytes { 0 } else { share_max };
         let is_too_much = |more: &u64| {
             left += more;
             left > bytes
         };
-        self.dead.by_share.iter().position(is_too_much).unwrap_or(SHARES)
+        let wanted = by_share.iter().position(is_too_much).unwrap_or(SHARES).min(share_max);
+        for (spans, _, share) in self.regions() {
+            for span in spans {
+                let is_worth_it = share >= wanted || span.dead_bytes == span.bytes;
+                span.is_selected = span.dead_bytes > 0 && is_worth_it;
+            }
+        }
     }
 
     /// The last revision in the spans that start at or below `floor`, while no scan runs.
@@ -234,8 +261,9 @@ impl Spans {
         self.gap.end += 1;
         self.dead.count(&old, -1);
         let Some(span) = read.unwrap_or(Some(old)) else { return };
+        let bytes_max = self.span_bytes();
         match self.list[..self.gap.start].last_mut() {
-            Some(last) if last.bytes + span.bytes <= SPAN_BYTES => {
+            Some(last) if last.bytes + span.bytes <= bytes_max => {
                 self.dead.count(last, -1);
                 last.join(span);
                 self.dead.count(last, 1);
@@ -265,7 +293,7 @@ impl Spans {
             base = span.last.main;
             let Span { checksum: Checksum { crc, len }, bytes, dead_bytes, .. } = *span;
             let flags = u32::from(span.is_stale) | u32::from(span.is_unread) << 1;
-            for number in [crc, len, bytes, dead_bytes, span.tombstone_bytes, flags] {
+            for number in [crc, len, bytes.max(1), dead_bytes, span.tombstone_bytes, flags] {
                 put_varint(number.into(), out);
             }
         }
@@ -293,6 +321,7 @@ impl Spans {
                 dead: (dead_bytes == 0).then(Vec::new),
                 is_stale: flags & 1 > 0,
                 is_unread: flags & 2 > 0,
+                is_selected: false,
             };
             spans.dead.count(&span, 1);
             spans.list.push(span);

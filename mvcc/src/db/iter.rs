@@ -11,7 +11,7 @@ use super::error::{Error, Result};
 use super::overlay::Overlay;
 use super::scope::{Span, after};
 use super::snapshot::Snapshot;
-use crate::index::{Entries, Map, RecordPos};
+use crate::index::{KeyIndex, RecordPos};
 use crate::{KeyValue, KeyValueRef};
 
 /// An iterator reads one key first, then this many, and then as many as it has read so far, up
@@ -76,7 +76,7 @@ impl<'a> Iter<'a> {
     }
 
     /// The keys, and the revision at which to read them.
-    fn index(&self) -> (&Map<Entries>, u64) {
+    fn index(&self) -> (&KeyIndex, u64) {
         let at = self.base.revision() as u64;
         self.overlay.as_ref().map_or((&self.base.state.keys, at), |it| (&it.keys, at + 1))
     }

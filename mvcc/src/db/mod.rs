@@ -246,11 +246,7 @@ impl Db {
     /// # Errors
     /// If the file cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        if let Some(state) = transaction::state(&self.scope) {
-            return state.get(key);
-        }
-        let value = self.shared.view.value(&self.scope.key(key.as_ref()));
-        value.map_err(|fatal| Error::of_store(fatal, self.scope.path()))
+        self.get_with(key, |kv| Bytes::copy_from_slice(kv.value))
     }
 
     /// The value of a key, with its revisions, its version and its lease.
@@ -258,7 +254,7 @@ impl Db {
     /// # Errors
     /// If the file cannot be read.
     pub fn get_key_value(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
-        self.state().get_key_value(key)
+        self.get_with(key, |kv| kv.to_owned())
     }
 
     /// Passes a key to `read` without copying its value, if it exists.
@@ -281,13 +277,22 @@ impl Db {
         key: impl AsRef<[u8]>,
         read: impl FnOnce(KeyValueRef<'_>) -> T,
     ) -> Result<Option<T>> {
-        self.state().get_with(key, read)
+        if let Some(state) = transaction::state(&self.scope) {
+            return state.get_with(key, read);
+        }
+        let key = key.as_ref();
+        let read = |kv: KeyValueRef<'_>| read(KeyValueRef { key, ..kv });
+        let found = self.shared.view.get_with(&self.scope.key(key), read);
+        found.map_err(|fatal| Error::of_store(fatal, self.scope.path()))
     }
 
     /// Whether a key exists. This reads nothing from the disk.
     #[must_use]
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.state().contains_key(key)
+        match transaction::state(&self.scope) {
+            Some(state) => state.contains_key(key),
+            None => self.shared.view.contains_key(&self.scope.key(key.as_ref())),
+        }
     }
 
     /// Iterates over all keys, from either end.

@@ -179,7 +179,7 @@ impl Options {
 
 pub(super) fn for_store() -> crate::StoreOptions {
     crate::StoreOptions {
-        // Each step of compaction waits for a commit, so small ones would not keep up.
+        // Each step of compaction waits for the writer, so small ones would not keep up.
         sweep_keys: 8192,
         records_hashes: false,
         counts_recent_revisions: false,

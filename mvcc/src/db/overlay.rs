@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::index::{Entries, KeyEntry, Map, RecordPos};
+use crate::index::{KeyIndex, NewRecord, RecordPos};
 use crate::view::Snapshot;
 use crate::{KeyValue, LeaseId};
 
@@ -75,20 +75,17 @@ impl Writes {
 /// iterator's clone costs only the nodes that later writes change.
 #[derive(Clone)]
 pub(super) struct Overlay {
-    pub(super) keys: Map<Entries>,
+    pub(super) keys: KeyIndex,
     /// The puts, each at the index that `keys` has as its sub-revision.
     puts: Arc<Mutex<Vec<KeyValue>>>,
 }
 
 impl Overlay {
     fn write(&mut self, key: &[u8], put: Option<KeyValue>) {
-        let Some(kv) = put else {
-            self.keys.remove(key);
-            return;
-        };
+        let Some(kv) = put else { return self.keys.overwrite(key, None) };
         let mut puts = self.puts.lock();
         let pos = RecordPos::new(kv.mod_revision as u64, puts.len() as u64, false);
-        self.keys.insert(key, KeyEntry::new(pos, pos.main, 1, 0));
+        self.keys.overwrite(key, Some(NewRecord::put(pos, 0, None)));
         puts.push(kv);
     }
 

@@ -67,8 +67,8 @@ impl ReadOnlyDb {
         Self::read(options.disk, &dir.join(TREE), None)
     }
 
-    /// Moves on to the store's current state. That takes time for the changes since the last one,
-    /// or as long as an opening if those were compacted.
+    /// Moves on to the store's current state. That reads the changes since the last one, and up to
+    /// about 16 MiB of the WAL. It takes as long as an opening if those changes were compacted.
     ///
     /// # Errors
     /// As [`ReadOnlyDb::open`]. The state is then unchanged.

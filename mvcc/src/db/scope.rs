@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::Interval;
-use crate::index::{Entries, Map};
+use crate::index::KeyIndex;
 
 /// Surrounds a table's name in its keys. No UTF-8 text has this byte.
 pub(super) const MARK: u8 = 0xff;
@@ -35,7 +35,7 @@ impl Layout {
     pub(super) const NEW: Self = Self { marks: 1, shared: BTreeMap::new() };
 
     /// A layout in which these keys of an earlier release stay where they are.
-    pub(super) fn around(keys: &Map<Entries>) -> Self {
+    pub(super) fn around(keys: &KeyIndex) -> Self {
         let (mut marks, mut rows, mut binary_keys) = (1, BTreeMap::<&str, u64>::new(), 0_u64);
         for (key, _) in keys.range(&[MARK], None) {
             if key[1..].starts_with(ESCAPE) {

@@ -10,7 +10,7 @@ use revd_disk::{Disk, Error};
 use super::file::BlockWriter;
 use super::fingerprints;
 use crate::encode::put_varint;
-use crate::index::{Entries, Map, encode_entry};
+use crate::index::{EntryEncoder, KeyIndex};
 use crate::leases::LeaseNumbers;
 
 /// The magic string, and the version of the format.
@@ -40,7 +40,9 @@ pub(crate) struct Contents {
     /// The encoded spans and garbage.
     pub(crate) compaction: Vec<u8>,
     pub(crate) pin: Pin<'static>,
-    pub(crate) keys: Map<Entries>,
+    pub(crate) keys: KeyIndex,
+    /// The number of records in `keys`.
+    pub(crate) records: u64,
     pub(crate) numbers: LeaseNumbers,
 }
 
@@ -78,14 +80,14 @@ impl Contents {
         drop(pin);
         file.write(&compaction)?;
         block.clear();
-        let mut before = &[][..];
+        let mut encoder = EntryEncoder::default();
         for (key, entry) in keys.range(b"", None) {
             if block.len() >= BLOCK_BYTES {
                 file.write(&block)?;
                 block.clear();
             }
             let lease = numbers.id(entry.lease()).unwrap_or_default();
-            encode_entry(std::mem::replace(&mut before, key), (key, entry), lease, &mut block);
+            encoder.add(key, entry, lease, &mut block);
         }
         if !block.is_empty() {
             file.write(&block)?;

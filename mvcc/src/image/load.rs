@@ -13,7 +13,7 @@ use super::{fingerprints, path_of};
 use crate::StoreOptions;
 use crate::compaction::{Garbage, Spans};
 use crate::encode::take_varint;
-use crate::index::{Entries, EntryDecoder, Map, RecordPos};
+use crate::index::{EntryDecoder, KeyIndex, RecordPos};
 use crate::leases::LeaseTable;
 use crate::planted::{Bug, planted};
 use crate::record::{self, tree_key};
@@ -24,10 +24,12 @@ const CHANGED_LEAVES_MIN: u64 = 256;
 
 /// The state before the records from `end` on. Its index may have compacted records.
 pub(crate) struct Loaded {
-    pub(crate) keys: Map<Entries>,
+    pub(crate) keys: KeyIndex,
     pub(crate) spans: Spans,
     pub(crate) garbage: Garbage,
     pub(crate) end: Key,
+    /// The number of records in the image.
+    pub(crate) records: u64,
     /// The records that have left the index, and are not yet dead in their spans.
     pub(crate) dead: Vec<RecordPos>,
 }
@@ -48,8 +50,9 @@ pub(crate) fn load(
     let mut rest = file.read()?;
     let (spans, garbage) = (Spans::decode(&mut rest, options)?, Garbage::decode(rest)?);
 
-    let (mut decoder, mut dead) = (EntryDecoder::default(), Vec::new());
+    let (mut decoder, mut dead, mut count) = (EntryDecoder::default(), Vec::new(), 0);
     let mut omitted = |records: &[RecordPos]| {
+        count += records.len() as u64;
         (tree_key(*records.last()?) < end).then_some(())?;
         let Some(at) = records.iter().rposition(|pos| changes.has_removed(*pos)) else {
             return Some(0);
@@ -65,7 +68,7 @@ pub(crate) fn load(
             decoder.add(&mut rest, |id| leases.number(id), &mut omitted)?;
         }
     }
-    Some(Loaded { keys: decoder.finish(), spans, garbage, end, dead })
+    Some(Loaded { keys: decoder.finish(), spans, garbage, end, records: count, dead })
 }
 
 /// The parts of the tree that may differ from the image.

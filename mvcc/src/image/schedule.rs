@@ -19,6 +19,11 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 /// written to a WAL too, so images add a twentieth.
 const CHANGES_PER_IMAGE: u64 = 10;
 
+/// It also waits for changes of this part of the store, up to a limit, because an image visits every
+/// leaf however few keys they have. That is half of the changes that make the last one useless.
+const RUNNING_ONE_IN: u64 = 2 * CHANGED_ONE_IN;
+const RUNNING_BYTES_MAX: u64 = 256 << 20;
+
 /// A closing store writes one after changes of this part of its size. Fewer are replayed quickly.
 const CLOSING_ONE_IN: u64 = 8;
 
@@ -93,10 +98,12 @@ impl Schedule {
         let size = known_bytes as u64 + (records - known) * BYTES_PER_RECORD;
         let useless_from = used / CHANGED_ONE_IN;
         let is_useless = self.records == 0 || changed > useless_from || file / 2 > size;
+        let interval =
+            (size * CHANGES_PER_IMAGE).max((used / RUNNING_ONE_IN).min(RUNNING_BYTES_MAX));
         let is_due = match time {
             ImageTime::Closing => file == 0 || is_useless || changed > size / CLOSING_ONE_IN,
             // With small values, each image would be useless long before the next one.
-            ImageTime::Running => size.max(1) * CHANGES_PER_IMAGE <= changed.min(useless_from),
+            ImageTime::Running => interval <= changed.min(useless_from),
         };
         let fits = |bytes| used >= STORE_BYTES_MIN && free >= FREE_BYTES_MIN + bytes;
         let (is_written, is_kept) = match self.is_tested {
@@ -108,8 +115,8 @@ impl Schedule {
 
     /// Without `contents`, the job removes the file.
     pub(crate) fn start(&mut self, contents: Option<Contents>) -> ImageJob {
-        if let Some(Contents { keys, .. }) = &contents {
-            (self.records, self.changed_bytes) = (keys.weight().records(), 0);
+        if let Some(Contents { records, .. }) = &contents {
+            (self.records, self.changed_bytes) = (*records, 0);
         }
         ImageJob {
             disk: Arc::clone(&self.disk),
@@ -138,6 +145,19 @@ mod tests {
         let due = |time, changed| saved(changed * MB).due(time, MB, 8_000 * MB, u64::MAX);
         assert_eq!([due(Running, 299), due(Running, 300)], [None, Some(Action::Write)]);
         assert_eq!([due(Closing, 3), due(Closing, 4)], [None, Some(Action::Write)]);
+    }
+
+    #[test]
+    fn with_large_values_the_size_of_the_store_sets_the_interval() {
+        let large = |changed| Schedule {
+            file_bytes: Arc::new(1_000.into()),
+            records: 30,
+            ..saved(changed)
+        };
+        for (used, interval) in [(400, 50), (8_000, 256)] {
+            let due = |changed| large(changed * MB).due(Running, 30, used * MB, u64::MAX);
+            assert_eq!([due(interval - 1), due(interval)], [None, Some(Action::Write)]);
+        }
     }
 
     #[test]

@@ -1,32 +1,41 @@
 //! Encodes and decodes the entries of the index for an [image](crate::image).
 
-use super::entry::{Entries, Entry};
+use super::entry::{Entry, NewRecord};
+use super::key_index::KeyIndex;
 use super::keys::common_len;
 use super::leaves::Leaves;
-use super::load::NewRecord;
-use super::map::Map;
 use super::position::RecordPos;
 use crate::encode::{put_varint, take_varint};
 use crate::key_value::LeaseId;
 
-/// Appends the entry of `key`, which follows the key `before`.
-pub(crate) fn encode_entry(
-    before: &[u8],
-    (key, entry): (&[u8], Entry<'_>),
-    lease: LeaseId,
-    out: &mut Vec<u8>,
-) {
-    let (shared, (create, version)) = (common_len(before, key), entry.generation());
-    put_varint(shared as u64, out);
-    put_varint((key.len() - shared) as u64, out);
-    out.extend_from_slice(&key[shared..]);
-    put_varint(entry.older_len() as u64, out);
-    let mut base = 0;
-    entry.for_each_record(|NewRecord { pos, .. }| {
-        pos.encode(std::mem::replace(&mut base, pos.main), out);
-    });
-    if entry.is_live() {
-        [base - create, version, lease.0 as u64].into_iter().for_each(|it| put_varint(it, out));
+/// Encodes entries in the order of their keys.
+#[derive(Default)]
+pub(crate) struct EntryEncoder<'a> {
+    key: &'a [u8],
+    positions: Vec<RecordPos>,
+}
+
+impl<'a> EntryEncoder<'a> {
+    pub(crate) fn add(
+        &mut self,
+        key: &'a [u8],
+        entry: Entry<'_>,
+        lease: LeaseId,
+        out: &mut Vec<u8>,
+    ) {
+        let shared = common_len(std::mem::replace(&mut self.key, key), key);
+        put_varint(shared as u64, out);
+        put_varint((key.len() - shared) as u64, out);
+        out.extend_from_slice(&key[shared..]);
+        self.positions.extend(entry.newest_first());
+        put_varint(self.positions.len() as u64 - 1, out);
+        let (mut base, (create, version)) = (0, entry.generation());
+        for pos in self.positions.drain(..).rev() {
+            pos.encode(std::mem::replace(&mut base, pos.main), out);
+        }
+        if entry.is_live() {
+            [base - create, version, lease.0 as u64].into_iter().for_each(|it| put_varint(it, out));
+        }
     }
 }
 
@@ -63,7 +72,7 @@ impl EntryDecoder {
             pos = RecordPos::decode(pos.main, rest).filter(|next| *next > pos)?;
             self.positions.push(pos);
         }
-        let mut newest = NewRecord { pos, create: 0, version: 0, lease: 0 };
+        let mut newest = NewRecord::at(pos);
         if !pos.is_tombstone() {
             newest.create = pos.main.checked_sub(take_varint(rest)?)?;
             newest.version = take_varint(rest).filter(|version| *version > 0)?;
@@ -74,15 +83,12 @@ impl EntryDecoder {
         if let [first, later @ ..] = &self.positions[omitted(&self.positions)?..] {
             // Only the newest record keeps the other fields.
             self.leaves.add_key(&self.key, NewRecord { pos: *first, ..newest });
-            let NewRecord { create, version, lease, .. } = newest;
-            for pos in later {
-                self.leaves.last_entry().add(*pos, create, version, lease, -1);
-            }
+            later.iter().for_each(|pos| self.leaves.add_record(NewRecord { pos: *pos, ..newest }));
         }
         Some(())
     }
 
-    pub(crate) fn finish(self) -> Map<Entries> {
-        self.leaves.into_map()
+    pub(crate) fn finish(self) -> KeyIndex {
+        self.leaves.into_index()
     }
 }

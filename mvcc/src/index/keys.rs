@@ -3,14 +3,12 @@
 //! Clones share that buffer, because most writes change no key of the nodes that they copy. The
 //! overhead is 4 bytes per key, or none if all keys in the node have the same length.
 
-use revd_disk::internal::prefetch_line;
+use std::ops::Range;
+
+use revd_disk::internal::prefetch_lines;
 
 use super::buffer::Buffer;
 
-const CACHE_LINE_BYTES: usize = 64;
-/// The number of cache lines prefetched before a search: as many as the CPU can load in parallel,
-/// and slightly more than the keys of most leaves occupy.
-const PREFETCH_LINES: usize = 24;
 /// The spare capacity after an insertion. It is small, because most nodes are then kept unchanged.
 const SPARE_BYTES: usize = 96;
 const SPARE_ENDS: usize = 3;
@@ -181,33 +179,42 @@ impl Keys {
         &self.bytes[self.bounds.begin(at)..self.bounds.begin(at + 1)]
     }
 
-    /// Prefetches the keys into the CPU cache in parallel, where a binary search would incur the
-    /// cache misses one after another. This makes searches 20% faster in a large map, where leaves
-    /// are not cached, and costs nothing otherwise.
-    pub(super) fn prefetch(&self) {
-        self.bytes.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES).for_each(prefetch_line);
+    /// The start of the first key, which must be that long.
+    pub(super) fn first_bytes(&self, len: usize) -> &[u8] {
+        &self.bytes[..len]
+    }
+
+    /// Starts to load these keys into the CPU cache.
+    #[inline]
+    pub(super) fn prefetch(&self, keys: Range<usize>) {
+        prefetch_lines(&self.bytes[self.bounds.begin(keys.start)..self.bounds.begin(keys.end)]);
+    }
+
+    /// Starts to load what locates the keys.
+    #[inline]
+    pub(super) fn prefetch_bounds(&self) {
+        if let Bounds::Ends(ends) = &self.bounds {
+            prefetch_lines(&**ends);
+        }
     }
 
     /// The number of keys below `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
-        self.prefetch();
-        self.partition(key, |other| other < key)
+        self.partition(0..self.len(), key, |other| other < key)
     }
 
-    /// The number of keys less than or equal to `key`.
-    pub(super) fn not_above(&self, key: &[u8]) -> usize {
-        self.prefetch();
-        self.not_above_in_cache(key)
-    }
-
-    pub(super) fn not_above_in_cache(&self, key: &[u8]) -> usize {
-        self.partition(key, |other| other <= key)
-    }
-
-    /// `is_left` decides for the keys that start like `key`.
+    /// A binary search `within` some keys. `is_left` decides for those that start like `key`.
     #[inline(always)]
-    fn partition(&self, key: &[u8], is_left: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut len, wanted) = (0, self.len(), leading(key));
+    pub(super) fn partition(
+        &self,
+        within: Range<usize>,
+        key: &[u8],
+        is_left: impl Fn(&[u8]) -> bool,
+    ) -> usize {
+        let (mut low, mut len, wanted) = (within.start, within.len(), leading(key));
+        if len > 2 {
+            self.prefetch(within);
+        }
         while len > 0 {
             let (half, other) = (len / 2, self.get(low + len / 2));
             let found = leading(other);
@@ -217,12 +224,6 @@ impl Keys {
             len = half;
         }
         low
-    }
-
-    /// The index of `key`, or `Err` with its insertion point.
-    pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let at = self.below(key);
-        if at < self.len() && self.get(at) == key { Ok(at) } else { Err(at) }
     }
 
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) {
@@ -293,13 +294,11 @@ mod tests {
     fn keys_are_inserted_found_removed_split_and_appended() {
         let mut keys = Keys::default();
         for key in ["m", "", "zz", "abc", "n"] {
-            let at = keys.find(key.as_bytes()).unwrap_err();
-            keys.insert(at, key.as_bytes());
+            keys.insert(keys.below(key.as_bytes()), key.as_bytes());
         }
         let all = |keys: &Keys| (0..keys.len()).map(|i| keys.get(i).to_vec()).collect::<Vec<_>>();
         assert_eq!(all(&keys), [&b""[..], b"abc", b"m", b"n", b"zz"]);
-        assert_eq!(keys.find(b"m"), Ok(2));
-        assert_eq!((keys.below(b"m"), keys.not_above(b"m")), (2, 3));
+        assert_eq!((keys.below(b"m"), keys.below(b"ma")), (2, 3));
         keys.remove(1);
         let right = keys.split_off(2);
         assert_eq!(all(&keys), [&b""[..], b"m"]);

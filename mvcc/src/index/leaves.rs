@@ -1,39 +1,45 @@
-//! Bulk loading of index leaves from sorted keys, and k-way merging of the resulting lists of
-//! leaves.
+//! Bulk loading of the index from sorted keys, and k-way merging of the resulting lists of leaves.
 //!
 //! Leaves are filled sequentially, without searching, splitting or moving entries. The lists are
-//! merged into one, and the inner nodes are then built on top. `floor` is the compacted revision,
-//! or -1 if the store was never compacted.
+//! merged into one, and the inner nodes and the queue are then built. `floor` is the compacted
+//! revision, or -1 if the store was never compacted.
 
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+use std::sync::Arc;
 
-use super::column::{Column, EntryMut};
-use super::entry::{Entries, Entry, KeyEntry, TrimResult};
+use revd_disk::internal::prefetch_lines;
+
+use super::entry::{KeyEntry, NewRecord};
+use super::key_index::KeyIndex;
 use super::keys::{Keys, common_len};
-use super::load::{NewRecord, Omitted, word};
+use super::load::{Omitted, word};
 use super::map::{LEAF_BYTES_MAX, Leaf, Map};
+use super::position::{PackedPos, RecordPos};
+use super::queue::{Link, Queue};
+use super::weight::LEAF_MAX;
 
 /// A leaf is filled to this length, so that the first insertions neither allocate nor split it.
-const LOADED_LEN: usize = Entries::LEN_MAX - 5;
+const LOADED_LEN: usize = LEAF_MAX - 5;
 
 /// The capacity for this much of a filled leaf. A leaf splits after it has exceeded its limit.
 fn with_room(len: usize) -> usize {
-    (len * (Entries::LEN_MAX + 1)).div_ceil(LOADED_LEN)
+    (len * (LEAF_MAX + 1)).div_ceil(LOADED_LEN)
 }
 
-/// Keys in ascending order, with their index entries.
+/// Keys in ascending order, with their records.
 #[derive(Debug, Default)]
 pub(super) struct Leaves {
-    closed: Vec<Leaf<Entries>>,
+    closed: Vec<Leaf<KeyEntry>>,
     /// The keys of the leaf that is being filled, the offsets at which they end, and their entries.
     bytes: Vec<u8>,
     ends: Vec<u32>,
-    entries: Entries,
+    entries: Vec<KeyEntry>,
+    /// The older records of the entries that have a link, key by key, each with the next one.
+    replaced: Vec<[PackedPos; 2]>,
 }
 
 impl Leaves {
-    /// The last key, unless it was trimmed.
     pub(super) fn last_key(&self) -> Option<&[u8]> {
         let (_, before) = self.ends.split_last()?;
         Some(&self.bytes[before.last().map_or(0, |end| *end as usize)..])
@@ -49,20 +55,18 @@ impl Leaves {
         floor: i64,
         on_omitted: Omitted<'_>,
     ) {
-        let NewRecord { pos, create, version, lease } = written;
         if self.last_key() != Some(key) {
-            return self.add_key(key, written);
+            self.add_key(key, written);
+        } else if written.pos.main as i64 <= floor {
+            on_omitted(self.replace_last(written, Link::NONE));
+        } else {
+            self.add_record(written);
         }
-        if pos.main as i64 <= floor {
-            on_omitted(self.last_entry().as_ref().pos());
-        }
-        self.last_entry().add(pos, create, version, lease, floor);
     }
 
     /// Adds the first record of a key.
     #[inline]
     pub(super) fn add_key(&mut self, key: &[u8], written: NewRecord) {
-        let NewRecord { pos, create, version, lease } = written;
         debug_assert!(
             self.last_key().is_none_or(|last| last < key),
             "keys must be added in ascending order"
@@ -72,26 +76,22 @@ impl Leaves {
             self.close();
         }
         if self.ends.is_empty() {
-            self.entries = Entries::with_capacity(with_room(LOADED_LEN));
+            self.entries = Vec::with_capacity(with_room(LOADED_LEN));
         }
         self.bytes.extend_from_slice(key);
         self.ends.push(u32::try_from(self.bytes.len()).expect("a key's length fits in a u32"));
-        self.entries.push_last(KeyEntry::new(pos, create, version, lease));
+        self.entries.push(KeyEntry::new(written, Link::NONE));
     }
 
-    /// Removes the last key's records that are compacted at `floor`, and the key itself if it has
-    /// none left. This drops a compacted tombstone, which `add` keeps so that it can still replace
-    /// a put from an older list.
-    fn trim(&mut self, floor: u64) {
-        if !self.ends.is_empty() && self.last_entry().trim(floor) == TrimResult::Removed {
-            self.ends.pop();
-            self.bytes.truncate(self.ends.last().map_or(0, |end| *end as usize));
-            self.entries.remove(self.ends.len());
-        }
+    /// Adds a further record to the last key.
+    pub(super) fn add_record(&mut self, written: NewRecord) {
+        let replaced = self.replace_last(written, Link::PENDING);
+        self.replaced.push([replaced.pack(), written.pos.pack()]);
     }
 
-    pub(super) fn last_entry(&mut self) -> EntryMut<'_, Entries> {
-        EntryMut { at: self.entries.len() - 1, column: &mut self.entries }
+    fn replace_last(&mut self, written: NewRecord, link: Link) -> RecordPos {
+        let last = self.entries.last_mut().expect("a key was added");
+        std::mem::replace(last, KeyEntry::new(written, link)).pos()
     }
 
     /// Finishes the last leaf.
@@ -101,7 +101,7 @@ impl Leaves {
         }
         let (bytes, len) = (self.bytes.len(), with_room(self.ends.len()));
         let capacity = with_room(bytes).min(LEAF_BYTES_MAX).max(bytes);
-        let keys = Keys::from_parts(&self.bytes, &self.ends, (capacity, len));
+        let keys = Keys::from_parts(&self.bytes, &self.ends, (capacity, len)).into();
         let mut entries = std::mem::take(&mut self.entries);
         entries.shrink_to(len);
         self.closed.push(Leaf { keys, entries, is_loaded: true });
@@ -109,27 +109,27 @@ impl Leaves {
         self.ends.clear();
     }
 
-    fn finish(mut self) -> Vec<Leaf<Entries>> {
+    pub(super) fn into_index(mut self) -> KeyIndex {
         self.close();
-        self.closed
-    }
-
-    /// Makes a map of the leaves.
-    pub(super) fn into_map(self) -> Map<Entries> {
-        Map::from_sorted(self.finish())
+        let (mut leaves, (older, links)) = (self.closed, Queue::of_keys(self.replaced));
+        let entries = leaves.iter_mut().flat_map(|leaf| &mut leaf.entries);
+        for (link, entry) in links.into_iter().zip(entries.filter(|it| it.link != Link::NONE)) {
+            entry.link = link;
+        }
+        KeyIndex { map: Map::from_sorted(leaves), older: Arc::new(older) }
     }
 }
 
-/// Merges `lists`, which are ordered oldest first, and omits records that are compacted at `floor`.
+/// Merges `lists`, which are ordered oldest first, and omits records that are replaced at `floor`.
 /// The inputs are freed leaf by leaf, so that memory use does not double.
 pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, on_omitted: Omitted<'_>) -> Leaves {
-    if lists.len() == 1 && floor < 0 {
+    if lists.len() == 1 {
         return lists.remove(0);
     }
     // The lists are sorted, so the prefix that their ends share (`prefix_len` bytes) is common to
     // all keys, and comparisons can skip it.
-    let lists = Vec::from_iter(lists.into_iter().map(Leaves::finish));
-    let ends = lists.iter().filter_map(|list| list.first().zip(list.last()));
+    lists.iter_mut().for_each(Leaves::close);
+    let ends = lists.iter().filter_map(|list| list.closed.first().zip(list.closed.last()));
     let ends = ends.flat_map(|(first, last)| [first.keys.get(0), last.last_key()]);
     let prefix_len = common_prefix_len(ends);
     let heads = lists.into_iter().enumerate();
@@ -138,20 +138,17 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, on_omitted: Omitted<'_>)
     let mut heads: BinaryHeap<Box<MergeCursor>> = heads.map(Box::new).collect();
     let mut merged = Leaves::default();
     while let Some(mut head) = heads.peek_mut() {
-        let (key, entry) = head.get();
-        // When a new key starts, the previous key has all its records and can be trimmed.
-        if let Ok(floor) = u64::try_from(floor)
-            && merged.last_key() != Some(key)
-        {
-            merged.trim(floor);
+        let MergeCursor { leaf, at, replaced, .. } = &mut **head;
+        let (key, entry) = (leaf.keys.get(*at), &leaf.entries[*at]);
+        let mut has_older = entry.link != Link::NONE;
+        while has_older && let Some([pos, by]) = replaced.next() {
+            merged.add(key, NewRecord::at(RecordPos::unpack(pos)), floor, on_omitted);
+            has_older = by != entry.pos().pack();
         }
-        entry.for_each_record(|written| merged.add(key, written, floor, on_omitted));
+        merged.add(key, entry.record(), floor, on_omitted);
         if !head.advance(prefix_len) {
             PeekMut::pop(head);
         }
-    }
-    if let Ok(floor) = u64::try_from(floor) {
-        merged.trim(floor);
     }
     merged
 }
@@ -170,22 +167,23 @@ struct MergeCursor {
     word: u128,
     /// The index of the list. Lists with lower indexes have older records.
     list_index: usize,
-    leaf: Leaf<Entries>,
+    leaf: Leaf<KeyEntry>,
     at: usize,
-    others: std::vec::IntoIter<Leaf<Entries>>,
+    others: std::vec::IntoIter<Leaf<KeyEntry>>,
+    replaced: std::vec::IntoIter<[PackedPos; 2]>,
 }
 
 impl MergeCursor {
-    fn new(list: Vec<Leaf<Entries>>, list_index: usize, prefix_len: usize) -> Option<Self> {
-        let mut others = list.into_iter();
+    fn new(list: Leaves, list_index: usize, prefix_len: usize) -> Option<Self> {
+        let (mut others, replaced) = (list.closed.into_iter(), list.replaced.into_iter());
         let leaf = others.next()?;
-        let mut head = Self { word: 0, list_index, leaf, at: 0, others };
-        head.word = word(&head.get().0[prefix_len..]);
+        let mut head = Self { word: 0, list_index, leaf, at: 0, others, replaced };
+        head.word = word(&head.key()[prefix_len..]);
         Some(head)
     }
 
-    fn get(&self) -> (&[u8], Entry<'_>) {
-        (self.leaf.keys.get(self.at), Entry { column: &self.leaf.entries, at: self.at })
+    fn key(&self) -> &[u8] {
+        self.leaf.keys.get(self.at)
     }
 
     /// Moves to the next key. False if there is none.
@@ -193,18 +191,18 @@ impl MergeCursor {
         self.at += 1;
         if self.at == self.leaf.entries.len() {
             let Some(next) = self.others.next() else { return false };
-            next.keys.prefetch();
-            next.entries.prefetch();
+            next.keys.prefetch(0..next.entries.len());
+            prefetch_lines(&*next.entries);
             (self.leaf, self.at) = (next, 0);
         }
-        self.word = word(&self.get().0[prefix_len..]);
+        self.word = word(&self.key()[prefix_len..]);
         true
     }
 }
 
 impl Ord for MergeCursor {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let by_key = || other.get().0.cmp(self.get().0);
+        let by_key = || other.key().cmp(self.key());
         other.word.cmp(&self.word).then_with(by_key).then(other.list_index.cmp(&self.list_index))
     }
 }

@@ -6,10 +6,10 @@
 
 use revd_disk::internal::prefetch_line;
 
-use super::entry::Entries;
+use super::entry::NewRecord;
+use super::key_index::KeyIndex;
 use super::keys::common_len;
 use super::leaves::{Leaves, merge};
-use super::map::Map;
 use super::position::RecordPos;
 
 /// The maximum number of records per batch. Tests use fewer, to get several batches.
@@ -19,18 +19,7 @@ const PREFETCH_RECORDS: usize = 8;
 /// A batch is flushed when its keys reach this size.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// A record that is added to the index.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct NewRecord {
-    pub(crate) pos: RecordPos,
-    /// The create revision. It and the version are zero in a tombstone.
-    pub(crate) create: u64,
-    pub(crate) version: u64,
-    /// The 32-bit number that stands for the lease's id (see `LeaseNumbers`); 0 for none.
-    pub(crate) lease: u32,
-}
-
-/// Receives each compacted record that is left out of the index. A tombstone may be reported twice.
+/// Receives each compacted record that is left out of the index.
 pub(super) type Omitted<'a> = &'a mut dyn FnMut(RecordPos);
 
 /// An index that is being built.
@@ -51,10 +40,6 @@ impl IndexBuilder {
 
     /// Adds a record, which must be newer than all previous ones.
     pub(crate) fn add(&mut self, key: &[u8], written: NewRecord, omitted: Omitted<'_>) {
-        // `merge` drops such a tombstone, possibly without reporting it.
-        if written.pos.is_tombstone() && (written.pos.main as i64) < self.floor {
-            omitted(written.pos);
-        }
         self.batch.push(key, written);
         if self.batch.records.len() >= BATCH_RECORDS_MAX
             || self.batch.key_bytes.len() >= BATCH_BYTES_MAX
@@ -64,10 +49,14 @@ impl IndexBuilder {
     }
 
     /// The index with all added records.
-    pub(crate) fn finish(mut self, omitted: Omitted<'_>) -> Map<Entries> {
+    pub(crate) fn finish(mut self, omitted: Omitted<'_>) -> KeyIndex {
         self.flush_batch(omitted);
         drop(self.batch);
-        merge(self.lists, self.floor, omitted).into_map()
+        let mut index = merge(self.lists, self.floor, omitted).into_index();
+        if let Ok(floor) = u64::try_from(self.floor) {
+            index.trim(floor).into_iter().for_each(omitted);
+        }
+        index
     }
 
     fn flush_batch(&mut self, omitted: Omitted<'_>) {
@@ -210,9 +199,8 @@ pub(super) fn word(bytes: &[u8]) -> u128 {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::super::column::EntryMut;
     use super::*;
-    use crate::index::{Entry, KeyEntry, TrimResult};
+    use crate::index::{Entry, KeyEntry};
 
     fn written(main: u64) -> NewRecord {
         NewRecord { pos: RecordPos::new(main, 0, false), create: main, version: 1, lease: 0 }
@@ -256,31 +244,17 @@ mod tests {
 
     /// The expected result of [`IndexBuilder`]: each record is added to a map, which is then
     /// trimmed.
-    fn one_by_one(records: &[Record], floor: i64) -> Map<Entries> {
-        let mut map = Map::<Entries>::default();
+    fn one_by_one(records: &[Record], floor: i64) -> KeyIndex {
+        let mut index = KeyIndex::default();
         for (main, (key, is_tombstone)) in (2..).zip(records) {
             let pos = RecordPos::new(main, 0, *is_tombstone);
-            let version = u64::from(!is_tombstone);
-            let added = || KeyEntry::new(pos, pos.main * version, version, 0);
-            map.modify(key, |entry| match entry {
-                Some(mut entry) if *is_tombstone => (None, entry.delete(pos, -1)),
-                Some(mut entry) => {
-                    entry.put(pos, 0, -1);
-                    (None, ())
-                }
-                None => (Some(added()), ()),
+            let put = |before: Option<&KeyEntry>| NewRecord::put(pos, 0, before);
+            index.write(key, -1, |it| {
+                Some(if *is_tombstone { NewRecord::at(pos) } else { put(it) })
             });
         }
-        let keys: Vec<_> = map.range(b"", None).map(|(key, _)| key.to_vec()).collect();
-        for key in keys.iter().filter(|_| floor >= 0) {
-            let trim = |entry: Option<EntryMut<'_, Entries>>| {
-                (None, entry.map(|mut entry| entry.trim(floor as u64)))
-            };
-            if map.modify(key, trim) == Some(TrimResult::Removed) {
-                map.remove(key);
-            }
-        }
-        map
+        u64::try_from(floor).into_iter().for_each(|floor| drop(index.trim(floor)));
+        index
     }
 
     fn assert_loads(records: &[Record], floor: i64) {
@@ -299,7 +273,7 @@ mod tests {
         }
         let built = builder.finish(&mut drop);
         built.assert_invariants();
-        let entries = |map: &Map<Entries>| {
+        let entries = |map: &KeyIndex| {
             let of = |(key, entry): (&[u8], Entry<'_>)| {
                 (key.to_vec(), entry.since(0).collect::<Vec<_>>(), entry.generation())
             };

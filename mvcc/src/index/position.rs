@@ -1,4 +1,4 @@
-//! Record positions (main revision, sub-revision and tombstone flag), and packed lists of them.
+//! Record positions (main revision, sub-revision and tombstone flag), and their encodings.
 //!
 //! A packed position takes 12 bytes, where a struct with a `u64` and a `u32` takes 16.
 
@@ -6,11 +6,8 @@ use std::cmp::Ordering;
 
 use crate::encode::{put_varint, take_varint};
 
-/// The number of `u32` words in a packed position: the low half of `main`, its high half with the
-/// size in the top byte, and `sub_and_kind`.
-pub(super) const WORDS: usize = 3;
-
-pub(crate) type PackedPos = [u32; WORDS];
+/// The low half of `main`, its high half with the size in the top byte, and `sub_and_kind`.
+pub(crate) type PackedPos = [u32; 3];
 
 /// A size keeps this many bits after its highest one.
 const SIZE_BITS: u32 = 3;
@@ -121,69 +118,19 @@ impl RecordPos {
         Some(Self { main, sub_and_kind, size: *rest.split_off_first()? })
     }
 
+    /// A number that has the order of the positions, and sorts faster.
+    pub(crate) fn number(self) -> u128 {
+        u128::from(self.main) << u32::BITS | u128::from(self.sub_and_kind)
+    }
+
     pub(crate) fn pack(self) -> PackedPos {
-        let [low, high] = halves(self.main + u64::from(self.size) * Self::MAIN_END);
-        [low, high, self.sub_and_kind]
+        let both = self.main + u64::from(self.size) * Self::MAIN_END;
+        [both as u32, (both >> 32) as u32, self.sub_and_kind]
     }
 
     pub(crate) fn unpack([low, high, sub_and_kind]: PackedPos) -> Self {
-        let both = from_halves(low, high);
+        let both = u64::from(high) << 32 | u64::from(low);
         Self { main: both % Self::MAIN_END, sub_and_kind, size: (both / Self::MAIN_END) as u8 }
-    }
-}
-
-/// The low and the high half of a number.
-pub(super) fn halves(number: u64) -> [u32; 2] {
-    [number as u32, (number >> 32) as u32]
-}
-
-/// A number from its two halves.
-pub(super) fn from_halves(low: u32, high: u32) -> u64 {
-    u64::from(high) << 32 | u64::from(low)
-}
-
-/// Packed positions in ascending order.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PackedPositions<'a>(pub(super) &'a [u32]);
-
-impl<'a> PackedPositions<'a> {
-    pub(super) fn len(self) -> usize {
-        self.0.len() / WORDS
-    }
-
-    pub(super) fn get(self, at: usize) -> Option<RecordPos> {
-        Some(RecordPos::unpack(*self.0.get(WORDS * at..)?.first_chunk()?))
-    }
-
-    pub(super) fn first(self) -> Option<RecordPos> {
-        self.get(0)
-    }
-
-    pub(super) fn last(self) -> Option<RecordPos> {
-        self.get(self.len().checked_sub(1)?)
-    }
-
-    /// The positions from index `at` on.
-    pub(super) fn from(self, at: usize) -> PackedPositions<'a> {
-        PackedPositions(&self.0[WORDS * at..])
-    }
-
-    /// The number of positions for which `is_left` is true. These must come first.
-    pub(super) fn partition_point(self, is_left: impl Fn(RecordPos) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = (low + high) / 2;
-            if self.get(middle).is_some_and(&is_left) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        low
-    }
-
-    pub(super) fn iter(self) -> impl Iterator<Item = RecordPos> + use<'a> {
-        (0..self.len()).filter_map(move |at| self.get(at))
     }
 }
 
@@ -198,23 +145,5 @@ mod tests {
             let pos = RecordPos::unpack(last.with_bytes(bytes as usize).pack());
             assert!(pos == last && (bytes - bytes / 9..=bytes).contains(&pos.bytes()), "{bytes}");
         }
-    }
-
-    #[test]
-    fn packed_positions_round_trip() {
-        let positions = [
-            RecordPos::new(1, 0, false),
-            RecordPos::new(1, (1 << 31) - 1, true),
-            RecordPos::new(u64::from(u32::MAX), 5, false),
-            RecordPos::new(RecordPos::MAIN_END - 1, 0, true),
-        ];
-        let words: Vec<u32> = positions.iter().flat_map(|pos| pos.pack()).collect();
-        let packed = PackedPositions(&words);
-        assert_eq!(packed.iter().collect::<Vec<_>>(), positions);
-        assert_eq!((packed.first(), packed.last()), (Some(positions[0]), Some(positions[3])));
-        assert_eq!(packed.partition_point(|pos| pos.main <= 1), 2);
-        assert_eq!(packed.from(3).len(), 1);
-        assert_eq!(packed.get(4), None);
-        assert_eq!(PackedPositions::default().last(), None);
     }
 }

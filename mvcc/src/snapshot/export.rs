@@ -11,7 +11,7 @@ use super::extend_hash;
 use super::pins::{ExportGuard, ExportPins};
 use super::position::SnapshotPosition;
 use crate::error::Fatal;
-use crate::index::{Entries, Map};
+use crate::index::KeyIndex;
 use crate::key_value::Revision;
 use crate::record;
 use crate::store::FIRST_APPLICATION_TABLE;
@@ -44,7 +44,7 @@ pub struct Export {
     opening: Opening,
     /// The index of the exported state, which determines the records at or below the floor that
     /// belong to the snapshot.
-    keys: Map<Entries>,
+    keys: KeyIndex,
     edit: Option<EditRow>,
     id: u64,
     next: Next,

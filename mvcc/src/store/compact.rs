@@ -15,7 +15,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use revd_btree::{Key, Reserve, SpaceEstimate, SweepResult};
 
 use super::tables::{FINISHED_COMPACTION_ROW, META, SCHEDULED_COMPACTION_ROW};
@@ -24,7 +23,6 @@ use crate::compaction::{
     Allowance, Phase, REPACK_STEP_BYTES, Step, StepResult, SweepJob, SweepJobResult,
 };
 use crate::error::{Fatal, Rejected};
-use crate::index::TrimResult;
 use crate::key_value::Revision;
 use crate::planted::{Bug, planted};
 use crate::view::push_compaction_hash;
@@ -37,9 +35,6 @@ pub(crate) const PINNED_BYTES_MIN: u64 = 1 << 20;
 
 /// These records have taken a few MB in the index.
 const FREED_RECORDS_MIN: u64 = 50_000;
-
-/// A step removes at most this many records from the index for each key that it may visit.
-const TRIMMED_PER_KEY: usize = 4;
 
 impl Store {
     /// Raises the compaction floor. `revision` itself stays readable, but nothing below it. Returns
@@ -189,9 +184,10 @@ impl Store {
 
     fn plan_pass(&mut self) -> Option<Step> {
         if self.compaction.phase().is_none() {
-            self.compaction.start_pass(&self.view, self.is_changed);
+            let deleted = self.keys.read().weight().deleted;
+            self.compaction.start_pass(&self.view, self.is_changed, deleted);
         }
-        self.compaction.plan(&self.options)
+        self.compaction.plan(&self.options, &self.keys.read())
     }
 
     fn plan_repack(&mut self, from: Key) -> Result<Option<Step>, Fatal> {
@@ -257,52 +253,24 @@ impl Store {
                 }
                 StepResult::Unreadable(ranges) => store.compaction.add_unread_garbage(ranges),
                 StepResult::StartHash(hash) => store.compaction.hash_started(hash),
+                StepResult::Trim(front) => {
+                    store.edit_keys(|keys| keys.remove_front(&front));
+                    store.compaction.trimmed(front, &store.keys.read());
+                    store.is_changed = true;
+                }
                 StepResult::Scan(scanned) => store.compaction.scanned(scanned),
                 StepResult::InWriter => match store.compaction.phase() {
-                    Some((floor, Phase::Trim(from))) => store.trim(floor as u64, from.clone()),
                     Some((floor, Phase::Finish)) => store.finish_pass(floor)?,
-                    _ => unreachable!("a pass changes only through the results of its own jobs"),
+                    _ => {
+                        store.release_keys();
+                        let keys_max = store.options.sweep_keys.max(1);
+                        store.compaction.trim_tombstones(&store.keys, keys_max);
+                        store.is_changed = true;
+                    }
                 },
             }
             Ok(())
         })
-    }
-
-    /// Trims index entries from `from` on, up to the limits for one step.
-    fn trim(&mut self, floor: u64, mut from: Bytes) {
-        let keys_max = self.options.sweep_keys.max(1);
-        let (mut left, mut trimmed) = (keys_max, Vec::new());
-        let records_max = keys_max.saturating_mul(TRIMMED_PER_KEY);
-        let next = loop {
-            let mut next = None;
-            self.keys().visit_historical(&from, &mut |key, entry| {
-                if left == 0 || entry.has_droppable(floor) {
-                    next = Some(Bytes::copy_from_slice(key));
-                } else {
-                    left -= 1;
-                }
-                next.is_none()
-            });
-            match next {
-                Some(next) if left > 0 && trimmed.len() < records_max => from = next,
-                next => break next,
-            }
-            let last = self.edit_keys(|keys| {
-                keys.retain_from(&from, left, |mut entry| {
-                    let before = trimmed.len();
-                    trimmed.extend(entry.as_ref().compacted(floor).take(records_max - before));
-                    left -= 1;
-                    let last = trimmed[before..].last();
-                    last.is_none_or(|last| entry.remove_up_to(*last, false) == TrimResult::Kept)
-                })
-            });
-            if trimmed.len() < records_max {
-                from = [&last[..], &[0]].concat().into();
-            }
-            self.is_changed = true;
-        };
-        let keys = self.keys.lock().weight().live;
-        self.compaction.trimmed(((keys_max - left) as u64, keys), trimmed, next);
     }
 
     fn finish_pass(&mut self, floor: i64) -> Result<(), Fatal> {

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use revd_btree::{Key, ReadOnly, Reserve, SpaceEstimate};
 use revd_disk::Disk;
 
-use super::load::{self, Source};
+use super::load::Source;
 use super::open::{decode_revision, read_leases};
 use super::space::{record_space, tombstone_space};
 use super::tables::{META, SCHEDULED_COMPACTION_ROW};
-use super::write::prefetch_keys;
-use super::{Outcome, ReplicatedBatch, Store};
+use super::write::{PendingRevision, prefetch_keys};
+use super::{Outcome, ReplicatedBatch, Staged, Store};
 use crate::compaction::{Allowance, Sizes};
 use crate::error::Fatal;
 use crate::events::Change;
@@ -61,17 +61,50 @@ impl Store {
                 if writes.len() > 1 {
                     prefetch_keys(store, writes.iter().map(|(key, _)| &key[..]));
                 }
-                for (key, put) in writes.iter_mut().map(std::mem::take) {
-                    match put {
-                        Some((value, lease)) => store.write_put(&mut pending, key, value, lease)?,
-                        None if store.generation(&key).is_none() => {}
-                        None => store.write_tombstone(&mut pending, &key)?,
-                    }
-                }
+                store.write_some(&mut pending, writes)?;
             }
             store.finish(&pending);
             Ok(())
         })
+    }
+
+    /// Applies up to [`PREFETCH_KEYS`] writes. Locking the index once for all spares its readers.
+    fn write_some(
+        &mut self,
+        pending: &mut PendingRevision,
+        writes: &mut [KeyWrite],
+    ) -> Result<(), Fatal> {
+        let mut indexed = [None; PREFETCH_KEYS];
+        self.release_keys();
+        let mut keys = self.keys.write();
+        for ((key, put), indexed) in writes.iter().zip(&mut indexed) {
+            *indexed = keys.write(key, self.compaction.floor, |before| match put {
+                Some((value, lease)) => {
+                    let pos = pending.next(false).with_bytes(key.len() + value.len());
+                    Some(NewRecord::put(pos, self.leases.number(*lease), before))
+                }
+                None => before
+                    .filter(|before| before.is_live())
+                    .map(|_| NewRecord::at(pending.next(true).with_bytes(key.len()))),
+            });
+        }
+        drop(keys);
+        for ((key, put), indexed) in writes.iter_mut().map(std::mem::take).zip(indexed) {
+            let (value, lease) = put.unwrap_or_default();
+            indexed.map_or(Ok(()), |indexed| self.append(indexed, key, value, lease))?;
+        }
+        Ok(())
+    }
+
+    /// Takes what the next publish would make visible. The store itself can still read it.
+    pub(crate) fn take_unpublished(&mut self) -> Staged {
+        self.publish_tree();
+        self.stage()
+    }
+
+    /// Lets readers see the results of sweeps. They ignore the records after their revision.
+    pub(crate) fn publish_tree(&mut self) {
+        self.tree.publish();
     }
 
     /// Like [`Store::save`], but readers and watchers see nothing before the next publish.
@@ -139,13 +172,6 @@ impl Store {
     pub(crate) fn lease(&self, id: LeaseId) -> Option<crate::Lease> {
         self.leases.get(id)
     }
-
-    /// The create revision and the version of a key, if it exists.
-    fn generation(&self, key: &[u8]) -> Option<(i64, i64)> {
-        let keys = self.keys.lock();
-        let (create, version) = keys.get(key).filter(|entry| entry.is_live())?.generation();
-        Some((create as i64, version as i64))
-    }
 }
 
 /// The state of a tree, followed by `changes` and by a compaction at `compacted`. It has no leases,
@@ -176,7 +202,7 @@ pub(crate) fn read_state(
         let pos = record::pos(stored.key)?;
         let record::Head { create, version, lease, .. } = record::decode_head(pos, stored.head)?;
         let written = NewRecord { pos, create, version, lease: (lease != 0).into() };
-        load::add(&mut keys, record::user_key(&stored)?, written);
+        keys.write(record::user_key(&stored)?, floor, |_| Some(written));
     }
     for Change { is_put, sub, kv } in changes {
         let main = kv.mod_revision as u64;
@@ -185,7 +211,7 @@ pub(crate) fn read_state(
         let (pos, lease) = (RecordPos::new(main, *sub, !is_put), (kv.lease != 0).into());
         let (create, version) = (kv.create_revision as u64, kv.version as u64);
         if main > known {
-            load::add(&mut keys, &kv.key, NewRecord { pos, create, version, lease });
+            keys.write(&kv.key, floor, |_| Some(NewRecord { pos, create, version, lease }));
         }
     }
     let (compacted, gaps) = (compacted.max(floor), Gaps::load(&keys, &pin)?);
@@ -195,7 +221,7 @@ pub(crate) fn read_state(
         return read_state((disk, path, options), tree, (changes, compacted), None);
     }
     if compacted > earlier.map_or(floor, |it| it.compacted) {
-        load::trim(&mut keys, compacted as u64, &mut Vec::new());
+        keys.trim(compacted as u64);
     }
     let (recent, key_count) = (RecentChanges::since(revision), keys.weight().live);
     Ok(Snapshot { key_count, keys, recent, revision, compacted, gaps, ..Snapshot::default() })

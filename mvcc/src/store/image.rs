@@ -25,7 +25,7 @@ impl Store {
         token: impl FnOnce() -> u64,
     ) -> Result<Option<ImageJob>, Fatal> {
         self.poison_on_error(|store| {
-            let records = store.keys.lock().weight().records();
+            let records = store.compaction.sizes.records();
             Ok(match store.image.due(time, records, store.bytes_in_use(), free_bytes) {
                 Some(Action::Write) if store.pending.is_empty() => {
                     store.copy_for_image(token())?.map(|it| store.image.start(Some(it)))
@@ -50,6 +50,7 @@ impl Store {
             compaction,
             pin: self.view.pin_owned(),
             keys: self.keys(),
+            records: self.compaction.sizes.records(),
             numbers: self.numbers.clone(),
         }))
     }

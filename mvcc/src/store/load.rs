@@ -12,13 +12,13 @@ use crate::StoreOptions;
 use crate::compaction::{Garbage, Spans};
 use crate::error::Fatal;
 use crate::image::{self, Loaded};
-use crate::index::{Entries, Entry, IndexBuilder, KeyEntry, Map, NewRecord, RecordPos, TrimResult};
+use crate::index::{Entry, IndexBuilder, KeyIndex, NewRecord, RecordPos};
 use crate::key_value::LeaseId;
 use crate::leases::LeaseTable;
 use crate::record::{self, Head, KeyLocation};
 
 pub(super) struct Index {
-    pub(super) keys: Map<Entries>,
+    pub(super) keys: KeyIndex,
     pub(super) spans: Spans,
     pub(super) garbage: Garbage,
     /// The records that came from an image, if one was used.
@@ -60,12 +60,13 @@ impl Source<'_> {
         let pin = reader.pin();
         let row = pin.row(META, IMAGE_ROW).ok()?.filter(|_| options.loads_image)?;
         let token = u64::from_le_bytes(row.try_into().ok()?);
-        let Loaded { mut keys, mut spans, garbage, end, mut dead } =
+        let Loaded { mut keys, mut spans, garbage, end, records, mut dead } =
             image::load((disk, path, &pin), (token, floor), leases, options)?;
-        let image_records = Some(keys.weight().records() + dead.len() as u64);
-        let read =
-            self.read_records(end, &mut spans, |key, written, _| add(&mut keys, key, written));
-        u64::try_from(floor).into_iter().for_each(|floor| trim(&mut keys, floor, &mut dead));
+        let image_records = Some(records);
+        let read = self.read_records(end, &mut spans, |key, written, _| {
+            _ = keys.write(key, floor, |_| Some(written))
+        });
+        u64::try_from(floor).into_iter().for_each(|floor| dead.extend(keys.trim(floor)));
         dead.sort_unstable();
         dead.into_iter().for_each(|pos| spans.add_dead(pos, 0));
         Some(Index { keys, spans, garbage, image_records, read: read.ok()? })
@@ -102,33 +103,6 @@ impl Source<'_> {
             }
         }
         Ok((records, bytes))
-    }
-}
-
-pub(super) fn add(keys: &mut Map<Entries>, key: &[u8], written: NewRecord) {
-    let NewRecord { pos, create, version, lease } = written;
-    keys.modify(key, |entry| match entry {
-        Some(mut entry) => (None, entry.add(pos, create, version, lease, -1)),
-        None => (Some(KeyEntry::new(pos, create, version, lease)), ()),
-    });
-}
-
-/// Moves the records that are compacted at `floor` to `dead`.
-pub(super) fn trim(keys: &mut Map<Entries>, floor: u64, dead: &mut Vec<RecordPos>) {
-    let mut from = Vec::new();
-    loop {
-        let mut next = None;
-        keys.visit_historical(&from, &mut |key, entry| {
-            next = entry.has_droppable(floor).then(|| key.to_vec());
-            next.is_none()
-        });
-        let Some(next) = next else { return };
-        from = keys.retain_from(&next, usize::MAX, |mut entry| {
-            let before = dead.len();
-            dead.extend(entry.as_ref().compacted(floor));
-            let last = dead[before..].last();
-            last.is_none_or(|last| entry.remove_up_to(*last, false) == TrimResult::Kept)
-        });
     }
 }
 

@@ -84,6 +84,7 @@ mod replicate;
 mod retain;
 mod skip;
 mod space;
+mod staged;
 mod tables;
 pub(crate) mod txn;
 pub(crate) mod write;
@@ -100,6 +101,7 @@ pub use replace::ReplacedStore;
 pub use replicate::{LeaseChange, ReplicatedBatch};
 pub use retain::RetainedHistory;
 pub use revd_btree::{Checkpoint, CheckpointResult};
+pub(crate) use staged::Staged;
 pub use tables::FIRST_APPLICATION_TABLE;
 pub(crate) use tables::{IMAGE_ROW, LEASES, META, write_meta_rows};
 
@@ -141,9 +143,8 @@ use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 
 use crate::compaction::Compaction;
-use crate::events::Batch;
 use crate::gaps::Gaps;
-use crate::index::{Entries, Map, RecentChanges};
+use crate::index::{KeyIndex, RecentChanges};
 use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
 use crate::snapshot::ExportPins;
@@ -268,10 +269,10 @@ impl Store {
     /// The current statistics.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let weight = self.keys.lock().weight();
+        let keys = self.keys.read().weight().live;
         Stats {
-            keys: weight.live,
-            spare: weight.historical,
+            keys,
+            spare: self.compaction.sizes.records() - keys,
             leases: self.leases.count(),
             revision: self.revision,
             compacted: self.compaction.floor,
@@ -288,20 +289,14 @@ impl Store {
         if self.pending.is_empty() && !self.is_changed {
             return self.pin_deferred_reads();
         }
-        // The revision can advance without a change, when a compaction from another store is
-        // replayed.
-        let has_advanced = self.revision > self.view.revision().0;
-        let changes = self.publish_to_readers();
-        if has_advanced {
-            self.hub.publish(&Batch { changes, revision: self.revision });
-        }
+        self.stage().publish(|| self.tree.publish());
+        self.pin_deferred_reads();
     }
 
-    /// Returns the changes that have become visible.
-    fn publish_to_readers(&mut self) -> Vec<Change> {
+    fn stage(&mut self) -> Staged {
         let snapshot = Snapshot {
             keys: (),
-            key_count: self.keys.lock().weight().live,
+            key_count: self.keys.read().weight().live,
             recent: self.recent.clone(),
             leases: self.leases.clone(),
             revision: self.revision,
@@ -309,10 +304,9 @@ impl Store {
             gaps: self.gaps.clone(),
             hashes: Arc::clone(&self.hashes),
         };
-        self.view.publish(snapshot, || self.tree.publish());
-        self.pin_deferred_reads();
         (self.is_changed, self.has_edited_keys) = (false, false);
-        std::mem::take(&mut self.pending)
+        let changes = std::mem::take(&mut self.pending);
+        Staged { snapshot, changes, view: self.view.clone(), hub: self.hub.clone() }
     }
 
     /// Publishes, and returns the published state as a [`Checkpoint`], with `metadata` as its
@@ -388,17 +382,22 @@ impl Store {
     }
 
     /// A copy of the key index. Drop it before the next change, which would otherwise copy nodes.
-    fn keys(&self) -> Map<Entries> {
-        self.keys.lock().clone()
+    fn keys(&self) -> KeyIndex {
+        self.keys.read().clone()
     }
 
     /// Makes one short change to the key index. A reader may wait for it.
-    fn edit_keys<T>(&mut self, edit: impl FnOnce(&mut Map<Entries>) -> T) -> T {
+    fn edit_keys<T>(&mut self, edit: impl FnOnce(&mut KeyIndex) -> T) -> T {
+        self.release_keys();
+        edit(&mut self.keys.write())
+    }
+
+    /// Precedes each change to the key index, so that it need not copy nodes for nobody.
+    fn release_keys(&mut self) {
         // Only once, so that busy readers cause at most one more copy of each node.
         if !std::mem::replace(&mut self.has_edited_keys, true) {
             self.view.release_keys();
         }
-        edit(&mut self.keys.lock())
     }
 
     /// Runs a write. An error poisons the store, unless it occurred before any change.

@@ -13,14 +13,14 @@ use super::tables::{
 };
 use super::{Store, lease};
 use crate::StoreOptions;
-use crate::compaction::{Compaction, Sizes, Spans};
+use crate::compaction::{Compaction, Spans};
 use crate::error::{Fatal, OpenError};
 use crate::gaps::Gaps;
 use crate::image::Schedule;
 use crate::index::RecentChanges;
 use crate::key_value::LeaseId;
 use crate::leases::{Lease, LeaseNumbers, LeaseTable};
-use crate::lock::Mutex;
+use crate::lock::RwLock;
 use crate::view::{Snapshot, View};
 use crate::watch::Hub;
 
@@ -90,7 +90,7 @@ impl Store {
             Ok(metadata.to_vec())
         })?;
         let snapshot = Snapshot { revision: 1, compacted: -1, ..Snapshot::default() };
-        let compaction = Compaction::resume(-1, -1, Spans::new(&options), Sizes::default());
+        let compaction = Compaction::resume((-1, -1), Spans::new(&options), &snapshot.keys, 1);
         Ok(Self::assemble((disk, tree), snapshot, LeaseNumbers::default(), compaction, options))
     }
 
@@ -122,8 +122,7 @@ impl Store {
         // Compaction may have removed the newest records, but the revision must never decrease.
         let last = tree.last_key().map_or(0, |key| key.main as i64);
         let revision = last.max(1).max(scheduled).max(finished);
-        let sizes = Sizes::of(&keys, revision);
-        let mut compaction = Compaction::resume(scheduled, finished, spans, sizes);
+        let mut compaction = Compaction::resume((scheduled, finished), spans, &keys, revision);
         compaction.garbage = garbage;
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
@@ -147,7 +146,7 @@ impl Store {
         if !options.counts_recent_revisions {
             snapshot.recent = RecentChanges::since(i64::MAX);
         }
-        let keys = Arc::new(Mutex::new(snapshot.keys.clone()));
+        let keys = Arc::new(RwLock::new(snapshot.keys.clone()));
         let view = View::new(snapshot.clone().with_keys(()), Arc::clone(&keys), tree.reader());
         let mut tombstones = SpaceEstimate::default();
         snapshot.keys.for_each(|key, entry| {

@@ -37,7 +37,7 @@ impl Store {
     pub(super) fn record_read(&self, pending: &PendingRevision, reads: &mut Reads, range: Range) {
         let (operation, at) = (reads.operation, view::revision_of(&range, pending.revision().0));
         let source = if range.range_end.is_empty() {
-            Source::Key(self.keys().get(&range.key).and_then(|entry| entry.visible_at(at)))
+            Source::Key(self.keys.read().get(&range.key).and_then(|entry| entry.visible_at(at)))
         } else if pending.changes == 0 {
             let snapshot = reads.initial_index.get_or_insert_with(|| self.snapshot_index());
             Source::Index(Scope { snapshot: Arc::clone(snapshot), at, sub_end: None })

@@ -28,7 +28,7 @@ impl Store {
             store.revision = to;
             store.record_tombstone(RecordPos::new(to as u64, 0, true), &key)?;
             store.gaps.add(after, to);
-            store.publish_to_readers();
+            store.view.clone().publish(store.stage().snapshot, || store.tree.publish());
             // Each watcher reads the history, which cancels those that wait within the gap.
             store.hub.reset(store.view.clone());
             Ok(())

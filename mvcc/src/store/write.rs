@@ -6,7 +6,7 @@ use super::reads::Reads;
 use super::{Outcome, Store};
 use crate::error::{Fatal, Rejected};
 use crate::events::Change;
-use crate::index::{KeyEntry, RecordPos};
+use crate::index::{KeyEntry, NewRecord, RecordPos};
 use crate::key_value::{KeyValue, LeaseId, Revision};
 use crate::record;
 use crate::request::{DeleteRange, Put, Range};
@@ -27,7 +27,7 @@ impl PendingRevision {
         Revision(if self.changes > 0 { self.main } else { self.main - 1 })
     }
 
-    fn next(&mut self, is_tombstone: bool) -> RecordPos {
+    pub(super) fn next(&mut self, is_tombstone: bool) -> RecordPos {
         let pos = RecordPos::new(self.main as u64, self.changes, is_tombstone);
         self.changes += 1;
         pos
@@ -36,7 +36,7 @@ impl PendingRevision {
 
 /// Makes the next writes of up to [`PREFETCH_KEYS`](crate::index::PREFETCH_KEYS) keys faster.
 pub fn prefetch_keys<'k>(store: &Store, keys: impl Iterator<Item = &'k [u8]>) {
-    store.keys.lock().prefetch(keys);
+    store.keys.read().prefetch(keys);
 }
 
 impl Store {
@@ -129,7 +129,7 @@ impl Store {
             return Err(Rejected::LeaseNotFound);
         }
         let needs_key = put.ignore_value || put.ignore_lease;
-        if needs_key && !self.keys().get(&put.key).is_some_and(|entry| entry.is_live()) {
+        if needs_key && !self.keys.read().get(&put.key).is_some_and(|entry| entry.is_live()) {
             return Err(Rejected::KeyNotFound);
         }
         Ok(())
@@ -151,7 +151,8 @@ impl Store {
             value = Bytes::copy_from_slice(before.value);
         }
         let lease = if put.ignore_lease { self.lease_of(&put.key) } else { LeaseId(put.lease) };
-        self.write_put(pending, put.key.clone(), value, lease)?;
+        let kv = KeyValue { key: put.key.clone(), value, lease: lease.0, ..KeyValue::default() };
+        self.record_put(pending.next(false), kv)?;
         Ok(PutResponse { revision: pending.revision(), prev_kv: None })
     }
 
@@ -194,56 +195,22 @@ impl Store {
 
     /// The lease that a key is attached to; 0 if there is none.
     fn lease_of(&self, key: &[u8]) -> LeaseId {
-        let number = self.keys().get(key).map_or(0, |entry| entry.lease());
+        let number = self.keys.read().get(key).map_or(0, |entry| entry.lease());
         self.numbers.id(number).unwrap_or_default()
-    }
-
-    pub(super) fn write_put(
-        &mut self,
-        pending: &mut PendingRevision,
-        key: Bytes,
-        value: Bytes,
-        lease: LeaseId,
-    ) -> Result<(), Fatal> {
-        let mod_revision = pending.main;
-        let kv = KeyValue { key, mod_revision, value, lease: lease.0, ..KeyValue::default() };
-        self.record_put(pending.next(false), kv)
     }
 
     /// Writes the next version of a key. If `kv` already has a create revision and version, they
     /// are kept.
-    pub(super) fn record_put(&mut self, pos: RecordPos, mut kv: KeyValue) -> Result<(), Fatal> {
-        let (pos, floor) =
-            (pos.with_bytes(kv.key.len() + kv.value.len()), self.compaction.finished);
-        let number = if kv.lease == 0 { 0 } else { self.leases.number(LeaseId(kv.lease)) };
-        let given = (kv.version > 0).then_some((kv.create_revision as u64, kv.version as u64));
-        let ((create, version), before) = self.edit_keys(|keys| {
-            keys.modify(&kv.key, |entry| {
-                let Some(mut entry) = entry else {
-                    let (create, version) = given.unwrap_or((pos.main, 1));
-                    let known = KeyEntry::new(pos, create, version, number);
-                    return (Some(known), ((create, version), None));
-                };
-                let before = entry.attachment();
-                let generation = match given {
-                    Some((create, version)) => {
-                        entry.add(pos, create, version, number, floor);
-                        (create, version)
-                    }
-                    None => entry.put(pos, number, floor),
-                };
-                (None, (generation, Some(before)))
-            })
+    pub(super) fn record_put(&mut self, pos: RecordPos, kv: KeyValue) -> Result<(), Fatal> {
+        let KeyValue { key, create_revision, version, value, lease, .. } = kv;
+        let (create, version) = (create_revision as u64, version as u64);
+        let (pos, lease) = (pos.with_bytes(key.len() + value.len()), LeaseId(lease));
+        let number = self.leases.number(lease);
+        let indexed = self.index(&key, |before| match version {
+            0 => NewRecord::put(pos, number, before),
+            _ => NewRecord { pos, create, version, lease: number },
         });
-        if before.is_none_or(|(_, pos)| pos.is_tombstone()) {
-            self.count_key(pos, &kv.key, true);
-        }
-        self.detach(&kv.key, before);
-        if number != 0 {
-            self.leases.attach(number, pos, &kv.key);
-        }
-        (kv.create_revision, kv.version) = (create as i64, version as i64);
-        self.append(pos, kv, before)
+        self.append(indexed, key, value, lease)
     }
 
     pub(super) fn write_tombstone(
@@ -254,54 +221,48 @@ impl Store {
         self.record_tombstone(pending.next(true), key)
     }
 
+    /// The key need not exist: compaction may have removed it from a history that is replayed.
     pub(super) fn record_tombstone(&mut self, pos: RecordPos, key: &Bytes) -> Result<(), Fatal> {
-        let (pos, floor) = (pos.with_bytes(key.len()), self.compaction.finished);
-        let before = self.edit_keys(|keys| {
-            keys.modify(key, |entry| match entry {
-                Some(mut entry) => {
-                    let before = entry.attachment();
-                    entry.delete(pos, floor);
-                    (None, Some(before))
-                }
-                // Only in a replayed history, where compaction has removed everything before the
-                // tombstone.
-                None => (Some(KeyEntry::new(pos, 0, 0, 0)), None),
-            })
-        });
-        if before.is_some_and(|(_, pos)| !pos.is_tombstone()) {
-            self.count_key(pos, key, false);
-        }
-        self.detach(key, before);
-        let (key, mod_revision) = (key.clone(), pos.main as i64);
-        self.append(pos, KeyValue { key, mod_revision, ..KeyValue::default() }, before)
+        let indexed = self.index(key, |_| NewRecord::at(pos.with_bytes(key.len())));
+        self.append(indexed, key.clone(), Bytes::new(), LeaseId(0))
     }
 
-    /// Records that a key was created or deleted.
-    fn count_key(&mut self, pos: RecordPos, key: &[u8], exists: bool) {
-        self.recent.push(pos.main, key, if exists { 1 } else { -1 });
-        self.reserve_tombstone(key, exists);
-    }
-
-    /// Detaches the key from its lease. `before` is the lease number and position of the key's
-    /// previous record.
-    fn detach(&mut self, key: &[u8], before: Option<(u32, RecordPos)>) {
-        if let Some((number, pos)) = before.filter(|(number, _)| *number != 0) {
-            self.leases.detach(number, pos, key);
-        }
-    }
-
-    /// Appends a record to the tree and to the pending changes.
-    fn append(
+    fn index(
         &mut self,
-        pos: RecordPos,
-        kv: KeyValue,
-        before: Option<(u32, RecordPos)>,
+        key: &[u8],
+        next: impl FnOnce(Option<&KeyEntry>) -> NewRecord,
+    ) -> (NewRecord, Option<KeyEntry>) {
+        let floor = self.compaction.floor;
+        self.edit_keys(|keys| keys.write(key, floor, |before| Some(next(before))))
+            .expect("it has a record")
+    }
+
+    /// Completes the write of a record that the index has, where it has replaced `before`.
+    pub(super) fn append(
+        &mut self,
+        (record, before): (NewRecord, Option<KeyEntry>),
+        key: Bytes,
+        value: Bytes,
+        LeaseId(lease): LeaseId,
     ) -> Result<(), Fatal> {
-        let is_put = !pos.is_tombstone();
+        let (pos, is_put) = (record.pos, !record.pos.is_tombstone());
+        if is_put != before.is_some_and(|before| before.is_live()) {
+            self.recent.push(pos.main, &key, if is_put { 1 } else { -1 });
+            self.reserve_tombstone(&key, is_put);
+        }
+        if let Some(before) = before.filter(|before| before.lease() != 0) {
+            self.leases.detach(before.lease(), before.pos(), &key);
+        }
+        if record.lease != 0 {
+            self.leases.attach(record.lease, pos, &key);
+        }
+        let [create_revision, mod_revision, version] =
+            [record.create, pos.main, record.version].map(u64::cast_signed);
+        let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
         let stored = record::encode(is_put, kv.as_ref(), &mut self.head);
         // The space for the whole request was reserved before its first change.
         self.tree.append_from_reserve(record::tree_key(pos), &self.head, &stored)?;
-        self.compaction.add(pos, before.map(|(_, replaced)| replaced), kv.as_ref());
+        self.compaction.add(pos, before.as_ref().map(KeyEntry::pos), kv.as_ref());
         self.image.appended((self.head.len() + stored.len()) as u64);
         self.pending.push(Change { is_put, sub: pos.sub(), kv });
         Ok(())

@@ -6,11 +6,9 @@ use revd_btree::internal::GROUP_LEN;
 use super::range::{Candidate, ReadContext, limit};
 use crate::error::Fatal;
 use crate::key_value::KeyValueRef;
+use crate::record::GROUP_LEN_MIN;
 use crate::request::Range;
 use crate::work;
-
-/// Fewer records are looked up one by one.
-const GROUP_LEN_MIN: usize = 4;
 
 /// A record of a range, with its contents if its group has found them.
 #[derive(Clone, Copy)]

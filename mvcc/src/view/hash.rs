@@ -8,7 +8,7 @@ use revd_btree::{Key, Pin};
 use super::View;
 use crate::encode::{crc_of_key_value, key_value_len};
 use crate::error::{ReadError, Rejected};
-use crate::index::{Entries, Entry, Map, RecordPos};
+use crate::index::{Entry, KeyIndex, RecordPos};
 use crate::key_value::KeyValueRef;
 use crate::record;
 
@@ -111,7 +111,7 @@ impl HashState {
     fn read(
         &mut self,
         view: &View,
-        keys: &Map<Entries>,
+        keys: &KeyIndex,
         pin: &Pin<'_>,
         mains: Range<u64>,
     ) -> Result<(), ReadError> {

@@ -9,6 +9,7 @@ use revd_btree::Pin;
 
 use super::View;
 use super::cursor::{Cursor, Scope};
+use super::get::is_get;
 use super::range::{ReadContext, is_in_order, limit};
 use crate::encode::{RANGE_KVS_FIELD, encode_range_element, range_element_len};
 use crate::error::{Fatal, ReadError};
@@ -66,7 +67,7 @@ impl View {
         range: &Range,
         bytes_max: usize,
     ) -> Result<(RangeResponse, Option<RemainingRecords>), ReadError> {
-        if range.count_only || !is_in_order(range) {
+        if range.count_only || is_get(range) || !is_in_order(range) {
             return Ok((self.range(range)?, None));
         }
         let (snapshot, pin) = self.pinned();

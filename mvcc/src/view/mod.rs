@@ -11,6 +11,7 @@ mod compare;
 mod cursor;
 mod deferred;
 mod events;
+mod get;
 mod group;
 mod hash;
 mod long;
@@ -31,6 +32,7 @@ pub use cursor::ReadCost;
 pub(crate) use cursor::Scope;
 pub use deferred::DeferredReads;
 pub(crate) use deferred::{PinSlot, Read, Source, complete};
+use get::is_get;
 pub use hash::KvHash;
 pub(crate) use hash::{
     COMPACTION_HASHES_MAX, HashState, hash_record, hashed_len, push_compaction_hash,
@@ -174,6 +176,9 @@ impl View {
     /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`]; [`Fatal::WorkLimit`] for one
     /// of [`View::limited`].
     pub fn range(&self, range: &Range) -> Result<RangeResponse, ReadError> {
+        if is_get(range) {
+            return self.unless_cancelled(self.range_of_key(range));
+        }
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
         let done = self.read_context(&snapshot, pin).range(range, at);
@@ -282,7 +287,7 @@ impl View {
     }
 }
 
-impl Snapshot {
+impl<K> Snapshot<K> {
     /// Resolves the revision of a request outside a transaction. 0 or less means the newest.
     fn resolve(&self, revision: i64) -> Result<u64, Rejected> {
         if revision > self.revision {

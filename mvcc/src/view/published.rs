@@ -2,7 +2,8 @@
 //!
 //! A copy of the key index is cheap to take, but while it exists, the writer must copy each node
 //! that it changes. So publishing takes none. The first reader of a state takes it from the writer,
-//! between two of its updates, and later readers share it.
+//! between two of its updates, and later readers share it. A read of one key needs none: it
+//! searches the writer's index, for which it waits no longer.
 //!
 //! That copy may have records that are not published yet. Readers ignore them, because they read at
 //! a revision. Of the others it lacks only compacted ones, because compaction removes records only
@@ -15,14 +16,14 @@ use revd_btree::{Pin, Reader};
 
 use super::{KvHash, ReadContext};
 use crate::gaps::Gaps;
-use crate::index::{Entries, Map, RecentChanges};
+use crate::index::{KeyIndex, RecentChanges, Version};
 use crate::leases::LeaseTable;
-use crate::lock::{Mutex, RwLock};
+use crate::lock::RwLock;
 use crate::record::Records;
 
 /// An immutable state of the key space. `K` is the key index, or `()` in its place.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Snapshot<K = Map<Entries>> {
+pub(crate) struct Snapshot<K = KeyIndex> {
     /// May also have records after `revision`.
     pub(crate) keys: K,
     /// The number of keys that exist at `revision`.
@@ -52,8 +53,8 @@ impl Snapshot {
     }
 }
 
-/// The writer's key index. It is locked for one update, or to copy its root.
-pub(crate) type SharedKeys = Arc<Mutex<Map<Entries>>>;
+/// The writer's key index. It is locked for a few updates, for one search, or to copy its root.
+pub(crate) type SharedKeys = Arc<RwLock<KeyIndex>>;
 
 /// The published state of the key space, and the matching state of the tree.
 #[derive(Clone, Debug)]
@@ -82,9 +83,21 @@ impl Published {
         let known = self.read(|state| Some((state.complete.clone()?, state.reader.pin_owned())));
         known.unwrap_or_else(|| {
             let State { latest, reader, keys, complete } = &mut *self.0.write();
-            let copy = || Arc::new(latest.clone().with_keys(keys.lock().clone()));
+            let copy = || Arc::new(latest.clone().with_keys(keys.read().clone()));
             (Arc::clone(complete.get_or_insert_with(copy)), reader.pin_owned())
         })
+    }
+
+    /// The version of `key` at the revision that `resolve` chooses, and a tree that has it.
+    pub(super) fn find<E>(
+        &self,
+        key: &[u8],
+        resolve: impl FnOnce(&Snapshot<()>) -> Result<u64, E>,
+    ) -> Result<Option<(Version, Pin<'static>)>, E> {
+        let state = self.0.read();
+        let at = resolve(&state.latest)?;
+        let version = state.keys.read().get(key).and_then(|entry| entry.visible_at(at));
+        Ok(version.map(|version| (version, state.reader.pin_owned())))
     }
 
     pub(super) fn publish(&self, latest: Snapshot<()>, publish_tree: impl FnOnce()) {

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use super::cursor::{Proceed, ReadCost};
 use crate::encode::{encode_range_element, range_element_len};
 use crate::error::Fatal;
-use crate::index::{Entries, Map, RecentChanges, Version};
+use crate::index::{KeyIndex, RecentChanges, Version};
 use crate::key_value::{KeyValueRef, Revision};
 use crate::record::{Records, tree_key};
 use crate::request::{Range, SortOrder, SortTarget};
@@ -37,7 +37,7 @@ const PREFETCH_KEYS_MAX: usize = 256;
 
 /// The state that a read uses: a published one, or the writer's own.
 pub(crate) struct ReadContext<'a> {
-    pub(crate) keys: Cow<'a, Map<Entries>>,
+    pub(crate) keys: Cow<'a, KeyIndex>,
     /// Recently created and deleted keys.
     pub(crate) recent: &'a RecentChanges,
     pub(crate) records: Records<'a>,
@@ -79,7 +79,7 @@ struct IndexScan<'a> {
 
 impl<'a> ReadContext<'a> {
     pub(crate) fn new(
-        keys: Cow<'a, Map<Entries>>,
+        keys: Cow<'a, KeyIndex>,
         recent: &'a RecentChanges,
         records: Records<'a>,
         revision: i64,

@@ -230,6 +230,9 @@ fn one_key_takes_few_visits_from_either_end_and_behind_deleted_keys() {
 #[test]
 fn a_put_copies_index_nodes_only_while_a_reader_holds_them() {
     let mut store = filled(5_000);
+    // The first replaced record allocates a part of the queue.
+    put(&mut store, 2_500, Vec::new());
+    store.publish();
     let [free, held] = [false, true].map(|holds| {
         let _reader = Some(store.view().snapshot()).filter(|_| holds);
         let seen = allocation_counter::measure(|| put(&mut store, 2_500, Vec::new()));
@@ -237,4 +240,15 @@ fn a_put_copies_index_nodes_only_while_a_reader_holds_them() {
         seen.bytes_total
     });
     assert!(free + 2_000 < held, "{free} and {held} bytes");
+}
+
+#[test]
+fn a_read_of_one_key_takes_no_copy_of_the_index() {
+    let view = filled(500).view();
+    let [get, count] = [false, true].map(|count_only| {
+        let range = Range { count_only, ..Range::new("k00009") };
+        let seen = allocation_counter::measure(|| assert_eq!(view.range(&range).unwrap().count, 1));
+        seen.count_current
+    });
+    assert_eq!((get, count), (0, 1), "only the count leaves a copy for further readers");
 }

@@ -1,5 +1,4 @@
-//! Point reads and range iterators that return decoded [`KeyValue`]s instead of an encoded
-//! response.
+//! Range iterators that return decoded [`KeyValue`]s instead of an encoded response.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use super::range::{is_in_order, limit};
 use super::{Snapshot, View};
 use crate::decode::take_record;
 use crate::error::ReadError;
-use crate::key_value::{KeyValue, Revision};
+use crate::key_value::KeyValue;
 use crate::request::Range;
 
 /// How many bytes of records a scan copies at a time.
@@ -30,50 +29,6 @@ struct Scan {
 }
 
 impl View {
-    /// The newest version of a key; `None` if the key does not exist.
-    ///
-    /// # Errors
-    /// [`Fatal`](crate::Fatal) if storage fails; [`ReadError::Abandoned`] for a handle of
-    /// [`View::cancellable`].
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, ReadError> {
-        self.get_at(key, 0)
-    }
-
-    /// The newest value of a key.
-    #[cfg(feature = "db")]
-    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<Bytes>, crate::Fatal> {
-        let (snapshot, pin) = self.pinned();
-        let context = self.read_context(&snapshot, pin);
-        Ok(context.get(key, snapshot.revision as u64)?.map(|kv| Bytes::copy_from_slice(kv.value)))
-    }
-
-    /// The length of the newest value of a key, without copying it; 0 if the key does not exist.
-    ///
-    /// # Errors
-    /// [`Fatal`](crate::Fatal) if storage fails.
-    pub fn value_len(&self, key: impl AsRef<[u8]>) -> Result<usize, ReadError> {
-        let (snapshot, pin) = self.pinned();
-        let context = self.read_context(&snapshot, pin);
-        Ok(context.get(key.as_ref(), snapshot.revision as u64)?.map_or(0, |kv| kv.value.len()))
-    }
-
-    /// The version that a key had at a revision; `None` if it did not exist. Revision 0 means the
-    /// newest.
-    ///
-    /// # Errors
-    /// As [`View::range`].
-    pub fn get_at(
-        &self,
-        key: impl AsRef<[u8]>,
-        revision: impl Into<Revision>,
-    ) -> Result<Option<KeyValue>, ReadError> {
-        let (snapshot, pin) = self.pinned();
-        let at = snapshot.resolve(revision.into().0)?;
-        let context = self.read_context(&snapshot, pin);
-        let found = context.get(key.as_ref(), at).map(|found| found.map(|kv| kv.to_owned()));
-        self.unless_cancelled(found.map_err(|fatal| self.to_read_error(fatal, at)))
-    }
-
     /// Iterates over the records of a range, all from the state at the time of the call. Memory use
     /// is bounded, except that a range in any order other than ascending by key is read whole.
     ///

@@ -6,8 +6,8 @@
 //! reader's clone is therefore immutable, needs no lock, and does not delay the writer.
 //!
 //! Each inner node stores the [`Weight`] of each child, which summarizes the entries in that
-//! child's subtree. Counting a range therefore takes logarithmic time, and a search for compacted
-//! records skips subtrees that have none.
+//! child's subtree. Counting a range therefore takes logarithmic time, and a search for deleted
+//! keys skips subtrees that have none.
 //!
 //! The fan-out of inner nodes is deliberately low. Copying a node increments the reference count of
 //! each child, and in a large map those counts are not in the CPU cache.
@@ -15,11 +15,16 @@
 mod prefetch;
 mod walk;
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use super::column::{Column, EntryMut, EntryRef, Weight, insert_tight};
+use revd_disk::internal::prefetch_lines;
+
+use super::heads::NodeKeys;
 use super::keys::{Keys, common_len};
+use super::weight::{LEAF_MAX, Weight, Weighted};
 pub use prefetch::PREFETCH_KEYS;
+pub(super) use walk::Bounds;
 
 /// The maximum size of the keys in a leaf with several entries. This keeps copies cheap when keys
 /// are long.
@@ -28,55 +33,55 @@ const INNER_CHILDREN_MAX: usize = 16;
 /// Loading leaves room for the first splits.
 const LOADED_CHILDREN: usize = INNER_CHILDREN_MAX - 2;
 
-/// A persistent ordered map whose leaves store their values in a `C`.
+/// A persistent ordered map with entries of type `E`.
 #[derive(Clone, Debug)]
-pub(crate) struct Map<C> {
-    root: Arc<Node<C>>,
+pub(crate) struct Map<E> {
+    root: Arc<Node<E>>,
     weight: Weight,
 }
 
 #[derive(Clone, Debug)]
-enum Node<C> {
-    Leaf(Leaf<C>),
-    Inner(Inner<C>),
+enum Node<E> {
+    Leaf(Leaf<E>),
+    Inner(Inner<E>),
 }
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Leaf<C> {
-    pub(super) keys: Keys,
-    pub(super) entries: C,
+#[derive(Clone, Debug)]
+pub(super) struct Leaf<E> {
+    pub(super) keys: NodeKeys<LEAF_MAX>,
+    pub(super) entries: Vec<E>,
     /// Opening has allocated its buffers, so a split keeps them. The allocator would return them to
     /// the arena of the opening thread, where the writer cannot reuse them.
     pub(super) is_loaded: bool,
 }
 
 #[derive(Clone, Debug)]
-struct Inner<C> {
+struct Inner<E> {
     /// One fewer than `children`. `separators[i]` is greater than all keys of child `i`, and less
     /// than or equal to all keys of child `i + 1`.
-    separators: Keys,
-    children: Vec<Subtree<C>>,
+    separators: NodeKeys<INNER_CHILDREN_MAX>,
+    children: Vec<Subtree<E>>,
 }
 
 #[derive(Clone, Debug)]
-struct Subtree<C> {
-    node: Arc<Node<C>>,
+struct Subtree<E> {
+    node: Arc<Node<E>>,
     weight: Weight,
 }
 
 /// A node that will become the child of an inner node.
-struct Child<C> {
+struct Child<E> {
     /// Greater than all keys before the node, and less than or equal to all keys in it. Unused for
     /// the first child.
     separator: Vec<u8>,
-    subtree: Subtree<C>,
+    subtree: Subtree<E>,
 }
 
-fn total<C>(children: &[Subtree<C>]) -> Weight {
+fn total<E>(children: &[Subtree<E>]) -> Weight {
     children.iter().fold(Weight::default(), |sum, child| sum + child.weight)
 }
 
-impl<C: Clone> Child<C> {
+impl<E: Clone> Child<E> {
     /// Makes an inner node with these children.
     fn from_sorted(children: &[Self]) -> Self {
         let mut separators = Keys::default();
@@ -84,41 +89,51 @@ impl<C: Clone> Child<C> {
         separators.shrink_to_fit();
         let subtrees: Vec<_> = children.iter().map(|child| child.subtree.clone()).collect();
         let weight = total(&subtrees);
-        let node = Arc::new(Node::Inner(Inner { separators, children: subtrees }));
+        let node =
+            Arc::new(Node::Inner(Inner { separators: separators.into(), children: subtrees }));
         Self { separator: children[0].separator.clone(), subtree: Subtree { node, weight } }
     }
 }
 
 /// The effect of a write on a subtree.
-struct Effect<C, R> {
+struct Effect<E, R> {
     before: Weight,
     after: Weight,
     /// The right part of the subtree, if it has become too large.
-    split: Option<Child<C>>,
+    split: Option<Child<E>>,
     result: R,
 }
 
-/// The total weight of the first `len` entries.
-fn sum<C: Column>(entries: &C, len: usize) -> Weight {
-    (0..len).fold(Weight::default(), |sum, at| sum + entries.weight(at))
+fn sum<E: Weighted>(entries: &[E]) -> Weight {
+    entries.iter().fold(Weight::default(), |sum, entry| sum + entry.weight())
 }
 
-impl<C: Column> Default for Map<C> {
+/// Inserts without doubling the capacity as `Vec` does, because most nodes are filled once, copied,
+/// and then kept for a long time.
+fn insert_tight<T>(items: &mut Vec<T>, at: usize, item: T) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(4);
+    }
+    items.insert(at, item);
+}
+
+impl<E: Weighted> Default for Map<E> {
     fn default() -> Self {
-        Self { root: Arc::new(Node::Leaf(Leaf::default())), weight: Weight::default() }
+        let leaf = Leaf { keys: NodeKeys::default(), entries: Vec::new(), is_loaded: false };
+        Self { root: Arc::new(Node::Leaf(leaf)), weight: Weight::default() }
     }
 }
 
-impl<C: Column> Map<C> {
+impl<E: Weighted> Map<E> {
     /// Builds a map from non-empty leaves in key order.
-    pub(super) fn from_sorted(leaves: Vec<Leaf<C>>) -> Self {
-        let mut row: Vec<Child<C>> = Vec::with_capacity(leaves.len());
+    pub(super) fn from_sorted(leaves: Vec<Leaf<E>>) -> Self {
+        let mut row: Vec<Child<E>> = Vec::with_capacity(leaves.len());
         let mut last: Option<Vec<u8>> = None;
         for leaf in leaves {
             let first = leaf.keys.get(0);
             let separator = last.map_or_else(Vec::new, |last| separator(&last, first).to_vec());
             last = Some(leaf.last_key().to_vec());
-            let weight = sum(&leaf.entries, leaf.entries.len());
+            let weight = sum(&leaf.entries);
             let node = Arc::new(Node::Leaf(leaf));
             row.push(Child { separator, subtree: Subtree { node, weight } });
         }
@@ -135,17 +150,15 @@ impl<C: Column> Map<C> {
     }
 
     /// The entry of `key`.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<EntryRef<'_, C>> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&E> {
         crate::work::add(1);
         let mut node = &*self.root;
         loop {
             match node {
-                Node::Leaf(leaf) => {
-                    let at = leaf.keys.find(key).ok()?;
-                    return Some(EntryRef { column: &leaf.entries, at });
-                }
+                Node::Leaf(leaf) => return leaf.find(key).ok().map(|at| &leaf.entries[at]),
                 Node::Inner(inner) => node = &inner.children[inner.position(key)].node,
             }
+            prefetch_lines(node);
         }
     }
 
@@ -154,13 +167,13 @@ impl<C: Column> Map<C> {
     pub(crate) fn modify<R>(
         &mut self,
         key: &[u8],
-        change: impl FnOnce(Option<EntryMut<'_, C>>) -> (Option<C::Entry>, R),
+        change: impl FnOnce(Option<&mut E>) -> (Option<E>, R),
     ) -> R {
         let written = modify_in(&mut self.root, key, true, change);
         let total = self.weight - written.before + written.after;
         self.weight = total;
         if let Some(split) = written.split {
-            let mut separators = Keys::default();
+            let mut separators = NodeKeys::default();
             separators.insert(0, &split.separator);
             let left =
                 Subtree { node: Arc::clone(&self.root), weight: total - split.subtree.weight };
@@ -171,10 +184,10 @@ impl<C: Column> Map<C> {
     }
 
     /// Inserts or replaces the entry of `key`. True if there was none.
-    pub(crate) fn insert(&mut self, key: &[u8], entry: C::Entry) -> bool {
+    pub(crate) fn insert(&mut self, key: &[u8], entry: E) -> bool {
         self.modify(key, |present| match present {
-            Some(mut present) => {
-                present.replace(entry);
+            Some(present) => {
+                *present = entry;
                 (None, false)
             }
             None => (Some(entry), true),
@@ -186,40 +199,33 @@ impl<C: Column> Map<C> {
         if self.get(key).is_none() {
             return false;
         }
-        self.shrink_leaf(key, |leaf| {
-            let at = leaf.keys.below(key);
-            let weight = leaf.entries.weight(at);
-            leaf.remove(at);
-            weight
-        });
+        self.shrink_leaf(key, |leaf| leaf.remove(leaf.keys.below(key)));
         true
     }
 
-    /// Passes `key` and the entries after it in its leaf to `keep`, at most `count`, and removes
-    /// those for which that returns false. It must not add weight. Returns the last of these keys.
-    pub(crate) fn retain_from(
+    /// Finds the first leaf with deleted keys from `from` on, and removes those of them for which
+    /// `keep` returns false. Returns where to continue, or `None` if there is no such leaf.
+    pub(super) fn retain_deleted(
         &mut self,
-        key: &[u8],
-        count: usize,
-        mut keep: impl FnMut(EntryMut<'_, C>) -> bool,
-    ) -> Vec<u8> {
-        let mut last = Vec::new();
-        self.shrink_leaf(key, |leaf| {
-            let before = sum(&leaf.entries, leaf.entries.len());
-            let all = (leaf.keys.below(key)..leaf.entries.len()).take(count).rev();
-            last.extend_from_slice(all.clone().next().map_or(key, |at| leaf.keys.get(at)));
-            for at in all {
-                if !keep(EntryMut { column: &mut leaf.entries, at }) {
-                    leaf.remove(at);
+        from: &[u8],
+        mut keep: impl FnMut(&E) -> bool,
+    ) -> Option<Vec<u8>> {
+        let (first, mut next) = (self.first_deleted(from)?.to_vec(), Vec::new());
+        self.shrink_leaf(&first, |leaf| {
+            next = [leaf.last_key(), &[0]].concat();
+            let mut removed = Weight::default();
+            for at in (leaf.keys.below(&first)..leaf.entries.len()).rev() {
+                if leaf.entries[at].weight().deleted > 0 && !keep(&leaf.entries[at]) {
+                    removed = removed + leaf.remove(at);
                 }
             }
-            before - sum(&leaf.entries, leaf.entries.len())
+            removed
         });
-        last
+        Some(next)
     }
 
     /// `shrink` gets the leaf of `key`, and returns the weight that it has removed.
-    fn shrink_leaf(&mut self, key: &[u8], shrink: impl FnOnce(&mut Leaf<C>) -> Weight) {
+    fn shrink_leaf(&mut self, key: &[u8], shrink: impl FnOnce(&mut Leaf<E>) -> Weight) {
         self.weight = self.weight - shrink_in(&mut self.root, key, shrink);
         while let Node::Inner(inner) = &*self.root
             && inner.children.len() == 1
@@ -238,12 +244,12 @@ impl<C: Column> Map<C> {
     }
 }
 
-fn modify_in<C: Column, R>(
-    node: &mut Arc<Node<C>>,
+fn modify_in<E: Weighted, R>(
+    node: &mut Arc<Node<E>>,
     key: &[u8],
     is_rightmost: bool,
-    change: impl FnOnce(Option<EntryMut<'_, C>>) -> (Option<C::Entry>, R),
-) -> Effect<C, R> {
+    change: impl FnOnce(Option<&mut E>) -> (Option<E>, R),
+) -> Effect<E, R> {
     match Arc::make_mut(node) {
         Node::Leaf(leaf) => leaf.modify(key, is_rightmost, change),
         Node::Inner(inner) => {
@@ -260,29 +266,44 @@ fn modify_in<C: Column, R>(
     }
 }
 
-impl<C: Column> Leaf<C> {
+impl<E: Weighted> Leaf<E> {
     pub(super) fn last_key(&self) -> &[u8] {
         self.keys.get(self.keys.len() - 1)
     }
 
-    fn remove(&mut self, at: usize) {
+    /// Starts to load these keys and their entries into the CPU cache.
+    #[inline]
+    fn prefetch(&self, entries: Range<usize>) {
+        prefetch_lines(&self.entries[entries.clone()]);
+        self.keys.prefetch(entries);
+    }
+
+    /// The index of `key`, or `Err` with its insertion point.
+    #[inline]
+    fn find(&self, key: &[u8]) -> Result<usize, usize> {
+        let candidates = self.keys.candidates(key);
+        prefetch_lines(&self.entries[candidates.clone()]);
+        self.keys.find(candidates, key)
+    }
+
+    /// Returns the entry's weight.
+    fn remove(&mut self, at: usize) -> Weight {
         self.keys.remove(at);
-        self.entries.remove(at);
+        self.entries.remove(at).weight()
     }
 
     fn modify<R>(
         &mut self,
         key: &[u8],
         is_rightmost: bool,
-        change: impl FnOnce(Option<EntryMut<'_, C>>) -> (Option<C::Entry>, R),
-    ) -> Effect<C, R> {
+        change: impl FnOnce(Option<&mut E>) -> (Option<E>, R),
+    ) -> Effect<E, R> {
         let none = Weight::default();
-        self.entries.prefetch();
-        match self.keys.find(key) {
+        match self.find(key) {
             Ok(at) => {
-                let before = self.entries.weight(at);
-                let (_, result) = change(Some(EntryMut { column: &mut self.entries, at }));
-                Effect { before, after: self.entries.weight(at), split: None, result }
+                let before = self.entries[at].weight();
+                let (_, result) = change(Some(&mut self.entries[at]));
+                Effect { before, after: self.entries[at].weight(), split: None, result }
             }
             Err(at) => {
                 let (entry, result) = change(None);
@@ -290,8 +311,8 @@ impl<C: Column> Leaf<C> {
                     return Effect { before: none, after: none, split: None, result };
                 };
                 self.keys.insert(at, key);
-                self.entries.insert(at, entry);
-                let after = self.entries.weight(at);
+                insert_tight(&mut self.entries, at, entry);
+                let after = self.entries[at].weight();
                 let is_appended = is_rightmost && at + 1 == self.entries.len();
                 Effect { before: none, after, split: self.split_if_full(is_appended), result }
             }
@@ -300,9 +321,9 @@ impl<C: Column> Leaf<C> {
 
     /// Splits a leaf that is too large. If the new key is the last of the map, only that key moves
     /// to the new leaf. So keys that are written in order fill their leaves completely.
-    fn split_if_full(&mut self, is_appended: bool) -> Option<Child<C>> {
+    fn split_if_full(&mut self, is_appended: bool) -> Option<Child<E>> {
         let len = self.entries.len();
-        let at = if len > C::LEN_MAX {
+        let at = if len > E::LEAF_MAX {
             if is_appended { len - 1 } else { len / 2 }
         } else if self.keys.bytes_len() > LEAF_BYTES_MAX && len > 1 {
             if is_appended { len - 1 } else { self.keys.middle_by_bytes() }
@@ -313,10 +334,10 @@ impl<C: Column> Leaf<C> {
         let entries = self.entries.split_off(at);
         if !self.is_loaded {
             self.keys.shrink_to_fit();
-            self.entries.shrink_to(at);
+            self.entries.shrink_to_fit();
         }
         let separator = separator(self.last_key(), keys.get(0)).to_vec();
-        let weight = sum(&entries, entries.len());
+        let weight = sum(&entries);
         let node = Arc::new(Node::Leaf(Self { keys, entries, is_loaded: false }));
         Some(Child { separator, subtree: Subtree { node, weight } })
     }
@@ -327,21 +348,16 @@ fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
     &right[..common_len(left, right) + 1]
 }
 
-impl<C: Column> Inner<C> {
+impl<E: Weighted> Inner<E> {
     /// The index of the child for `key`.
+    #[inline]
     fn position(&self, key: &[u8]) -> usize {
-        self.prefetch_children();
         self.separators.not_above(key)
-    }
-
-    fn prefetch_children(&self) {
-        // Two children share a cache line.
-        self.children.iter().step_by(2).for_each(revd_disk::internal::prefetch_line);
     }
 
     /// Adds the right part of child `at`, which was split. Splits this node if it then has too many
     /// children.
-    fn insert(&mut self, at: usize, split: Child<C>, is_rightmost: bool) -> Option<Child<C>> {
+    fn insert(&mut self, at: usize, split: Child<E>, is_rightmost: bool) -> Option<Child<E>> {
         self.separators.insert(at, &split.separator);
         insert_tight(&mut self.children, at + 1, split.subtree);
         let len = self.children.len();
@@ -392,7 +408,7 @@ impl<C: Column> Inner<C> {
         match (Arc::make_mut(&mut left.node), &*right.node) {
             (Node::Leaf(into), Node::Leaf(from)) => {
                 into.keys.append(&from.keys);
-                into.entries.append(&from.entries);
+                into.entries.extend_from_slice(&from.entries);
             }
             (Node::Inner(into), Node::Inner(from)) => {
                 into.separators.insert(into.separators.len(), &separator);
@@ -404,7 +420,7 @@ impl<C: Column> Inner<C> {
     }
 }
 
-impl<C: Column> Node<C> {
+impl<E: Weighted> Node<E> {
     fn len(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.entries.len(),
@@ -414,7 +430,7 @@ impl<C: Column> Node<C> {
 
     fn is_small(&self) -> bool {
         match self {
-            Self::Leaf(leaf) => leaf.entries.len() < C::LEN_MAX / 4,
+            Self::Leaf(leaf) => leaf.entries.len() < E::LEAF_MAX / 4,
             Self::Inner(inner) => inner.children.len() < INNER_CHILDREN_MAX / 4,
         }
     }
@@ -424,7 +440,7 @@ impl<C: Column> Node<C> {
     fn fits_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Leaf(a), Self::Leaf(b)) => {
-                a.entries.len() + b.entries.len() <= C::LEN_MAX * 3 / 4
+                a.entries.len() + b.entries.len() <= E::LEAF_MAX * 3 / 4
                     && a.keys.bytes_len() + b.keys.bytes_len() <= LEAF_BYTES_MAX
             }
             _ => self.len() + other.len() <= INNER_CHILDREN_MAX * 3 / 4,
@@ -432,10 +448,10 @@ impl<C: Column> Node<C> {
     }
 }
 
-fn shrink_in<C: Column>(
-    node: &mut Arc<Node<C>>,
+fn shrink_in<E: Weighted>(
+    node: &mut Arc<Node<E>>,
     key: &[u8],
-    shrink: impl FnOnce(&mut Leaf<C>) -> Weight,
+    shrink: impl FnOnce(&mut Leaf<E>) -> Weight,
 ) -> Weight {
     match Arc::make_mut(node) {
         Node::Leaf(leaf) => shrink(leaf),
@@ -449,12 +465,12 @@ fn shrink_in<C: Column>(
     }
 }
 
-fn assert_invariants_in<C: Column>(
-    node: &Node<C>,
+fn assert_invariants_in<E: Weighted>(
+    node: &Node<E>,
     from: Option<&[u8]>,
     to: Option<&[u8]>,
 ) -> Weight {
-    let keys = match node {
+    let keys: &Keys = match node {
         Node::Leaf(leaf) => &leaf.keys,
         Node::Inner(inner) => &inner.separators,
     };
@@ -467,7 +483,7 @@ fn assert_invariants_in<C: Column>(
     match node {
         Node::Leaf(leaf) => {
             assert_eq!(keys.len(), leaf.entries.len(), "a leaf must have one entry per key");
-            sum(&leaf.entries, leaf.entries.len())
+            sum(&leaf.entries)
         }
         Node::Inner(inner) => {
             assert_eq!(

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::super::column::{LEAF_MAX, Plain};
 use super::*;
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct Number(u64);
 
-impl Plain for Number {
+impl Weighted for Number {
     fn weight(&self) -> Weight {
-        Weight { live: self.0 % 2, historical: self.0 / 2 % 3, newest: 0 }
+        Weight { live: self.0 % 2, deleted: self.0 / 2 % 3, newest: 0 }
     }
 }
 
@@ -24,7 +23,7 @@ impl Seeded {
     }
 }
 
-fn compare(map: &Map<Vec<Number>>, model: &BTreeMap<Vec<u8>, u64>) {
+fn compare(map: &Map<Number>, model: &BTreeMap<Vec<u8>, u64>) {
     map.assert_invariants();
     let found: Vec<_> = map.range(b"", None).map(|(key, e)| (key.to_vec(), e.0)).collect();
     let expected: Vec<_> = model.iter().map(|(key, number)| (key.clone(), *number)).collect();
@@ -35,7 +34,7 @@ fn compare(map: &Map<Vec<Number>>, model: &BTreeMap<Vec<u8>, u64>) {
 fn a_map_behaves_like_a_sorted_list_and_its_clones_never_change() {
     for seed in 0..20 {
         let mut random = Seeded(seed);
-        let mut map = Map::<Vec<Number>>::default();
+        let mut map = Map::<Number>::default();
         let mut model = BTreeMap::new();
         let mut clones = Vec::new();
         let width = [50, 3_000][seed as usize % 2];
@@ -58,7 +57,9 @@ fn a_map_behaves_like_a_sorted_list_and_its_clones_never_change() {
                 0
             };
             assert_eq!(
-                map.count((&probe, Some(&end)), 0, crate::WorkLimit::NONE).unwrap(),
+                map.count((&probe, Some(&end)), 0, crate::WorkLimit::NONE, &|it, _| live(&it.0)
+                    > 0)
+                    .unwrap(),
                 expected,
                 "seed {seed} step {step}"
             );
@@ -79,7 +80,7 @@ fn a_map_behaves_like_a_sorted_list_and_its_clones_never_change() {
 
 #[test]
 fn keys_in_order_fill_their_leaves() {
-    let mut map = Map::<Vec<Number>>::default();
+    let mut map = Map::<Number>::default();
     for number in 0..10_000u64 {
         map.insert(&number.to_be_bytes(), Number(1));
     }
@@ -94,7 +95,7 @@ fn keys_in_order_fill_their_leaves() {
 
 #[test]
 fn long_keys_do_not_share_a_leaf() {
-    let mut map = Map::<Vec<Number>>::default();
+    let mut map = Map::<Number>::default();
     for number in 0..50u64 {
         let mut key = vec![b'x'; 6_000];
         key.extend(number.to_be_bytes());
@@ -107,32 +108,21 @@ fn long_keys_do_not_share_a_leaf() {
 }
 
 #[test]
-fn a_search_for_historical_records_skips_other_subtrees() {
-    let mut map = Map::<Vec<Number>>::default();
+fn a_search_for_deleted_keys_skips_other_subtrees() {
+    let mut map = Map::<Number>::default();
     for number in 0..5_000u64 {
         map.insert(&number.to_be_bytes(), Number(if number == 4_000 { 3 } else { 1 }));
     }
-    let (mut visited, mut found) = (0, Vec::new());
-    map.visit_historical(b"", &mut |key, entry| {
-        visited += 1;
-        if entry.weight().historical > 0 {
-            found.push(key.to_vec());
-        }
-        true
-    });
-    assert_eq!(found, [4_000u64.to_be_bytes().to_vec()]);
-    assert!(visited <= LEAF_MAX, "{visited} entries visited");
-    let mut visited = 0;
-    map.visit_historical(&4_500u64.to_be_bytes(), &mut |_, _| {
-        visited += 1;
-        true
-    });
-    assert_eq!(visited, 0);
+    let before = crate::work::done();
+    assert_eq!(map.first_deleted(b""), Some(&4_000u64.to_be_bytes()[..]));
+    assert_eq!(map.first_deleted(&4_500u64.to_be_bytes()), None);
+    let visited = crate::work::done() - before;
+    assert!(visited <= LEAF_MAX as u64, "{visited} nodes and entries visited");
 }
 
 #[test]
 fn a_search_for_live_keys_skips_other_subtrees() {
-    let mut map = Map::<Vec<Number>>::default();
+    let mut map = Map::<Number>::default();
     for number in 0..5_000u64 {
         map.insert(&number.to_be_bytes(), Number(if number == 4_000 { 1 } else { 2 }));
     }

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use super::super::column::{Column, EntryRef, Weight};
+use revd_disk::internal::prefetch_line;
+
+use super::super::weight::{Weight, Weighted};
 use super::{Inner, Leaf, Map, Node};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
@@ -15,9 +17,9 @@ const UNIT_ENTRIES: usize = 16;
 pub(crate) type Bounds<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Gets entries, until it returns false.
-type Visitor<'v, 'a, C> = &'v mut dyn FnMut(&'a [u8], EntryRef<'a, C>) -> bool;
+type Visitor<'v, 'a, E> = &'v mut dyn FnMut(&'a [u8], &'a E) -> bool;
 
-impl<C: Column> Map<C> {
+impl<E: Weighted> Map<E> {
     /// The number of entries that were live at `revision`. It takes logarithmic time, plus a visit
     /// to each leaf that has changed since.
     pub(crate) fn count(
@@ -25,33 +27,37 @@ impl<C: Column> Map<C> {
         bounds: Bounds<'_>,
         revision: u64,
         limit: WorkLimit,
+        was_live: &impl Fn(&E, u64) -> bool,
     ) -> Result<u64, Fatal> {
         let revision = if planted(Bug::CountUnpublished) { u64::MAX } else { revision };
-        self.root.count(bounds, revision, limit)
+        self.root.count(bounds, revision, limit, was_live)
     }
 
     /// All entries in `[start, end)` in ascending order; without `end`, up to the last key.
-    pub(crate) fn range<'a>(&'a self, start: &[u8], end: Option<&'a [u8]>) -> Cursor<'a, C> {
+    pub(crate) fn range<'a>(&'a self, start: &[u8], end: Option<&'a [u8]>) -> Cursor<'a, E> {
         Cursor::new(&self.root, start, end)
     }
 
     /// Visits all entries in ascending order, several times as fast as [`Map::range`].
     #[inline]
-    pub(crate) fn for_each<'a>(&'a self, mut visit: impl FnMut(&'a [u8], EntryRef<'a, C>)) {
+    pub(crate) fn for_each<'a>(&'a self, mut visit: impl FnMut(&'a [u8], &'a E)) {
         let mut cursor = self.range(b"", None);
         let first = cursor.leaf.map(|(leaf, _)| leaf);
         for leaf in first.into_iter().chain(std::iter::from_fn(|| cursor.next_leaf())) {
             for at in 0..leaf.entries.len() {
-                visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at });
+                visit(leaf.keys.get(at), &leaf.entries[at]);
             }
         }
     }
 
-    /// Visits the entries from `start` on. Skips subtrees without older versions or tombstones.
-    pub(crate) fn visit_historical<'a>(&'a self, start: &[u8], visit: Visitor<'_, 'a, C>) {
-        if self.weight.historical > 0 {
-            self.root.visit((start, None), false, &|weight| weight.historical > 0, visit);
-        }
+    /// The first deleted key from `start` on.
+    pub(super) fn first_deleted(&self, start: &[u8]) -> Option<&[u8]> {
+        let mut first = None;
+        self.root.visit((start, None), false, &|weight| weight.deleted > 0, &mut |key, entry| {
+            first = (entry.weight().deleted > 0).then_some(key);
+            first.is_none()
+        });
+        first
     }
 
     /// Visits entries, ascending or descending, and returns whether it has reached the end. Skips
@@ -61,7 +67,7 @@ impl<C: Column> Map<C> {
         bounds: Bounds<'_>,
         is_reverse: bool,
         revision: u64,
-        visit: Visitor<'_, 'a, C>,
+        visit: &mut impl FnMut(&'a [u8], &'a E) -> bool,
     ) -> bool {
         let revision = if planted(Bug::SkipLaterDeletions) { u64::MAX } else { revision };
         self.root.visit(bounds, is_reverse, &|it| it.live > 0 || it.newest > revision, visit)
@@ -73,13 +79,13 @@ impl<C: Column> Map<C> {
         &'a self,
         bounds: Bounds<'_>,
         revision: u64,
-        visit: Visitor<'_, 'a, C>,
+        visit: Visitor<'_, 'a, E>,
     ) -> bool {
         self.root.visit_changed(bounds, revision, visit)
     }
 }
 
-impl<C: Column> Node<C> {
+impl<E: Weighted> Node<E> {
     /// The indexes of the entries or children within the bounds.
     fn within(&self, (start, end): Bounds<'_>) -> Range<usize> {
         let first = match self {
@@ -94,15 +100,21 @@ impl<C: Column> Node<C> {
         }
     }
 
-    fn count(&self, bounds: Bounds<'_>, revision: u64, limit: WorkLimit) -> Result<u64, Fatal> {
+    fn count(
+        &self,
+        bounds: Bounds<'_>,
+        revision: u64,
+        limit: WorkLimit,
+        was_live: &impl Fn(&E, u64) -> bool,
+    ) -> Result<u64, Fatal> {
         let all = self.within(bounds);
         work::add(1 + all.len() / UNIT_ENTRIES);
         limit.check(0)?;
         let each = |at| match self {
-            Self::Leaf(leaf) => Ok(u64::from(leaf.entries.was_live(at, revision))),
+            Self::Leaf(leaf) => Ok(u64::from(was_live(&leaf.entries[at], revision))),
             Self::Inner(inner) => match (&inner.children[at], of_child(bounds, &all, at)) {
                 (child, ([], None)) if child.weight.newest <= revision => Ok(child.weight.live),
-                (child, bounds) => child.node.count(bounds, revision, limit),
+                (child, bounds) => child.node.count(bounds, revision, limit, was_live),
             },
         };
         all.clone().map(each).sum()
@@ -112,14 +124,14 @@ impl<C: Column> Node<C> {
         &'a self,
         bounds: Bounds<'_>,
         revision: u64,
-        visit: Visitor<'_, 'a, C>,
+        visit: Visitor<'_, 'a, E>,
     ) -> bool {
         let all = self.within(bounds);
         work::add(1 + all.len() / UNIT_ENTRIES);
         all.clone().all(|at| match self {
             Self::Leaf(leaf) => {
-                leaf.entries.weight(at).newest < revision
-                    || visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at })
+                leaf.entries[at].weight().newest < revision
+                    || visit(leaf.keys.get(at), &leaf.entries[at])
             }
             Self::Inner(inner) => {
                 let (child, bounds) = (&inner.children[at], of_child(bounds, &all, at));
@@ -134,17 +146,22 @@ impl<C: Column> Node<C> {
         bounds: Bounds<'_>,
         is_reverse: bool,
         is_wanted: &dyn Fn(Weight) -> bool,
-        visit: Visitor<'_, 'a, C>,
+        visit: &mut impl FnMut(&'a [u8], &'a E) -> bool,
     ) -> bool {
         let all = self.within(bounds);
         work::add(1);
+        if let Self::Leaf(leaf) = self {
+            leaf.prefetch(all.start..all.end.max(all.start));
+        }
         let each = |at| match self {
             Self::Leaf(leaf) => {
                 work::add(1);
-                visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at })
+                visit(leaf.keys.get(at), &leaf.entries[at])
             }
             Self::Inner(inner) => {
                 let (child, bounds) = (&inner.children[at], of_child(bounds, &all, at));
+                let next = inner.children.get(if is_reverse { at.wrapping_sub(1) } else { at + 1 });
+                next.into_iter().for_each(|next| prefetch_line(&*next.node));
                 !is_wanted(child.weight) || child.node.visit(bounds, is_reverse, is_wanted, visit)
             }
         };
@@ -158,15 +175,15 @@ fn of_child<'a>((start, end): Bounds<'a>, all: &Range<usize>, at: usize) -> Boun
 }
 
 /// An iterator over a [`Map`] in ascending order.
-pub(crate) struct Cursor<'a, C> {
+pub(crate) struct Cursor<'a, E> {
     /// The ancestors of the leaf, each with the index of its next child.
-    above: Vec<(&'a Inner<C>, usize)>,
-    leaf: Option<(&'a Leaf<C>, usize)>,
+    above: Vec<(&'a Inner<E>, usize)>,
+    leaf: Option<(&'a Leaf<E>, usize)>,
     end: Option<&'a [u8]>,
 }
 
-impl<'a, C: Column> Cursor<'a, C> {
-    fn new(mut node: &'a Node<C>, start: &[u8], end: Option<&'a [u8]>) -> Self {
+impl<'a, E: Weighted> Cursor<'a, E> {
+    fn new(mut node: &'a Node<E>, start: &[u8], end: Option<&'a [u8]>) -> Self {
         let mut above = Vec::new();
         loop {
             match node {
@@ -183,7 +200,7 @@ impl<'a, C: Column> Cursor<'a, C> {
         }
     }
 
-    pub(super) fn next_leaf(&mut self) -> Option<&'a Leaf<C>> {
+    pub(super) fn next_leaf(&mut self) -> Option<&'a Leaf<E>> {
         while let Some((inner, next)) = self.above.last_mut() {
             // The rest of this node is past the end of the range.
             if let Some(end) = self.end
@@ -208,8 +225,8 @@ impl<'a, C: Column> Cursor<'a, C> {
     }
 }
 
-impl<'a, C: Column> Iterator for Cursor<'a, C> {
-    type Item = (&'a [u8], EntryRef<'a, C>);
+impl<'a, E: Weighted> Iterator for Cursor<'a, E> {
+    type Item = (&'a [u8], &'a E);
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -222,7 +239,7 @@ impl<'a, C: Column> Iterator for Cursor<'a, C> {
                 }
                 self.leaf = Some((leaf, at + 1));
                 work::add(1);
-                return Some((key, EntryRef { column: &leaf.entries, at }));
+                return Some((key, &leaf.entries[at]));
             }
             self.leaf = self.next_leaf().map(|leaf| (leaf, 0));
         }

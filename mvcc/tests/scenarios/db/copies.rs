@@ -1,7 +1,7 @@
 //! A store that has gone back in time uses no revision again, and its watchers notice.
 
 use std::io::Read;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Sim};
 use revd_mvcc::{Db, Error, Options, Retention};
@@ -11,7 +11,9 @@ use super::{crashed, list, new_db, open};
 /// The revisions of all changes after `position`.
 fn resume(db: &Db, position: i64) -> Result<Vec<i64>, Error> {
     let (mut watcher, mut revisions) = (db.watch_range(.., position + 1)?, Vec::new());
+    let deadline = Instant::now() + Duration::from_secs(60);
     while watcher.complete_revision() < db.revision() {
+        assert!(Instant::now() < deadline, "the watcher is stuck after {revisions:?}");
         revisions.extend(watcher.next_timeout(Duration::ZERO)?.map(|it| it.kv.mod_revision));
     }
     Ok(revisions)

@@ -87,3 +87,13 @@ fn the_store_matches_the_reference_model() {
         revd_sim::check_minima(&minima);
     }
 }
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn planted_bugs_of_the_queue_are_found() {
+    use revd_mvcc::Bug::{KeepReplacedTombstones, TrimBeyondFloor, TrimTombstoneTwice};
+    for bug in [KeepReplacedTombstones, TrimBeyondFloor, TrimTombstoneTwice] {
+        let fails = |seed| std::panic::catch_unwind(|| revd_mvcc::with_bug(bug, || run(seed)));
+        assert!((0..SEEDS).any(|seed| fails(seed).is_err()), "{bug:?}");
+    }
+}

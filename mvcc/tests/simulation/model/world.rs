@@ -248,7 +248,7 @@ impl World {
     fn compact(&mut self) -> &'static str {
         // Without this, nearly every compaction would overtake the one before.
         if self.random.one_in(2) {
-            while self.sweep() != "nothing to sweep" {}
+            assert!((0..100_000).any(|_| self.sweep() == "nothing to sweep"), "sweeps never end");
         }
         let now = &mut self.model.now;
         let revision = self.random.revision(now.revision);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Open, Sim};
+use revd_mvcc::store::{DeleteRange, ImageTime, Put, Store};
 use revd_sim::Counts;
 use revd_sim::runs::{self, Seeds};
 
@@ -107,6 +108,45 @@ fn an_image_gives_the_state_of_a_rebuild_or_is_not_used() {
         ["stale", "foreign", "truncated", "damaged"].map(|it| format!("{it}, used: false"));
     let used = ["current", "compacted since"].map(|it| format!("{it}, used: true"));
     assert!(!seeds.are_fixed() || unused.iter().chain(&used).all(|kind| counts.of(kind) >= 20));
+}
+
+/// The trim has three parts, and the image may be written after any of their steps.
+#[test]
+fn an_image_during_a_trim_has_each_record_either_in_the_index_or_dead() {
+    let step = |store: &mut Store| {
+        store.publish();
+        store.plan_sweep().map(|job| store.apply_sweep(job.run().unwrap()).unwrap()).is_some()
+    };
+    for steps in 0.. {
+        let disk = Sim::new(steps);
+        disk.create_dir(Path::new("/data")).unwrap();
+        let mut store = workload::create(Arc::new(disk.clone())).unwrap();
+        let put = |store: &mut Store, n: u8| {
+            store.put(&Put::new(vec![n], vec![n; 300])).unwrap().unwrap()
+        };
+        (1..=120).for_each(|n| _ = put(&mut store, n));
+        store.delete_range(&DeleteRange::new(..)).unwrap().unwrap();
+        // Of the tombstones, a third is replaced before the floor, and a third after it.
+        (1..=120).step_by(3).for_each(|n| _ = put(&mut store, n));
+        let floor = store.revision().0;
+        (2..=120).step_by(3).for_each(|n| _ = put(&mut store, n));
+        store.compact(floor).unwrap().unwrap();
+        let is_finished = !(0..steps).all(|_| step(&mut store));
+        store.publish();
+        store.plan_image(ImageTime::Closing, u64::MAX, || steps).unwrap().unwrap().run().unwrap();
+        store.save(&[0; 8]).unwrap();
+        drop(store);
+
+        let (mut store, report) = workload::open(Arc::new(disk)).unwrap();
+        while step(&mut store) {}
+        let stats = store.stats();
+        assert!(report.used_image);
+        assert_eq!((stats.keys, stats.spare, stats.tree.records), (80, 0, 80), "{steps} steps");
+        store.verify().unwrap();
+        if is_finished {
+            return assert!(steps > 15, "{steps} steps");
+        }
+    }
 }
 
 #[cfg(feature = "planted-bugs")]
