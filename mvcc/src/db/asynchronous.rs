@@ -62,8 +62,9 @@ impl Db {
         let bytes = key.len() + values.iter().flatten().map(|value| value.len()).sum::<usize>();
         self.shared.inbox.submit(bytes, move |writer| {
             let [expected, new] = values;
-            transaction::run(writer, &scope, |txn| txn.compare_and_swap(key, expected, new))?
-                .map_err(|it| Error::of_panic(&*it))?
+            transaction::run_contained(writer, &scope, |txn| {
+                txn.compare_and_swap(key, expected, new)
+            })?
         })
     }
 
@@ -75,9 +76,7 @@ impl Db {
     ) -> Pending<T> {
         let scope = self.scope.clone();
         self.shared.inbox.submit(size_of_val(&body), move |writer| {
-            transaction::run(writer, &scope, body)?
-                .map_err(|it| Error::of_panic(&*it))?
-                .map_err(Error::of_body)
+            transaction::run_contained(writer, &scope, body)?.map_err(Error::of_body)
         })
     }
 
@@ -88,7 +87,7 @@ impl Db {
     ) -> Pending<Result<T, E>> {
         let scope = self.scope.clone();
         self.shared.inbox.submit(size_of_val(&body), move |writer| {
-            transaction::run(writer, &scope, body)?.map_err(|it| Error::of_panic(&*it))
+            transaction::run_contained(writer, &scope, body)
         })
     }
 

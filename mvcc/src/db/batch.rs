@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::error::{Error, Result};
+use super::error::Result;
 use super::scope::{Layout, MARK, Scope, split_new};
 use super::transaction::{self, Transaction};
 use super::writer::{Writer, check};
@@ -45,8 +45,7 @@ impl Writes {
         match self {
             Self::Sorted(mut writes) => writer.write_all(&mut writes),
             Self::InOrder(batch) => {
-                transaction::run(writer, &batch.1, |txn| batch.0.replay(txn))?
-                    .map_err(|it| Error::of_panic(&*it))??;
+                transaction::run_contained(writer, &batch.1, |txn| batch.0.replay(txn))??;
                 Ok(writer.store.revision().0)
             }
         }

@@ -17,7 +17,7 @@ use super::space::CHECKPOINTS_TO_FREE;
 use super::verification::Verification;
 use super::writer::Writer;
 use crate::store::PINNED_BYTES_MIN;
-use crate::{Fatal, ImageTime, SweepJob};
+use crate::{Fatal, ImageTime};
 
 /// The pause after each round.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -225,14 +225,22 @@ impl Schedule {
 fn sweep(shared: &Shared, is_wanted: impl FnOnce(u64, u64) -> bool) -> Result<bool> {
     let _sweeping = shared.maintenance.sweeping.lock();
     let slot = &shared.sweep;
-    let (job, mut result) = shared.between_writes(|writer| {
+    let plan = |writer: &mut Writer| {
+        Ok(writer.run(|store| Ok(store.plan_sweep()))?.map(|job| (job, slot.lock())))
+    };
+    let (planned, may_start) = shared.beside_writes(|writer| {
         let before = writer.store.sweep_debt();
         writer.finish_sweep()?;
-        let is_wanted = is_wanted(before, writer.store.sweep_debt());
-        Ok((writer.run(|store| Ok(is_wanted.then(|| store.plan_sweep())))?.flatten(), slot.lock()))
+        let is_wanted =
+            is_wanted(before, writer.store.sweep_debt()) && writer.store.is_compacting();
+        Ok((if is_wanted { plan(writer)? } else { None }, is_wanted))
     })?;
-    *result = job.map(SweepJob::run);
-    Ok(result.is_some())
+    // A pass starts only when its floor is published, which overlapping groups could always prevent.
+    let planned =
+        if planned.is_none() && may_start { shared.between_writes(plan)? } else { planned };
+    let Some((job, mut result)) = planned else { return Ok(false) };
+    *result = Some(job.run());
+    Ok(true)
 }
 
 /// Writes a checkpoint if `is_due` says so. That gets the bytes of the WAL since the last one.
@@ -255,7 +263,7 @@ fn checkpoint(shared: &Shared, is_due: impl FnOnce(&mut Writer, u64) -> bool) ->
         checkpoint.write().map(|written| *result = Some(written))
     });
     drop(result);
-    let (wal, first_needed) = shared.between_writes(|writer| {
+    let (wal, first_needed) = shared.beside_writes(|writer| {
         writer.run(|_| written.transpose().map_err(Fatal::before_change))?;
         writer.finish_checkpoint();
         Ok((Arc::clone(&writer.wal), writer.first_needed()))

@@ -14,6 +14,7 @@
 //
 // Read `writer` and `shared` first, and then `open` and `maintenance`.
 
+mod append;
 mod asynchronous;
 mod backup;
 mod batch;

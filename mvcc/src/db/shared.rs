@@ -4,6 +4,8 @@
 //! waiting for the lock, it leaves the commit to that one. So the last of the threads that have
 //! arrived during one sync commits for all, and a lone thread never waits for another.
 //!
+//! A large group is [appended](super::append) without the lock, and so needs no followers.
+//!
 //! Passing the lock on takes a context switch per thread. So writes that any thread can apply are
 //! queued, and only the first of their threads takes the lock.
 
@@ -14,6 +16,7 @@ use std::thread::{self, JoinHandle};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+use super::append::{Append, AppendSlot, Committed};
 use super::error::{Error, FileError, Result};
 use super::inbox::{self, Inbox};
 use super::maintenance::{self, Debt, Maintenance};
@@ -38,6 +41,9 @@ pub(super) struct Shared {
     waiting: AtomicUsize,
     /// The thread that has locked `writer`, or 0.
     holder: AtomicUsize,
+    append: AppendSlot,
+    /// The thread that has locked `append`, or 0.
+    appender: AtomicUsize,
     pub(super) view: View,
     pub(super) hub: Hub,
     pub(super) inbox: Arc<Inbox>,
@@ -54,7 +60,7 @@ pub(super) struct Shared {
 }
 
 /// The result of the next commit, if any thread waits for it. Each of these holds a reference.
-type Followers = Option<Arc<OnceLock<Result<()>>>>;
+type Followers = Option<Committed>;
 
 /// The writes of blocked threads, one each, and their results in the same order.
 #[derive(Default)]
@@ -71,6 +77,8 @@ impl Shared {
             queue: Mutex::default(),
             waiting: AtomicUsize::new(0),
             holder: AtomicUsize::new(0),
+            append: Arc::clone(&writer.append),
+            appender: AtomicUsize::new(0),
             view: writer.store.view(),
             hub: writer.store.hub(),
             inbox: Arc::clone(&writer.inbox),
@@ -111,13 +119,17 @@ impl Shared {
         let (result, debt) = Debt::of(writer, apply);
         resumed?;
         let has_room = followers.as_ref().map_or(0, Arc::strong_count) < GROUP_WRITES_MAX;
-        if has_room && writer.has_uncommitted() && self.waiting.load(Relaxed) > 0 {
+        let may_overlap = writer.may_overlap();
+        let is_due = !has_room || (may_overlap && !self.append.is_locked());
+        if !is_due && writer.has_uncommitted() && self.waiting.load(Relaxed) > 0 {
             let committed = Arc::clone(followers.get_or_insert_default());
             drop(locked);
             committed.wait().clone()?;
         } else {
-            self.commit(&mut locked)?;
-            drop(locked);
+            match may_overlap.then(|| writer.begin_append()).flatten() {
+                Some(append) => self.append(locked, append)?,
+                None => self.commit(&mut { locked })?,
+            }
             self.maintenance.wake();
         }
         if self.options.maintains_in_background {
@@ -125,6 +137,23 @@ impl Shared {
             let _ = debt.pay(self);
         }
         result
+    }
+
+    /// Unlocks the writer, and completes the commit.
+    fn append(&self, mut locked: Locked<'_>, append: Append) -> Result<()> {
+        let (writer, followers) = &mut *locked.guard;
+        self.bytes_in_use.store(writer.store.bytes_in_use(), Relaxed);
+        let (committed, mut slot) = (followers.take().unwrap_or_default(), self.append.lock());
+        drop(locked);
+        self.appender.store(this_thread(), Relaxed);
+        let is_done = append.run(&mut slot, &committed);
+        self.appender.store(0, Relaxed);
+        drop(slot);
+        if !is_done {
+            // Whichever thread commits or closes first sets the result.
+            let _ = self.lock().and_then(|mut locked| self.commit(&mut locked));
+        }
+        committed.wait().clone()
     }
 
     /// As [`Shared::write`], but another thread may apply the write.
@@ -161,12 +190,26 @@ impl Shared {
         self.check_unlocked()?;
         let mut locked = self.lock()?;
         self.resume(&mut locked)?;
-        if locked.guard.1.is_some() {
-            self.commit(&mut locked)?;
+        let has_followers = locked.guard.1.is_some();
+        self.commit(&mut locked)?;
+        if has_followers {
             self.maintenance.wake();
         }
         let result = work(&mut locked.guard.0);
         self.commit(&mut locked).and(result)
+    }
+
+    /// Runs `work`, which neither writes nor publishes, without waiting for a sync.
+    pub(super) fn beside_writes<T>(
+        &self,
+        work: impl FnOnce(&mut Writer) -> Result<T>,
+    ) -> Result<T> {
+        self.check_unlocked()?;
+        let mut locked = self.lock()?;
+        self.resume(&mut locked)?;
+        let result = work(&mut locked.guard.0);
+        self.bytes_in_use.store(locked.guard.0.store.bytes_in_use(), Relaxed);
+        result
     }
 
     /// Commits a stalled group. Until that succeeds, no other write is applied.
@@ -187,9 +230,10 @@ impl Shared {
         result
     }
 
-    /// Fails in the body of a transaction, where waiting for the writer would be a deadlock.
+    /// Fails in the body of a transaction or of a waker, where waiting would be a deadlock.
     fn check_unlocked(&self) -> Result<()> {
-        let is_in_body = self.holder.load(Relaxed) == this_thread();
+        let is_in_body =
+            [&self.holder, &self.appender].iter().any(|it| it.load(Relaxed) == this_thread());
         if is_in_body { Err(Error::in_transaction()) } else { Ok(()) }
     }
 

@@ -4,7 +4,7 @@
 use super::error::{Error, FileError, Result};
 use super::format::random_number;
 use super::options::Retention;
-use super::writer::Writer;
+use super::writer::{DIRTY_BYTES_MAX, Writer};
 use crate::{ImageJob, ImageTime, SpaceEstimate};
 
 /// After a sweep, one checkpoint stops using its blocks, one frees them, and one returns them to
@@ -25,6 +25,10 @@ impl Writer {
                 continue;
             } else if self.sweep_now()? {
                 checkpoints = 0;
+                // No other thread can write the new leaves, and a repack may rewrite them all.
+                if self.store.dirty_bytes() > DIRTY_BYTES_MAX {
+                    self.save()?;
+                }
             } else if checkpoints < CHECKPOINTS_TO_FREE {
                 // It writes nothing if there is nothing to free.
                 self.save()?;
@@ -126,11 +130,10 @@ impl Writer {
         self.finish_sweep()
     }
 
-    /// Waits for the step of compaction that runs in the background, if any, and applies it. All
-    /// writes must be committed.
+    /// Waits for the step of compaction that runs in the background, if any, and applies it.
     pub(super) fn finish_sweep(&mut self) -> Result<bool> {
         let Some(done) = self.sweep.lock().take() else { return Ok(false) };
         self.has_swept = true;
-        self.run(|store| store.apply_sweep(done?).map(|()| store.publish())).map(|()| true)
+        self.run(|store| store.apply_sweep(done?).map(|()| store.publish_tree())).map(|()| true)
     }
 }

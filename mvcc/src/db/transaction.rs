@@ -54,6 +54,15 @@ struct Leases {
     keys: BTreeMap<LeaseId, Vec<Bytes>>,
 }
 
+/// As [`run`], but a panic is an error.
+pub(super) fn run_contained<T, E>(
+    writer: &mut Writer,
+    scope: &Scope,
+    body: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
+) -> Result<Result<T, E>> {
+    run(writer, scope, body)?.map_err(|panic| Error::of_panic(&*panic))
+}
+
 /// Runs a transaction. A panic is returned, because other writes may be waiting for this thread to
 /// commit them.
 pub(super) fn run<T, E>(

@@ -5,6 +5,8 @@
 //! so a commit that the WAL has no space for writes that checkpoint instead. A write that was
 //! applied thus never has to be undone, and deletions work on a full disk. Where reserved space can
 //! be full too, as with copy-on-write, the group *stalls*: the next call commits it first.
+//!
+//! A large group is [appended](super::append) without the writer's lock.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -13,6 +15,7 @@ use std::time::Instant;
 use parking_lot::{Mutex, RwLock};
 use revd_wal::Wal;
 
+use super::append::{AppendSlot, Unlogged};
 use super::error::{Error, Result};
 use super::format::{Group, Progress};
 use super::inbox::Inbox;
@@ -26,15 +29,15 @@ use crate::record::check_len;
 use crate::request::check_key;
 use crate::store::{KeyWrite, put_space};
 use crate::{
-    CheckpointResult, DeleteRange, Fatal, ImageTime, Interval, Invalid, LeaseId, Put, Quota,
-    Rejected, Store, SweepJobResult,
+    Change, CheckpointResult, DeleteRange, Fatal, ImageTime, Interval, Invalid, LeaseId, Put,
+    Quota, Rejected, Store, SweepJobResult,
 };
 
 /// A larger group is not logged, because its checkpoint is due anyway.
 const ENTRY_BYTES_MAX: usize = 8 << 20;
 
 /// The memory for changes since the last checkpoint. Beyond it, writes wait for the next one.
-const DIRTY_BYTES_MAX: u64 = 64 << 20;
+pub(super) const DIRTY_BYTES_MAX: u64 = 64 << 20;
 
 /// Without a sync for each write, one is due after this many bytes.
 const UNLOGGED_BYTES_MAX: usize = 4 << 20;
@@ -45,6 +48,11 @@ const KEPT_BUFFER_BYTES: usize = 256 << 10;
 pub(super) fn check(key: &[u8], value: &[u8]) -> Result<()> {
     let checked = check_key(key).and(check_len(key, value).map_err(|_| Invalid::TooLarge));
     checked.map(drop).map_err(|invalid| Error::Invalid(invalid.to_string()))
+}
+
+/// About the size of each change in the WAL.
+pub(super) fn logged_bytes(changes: &[Change]) -> impl Iterator<Item = usize> {
+    changes.iter().map(|it| 64 + it.kv.key.len() + it.kv.value.len())
 }
 
 pub(super) type CheckpointSlot = Arc<Mutex<Option<CheckpointResult>>>;
@@ -72,6 +80,9 @@ pub(super) struct Writer {
     pub(super) unlogged_since: Option<Instant>,
     /// Whether the WAL cannot continue the last checkpoint, because it lacks a change.
     pub(super) needs_checkpoint: bool,
+    pub(super) append: AppendSlot,
+    /// The group before the applied writes, if only a checkpoint can make it durable.
+    pub(super) rejected: Option<Unlogged>,
     /// Locked while a checkpoint is written in the background, and then holds its result. Taken
     /// after the writer's lock.
     pub(super) checkpoint: CheckpointSlot,
@@ -108,6 +119,8 @@ impl Writer {
             unlogged: Default::default(),
             unlogged_since: None,
             needs_checkpoint: false,
+            append: Arc::default(),
+            rejected: None,
             checkpoint: Arc::default(),
             sweep: Arc::default(),
             has_swept: false,
@@ -124,8 +137,9 @@ impl Writer {
     /// Returns the number of deleted keys.
     pub(super) fn delete(&mut self, scope: &Scope, keys: Interval) -> Result<i64> {
         if scope.has_exclusions() && !keys.is_single() {
-            let deleted = transaction::run(self, scope, |txn| txn.delete_range(keys))?;
-            return Ok(deleted.map_err(|it| Error::of_panic(&*it))?? as i64);
+            return Ok(
+                transaction::run_contained(self, scope, |txn| txn.delete_range(keys))?? as i64
+            );
         }
         self.skip_lost_revisions()?;
         let delete = DeleteRange::new(scope.interval(&keys));
@@ -194,7 +208,7 @@ impl Writer {
     }
 
     /// Stops all writes and watches.
-    fn fail(&self, error: Error) -> Error {
+    pub(super) fn fail(&self, error: Error) -> Error {
         let error = match error {
             Error::DiskFull(error) | Error::Io(error) => {
                 Error::Io(error.with_advice("the store accepts no writes until it is opened again"))
@@ -212,17 +226,29 @@ impl Writer {
 
     /// Makes the applied writes durable, and then visible.
     pub(super) fn commit(&mut self) -> Result<()> {
-        if !self.has_uncommitted() {
+        self.finish_append();
+        if !self.has_uncommitted() && self.rejected.is_none() {
             return Ok(());
         }
-        // The unwritten checkpoint of a stalled group has that group, so the WAL must not.
-        let was_stalled = self.stalled.take().is_some();
-        let applies_limits = self.limits.is_automatic && !was_stalled;
-        if let Some(first) = self.store.unpublished().first().filter(|_| applies_limits) {
-            // Watchers have not seen the revisions of this group yet. Unless the store has failed,
-            // the next commit tries again.
+        let committed = self.rejected.as_ref().map(|it| Arc::clone(&it.committed));
+        let result = self.commit_group();
+        committed.inspect(|committed| _ = committed.get_or_init(|| result.clone()));
+        result
+    }
+
+    /// Applies the limits before a commit. Unless the store has failed, the next one tries again.
+    pub(super) fn limit_history(&mut self) {
+        let applies = self.limits.is_automatic && self.stalled.is_none();
+        if let Some(first) = self.store.unpublished().first().filter(|_| applies) {
+            // Watchers have not seen the revisions of this group yet.
             let _ = self.apply_limits(first.kv.mod_revision - 1);
         }
+    }
+
+    fn commit_group(&mut self) -> Result<()> {
+        self.limit_history();
+        // The unwritten checkpoint of a stalled group has that group, so the WAL must not.
+        let was_stalled = self.stalled.take().is_some();
         self.check_writable()?;
         self.progress.groups += u64::from(!was_stalled);
         let is_logged = !was_stalled && self.log().map_err(|error| self.fail(error))?;
@@ -241,21 +267,26 @@ impl Writer {
         for (id, _) in deadlines.into_iter().filter(|(_, deadline)| *deadline == RENEWED) {
             self.inbox.set_has_deadline(id, false);
         }
+        self.rejected.take().into_iter().for_each(|earlier| earlier.staged.publish(|| {}));
         self.store.publish();
         Ok(())
     }
 
+    /// Whether the WAL may get the applied writes, instead of a checkpoint.
+    pub(super) fn may_log(&self) -> bool {
+        !self.needs_checkpoint
+            && self.store.dirty_bytes() <= DIRTY_BYTES_MAX
+            && logged_bytes(self.store.unpublished()).sum::<usize>() <= ENTRY_BYTES_MAX
+    }
+
     /// Appends the group to the WAL. Returns false if it needs a checkpoint instead.
     fn log(&mut self) -> Result<bool> {
-        let changes = self.store.unpublished();
-        let bytes: usize = changes.iter().map(|it| 64 + it.kv.key.len() + it.kv.value.len()).sum();
-        let is_large = bytes > ENTRY_BYTES_MAX || self.store.dirty_bytes() > DIRTY_BYTES_MAX;
-        if is_large || self.needs_checkpoint {
+        if !self.may_log() {
             return Ok(false);
         }
         let (entries, starts) = &mut self.unlogged;
         starts.push(entries.len());
-        self.group.encode(self.progress.groups, changes, entries);
+        self.group.encode(self.progress.groups, self.store.unpublished(), entries);
         if !self.syncs && entries.len() < UNLOGGED_BYTES_MAX {
             self.unlogged_since.get_or_insert_with(Instant::now);
             return Ok(true);
@@ -270,10 +301,8 @@ impl Writer {
         if self.needs_checkpoint { self.save() } else { Ok(()) }
     }
 
-    /// Discards the entries that the WAL lacks, after which only a checkpoint can have them.
-    fn drop_unlogged(&mut self) {
+    fn clear_unlogged(&mut self) {
         let (entries, starts) = &mut self.unlogged;
-        self.needs_checkpoint |= !starts.is_empty();
         entries.clear();
         entries.shrink_to(KEPT_BUFFER_BYTES);
         starts.clear();
@@ -284,30 +313,40 @@ impl Writer {
     fn append_unlogged(&mut self) -> Result<bool> {
         let (bytes, starts) = &self.unlogged;
         let entry = |at: usize| &bytes[starts[at]..*starts.get(at + 1).unwrap_or(&bytes.len())];
-        let (entries, count) = (Vec::from_iter((0..starts.len()).map(entry)), starts.len() as u64);
-        if count == 0 {
-            return Ok(true);
-        }
-        let appended = self.wal.append(self.progress.next_index, &entries);
-        let needed_checkpoint = self.needs_checkpoint;
-        self.drop_unlogged();
-        match appended {
-            Ok(()) => {
-                self.progress.next_index += count;
-                self.needs_checkpoint = needed_checkpoint;
-            }
-            Err(error) if error.is_full() => return Ok(false),
+        let (first, count) = (self.progress.next_index, starts.len());
+        let appended = match count {
+            0 => return Ok(true),
+            1 => self.wal.append(first, &[bytes]),
+            _ => self.wal.append(first, &Vec::from_iter((0..count).map(entry))),
+        };
+        self.clear_unlogged();
+        self.appended(count as u64, appended)
+    }
+
+    /// Takes the result of appending `count` entries. Returns false if they need a checkpoint.
+    pub(super) fn appended(
+        &mut self,
+        count: u64,
+        result: Result<(), revd_wal::Error>,
+    ) -> Result<bool> {
+        let is_appended = result.is_ok();
+        self.needs_checkpoint |= !is_appended;
+        match result {
+            Ok(()) => self.progress.next_index += count,
+            Err(error) if error.is_full() => {}
             // The tree needs no further descriptor.
-            Err(revd_wal::Error::Disk(error)) if error.is_out_of_descriptors() => return Ok(false),
+            Err(revd_wal::Error::Disk(error)) if error.is_out_of_descriptors() => {}
             Err(error) => return Err(Error::of_wal(error, &self.path)),
         }
-        Ok(true)
+        Ok(is_appended)
     }
 
     /// Writes a checkpoint on this thread. It publishes nothing.
     pub(super) fn save(&mut self) -> Result<()> {
+        self.finish_append();
         self.finish_checkpoint();
-        self.drop_unlogged();
+        self.needs_checkpoint |= !self.unlogged.1.is_empty();
+        self.clear_unlogged();
         let metadata = self.progress.encode();
         self.run(|store| store.save_unpublished(&metadata))?;
         self.needs_checkpoint = false;

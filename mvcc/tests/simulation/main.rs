@@ -9,6 +9,8 @@ mod db;
 #[cfg(feature = "db")]
 mod db_ageing;
 #[cfg(feature = "db")]
+mod db_overlap;
+#[cfg(feature = "db")]
 mod db_threads;
 mod growth;
 mod index;

@@ -6,6 +6,7 @@ mod files;
 mod image;
 mod leases;
 mod options;
+mod overlap;
 mod read_only;
 mod reads;
 mod salvage;
