@@ -44,6 +44,20 @@ pub(crate) struct Task {
     /// The number of the run. Each run uses other keys.
     #[arg(long, default_value_t = 0)]
     pub run: u64,
+    /// Which keys are overwritten, and with how many bytes.
+    #[arg(long, value_enum, default_value_t = Pattern::Uniform)]
+    pub pattern: Pattern,
+}
+
+/// The distribution of overwrites.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Pattern {
+    /// All keys are equally likely, and all values have the same size.
+    Uniform,
+    /// Nine in ten overwrites go to a thousand keys.
+    Skewed,
+    /// Each overwrite draws the size of its value.
+    Mixed,
 }
 
 /// What a process does.
@@ -108,6 +122,7 @@ impl Task {
             count: 0,
             population: 0,
             run: 0,
+            pattern: Pattern::Uniform,
         }
     }
 
@@ -184,6 +199,8 @@ impl Task {
         let mut command = Command::new(std::env::current_exe()?);
         let step = self.step.to_possible_value().ok_or("each step has a name")?;
         command.args(["task", step.get_name(), &self.engine]).arg(&self.dir);
+        let pattern = self.pattern.to_possible_value().ok_or("each pattern has a name")?;
+        command.args(["--pattern", pattern.get_name()]);
         let numbers = [
             ("--bytes", self.bytes as u64),
             ("--batch", self.batch as u64),

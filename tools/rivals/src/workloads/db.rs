@@ -12,7 +12,7 @@ use crate::engines::{MAPS, Map, MapKey, Snapshot, Write};
 use crate::session::{Session, discard};
 use crate::statistics::Better::{self, Higher, Lower};
 use crate::table::Row;
-use crate::task::{Figures, Step, Task};
+use crate::task::{Figures, Pattern, Step, Task};
 use crate::{Result, measure};
 
 const VALUE_BYTES: usize = 150;
@@ -20,6 +20,22 @@ const BATCH: usize = 1_000;
 
 /// The bytes of the values in a commit of [`Load::overwrite_while`].
 const COMMIT_BYTES: usize = 100_000;
+
+/// The keys that most overwrites of [`Pattern::Skewed`] go to.
+const HOT_KEYS: u64 = 1_000;
+
+/// The mean of [`mixed_bytes`].
+pub(super) const MIXED_BYTES_MEAN: usize = 2_266;
+
+/// The size of a value of [`Pattern::Mixed`], for a random number.
+fn mixed_bytes(random: u64) -> usize {
+    match random % 128 {
+        0 => COMMIT_BYTES,
+        1..16 => 10_000,
+        16..48 => 1_000,
+        _ => 100,
+    }
+}
 
 /// The name of each figure, and its row.
 const ROWS: &[(&str, &str, Better)] = &[
@@ -100,6 +116,7 @@ pub(super) struct Load {
     time_to_open: Duration,
     pool: Pool,
     value_bytes: usize,
+    pattern: Pattern,
     population: u64,
     /// The number of the next commit of [`Load::overwrite_while`], which determines its keys.
     next_commit: AtomicU64,
@@ -181,7 +198,8 @@ impl Load {
             map: open(&task.dir)?,
             time_to_open: start.elapsed(),
             time: Duration::from_millis(task.millis),
-            pool: Pool::new(task.bytes),
+            pool: Pool::new(if task.pattern == Pattern::Mixed { COMMIT_BYTES } else { task.bytes }),
+            pattern: task.pattern,
             value_bytes: task.bytes,
             population: task.population,
             next_commit: AtomicU64::new(0),
@@ -190,7 +208,16 @@ impl Load {
     }
 
     pub(super) fn put(&self, number: u64) -> Write<'_> {
-        (key(number % self.population), Some(self.pool.slice(number, self.value_bytes)))
+        let bytes = match self.pattern {
+            Pattern::Mixed => mixed_bytes(Dice::new(!number).roll()),
+            Pattern::Uniform | Pattern::Skewed => self.value_bytes,
+        };
+        (key(number % self.population), Some(self.pool.slice(number, bytes)))
+    }
+
+    fn random_put(&self, dice: &mut Dice) -> Write<'_> {
+        let is_hot = self.pattern == Pattern::Skewed && !dice.roll().is_multiple_of(10);
+        self.put(if is_hot { dice.roll() % HOT_KEYS } else { dice.roll() })
     }
 
     /// The puts in a commit of [`Load::overwrite_while`].
@@ -212,7 +239,7 @@ impl Load {
                 return Result::Ok(());
             }
             let mut dice = Dice::new(commit);
-            let puts = Vec::from_iter((0..self.commit_puts()).map(|_| self.put(dice.roll())));
+            let puts = Vec::from_iter((0..self.commit_puts()).map(|_| self.random_put(&mut dice)));
             let start = Instant::now();
             self.map.write(&puts)?;
             record(start.elapsed());

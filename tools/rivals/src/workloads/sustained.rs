@@ -5,30 +5,36 @@ use std::time::Instant;
 
 use revd_measure::statistics::Latencies;
 
-use super::db::{Load, add_figure, print_space};
+use super::db::{Load, MIXED_BYTES_MEAN, add_figure, print_space};
 use crate::Result;
 use crate::engines::{MapKey, REVD_DB};
 use crate::session::Session;
 use crate::statistics::Better::{Higher, Lower};
 use crate::table::Row;
-use crate::task::{Step, Task};
+use crate::task::{Pattern, Step, Task};
 
 /// LMDB and redb defer no work, and would take minutes to warm up.
 const ENGINES: [&str; 4] = [REVD_DB, "rocksdb", "rocksdb-blob", "fjall"];
-const VALUES: [(usize, &str); 3] = [(150, "150 B"), (1_000, "1 KB"), (10_000, "10 KB")];
+const CASES: [(usize, Pattern, &str); 5] = [
+    (150, Pattern::Uniform, "150 B"),
+    (1_000, Pattern::Uniform, "1 KB"),
+    (10_000, Pattern::Uniform, "10 KB"),
+    (150, Pattern::Skewed, "skewed"),
+    (MIXED_BYTES_MEAN, Pattern::Mixed, "mixed"),
+];
 const DATA_BYTES: u64 = 200_000_000;
 
-/// The rows of each value size.
+/// The rows of each case.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     let engines = Vec::from_iter(ENGINES.into_iter().filter(|name| session.takes(name)));
     let data_bytes = if session.quick { DATA_BYTES / 10 } else { DATA_BYTES };
     let mut all = Vec::new();
-    for (bytes, size) in VALUES {
+    for (bytes, pattern, size) in CASES {
         let mut rows = rows(size);
         rows.retain(|(_, row)| session.has(&row.what));
         session.in_turns(if rows.is_empty() { &[] } else { &engines }, |_, engine| {
             let mut task = Task::new(Step::Sustained, engine, &session.dir("sustained"));
-            task.bytes = bytes;
+            (task.bytes, task.pattern) = (bytes, pattern);
             task.population = data_bytes / (size_of::<MapKey>() + bytes) as u64;
             task.millis = session.sustained_seconds.saturating_mul(1_000);
             let figures = session.run_apart(&task).unwrap_or_default();
