@@ -235,7 +235,7 @@ fn sweep(shared: &Shared, is_wanted: impl FnOnce(u64, u64) -> bool) -> Result<bo
             is_wanted(before, writer.store.sweep_debt()) && writer.store.is_compacting();
         Ok((if is_wanted { plan(writer)? } else { None }, is_wanted))
     })?;
-    // A pass starts only when its floor is published, which overlapping groups could always prevent.
+    // A pass starts only when its floor is published, which overlapping groups could prevent.
     let planned =
         if planned.is_none() && may_start { shared.between_writes(plan)? } else { planned };
     let Some((job, mut result)) = planned else { return Ok(false) };

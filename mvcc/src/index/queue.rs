@@ -140,7 +140,7 @@ impl Queue {
         let mut numbers = vec![0; sorted.len()];
         sorted.iter().zip(0..).for_each(|(at, number)| numbers[*at as usize] = number);
 
-        // `path` has the elements that the skips from the key's last one lead to, with their orders.
+        // `path` has what the skips from the key's last element lead to, each with its order.
         let (mut links, mut path, mut newest) = (Vec::new(), Vec::<(u32, u8)>::new(), Vec::new());
         let link_to = |number: u32| Link((number as usize % CHUNK_LEN) as u8);
         for (at, number) in numbers.into_iter().enumerate() {
