@@ -45,8 +45,8 @@ pub(crate) enum Phase {
     StartHash(i64),
     /// Takes the replaced records from the front of the queue.
     Trim,
-    /// Removes the deleted keys from this one on. That follows, so that a put is dead in its span no
-    /// later than its tombstone. After the last key, it removes the replaced tombstones.
+    /// Removes the deleted keys from this one on. It is second, so that a put is dead no later than
+    /// its tombstone. After the last key, it removes the replaced tombstones.
     TrimTombstones(Option<Vec<u8>>),
     /// With whether the spans to sweep are selected.
     Scan(bool),

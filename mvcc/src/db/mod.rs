@@ -555,8 +555,8 @@ impl Db {
     }
 
     /// Restarts a lease at its full TTL. By default, only its first renewal after an opening or a
-    /// backup is a write. The others do not block. None waits for queued writes, which could let the
-    /// lease expire, so it may succeed before a queued revocation.
+    /// backup is a write. The others do not block. None waits for queued writes, which could let
+    /// the lease expire, so it may succeed before a queued revocation.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].

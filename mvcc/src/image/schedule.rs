@@ -19,8 +19,8 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 /// written to a WAL too, so images add a twentieth.
 const CHANGES_PER_IMAGE: u64 = 10;
 
-/// It also waits for changes of this part of the store, up to a limit, because an image visits every
-/// leaf however few keys they have. That is half of the changes that make the last one useless.
+/// It also waits for changes of this part of the store, up to a limit, because an image visits
+/// every leaf, however few keys it has. That is half of the changes that make the last one useless.
 const RUNNING_ONE_IN: u64 = 2 * CHANGED_ONE_IN;
 const RUNNING_BYTES_MAX: u64 = 256 << 20;
 
