@@ -8,6 +8,8 @@
 //!   span the whole period, it compacts to the oldest of them.
 //! - *Revision* retains a number of revisions, and compacts every 5 minutes.
 //!
+//! Near the quota, it compacts as far as the retention allows without waiting for that schedule.
+//!
 //! Every member records revisions, so that a new leader need not start over. Only the leader
 //! compacts.
 
@@ -22,6 +24,9 @@ const REVISION_INTERVAL_NANOS: u64 = 300 * SECOND;
 /// The number of samples per period, or per hour if that is shorter.
 const SAMPLES_PER_PERIOD: u64 = 10;
 
+/// The interval between compactions while the store stays near the quota.
+const URGENT_INTERVAL_NANOS: u64 = SECOND;
+
 /// The history to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retain {
@@ -31,16 +36,26 @@ pub enum Retain {
     Revisions(i64),
 }
 
+impl Retain {
+    fn at_least_minimum(self) -> Self {
+        match self {
+            Self::Period(period) => Self::Period(period.max(SAMPLES_PER_PERIOD)),
+            Self::Revisions(revisions) => Self::Revisions(revisions.max(1)),
+        }
+    }
+}
+
 /// Decides when to compact, and to which revision.
 #[derive(Clone, Debug)]
 pub struct AutoCompaction {
     retain: Retain,
     /// When the next step is due.
     next: Now,
-    /// The sampled revisions, oldest first. They span at most one period.
-    samples: VecDeque<i64>,
-    /// No compaction happens before this time.
+    /// The sampled revisions with their times, oldest first. At most one is older than the period.
+    samples: VecDeque<(Now, i64)>,
+    /// No scheduled compaction happens before this time, and no urgent one before the other.
     not_before: Now,
+    urgent_at: Now,
     /// The last revision that was compacted to.
     compacted: i64,
     /// The revision that [`AutoCompaction::due`] returned last, until its result is reported.
@@ -51,15 +66,13 @@ impl AutoCompaction {
     /// Starts the schedule at `now`. The retention is raised to at least 10 ns or one revision.
     #[must_use]
     pub fn new(retain: Retain, now: Now) -> Self {
-        let retain = match retain {
-            Retain::Period(period) => Retain::Period(period.max(SAMPLES_PER_PERIOD)),
-            Retain::Revisions(revisions) => Retain::Revisions(revisions.max(1)),
-        };
+        let retain = retain.at_least_minimum();
         let mut this = Self {
             retain,
             next: now,
             samples: VecDeque::new(),
             not_before: now,
+            urgent_at: now,
             compacted: 0,
             proposed: None,
         };
@@ -69,6 +82,11 @@ impl AutoCompaction {
             Retain::Revisions(_) => this.next = Now(now.0 + REVISION_INTERVAL_NANOS),
         }
         this
+    }
+
+    /// Changes the retention, and makes a compaction due. The samples remain valid.
+    pub fn set_retention(&mut self, retain: Retain, now: Now) {
+        (self.retain, self.next, self.not_before) = (retain.at_least_minimum(), now, now);
     }
 
     /// When to call [`AutoCompaction::due`] next.
@@ -83,19 +101,32 @@ impl AutoCompaction {
         if now < self.next {
             return None;
         }
-        let target = match self.retain {
-            Retain::Period(period) => self.sample(now, revision, period)?,
-            Retain::Revisions(kept) => {
-                self.next = Now(now.0 + REVISION_INTERVAL_NANOS);
-                revision.saturating_sub(kept)
-            }
-        };
-        let is_wanted = target > 0 && target != self.compacted;
-        if !is_leader || !is_wanted || self.proposed.is_some() {
-            return None;
+        match self.retain {
+            Retain::Period(period) => self.sample(now, revision, period),
+            Retain::Revisions(_) => self.next = Now(now.0 + REVISION_INTERVAL_NANOS),
         }
-        self.proposed = Some(target);
+        (is_leader && now >= self.not_before).then(|| self.propose(now, revision))?
+    }
+
+    /// As [`AutoCompaction::due`] for a leader, regardless of the schedule. `is_needed` says
+    /// whether the store is near its quota.
+    pub fn urgent(&mut self, now: Now, revision: i64, is_needed: bool) -> Option<i64> {
+        if !is_needed {
+            self.urgent_at = now;
+        }
+        let target =
+            (is_needed && now >= self.urgent_at).then(|| self.propose(now, revision))??;
+        self.urgent_at = Now(now.0 + URGENT_INTERVAL_NANOS);
         Some(target)
+    }
+
+    /// The newest revision that the retention lets go, unless it is compacted already.
+    fn propose(&mut self, now: Now, revision: i64) -> Option<i64> {
+        let target = match self.retain {
+            Retain::Period(period) => self.samples[self.expired(now, period).checked_sub(1)?].1,
+            Retain::Revisions(kept) => revision.saturating_sub(kept),
+        };
+        (target > self.compacted && self.proposed.is_none()).then(|| *self.proposed.insert(target))
     }
 
     /// Reports whether the returned revision was compacted, by this member or another. A failure is
@@ -111,17 +142,19 @@ impl AutoCompaction {
         }
     }
 
-    /// Records a sample. Returns the oldest sample if a compaction is due.
-    fn sample(&mut self, now: Now, revision: i64, period: u64) -> Option<i64> {
+    /// The number of samples that are at least `period` old.
+    fn expired(&self, now: Now, period: u64) -> usize {
+        self.samples.partition_point(|(at, _)| at.0.saturating_add(period) <= now.0)
+    }
+
+    fn sample(&mut self, now: Now, revision: i64, period: u64) {
         let interval = period.min(HOUR) / SAMPLES_PER_PERIOD;
-        // Samples missed during a pause are not backfilled, because their revisions are unknown.
-        self.next = Now((self.next.0 + interval).max(now.0 + interval / 2));
-        self.samples.push_back(revision);
-        let samples_max = (period / interval) as usize + 1;
-        while self.samples.len() > samples_max {
-            self.samples.pop_front();
-        }
-        (now >= self.not_before && self.samples.len() == samples_max).then(|| self.samples[0])
+        // A timer that is a little late keeps the schedule. Samples missed during a pause are not
+        // backfilled, because their revisions are unknown.
+        let at = if now.0 - self.next.0 <= interval / 2 { self.next } else { now };
+        self.next = Now(at.0 + interval);
+        self.samples.push_back((at, revision));
+        self.samples.drain(..self.expired(now, period).saturating_sub(1));
     }
 }
 
@@ -219,8 +252,41 @@ mod tests {
     fn samples_missed_during_a_pause_are_not_backfilled() {
         let mut auto = AutoCompaction::new(Retain::Period(HOUR), at(0));
         assert_eq!(auto.due(at(0), 5, true), None);
-        // After a day's pause there is only one more sample, so no compaction is due yet.
-        assert_eq!(auto.due(at(1440), 6, true), None);
+        // Revision 6 may be a minute old.
+        assert_eq!(auto.due(at(1440), 6, true), Some(5));
         assert!(auto.deadline() > at(1440));
+    }
+
+    #[test]
+    fn a_shortened_retention_takes_effect_at_once() {
+        let mut auto = AutoCompaction::new(Retain::Period(24 * HOUR), at(0));
+        for minute in (0..=300).step_by(6) {
+            assert_eq!(auto.due(at(minute), minute as i64, true), None);
+        }
+        auto.set_retention(Retain::Period(HOUR), at(301));
+        assert_eq!(auto.due(at(301), 301, true), Some(240));
+        auto.done(at(301), true);
+        auto.set_retention(Retain::Revisions(10), at(302));
+        assert_eq!(auto.due(at(302), 302, true), Some(292));
+    }
+
+    #[test]
+    fn near_the_quota_it_compacts_at_once_but_keeps_the_retention() {
+        let mut auto = AutoCompaction::new(Retain::Revisions(10), Now(0));
+        let mut urgent = |nanos, revision, is_needed| {
+            let target = auto.urgent(Now(nanos), revision, is_needed);
+            auto.done(Now(nanos), true);
+            target
+        };
+        assert_eq!([urgent(0, 50, false), urgent(1, 50, true)], [None, Some(40)]);
+        assert_eq!([urgent(2, 60, true), urgent(SECOND + 1, 60, true)], [None, Some(50)]);
+        assert_eq!([urgent(SECOND + 2, 70, false), urgent(SECOND + 3, 70, true)], [None, Some(60)]);
+
+        let mut auto = AutoCompaction::new(Retain::Period(HOUR), at(0));
+        for minute in (0..=72).step_by(6) {
+            auto.due(at(minute), minute as i64 + 1, true);
+            auto.done(at(minute), true);
+        }
+        assert_eq!(auto.urgent(at(73), 74, true), Some(13));
     }
 }

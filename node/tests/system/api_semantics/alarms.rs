@@ -153,7 +153,7 @@ async fn fill(clients: &mut Clients) -> i64 {
 }
 
 #[tokio::test]
-async fn rule_7_29_7_31_7_32_a_full_store_until_its_alarm_is_cleared() {
+async fn rule_7_29_7_31_7_32_a_full_store_until_its_alarm_ends() {
     let dir = scratch();
     let mut server = start_with_quota(dir.path());
     let mut clients = Clients::of(&mut server).await;
@@ -178,14 +178,10 @@ async fn rule_7_29_7_31_7_32_a_full_store_until_its_alarm_is_cleared() {
     clients.revoke(5).await.unwrap();
     clients.kv.compact(compact(deleted.header.unwrap().revision)).await.unwrap();
     clients.maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
-    // A page that is no longer used becomes free only when no root on disk needs it.
-    while clients.status().await.db_size_in_use > QUOTA / 2 {
+    while !clients.alarm(GET, (0, ANY)).await.is_empty() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    clients.assert_growth_rejected(NO_SPACE).await;
-
-    let own = (clients.own, SPACE);
-    assert_eq!(clients.alarm(CLEAR, own).await, [own]);
+    assert!(clients.status().await.db_size_in_use < QUOTA / 2);
     clients.put("k", &large_value()).await.unwrap();
     clients.grant(5).await.unwrap();
     assert_eq!(clients.alarm(GET, (0, ANY)).await, []);

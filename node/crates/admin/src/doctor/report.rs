@@ -15,7 +15,9 @@ pub fn overall(verdicts: &[Verdict]) -> Grade {
 pub fn findings(verdicts: &[Verdict]) -> Vec<(&'static str, &Finding)> {
     let all = verdicts.iter().flat_map(|it| it.findings.iter().map(|finding| (it.check, finding)));
     let mut all: Vec<_> = all.collect();
-    all.sort_by_key(|(_, finding)| Reverse(finding.severity));
+    // A full disk causes most of the other critical findings.
+    let is_cause = |check, severity| (check, severity) == ("disk", crate::doctor::Grade::Critical);
+    all.sort_by_key(|(check, it)| Reverse((it.severity, is_cause(*check, it.severity))));
     all
 }
 

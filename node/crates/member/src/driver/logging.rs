@@ -29,7 +29,13 @@ pub(super) fn opened(
     report: &Report,
     elapsed: Duration,
 ) {
-    tracing::info!(path = %tree.display(), took = took(elapsed), "opened backend db");
+    tracing::info!(
+        path = %tree.display(),
+        took = took(elapsed),
+        "used-index-image" = report.used_image,
+        "records-read" = report.records_read,
+        "opened backend db"
+    );
     if report.fell_back {
         tracing::warn!(
             path = %tree.display(),

@@ -1,5 +1,6 @@
 //! Proposes the compactions that the retention policy makes due.
 
+use super::sweeps::is_near_quota;
 use super::{Config, Context, Event, Host};
 use crate::{
     Applied, Author, AutoCompaction, Caller, Command, DecodedEntry, Now, Rejected, RequestId,
@@ -19,6 +20,14 @@ impl AutoCompactor {
         }
     }
 
+    /// Adopts a changed retention.
+    pub(super) fn reload(&mut self, config: &Config, now: Now) {
+        let Some(retain) = config.limits.auto_compaction else { return self.policy = None };
+        self.policy
+            .get_or_insert_with(|| AutoCompaction::new(retain, now))
+            .set_retention(retain, now);
+    }
+
     pub(super) fn deadline(&self) -> Option<Now> {
         self.policy.as_ref().map(AutoCompaction::deadline)
     }
@@ -29,7 +38,15 @@ impl AutoCompactor {
             policy.done(cx.now, false);
         }
         let current = cx.machine.store().revision().0;
-        let Some(revision) = policy.due(cx.now, current, cx.leads()) else { return };
+        let urgent = |policy: &mut AutoCompaction| {
+            // A compaction that is running may free enough.
+            let is_idle = cx.leads() && !cx.machine.is_compacting();
+            is_idle.then(|| policy.urgent(cx.now, current, is_near_quota(cx.quota_bytes(), cx)))?
+        };
+        let Some(revision) = policy.due(cx.now, current, cx.leads()).or_else(|| urgent(policy))
+        else {
+            return;
+        };
         // The revisions that a restore has skipped do not count as retained ones.
         if cx.machine.view().is_skipped(revision) {
             return policy.done(cx.now, false);

@@ -10,7 +10,6 @@ use std::time::Duration;
 use revd_mvcc::store::ReadError;
 use revd_raft::{Position, RaftError, RaftInput, RaftMessage, RoleChange};
 
-use super::auto_compactor::AutoCompactor;
 use super::batching::Replication;
 use super::{
     CallError, Calls, Effect, Ended, Event, EventLoop, Host, PeerEvent, Request, monitoring,
@@ -197,7 +196,7 @@ impl<H: Host> EventLoop<H> {
                 cx.config.limits = limits;
                 shortage::update_quota(cx);
                 if cx.config.limits.auto_compaction != before {
-                    self.auto_compaction = AutoCompactor::new(&cx.config, cx.now);
+                    self.auto_compaction.reload(&cx.config, cx.now);
                 }
             }
             Request::Other(request) => cx.host.handle(request),
@@ -376,6 +375,11 @@ impl<H: Host> EventLoop<H> {
             self.wal_writes.retry(&mut self.cx)?;
             self.iteration.committed = self.cx.machine.is_stalled().then(Vec::new);
         }
+        let bytes_max = self.tree_jobs.sweeps.overrun_bytes_max(&self.cx);
+        if self.cx.machine.limit_overrun(bytes_max) {
+            self.iteration.committed.get_or_insert_default();
+        }
+        self.wal_writes.resume(&mut self.cx)?;
         self.submit_waiting_calls()
     }
 

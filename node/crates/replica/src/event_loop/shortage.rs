@@ -15,6 +15,7 @@ use super::{Context, Event, Host};
 use crate::health::{Cause, Scope};
 use crate::planted::{Bug, planted};
 use crate::space::policy::{Cluster, Input, Shortage};
+use crate::state::machine::RaisedBy;
 use crate::{Alarm, AlarmAction, AlarmType, Command, Demand, Fatal, Now};
 
 /// By how much the cost of a write may exceed the size of its request.
@@ -115,7 +116,7 @@ pub(super) fn check_own_disk(cx: &mut Context<impl Host>) -> Result<(), Fatal> {
 pub(super) fn review(cx: &mut Context<impl Host>) -> Result<bool, Fatal> {
     let is_due = cx.space.is_due(cx.now);
     if is_due {
-        let has_ample_quota = cx.shared.quota().is_ample(cx.quota_bytes());
+        let has_ample_quota = has_ample_quota(cx);
         let is_busy = cx.machine.is_compacting()
             || cx.machine.is_checkpointing()
             || awaits_readers(cx)
@@ -146,7 +147,8 @@ pub(super) fn check_invariants(cx: &Context<impl Host>) {
     );
     assert!(space.shortage().is_none() || deadline(cx).is_some(), "a shortage would never end");
     assert!(!(has_alarm(cx) && space.is_normal()), "nothing would clear the alarm");
-    let is_retried = space.is_stalled() || cx.machine.awaits_prefetch();
+    let is_retried =
+        space.is_stalled() || cx.machine.awaits_prefetch() || cx.machine.awaits_sweeps();
     assert!(is_retried || !cx.machine.is_stalled(), "nothing would retry the entry");
 }
 
@@ -161,7 +163,7 @@ fn report(input: Input, cx: &mut Context<impl Host>) {
     let leader_term = cx.role.leader.map(|_| cx.role.term);
     cx.host.health(|health, now| {
         let is_needed = is_voter && health.monitor.scope(now) == Scope::Cluster;
-        cx.space.step(input, Cluster { has_alarm, is_needed, leader_term }, cx.now);
+        cx.space.step(input, Cluster { has_alarm, is_voter, is_needed, leader_term }, cx.now);
         health.monitor.set_shortage(cx.space.shortage().and_then(cause), now);
     });
     cx.shared.rejects_writes.store(cx.space.is_stalled() && cx.space.rejects_writes(), Relaxed);
@@ -193,7 +195,7 @@ fn measure(cx: &mut Context<impl Host>) -> Result<Option<Shortage>, Fatal> {
     if let Some(shortage) = cx.space.shortage().filter(is_ongoing) {
         return Ok(Some(shortage));
     }
-    let largest = u64::from(cx.config.options.max_request_bytes) + WRITE_OVERHEAD_BYTES;
+    let largest = largest_write(cx);
     // The next measurement sees the result.
     cx.consensus.prepare();
     if !cx.consensus.has_space(largest) {
@@ -208,6 +210,16 @@ fn measure(cx: &mut Context<impl Host>) -> Result<Option<Shortage>, Fatal> {
             long: bytes / largest,
         })?;
     Ok((!is_ample).then(|| of_tree(cx)))
+}
+
+fn largest_write(cx: &Context<impl Host>) -> u64 {
+    u64::from(cx.config.options.max_request_bytes) + WRITE_OVERHEAD_BYTES
+}
+
+/// With a small quota, the alarm would otherwise end although the rejected write does not fit.
+fn has_ample_quota(cx: &Context<impl Host>) -> bool {
+    let (quota, used) = (cx.shared.quota(), cx.quota_bytes());
+    quota.is_ample(used) && quota.admits(used, largest_write(cx).min(quota.bytes() / 2))
 }
 
 /// Whether the margin and the reserves would remain if the database grew by `bytes`.
@@ -233,7 +245,8 @@ fn of_tree(cx: &Context<impl Host>) -> Shortage {
 }
 
 fn has_alarm(cx: &Context<impl Host>) -> bool {
-    cx.machine.alarms().any(|it| it == Alarm { member: cx.id.0, alarm: AlarmType::NoSpace })
+    let own = Alarm { member: cx.id.0, alarm: AlarmType::NoSpace };
+    cx.machine.alarms.get(&own) == Some(&RaisedBy::Member)
 }
 
 /// The alarms or the leader may have changed. A removed member cannot clear its own alarm.

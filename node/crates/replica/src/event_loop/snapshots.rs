@@ -90,9 +90,9 @@ impl Snapshots {
         cx.host.stop_snapshots();
     }
 
-    /// Samples the commit latency while snapshots are being sent, as feedback for their throttle.
+    /// Samples the commit latency while snapshots or backups are sent, for their throttle.
     pub(super) fn sample_commit_latency(&mut self, cx: &mut Context<impl Host>) {
-        if self.outgoing.is_empty() {
+        if self.outgoing.is_empty() && cx.machine.store().exports() == 0 {
             self.probe = CommitProbe::default();
             return;
         }

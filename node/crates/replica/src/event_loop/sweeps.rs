@@ -36,6 +36,9 @@ const CONFIGURED_PAUSE_MAX: Duration = Duration::from_secs(86_400);
 /// From this [debt](revd_mvcc::Store::sweep_debt) on, writes wait for the steps.
 const DEBT_BYTES_MAX: u64 = 16 << 20;
 
+/// Applying never waits for the steps until the database exceeds the quota by this much.
+const OVERRUN_BYTES_MIN: u64 = 1 << 20;
+
 /// The bytes that this member may propose before the running step ends, if they are limited.
 #[derive(Debug, Default)]
 pub(super) struct WriteCredit(Option<i64>);
@@ -102,6 +105,13 @@ impl<C: Calls> Sweeps<C> {
             pause => since + pause,
         };
         self.retry_at.or(self.pause.map(end))
+    }
+
+    /// The size from which applying waits for the steps. Those that fail must not stop it.
+    pub(super) fn overrun_bytes_max(&self, cx: &Context<impl Host>) -> Option<u64> {
+        let quota = cx.config.limits.quota.filter(|_| self.retry_at.is_none())?;
+        // Members that admit writes at the same time exceed the quota a little.
+        Some(quota.saturating_add((quota / 8).max(OVERRUN_BYTES_MIN)))
     }
 
     pub(super) fn start(
@@ -274,8 +284,11 @@ impl<C: Calls> Sweeps<C> {
 
 fn is_short_of_space(cx: &Context<impl Host>) -> bool {
     let with_postponed = cx.machine.store().bytes_in_use();
-    cx.config.limits.quota.is_some_and(|quota| with_postponed > quota / 4 * 3)
-        || cx.space.gives_up(Reclaimable::Garbage)
+    is_near_quota(with_postponed, cx) || cx.space.gives_up(Reclaimable::Garbage)
+}
+
+pub(super) fn is_near_quota(bytes: u64, cx: &Context<impl Host>) -> bool {
+    cx.config.limits.quota.is_some_and(|quota| bytes > quota / 4 * 3)
 }
 
 /// The pause after a step. A non-zero `configured` pause takes precedence.

@@ -102,6 +102,10 @@ pub struct Report {
     pub last: Index,
     /// Whether the newest checkpoint was corrupt, so that the previous one was used.
     pub fell_back: bool,
+    /// Whether the key index came from its image.
+    pub used_image: bool,
+    /// How many records were read from the tree for it.
+    pub records_read: u64,
     /// The state of the WAL's tail, such as a torn write.
     pub log: revd_wal::Recovery,
     /// Whether the member is recovering lost data from its peers.
@@ -192,6 +196,8 @@ fn open_once(
         applied: machine.applied(),
         last: Index(consensus.log().wal().bounds().1),
         fell_back: opened.fell_back,
+        used_image: opened.used_image,
+        records_read: opened.records,
         log,
         is_refilled,
         damage: None,

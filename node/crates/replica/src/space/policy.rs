@@ -20,9 +20,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Until space that was given up is free: three checkpoints, and the WAL's next allocation.
 const ROUNDS_UNTIL_FREE: u32 = 4;
 
-/// How long an alarm for the quota outlasts its cause. Scripts for etcd expect to disarm it.
-const QUOTA_ALARM_DELAY: Duration = Duration::from_secs(60);
-
 /// A proposal for the alarm that has had no effect for this long is repeated.
 const PROPOSAL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -81,10 +78,7 @@ enum State {
     /// The member wants its alarm.
     Full(Shortage),
     /// The alarm is in the log.
-    Alarmed {
-        shortage: Shortage,
-        ample_since: Option<Now>,
-    },
+    Alarmed(Shortage),
     /// There is space again, and the alarm is in the log or on its way there.
     Recovered,
 }
@@ -115,8 +109,10 @@ pub(crate) enum Input {
 /// What the member knows of the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cluster {
-    /// Whether this member's NOSPACE alarm is active.
+    /// Whether this member's NOSPACE alarm is active, unless a client has raised it.
     pub(crate) has_alarm: bool,
+    /// A learner never stops the voters' writes.
+    pub(crate) is_voter: bool,
     /// Whether the other members lack a healthy quorum without this one.
     pub(crate) is_needed: bool,
     /// The current term, if its leader is known.
@@ -165,7 +161,7 @@ impl Policy {
 
     /// Returns whether the state has changed.
     fn enter(&mut self, next: State) -> bool {
-        if let (State::Normal, State::Alarmed { .. }) = (self.state, next) {
+        if let (State::Normal, State::Alarmed(_)) = (self.state, next) {
             // A full disk explains an alarm from before a restart, but only while it is full.
             self.measured_at = None;
         }
@@ -175,7 +171,6 @@ impl Policy {
     /// The transition function. The first rule that matches applies.
     fn next(&self, input: Input, cluster: Cluster, now: Now) -> State {
         use {Input::*, Shortage::Quota, Shortage::Snapshot, State::*};
-        let alarmed = |shortage, ample_since| Alarmed { shortage, ample_since };
         let stalled = |shortage, has_failed| Stalled {
             shortage,
             has_failed,
@@ -188,11 +183,10 @@ impl Policy {
             (Stalled { shortage, has_failed, .. }, _) => stalled(shortage, has_failed),
 
             // A member that cannot catch up has an outdated size, and does not see its own alarm.
-            (Full(Quota) | Alarmed { shortage: Quota, .. }, Lacks(it @ Snapshot { .. })) => {
-                Short(it)
-            }
+            (Full(Quota) | Alarmed(Quota), Lacks(it @ Snapshot { .. })) => Short(it),
             (Short(Snapshot { .. }), Lacks(Quota)) => self.state,
-            (Full(_) | Alarmed { .. }, Lacks(_) | Overrun(_)) => self.state,
+            (Full(_) | Alarmed(_), Lacks(_) | Overrun(_)) => self.state,
+            (_, Lacks(Quota) | Overrun(Quota)) if !cluster.is_voter => self.state,
             (_, Lacks(Quota) | Overrun(Quota)) => Full(Quota),
             (Reclaiming { rounds, until, .. }, Lacks(shortage)) => {
                 Reclaiming { shortage, rounds, until }
@@ -202,17 +196,10 @@ impl Policy {
             }
             (_, Lacks(it) | Overrun(it)) => Short(it),
 
-            (Alarmed { shortage: Quota, .. }, Measured { lacks: Some(it), .. }) => {
-                alarmed(it, None)
-            }
-            (Alarmed { shortage: Quota, ample_since }, Measured { has_ample_quota, .. }) => {
-                match has_ample_quota.then(|| ample_since.unwrap_or(now)) {
-                    Some(since) if now >= since + QUOTA_ALARM_DELAY => Recovered,
-                    since => alarmed(Quota, since),
-                }
-            }
+            (Alarmed(Quota), Measured { lacks: Some(it), .. }) => Alarmed(it),
+            (Alarmed(Quota), Measured { has_ample_quota: false, .. }) => self.state,
             (Full(Quota) | Normal, Measured { .. }) => self.state,
-            (Full(Quota) | Alarmed { shortage: Quota, .. }, QuotaRaised) => Recovered,
+            (Full(Quota) | Alarmed(Quota), QuotaRaised) => Recovered,
             (_, Measured { lacks: None, .. }) => Recovered,
             (Reclaiming { shortage, rounds, until }, Measured { is_busy, .. }) => {
                 let rounds = rounds + u32::from(!is_busy);
@@ -221,12 +208,12 @@ impl Policy {
             }
 
             (Short(it), _) if cluster.needs(it) => Full(it),
-            (Full(it) | Alarmed { shortage: it, .. }, _) if !cluster.needs(it) => Short(it),
-            (Full(it), _) if cluster.has_alarm => alarmed(it, None),
+            (Full(it) | Alarmed(it), _) if !cluster.needs(it) => Short(it),
+            (Full(it), _) if cluster.has_alarm => Alarmed(it),
             // An operator has disarmed it, so it returns only if another write finds no space.
-            (Alarmed { .. }, _) if !cluster.has_alarm => Normal,
-            // It is from before a restart, or an operator has raised it.
-            (Normal, _) if cluster.has_alarm => alarmed(Quota, None),
+            (Alarmed(_), _) if !cluster.has_alarm => Normal,
+            // It is from before a restart.
+            (Normal, _) if cluster.has_alarm => Alarmed(Quota),
             (Recovered, _) if !cluster.has_alarm && self.proposed.is_none() => Normal,
             (state, _) => state,
         }
@@ -240,7 +227,7 @@ impl Policy {
             | State::Full(shortage)
             | State::Reclaiming { shortage, .. }
             | State::Stalled { shortage, .. }
-            | State::Alarmed { shortage, .. } => Some(shortage),
+            | State::Alarmed(shortage) => Some(shortage),
         }
     }
 
@@ -257,7 +244,7 @@ impl Policy {
     /// Whether a write that does not fit is rejected. Otherwise it waits.
     pub(crate) fn rejects_writes(&self) -> bool {
         use State::{Alarmed, Full, Stalled};
-        matches!(self.state, Full(_) | Alarmed { .. } | Stalled { is_needed: true, .. })
+        matches!(self.state, Full(_) | Alarmed(_) | Stalled { is_needed: true, .. })
     }
 
     /// Whether the database may have stopped growing only because writes wait or are rejected on
@@ -325,7 +312,7 @@ impl Cluster {
     /// Whether this shortage must stop the writes on all members.
     fn needs(self, shortage: Shortage) -> bool {
         match shortage {
-            Shortage::Quota => true,
+            Shortage::Quota => self.is_voter,
             // The alarm is of no use to a member that can apply no entry.
             Shortage::Snapshot { .. } => false,
             _ => self.is_needed,

@@ -12,7 +12,8 @@ struct Member {
 
 impl Member {
     fn new(is_needed: bool) -> Self {
-        let cluster = Cluster { has_alarm: false, is_needed, leader_term: Some(Term(1)) };
+        let cluster =
+            Cluster { has_alarm: false, is_voter: true, is_needed, leader_term: Some(Term(1)) };
         Self { policy: Policy::new(TIMEOUT), cluster, now: Now(0) }
     }
 
@@ -29,7 +30,7 @@ impl Member {
     /// Repeats a measurement until there is a proposal. Returns that, and the time until then.
     fn measure(&mut self, lacks: Option<Shortage>, is_busy: bool) -> Option<(AlarmAction, u128)> {
         let start = self.now;
-        while self.now - start < 2 * QUOTA_ALARM_DELAY {
+        while self.now - start < Duration::from_secs(120) {
             self.now = self.policy.measurement_at()?;
             let proposal = self.step(Input::Measured { lacks, has_ample_quota: true, is_busy });
             if let Some(action) = proposal {
@@ -71,13 +72,26 @@ fn an_alarm_for_the_disk_is_cleared_at_once_also_if_it_arrives_late() {
 }
 
 #[test]
-fn an_alarm_for_the_quota_or_of_unknown_cause_stays_for_a_minute() {
-    for (input, millis) in [(Input::Lacks(Shortage::Quota), 60_250), (Input::Observed, 60_000)] {
+fn an_alarm_for_the_quota_or_from_before_a_restart_ends_with_its_cause() {
+    for input in [Input::Lacks(Shortage::Quota), Input::Observed] {
         let mut member = Member::new(false);
         member.step(input);
         member.set_alarm(true);
-        assert_eq!(member.measure(None, false), Some((AlarmAction::Deactivate, millis)));
+        let full = Input::Measured { lacks: None, has_ample_quota: false, is_busy: false };
+        assert_eq!(member.step(full), None);
+        assert_eq!(member.measure(None, false), Some((AlarmAction::Deactivate, 250)));
     }
+}
+
+#[test]
+fn a_learner_raises_no_alarm_for_its_quota_and_clears_an_old_one() {
+    let mut member = Member::new(false);
+    member.cluster.is_voter = false;
+    assert_eq!(member.step(Input::Overrun(Shortage::Quota)), None);
+    assert!(member.policy.is_normal());
+    member.set_alarm(true);
+    let full = Input::Measured { lacks: None, has_ample_quota: false, is_busy: false };
+    assert_eq!(member.step(full), Some(AlarmAction::Deactivate));
 }
 
 #[test]

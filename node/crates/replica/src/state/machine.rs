@@ -15,7 +15,7 @@
 //! Applying does not sync the database. A later *checkpoint* does, atomically with a
 //! [`CheckpointMeta`] that records the last applied entry.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use revd_mvcc::store::ScrubPosition;
 use revd_mvcc::{self as mvcc, Hub, Quota, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
+use super::overrun::Overrun;
 use crate::auth::{Auth, PublishedPermissions};
 use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::{self, DecodedEntry, EntryError};
@@ -55,7 +56,7 @@ use crate::v2;
 pub struct Machine {
     pub(crate) store: Store,
     pub(crate) members: Members,
-    pub(crate) alarms: BTreeSet<Alarm>,
+    pub(crate) alarms: BTreeMap<Alarm, RaisedBy>,
     pub(crate) auth: Arc<Auth>,
     /// Whether the auth state has changed since it was published.
     pub(crate) is_auth_new: bool,
@@ -64,10 +65,11 @@ pub struct Machine {
     pub(crate) counted: Applications,
     pub(crate) responses: Responses,
     pub(crate) recorder: Option<Box<Recorder>>,
-    /// Committed entries that wait for space or for pages. Bounded, because Raft limits the
+    /// Committed entries that wait for space, sweeps or pages. Bounded, because Raft limits the
     /// committed entries that it returns ahead of the applied index.
     backlog: VecDeque<Committed>,
     pub(super) prefetching: Prefetching,
+    pub(super) overrun: Overrun,
     /// The configuration after the last applied entry.
     pub(crate) configuration: Configuration,
     applied: Position,
@@ -127,7 +129,7 @@ impl Machine {
     ) -> Result<Self, revd_mvcc::store::Fatal> {
         let members = Members::load(&store)?;
         let alarms = match planted(Bug::ForgetAlarms) {
-            true => BTreeSet::new(),
+            true => BTreeMap::new(),
             false => load_alarms(&store)?,
         };
         let auth = Arc::new(Auth::load(&store)?);
@@ -145,6 +147,7 @@ impl Machine {
             recorder: None,
             backlog: VecDeque::new(),
             prefetching: Prefetching::Disabled,
+            overrun: Overrun::default(),
             applied: meta.applied,
             hash: StateHash::from_meta(meta.hash_algorithm, meta.state_hash),
             hash_history: HashHistory::default(),
@@ -267,7 +270,7 @@ impl Machine {
             // Raft must learn of every membership change, and would miss this one.
             return Err(EntryError::Misplaced.into());
         }
-        if self.awaits_pages(&decoded.command) {
+        if self.must_await_sweeps(&decoded.command) || self.awaits_pages(&decoded.command) {
             entry.keep(decoded);
             return Err(mvcc::store::Fatal::from(revd_btree::Error::NotCached).into());
         }
@@ -709,7 +712,7 @@ impl Machine {
 
     /// The active alarms, sorted by member.
     pub fn alarms(&self) -> impl Iterator<Item = Alarm> {
-        self.alarms.iter().copied()
+        self.alarms.keys().copied()
     }
 
     /// Counts of the operations applied since startup.
@@ -744,7 +747,7 @@ impl Machine {
 
     /// Whether any member has an active alarm of this type.
     pub(crate) fn has_alarm(&self, alarm: AlarmType) -> bool {
-        self.alarms.iter().any(|active| active.alarm == alarm)
+        self.alarms.keys().any(|active| active.alarm == alarm)
     }
 
     /// Rejects a command that an active alarm forbids.
@@ -762,16 +765,34 @@ impl Machine {
     }
 }
 
+/// Who has raised a NOSPACE alarm. A member clears only its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RaisedBy {
+    Member,
+    Client,
+}
+
+impl RaisedBy {
+    /// The value of the alarm's row.
+    pub(crate) const fn row(self) -> &'static [u8] {
+        match self {
+            Self::Member => &[],
+            Self::Client => &[1],
+        }
+    }
+}
+
 /// The key of an alarm's row in the tree.
 pub(crate) fn alarm_key(alarm: Alarm) -> Key {
     Key { main: alarm.member, sub: u64::from(alarm.alarm.number()), kind: 0 }
 }
 
-fn load_alarms(store: &Store) -> Result<BTreeSet<Alarm>, revd_mvcc::store::Fatal> {
-    let mut alarms = BTreeSet::new();
-    store.scan_rows(ALARMS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, _| {
+fn load_alarms(store: &Store) -> Result<BTreeMap<Alarm, RaisedBy>, revd_mvcc::store::Fatal> {
+    let mut alarms = BTreeMap::new();
+    store.scan_rows(ALARMS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, row| {
+        let by = if row == RaisedBy::Client.row() { RaisedBy::Client } else { RaisedBy::Member };
         let alarm = i32::try_from(key.sub).ok().and_then(AlarmType::from_number);
-        alarms.extend(alarm.map(|alarm| Alarm { member: key.main, alarm }));
+        alarms.extend(alarm.map(|alarm| (Alarm { member: key.main, alarm }, by)));
         true
     })?;
     Ok(alarms)

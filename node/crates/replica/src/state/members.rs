@@ -27,7 +27,8 @@ use crate::planted::{Bug, planted};
 
 /// The table of members.
 pub const MEMBERS: Table = Table(8);
-/// The table of active alarms: keys (member id, alarm, 0), with empty values.
+/// The table of active alarms: keys (member id, alarm, 0). The value is empty, or 1 for a NOSPACE
+/// alarm that a client has raised.
 pub(crate) const ALARMS: Table = Table(9);
 /// The table of cluster-wide state.
 pub const CLUSTER: Table = Table(10);

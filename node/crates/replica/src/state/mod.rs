@@ -10,5 +10,6 @@ pub(crate) mod jump;
 mod lineage;
 pub mod machine;
 pub mod members;
+mod overrun;
 pub(crate) mod prefetch;
 pub(crate) mod responses;

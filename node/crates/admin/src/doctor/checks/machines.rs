@@ -15,6 +15,8 @@ const SLOW_SYNCS_MIN: f64 = 10.0;
 
 /// With less, the WAL may be unable to create its next files.
 const FREE_BYTES_MIN: i64 = 100_000_000;
+/// A member starts to reject writes with about this much: a file of its WAL no longer fits.
+const FULL_FREE_BYTES: i64 = 16 << 20;
 
 const MEMBER_SKEW_SECONDS_MAX: f64 = 2.0;
 /// The caller's clock matters only for certificates and tokens.
@@ -54,7 +56,11 @@ pub(super) fn disk(cluster: &Cluster, verdict: &mut Verdict) {
     }
     for member in &cluster.members {
         let Ok(free @ ..FREE_BYTES_MIN) = member.metric("revd_disk_free_bytes") else { continue };
-        let problem = format!("the disk of {} is full, or nearly so", member.name());
+        let (severity, state) = match free {
+            ..FULL_FREE_BYTES => (Critical, "full"),
+            _ => (Warning, "nearly full"),
+        };
+        let problem = format!("the disk of {} is {state}", member.name());
         let evidence = format!("{} free", crate::text::size(free.unsigned_abs()));
         let mut remedy = "check the file systems of --data-dir and --wal-dir with `df -h`, and \
                           remove other files from them or enlarge them"
@@ -67,7 +73,7 @@ pub(super) fn disk(cluster: &Cluster, verdict: &mut Verdict) {
                  made the others smaller. If you can give it none, stop it, {steps}"
             );
         }
-        verdict.report(Warning, problem, evidence, remedy);
+        verdict.report(severity, problem, evidence, remedy);
     }
 }
 
@@ -237,12 +243,16 @@ mod tests {
 
     #[test]
     fn a_nearly_full_disk_is_reported() {
-        for (free, is_reported) in [(0, true), (super::FREE_BYTES_MIN, false)] {
+        let (full, nearly) = (Some("the disk of m is full"), Some("the disk of m is nearly full"));
+        for (free, problem) in [(0, full), (93_000_000, nearly), (super::FREE_BYTES_MIN, None)] {
             let mut member = Member::new("m".to_owned(), Contact::Responds);
             member.metrics = Ok(Metrics::new(format!("revd_disk_free_bytes {free}")));
             let (list, goal) = (Ok(Default::default()), Progress::default());
             let verdicts = run(&Cluster::new(list, vec![member], goal, Default::default(), 0));
-            assert_eq!(findings(&verdicts).iter().any(|(check, _)| *check == "disk"), is_reported);
+            let findings = findings(&verdicts);
+            let found = findings.iter().find(|(check, _)| *check == "disk");
+            assert_eq!(found.map(|(_, finding)| &*finding.problem), problem);
+            assert!(free > 0 || findings[0].0 == "disk", "a full disk comes first");
         }
     }
 }

@@ -86,8 +86,7 @@ pub(super) fn alarms(cluster: &Cluster, verdict: &mut Verdict) {
         let remedy = match kind {
             "NOSPACE" => format!(
                 "if a disk is full, free space there. Otherwise {}. The alarm then ends by \
-                 itself, but for the quota or after a restart only in 60 s; to end it sooner once \
-                 there is space, run {}",
+                 itself, unless a client has raised it; in that case run {}",
                 free_space(cluster),
                 cluster.revctl("alarm disarm")
             ),

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::command::caller::Caller;
 use crate::command::cluster::DowngradeChange;
+use crate::command::entry::Author;
 use crate::command::{Alarm, AlarmAction, AlarmType, Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
-use crate::state::machine::{ApplyResult, Machine, alarm_key};
+use crate::state::machine::{ApplyResult, Machine, RaisedBy, alarm_key};
 use crate::state::members::{self, ALARMS, Member};
 
 type Done = Result<Result<Response, Rejected>, Fatal>;
@@ -17,32 +19,33 @@ pub(super) fn alarm(
     machine: &mut Machine,
     action: AlarmAction,
     member: u64,
-    kind: AlarmType,
+    (kind, author): (AlarmType, &Author),
     result: &mut ApplyResult,
 ) -> Done {
     let alarm = Alarm { member, alarm: kind };
     let found = match action {
         AlarmAction::Get => machine
-            .alarms
-            .iter()
-            .copied()
+            .alarms()
             .filter(|active| kind == AlarmType::None || active.alarm == kind)
             .collect(),
         AlarmAction::Activate if kind == AlarmType::None => Vec::new(),
         AlarmAction::Activate => {
-            if !machine.alarms.contains(&alarm) {
+            let is_manual = kind == AlarmType::NoSpace && Caller::from(author) != Caller::Internal;
+            let by = if is_manual { RaisedBy::Client } else { RaisedBy::Member };
+            // A member that lacks space takes over a client's alarm.
+            if machine.alarms.get(&alarm).is_none_or(|before| *before != by && !is_manual) {
                 if planted(Bug::AlarmBeforeWrite) {
-                    machine.alarms.insert(alarm);
+                    machine.alarms.insert(alarm, by);
                 }
                 // Write to the store first: on a full disk, this command is retried from the start.
-                machine.store.put_row(ALARMS, alarm_key(alarm), &[])?;
-                machine.alarms.insert(alarm);
+                machine.store.put_row(ALARMS, alarm_key(alarm), by.row())?;
+                machine.alarms.insert(alarm, by);
                 result.cluster_changed = true;
             }
             vec![alarm]
         }
         AlarmAction::Deactivate => {
-            if machine.alarms.remove(&alarm) {
+            if machine.alarms.remove(&alarm).is_some() {
                 machine.store.delete_row(ALARMS, alarm_key(alarm))?;
                 result.cluster_changed = true;
                 vec![alarm]

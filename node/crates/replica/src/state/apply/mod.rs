@@ -49,7 +49,7 @@ pub(crate) fn command(
             leases::checkpoint(machine, remaining, *at == term, result)
         }
         Command::Alarm { action, member, alarm } => {
-            cluster::alarm(machine, *action, *member, *alarm, result)
+            cluster::alarm(machine, *action, *member, (*alarm, author), result)
         }
         Command::Attributes { member, name, client_urls } => {
             cluster::attributes(machine, *member, name, client_urls, result)
