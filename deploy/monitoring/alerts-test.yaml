@@ -433,3 +433,26 @@ tests:
         eval_time: 95m
         exp_samples:
           - {labels: '{alertname="RevdDiskSpaceLow"}', value: 1}
+
+  - name: clients hold much memory briefly, then for long, and later connections are closed
+    interval: 1m
+    input_series:
+      - series: revd_client_memory_bytes{job="kv",instance="a"}
+        values: 90x2 10x26 75x14 10x55
+      - series: revd_client_memory_limit_bytes{job="kv",instance="a"}
+        values: 100x100
+      - series: revd_client_evictions_total{job="kv",instance="a"}
+        values: 0x69 3x30
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[30m])
+        eval_time: 30m
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="RevdClientMemoryShort"}', value: 1}
+      - expr: *firing
+        eval_time: 60m
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="RevdClientMemoryShort"}', value: 1}

@@ -243,6 +243,19 @@ groups:
             space.
           runbook: docs/operations/troubleshooting.md#the-database-is-full
 
+      - alert: RevdClientMemoryShort
+        expr: |
+          revd_client_memory_bytes / (revd_client_memory_limit_bytes > 0) > 0.7
+          or increase(revd_client_evictions_total[15m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A revd member is short of memory for its clients.
+          description: >-
+            {{ $labels.instance }} of {{ $labels.job }} closes stalled or idle connections, or soon
+            will.
+          runbook: docs/operations/troubleshooting.md#requests-fail
+
       - alert: RevdNoSpaceAlarm
         expr: |
           max by (job, server_id) (

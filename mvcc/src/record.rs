@@ -257,6 +257,11 @@ impl<'a> Records<'a> {
         Self { pin, pending }
     }
 
+    /// A copy whose reads fail instead of waiting for the disk.
+    pub(crate) fn cached_only(&self) -> Self {
+        Self { pin: self.pin.clone().may_wait(false), pending: self.pending }
+    }
+
     /// The state of the tree that is read.
     pub(crate) fn pin(&self) -> &Pin<'a> {
         &self.pin

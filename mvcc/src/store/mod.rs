@@ -133,8 +133,8 @@ pub use crate::view::{
     DeferredReads, KvHash, Prefetch, PrefetchResult, ReadCost, RemainingRecords, View,
 };
 pub use crate::watch::{
-    Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
-    WatchStream,
+    Hub, HubStats, NO_WATCHER, QueueBudget, QueueSize, Watch, WatchOptions, WatchOptionsError,
+    WatchResponse, WatchStream,
 };
 pub use crate::work::WorkLimit;
 pub use revd_btree::{self as btree, Key, ScrubPosition, ScrubProgress, SpaceEstimate, Table};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Snapshot;
-use super::range::{Candidate, ReadContext, is_in_order, limit};
+use super::range::{Candidate, PREFETCH_KEYS_MAX, ReadContext, is_in_order, limit};
 use crate::encode::{encode_element, range_element_len};
 use crate::error::Fatal;
 use crate::index::{RecordPos, Version};
 use crate::key_value::KeyValueRef;
-use crate::record::Records;
+use crate::record::{Records, tree_key};
 use crate::request::Range;
 use crate::response::RangeResponse;
 use crate::work::WorkLimit;
@@ -55,6 +55,8 @@ pub(super) struct Cursor {
     pub(super) bytes: usize,
     /// An upper bound on the encoded size of one record.
     pub(super) largest: usize,
+    /// Their number.
+    count: usize,
 }
 
 #[derive(Debug)]
@@ -85,15 +87,48 @@ impl Totals {
     }
 
     fn finish(self, remaining: Remaining) -> (RangeResponse, Cursor) {
-        (self.response, Cursor { remaining, bytes: self.bytes, largest: self.largest })
+        let Self { response, bytes, largest } = self;
+        let count = response.returned;
+        (response, Cursor { remaining, bytes, largest, count })
     }
 }
 
 impl Cursor {
-    /// A cursor over a range in key order, whose records total `bytes` and are each at most
-    /// `largest` bytes.
-    pub(super) fn in_order(scope: Scope, range: Range, bytes: usize, largest: usize) -> Self {
-        Self { remaining: Remaining::InOrder(scope, Box::new(range)), bytes, largest }
+    /// A cursor over `count` records of a range in key order, which total `bytes` and are each at
+    /// most `largest` bytes.
+    pub(super) fn in_order(
+        scope: Scope,
+        range: Range,
+        count: usize,
+        (bytes, largest): (usize, usize),
+    ) -> Self {
+        Self { remaining: Remaining::InOrder(scope, Box::new(range)), bytes, largest, count }
+    }
+
+    /// The memory of the list that [`Cursor::release_index`] would make.
+    pub(super) fn list_bytes(&self) -> usize {
+        match self.remaining {
+            Remaining::InOrder(..) => self.count * size_of::<RecordPos>(),
+            Remaining::Listed { .. } => 0,
+        }
+    }
+
+    /// Replaces the copy of the key index with a list of the records' positions.
+    pub(super) fn release_index(&mut self, records: Records<'_>) -> Result<(), Fatal> {
+        let Remaining::InOrder(scope, range) = &self.remaining else { return Ok(()) };
+        let (context, mut positions) =
+            (scope.read_context(records), VecDeque::with_capacity(self.count));
+        if self.count > 0 {
+            context.visit(range, scope.at, &mut |key, version| {
+                let found = context.filter(range, Candidate { key, version, value: &[] })?;
+                positions.extend(found.map(|found| found.version.pos));
+                Ok(positions.len() < self.count)
+            })?;
+        }
+        drop(context);
+        assert_eq!(positions.len(), self.count, "a range ended before its precomputed size");
+        self.remaining = Remaining::Listed { positions, keys_only: range.keys_only };
+        Ok(())
     }
 
     /// Measures a range of one key, whose visible record is `version`.
@@ -171,7 +206,7 @@ impl Cursor {
         bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), Fatal> {
-        let Self { remaining, bytes, .. } = self;
+        let Self { remaining, bytes, count, .. } = self;
         if *bytes == 0 {
             return Ok(());
         }
@@ -180,6 +215,7 @@ impl Cursor {
             let length = range_element_len(kv);
             (out.is_empty() || out.len() + length <= bytes_max).then(|| {
                 encode_element(field, kv, out);
+                *count -= 1;
                 *bytes =
                     bytes.checked_sub(length).expect("the records fit in their precomputed size");
                 *bytes > 0
@@ -187,9 +223,16 @@ impl Cursor {
         };
         match remaining {
             Remaining::Listed { positions, keys_only } => {
-                while let Some(pos) = positions.front()
-                    && copy(records.load_at(*pos, *keys_only)?).is_some()
-                {
+                let cached = records.cached_only();
+                while let Some(&pos) = positions.front() {
+                    let kv = cached.load_at(pos, *keys_only).or_else(|_| {
+                        let next = positions.iter().take(PREFETCH_KEYS_MAX);
+                        records.pin().prefetch(next.map(|pos| tree_key(*pos)));
+                        records.load_at(pos, *keys_only)
+                    })?;
+                    if copy(kv).is_none() {
+                        break;
+                    }
                     positions.pop_front();
                 }
             }

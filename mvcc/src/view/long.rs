@@ -78,13 +78,14 @@ impl View {
         let scanned = context.scan_range(range, at, bytes_max, goal);
         let scanned =
             self.unless_cancelled(scanned.map_err(|fatal| self.to_read_error(fatal, at)))?;
-        let RangeScan { kvs, returned, bytes, more, visible, next, largest, .. } = scanned;
+        let RangeScan { kvs, copied, returned, bytes, more, visible, next, largest } = scanned;
         drop(context);
         let (count, revision) = (count.unwrap_or(visible), Revision(snapshot.revision));
         let rest = next.map(|key| {
             let (scope, range) =
                 (Scope { snapshot, at, sub_end: None }, Range { key, ..range.clone() });
-            RemainingRecords::new(pin, Cursor::in_order(scope, range, bytes - kvs.len(), largest))
+            let sizes = (bytes - kvs.len(), largest);
+            RemainingRecords::new(pin, Cursor::in_order(scope, range, returned - copied, sizes))
         });
         Ok((RangeResponse { kvs, returned, more, count, revision }, rest))
     }
@@ -111,6 +112,22 @@ impl RemainingRecords {
     #[must_use]
     pub fn memory(&self) -> usize {
         self.cursor.memory()
+    }
+
+    /// By how much [`RemainingRecords::release_index`] would raise [`RemainingRecords::memory`].
+    #[must_use]
+    pub fn list_bytes(&self) -> usize {
+        self.cursor.list_bytes()
+    }
+
+    /// Lists the positions of the records, and drops the copy of the key index. That copy shares
+    /// its memory with the store at first, but grows to the size of the whole index as the store
+    /// changes. Afterwards even a range with `keys_only` reads the file.
+    ///
+    /// # Errors
+    /// [`Fatal`] if storage fails.
+    pub fn release_index(&mut self) -> Result<(), ReadError> {
+        Ok(self.cursor.release_index(Records::new(self.pin.clone(), &[]))?)
     }
 
     /// Copies the next records: up to `bytes_max` bytes, or a single larger record. They are
@@ -205,6 +222,10 @@ mod tests {
             while rest.bytes() > 0 {
                 kvs.extend(rest.next(bytes_max).unwrap());
                 chunks += 1;
+                if chunks == 3 {
+                    rest.release_index().unwrap();
+                    assert_eq!(rest.list_bytes(), 0);
+                }
             }
             assert_eq!(kvs.len(), expected, "the length is known beforehand");
             assert!(rest.next(bytes_max).unwrap().is_empty());

@@ -33,7 +33,7 @@ use crate::work::WorkLimit;
 const TRIM_LEN_MIN: usize = 1024;
 
 /// How many keys a range looks ahead after a page cache miss.
-const PREFETCH_KEYS_MAX: usize = 256;
+pub(super) const PREFETCH_KEYS_MAX: usize = 256;
 
 /// The state that a read uses: a published one, or the writer's own.
 pub(crate) struct ReadContext<'a> {

@@ -1,5 +1,6 @@
 //! Watch events, encoded once and shared by all watchers.
 
+use std::any::Any;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -90,12 +91,14 @@ pub(super) struct RevisionEvents {
     /// The bytes charged against a queue's limit. Previous versions are excluded, because they are
     /// read only when a response is returned.
     pub(super) bytes: usize,
+    /// The result of [`QueueBudget::charge`](super::QueueBudget::charge).
+    pub(super) charge: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl RevisionEvents {
     pub(super) fn new(main: i64, events: Vec<Event>) -> RevisionEvents {
         let bytes = events.iter().map(|event| event.plain.len() + EVENT_OVERHEAD).sum();
-        RevisionEvents { main, events: events.into(), bytes }
+        RevisionEvents { main, events: events.into(), bytes, charge: OnceLock::new() }
     }
 
     /// The encoded events at `event_indexes`. If `history` is given, they include the previous
@@ -110,7 +113,10 @@ impl RevisionEvents {
         limit.check(event_indexes.len())?;
         work::add(event_indexes.len());
         let events = event_indexes.iter().map(|index| &self.events[*index as usize]);
-        let Some(history) = history else { return Ok(events.map(Event::plain).collect()) };
+        let Some(history) = history else {
+            reserve(memory, self.main, events.clone().map(|event| event.plain.len()).sum())?;
+            return Ok(events.map(Event::plain).collect());
+        };
         let (mut encoded, mut bytes) = (Vec::with_capacity(event_indexes.len()), 0);
         for event in events {
             limit.check(1)?;

@@ -44,7 +44,7 @@ use std::task::Waker;
 
 use parking_lot::MutexGuard;
 
-use super::budget::QueueBudget;
+use super::budget::{QueueBudget, QueueSize};
 use super::event::RevisionEvents;
 use super::request::{WatchOptions, WatchResponse};
 use super::watchers::{Ended, WatcherHandle, WatcherSet};
@@ -53,6 +53,9 @@ use crate::planted::{Bug, planted};
 
 /// The number of watchers that one step of a round of periodic progress notifications visits.
 const PROGRESS_WATCHERS_MAX: usize = 1024;
+
+/// The items for which an empty queue keeps its memory.
+const IDLE_QUEUE_CAPACITY: usize = 16;
 
 /// Sums over all streams of a hub, so that its statistics visit none.
 #[derive(Debug, Clone, Default)]
@@ -103,13 +106,13 @@ impl Mailbox {
     }
 }
 
-/// An element of the queue for the reader.
+/// An element of the queue for the reader. It is small, because a stream that stalls keeps many.
 #[derive(Debug)]
 enum Item {
     /// The reply to a create, cancel or progress request.
-    Reply(WatchResponse),
+    Reply(Box<WatchResponse>),
     /// A periodic progress notification.
-    Progress(WatchResponse),
+    Progress(Box<WatchResponse>),
     /// The rest of a round of them.
     MoreProgress(ProgressRound),
     /// The events of a revision, for the watchers of this stream that want them.
@@ -255,7 +258,7 @@ impl State {
     #[must_use]
     pub(super) fn push_reply(&mut self, response: WatchResponse) -> Option<Waker> {
         self.replies += 1;
-        self.queue.push_back(Item::Reply(response));
+        self.queue.push_back(Item::Reply(response.into()));
         self.reader.take()
     }
 
@@ -278,7 +281,8 @@ impl State {
         let rest = handles.split_off(handles.len().min(PROGRESS_WATCHERS_MAX));
         for handle in handles {
             let due = self.watchers.end_interval(handle, published).filter(|_| !round.is_skipped);
-            self.queue.extend(due.map(|id| Item::Progress(WatchResponse::empty(id, published))));
+            self.queue
+                .extend(due.map(|id| Item::Progress(WatchResponse::empty(id, published).into())));
         }
         let next = rest.first().and_then(|handle| self.watchers.get(*handle));
         self.has_progress_round = next.is_some();
@@ -311,7 +315,7 @@ impl State {
     ) -> Option<Waker> {
         let has_capacity = self.live < self.options.queue_responses
             && (self.live == 0 || self.live_bytes + published.bytes <= self.options.queue_bytes)
-            && self.reserve(self.live_bytes + published.bytes);
+            && self.reserve(published.bytes, hits.len());
         let mut deliveries = VecDeque::new();
         let mut is_changed = false;
         for hits in hits.chunk_by(|a, b| a.handle == b.handle) {
@@ -326,6 +330,7 @@ impl State {
             }
             is_changed = true;
             if has_capacity {
+                deliveries.reserve_exact(usize::from(deliveries.is_empty()));
                 deliveries.push_back(Recipient {
                     handle,
                     id: watcher.id,
@@ -339,19 +344,26 @@ impl State {
             }
         }
         if !deliveries.is_empty() {
+            if let Some(budget) = &mut self.budget {
+                published.charge.get_or_init(|| budget.charge(published.bytes));
+            }
             self.live += deliveries.len();
             self.all_live.fetch_add(deliveries.len(), Relaxed);
             self.live_bytes += published.bytes;
             self.queue.push_back(Item::Live(Live { published: Arc::clone(published), deliveries }));
         } else if has_capacity {
-            self.reserve(self.live_bytes);
+            self.reserve(0, 0);
         }
         if is_changed && !planted(Bug::ForgetToWake) { self.reader.take() } else { None }
     }
 
-    /// Requests a queue size of `bytes` from the budget.
-    fn reserve(&mut self, bytes: usize) -> bool {
-        self.budget.as_mut().is_none_or(|budget| budget.resize(bytes))
+    /// Requests the queue's size from the budget, with these further bytes and responses.
+    fn reserve(&mut self, bytes: usize, responses: usize) -> bool {
+        let Some(budget) = &mut self.budget else { return true };
+        // Lists may have as much spare capacity.
+        let recipients = (self.live + responses) * size_of::<Recipient>();
+        let own = 2 * (self.queue.len() * size_of::<Item>() + recipients);
+        budget.resize(QueueSize { shared: self.live_bytes + bytes, own })
     }
 
     /// Dequeues up to `count_max` further deliveries that differ from `first`, which was just
@@ -377,7 +389,7 @@ impl State {
         if live.deliveries.is_empty() {
             self.live_bytes -= first.published.bytes;
             self.queue.pop_front();
-            self.reserve(self.live_bytes);
+            self.reserve(0, 0);
         }
     }
 
@@ -390,10 +402,10 @@ impl State {
         match self.queue.pop_front() {
             Some(Item::Unsynced(handle)) => (Dequeued::Unsynced(handle), None),
             Some(Item::MoreProgress(round)) => (Dequeued::MoreProgress(round), None),
-            Some(Item::Progress(response)) => (Dequeued::Response(response), None),
+            Some(Item::Progress(response)) => (Dequeued::Response(*response), None),
             Some(Item::Reply(response)) => {
                 self.replies -= 1;
-                (Dequeued::Response(response), self.requester.take())
+                (Dequeued::Response(*response), self.requester.take())
             }
             Some(Item::Live(_)) => {
                 unreachable!("a queued event batch always has a watcher to go to")
@@ -401,6 +413,7 @@ impl State {
             None if self.is_closed && reader.is_some() => (Dequeued::Closed, None),
             None => {
                 self.reader = reader.cloned();
+                self.queue.shrink_to(IDLE_QUEUE_CAPACITY);
                 (Dequeued::Nothing, None)
             }
         }
@@ -436,7 +449,7 @@ impl State {
         if live.deliveries.is_empty() {
             self.live_bytes -= published.bytes;
             self.queue.pop_front();
-            self.reserve(self.live_bytes);
+            self.reserve(0, 0);
         }
         self.watchers.note_event(recipient.handle);
         Some(Delivery { published, recipient })

@@ -54,7 +54,7 @@ mod thread_waker;
 mod topic;
 mod watchers;
 
-pub use budget::QueueBudget;
+pub use budget::{QueueBudget, QueueSize};
 pub(crate) use history::{History, PastEvent, Positions, RecordSink, Selection};
 #[cfg(test)]
 pub(crate) use hub::LiveLimits;

@@ -176,7 +176,9 @@ impl Reader {
         let events = match encoded {
             Ok(events) => events,
             Err(fatal) => {
-                self.postponed = is_postponement(&fatal).then(|| delivery.into());
+                let is_repeated =
+                    is_postponement(&fatal) || matches!(fatal, Fatal::EventsTooLarge { .. });
+                self.postponed = is_repeated.then(|| delivery.into());
                 return Err(fatal);
             }
         };

@@ -247,14 +247,13 @@ impl WatchStream {
     }
 
     /// Like [`Self::poll_coalesced`], with a memory limit. A response has all events of a revision,
-    /// and their previous versions, so one deletion can make it as large as the key space. After
-    /// each event read from the store, `reserve` is called with the total bytes that the poll
-    /// holds. Between two past revisions it is asked for a multiple of that, and a denial only ends
-    /// the response early.
+    /// and their previous versions, so one deletion can make it as large as the key space. As the
+    /// response grows, `reserve` is called with the total bytes that the poll holds. Between two
+    /// past revisions it is asked for a multiple of that, and a denial only ends the response.
     ///
     /// # Errors
-    /// [`Fatal::EventsTooLarge`] if `reserve` denies an event. Otherwise as [`Self::poll_next`].
-    /// Events may be missing afterwards, so drop the stream.
+    /// [`Fatal::EventsTooLarge`] if `reserve` denies an event. No event is lost: poll again when
+    /// there is more memory. Otherwise as [`Self::poll_next`].
     pub fn poll_within(
         &self,
         waker: &Waker,

@@ -189,7 +189,11 @@ async fn a_write_that_fits_on_no_member_is_rejected_and_does_not_time_out() {
         match put(&mut cluster.kv(n % 3).await, format!("k{key}"), 900_000).await {
             Ok(()) => {}
             // The member leaves the write to its peers.
-            Err(status) if status.message() == "etcdserver: no leader" => n += 1,
+            Err(status)
+                if status.message().starts_with("revd: the disk of this member is full") =>
+            {
+                n += 1
+            }
             Err(status) => {
                 assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
                 return (0..3).for_each(|n| cluster.kill(n));

@@ -307,24 +307,49 @@ fn a_queue_stays_within_its_budget_and_its_watchers_miss_nothing() {
     struct Small(Arc<AtomicUsize>);
 
     impl QueueBudget for Small {
-        fn resize(&mut self, bytes: usize) -> bool {
-            let fits = bytes <= 1000;
+        fn resize(&mut self, size: crate::store::QueueSize) -> bool {
+            let fits = size.shared <= 1000;
             if fits {
-                self.0.store(bytes, Ordering::Relaxed);
+                self.0.store(size.shared, Ordering::Relaxed);
             }
             fits
+        }
+
+        fn charge(&mut self, _: usize) -> Box<dyn std::any::Any + Send + Sync> {
+            Box::new(Arc::clone(&self.0))
         }
     }
 
     let (world, used) = (World::new(), Arc::new(AtomicUsize::new(0)));
-    let stream = world.stream().with_budget(Box::new(Small(Arc::clone(&used))));
+    let [stream, other] =
+        [(); 2].map(|()| world.stream().with_budget(Box::new(Small(Arc::clone(&used)))));
     created(&stream, key("a"));
+    created(&other, key("a"));
+    let references = Arc::strong_count(&used);
     for _ in 0..10 {
         world.put("a", &"v".repeat(300));
     }
     assert_eq!(stream.queue_size(), (2, used.load(Ordering::Relaxed)));
     let sizes: Vec<usize> = drain(&stream).iter().map(|r| r.events.len()).collect();
     assert_eq!((sizes, used.load(Ordering::Relaxed)), (vec![1, 1, 8], 0));
+    assert_eq!(Arc::strong_count(&used) - references, 2, "one charge for each queued revision");
+    drain(&other);
+    assert_eq!(Arc::strong_count(&used), references);
+}
+
+#[test]
+fn a_poll_without_memory_loses_no_event() {
+    for (start_revision, prev_kv) in [(0, false), (0, true), (2, false)] {
+        let world = World::new();
+        world.put("a", "first");
+        let stream = world.stream();
+        created(&stream, Watch { start_revision, prev_kv, ..key("a") });
+        world.put("a", "second");
+        let denied = stream.poll_within(Waker::noop(), 0, &mut Vec::new(), &mut |_| false);
+        assert!(matches!(denied, Poll::Ready(Err(crate::Fatal::EventsTooLarge { .. }))));
+        let events: usize = drain(&stream).iter().map(|response| response.events.len()).sum();
+        assert_eq!(events, if start_revision == 0 { 1 } else { 2 });
+    }
 }
 
 #[test]

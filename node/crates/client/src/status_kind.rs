@@ -10,6 +10,9 @@ use tonic::Status;
 /// The error of a member without a leader. It has not executed the request.
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
+/// What a member of revd returns in its place if the cause is its own disk.
+const DISK_FULL: &str = "revd: the disk of this member is full, so it has not executed the call";
+
 /// The error of a learner for most methods. It has not executed the request.
 pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
@@ -130,7 +133,7 @@ impl StatusKind {
             "etcdserver: root user does not have root role" => Self::RootRoleMissing,
             "etcdserver: role name already exists" => Self::RoleExists,
             "etcdserver: requested lease not found" => Self::LeaseNotFound,
-            NO_LEADER => Self::NoLeader,
+            NO_LEADER | DISK_FULL => Self::NoLeader,
             LEARNER => Self::Learner,
             "etcdserver: server stopped" => Self::Stopped,
             "raft: stopped" => Self::RaftStopped,

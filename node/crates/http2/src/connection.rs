@@ -286,8 +286,14 @@ impl<H: Head> Connection<H> {
     #[must_use]
     pub fn retained(&self) -> usize {
         let spare = |block: &PartialHeaderBlock| block.bytes.capacity() - block.bytes.len();
-        let pinned = self.output.pinned().saturating_sub(self.output.len());
-        self.held() + self.block.as_ref().map_or(0, spare) + self.flushed + pinned
+        let pinned = (self.output.pinned() + self.flushed).saturating_sub(self.output.len());
+        self.held() + self.block.as_ref().map_or(0, spare) + pinned
+    }
+
+    /// The response bytes that the client has yet to accept, through flow control or its socket.
+    #[must_use]
+    pub const fn backlog(&self) -> usize {
+        self.pending + self.output.len()
     }
 
     /// Lowers the header size limit for subsequent requests. This is for a server that is short of

@@ -1,5 +1,5 @@
-//! Runs blocking snapshot and backup work on low-priority threads, so that it does not take CPU
-//! time away from client requests.
+//! Runs blocking work for snapshots on low-priority threads, so that it does not take CPU time
+//! away from client requests.
 
 use std::thread::JoinHandle;
 

@@ -5,19 +5,27 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use revd_mvcc::store::ExportError;
+use revd_net::task::spawn_blocking;
+use tokio::task::JoinError;
 
-use crate::background::{self, BackgroundError};
 use crate::error::CallError;
 use crate::handle::Handle;
 use crate::progress::Progress;
+use crate::throttle::Throttle;
 
-/// A backup in progress. Its data is read on low-priority threads while the member keeps serving.
+/// The initial rate. A client waits for a backup, so it slows down only once commits suffer.
+const BYTES_PER_SECOND: u64 = 1 << 30;
+
+/// A backup in progress. Its data is read on blocking threads while the member keeps serving.
 #[derive(Debug)]
 pub struct Backup {
     len: Option<u64>,
     /// Shared with the thread that reads the next chunk.
     format: Arc<Mutex<Format>>,
     progress: Progress,
+    throttle: Throttle,
+    /// When the next chunk may be read.
+    due: Instant,
 }
 
 #[derive(Debug)]
@@ -36,13 +44,13 @@ pub enum BackupError {
     /// The state could not be read.
     #[error(transparent)]
     Export(#[from] ExportError),
-    /// The thread that reads the state could not be spawned, or panicked.
+    /// The thread that reads the state has panicked.
     #[error("{0}")]
     NotDone(String),
 }
 
-impl From<BackgroundError> for BackupError {
-    fn from(error: BackgroundError) -> Self {
+impl From<JoinError> for BackupError {
+    fn from(error: JoinError) -> Self {
         Self::NotDone(error.to_string())
     }
 }
@@ -60,12 +68,8 @@ impl Backup {
                 tracing::info!(bytes, "still measuring the database for a backup");
             }
         };
-        let file = background::run(move || source.measure_with_progress(log)).await??;
-        Ok(Self {
-            len: Some(file.len()),
-            format: Arc::new(Mutex::new(Format::Etcd(Box::new(file)))),
-            progress: Progress::start(),
-        })
+        let file = spawn_blocking(move || source.measure_with_progress(log)).await??;
+        Ok(Self::new(member, Some(file.len()), Format::Etcd(Box::new(file))))
     }
 
     /// Starts a backup in revd's native format, which is smaller and reads the data only once.
@@ -74,11 +78,14 @@ impl Backup {
     /// [`BackupError::Refused`] if the member rejects the request.
     pub async fn begin_in_own_form(member: &Handle) -> Result<Self, BackupError> {
         let source = member.backup_source().await.map_err(BackupError::Refused)?;
-        Ok(Self {
-            len: None,
-            format: Arc::new(Mutex::new(Format::Native(source.stream()))),
-            progress: Progress::start(),
-        })
+        Ok(Self::new(member, None, Format::Native(source.stream())))
+    }
+
+    fn new(member: &Handle, len: Option<u64>, format: Format) -> Self {
+        let latency = Arc::clone(&member.shared.commit_latency);
+        let (format, progress) = (Arc::new(Mutex::new(format)), Progress::start());
+        let throttle = Throttle::new(latency).starting_at(BYTES_PER_SECOND);
+        Self { len, format, progress, throttle, due: Instant::now() }
     }
 
     /// Returns the total size in bytes. It is unknown for the native format.
@@ -93,13 +100,19 @@ impl Backup {
     /// # Errors
     /// [`BackupError`] if the state cannot be read. The backup cannot be continued after an error.
     pub async fn next(&mut self, budget: usize) -> Result<Option<Vec<u8>>, BackupError> {
-        let format = Arc::clone(&self.format);
+        if Instant::now() < self.due {
+            tokio::time::sleep_until(self.due.into()).await;
+        }
+        let (format, began) = (Arc::clone(&self.format), Instant::now());
         let next = move || match &mut *format.lock() {
             Format::Etcd(file) => file.next_chunk(budget),
             Format::Native(stream) => stream.next_chunk(budget),
         };
-        let chunk = background::run(next).await??;
-        if let Some(bytes) = self.progress.add(chunk.as_ref().map_or(0, Vec::len), Instant::now()) {
+        let chunk = spawn_blocking(next).await??;
+        let len = chunk.as_ref().map_or(0, Vec::len);
+        // Compensate for oversleeping, but do not send a burst after a slow chunk.
+        self.due = (self.due + self.throttle.time_for(len)).max(began);
+        if let Some(bytes) = self.progress.add(len, Instant::now()) {
             tracing::info!(bytes, "total-bytes" = self.len, "still sending a backup");
         }
         Ok(chunk)

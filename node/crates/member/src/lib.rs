@@ -52,6 +52,7 @@ mod health;
 mod outage;
 mod poller;
 mod progress;
+mod throttle;
 mod waiting;
 
 pub use clock::moment;

@@ -48,6 +48,17 @@ pub enum Accepted {
     Unix(std::os::unix::net::UnixStream),
 }
 
+impl Accepted {
+    /// The client's address, if it uses TCP and is still connected.
+    #[must_use]
+    pub fn peer_address(&self) -> Option<std::net::SocketAddr> {
+        match self {
+            Self::Tcp(stream) => stream.peer_addr().ok(),
+            Self::Unix(_) => None,
+        }
+    }
+}
+
 impl From<std::net::TcpStream> for Accepted {
     fn from(stream: std::net::TcpStream) -> Self {
         Self::Tcp(stream)

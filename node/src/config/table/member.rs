@@ -179,9 +179,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "experimental-max-client-bytes",
         Field::Bytes(|c| &mut c.reloadable.max_client_bytes),
         "0",
-        "Memory budget for the requests, responses and watches of all clients, in bytes. Requests \
-         beyond it fail with RESOURCE_EXHAUSTED. 0 means half of the machine's memory; a negative \
-         value disables the limit.",
+        "Memory budget for the requests, responses and watches of all clients, in bytes. Near it, \
+         large calls wait and stalled clients are disconnected. 0 means half of the machine's \
+         memory; a negative value disables the limit.",
     )
     .reloaded()
     .revd_only(),

@@ -18,11 +18,11 @@ use crate::support::Server;
 pub const MIB: u64 = 1 << 20;
 
 /// The client memory budget in these tests.
-const BUDGET: u64 = 64 * MIB;
+pub const BUDGET: u64 = 64 * MIB;
 
 /// Memory allowed above the budget: for calls that start before the server polls the first one, for
 /// messages being encoded, and for memory that the allocator retains.
-const SLACK: u64 = 128 * MIB;
+pub const SLACK: u64 = 128 * MIB;
 
 /// The minimum number of responses that the normal client must get.
 const RESPONSES_MIN: usize = 50;
@@ -35,7 +35,7 @@ pub fn start(dir: &std::path::Path, more: &[&str]) -> Server {
 }
 
 /// The peak resident memory of the process, in bytes.
-fn peak(server: &Server) -> u64 {
+pub fn peak(server: &Server) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.id())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024

@@ -10,7 +10,8 @@ use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchRequest};
 
 use crate::client_port::frames::{
-    Calls, DATA, MAX_CONCURRENT_STREAMS, RST_STREAM, SETTINGS, WINDOW_UPDATE, connect, frame, read,
+    Calls, DATA, GO_AWAY, MAX_CONCURRENT_STREAMS, RST_STREAM, SETTINGS, WINDOW_UPDATE, connect,
+    frame, read,
 };
 use crate::client_port::isolation::{MIB, read_all, run_with_memory_bound, start};
 use crate::support::{self, Server, scratch};
@@ -57,12 +58,11 @@ async fn unread_responses_stay_within_the_budget() {
         for _ in 0..1000 {
             connection.write_all(&calls.encode(&range, true)).unwrap();
         }
-        // Each call either has a pending response or was rejected.
-        let mut ended = 0;
-        while ended < 900 {
-            let frame = read(&mut connection).unwrap();
-            ended += usize::from(frame.is_end());
-        }
+        // The calls that have no memory wait, until the server closes the connection and says why.
+        let frames = std::iter::from_fn(|| read(&mut connection).ok());
+        let last = frames.inspect(|frame| assert!(!frame.is_end(), "{frame:?}")).last().unwrap();
+        let reason = String::from_utf8_lossy(&last.payload);
+        assert!(last.kind == GO_AWAY && reason.contains("without making progress"), "{last:?}");
     })
     .await;
 }

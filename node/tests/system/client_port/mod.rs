@@ -8,4 +8,5 @@ mod early_responses;
 pub mod frames;
 mod isolation;
 mod memory_budget;
+mod mixed_clients;
 mod unusual_requests;

@@ -201,9 +201,9 @@ async fn a_member_whose_disk_stays_full_forwards_only_renewals_and_exits_when_re
     }
     let ended = timeout(WAIT_TIMEOUT, watch.message()).await.unwrap();
     let put = sick.put(PutRequest { key: "rejected".into(), ..Default::default() }).await;
-    for error in [ended.unwrap_err(), put.unwrap_err()] {
-        assert_eq!(error.message(), "etcdserver: no leader");
-    }
+    assert_eq!(ended.unwrap_err().message(), "etcdserver: no leader");
+    let rejected = put.unwrap_err();
+    assert!(rejected.message().contains("the disk of this member is full"), "{rejected}");
     let renewal = requiring_leader(tokio_stream::once(LeaseKeepAliveRequest { id: 7 }));
     let mut renewed = leases.lease_keep_alive(renewal).await.unwrap();
     assert_eq!(renewed.get_mut().message().await.unwrap().unwrap().ttl, 600);

@@ -87,7 +87,7 @@ impl Host for ServerHost {
             Effect::StoreCommit(at) => self.commit_writer.update(at, consensus.is_lone()),
             Effect::StoreDamage(is_damaged) => self.damage_marker.set(is_damaged),
             Effect::OverlapWrite => self.delegate_write(),
-            Effect::ThrottleSnapshots(latency) => self.peers.committed(latency),
+            Effect::ThrottleSnapshots(latency) => self.shared.commit_latency.add(latency),
             Effect::ReleaseMemory => self.jobs.spawn_background(revd_disk::release_free_memory),
         }
     }

@@ -228,7 +228,8 @@ fn peers(identity: Identity, met: Vec<Member>, generation: u64, shared: &Arc<Sha
         health: shared.health.clone(),
     };
     let listener = Arc::new(move |event| handle.on_peer_event(event));
-    Peers::with_handler(listener, identity, urls, Runtime::current(), traffic)
+    let commit_latency = Arc::clone(&shared.commit_latency);
+    Peers::with_handler(listener, identity, urls, Runtime::current(), traffic, commit_latency)
         .joining(met, generation)
         .with_services(routes, services)
 }

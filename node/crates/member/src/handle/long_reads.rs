@@ -19,6 +19,11 @@ impl<T> LongRead<T> {
     pub fn with<R>(&self, step: impl FnOnce(&mut T) -> R) -> Option<R> {
         self.0.lock().as_mut().map(step)
     }
+
+    /// Drops the state.
+    pub fn cancel(&self) {
+        *self.0.lock() = None;
+    }
 }
 
 trait Cancel: Send + Sync {

@@ -21,6 +21,7 @@ use crate::peer::Deployment;
 use crate::peer::client::PeerClient;
 use crate::peer::{ConnectedPeers, Routes, SnapshotReceiver, Traffic};
 use crate::poller::Poller;
+use crate::throttle::CommitLatency;
 
 /// The state that the core thread shares with all handles.
 pub(crate) struct Shared {
@@ -35,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) view: View,
     pub(crate) hub: Hub,
     pub(crate) long_reads: LongReads,
+    /// Measured while snapshots or backups are sent.
+    pub(crate) commit_latency: Arc<CommitLatency>,
     pub(crate) permissions: PublishedPermissions,
     pub(crate) v2: v2::View,
     pub(crate) meters: Meters,
@@ -149,6 +152,7 @@ impl Shared {
             db_size: AtomicI64::new(0),
             db_in_use: AtomicI64::new(0),
             long_reads: LongReads::default(),
+            commit_latency: Arc::default(),
             opened_at: Instant::now(),
             has_had_leader: AtomicBool::new(false),
             journal: std::sync::OnceLock::new(),

@@ -48,7 +48,6 @@ mod routes;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod survey;
-mod throttle;
 mod timeouts;
 mod traffic;
 
@@ -82,9 +81,9 @@ use client::PeerClient;
 use outgoing::{Stream, Target};
 use pulse::Pulses;
 use snapshot_sender::SnapshotTask;
-use throttle::CommitLatency;
 
 use crate::health::Health;
+use crate::throttle::CommitLatency;
 
 /// The name of the file in the member's directory that has the incarnations of the members.
 pub const INCARNATIONS_FILE: &str = revd_replica::identity::FILE_NAME;
@@ -149,10 +148,10 @@ impl Peers {
         urls: Vec<String>,
         runtime: Runtime,
         traffic: Traffic,
+        commit_latency: Arc<CommitLatency>,
     ) -> Self {
         let (to, routes) = (BTreeMap::new(), Routes::default());
         routes.set_own_urls(&urls);
-        let (services, commit_latency) = (None, Arc::default());
         Self {
             identity,
             runtime,
@@ -163,7 +162,7 @@ impl Peers {
             to,
             traffic,
             routes,
-            services,
+            services: None,
             commit_latency,
             pulses: None,
         }
@@ -305,11 +304,6 @@ impl Peers {
         let latency = Arc::clone(&self.commit_latency);
         let task = snapshot_sender::start(&self.runtime, target, outgoing, listener, latency);
         peer.snapshot = Some(task);
-    }
-
-    /// Records the commit latency of an entry, which throttles the snapshots in flight.
-    pub fn committed(&self, took: Duration) {
-        self.commit_latency.add(took);
     }
 
     /// Cancels all outgoing snapshots. Call it when this member loses leadership.

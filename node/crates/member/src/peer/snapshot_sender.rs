@@ -34,10 +34,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::AbortHandle;
 
 use super::outgoing::{DialError, Target, connect};
-use super::throttle::{CommitLatency, Throttle};
 use super::{EventHandler, PeerEvent};
 use crate::background;
 use crate::progress::Progress;
+use crate::throttle::{CommitLatency, Throttle};
 
 /// The approximate chunk size. Smaller chunks have more overhead. Larger ones occupy a CPU, and
 /// then the receiver's disk, for longer, which delays requests.

@@ -49,6 +49,12 @@ impl std::fmt::Debug for Acceptor {
 }
 
 impl Acceptor {
+    /// Whether connections may use TLS.
+    #[must_use]
+    pub const fn is_secure(&self) -> bool {
+        self.0.is_some()
+    }
+
     pub(super) const fn new(context: TlsContext, also_plain: bool, checks_address: bool) -> Self {
         let (offers_http2, prefers_http1) = (true, None);
         Self(Some(TlsPort { context, also_plain, checks_address, offers_http2, prefers_http1 }))

@@ -76,6 +76,12 @@ const EXPECTED: &[(i32, &str)] = &[
 ];
 
 #[test]
+fn clients_fail_over_from_a_member_with_a_full_disk() {
+    use revd_client::StatusKind;
+    assert_eq!(StatusKind::of_message(DISK_FULL), Some(StatusKind::NoLeader));
+}
+
+#[test]
 fn the_table_matches_etcds_codes_and_messages() {
     let table: Vec<_> = EtcdError::ALL.iter().map(|r| (r.code() as i32, r.text())).collect();
     assert_eq!(table, EXPECTED);
@@ -159,7 +165,7 @@ fn no_client_takes_an_unknown_outcome_for_a_rejection() {
         assert_eq!(status.code(), Code::Unavailable, "{why:?}");
         assert!(is_uncertain(&status), "{why:?}");
     }
-    assert!(is_uncertain(&response_exhausted(Exhausted)));
+    assert!(is_uncertain(&response_exhausted(Exhausted::Connection)));
 }
 
 #[test]
@@ -171,7 +177,7 @@ fn the_client_recognizes_rejections_whose_code_is_ambiguous() {
         [Dropped, LeaderChanged, NoLeader, NotEnoughStarted, Timeout, TooManyRequests, Unhealthy]
             .map(|cause| write_failed(WriteError::NotApplied(cause)));
     let passwords = [EtcdError::PasswordTooLong, EtcdError::NoPasswordUser].map(Status::from);
-    for status in writes.into_iter().chain(passwords).chain([exhausted(Exhausted)]) {
+    for status in writes.into_iter().chain(passwords).chain([exhausted(Exhausted::Connection)]) {
         assert!(!is_uncertain(&status), "{}", status.message());
     }
 }

@@ -41,7 +41,7 @@ use http::{HeaderMap, HeaderName, Method as HttpMethod, Response};
 use crate::errors;
 use crate::grpc::schema::{MessageId, Method, SCHEMA};
 use crate::grpc::{BoxedBody, GRPC_TIMEOUT, LocalCall, PREFIX, RequestHead, Services, Step};
-use crate::limits::{self, Account, Reservation};
+use crate::limits::{self, Account, Charge, Exhausted, LARGE_BYTES, Need, Reservation};
 use crate::services::blocking;
 use crate::status::{Code, Status};
 use crate::transport::body::{BodyError, RequestBody, ResponseBody};
@@ -199,10 +199,23 @@ fn json_bytes_max(services: &Services) -> usize {
     services.receive_bytes_max().saturating_mul(limits::JSON_SIZE_FACTOR)
 }
 
+/// Reserves the memory for a large copy of a message.
+async fn wait_for(bytes: usize, account: &Account) -> Result<Option<Charge>, Exhausted> {
+    if bytes < LARGE_BYTES {
+        return Ok(None);
+    }
+    account.clone().reserve(Need::Continue, bytes).await.map(Some)
+}
+
 /// Transcodes JSON to a length-prefixed gRPC message.
 async fn framed(id: MessageId, json: Bytes, account: Account) -> Result<Bytes, Status> {
+    let bytes = TRANSLATION_COPIES * json.len();
+    // A connection's own requests may be what it would wait for.
+    if account.is_light_without(json.len()) {
+        drop(wait_for(bytes, &account).await.map_err(errors::exhausted)?);
+    }
     let mut reservation = Reservation::new(&account);
-    reservation.resize(TRANSLATION_COPIES * json.len()).map_err(errors::exhausted)?;
+    reservation.resize(bytes).map_err(errors::exhausted)?;
     blocking::sized(&account, 1 + json.len() / UNIT_BYTES, move || {
         let _reservation = reservation;
         frame(id, &json)
@@ -224,7 +237,10 @@ fn frame(id: MessageId, json: &[u8]) -> Result<Bytes, Status> {
 
 /// Transcodes a part of a response, and returns the writer that has its JSON.
 async fn transcode(mut json: Writer, part: Bytes, account: &Account) -> Result<Writer, Status> {
+    // This is an estimate. The writer charges what it needs, which may fit after all.
+    let reserved = wait_for(2 * part.len(), account).await;
     blocking::sized(account, part.len() / UNIT_BYTES, move || {
+        drop(reserved);
         json.add(&part).map_err(write_error_status)?;
         Ok(json)
     })

@@ -8,17 +8,19 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
 use http_body_util::Full;
+use revd_mvcc::internal::work;
 use revd_net::task::{BoxFuture, boxed};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
 use super::write::Writer;
-use super::{PREFIX, transcode, write_error_status};
+use super::{PREFIX, transcode, wait_for, write_error_status};
 use crate::errors;
 use crate::grpc::schema::MessageId;
-use crate::grpc::{LocalCall, Step, messages};
-use crate::limits::{self, Account, Reservation, turn};
+use crate::grpc::{LocalCall, Step, framed_length};
+use crate::limits::{self, Account, Reservation, SHARED_BYTES_MIN, turn};
+use crate::services::blocking;
 use crate::status::{Code, Status};
 use crate::transport::body::{BodyAborted, ResponseBody};
 use crate::transport::shutdown::Call as ShutdownGuard;
@@ -108,7 +110,16 @@ pub(super) async fn stream(
         }
     };
     let (call, reservation) = (Some((call, held)), Reservation::new(&account));
-    let mut lines = Lines { call, id, batch: first, account, reservation, line: None };
+    let mut lines = Lines {
+        call,
+        id,
+        batch: first,
+        parts: Vec::new(),
+        missing: 0,
+        account,
+        reservation,
+        line: None,
+    };
     match poll_fn(|cx| lines.poll_line(cx)).await {
         Some(Err(status)) => error_response(&status),
         first => {
@@ -119,7 +130,15 @@ pub(super) async fn stream(
 }
 
 /// Transcodes one message of a stream to a `{"result":…}` line.
-async fn line(id: MessageId, message: Bytes, account: Account) -> Result<Bytes, Status> {
+async fn line(id: MessageId, mut parts: Vec<Bytes>, account: Account) -> Result<Bytes, Status> {
+    let (message, _charge) = if parts.len() == 1 {
+        (parts.remove(0), None)
+    } else {
+        let bytes = parts.iter().map(Bytes::len).sum();
+        let charge = wait_for(bytes, &account).await.map_err(errors::response_exhausted)?;
+        let join = move || Ok(Bytes::from(parts.concat()));
+        (blocking::sized(&account, bytes / work::UNIT_BYTES, join).await?, charge)
+    };
     let json = Writer::with_prefix(id, b"{\"result\":").charged_to(&account);
     let mut json = transcode(json, message.slice(PREFIX..), &account).await?;
     json.end().map_err(write_error_status)?;
@@ -135,6 +154,9 @@ struct Lines {
     id: MessageId,
     /// Received messages that have not been transcoded yet.
     batch: Bytes,
+    /// The parts of the message before `batch`, and how many of its bytes are missing.
+    parts: Vec<Bytes>,
+    missing: usize,
     account: Account,
     /// The memory reservation for `batch`, and for the message of `line`.
     reservation: Reservation,
@@ -148,17 +170,30 @@ impl Lines {
         let pending = match &mut self.line {
             Some(pending) => pending,
             None => {
-                let Some(length) = messages(&self.batch).next().map(<[u8]>::len) else {
+                if self.missing == 0 {
+                    self.missing = framed_length(&self.batch).unwrap_or(0);
+                }
+                if self.batch.is_empty() {
                     return Poll::Ready(None);
-                };
-                self.reservation.resize(self.batch.len()).map_err(errors::response_exhausted)?;
-                let message = self.batch.split_to(length);
-                self.line.insert(boxed(line(self.id, message, self.account.clone())))
+                }
+                // A larger batch has its own charge.
+                let bytes = if self.batch.len() < SHARED_BYTES_MIN { self.batch.len() } else { 0 };
+                self.reservation.resize(bytes).map_err(errors::response_exhausted)?;
+                let part = self.batch.split_to(self.missing.min(self.batch.len()));
+                self.missing -= part.len();
+                self.parts.push(part);
+                if self.missing > 0 {
+                    return Poll::Ready(None);
+                }
+                let parts = std::mem::take(&mut self.parts);
+                self.line.insert(boxed(line(self.id, parts, self.account.clone())))
             }
         };
         let line = ready!(pending.as_mut().poll(cx));
         self.line = None;
         if self.batch.is_empty() {
+            // An empty slice still keeps its buffer.
+            self.batch = Bytes::new();
             self.reservation.resize(0).map_err(errors::response_exhausted)?;
         }
         Poll::Ready(Some(line))

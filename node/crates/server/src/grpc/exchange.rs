@@ -19,7 +19,7 @@ use revd_member::trace::RequestTrace;
 use tokio_stream::Stream;
 
 use super::call::{Call, Records};
-use super::memory::CallMemory;
+use super::memory::{CallMemory, PendingCharge};
 use super::request_head::{Compression, RequestHead};
 use super::request_stream::{RequestQueue, RequestReceiver};
 use super::services::Services;
@@ -29,8 +29,8 @@ use super::wire::{self, MessageSplitter, PREFIX};
 use crate::auth::CallerIdentity;
 use crate::auth::IdentitySource;
 use crate::errors::{self, EtcdError};
-use crate::limits::Account;
 use crate::limits::turn::{self, Ticket};
+use crate::limits::{Account, Charge, Exhausted, LARGE_BYTES};
 use crate::status::{Code, Status};
 
 /// The next output of a call.
@@ -151,6 +151,8 @@ pub(crate) struct Exchange {
 enum Stage {
     /// The single request message has not arrived.
     CallInput(Box<(Services, PendingCall)>),
+    /// It has, and waits for the memory to be decoded.
+    Waiting(Box<((Services, PendingCall), Bytes, PendingCharge)>),
     Running(Work),
     /// The handler is running, and the client is streaming requests to it.
     Bidirectional(Work, RequestQueue),
@@ -272,7 +274,23 @@ impl Exchange {
     /// The bytes buffered for an incomplete request message and for an unsent part of the response.
     #[must_use]
     pub(crate) fn kept(&self) -> usize {
-        self.splitter.capacity() + self.ready
+        let is_admitted = self.memory.as_ref().is_some_and(CallMemory::is_admitted);
+        self.ready + if is_admitted { 0 } else { self.splitter.capacity() }
+    }
+
+    /// The size of the single request, if it is large and incomplete, and has no memory reserved.
+    pub(crate) fn unadmitted_bytes(&self) -> Option<usize> {
+        let bytes = self.splitter.announced().filter(|bytes| *bytes >= LARGE_BYTES)?;
+        (self.waits_for_message() && !self.memory.as_ref()?.is_admitted()).then_some(bytes)
+    }
+
+    /// Takes the result of reserving [`Exchange::unadmitted_bytes`].
+    pub(crate) fn admit(&mut self, charge: Result<Charge, Exhausted>) {
+        match (charge, &mut self.memory) {
+            (Ok(charge), Some(memory)) => memory.admit(charge),
+            (Err(exhausted), Some(_)) => self.fail(errors::exhausted(exhausted).into()),
+            (_, None) => {}
+        }
     }
 
     /// Fails the call, and drops the handler with everything that it holds.
@@ -294,7 +312,7 @@ impl Exchange {
         let mut free = data.len();
         loop {
             // Once the handler has its single request, further data is ignored.
-            if matches!(self.stage, Stage::Running(_)) {
+            if matches!(self.stage, Stage::Waiting(_) | Stage::Running(_)) {
                 return free;
             }
             let before = data.len();
@@ -327,16 +345,33 @@ impl Exchange {
     }
 
     fn start(&mut self, message: Bytes) {
-        if let Some(memory) = &mut self.memory
-            && let Err(exhausted) = memory.reserve_request(&message)
-        {
-            return self.fail(errors::exhausted(exhausted).into());
-        }
+        let reserved = self.memory.as_mut().map_or(Ok(None), |it| it.reserve_request(&message));
         let done = Stage::Running(Work::Done);
-        if let Stage::CallInput(pending) = std::mem::replace(&mut self.stage, done) {
-            let (services, pending) = *pending;
-            self.stage =
-                Stage::Running(services.dispatch().start(pending, CallInput::One(message)));
+        let Stage::CallInput(pending) = std::mem::replace(&mut self.stage, done) else { return };
+        match reserved {
+            Ok(None) => self.dispatch(*pending, message),
+            Ok(Some(charge)) => self.stage = Stage::Waiting(Box::new((*pending, message, charge))),
+            Err(exhausted) => self.fail(errors::exhausted(exhausted).into()),
+        }
+    }
+
+    fn dispatch(&mut self, (services, pending): (Services, PendingCall), message: Bytes) {
+        self.stage = Stage::Running(services.dispatch().start(pending, CallInput::One(message)));
+    }
+
+    /// Starts the handler once a waiting request has its memory.
+    fn poll_memory(&mut self, cx: &mut Context<'_>) {
+        let Stage::Waiting(waiting) = &mut self.stage else { return };
+        let Poll::Ready(charge) = waiting.2.as_mut().poll(cx) else { return };
+        let done = Stage::Running(Work::Done);
+        match (charge, std::mem::replace(&mut self.stage, done), &mut self.memory) {
+            (Ok(charge), Stage::Waiting(waiting), Some(memory)) => {
+                memory.keep(charge);
+                let (pending, message, _) = *waiting;
+                self.dispatch(pending, message);
+            }
+            (Err(exhausted), ..) => self.fail(errors::exhausted(exhausted).into()),
+            _ => unreachable!("a waiting call has a reservation"),
         }
     }
 
@@ -354,7 +389,7 @@ impl Exchange {
             Stage::Bidirectional(_, queue) => {
                 queue.end(if is_complete { Ok(()) } else { Err(cut_off()) })
             }
-            Stage::Running(_) => {}
+            Stage::Waiting(_) | Stage::Running(_) => {}
         }
     }
 
@@ -389,7 +424,7 @@ impl Exchange {
     #[must_use]
     pub(crate) const fn is_stream(&self) -> bool {
         match &self.stage {
-            Stage::CallInput(_) => false,
+            Stage::CallInput(_) | Stage::Waiting(_) => false,
             Stage::Running(work) => {
                 matches!(work, Work::Records(_) | Work::StreamPending(_) | Work::Many(_))
             }
@@ -427,6 +462,7 @@ impl Exchange {
 
     /// Polls for the next step. Must not be called after [`Step::Done`] or [`Step::Failed`].
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+        self.poll_memory(cx);
         if !self.needs_ticket() {
             return self.step(cx);
         }
@@ -464,7 +500,7 @@ impl Exchange {
 
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         let work = match &mut self.stage {
-            Stage::CallInput(_) => return Poll::Pending,
+            Stage::CallInput(_) | Stage::Waiting(_) => return Poll::Pending,
             Stage::Running(work) | Stage::Bidirectional(work, _) => work,
         };
         let step = match work {
@@ -534,13 +570,15 @@ struct CallMetrics {
     started_at: Option<Instant>,
     /// Set if the call is sampled.
     span: Option<Box<dyn CallSpan>>,
+    /// The bytes of the last message that follow in further batches.
+    continued: usize,
 }
 
 impl CallMetrics {
     fn open(method: Arc<Method>, takes_times: bool, span: Option<Box<dyn CallSpan>>) -> Self {
         method.start();
         let started_at = takes_times.then(Instant::now);
-        Self { method: Some(method), started_at, span }
+        Self { method: Some(method), started_at, span, continued: 0 }
     }
 
     fn received(&self, bytes: usize) {
@@ -555,9 +593,13 @@ impl CallMetrics {
         }
     }
 
-    fn sent_batch(&self, batch: &[u8]) {
+    fn sent_batch(&mut self, batch: &[u8]) {
+        let (mut next, mut count) = (self.continued, 0);
+        while let Some(length) = batch.get(next..).and_then(wire::framed_length) {
+            (next, count) = (next + length, count + 1);
+        }
+        self.continued = next - batch.len();
         if let Some(method) = &self.method {
-            let count = wire::messages(batch).count();
             method.send(count as u64, (batch.len() - count * PREFIX) as u64);
         }
     }

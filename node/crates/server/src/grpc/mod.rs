@@ -48,5 +48,5 @@ pub use request_head::RequestHead;
 pub use services::Services;
 pub(crate) use services::WeakServices;
 pub use traffic::Traffic;
-pub(crate) use wire::{PREFIX, append, begin, escaped, messages};
-pub(crate) use work::{BATCH_BYTES, Streamed};
+pub(crate) use wire::{PREFIX, append, begin, escaped, framed_length};
+pub(crate) use work::{BATCH_BYTES, Batch, Streamed};

@@ -249,13 +249,13 @@ mod tests {
     #[tokio::test]
     async fn messages_are_charged_until_the_service_is_done_with_them() {
         let budget = crate::limits::Budget::new(1 << 20);
-        let queue = RequestQueue::new(&budget.open().unwrap());
+        let queue = RequestQueue::new(&budget.open(None));
         let (before, mut messages) = (budget.held(), queue.receiver());
         let queued = std::iter::from_fn(|| queue.push(Bytes::new(), 5, 100_000).ok()).count();
         let held = || (budget.held() - before) as usize / (100_000 + QUEUED_BYTES);
-        assert_eq!((queued, held()), (4, 4));
+        assert_eq!((queued, held()), (5, 5));
         queue.end(Ok(()));
-        for expected in [4, 3, 2, 1, 0] {
+        for expected in [5, 4, 3, 2, 1, 0] {
             messages.next().await;
             assert_eq!(held(), expected);
         }

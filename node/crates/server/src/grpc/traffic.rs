@@ -12,6 +12,7 @@ use revd_member::metric::{Counter, Histogram};
 use super::cost::RequestCost;
 use super::methods::{Listed, METHODS};
 use crate::auth::MethodInfo;
+use crate::limits::Budget;
 use crate::limits::{LABEL_BYTES_MAX, truncate};
 use crate::status::Code;
 
@@ -171,6 +172,7 @@ pub struct Traffic {
     /// Accepted calls, by the API version that the client reports.
     pub requests: Requests,
     pub(crate) write_queue: WriteQueueMetrics,
+    pub(crate) budget: Budget,
 }
 
 /// The metrics of the writes that were not admitted immediately.
@@ -188,6 +190,10 @@ impl Default for Traffic {
 }
 
 impl Traffic {
+    pub(crate) fn with_budget(self, budget: Budget) -> Self {
+        Self { budget, ..self }
+    }
+
     /// Creates zeroed counters for all methods.
     #[must_use]
     pub fn new(takes_times: bool) -> Self {
@@ -198,7 +204,7 @@ impl Traffic {
         };
         let services = METHODS.iter().map(of_service).collect();
         let (requests, write_queue) = Default::default();
-        Self { services, takes_times, requests, write_queue }
+        Self { services, takes_times, requests, write_queue, budget: Budget::unlimited() }
     }
 
     /// Looks up a method by its path, `/package.Service/Method`.

@@ -13,10 +13,15 @@ use revd_mvcc::internal::work;
 use super::request_head::Compression;
 use crate::status::{Code, Status};
 
-pub(crate) use revd_http2::grpc::{PREFIX_BYTES as PREFIX, frame as framed, messages};
+pub(crate) use revd_http2::grpc::{PREFIX_BYTES as PREFIX, frame as framed};
 
 /// The maximum size of a sent message in bytes, as in etcd. It is also protobuf's limit.
 const SENT_BYTES_MAX: usize = i32::MAX as usize;
+
+/// The size of the message that `bytes` start with, including its prefix, if that is complete.
+pub(crate) fn framed_length(bytes: &[u8]) -> Option<usize> {
+    Prefix::parse(bytes).map(|prefix| PREFIX + prefix.length)
+}
 
 /// Splits a request body into messages.
 #[derive(Debug)]
@@ -36,6 +41,11 @@ impl MessageSplitter {
     /// The buffered bytes of an incomplete message.
     pub(super) fn buffered(&self) -> usize {
         self.partial.len()
+    }
+
+    /// The size that the incomplete message will have, with its prefix.
+    pub(super) fn announced(&self) -> Option<usize> {
+        framed_length(&self.partial)
     }
 
     /// The memory allocated for the incomplete message.

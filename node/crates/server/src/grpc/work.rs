@@ -1,6 +1,7 @@
 //! Adapters between encoded gRPC messages and typed service handlers, for unary, server-streaming
 //! and bidirectional methods.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -16,7 +17,7 @@ use super::exchange::{CallInput, EncodedResponse, Messages as EncodedMessages, W
 use super::wire;
 use crate::auth::AccessLevel;
 use crate::errors;
-use crate::limits::{Account, Charge, ReadClass, turn};
+use crate::limits::{Account, ReadClass, SHARED_BYTES_MIN, turn};
 use crate::status::Status;
 
 /// Decodes a single request. If the call is sampled, the request is recorded in its span.
@@ -118,9 +119,38 @@ pub(crate) const BATCH_BYTES: usize = 16 << 10;
 /// A batch also ends after this much work, because a small response can take long to find.
 const BATCH_UNITS: u64 = 1024;
 
-/// An item of a response stream.
+/// Encoded messages. A part can end within a message, but not within its prefix.
+#[derive(Default)]
+pub(crate) struct Batch {
+    parts: Vec<Bytes>,
+    /// What follows the parts.
+    pub(crate) tail: BytesMut,
+}
+
+impl Batch {
+    /// Appends bytes without copying them.
+    pub(crate) fn push(&mut self, part: Bytes) {
+        self.parts.extend([self.tail.split().freeze(), part]);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.parts.is_empty() && self.tail.is_empty()
+    }
+
+    /// The parts to send. The large ones are charged from now on.
+    fn finish(self, account: &Account) -> Result<VecDeque<Bytes>, Status> {
+        let parts = self.parts.into_iter().chain([self.tail.freeze()]);
+        let charged = parts.filter(|part| !part.is_empty()).map(|part| match part.len() {
+            SHARED_BYTES_MIN.. => account.share(part).map_err(errors::exhausted),
+            _ => Ok(part),
+        });
+        charged.collect()
+    }
+}
+
+/// An item of a response stream. A large one must be charged until it is dropped.
 pub(crate) trait Streamed: Send + 'static {
-    /// About how many bytes [`Streamed::append`] adds.
+    /// About how many bytes [`Streamed::append`] copies.
     fn size(&self) -> usize;
 
     /// The number of events that [`Streamed::append`] visits.
@@ -129,7 +159,7 @@ pub(crate) trait Streamed: Send + 'static {
     }
 
     /// Appends one or more framed messages to a batch.
-    fn append(self, batch: &mut BytesMut) -> Result<(), Status>;
+    fn append(self, batch: &mut Batch) -> Result<(), Status>;
 }
 
 impl<A: Message + 'static> Streamed for A {
@@ -137,8 +167,8 @@ impl<A: Message + 'static> Streamed for A {
         self.encoded_len()
     }
 
-    fn append(self, batch: &mut BytesMut) -> Result<(), Status> {
-        wire::append(&self, 0, batch)
+    fn append(self, batch: &mut Batch) -> Result<(), Status> {
+        wire::append(&self, 0, &mut batch.tail)
     }
 }
 
@@ -148,21 +178,24 @@ pub(crate) fn encoded<A: Streamed>(
     responses: impl Stream<Item = Result<A, Status>> + Send + 'static,
     account: Account,
 ) -> EncodedMessages {
-    Box::pin(Batched { responses: Box::pin(responses.fuse()), account, next: None })
-}
-
-/// Charges a large response of `size` bytes while it is encoded.
-fn charge(size: usize, account: &Account) -> Result<Option<Charge>, Status> {
-    (size > BATCH_BYTES).then(|| account.charge(size)).transpose().map_err(errors::exhausted)
+    Box::pin(Batched {
+        responses: Box::pin(responses.fuse()),
+        account,
+        parts: VecDeque::new(),
+        next: None,
+    })
 }
 
 /// Encodes a response that is too large for a step, such as all events of a large revision.
-async fn encode_on_thread(response: impl Streamed, account: Account) -> Result<Bytes, Status> {
+async fn encode_on_thread(
+    response: impl Streamed,
+    account: Account,
+) -> Result<VecDeque<Bytes>, Status> {
     let charged = account.clone();
-    let encode = move |permit| {
-        let (_permit, _charge) = (permit, charge(response.size(), &charged)?);
-        let mut message = BytesMut::new();
-        response.append(&mut message).map(|()| message.freeze())
+    let encode = move |_permit| {
+        let mut batch = Batch::default();
+        response.append(&mut batch)?;
+        batch.finish(&charged)
     };
     let failed =
         |error| Status::internal(format!("the task that encodes a response failed: {error}"));
@@ -173,19 +206,20 @@ async fn encode_on_thread(response: impl Streamed, account: Account) -> Result<B
 struct Batched<S> {
     responses: Pin<Box<S>>,
     account: Account,
+    /// The rest of the last batch.
+    parts: VecDeque<Bytes>,
     /// An error or a large response, which is returned after the batch that precedes it.
-    next: Option<BoxFuture<'static, Result<Bytes, Status>>>,
+    next: Option<BoxFuture<'static, Result<VecDeque<Bytes>, Status>>>,
 }
 
 impl<S> Batched<S> {
     /// Appends a response to `batch`, or makes it the next item.
-    fn append(&mut self, response: impl Streamed, batch: &mut BytesMut) -> Result<(), Status> {
-        let size = (response.events() <= turn::STEP_UNITS / 2).then(|| response.size());
-        let Some(size) = size.filter(|size| size / work::UNIT_BYTES <= turn::STEP_UNITS / 2) else {
+    fn append(&mut self, response: impl Streamed, batch: &mut Batch) -> Result<(), Status> {
+        let units_max = turn::STEP_UNITS / 2;
+        if response.events() > units_max || response.size() / work::UNIT_BYTES > units_max {
             self.next = Some(boxed(encode_on_thread(response, self.account.clone())));
             return Ok(());
-        };
-        let _charge = charge(size, &self.account)?;
+        }
         work::add(response.events() / 4);
         response.append(batch)
     }
@@ -195,9 +229,12 @@ impl<A: Streamed, S: Stream<Item = Result<A, Status>>> Stream for Batched<S> {
     type Item = Result<Bytes, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let (mut batch, began) = (BytesMut::new(), work::done());
-        while self.next.is_none() && batch.len() < BATCH_BYTES && work::done() - began < BATCH_UNITS
-        {
+        if let Some(part) = self.parts.pop_front() {
+            return Poll::Ready(Some(Ok(part)));
+        }
+        let (mut batch, began) = (Batch::default(), work::done());
+        let is_small = |batch: &Batch| batch.parts.is_empty() && batch.tail.len() < BATCH_BYTES;
+        while self.next.is_none() && is_small(&batch) && work::done() - began < BATCH_UNITS {
             let response = match self.responses.as_mut().poll_next(cx) {
                 Poll::Pending if batch.is_empty() => return Poll::Pending,
                 Poll::Ready(None) if batch.is_empty() => return Poll::Ready(None),
@@ -208,20 +245,25 @@ impl<A: Streamed, S: Stream<Item = Result<A, Status>>> Stream for Batched<S> {
                 self.next = Some(boxed(std::future::ready(Err(status))));
             }
         }
-        match &mut self.next {
+        self.parts = match &mut self.next {
             Some(next) if batch.is_empty() => {
-                let item = ready!(next.as_mut().poll(cx));
+                let parts = ready!(next.as_mut().poll(cx));
                 self.next = None;
-                Poll::Ready(Some(item))
+                parts?
             }
-            _ => Poll::Ready(Some(Ok(batch.freeze()))),
-        }
+            _ if batch.parts.is_empty() && batch.tail.len() < SHARED_BYTES_MIN => {
+                return Poll::Ready(Some(Ok(batch.tail.freeze())));
+            }
+            _ => batch.finish(&self.account)?,
+        };
+        Poll::Ready(self.parts.pop_front().map(Ok))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use revd_api::etcdserverpb::PutRequest;
+    use revd_http2::grpc::messages;
     use tokio_stream::{iter, pending};
 
     use super::*;
@@ -236,7 +278,7 @@ mod tests {
         let all = [Ok(message(1)), Ok(message(2)), Err(error()), Ok(message(3))];
         let mut responses = encoded(iter(all), Account::unlimited());
         let first = responses.next().await.unwrap().unwrap();
-        let lengths: Vec<usize> = wire::messages(&first).map(<[u8]>::len).collect();
+        let lengths: Vec<usize> = messages(&first).map(<[u8]>::len).collect();
         assert_eq!(lengths, [5 + 3, 5 + 4]);
         assert_eq!(responses.next().await.unwrap().unwrap_err().message(), error().message());
     }
@@ -259,7 +301,7 @@ mod tests {
         let mut responses = encoded(iter([large(), large(), large()]), Account::unlimited());
         for count in [2, 1] {
             let batch = responses.next().await.unwrap().unwrap();
-            assert_eq!(wire::messages(&batch).count(), count);
+            assert_eq!(messages(&batch).count(), count);
         }
         assert!(responses.next().await.is_none());
     }

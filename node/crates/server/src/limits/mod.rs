@@ -5,10 +5,10 @@
 //! | resource | limit | at the limit |
 //! | --- | --- | --- |
 //! | connections | the file descriptor limit minus 150 ([`client_limit`]) | accepting pauses |
-//! | memory of all clients | by default, half of the machine's memory ([`Budget`]) | RESOURCE_EXHAUSTED or status 429 |
+//! | memory of all clients | by default, half of the machine's memory ([`Budget`]) | large work waits; connections without progress are closed |
 //! | memory of one connection | as much as is still free in that budget ([`Account`]) | RESOURCE_EXHAUSTED |
 //! | a decoded or queued request | the connection's memory, reserved before decoding | RESOURCE_EXHAUSTED, status 429 |
-//! | events queued for watch streams | half of the connection's memory | the watchers catch up from the stored history instead |
+//! | events queued for watch streams | 13/16 of the budget in use | the watchers catch up from the stored history instead |
 //! | error texts, metric labels, keys in log lines | 2 KiB, 64 bytes, 256 bytes | truncated |
 //! | a waiting `Lock` or `Campaign` call | charged 33 KiB of the connection's memory | RESOURCE_EXHAUSTED |
 //! | concurrent medium or long reads, of each class | two per CPU in total, one per CPU for each connection | further reads wait, in a queue that is fair to clients |
@@ -52,19 +52,20 @@ mod read_class;
 mod reservation;
 mod text;
 pub(crate) mod turn;
-mod watch_queue;
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
-pub(crate) use budget::{Account, Budget, Charge, Exhausted};
+pub(crate) use budget::{
+    Account, Activity, Budget, Charge, EVICTION_TEXT, Exhausted, Expected, LARGE_BYTES, Need,
+    SHARED_BYTES_MIN, WatchQueueBudget, tie,
+};
 pub(crate) use fairness::{Acquisition, Capacity, FairSemaphore, Permit, Waiter};
 pub(crate) use free_space::FreeSpace;
 pub(crate) use memory::machine_memory;
 pub(crate) use read_class::ReadClass;
 pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};
-pub(crate) use watch_queue::WatchQueueBudget;
 
 /// The largest revision bump of a restore. It leaves room for later writes below 2^56.
 pub(crate) const REVISION_BUMP_MAX: u64 = 1 << 55;

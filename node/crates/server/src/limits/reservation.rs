@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn a_buffer_is_charged_for_its_capacity_before_it_grows() {
         let budget = Budget::new(1 << 20);
-        let mut reservation = Reservation::new(&budget.open().unwrap());
+        let mut reservation = Reservation::new(&budget.open(None));
         let (before, mut buffer) = (budget.held(), Vec::new());
         reservation.grow(&mut buffer, UNCHARGED_BYTES).unwrap();
         assert_eq!(budget.held(), before);
@@ -73,7 +73,7 @@ mod tests {
         reservation.grow(&mut buffer, 1).unwrap();
         let capacity = buffer.capacity();
         assert_eq!(budget.held() - before, capacity as u64);
-        assert_eq!(reservation.grow(&mut buffer, 1 << 20), Err(Exhausted));
+        assert_eq!(reservation.grow(&mut buffer, 1 << 20), Err(Exhausted::Connection));
         assert_eq!((buffer.capacity(), budget.held() - before), (capacity, capacity as u64));
         reservation.resize(0).unwrap();
         assert_eq!(budget.held(), before);

@@ -23,7 +23,7 @@ use super::Member;
 use super::health_results::{Check, HealthResults, Kind};
 use super::member::MemberFacts;
 use crate::ETCD_VERSION;
-use crate::limits::turn;
+use crate::limits::{Budget, turn};
 use crate::transport::reply::{self, Reply};
 use revd_member::peer_rpc::version::REVD_VERSION;
 
@@ -49,6 +49,7 @@ pub(crate) fn render(member: &impl Member, has_traffic: bool) -> String {
     if has_traffic {
         traffic::render(&mut page, member.traffic());
     }
+    clients(&mut page, &member.traffic().budget);
     work(&mut page);
     process::render(&mut page);
     page.0
@@ -84,6 +85,18 @@ fn server(page: &mut Page, facts: &MemberFacts) {
         facts.auth_revision,
     );
     alarms(page, facts);
+}
+
+fn clients(page: &mut Page, budget: &Budget) {
+    let usage = budget.usage();
+    page.gauge("revd_client_connections", "Open connections of clients.", usage.connections);
+    let help = "Connections that were closed to reclaim client memory.";
+    page.counter("revd_client_evictions_total", help, usage.evictions);
+    page.gauge("revd_client_memory_bytes", "Memory that is held for clients.", usage.held);
+    let help = "The client memory budget, or 0 if it is unlimited.";
+    page.gauge("revd_client_memory_limit_bytes", help, usage.limit);
+    let help = "Calls that wait for client memory.";
+    page.gauge("revd_client_memory_waiting_calls", help, usage.waiting_calls);
 }
 
 fn work(page: &mut Page) {

@@ -20,6 +20,7 @@ use revd_net::fields::list;
 use revd_net::task::boxed;
 use revd_net::tls::TlsContext;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
 use super::error::StartError;
 use crate::archive::ArchiveStatus;
@@ -61,6 +62,8 @@ pub(super) struct Ports {
     gate: Gate,
     /// The memory that all client listeners share.
     budget: Budget,
+    /// The task that supervises it, until this is dropped.
+    _supervisor: JoinSet<()>,
     /// Set while HTTP/2 waits at the gate. A probe over TLS usually offers both protocols.
     prefers_http1: Arc<AtomicBool>,
     /// What `/metrics` reports about the archive.
@@ -97,7 +100,8 @@ impl Ports {
         let [peers, clients, http, metrics, console] = listen(config, &tls).await?;
         let has_clients = !(clients.is_empty() && http.is_empty());
         let workers = if has_clients { Some(Workers::start(worker_count())?) } else { None };
-        let traffic = Traffic::new(config.extensive_metrics);
+        let budget = Budget::new(client_bytes(&config.reloadable).unwrap_or(u64::MAX));
+        let traffic = Traffic::new(config.extensive_metrics).with_budget(budget.clone());
         let mut start = Starting::new(traffic, "looking for the other members");
         start.membership = participant.map(|participant| participant.status().clone());
         let urls = |listeners: &[Listener]| -> Urls {
@@ -115,7 +119,8 @@ impl Ports {
             },
             backend: Arc::new(Backend::new(start)),
             gate: Gate::default(),
-            budget: Budget::new(client_bytes(&config.reloadable).unwrap_or(u64::MAX)),
+            _supervisor: JoinSet::from_iter([boxed(budget.clone().supervise())]),
+            budget,
             prefers_http1: Arc::new(AtomicBool::new(true)),
             archive: ArchiveStatus::default(),
             stopper: Stopper::default(),

@@ -6,20 +6,20 @@
 //! Each message carries a chunk of the file and the number of bytes that remain. The file's hash
 //! comes last, in a separate message.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use revd_api::etcdserverpb::SnapshotResponse;
 use revd_member::Handle;
 use revd_member::backup::{Backup, BackupError};
-use revd_mvcc::store::{ExportError, Revision};
+use revd_mvcc::store::ExportError;
 use revd_net::task::boxed;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::ETCD_VERSION;
 use crate::errors;
-use crate::limits::{Account, BACKUP_RATE, LARGE_RESPONSE_TIMEOUT};
+use crate::limits::{Account, BACKUP_RATE, LARGE_RESPONSE_TIMEOUT, Need};
 use crate::status::{Code, Status};
 
 /// The size of one read, and the maximum payload of one message. Some clients reject messages
@@ -36,41 +36,7 @@ const HASH_BYTES: u64 = 32;
 /// Backpressure threshold: reading pauses while this many messages wait for the client.
 const QUEUED_MESSAGES_MAX: usize = 4;
 
-/// For `THROTTLE_WINDOW` after each write, the backup reads small chunks and sleeps between them.
-/// Otherwise writes would wait for a CPU that the backup or its client holds for a whole time
-/// slice.
-const THROTTLED_CHUNK_BYTES: usize = 64 << 10;
-const THROTTLE_DELAY: Duration = Duration::from_millis(1);
-const THROTTLE_WINDOW: Duration = Duration::from_secs(1);
-
 type ResponseItem = Result<SnapshotResponse, Status>;
-
-/// Slows the backup down while the member applies writes.
-struct Throttle {
-    member: Handle,
-    revision: Revision,
-    last_write: Option<Instant>,
-}
-
-impl Throttle {
-    fn new(member: Handle) -> Self {
-        let revision = member.view().revision();
-        Self { member, revision, last_write: None }
-    }
-
-    /// Returns the size of the next read. Sleeps first if there was a recent write.
-    async fn next_chunk(&mut self) -> usize {
-        let (revision, now) = (self.member.view().revision(), Instant::now());
-        if revision != self.revision {
-            (self.revision, self.last_write) = (revision, Some(now));
-        }
-        if self.last_write.is_none_or(|last| now - last > THROTTLE_WINDOW) {
-            return CHUNK_BYTES;
-        }
-        tokio::time::sleep(THROTTLE_DELAY).await;
-        THROTTLED_CHUNK_BYTES
-    }
-}
 
 /// Starts the backup in a separate task, which stops when the client disconnects.
 pub(super) async fn start(
@@ -87,9 +53,8 @@ pub(super) async fn start(
     let time_limit = LARGE_RESPONSE_TIMEOUT + Duration::from_secs(len / BACKUP_RATE);
     let (responses, stream) = mpsc::channel(QUEUED_MESSAGES_MAX);
     tokio::spawn(boxed(async move {
-        let throttle = Throttle::new(member);
         let sent =
-            tokio::time::timeout(time_limit, send(backup, throttle, &account, &responses)).await;
+            tokio::time::timeout(time_limit, send(backup, &member, &account, &responses)).await;
         let timed_out = || {
             Err(Status::new(
                 Code::DeadlineExceeded,
@@ -106,17 +71,17 @@ pub(super) async fn start(
 
 async fn send(
     mut backup: Backup,
-    mut throttle: Throttle,
+    member: &Handle,
     account: &Account,
     responses: &mpsc::Sender<ResponseItem>,
 ) -> Result<(), Status> {
     // The length of a native backup is not known in advance, so `remaining` stays 0.
     let mut remaining = backup.len().map_or(0, |len| len - HASH_BYTES);
     let trailer_bytes = if backup.len().is_some() { HASH_BYTES } else { u64::MAX };
-    let member = throttle.member.clone();
-    let failed = |why| backup_status(&member, why);
-    while let Some(chunk) = backup.next(throttle.next_chunk().await).await.map_err(failed)? {
-        let charge = account.charge(chunk.len()).map_err(errors::exhausted)?;
+    let failed = |why| backup_status(member, why);
+    while let Some(chunk) = backup.next(CHUNK_BYTES).await.map_err(failed)? {
+        let charge =
+            account.clone().reserve(Need::Start, chunk.len()).await.map_err(errors::exhausted)?;
         let mut chunk = charge.tie(Bytes::from(chunk));
         while !chunk.is_empty() {
             // When `remaining` reaches 0, only the hash is left. No message mixes data and hash.

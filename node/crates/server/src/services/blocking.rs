@@ -4,6 +4,8 @@
 //! task, with a small limit of [`work`] and only the cached pages. If it reaches the limit or
 //! misses the page cache, it is repeated on a blocking thread, in the next [`ReadClass`]. Little
 //! work is repeated: the limits are far apart, and a range stops at once if it has too many keys.
+//!
+//! A read is also repeated if there is no room for its response, once it has waited for that.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,7 +15,8 @@ use revd_mvcc::View;
 use revd_mvcc::internal::{is_postponement, work};
 use revd_mvcc::store::{Fatal, ReadError, WorkLimit};
 
-use crate::limits::{Account, ReadClass};
+use crate::errors;
+use crate::limits::{Account, LARGE_BYTES, Need, ReadClass};
 use crate::status::Status;
 
 /// One run of a read.
@@ -24,12 +27,26 @@ pub(super) struct Attempt {
     limit: WorkLimit,
     /// Whether it was postponed for its work, and not for a miss of the page cache.
     is_too_long: Cell<bool>,
+    /// Whether the read has waited for memory already.
+    has_waited: bool,
+    /// The size of its response, if it was postponed for that.
+    lacks: Cell<Option<usize>>,
 }
 
 impl Attempt {
     /// Starts an attempt on the current thread.
     fn new(canceled: Option<Arc<AtomicBool>>, may_wait: bool, units: usize) -> Self {
-        Self { canceled, may_wait, limit: WorkLimit::new(units), is_too_long: Cell::new(false) }
+        let (limit, is_too_long, lacks) =
+            (WorkLimit::new(units), Cell::new(false), Cell::new(None));
+        Self { canceled, may_wait, limit, is_too_long, has_waited: false, lacks }
+    }
+
+    /// Whether the read must be repeated once there is room for a response of this size.
+    pub(super) fn lacks_memory(&self, account: &Account, bytes: usize) -> bool {
+        let lacks =
+            bytes >= LARGE_BYTES && !self.has_waited && !account.has_room(Need::Start, bytes);
+        self.lacks.set(lacks.then_some(bytes));
+        lacks
     }
 
     pub(super) const fn limit(&self) -> WorkLimit {
@@ -107,15 +124,26 @@ pub(super) async fn on_threads<T: Send + 'static>(
     mut class: ReadClass,
     mut read: impl Fn(&Attempt) -> Result<Option<T>, Status> + Send + 'static,
 ) -> Result<T, Status> {
+    let mut granted = None;
     loop {
-        let run = move |attempt: &Attempt| (read(attempt), attempt.is_too_long.get(), read);
-        let (done, is_too_long);
-        (done, is_too_long, read) = once(account, class, run).await?;
-        if let Some(done) = done? {
-            return Ok(done);
+        let has_waited = granted.is_some();
+        let run = move |attempt: Attempt| {
+            let attempt = Attempt { has_waited, ..attempt };
+            (read(&attempt), attempt.is_too_long.get(), attempt.lacks.get(), read)
+        };
+        let (done, is_too_long, lacks);
+        (done, is_too_long, lacks, read) = once(account, class, run).await?;
+        match (done?, lacks) {
+            (Some(done), _) => return Ok(done),
+            (None, Some(bytes)) => {
+                let reserved = account.clone().reserve(Need::Start, bytes).await;
+                granted = Some(reserved.map_err(errors::exhausted)?);
+            }
+            (None, None) => {
+                assert!(class != ReadClass::LongCold, "a long cold read is not restricted");
+                class = class.next(is_too_long);
+            }
         }
-        assert!(class != ReadClass::LongCold, "a long cold read is not restricted");
-        class = class.next(is_too_long);
     }
 }
 
@@ -152,13 +180,13 @@ pub(super) async fn with_view<T: Send + 'static>(
 async fn once<T: Send + 'static>(
     account: &Account,
     class: ReadClass,
-    read: impl FnOnce(&Attempt) -> T + Send + 'static,
+    read: impl FnOnce(Attempt) -> T + Send + 'static,
 ) -> Result<T, Status> {
     let guard = CancelOnDrop(Arc::default());
     let canceled = Arc::clone(&guard.0);
     let attempt = move || Attempt::new(Some(canceled), class.may_wait(), class.units_max());
     // The result keeps the permit until the call takes it, because its memory may be uncharged.
-    match account.on_thread(class, move |permit| (read(&attempt()), permit)).await {
+    match account.on_thread(class, move |permit| (read(attempt()), permit)).await {
         Ok((result, _permit)) => Ok(result),
         Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
     }

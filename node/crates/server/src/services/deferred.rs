@@ -104,14 +104,12 @@ pub(super) async fn respond<A>(
     };
     let owned = account.clone();
     let prepare = move |attempt: &_| Ok(outline.try_prepare(&owned, attempt));
-    let prepared = blocking::read(account, prepare).await?;
-    let (code, why) = match prepared {
-        Ok(prepared) => return Ok(prepared.send(member)),
-        Err(PrepareError::Stopped(why)) => (Code::ResourceExhausted, why.to_string()),
-        Err(PrepareError::Read(why)) => {
-            let status = errors::read_failed(member, why);
-            (status.code(), status.message().to_owned())
-        }
+    let of_status = |status: Status| (status.code(), status.message().to_owned());
+    let (code, why) = match blocking::read(account, prepare).await {
+        Ok(Ok(prepared)) => return Ok(prepared.send(member, account)),
+        Ok(Err(PrepareError::Stopped(why))) => (Code::ResourceExhausted, why.to_string()),
+        Ok(Err(PrepareError::Read(why))) => of_status(errors::read_failed(member, why)),
+        Err(status) => of_status(status),
     };
     let text = format!(
         "revd: the request was applied at revision {revision}{branch}, but its response cannot be \
@@ -141,7 +139,7 @@ impl From<LimitError> for PrepareError {
 }
 
 impl ResponseOutline {
-    /// Returns `None` if the response needs an attempt that may take longer or wait for the disk.
+    /// Returns `None` if the response needs another attempt: a longer one, or after a wait.
     pub(super) fn try_prepare(
         &self,
         account: &Account,
@@ -149,16 +147,16 @@ impl ResponseOutline {
     ) -> Option<Result<PreparedResponse, PrepareError>> {
         match self.prepare(account, attempt) {
             Err(PrepareError::Read(ReadError::Fatal(why))) if attempt.postpones(&why) => None,
-            prepared => Some(prepared),
+            prepared => prepared.transpose(),
         }
     }
 
-    /// Measures the response and copies its first chunk.
+    /// Measures the response and copies its first chunk. `None` if it has to wait for memory.
     fn prepare(
         &self,
         account: &Account,
         attempt: &Attempt,
-    ) -> Result<PreparedResponse, PrepareError> {
+    ) -> Result<Option<PreparedResponse>, PrepareError> {
         let mut planner = Planner {
             reads: &self.reads,
             limit: ReadLimit::new(account, attempt),
@@ -172,18 +170,22 @@ impl ResponseOutline {
         // The connection charges a chunk a second time while sending it. Check now that this will
         // succeed: otherwise the client would not learn that its request was applied.
         let chunk_bytes = large_response::chunk_bytes(rest.bytes, largest_record);
+        if attempt.lacks_memory(account, 2 * chunk_bytes) {
+            return Ok(None);
+        }
         limit.reserve(2 * chunk_bytes)?;
         limit.keep(chunk_bytes)?;
         let first = rest.next_chunk().map_err(PrepareError::Read)?;
-        Ok(PreparedResponse { first, rest, charge: limit.into_charge() })
+        Ok(Some(PreparedResponse { first, rest, charge: limit.into_charge() }))
     }
 }
 
 impl PreparedResponse {
-    pub(super) fn send<A>(self, member: &Handle) -> LargeResponse<Reply<A>> {
+    pub(super) fn send<A>(self, member: &Handle, account: &Account) -> LargeResponse<Reply<A>> {
         let Self { first, rest, charge } = self;
-        let records =
-            (rest.bytes > 0).then(|| large_response::records(member, Bytes::new(), rest, charge));
+        let charge = || charge.unwrap_or_else(|| account.empty_charge());
+        let records = (rest.bytes > 0)
+            .then(|| large_response::records(member, account, Bytes::new(), rest, charge()));
         LargeResponse { message: Reply::Encoded(first), records }
     }
 }
@@ -269,6 +271,13 @@ impl Planner<'_> {
 }
 
 impl ChunkSource for Segments {
+    fn cursors(&mut self) -> impl Iterator<Item = &mut RemainingRecords> {
+        self.list.iter_mut().filter_map(|segment| match segment {
+            Segment::Records { rest, .. } => Some(rest),
+            Segment::Encoded(_) => None,
+        })
+    }
+
     fn bytes(&self) -> usize {
         self.bytes
     }

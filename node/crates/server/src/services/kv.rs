@@ -147,7 +147,9 @@ impl KvService {
     }
 
     async fn ensure_linearizable(&self) -> Result<(), Status> {
-        self.context.member.ensure_linearizable().await.map_err(errors::call_failed)?;
+        let member = &self.context.member;
+        let failed = |why| errors::with_cause(member, errors::call_failed(why));
+        member.ensure_linearizable().await.map_err(failed)?;
         // If a live migration started while the read waited, the source may have newer data.
         match self.context.member.is_following() {
             true => Err(Status::new(
@@ -216,7 +218,7 @@ impl KvService {
         durations.record_request(RequestType::ReadOnlyTxn, done.is_ok(), started.elapsed());
         let done = done?;
         self.context.member.counters().txns.add(1);
-        Ok(done.send(&self.context.member))
+        Ok(done.send(&self.context.member, &account))
     }
 }
 
@@ -252,7 +254,14 @@ fn try_range(
         let revision = done.0.revision.0;
         Ok((done, revision))
     });
-    limit.stopped().map_or(done, |why| Err(PrepareError::from(why).status(&context.member)))
+    if let Some(why) = limit.stopped() {
+        return Err(PrepareError::from(why).status(&context.member));
+    }
+    drop(limit);
+    Ok(done?.filter(|(done, rest)| {
+        let bytes = done.kvs.len() + rest.as_ref().map_or(0, large_response::charged_bytes);
+        !attempt.lacks_memory(account, bytes)
+    }))
 }
 
 /// Sorts a range within `limit`, and copies its first records.
@@ -358,7 +367,7 @@ impl KvService {
             (stats, account, proposed)
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
+            let (applied, reads) = proposed.await.map_err(|why| self.context.write_failed(why))?;
             stats.succeeded(0);
             let Response::Put(done) = applied.response else {
                 return Err(errors::misanswered());
@@ -393,7 +402,7 @@ impl KvService {
             (stats, account, proposed)
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
+            let (applied, reads) = proposed.await.map_err(|why| self.context.write_failed(why))?;
             let Response::Deleted(done) = applied.response else {
                 return Err(errors::misanswered());
             };
@@ -436,7 +445,7 @@ impl KvService {
             return read.await;
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
+            let (applied, reads) = proposed.await.map_err(|why| self.context.write_failed(why))?;
             let Response::Txn(done) = applied.response else {
                 return Err(errors::misanswered());
             };
@@ -460,7 +469,7 @@ impl KvService {
         // As in etcd, even a rejected compaction waits for the earlier ones.
         let waited =
             if physical { self.context.member.physically_compacted().await } else { Ok(()) };
-        let applied = result.map_err(errors::write_failed)?;
+        let applied = result.map_err(|why| self.context.write_failed(why))?;
         // The compaction is applied, so this must not look like a rejection.
         waited.map_err(|why| match why {
             CallError::Stopped => errors::interrupted(Interruption::Stopped),

@@ -2,21 +2,29 @@
 //!
 //! Protobuf allows fields in any order. The records are therefore sent after the message's other
 //! fields, exactly as the storage layer encoded them, without a copy.
+//!
+//! The records are found in a copy of the key index, which takes more memory with each write, and
+//! cannot be charged. So a response that pauses or lasts long replaces it with a list.
 
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 use revd_member::{Handle, LongRead};
 use revd_mvcc::store::{RangeResponse, ReadError, RemainingRecords};
+use revd_net::task::boxed;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 use tokio_stream::Stream;
 
 use super::responses;
 use crate::errors;
 use crate::grpc::call::{LargeResponse, Records};
-use crate::limits::{Account, Charge};
+use crate::limits::{Account, Charge, ReadClass};
 use crate::status::{Code, Status};
 
 /// The size of the first read. Larger ranges are streamed.
@@ -29,8 +37,16 @@ pub(super) const CHUNK_BYTES: usize = 256 << 10;
 /// separately.
 const COPY_BYTES_MAX: usize = 4096;
 
+/// While keys change, a response keeps its copy of the key index through a pause of this length,
+/// and for this long in all.
+const INDEX_PAUSE_MAX: Duration = Duration::from_millis(100);
+const INDEX_AGE_MAX: Duration = Duration::from_secs(5);
+
 /// The part of a response that has not been read yet.
 pub(super) trait ChunkSource: Send + Unpin + 'static {
+    /// The reads that remain.
+    fn cursors(&mut self) -> impl Iterator<Item = &mut RemainingRecords>;
+
     /// The number of bytes that remain.
     fn bytes(&self) -> usize;
 
@@ -39,6 +55,10 @@ pub(super) trait ChunkSource: Send + Unpin + 'static {
 }
 
 impl ChunkSource for RemainingRecords {
+    fn cursors(&mut self) -> impl Iterator<Item = &mut RemainingRecords> {
+        std::iter::once(self)
+    }
+
     fn bytes(&self) -> usize {
         Self::bytes(self)
     }
@@ -51,6 +71,11 @@ impl ChunkSource for RemainingRecords {
 /// The size of the largest chunk of a response.
 pub(super) fn chunk_bytes(response_bytes: usize, largest_record: usize) -> usize {
     response_bytes.min(CHUNK_BYTES.max(largest_record))
+}
+
+/// The memory that streaming these records needs.
+pub(super) fn charged_bytes(rest: &RemainingRecords) -> usize {
+    rest.memory() + chunk_bytes(rest.bytes(), rest.largest())
 }
 
 /// Frees a chunk's spare capacity, because the connection is charged only for its length.
@@ -77,9 +102,8 @@ pub(super) fn ranged(
     let first = std::mem::take(&mut done.kvs);
     let records = match rest {
         Some(rest) => {
-            let bytes = rest.memory() + chunk_bytes(rest.bytes(), rest.largest());
-            let charge = account.charge(bytes).map_err(errors::exhausted)?;
-            records(member, first, rest, Some(charge))
+            let charge = account.charge(charged_bytes(&rest)).map_err(errors::exhausted)?;
+            records(member, account, first, rest, charge)
         }
         None => {
             let (bytes, pieces) = (first.len(), Box::pin(tokio_stream::once(Ok(first))));
@@ -92,28 +116,63 @@ pub(super) fn ranged(
 /// Streams `first`, followed by the chunks of `rest`. The charge is held until `rest` is dropped.
 pub(super) fn records(
     member: &Handle,
+    account: &Account,
     first: Bytes,
     rest: impl ChunkSource,
-    charge: Option<Charge>,
+    charge: Charge,
 ) -> Records {
-    let (ready, bytes) = (first.len(), first.len() + rest.bytes());
-    let rest = (rest.bytes() > 0).then(|| (member.long_read(rest), charge));
-    let (first, next) = ((ready > 0).then_some(first), ReadState::Idle(rest));
-    Records { bytes, ready, pieces: Box::pin(ChunkStream { member: member.clone(), first, next }) }
+    let (ready, left) = (first.len(), rest.bytes());
+    let read = member.long_read((rest, vec![charge]));
+    let rest = Arc::new(Rest { read, has_advanced: AtomicBool::new(false) });
+    tokio::spawn(boxed(release_index(member.clone(), account.clone(), Arc::downgrade(&rest))));
+    let (member, first) = (member.clone(), (ready > 0).then_some(first));
+    let pieces = Box::pin(ChunkStream { member, first, rest: Some(rest), left, reading: None });
+    Records { bytes: ready + left, ready, pieces }
+}
+
+/// The rest of a large response, with its charges.
+struct Rest<S> {
+    read: LongRead<(S, Vec<Charge>)>,
+    /// Set by each read of a chunk.
+    has_advanced: AtomicBool,
+}
+
+/// Makes a response give up its copy of the key index when that is due. Without memory for the
+/// list, the response is cancelled.
+async fn release_index<S: ChunkSource>(member: Handle, account: Account, rest: Weak<Rest<S>>) {
+    let (end, revision) = (Instant::now() + INDEX_AGE_MAX, member.view().revision());
+    let rest = loop {
+        sleep(INDEX_PAUSE_MAX).await;
+        let Some(rest) = rest.upgrade() else { return };
+        let is_slow = !rest.has_advanced.swap(false, Relaxed) || Instant::now() >= end;
+        if is_slow && member.view().revision() != revision {
+            break rest;
+        }
+    };
+    let charged = account.clone();
+    let release = move |_permit| {
+        let released = rest.read.with(|(source, charges)| {
+            let bytes = source.cursors().map(|cursor| cursor.list_bytes()).sum();
+            charges.push(charged.charge(bytes).ok()?);
+            source.cursors().try_for_each(RemainingRecords::release_index).ok()
+        });
+        if released == Some(None) {
+            rest.read.cancel();
+        }
+    };
+    // The panic hook reports a failure.
+    let _ = account.on_thread(ReadClass::LongCached, release).await;
 }
 
 /// The chunks of a large response. Each is read on demand, on a blocking thread.
 struct ChunkStream<S> {
     member: Handle,
     first: Option<Bytes>,
-    next: ReadState<(LongRead<S>, Option<Charge>)>,
-}
-
-enum ReadState<R> {
-    /// No read is in progress. Holds the rest of the response, if any.
-    Idle(Option<R>),
-    /// A blocking thread is reading the next chunk.
-    Reading(JoinHandle<(R, Option<Result<Bytes, ReadError>>)>),
+    /// `None` after the last chunk or an error.
+    rest: Option<Arc<Rest<S>>>,
+    /// The size of `rest`.
+    left: usize,
+    reading: Option<JoinHandle<Option<Result<Bytes, ReadError>>>>,
 }
 
 impl<S: ChunkSource> Stream for ChunkStream<S> {
@@ -123,32 +182,26 @@ impl<S: ChunkSource> Stream for ChunkStream<S> {
         if let Some(first) = self.first.take() {
             return Poll::Ready(Some(Ok(first)));
         }
-        if let ReadState::Idle(rest) = &mut self.next {
-            let Some(rest) = rest.take().filter(|(rest, _)| rest.with(|it| it.bytes()) != Some(0))
-            else {
-                return Poll::Ready(None);
-            };
-            self.next = ReadState::Reading(tokio::task::spawn_blocking(move || {
-                let chunk = rest.0.with(S::next_chunk);
-                (rest, chunk)
-            }));
-        }
-        let ReadState::Reading(reading) = &mut self.next else {
-            unreachable!("the state was set to `Reading` above")
-        };
+        let Some(rest) = self.rest.clone() else { return Poll::Ready(None) };
+        let reading = self.reading.get_or_insert_with(|| {
+            rest.has_advanced.store(true, Relaxed);
+            tokio::task::spawn_blocking(move || rest.read.with(|(source, _)| source.next_chunk()))
+        });
         let read = ready!(Pin::new(reading).poll(cx));
-        self.next = ReadState::Idle(None);
-        Poll::Ready(Some(match read {
-            Ok((rest, Some(Ok(chunk)))) => {
-                self.next = ReadState::Idle(Some(rest));
-                Ok(chunk)
-            }
-            Ok((_, None)) => Err(Status::new(
+        self.reading = None;
+        let chunk = match read {
+            Ok(Some(chunk)) => chunk.map_err(|why| errors::read_failed(&self.member, why)),
+            Ok(None) => Err(Status::new(
                 Code::ResourceExhausted,
-                "the response was cancelled to free disk space: the client reads too slowly",
+                "the response was cancelled to free disk space or memory: the client reads too \
+                 slowly",
             )),
-            Ok((_, Some(Err(why)))) => Err(errors::read_failed(&self.member, why)),
             Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
-        }))
+        };
+        self.left = chunk.as_ref().map_or(0, |chunk| self.left - chunk.len());
+        if self.left == 0 {
+            self.rest = None;
+        }
+        Poll::Ready(Some(chunk))
     }
 }

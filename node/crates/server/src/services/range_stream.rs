@@ -113,10 +113,11 @@ impl Reader {
 
     async fn read(&self, is_first: bool) -> Result<RangeResponse, Status> {
         let (member, range) = (self.handle.clone(), self.range.clone());
-        let bytes = self.size.bytes_max();
+        let (bytes, account) = (self.size.bytes_max(), self.account.clone());
         blocking::read(&self.account, move |attempt| {
             let read = attempt.view(member.view()).range_chunk(&range, bytes, is_first);
-            attempt.if_done(read).map_err(|why| errors::read_failed(&member, why))
+            let done = attempt.if_done(read).map_err(|why| errors::read_failed(&member, why))?;
+            Ok(done.filter(|done| !attempt.lacks_memory(&account, done.kvs.len())))
         })
         .await
     }

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use revd_mvcc::store::{DeferredReads, RangeResponse, ReadCost, ReadError, RemainingRecords};
 
 use super::blocking::Attempt;
-use crate::limits::{Account, Charge, Exhausted};
+use crate::limits::{Account, Charge};
 
 /// The largest message that gRPC can carry.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
@@ -105,7 +105,7 @@ impl<'a> ReadLimit<'a> {
             None if bytes <= UNCHARGED_BYTES_MAX => Ok(()),
             none => self.account.charge(bytes).map(|charge| *none = Some(charge)),
         };
-        charged.map_err(|Exhausted| LimitError::Memory)
+        charged.map_err(|_| LimitError::Memory)
     }
 
     /// Returns the charge for the memory that stays allocated.

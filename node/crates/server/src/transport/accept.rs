@@ -3,15 +3,18 @@
 //! At the connection limit, it applies backpressure by not accepting. [`limits`](crate::limits)
 //! lists all limits. Connections that outlast a graceful shutdown are dropped after a timeout.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::{Body, Incoming};
+use revd_mvcc::internal::work;
 use revd_net::connection::{Accepted, Connection};
 use revd_net::task::boxed;
+use revd_net::tls::Acceptor;
 use tokio::sync::Semaphore;
 
 use super::detect;
@@ -25,6 +28,9 @@ pub(crate) use revd_http2::Keepalive;
 
 /// The delay after an accept error that would recur immediately, such as no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// What a step of a TLS handshake counts as. A signature takes about a millisecond.
+const HANDSHAKE_UNITS: usize = 2048;
 
 /// The limits that a group of connections shares.
 #[derive(Clone, Debug)]
@@ -103,35 +109,61 @@ pub(crate) async fn accept_all<S, F>(
         }
         let accepted = async {
             let permit = Arc::clone(&bounds.connections).acquire_owned().await;
+            bounds.budget.ready_to_accept().await;
             (permit, accept(&listener).await)
         };
         let (permit, stream) = tokio::select! {
             accepted = accepted => accepted,
             () = stopping.requested() => return,
         };
-        let account = match bounds.budget.open() {
-            Ok(account) => account,
-            Err(error) => {
-                tracing::warn!(error = %error, "rejected a connection: out of client memory");
-                continue;
-            }
-        };
+        let account = bounds.budget.open(stream.peer_address());
+        if listener.acceptor().is_secure() {
+            account.add_tls();
+        }
         let (serve, mut stopping) = (serve.clone(), stopping.clone());
         let acceptor = listener.acceptor().clone();
         place.spawn(boxed(async move {
-            let _permit = permit;
-            // A tokio socket is bound to the runtime that registers it, so register it here, on the
-            // runtime that serves the connection.
-            let stream = tokio::select! {
-                biased;
-                stream = acceptor.accept(stream) => stream,
-                () = stopping.requested() => return,
+            let (_permit, watched) = (permit, account.clone());
+            let connection = async move {
+                // A tokio socket is bound to the runtime that registers it, so register it here, on
+                // the runtime that serves the connection.
+                let stream = tokio::select! {
+                    biased;
+                    stream = establish(&acceptor, stream) => stream,
+                    () = stopping.requested() => return,
+                };
+                if let Some(stream) = stream {
+                    serve(stream, account, stopping).await;
+                }
             };
-            if let Some(stream) = stream {
-                serve(stream, account, stopping).await;
+            // The connection is polled once more, so that it can tell its client.
+            let evicted = async {
+                watched.evicted().await;
+                tokio::task::yield_now().await;
+            };
+            tokio::select! {
+                biased;
+                () = connection => {}
+                () = evicted => {}
             }
         }));
     }
+}
+
+/// Performs the TLS handshake, if there is one. Its steps wait in the thread's queue, so that
+/// thousands of them delay no renewal.
+async fn establish(acceptor: &Acceptor, stream: Accepted) -> Option<Connection> {
+    let (mut handshake, mut ticket) = (pin!(acceptor.accept(stream)), turn::Ticket::default());
+    if !acceptor.is_secure() {
+        return handshake.await;
+    }
+    poll_fn(|cx| {
+        ticket.poll(cx, |cx| {
+            work::add(HANDSHAKE_UNITS);
+            handshake.as_mut().poll(cx)
+        })
+    })
+    .await
 }
 
 /// Accepts the next connection, retrying after errors. It is not yet registered with a runtime.

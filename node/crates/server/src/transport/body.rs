@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio_stream::Stream;
 
 use crate::grpc::COPIES;
-use crate::limits::{self, Account, Exhausted, Reservation, UNCHARGED_BYTES};
+use crate::limits::{self, Account, Exhausted, LARGE_BYTES, Need, Reservation, UNCHARGED_BYTES};
 
 /// The connection is woken to reopen the client's window once this many bytes are consumed. It also
 /// checks whenever it polls the request.
@@ -131,6 +131,15 @@ impl RequestBody {
         poll_fn(|cx| self.poll_next(cx)).await.transpose()
     }
 
+    /// The size of the rest, if the client has stated it.
+    fn announced_bytes(&self) -> usize {
+        match self {
+            Self::Incoming(body) => body.size_hint().lower().try_into().unwrap_or(usize::MAX),
+            Self::BodyBuffer(_) => 0,
+            Self::Reserving(body, _) => body.announced_bytes(),
+        }
+    }
+
     /// Concatenates `first` and the remaining chunks.
     async fn gather(
         &mut self,
@@ -139,7 +148,15 @@ impl RequestBody {
         account: &Account,
     ) -> Result<Bytes, BodyError> {
         let (mut whole, mut reservation) = (Vec::new(), Reservation::new(account));
-        reservation.grow(&mut whole, first.len())?;
+        let announced = match self.announced_bytes().checked_add(first.len()) {
+            Some(bytes @ LARGE_BYTES..) if bytes <= bytes_max => bytes,
+            _ => first.len(),
+        };
+        if announced >= LARGE_BYTES && account.is_light_without(0) {
+            drop(account.clone().reserve(Need::Start, announced).await?);
+        }
+        let _expected = account.expect(announced);
+        reservation.grow(&mut whole, announced)?;
         whole.extend_from_slice(&first);
         drop(first);
         while let Some(piece) = self.next().await? {
@@ -393,7 +410,7 @@ mod tests {
     #[tokio::test]
     async fn a_long_body_is_charged_and_rejected_without_memory() {
         let budget = Budget::new(1 << 20);
-        let account = budget.open().unwrap();
+        let account = budget.open(None);
         let before = budget.held();
         let read = async |length: usize| {
             let buffer = BodyBuffer::default();

@@ -14,7 +14,7 @@ use tokio_stream::StreamExt;
 
 use super::body::{BodyAborted, ResponseBody, response_exhausted, trimmed};
 use crate::limits::turn::WriteTicket;
-use crate::limits::{self, Account, Exhausted, Reservation, UNCHARGED_BYTES};
+use crate::limits::{self, Account, Activity, Exhausted, Reservation, UNCHARGED_BYTES};
 
 /// The memory for each byte of a long request: the read buffer, which grows by doubling, and the
 /// parts of the header that the request keeps.
@@ -30,7 +30,10 @@ const SMALL_REQUEST_BYTES: usize = 4 << 10;
 pub(crate) struct MeteredConnection {
     stream: Connection,
     write_ticket: WriteTicket,
+    account: Account,
     reservation: Reservation,
+    /// The output that the last write has left.
+    backlog: usize,
     /// The bytes read since the last write, and the peak of that count.
     request_bytes: usize,
     request_bytes_max: usize,
@@ -43,7 +46,9 @@ impl MeteredConnection {
         Ok(Self {
             stream,
             write_ticket: WriteTicket::default(),
+            account: account.clone(),
             reservation,
+            backlog: 0,
             request_bytes: 0,
             request_bytes_max: SMALL_REQUEST_BYTES,
         })
@@ -59,6 +64,7 @@ impl AsyncRead for MeteredConnection {
         let (this, before) = (self.get_mut(), buffer.filled().len());
         ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
         let read = buffer.filled().len() - before;
+        this.account.record(read, Activity { backlog: this.backlog, is_busy: true });
         this.request_bytes = (this.request_bytes + read).min(limits::HTTP1_BUFFER);
         if this.request_bytes > this.request_bytes_max {
             this.request_bytes_max = this.request_bytes;
@@ -85,7 +91,13 @@ impl AsyncWrite for MeteredConnection {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.request_bytes = 0;
-        this.write_ticket.poll_write(cx, &mut this.stream, parts)
+        let polled = this.write_ticket.poll_write(cx, &mut this.stream, parts);
+        let written = if let Poll::Ready(Ok(written)) = polled { written } else { 0 };
+        let is_busy = this.write_ticket.is_waiting();
+        let left = parts.iter().map(|part| part.len()).sum::<usize>() - written;
+        this.backlog = if is_busy { 0 } else { left };
+        this.account.record(written, Activity { backlog: this.backlog, is_busy });
+        polled
     }
 
     /// hyper then queues the bodies themselves, with their charges, and does not copy them.
@@ -140,7 +152,7 @@ mod tests {
     #[tokio::test]
     async fn a_response_is_charged_until_it_is_sent_and_rejected_without_memory() {
         let budget = Budget::new(1 << 20);
-        let account = budget.open().unwrap();
+        let account = budget.open(None);
         let before = budget.held();
         let whole = |bytes| Response::new(Full::new(Bytes::from(vec![7; bytes])).into());
         let response = charged(whole(100_000), account.clone()).await;

@@ -3,18 +3,55 @@
 //! They allocate almost nothing while they run, because they share the allocator with the server.
 //! The server may close a connection at any time, so a failed write does not fail the test.
 
-use std::io::{BufReader, ErrorKind, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long the test waits for an expected event before it fails.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A write that blocks for this long has met backpressure, and the client stops sending.
 const BLOCKED: Duration = Duration::from_millis(300);
+
+/// A client that has waited for this long asks whether calls wait for memory.
+const POLL: Duration = Duration::from_millis(50);
+
+/// Whether they have in this case. Clients then no longer wait for the server: it has reached its
+/// limit, and would take a second for each few calls, until it has closed their connections.
+static IS_MEMORY_SHORT: AtomicBool = AtomicBool::new(false);
+static IS_IN_CASE: AtomicBool = AtomicBool::new(false);
+
+/// Runs the clients of a case. Others always wait for their responses.
+pub fn case(act: impl FnOnce()) {
+    IS_IN_CASE.store(true, Relaxed);
+    act();
+    [&IS_IN_CASE, &IS_MEMORY_SHORT].iter().for_each(|flag| flag.store(false, Relaxed));
+}
+
+/// Repeats `step`, which takes a timeout, until it has a result or memory is short.
+fn unless_short<T>(path: &Path, mut step: impl FnMut(Duration) -> Option<T>) -> Option<T> {
+    let end = Instant::now() + TIMEOUT;
+    while !IS_MEMORY_SHORT.load(Relaxed) {
+        if let Some(done) = step(POLL) {
+            return Some(done);
+        }
+        assert!(Instant::now() < end, "the server neither responds nor waits for memory");
+        IS_MEMORY_SHORT.store(IS_IN_CASE.load(Relaxed) && has_waiting_calls(path), Relaxed);
+    }
+    step(Duration::from_millis(1))
+}
+
+fn has_waiting_calls(path: &Path) -> bool {
+    let mut socket = UnixStream::connect(path.with_extension("c")).unwrap();
+    let _ =
+        socket.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+    let mut lines = BufReader::new(socket).lines().map_while(Result::ok);
+    lines.any(|it| it.strip_prefix("revd_client_memory_waiting_calls ").is_some_and(|n| n != "0"))
+}
 
 const CANCELLED_TOGETHER: u32 = 4;
 
@@ -58,6 +95,7 @@ enum Event {
 }
 
 pub struct Http2 {
+    path: PathBuf,
     socket: UnixStream,
     reading: Reading,
     events: Option<Receiver<Event>>,
@@ -68,7 +106,14 @@ pub struct Http2 {
 impl Http2 {
     pub fn connect(path: &Path, reading: Reading) -> Self {
         let socket = UnixStream::connect(path).unwrap();
-        let mut client = Self { socket, reading, events: None, streams: 0, is_broken: false };
+        let mut client = Self {
+            path: path.to_owned(),
+            socket,
+            reading,
+            events: None,
+            streams: 0,
+            is_broken: false,
+        };
         let window: u32 = if let Reading::Window(bytes) = reading { bytes } else { 1 << 30 };
         client.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         client.frame(SETTINGS, 0, 0, &[&[0, 4], &window.to_be_bytes()[..]].concat());
@@ -117,7 +162,7 @@ impl Http2 {
     }
 
     /// Waits until the server has read everything, and with `for_responses` until it has begun to
-    /// respond to each call. Returns early if the server closes the connection.
+    /// respond to each call. Returns early if the server closes the connection, or memory is short.
     pub fn wait(&mut self, for_responses: bool) {
         if self.events.is_none() {
             self.start_reading();
@@ -126,11 +171,15 @@ impl Http2 {
         let expects = for_responses && self.reading != Reading::Cancels;
         let (mut missing, mut has_pong) = (if expects { self.streams } else { 0 }, false);
         while !self.is_broken && (missing > 0 || !has_pong) {
-            match self.events.as_ref().unwrap().recv_timeout(TIMEOUT) {
-                Ok(Event::Responded) => missing = missing.saturating_sub(1),
-                Ok(Event::Pong) => has_pong = true,
-                Err(RecvTimeoutError::Disconnected) => self.is_broken = true,
-                Err(RecvTimeoutError::Timeout) => panic!("{missing} calls have no response"),
+            let next = |timeout| match self.events.as_ref().unwrap().recv_timeout(timeout) {
+                Err(RecvTimeoutError::Timeout) => None,
+                event => Some(event.ok()),
+            };
+            match unless_short(&self.path, next) {
+                Some(Some(Event::Responded)) => missing = missing.saturating_sub(1),
+                Some(Some(Event::Pong)) => has_pong = true,
+                Some(None) => self.is_broken = true,
+                None => return,
             }
         }
     }
@@ -185,21 +234,29 @@ fn header_block(request: &Request) -> Vec<u8> {
 }
 
 /// An HTTP/1.1 connection with one request.
-pub struct Http1(UnixStream);
+pub struct Http1(UnixStream, PathBuf);
 
 impl Http1 {
     pub fn send(path: &Path, request: &Request) -> Self {
         let Request { method, path: target, headers, body, bodies, .. } = request;
         let mut socket = UnixStream::connect(path).unwrap();
-        // A request that is cut short on a busy machine would never get its response.
-        socket.set_write_timeout(Some(TIMEOUT)).unwrap();
         let length = body.len() * bodies;
         let mut head = format!("{method} {target} HTTP/1.1\r\nhost: localhost\r\n");
         headers.iter().for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
         let head = format!("{head}content-length: {length}\r\n\r\n");
         let mut parts = std::iter::once(head.as_bytes()).chain(vec![&body[..]; *bodies]);
-        let _ = parts.try_for_each(|part| socket.write_all(part));
-        Self(socket)
+        parts.try_for_each(|mut part| {
+            unless_short(path, |timeout| {
+                socket.set_write_timeout(Some(timeout)).unwrap();
+                match socket.write(part) {
+                    Ok(written) => part = &part[written..],
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                    Err(_) => return Some(None),
+                }
+                part.is_empty().then_some(Some(()))
+            })?
+        });
+        Self(socket, path.to_owned())
     }
 
     /// Opens a websocket, and sends `frames` this many times.
@@ -224,14 +281,17 @@ impl Http1 {
         client
     }
 
-    /// Waits for the next byte from the server; `None` if it has closed the connection.
+    /// Waits for the next byte from the server; `None` if it has closed the connection, or memory
+    /// is short.
     pub fn read_byte(&mut self) -> Option<u8> {
-        self.0.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut byte = [0];
-        match self.0.read_exact(&mut byte) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("there is no response"),
-            read => read.ok().map(|()| byte[0]),
-        }
+        unless_short(&self.1, |timeout| {
+            self.0.set_read_timeout(Some(timeout)).unwrap();
+            let mut byte = [0];
+            match self.0.read_exact(&mut byte) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => None,
+                read => Some(read.ok().map(|()| byte[0])),
+            }
+        })?
     }
 }
 

@@ -136,7 +136,7 @@ impl Run {
     fn measure(&mut self, name: String, client_bytes: usize, act: impl FnOnce(&Cluster)) {
         let before = HEAP.current_usage() - client_bytes;
         HEAP.reset_peak_usage();
-        act(&self.cluster);
+        client::case(|| act(&self.cluster));
         self.settle();
         self.cases.push(Case { name, before, peak: HEAP.peak_usage() - client_bytes });
     }

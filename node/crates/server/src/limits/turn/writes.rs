@@ -24,6 +24,11 @@ const UNIT_BYTES: usize = work::UNIT_BYTES / 4;
 pub(crate) struct WriteTicket(Ticket);
 
 impl WriteTicket {
+    /// Whether the output waits for its turn, and not for the client.
+    pub(crate) const fn is_waiting(&self) -> bool {
+        self.0.is_waiting()
+    }
+
     /// Like [`AsyncWrite::poll_write_vectored`], as a step of the connection's turn.
     pub(crate) fn poll_write(
         &mut self,

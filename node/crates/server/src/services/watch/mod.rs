@@ -30,8 +30,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
 use prost::Message;
+use prost::encoding::{self, WireType};
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_mvcc as mvcc;
@@ -44,11 +45,11 @@ use super::checks::{LeaderLoss, ServiceContext};
 use super::receive_bytes_max;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
-use crate::grpc::{self, PREFIX, Streamed};
-use crate::limits::{Reservation, WatchQueueBudget};
+use crate::grpc::{self, Batch, PREFIX, Streamed};
+use crate::limits::{Reservation, SHARED_BYTES_MIN, WatchQueueBudget};
 use crate::status::{Code, Status};
 use auth_changes::{AuthChanges, Subscription};
-use events::EventReader;
+use events::{EventMemory, EventReader};
 use watchers::{Disposition, Watchers};
 
 /// The default interval between progress notifications, without jitter.
@@ -67,6 +68,9 @@ const YIELD_UNITS: u64 = 2_048;
 
 /// The maximum encoded size of the `watch_id` field.
 const ID_BYTES_MAX: usize = 11;
+
+/// `events` of a `WatchResponse`, which is its last field.
+const EVENTS_FIELD: u32 = 11;
 
 const NO_PUT: i32 = pb::watch_create_request::FilterType::Noput as i32;
 const NO_DELETE: i32 = pb::watch_create_request::FilterType::Nodelete as i32;
@@ -156,19 +160,44 @@ struct OpenStream {
 pub(crate) struct SharedResponse {
     response: pb::WatchResponse,
     others: Vec<i64>,
+    memory: EventMemory,
+}
+
+impl SharedResponse {
+    /// The size of the events that are sent without a copy.
+    fn shared_bytes(&self) -> usize {
+        let lengths = self.response.events.iter().map(|event| event.len());
+        lengths.filter(|length| *length >= SHARED_BYTES_MIN && self.others.is_empty()).sum()
+    }
 }
 
 impl Streamed for SharedResponse {
     fn size(&self) -> usize {
-        self.response.encoded_len() * (1 + self.others.len())
+        self.response.encoded_len() * (1 + self.others.len()) - self.shared_bytes()
     }
 
     fn events(&self) -> usize {
         self.response.events.len()
     }
 
-    fn append(self, buffer: &mut BytesMut) -> Result<(), Status> {
-        let Self { mut response, others } = self;
+    fn append(self, batch: &mut Batch) -> Result<(), Status> {
+        let shared_bytes = self.shared_bytes();
+        let Self { mut response, others, memory: _memory } = self;
+        if shared_bytes > 0 {
+            let (length, events) = (response.encoded_len(), std::mem::take(&mut response.events));
+            grpc::begin(length, length - shared_bytes, &mut batch.tail)?;
+            response.encode(&mut batch.tail).expect("encoding into a growable buffer cannot fail");
+            for event in events {
+                encoding::encode_key(EVENTS_FIELD, WireType::LengthDelimited, &mut batch.tail);
+                encoding::encode_varint(event.len() as u64, &mut batch.tail);
+                match event.len() {
+                    SHARED_BYTES_MIN.. => batch.push(event),
+                    _ => batch.tail.put_slice(&event),
+                }
+            }
+            return Ok(());
+        }
+        let buffer = &mut batch.tail;
         if others.is_empty() {
             return grpc::append(&response, 0, buffer);
         }
@@ -254,7 +283,7 @@ impl OpenStream {
                 let why = "revd: the user's password has changed; log in again";
                 return Poll::Ready(Err(Status::new(Code::Unavailable, why)));
             }
-            let Poll::Ready(response) = polled else {
+            let Poll::Ready((response, memory)) = polled else {
                 self.reauthorize_idle();
                 self.auth_changes.wake_on_change(cx);
                 return Poll::Pending;
@@ -263,7 +292,7 @@ impl OpenStream {
                 response.map_err(|why| errors::broken(&self.context.member, why))?;
             self.buffered.resize(self.watchers.buffered_bytes()).map_err(errors::exhausted)?;
             self.reauthorize_recipients(&response, &others);
-            if let Some(shared) = self.authorized(response, others) {
+            if let Some(shared) = self.authorized(response, others, memory) {
                 return Poll::Ready(Ok(shared));
             }
             work::add(1);
@@ -305,6 +334,7 @@ impl OpenStream {
         &mut self,
         mut response: mvcc::store::WatchResponse,
         mut others: Vec<i64>,
+        memory: EventMemory,
     ) -> Option<SharedResponse> {
         others.retain(|id| !self.registered.is_revoked(*id));
         match self.registered.track(&response) {
@@ -313,7 +343,7 @@ impl OpenStream {
             Disposition::SendRevoked(why) => response.cancel_reason = reason(&why.into()).into(),
             Disposition::Discard => response.watch_id = others.pop()?,
         }
-        Some(SharedResponse { response: self.message(response), others })
+        Some(SharedResponse { response: self.message(response), others, memory })
     }
 
     /// Processes the client's requests while the stream has capacity for their responses, and
@@ -471,12 +501,29 @@ mod tests {
             ..Default::default()
         };
         let others = vec![0, -1, i64::MAX, 300];
-        let (mut buffer, mut separate) = (BytesMut::new(), BytesMut::new());
+        let (mut buffer, mut separate) = (Batch::default(), bytes::BytesMut::new());
         for watcher in std::iter::once(5).chain(others.iter().copied()) {
             grpc::append(&response(watcher), 0, &mut separate).unwrap();
         }
-        SharedResponse { response: response(5), others }.append(&mut buffer).unwrap();
-        assert_eq!(buffer, separate);
+        SharedResponse { response: response(5), others, memory: EventMemory::default() }
+            .append(&mut buffer)
+            .unwrap();
+        assert_eq!(buffer.tail, separate);
+    }
+
+    #[tokio::test]
+    async fn large_events_are_sent_without_a_copy() {
+        use tokio_stream::StreamExt;
+        let events = [10, SHARED_BYTES_MIN, 20, 1 << 20].map(|bytes| vec![7; bytes].into());
+        let response =
+            pb::WatchResponse { watch_id: 5, events: events.to_vec(), ..Default::default() };
+        let (mut whole, memory) = (bytes::BytesMut::new(), EventMemory::default());
+        grpc::append(&response, 0, &mut whole).unwrap();
+        let shared = tokio_stream::once(Ok(SharedResponse { response, others: vec![], memory }));
+        let parts = grpc::work::encoded(shared, crate::limits::Account::unlimited());
+        let parts: Vec<_> = parts.map(Result::unwrap).collect().await;
+        assert!(whole == parts.concat());
+        assert!([1, 3].iter().all(|at| parts[*at].as_ptr() == events[*at].as_ptr()));
     }
 
     #[test]

@@ -239,11 +239,11 @@ mod tests {
     #[test]
     fn watchers_are_charged_until_they_end() {
         let budget = Budget::new(1 << 20);
-        let mut watchers = Watchers::of(budget.open().unwrap());
+        let mut watchers = Watchers::of(budget.open(None));
         let before = budget.held();
         let held = || (budget.held() - before) as usize;
         watchers.create(&request(88), None).unwrap();
-        assert_eq!(watchers.create(&request(1 << 20), None), Err(Exhausted));
+        assert_eq!(watchers.create(&request(1 << 20), None), Err(Exhausted::Connection));
         watchers.create(&request(188), None).unwrap();
         assert_eq!(held(), 2 * WATCHER_BYTES + 88 + 188);
         // The third one is rejected for another reason.

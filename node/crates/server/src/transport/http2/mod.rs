@@ -33,6 +33,7 @@ use http::Method;
 use revd_http2::{CallMap, Code, Connection as Http, Event, Field, Limits, forget_call};
 use revd_net::closing::{DRAIN_BYTES_MAX, DRAIN_TIMEOUT};
 use revd_net::connection::Connection;
+use revd_net::task::{BoxFuture, boxed};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::{coop, yield_now};
 
@@ -42,11 +43,11 @@ use super::request::ConnectionContext;
 use super::shutdown;
 use crate::errors;
 use crate::grpc::{Exchange, Failure, RequestHead, Step, escaped};
-use crate::limits;
 use crate::limits::turn::{self, WriteTicket};
+use crate::limits::{self, Activity, Charge, EVICTION_TEXT, Exhausted, Need, SHARED_BYTES_MIN};
 use head::Head;
 use plain::{PlainStream, Wait};
-use reservation::{CALL_BYTES, MemoryReservation};
+use reservation::{CALL_BYTES, MemoryReservation, SharedOutput};
 use timers::{Due, Timers};
 use wakers::{StreamWaker, StreamWakers};
 
@@ -111,6 +112,7 @@ impl Http2Settings {
 }
 
 /// The handler that the router has chosen for a request.
+#[allow(clippy::large_enum_variant, reason = "a box would add an allocation to each gRPC call")]
 pub(crate) enum Routed {
     /// A gRPC call.
     Call(Exchange),
@@ -137,14 +139,16 @@ pub(crate) async fn serve(
     handler: impl Handler,
     context: ConnectionContext,
 ) {
-    let Ok(charge) = context.account.charge(0) else { return };
     let mut stopping = context.stopping.clone();
     let mut connection = Http2Connection {
         stream,
         write_ticket: WriteTicket::default(),
         http: Http::new(settings.limits()),
         handler,
-        reservation: MemoryReservation::new(charge),
+        reservation: MemoryReservation::new(context.account.empty_charge()),
+        shared_output: SharedOutput::default(),
+        paused: None,
+        moved: 0,
         calls: CallMap::default(),
         call_bytes: 0,
         wakers: StreamWakers::new(),
@@ -210,6 +214,11 @@ struct Http2Connection<H> {
     http: Http<Head>,
     handler: H,
     reservation: MemoryReservation,
+    shared_output: SharedOutput,
+    /// The call whose large request waits for memory. Nothing more is read meanwhile.
+    paused: Option<(u32, BoxFuture<'static, Result<Charge, Exhausted>>)>,
+    /// The bytes that were read and written since the account was last told.
+    moved: usize,
     calls: CallMap<Call>,
     /// The memory of all open calls.
     call_bytes: usize,
@@ -266,10 +275,15 @@ impl<H: Handler> Http2Connection<H> {
 
     /// Resolves when the connection has finished or must yield to other connections.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<PollOutcome>> {
+        if self.context.account.is_evicted() {
+            self.http.close(Code::ENHANCE_YOUR_CALM, EVICTION_TEXT);
+            self.write(cx)?;
+            return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
+        }
         for _ in 0..READS_PER_POLL_MAX {
             self.wakers.collect(&mut self.ready);
             self.poll_timers(cx)?;
-            self.handle_events();
+            self.handle_events(cx);
             if self.http.is_shutdown_acknowledged() {
                 self.shutdown_guard = None;
             }
@@ -289,7 +303,8 @@ impl<H: Handler> Http2Connection<H> {
             self.update_reservation()?;
             let is_open = |call| call == CONNECTION_STREAM_ID || self.calls.contains_key(&call);
             self.timers.prune_deadlines(self.calls.len(), is_open);
-            let reads = self.http.wants_input() && self.read(cx)?;
+            self.record_activity(is_all_sent);
+            let reads = self.paused.is_none() && self.http.wants_input() && self.read(cx)?;
             let is_freed = was_backpressured && !self.http.is_backpressured();
             if !reads && !is_freed && self.ready.is_empty() && self.wakers.wait(cx.waker()) {
                 return Poll::Pending;
@@ -311,6 +326,7 @@ impl<H: Handler> Http2Connection<H> {
             |buffer| pin!(self.stream.read(buffer)).poll(cx),
             |bytes| {
                 self.http.receive(bytes);
+                self.moved += bytes.len();
                 self.timers.record_activity();
             },
         )
@@ -319,9 +335,11 @@ impl<H: Handler> Http2Connection<H> {
     /// Writes as much output as the socket accepts, and resumes stalled calls. Returns whether all
     /// output is sent.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        let before = self.http.unsent();
         revd_http2::io::write(&mut self.http, |slices| {
             self.write_ticket.poll_write(cx, &mut self.stream, slices)
         })?;
+        self.moved += before - self.http.unsent();
         if self.http.unsent() < SEND_BUFFER_BYTES_MAX {
             for stream_id in self.stalled.drain(..) {
                 if let Some(call) = self.calls.get_mut(&stream_id) {
@@ -337,7 +355,15 @@ impl<H: Handler> Http2Connection<H> {
 
     /// The memory that the connection uses beyond its fixed charge.
     fn need(&self) -> usize {
-        self.call_bytes + self.http.retained()
+        self.call_bytes + self.shared_output.rest_of(self.http.retained())
+    }
+
+    /// Tells the budget whom the connection is waiting for.
+    fn record_activity(&mut self, is_all_sent: bool) {
+        let is_delayed = self.paused.is_some() || self.write_ticket.is_waiting();
+        let backlog = if is_delayed { 0 } else { self.http.backlog().max((!is_all_sent).into()) };
+        let activity = Activity { backlog, is_busy: is_delayed || self.active > 0 };
+        self.context.account.record(std::mem::take(&mut self.moved), activity);
     }
 
     /// Adjusts the reservation to the current usage. Fails if usage is far over the budget.
@@ -393,10 +419,10 @@ impl<H: Handler> Http2Connection<H> {
     }
 
     /// Handles all events from the buffered input.
-    fn handle_events(&mut self) {
+    fn handle_events(&mut self, cx: &mut Context<'_>) {
         let affordable = self.context.account.available() / HEADER_DECODING_FACTOR;
         self.http.set_header_bytes_max(affordable.max(HEADER_BYTES_MIN));
-        loop {
+        while !self.is_paused(cx) {
             match self.http.next_event() {
                 Ok(None) => return,
                 Ok(Some(Event::Call { call, head, ends })) => self.begin(call, &head, ends),
@@ -417,6 +443,18 @@ impl<H: Handler> Http2Connection<H> {
                 }
             }
         }
+    }
+
+    /// Whether a request still waits for memory. Otherwise its call gets the result.
+    fn is_paused(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some((call, waiting)) = &mut self.paused else { return false };
+        if let Some(Call { routed: Routed::Call(exchange), .. }) = self.calls.get_mut(call) {
+            let Poll::Ready(charge) = waiting.as_mut().poll(cx) else { return true };
+            exchange.admit(charge);
+            self.ready.push(*call);
+        }
+        self.paused = None;
+        false
     }
 
     fn begin(&mut self, call: u32, head: &Head, ends: bool) {
@@ -482,10 +520,20 @@ impl<H: Handler> Http2Connection<H> {
         let was_incomplete = exchange.waits_for_message();
         let free = exchange.receive(data, ends);
         self.http.release(call, free);
+        if let Some(bytes) = exchange.unadmitted_bytes() {
+            let account = &self.context.account;
+            // Other large requests or responses could not finish while nothing is read.
+            let may_pause = || account.is_light_without(0) && !account.is_expecting();
+            if account.has_room(Need::Start, bytes) || may_pause() {
+                self.paused = Some((call, boxed(account.clone().reserve(Need::Start, bytes))));
+            }
+        }
         let buffered_bytes = exchange.kept();
         if buffered_bytes > open.buffered_bytes
             && let Err(exhausted) = self.reservation.cover_call(
-                self.call_bytes - open.buffered_bytes + buffered_bytes + self.http.retained(),
+                self.call_bytes - open.buffered_bytes
+                    + buffered_bytes
+                    + self.shared_output.rest_of(self.http.retained()),
                 open.has_priority,
             )
         {
@@ -570,7 +618,9 @@ impl<H: Handler> Http2Connection<H> {
         let wait = match &mut call.routed {
             Routed::Call(_) => self.advance_exchange(stream_id, &mut cx),
             Routed::PlainStream(plain) => {
-                let cover = |retained| self.reservation.cover(self.call_bytes + retained);
+                let cover = |retained| {
+                    self.reservation.cover(self.call_bytes + self.shared_output.rest_of(retained))
+                };
                 let wait = plain.poll_response(&mut self.http, stream_id, &mut cx, cover);
                 call.is_started = plain.awaits_response();
                 wait
@@ -628,11 +678,14 @@ impl<H: Handler> Http2Connection<H> {
             };
             self.call_bytes = self.call_bytes - call.buffered_bytes + exchange.kept();
             call.buffered_bytes = exchange.kept();
-            let need = self.call_bytes + self.http.retained() + message.len();
-            if let Err(exhausted) = self.reservation.cover_call(need, call.has_priority) {
-                exchange.fail(errors::response_exhausted(exhausted).into());
-                continue;
-            }
+            let (message, retained) = (trimmed(message), self.http.retained());
+            let need = self.call_bytes + self.shared_output.rest_of(retained) + message.len();
+            let charged = match exchange.is_stream() && message.len() >= SHARED_BYTES_MIN {
+                true => self.shared_output.add(message, &self.context.account),
+                false => self.reservation.cover_call(need, call.has_priority).map(|()| message),
+            };
+            let fail = |why| exchange.fail(errors::response_exhausted(why).into());
+            let Ok(message) = charged.map_err(fail) else { continue };
             if !std::mem::replace(&mut call.has_sent_headers, true) {
                 self.http.send_response(stream_id, 200, &[grpc()], false);
                 if exchange.is_long() {
@@ -640,7 +693,7 @@ impl<H: Handler> Http2Connection<H> {
                         .add_deadline(stream_id, Instant::now() + limits::LARGE_RESPONSE_TIMEOUT);
                 }
             }
-            self.http.send(stream_id, trimmed(message));
+            self.http.send(stream_id, message);
         }
         Wait::Yield
     }

@@ -1,14 +1,46 @@
 //! The memory that an HTTP/2 connection reserves in the client memory budget for its open calls and
 //! buffered data.
 
-use crate::limits::{Charge, Exhausted};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+
+use crate::limits::{Account, Charge, Exhausted, tie};
 
 /// The fixed charge for one call. It is enough for a watch stream with its first watchers.
-pub(super) const CALL_BYTES: usize = 20 * 1024;
+pub(super) const CALL_BYTES: usize = 8 << 10;
 
 /// How far priority calls may exceed the reservation of a connection that has used up its share.
-/// That is enough for six calls, and half of the excess at which the connection is closed.
+/// That is enough for 15 calls, and half of the excess at which the connection is closed.
 const PRIORITY_BYTES: usize = super::SEND_BUFFER_BYTES_MAX / 2;
+
+/// The size of the connection's unsent buffers that the budget counts as shared.
+#[derive(Debug, Default)]
+pub(super) struct SharedOutput(Arc<AtomicUsize>);
+
+impl SharedOutput {
+    /// Counts `buffer` until it is sent.
+    ///
+    /// # Errors
+    /// As [`Account::share`].
+    pub(super) fn add(&self, buffer: Bytes, account: &Account) -> Result<Bytes, Exhausted> {
+        struct Included(Arc<AtomicUsize>, usize);
+        impl Drop for Included {
+            fn drop(&mut self) {
+                self.0.fetch_sub(self.1, Relaxed);
+            }
+        }
+        let (len, buffer) = (buffer.len(), account.share(buffer)?);
+        self.0.fetch_add(len, Relaxed);
+        Ok(tie(buffer, Included(Arc::clone(&self.0), len)))
+    }
+
+    /// How many of the bytes that the connection retains are its own.
+    pub(super) fn rest_of(&self, retained: usize) -> usize {
+        retained.saturating_sub(self.0.load(Relaxed))
+    }
+}
 
 /// A charge with headroom, so that most calls need not update the shared account.
 #[derive(Debug)]
@@ -42,7 +74,7 @@ impl MemoryReservation {
     /// As [`MemoryReservation::cover`], but a priority call may use [`PRIORITY_BYTES`] more.
     pub(super) fn cover_call(&mut self, bytes: usize, has_priority: bool) -> Result<(), Exhausted> {
         match self.cover(bytes) {
-            Err(Exhausted) if has_priority => self.cover(bytes.saturating_sub(PRIORITY_BYTES)),
+            Err(_) if has_priority => self.cover(bytes.saturating_sub(PRIORITY_BYTES)),
             covered => covered,
         }
     }
@@ -69,14 +101,14 @@ mod tests {
     #[test]
     fn a_reservation_grows_with_headroom_and_shrinks_lazily() {
         let budget = Budget::new(1 << 20);
-        let mut reservation = MemoryReservation::new(budget.open().unwrap().charge(0).unwrap());
+        let mut reservation = MemoryReservation::new(budget.open(None).empty_charge());
         let before = budget.held();
         reservation.cover(800).unwrap();
         reservation.cover(850).unwrap();
         assert_eq!(budget.held() - before, 900);
         reservation.shrink_to(700);
         assert_eq!(budget.held() - before, 900);
-        assert_eq!(reservation.cover(1 << 20), Err(Exhausted));
+        assert_eq!(reservation.cover(1 << 20), Err(Exhausted::Connection));
         assert_eq!((reservation.shortfall(800), reservation.shortfall(1000)), (0, 100));
         reservation.shrink_to(0);
         assert_eq!(budget.held(), before);

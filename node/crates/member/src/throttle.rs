@@ -1,14 +1,14 @@
-//! An adaptive rate limiter for outgoing snapshots.
+//! An adaptive rate limiter for outgoing snapshots and backups.
 //!
-//! A snapshot competes with client writes for disk, CPU and network, and that contention shows up
-//! as commit latency. The sender starts at a low rate and raises the rate in steps of 25% while the
-//! latency stays near its initial value. It halves the rate when the latency has more than doubled.
+//! They compete with client writes for disk, CPU and network, and that contention shows up as
+//! commit latency. The sender raises its rate in steps of 25% while the latency stays near its
+//! initial value. It halves the rate when the latency has more than doubled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The initial and minimum rate.
+/// The minimum rate, with which a snapshot starts.
 const BYTES_PER_SECOND_MIN: u64 = 48 << 20;
 
 /// The maximum rate. It exceeds any member's disk bandwidth, and only keeps the arithmetic simple.
@@ -20,15 +20,15 @@ const ADJUSTMENTS_PER_SECOND: u64 = 20;
 /// Added to the latency threshold of twice the baseline, so that negligible increases are ignored.
 const LATENCY_SLACK: Duration = Duration::from_millis(1);
 
-/// Running totals of the time from an entry's proposal on the leader to its commit.
+/// Running totals of the time from an entry's arrival in the log to its commit.
 #[derive(Debug, Default)]
-pub(super) struct CommitLatency {
+pub(crate) struct CommitLatency {
     count: AtomicU64,
     nanos: AtomicU64,
 }
 
 impl CommitLatency {
-    pub(super) fn add(&self, took: Duration) {
+    pub(crate) fn add(&self, took: Duration) {
         self.nanos.fetch_add(took.as_nanos() as u64, Relaxed);
         self.count.fetch_add(1, Relaxed);
     }
@@ -38,9 +38,9 @@ impl CommitLatency {
     }
 }
 
-/// The rate limiter for one snapshot.
+/// The rate limiter for one transfer.
 #[derive(Debug)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     commit_latency: Arc<CommitLatency>,
     /// The latency totals at the last adjustment.
     before: (u64, u64),
@@ -53,13 +53,17 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    pub(super) fn new(commit_latency: Arc<CommitLatency>) -> Self {
+    pub(crate) fn new(commit_latency: Arc<CommitLatency>) -> Self {
         let before = commit_latency.total();
         Self { commit_latency, before, baseline: None, rate: BYTES_PER_SECOND_MIN, sent: 0 }
     }
 
+    pub(crate) fn starting_at(self, bytes_per_second: u64) -> Self {
+        Self { rate: bytes_per_second, ..self }
+    }
+
     /// Accounts for `bytes`, and returns how long sending them should take at the current rate.
-    pub(super) fn time_for(&mut self, bytes: usize) -> Duration {
+    pub(crate) fn time_for(&mut self, bytes: usize) -> Duration {
         self.sent += bytes as u64;
         if self.sent >= self.rate / ADJUSTMENTS_PER_SECOND {
             self.sent = 0;
