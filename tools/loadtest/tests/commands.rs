@@ -59,6 +59,7 @@ fn loads_on_a_cluster_report_their_figures() {
 #[test]
 fn loads_within_limits_report_their_figures() {
     compares("large --keys 200 --starts 1 --seconds 1", "gets: calls/s");
+    compares("exhaustion --clients 32 --only watchers,connections", "stalled watchers survived");
     compares("degraded --rounds 1 --seconds 1 --only throttled-cpu", "throttled-cpu: p50");
 }
 

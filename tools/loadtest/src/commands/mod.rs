@@ -6,6 +6,8 @@ mod crowd;
 mod ctl;
 mod degraded;
 mod everyday;
+#[cfg(target_os = "linux")]
+mod exhaustion;
 mod fairness;
 mod herds;
 #[cfg(target_os = "linux")]
@@ -35,6 +37,8 @@ pub(crate) enum Command {
     Clusters(clusters::Arguments),
     Everyday(everyday::Arguments),
     Crowd(crowd::Arguments),
+    #[cfg(target_os = "linux")]
+    Exhaustion(exhaustion::Arguments),
     Fairness(fairness::Arguments),
     Sequential(sequential::Arguments),
     Secure(secure::Arguments),
@@ -65,6 +69,8 @@ impl Command {
             Self::Clusters(arguments) => clusters::run(arguments),
             Self::Everyday(arguments) => everyday::run(arguments),
             Self::Crowd(arguments) => crowd::run(arguments),
+            #[cfg(target_os = "linux")]
+            Self::Exhaustion(arguments) => exhaustion::run(arguments),
             Self::Fairness(arguments) => fairness::run(arguments),
             Self::Sequential(arguments) => sequential::run(arguments),
             Self::Secure(arguments) => secure::run(arguments),
