@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revd_btree::{Key, Pin};
 
 use super::View;
-use crate::encode::{crc_of_key_value, key_value_len};
+use crate::encode::{crc_of_key_value, encode_key_value, key_value_len};
 use crate::error::{ReadError, Rejected};
 use crate::index::{Entry, KeyIndex, RecordPos};
 use crate::key_value::KeyValueRef;
@@ -14,6 +14,9 @@ use crate::record;
 
 /// The number of most recent compaction hashes that are kept.
 pub(crate) const COMPACTION_HASHES_MAX: usize = 10;
+
+/// Small records are hashed in batches of this size, because a short checksum is slow per byte.
+const BATCH_BYTES: usize = 32 << 10;
 
 /// The result of [`View::hash_kv`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +118,7 @@ impl HashState {
         pin: &Pin<'_>,
         mains: Range<u64>,
     ) -> Result<(), ReadError> {
-        let mut scratch = Vec::new();
+        let mut batch = Vec::with_capacity(2 * BATCH_BYTES);
         for stored in
             pin.history(Key::new(mains.start, 0, 0)).with_values(Key::new(mains.end, 0, 0))
         {
@@ -126,9 +129,16 @@ impl HashState {
             crate::work::add(1);
             let (pos, key) = (record::pos(stored.key)?, record::user_key(&stored)?);
             if self.covers(pos, || keys.get(key)) {
-                self.crc = hash_record(self.crc, pos, record::key_value(&stored)?, &mut scratch);
+                let (len, kv) = as_in_etcd(pos, record::key_value(&stored)?);
+                batch.extend_from_slice(&stored_key(pos)[..len]);
+                encode_key_value(kv, &mut batch);
+            }
+            if batch.len() >= BATCH_BYTES {
+                self.crc = crc32c::crc32c_append(self.crc, &batch);
+                batch.clear();
             }
         }
+        self.crc = crc32c::crc32c_append(self.crc, &batch);
         Ok(())
     }
 
@@ -160,13 +170,18 @@ pub(crate) fn hash_record(
     kv: KeyValueRef<'_>,
     scratch: &mut Vec<u8>,
 ) -> u32 {
-    let mut stored_key = [0u8; 18];
-    stored_key[..8].copy_from_slice(&pos.main.to_be_bytes());
-    stored_key[8] = b'_';
-    stored_key[9..17].copy_from_slice(&pos.sub().to_be_bytes());
-    stored_key[17] = b't';
     let (len, kv) = as_in_etcd(pos, kv);
-    crc_of_key_value(crc32c::crc32c_append(crc, &stored_key[..len]), kv, scratch)
+    crc_of_key_value(crc32c::crc32c_append(crc, &stored_key(pos)[..len]), kv, scratch)
+}
+
+/// The key under which etcd stores a tombstone. That of a put lacks the last byte.
+fn stored_key(pos: RecordPos) -> [u8; 18] {
+    let mut key = [0u8; 18];
+    key[..8].copy_from_slice(&pos.main.to_be_bytes());
+    key[8] = b'_';
+    key[9..17].copy_from_slice(&pos.sub().to_be_bytes());
+    key[17] = b't';
+    key
 }
 
 /// The number of bytes that [`hash_record`] hashes.

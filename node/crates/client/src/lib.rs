@@ -88,7 +88,7 @@ pub use kv::{Client, Listed};
 pub use lock::Lock;
 pub use maintenance::Snapshot;
 pub use session::Session;
-pub use status_kind::StatusKind;
+pub use status_kind::{DISK_FULL, StatusKind};
 pub use txn::{Operation, Txn, is_created_at, is_value};
 pub use watch::{Changes, Notification, Watch};
 

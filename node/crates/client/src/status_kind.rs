@@ -11,7 +11,9 @@ use tonic::Status;
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
 /// What a member of revd returns in its place if the cause is its own disk.
-const DISK_FULL: &str = "revd: the disk of this member is full, so it has not executed the call";
+#[doc(hidden)]
+pub const DISK_FULL: &str =
+    "revd: the disk of this member is full, so it has not executed the call";
 
 /// The error of a learner for most methods. It has not executed the request.
 pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";

@@ -24,8 +24,6 @@ pub struct Backup {
     format: Arc<Mutex<Format>>,
     progress: Progress,
     throttle: Throttle,
-    /// When the next chunk may be read.
-    due: Instant,
 }
 
 #[derive(Debug)]
@@ -85,7 +83,7 @@ impl Backup {
         let latency = Arc::clone(&member.shared.commit_latency);
         let (format, progress) = (Arc::new(Mutex::new(format)), Progress::start());
         let throttle = Throttle::new(latency).starting_at(BYTES_PER_SECOND);
-        Self { len, format, progress, throttle, due: Instant::now() }
+        Self { len, format, progress, throttle }
     }
 
     /// Returns the total size in bytes. It is unknown for the native format.
@@ -100,18 +98,14 @@ impl Backup {
     /// # Errors
     /// [`BackupError`] if the state cannot be read. The backup cannot be continued after an error.
     pub async fn next(&mut self, budget: usize) -> Result<Option<Vec<u8>>, BackupError> {
-        if Instant::now() < self.due {
-            tokio::time::sleep_until(self.due.into()).await;
-        }
-        let (format, began) = (Arc::clone(&self.format), Instant::now());
+        let format = Arc::clone(&self.format);
         let next = move || match &mut *format.lock() {
             Format::Etcd(file) => file.next_chunk(budget),
             Format::Native(stream) => stream.next_chunk(budget),
         };
         let chunk = spawn_blocking(next).await??;
         let len = chunk.as_ref().map_or(0, Vec::len);
-        // Compensate for oversleeping, but do not send a burst after a slow chunk.
-        self.due = (self.due + self.throttle.time_for(len)).max(began);
+        self.throttle.pace(len, Instant::now()).await;
         if let Some(bytes) = self.progress.add(len, Instant::now()) {
             tracing::info!(bytes, "total-bytes" = self.len, "still sending a backup");
         }

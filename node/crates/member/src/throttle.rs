@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The minimum rate, with which a snapshot starts.
 const BYTES_PER_SECOND_MIN: u64 = 48 << 20;
@@ -50,20 +50,34 @@ pub(crate) struct Throttle {
     rate: u64,
     /// The bytes sent since the last adjustment.
     sent: u64,
+    /// When the next chunk may be sent.
+    due: Instant,
 }
 
 impl Throttle {
     pub(crate) fn new(commit_latency: Arc<CommitLatency>) -> Self {
-        let before = commit_latency.total();
-        Self { commit_latency, before, baseline: None, rate: BYTES_PER_SECOND_MIN, sent: 0 }
+        let (before, due) = (commit_latency.total(), Instant::now());
+        Self { commit_latency, before, baseline: None, rate: BYTES_PER_SECOND_MIN, sent: 0, due }
     }
 
     pub(crate) fn starting_at(self, bytes_per_second: u64) -> Self {
         Self { rate: bytes_per_second, ..self }
     }
 
+    /// Accounts for a chunk, and sleeps until the next one is due, or until `earliest`.
+    pub(crate) async fn pace(&mut self, bytes: usize, earliest: Instant) {
+        // Compensate for oversleeping, but do not send a burst after a slow chunk.
+        let (time, now) = (self.time_for(bytes), Instant::now());
+        self.due = (self.due + time).max(now);
+        let end = self.due.max(earliest);
+        // A timer would round even an expired deadline up to the next millisecond.
+        if end > now {
+            tokio::time::sleep_until(end.into()).await;
+        }
+    }
+
     /// Accounts for `bytes`, and returns how long sending them should take at the current rate.
-    pub(crate) fn time_for(&mut self, bytes: usize) -> Duration {
+    fn time_for(&mut self, bytes: usize) -> Duration {
         self.sent += bytes as u64;
         if self.sent >= self.rate / ADJUSTMENTS_PER_SECOND {
             self.sent = 0;

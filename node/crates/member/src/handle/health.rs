@@ -28,7 +28,7 @@ impl Handle {
     }
 
     /// Returns whether the member rejects writes and linearizable reads with
-    /// [`CallError::NoLeader`], because its disk alone has been full for a request timeout, and it
+    /// [`CallError::DiskFull`], because its disk alone has been full for a request timeout, and it
     /// can no longer apply entries.
     #[must_use]
     pub fn rejects_calls(&self) -> bool {
@@ -55,7 +55,11 @@ impl Handle {
     }
 
     pub(super) fn no_leader(&self) -> CallError {
-        // A caller would wait for ever for the leader of a member that has stopped.
-        self.failure().map_or(CallError::NoLeader, |_| CallError::Stopped)
+        match (self.failure(), self.fault()) {
+            // A caller would wait for ever for the leader of a member that has stopped.
+            (Some(_), _) => CallError::Stopped,
+            (_, Some(Fault { cause: Cause::DiskFull, .. })) => CallError::DiskFull,
+            _ => CallError::NoLeader,
+        }
     }
 }

@@ -33,6 +33,9 @@ const GAUGES: &[Gauge<Handle>] = &[
         "Bytes of the database file that are in use.",
         |member| member.sizes().db_in_use,
     ),
+    ("revd_auto_compaction_enabled", "Whether this member has a retention.", |member| {
+        member.reloadable().auto_compaction.retain().is_some().into()
+    }),
     ("revd_failover_enabled", "Whether fast failover is enabled on this member.", |member| {
         member.options().has_fast_failover().into()
     }),

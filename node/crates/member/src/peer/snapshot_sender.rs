@@ -207,7 +207,7 @@ impl Transfer {
         let start = self.outgoing.lock().resume(at.as_ref());
         let resumes = start.ok_or(SendError::CannotResume)? == Start::There;
         stream.write_u8(u8::from(resumes)).await?;
-        let (mut due, mut progress) = (Instant::now(), Progress::start());
+        let mut progress = Progress::start();
         loop {
             let read_start = Instant::now();
             let outgoing = Arc::clone(&self.outgoing);
@@ -226,9 +226,7 @@ impl Transfer {
                     "still sending the database snapshot"
                 );
             }
-            // Compensate for oversleeping, but do not send a burst after a slow chunk.
-            due = (due + self.throttle.time_for(chunk.len())).max(self.last_progress);
-            tokio::time::sleep_until(due.max(self.last_progress + busy).into()).await;
+            self.throttle.pace(chunk.len(), self.last_progress + busy).await;
         }
         if with_timeout(stream.read_u8()).await? == 1 {
             Ok(())

@@ -75,6 +75,8 @@ fn write_error(error: &CallError) -> Reply {
     let error = match error {
         // etcd returns the same error for both cases.
         CallError::Rejected(Rejected::LastVoter) => &CallError::NotEnoughStarted,
+        // The disk is not that of the member that has forwarded the change.
+        CallError::DiskFull => &CallError::NoLeader,
         error => error,
     };
     let Some((number, _, text)) = WIRE_ERRORS.iter().find(|(_, entry, _)| entry == error) else {

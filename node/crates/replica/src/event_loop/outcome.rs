@@ -51,6 +51,8 @@ pub enum CallError {
     TransferTimeout,
     /// No leader is known.
     NoLeader,
+    /// This member's disk stays full, and another member can serve the call.
+    DiskFull,
     /// The leader changed while the call was waiting.
     LeaderChanged,
     /// The presumed leader was unreachable, or could not confirm its leadership.

@@ -47,7 +47,7 @@ impl<C: Calls> Writes<C> {
         } else if cx.space.rejects_writes() {
             proposal.reject(CallError::Rejected(Rejected::NoSpace));
         } else if cx.host.health(|health, now| health.stays_full(now)) {
-            proposal.reject(CallError::NoLeader);
+            proposal.reject(CallError::DiskFull);
         } else {
             self.queue(proposal);
         }

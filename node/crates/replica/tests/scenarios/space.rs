@@ -92,6 +92,39 @@ fn a_write_waits_while_a_compaction_may_free_the_quota() {
     assert_eq!(leader.machine.applied(), leader.consensus.status().last);
 }
 
+#[test]
+fn the_quota_bounds_the_database_and_the_wal_of_a_follower_whose_sweeps_lag() {
+    let [mut leader, mut follower] = pair(3, [None; 2]);
+    let config = config_with(|it| it.limits.quota = Some(8 << 20));
+    let settings = Settings { log: wal_options(), ..settings(3, 3) };
+    let mut late = Process::start(&Sim::new(3), settings, config);
+    let compact = Command::Compact { revision: 3, physical: false };
+    let commands = [put(1), put(1), compact].into_iter().chain((0..60).map(|_| put(1 << 20)));
+    for command in commands {
+        execute(&mut leader, &mut follower, command);
+        leader.pass(Duration::from_millis(100));
+        leader.host.out.messages.extract_if(.., |it| it.to.0 == 3).for_each(|it| late.receive(it));
+        // It writes its WAL, but runs no job, so its compaction does not finish.
+        for _ in 0..3 {
+            late.iterate(false).unwrap();
+            late.write();
+        }
+        leader.receive_from(&mut late, |_| true);
+    }
+    let (last, applied) = (leader.consensus.status().last.index, late.machine.applied().index);
+    let unapplied = late.consensus.status().persisted.0 - applied.0;
+    let used = late.machine.store().quota_bytes() >> 20;
+    assert!((8..=13).contains(&used), "{used} MiB");
+    // The limit of 32 MiB counts whole segments.
+    assert!((16..=32).contains(&unapplied), "{unapplied} entries of 1 MiB");
+    for _ in 0..20 {
+        late.pass(Duration::from_millis(100));
+        leader.pass(Duration::from_millis(100));
+        leader.exchange(&mut late);
+    }
+    assert!(late.machine.applied().index >= last);
+}
+
 /// Whether a leader of two admits a put on a volume that seems to be full.
 fn admits_without_free_space(is_really_full: bool) -> bool {
     let (disk, config) = (Sim::new(1), config_with(|it| it.limits.quota = None));
@@ -229,7 +262,7 @@ fn a_member_that_alone_is_full_lets_writes_wait_for_one_request_timeout() {
         let call = follower.submit(&Caller::Anonymous, put(1));
         follower.settle().unwrap();
         let response = follower.host.calls.take_response(call);
-        response.map(|it| matches!(it, Response::Failed(CallError::NoLeader)))
+        response.map(|it| matches!(it, Response::Failed(CallError::DiskFull)))
     };
     assert_eq!([1, 2, 7].map(&mut rejected_after), [None, None, Some(true)]);
 }

@@ -29,7 +29,7 @@ impl World {
                 self.totals.fast_renewals += u64::from(process.keep_alive(call, lease))
             }
             What::Defragment => process.call(call, Request::Defragment),
-            _ if rejects_calls => calls.respond(call, Response::Failed(CallError::NoLeader)),
+            _ if rejects_calls => calls.respond(call, Response::Failed(CallError::DiskFull)),
             What::Read { .. } => process.barrier(call),
             What::Write { write, command } => {
                 if let Some(report) = process.shared.shortage(command.cost().unsigned_abs()) {

@@ -12,7 +12,6 @@ use revd_member::{CallError, Handle, Interruption, WriteError};
 use revd_mvcc as mvcc;
 use revd_replica as replica;
 use revd_replica::auth::Refused;
-use revd_replica::health::Cause;
 
 use crate::limits::Exhausted;
 use crate::status::{Code, Status};
@@ -241,21 +240,10 @@ pub(crate) fn call_failed(why: CallError) -> Status {
         CallError::TooManyRequests => EtcdError::TooManyRequests.into(),
         CallError::Timeout => EtcdError::Timeout.into(),
         CallError::NoLeader => EtcdError::NoLeader.into(),
+        CallError::DiskFull => Status::new(Code::Unavailable, revd_client::DISK_FULL),
         CallError::LeaderChanged => EtcdError::LeaderChanged.into(),
         CallError::NotPrimary => EtcdError::NotPrimaryLessor.into(),
         CallError::Stopped => EtcdError::Stopped.into(),
-    }
-}
-
-/// revd's client knows this text, and fails over as it does from a member without a leader.
-const DISK_FULL: &str = "revd: the disk of this member is full, so it has not executed the call";
-
-/// Names the cause if a member has rejected a call as leaderless because its own disk is full.
-pub(crate) fn with_cause(handle: &Handle, status: Status) -> Status {
-    let is_full = || handle.fault().is_some_and(|fault| fault.cause == Cause::DiskFull);
-    match status.message() == EtcdError::NoLeader.text() && is_full() {
-        true => Status::new(status.code(), DISK_FULL),
-        false => status,
     }
 }
 

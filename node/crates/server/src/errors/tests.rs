@@ -78,7 +78,8 @@ const EXPECTED: &[(i32, &str)] = &[
 #[test]
 fn clients_fail_over_from_a_member_with_a_full_disk() {
     use revd_client::StatusKind;
-    assert_eq!(StatusKind::of_message(DISK_FULL), Some(StatusKind::NoLeader));
+    let status = call_failed(CallError::DiskFull);
+    assert_eq!(StatusKind::of_message(status.message()), Some(StatusKind::NoLeader));
 }
 
 #[test]

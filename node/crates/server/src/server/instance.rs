@@ -521,6 +521,7 @@ async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError>
             CallError::Stopped => return Err(stopped(driver.ended().await)),
             CallError::Timeout
             | CallError::NoLeader
+            | CallError::DiskFull
             | CallError::NoLeaderInTime
             | CallError::Dropped
             | CallError::LeaderChanged => report::not_published(handle, &text, started.elapsed()),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
-use revd_member::{Handle, WriteError};
+use revd_member::Handle;
 use revd_mvcc::View;
 use revd_mvcc::store::ReadError;
 use revd_net::task::{BoxFuture, boxed};
@@ -323,11 +323,6 @@ impl ServiceContext {
             return Err(EtcdError::NoLeader.into());
         }
         Ok(requirement)
-    }
-
-    /// The status for a failed write of keys or leases.
-    pub(super) fn write_failed(&self, why: WriteError) -> Status {
-        errors::with_cause(&self.member, errors::write_failed(why))
     }
 
     /// Rejects a command that would exceed the storage quota or the free disk space.

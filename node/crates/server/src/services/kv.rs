@@ -147,9 +147,7 @@ impl KvService {
     }
 
     async fn ensure_linearizable(&self) -> Result<(), Status> {
-        let member = &self.context.member;
-        let failed = |why| errors::with_cause(member, errors::call_failed(why));
-        member.ensure_linearizable().await.map_err(failed)?;
+        self.context.member.ensure_linearizable().await.map_err(errors::call_failed)?;
         // If a live migration started while the read waited, the source may have newer data.
         match self.context.member.is_following() {
             true => Err(Status::new(
@@ -367,7 +365,7 @@ impl KvService {
             (stats, account, proposed)
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(|why| self.context.write_failed(why))?;
+            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
             stats.succeeded(0);
             let Response::Put(done) = applied.response else {
                 return Err(errors::misanswered());
@@ -402,7 +400,7 @@ impl KvService {
             (stats, account, proposed)
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(|why| self.context.write_failed(why))?;
+            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
             let Response::Deleted(done) = applied.response else {
                 return Err(errors::misanswered());
             };
@@ -445,7 +443,7 @@ impl KvService {
             return read.await;
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(|why| self.context.write_failed(why))?;
+            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
             let Response::Txn(done) = applied.response else {
                 return Err(errors::misanswered());
             };
@@ -469,7 +467,7 @@ impl KvService {
         // As in etcd, even a rejected compaction waits for the earlier ones.
         let waited =
             if physical { self.context.member.physically_compacted().await } else { Ok(()) };
-        let applied = result.map_err(|why| self.context.write_failed(why))?;
+        let applied = result.map_err(errors::write_failed)?;
         // The compaction is applied, so this must not look like a rejection.
         waited.map_err(|why| match why {
             CallError::Stopped => errors::interrupted(Interruption::Stopped),

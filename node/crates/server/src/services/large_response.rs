@@ -8,7 +8,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -123,7 +123,7 @@ pub(super) fn records(
 ) -> Records {
     let (ready, left) = (first.len(), rest.bytes());
     let read = member.long_read((rest, vec![charge]));
-    let rest = Arc::new(Rest { read, has_advanced: AtomicBool::new(false) });
+    let rest = Arc::new(Rest { read, has_advanced: false.into(), failure: OnceLock::new() });
     tokio::spawn(boxed(release_index(member.clone(), account.clone(), Arc::downgrade(&rest))));
     let (member, first) = (member.clone(), (ready > 0).then_some(first));
     let pieces = Box::pin(ChunkStream { member, first, rest: Some(rest), left, reading: None });
@@ -135,6 +135,15 @@ struct Rest<S> {
     read: LongRead<(S, Vec<Charge>)>,
     /// Set by each read of a chunk.
     has_advanced: AtomicBool,
+    /// Why [`release_index`] has cancelled the read.
+    failure: OnceLock<Status>,
+}
+
+fn cancelled() -> Status {
+    Status::new(
+        Code::ResourceExhausted,
+        "the response was cancelled to free disk space or memory: the client reads too slowly",
+    )
 }
 
 /// Makes a response give up its copy of the key index when that is due. Without memory for the
@@ -153,10 +162,12 @@ async fn release_index<S: ChunkSource>(member: Handle, account: Account, rest: W
     let release = move |_permit| {
         let released = rest.read.with(|(source, charges)| {
             let bytes = source.cursors().map(|cursor| cursor.list_bytes()).sum();
-            charges.push(charged.charge(bytes).ok()?);
-            source.cursors().try_for_each(RemainingRecords::release_index).ok()
+            charges.push(charged.charge(bytes).map_err(|_| cancelled())?);
+            let released = source.cursors().try_for_each(RemainingRecords::release_index);
+            released.map_err(errors::of_read(&member))
         });
-        if released == Some(None) {
+        if let Some(Err(failure)) = released {
+            rest.failure.get_or_init(|| failure);
             rest.read.cancel();
         }
     };
@@ -184,6 +195,7 @@ impl<S: ChunkSource> Stream for ChunkStream<S> {
         }
         let Some(rest) = self.rest.clone() else { return Poll::Ready(None) };
         let reading = self.reading.get_or_insert_with(|| {
+            let rest = Arc::clone(&rest);
             rest.has_advanced.store(true, Relaxed);
             tokio::task::spawn_blocking(move || rest.read.with(|(source, _)| source.next_chunk()))
         });
@@ -191,11 +203,7 @@ impl<S: ChunkSource> Stream for ChunkStream<S> {
         self.reading = None;
         let chunk = match read {
             Ok(Some(chunk)) => chunk.map_err(|why| errors::read_failed(&self.member, why)),
-            Ok(None) => Err(Status::new(
-                Code::ResourceExhausted,
-                "the response was cancelled to free disk space or memory: the client reads too \
-                 slowly",
-            )),
+            Ok(None) => Err(rest.failure.get_or_init(cancelled).clone()),
             Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
         };
         self.left = chunk.as_ref().map_or(0, |chunk| self.left - chunk.len());

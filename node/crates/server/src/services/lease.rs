@@ -150,13 +150,7 @@ impl LeaseService {
         command: Command,
     ) -> Result<Applied, Status> {
         let write = Write { account, caller, command, bytes: 0 };
-        Ok(self
-            .context
-            .writes
-            .submit(write, None)
-            .await
-            .map_err(|why| self.context.write_failed(why))?
-            .0)
+        Ok(self.context.writes.submit(write, None).await.map_err(errors::write_failed)?.0)
     }
 
     pub(crate) async fn lease_grant(

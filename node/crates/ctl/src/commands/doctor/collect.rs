@@ -260,7 +260,9 @@ impl Collector {
         (member.clock, member.certificate_expiry) = (clock, certificate_expiry);
         member.arguments = arguments;
         let retention = member.flag("auto-compaction-retention").unwrap_or_default();
-        member.compacts_automatically = retention.contains(|digit| ('1'..='9').contains(&digit));
+        // etcd has no such metric, and the command line lacks the environment and the file.
+        member.compacts_automatically = member.metric("revd_auto_compaction_enabled") == Ok(1)
+            || retention.contains(|digit| ('1'..='9').contains(&digit));
         (member, list)
     }
 

@@ -155,6 +155,10 @@ impl Candidate {
         Self { account, progress, held, shared }
     }
 
+    const fn weight(&self) -> i64 {
+        self.held + self.shared
+    }
+
     /// A client is a user, or else a host.
     fn client(&self) -> (Option<Arc<str>>, Option<IpAddr>) {
         let (user, address) = (self.progress.user.clone(), self.account.client.address);
@@ -177,16 +181,15 @@ impl Pool {
         let fraction = (shared as f64 / references.max(1) as f64).clamp(0.0, 1.0);
         let freed = |it: &Candidate| it.held + (it.shared as f64 * fraction) as i64;
 
-        let average =
-            all.iter().map(|it| it.held + it.shared).sum::<i64>() / all.len().max(1) as i64;
+        let average = all.iter().map(Candidate::weight).sum::<i64>() / all.len().max(1) as i64;
         let (mut stalled, mut idle) = (Vec::new(), Vec::new());
         for it in &all {
             let age = now.saturating_duration_since(it.progress.at);
             let is_busy = waiting.contains(&it.account.id())
                 || (it.progress.activity.is_busy && age < BUSY_MAX);
-            let grace = if it.held + it.shared < average / 2 { SMALL_GRACE } else { GRACE };
+            let grace = if it.weight() < average / 2 { SMALL_GRACE } else { GRACE };
             // New connections must get in, whatever the others are waiting for.
-            let is_blocking = is_full && it.held + it.shared >= average;
+            let is_blocking = is_full && it.weight() >= average;
             if it.account.client.is_evicted.load(Relaxed) {
                 used -= freed(it);
             } else if age >= grace && (it.progress.backlog() > 0 || is_blocking) {
@@ -196,11 +199,11 @@ impl Pool {
             }
         }
 
-        stalled.sort_by_key(|it| Reverse(it.held + it.shared));
+        stalled.sort_by_key(|it| Reverse(it.weight()));
         let stalled = stalled.into_iter().filter(|it| {
             let is_short = match it.progress.backlog() {
                 0 => used > self.level(Level::Limit),
-                _ => used + it.held + it.shared + wanted > target,
+                _ => used + it.weight() + wanted > target,
             };
             used -= if is_short { freed(it) } else { 0 };
             is_short
@@ -214,7 +217,7 @@ impl Pool {
             it.progress.backlog() > 0
                 || (it.progress.activity.is_busy && !waiting.contains(&it.account.id()))
         };
-        if all.iter().filter(is_active).map(|it| it.held + it.shared).sum::<i64>() < wanted / 8 {
+        if all.iter().filter(is_active).map(Candidate::weight).sum::<i64>() < wanted / 8 {
             self.waiters.lock().admit_first();
         }
     }
@@ -246,7 +249,7 @@ impl Pool {
             cause,
             "first-remote" = first.account.client.address.map(tracing::field::display),
             "first-user" = first.progress.user.as_deref(),
-            "first-held-bytes" = first.held + first.shared,
+            "first-held-bytes" = first.weight(),
             "closed connections to reclaim client memory (--experimental-max-client-bytes)"
         );
         for Candidate { account, .. } in victims {

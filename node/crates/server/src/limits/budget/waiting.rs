@@ -13,8 +13,8 @@ pub(crate) const LARGE_BYTES: usize = 32 << 10;
 /// After this long without a grant or an eviction, waiting is unlikely to help.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// So many waiting calls of one connection may themselves hold what the others lack. They then all
-/// fail, and the next connection follows after this interval.
+/// If a connection has at least this many waiting calls, they may hold what the others lack. They
+/// then all fail, and the next connection follows after this interval.
 const FLOOD_CALLS_MIN: usize = 16;
 const FLOOD_INTERVAL: Duration = Duration::from_millis(100);
 
