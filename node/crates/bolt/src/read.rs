@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use revd_disk::{Disk, File, Open, Real};
-use sha2::{Digest, Sha256};
 
 use crate::page::{BRANCH, BUCKET_HEADER_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF};
 use crate::{Error, HASH, meta::Meta};
@@ -94,17 +94,17 @@ impl Database {
         if len % SECTOR_BYTES != HASH as u64 {
             return Err(Error::NoHash);
         }
-        let (mut hash, mut buffer, mut at) = (Sha256::new(), vec![0; READ_BYTES], 0);
+        let (mut hash, mut buffer, mut at) = (Context::new(&SHA256), vec![0; READ_BYTES], 0);
         let end = len - HASH as u64;
         while at < end {
             let buffer = &mut buffer[..READ_BYTES.min((end - at) as usize)];
             self.file.read_exact_at(buffer, at)?;
-            hash.update(&buffer);
+            hash.update(buffer);
             at += buffer.len() as u64;
         }
         let mut expected = [0; HASH];
         self.file.read_exact_at(&mut expected, end)?;
-        if hash.finalize()[..] == expected { Ok(()) } else { Err(Error::WrongHash) }
+        if hash.finish().as_ref() == expected { Ok(()) } else { Err(Error::WrongHash) }
     }
 
     /// Reads a page with its overflow pages.

@@ -1,6 +1,6 @@
 //! Writes a new bbolt file as a stream of bytes.
 
-use sha2::{Digest, Sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 use crate::HASH;
 use crate::layout::{Buckets, Child, PAGE_BYTES, Page, PageAllocator, PageSpan};
@@ -18,7 +18,6 @@ const TRANSACTIONS: [u64; 2] = [2, 1];
 /// with a SHA-256 hash, like every etcd snapshot.
 ///
 /// [`Layout::finish`]: crate::Layout::finish
-#[derive(Debug)]
 pub struct Writer {
     /// The root page and the page count that the first pass computed.
     root: u64,
@@ -28,7 +27,13 @@ pub struct Writer {
     leaf: Leaf,
     out: Vec<u8>,
     /// The hash of the bytes taken so far. `None` once it has been appended.
-    hash: Option<Sha256>,
+    hash: Option<Context>,
+}
+
+impl std::fmt::Debug for Writer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Writer").field("pages", &self.pages).finish_non_exhaustive()
+    }
 }
 
 /// The records of the leaf that is being filled.
@@ -89,7 +94,7 @@ impl Writer {
                 .write(&mut out, number);
         }
         let (allocator, buckets, leaf) = Default::default();
-        Self { root, pages, allocator, buckets, leaf, out, hash: Some(Sha256::new()) }
+        Self { root, pages, allocator, buckets, leaf, out, hash: Some(Context::new(&SHA256)) }
     }
 
     /// The length of the whole file, including its hash.
@@ -171,7 +176,8 @@ impl Writer {
             (self.root, self.pages),
             "the Writer must be given the same buckets and records as the Layout"
         );
-        let hash = self.hash.take().expect("Writer::finish must be called only once");
-        self.out.extend(hash.chain_update(&self.out).finalize());
+        let mut hash = self.hash.take().expect("Writer::finish must be called only once");
+        hash.update(&self.out);
+        self.out.extend(hash.finish().as_ref());
     }
 }

@@ -5,12 +5,12 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::etcdserverpb::{RangeRequest, SnapshotRequest, SnapshotResponse};
 use revd_client::Connection;
 use revd_mvcc::store::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
-use sha2::{Digest, Sha256};
 use tonic::metadata::MetadataValue;
 
 use super::destination::create_output;
@@ -57,7 +57,7 @@ pub(super) async fn download_snapshot(
     }
     let mut parts = client.snapshot(request).await?.into_inner();
     let mut output = create_output(path)?.binary()?;
-    let (mut hasher, mut unverified, mut version) = (Sha256::new(), Vec::new(), None);
+    let (mut hasher, mut unverified, mut version) = (Context::new(&SHA256), Vec::new(), None);
     while let Some(part) = parts.message().await? {
         if own_form && version.is_none() && !part.blob.starts_with(OWN_FORM_MAGIC) {
             return Err(NO_OWN_FORM.into());
@@ -67,14 +67,15 @@ pub(super) async fn download_snapshot(
         if own_form {
             verify_chunks(&mut unverified)?;
         } else {
-            hasher.update(unverified.drain(..unverified.len().saturating_sub(revd_bolt::HASH)));
+            let data = unverified.len().saturating_sub(revd_bolt::HASH);
+            hasher.update(unverified.drain(..data).as_slice());
         }
         progress(&part);
         version.get_or_insert(part.version);
     }
     match own_form {
         true if version.is_none() || !unverified.is_empty() => return Err(WRONG_CHECKSUM.into()),
-        false if hasher.finalize()[..] != unverified => return Err(WRONG_HASH.into()),
+        false if hasher.finish().as_ref() != unverified => return Err(WRONG_HASH.into()),
         _ => output.finish()?,
     }
     Ok(version.unwrap_or_default())
