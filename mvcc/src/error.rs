@@ -92,6 +92,9 @@ pub enum Rejected {
     /// is inconsistent.
     #[error("replayed changes are invalid or do not come after this store's revision")]
     OutOfPlace,
+    /// The write would exceed the quota of a prefix. Only a member of revd sets such quotas.
+    #[error("the quota of a prefix is exceeded")]
+    OverQuota(u32),
 }
 
 impl Rejected {
@@ -107,6 +110,7 @@ impl Rejected {
             Self::FutureRevision => 6,
             Self::Invalid(invalid) => invalid.number(),
             Self::OutOfPlace => 15,
+            Self::OverQuota(_) => 16,
         }
     }
 }

@@ -107,6 +107,7 @@ pub mod internal {
     pub use crate::error::{is_file_lost, is_postponement};
     pub use crate::index::PREFETCH_KEYS;
     pub use crate::snapshot::salvage::{salvage, salvaged_rows};
+    pub use crate::store::prefix_quotas::{PrefixQuota, SharedUsage, Usage, covering, set_quotas};
     pub use crate::store::txn::take_put_rejection;
     pub use crate::store::write::prefetch_keys;
 

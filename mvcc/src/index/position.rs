@@ -80,6 +80,12 @@ impl RecordPos {
         from_class(self.size.into(), SIZE_BITS)
     }
 
+    /// The same size, rounded up by less than an eighth. Quotas count it, so all members of a
+    /// cluster must agree on the classes.
+    pub(crate) fn bytes_max(self) -> u64 {
+        from_class(u64::from(self.size) + 1, SIZE_BITS) - 1
+    }
+
     pub(crate) fn sub(self) -> u64 {
         u64::from(self.sub_and_kind >> 1)
     }

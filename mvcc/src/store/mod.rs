@@ -78,6 +78,7 @@ mod lease;
 mod load;
 mod maintenance;
 mod open;
+pub(crate) mod prefix_quotas;
 mod reads;
 mod replace;
 mod replicate;
@@ -162,6 +163,7 @@ pub struct Store {
     recent: RecentChanges,
     leases: LeaseTable,
     numbers: LeaseNumbers,
+    quotas: prefix_quotas::PrefixQuotas,
     revision: i64,
     gaps: Gaps,
     /// The space that deleting all keys would take.

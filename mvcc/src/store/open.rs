@@ -181,6 +181,7 @@ impl Store {
             next_pin: None,
             prefetched: None,
             put_rejection: None,
+            quotas: Default::default(),
             is_poisoned: false,
             head: Vec::new(),
             next_checkpoint_at: std::time::Duration::ZERO,

@@ -69,7 +69,7 @@ impl Store {
 
     /// Returns the rejection of the first operation that cannot run.
     fn check_branch(&mut self, branch: &Branch<'_>) -> Result<(), Rejected> {
-        let Err(first) = self.check_ops(branch, true) else { return Ok(()) };
+        let Err(first) = self.check_ops(branch, true) else { return self.check_quotas(branch) };
         self.put_rejection = self.check_ops(branch, false).err();
         Err(first)
     }

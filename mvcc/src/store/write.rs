@@ -68,7 +68,9 @@ impl Store {
             if let Err(invalid) = put.check_form() {
                 return Ok(Err(invalid.into()));
             }
-            if let Err(rejected) = store.check_put(put) {
+            if let Err(rejected) =
+                store.check_put(put).and_then(|()| store.check_quotas_of_put(put))
+            {
                 return Ok(Err(rejected));
             }
             store.admit_put(put)?;
@@ -250,6 +252,7 @@ impl Store {
             self.recent.push(pos.main, &key, if is_put { 1 } else { -1 });
             self.reserve_tombstone(&key, is_put);
         }
+        self.quotas.count(&key, before.as_ref().map(KeyEntry::pos), pos);
         if let Some(before) = before.filter(|before| before.lease() != 0) {
             self.leases.detach(before.lease(), before.pos(), &key);
         }

@@ -255,6 +255,12 @@ impl View {
         self.unless_cancelled(visited.map_err(ReadError::from))
     }
 
+    /// The number of leases.
+    #[must_use]
+    pub fn lease_count(&self) -> u64 {
+        self.leases().count()
+    }
+
     /// The ids of all leases in ascending order.
     #[must_use]
     pub fn lease_ids(&self) -> Vec<LeaseId> {

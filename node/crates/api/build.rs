@@ -12,7 +12,7 @@ use std::{env, error, fs};
 use prost_types::FileDescriptorSet;
 use protox::Compiler;
 
-const PROTO_FILES: [&str; 14] = [
+const PROTO_FILES: [&str; 15] = [
     "authpb/auth.proto",
     "etcdserverpb/auth.proto",
     "etcdserverpb/cluster.proto",
@@ -24,6 +24,7 @@ const PROTO_FILES: [&str; 14] = [
     "grpc/health/v1/health.proto",
     "mvccpb/kv.proto",
     "revdpb/migration.proto",
+    "revdpb/tenancy.proto",
     "revdpb/tokens.proto",
     "v3electionpb/election.proto",
     "v3lockpb/lock.proto",

@@ -157,6 +157,23 @@ export interface Lease {
   keys: ShortKey[];
 }
 
+/** A user, or an address. The counts are those of one second. */
+export interface Client {
+  user: string;
+  address: string;
+  calls: number;
+  work: number;
+  writtenBytes: number;
+  readBytes: number;
+  leaseGrants: number;
+  limited: number;
+  watchers: number;
+  leases: number;
+  connections: number;
+  memoryBytes: number;
+  busiestPrefix: Key;
+}
+
 /** A lock or an election. The first in the queue holds it, and the others wait. */
 export type Lock = ShortKey & {
   /** The length of the whole queue. */
@@ -272,6 +289,8 @@ export interface Calls {
     { prefix: Key; from?: Key },
     Paged<Key> & { locks: Lock[]; scanned: number; total: number },
   ];
+  /** Takes a second, and needs the role root. `errors` names the members that are missing. */
+  clients: [{ byAddress: boolean }, { clients: Client[]; total: number; errors: string[] }];
 
   /** A relative URL from which the browser can download a snapshot once, within 30 s. */
   snapshot: [Empty, { url: string }];
@@ -295,4 +314,8 @@ export interface Calls {
   'promote-member': [{ member: Id }, Empty];
   'remove-member': [{ member: Id }, Empty];
   'disarm-alarm': [{ member: Id; alarm: 'NOSPACE' | 'CORRUPT' }, Empty];
+  disconnect: [
+    { user?: string; address?: string },
+    { connections: number; problem: string | null },
+  ];
 }

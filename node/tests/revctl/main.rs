@@ -25,6 +25,7 @@ mod migration;
 mod offline;
 mod paths;
 mod remedies;
+mod tenancy;
 mod transfer;
 mod undo;
 mod v2;

@@ -99,7 +99,7 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// revd's extensions to the etcd API: live migration and token keys.
+/// revd's extensions to the etcd API: live migration, token keys, and quotas and limits.
 #[allow(missing_docs, clippy::all, rustdoc::all, reason = "generated")]
 pub mod revdpb {
     include!(concat!(env!("OUT_DIR"), "/revdpb.rs"));

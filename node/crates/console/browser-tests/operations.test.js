@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { connect } from 'node:net';
 import { Cluster, WRITABLE, eventually } from './fixtures/cluster.js';
 import { mode, suite } from './fixtures/suite.js';
 
@@ -36,6 +38,17 @@ suite('operations and failures', cluster, async () => {
     await tab.finish('Transfer leadership');
     assert.equal(await cluster.leader(), successor);
     await tab.sees(/^Leader$/, tab.row(successor.peer));
+  },
+
+  async 'a client is listed and disconnected'(tab) {
+    const { port } = new URL(cluster.members[1].client);
+    const socket = connect({ port: Number(port), host: '127.0.0.1', localAddress: '127.0.0.77' });
+    const closed = once(socket.resume(), 'close');
+    socket.write('GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    await tab.go('clients');
+    await tab.click('Disconnect', tab.row('127.0.0.77'));
+    await tab.finish('Close connections');
+    await closed;
   },
 
   async 'an alarm is reported and disarmed'(tab) {

@@ -6,6 +6,7 @@ import { watchLogin } from './lib/api.js';
 import { h, render, useLayoutEffect } from './lib/dom.js';
 import { useCall } from './lib/requests.js';
 import { markEntry, useRoute } from './lib/route.js';
+import clients from './pages/clients.js';
 import history from './pages/history.js';
 import keys from './pages/keys.js';
 import leases from './pages/leases.js';
@@ -15,7 +16,7 @@ import operations from './pages/operations.js';
 import overview from './pages/overview.js';
 
 const SESSION_INTERVAL_MS = 2000;
-const VIEWS = { overview, keys, history, live, leases, operations };
+const VIEWS = { overview, keys, history, live, leases, clients, operations };
 
 function App() {
   const { page, params } = useRoute();

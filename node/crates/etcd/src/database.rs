@@ -13,8 +13,9 @@ use revd_disk::{Disk, Open};
 use revd_mvcc::LeaseId;
 use revd_mvcc::store::{BulkLoader, Change, CompactionProgress, Lease};
 use revd_replica::auth::Accounts;
-use revd_replica::backup::{LeaseRow, V2_BUCKET};
+use revd_replica::backup::{LIMITS_BUCKET, LeaseRow, V2_BUCKET};
 use revd_replica::command::{Alarm, AlarmType};
+use revd_replica::tenancy::{self, Limits};
 use revd_replica::v2::V2Import;
 
 use crate::members::Roster;
@@ -266,6 +267,14 @@ impl EtcdDatabase {
             added.map_err(|error| self.corrupt(V2_BUCKET, record, &error))
         })?;
         Ok(keys)
+    }
+
+    /// The quotas and limits, which only a snapshot of revd has.
+    pub(crate) fn limits(&self) -> Result<Limits, Error> {
+        let Some(record) = self.records(LIMITS_BUCKET)?.pop() else { return Ok(Limits::default()) };
+        let invalid =
+            || self.corrupt(LIMITS_BUCKET, &record, &"it does not have quotas and limits");
+        tenancy::decode(&record.value).ok_or_else(invalid)
     }
 
     /// The current revision, which a compaction may have left without a record.

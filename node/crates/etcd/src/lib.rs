@@ -269,6 +269,9 @@ fn import_member(
     let v2_keys = restored_v2_keys.as_ref().or(replay.v2_keys.as_ref());
     let has_v2_keys = v2_keys.is_some();
     v2_keys.into_iter().try_for_each(|keys| member.v2_nodes(keys))?;
+    if is_at_start {
+        member.limits(&source.limits()?)?;
+    }
     let mut copy = member.log(beginning)?;
     summary.read(&wal, index + 1..=last, &mut |entry| {
         let (command, author) = replay.translate(entry)?;
@@ -354,6 +357,7 @@ pub fn restore_with(
         steps_back: bump.is_none(),
     };
     source.v2_keys()?.iter().try_for_each(|keys| member.v2_nodes(keys))?;
+    member.limits(&source.limits()?)?;
     Ok(member.log(beginning)?.finish(HardState::default())?)
 }
 

@@ -8,6 +8,7 @@
 //! [`read_text`] and [`read_bytes`] read a small file whole, such as a certificate.
 
 mod compression;
+pub mod number;
 mod partial;
 mod reader;
 mod small;

@@ -60,6 +60,7 @@ pub struct Buckets {
 }
 
 /// Escapes a Prometheus label value.
-pub(crate) fn escaped(text: &str) -> String {
+#[must_use]
+pub fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

@@ -39,7 +39,8 @@ pub fn of(id: u64) -> Option<String> {
 }
 
 /// Formats a member's ID and name for a message, as in `8e9e05c52164694d (m1)`.
-pub(crate) fn label(id: u64) -> String {
+#[must_use]
+pub fn label(id: u64) -> String {
     of(id).map_or_else(|| format!("{id:x}"), |name| format!("{id:x} ({name})"))
 }
 

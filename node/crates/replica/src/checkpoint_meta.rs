@@ -8,6 +8,8 @@
 use revd_raft::{Configuration, Index, Position, Term};
 
 const FORMAT: u8 = 1;
+/// The same layout. Release 0.1.5 would apply writes that exceed a quota, so it must reject this.
+const FORMAT_WITH_LIMITS: u8 = 2;
 const HEADER_BYTES: usize = 31;
 
 /// How a tree got its state. This determines how to treat a WAL that ends before the tree's last
@@ -30,6 +32,8 @@ pub enum Origin {
 pub struct CheckpointMeta {
     /// How the tree got its state.
     pub origin: Origin,
+    /// Whether the state has quotas or limits.
+    pub has_limits: bool,
     /// The last entry applied to the tree.
     pub applied: Position,
     /// The hash function of [`Self::state_hash`]; 0 if there is no hash.
@@ -47,7 +51,7 @@ pub enum CheckpointMetaError {
     #[error("checkpoint metadata has an invalid length of {0} bytes")]
     Short(usize),
     /// This release does not support the metadata's format.
-    #[error("checkpoint metadata has format {0}, but this release supports only {FORMAT}")]
+    #[error("checkpoint metadata has format {0}, but this release supports only 1 and 2")]
     Format(u8),
     /// A field has an invalid value.
     #[error("checkpoint metadata has an invalid {0}")]
@@ -59,7 +63,7 @@ impl CheckpointMeta {
     pub fn encode(&self) -> Vec<u8> {
         let configuration = self.configuration.encode();
         let mut bytes = Vec::with_capacity(HEADER_BYTES + configuration.len());
-        bytes.push(FORMAT);
+        bytes.push(if self.has_limits { FORMAT_WITH_LIMITS } else { FORMAT });
         bytes.push(self.origin as u8);
         bytes.extend_from_slice(&self.applied.index.0.to_le_bytes());
         bytes.extend_from_slice(&self.applied.term.0.to_le_bytes());
@@ -76,7 +80,7 @@ impl CheckpointMeta {
     /// [`CheckpointMetaError`] if the bytes are not valid metadata of this format.
     pub fn decode(bytes: &[u8]) -> Result<Self, CheckpointMetaError> {
         let format = *bytes.first().ok_or(CheckpointMetaError::Short(0))?;
-        if format != FORMAT {
+        if ![FORMAT, FORMAT_WITH_LIMITS].contains(&format) {
             return Err(CheckpointMetaError::Format(format));
         }
         if bytes.len() < HEADER_BYTES {
@@ -101,6 +105,7 @@ impl CheckpointMeta {
             .map_err(|_| CheckpointMetaError::Invalid("configuration"))?;
         Ok(Self {
             origin,
+            has_limits: format == FORMAT_WITH_LIMITS,
             applied: Position { index: Index(number(2)), term: Term(number(10)) },
             hash_algorithm: bytes[18],
             state_hash: number(19),

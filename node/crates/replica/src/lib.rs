@@ -41,7 +41,7 @@
 //! | `job`, `peer_recovery`, `set_aside`, `snapshot`, `raft_log` | read and write files |
 //! | `error`, `corruption_check`, `checkpoint_meta`, `term_history` | what those exchange |
 //! | `command` | the entries, and their encoding |
-//! | `migration`, `v2`, `auth` | parts of the state, with their own commands |
+//! | `migration`, `v2`, `auth`, `tenancy` | parts of the state, with their own commands |
 //! | `changes`, `time`, `planted` | basic types, and bugs that the simulation must find |
 //!
 //! This crate uses etcd's protobuf messages, but neither gRPC nor HTTP.
@@ -72,6 +72,7 @@ pub mod set_aside;
 pub mod snapshot;
 mod space;
 pub mod state;
+pub mod tenancy;
 pub mod term_history;
 mod time;
 pub mod v2;

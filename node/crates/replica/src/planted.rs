@@ -59,6 +59,10 @@ pub enum Bug {
     ForgetRefill,
     /// Installing a snapshot does not replace users, roles and permissions.
     InstallWithoutUsers,
+    /// Keeps the old quotas and limits when it installs a snapshot.
+    InstallWithoutLimits,
+    /// Does not store the quotas and limits.
+    ForgetLimits,
     /// Installing a snapshot does not replace the v2 store.
     InstallWithoutV2,
     /// A read is served from a revision older than the permissions that authorized it.

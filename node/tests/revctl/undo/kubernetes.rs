@@ -96,7 +96,11 @@ struct ApiServer<'a> {
 
 impl<'a> ApiServer<'a> {
     fn start(cluster: &'a Deployment) -> Self {
-        let (port, pair) = (free_port(), Authority::new(cluster.dir(), "ca").issue("apiserver"));
+        Self::start_at(cluster, &Authority::new(cluster.dir(), "ca"), "registry")
+    }
+
+    fn start_at(cluster: &'a Deployment, authority: &Authority, prefix: &str) -> Self {
+        let (port, pair) = (free_port(), authority.issue(prefix));
         let key = json!({ "name": "key1", "secret": "MDEyMzQ1Njc4OWFiY2RlZg==" });
         let encryption = json!({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
@@ -113,6 +117,7 @@ impl<'a> ApiServer<'a> {
             .args(["--tls-cert-file", &pair.cert, "--tls-private-key-file", &pair.key])
             .args(["--service-account-key-file", &pair.cert, "--service-account-issuer=test"])
             .args(["--service-account-signing-key-file", &pair.key, "--token-auth-file=tokens"])
+            .arg(format!("--etcd-prefix=/{prefix}"))
             .arg("--encryption-provider-config=encryption");
         let server = Self { cluster, port, _process: Process::start(&mut command, cluster.dir()) };
         wait_until("the API server is ready", || {
@@ -183,6 +188,31 @@ impl<'a> ApiServer<'a> {
             self.create(path, &json!({"apiVersion": version, "kind": kind, "metadata": metadata}));
         }
     }
+}
+
+#[requires(kubernetes)]
+#[test]
+#[ignore = "long tier: cargo xtask long revctl"]
+fn an_api_server_that_reaches_its_quota_does_not_affect_another() {
+    let cluster = crate::deployment::Plan::new(Kind::Revd, 1).start();
+    let authority = Authority::new(cluster.dir(), "ca");
+    let [full, other] = ["a", "b"].map(|prefix| ApiServer::start_at(&cluster, &authority, prefix));
+    run(&cluster, "quota set /a/ --bytes 1MB");
+    let create = |api: &ApiServer<'_>, number: usize| {
+        let (metadata, data) =
+            (json!({ "name": format!("m{number}") }), json!({ "k": "v".repeat(200_000) }));
+        let object =
+            json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data });
+        fs::write(cluster.dir().join("object"), object.to_string()).unwrap();
+        text(&api.kubectl("create", CONFIG_MAPS).args(["-f", "object"]).output().unwrap().stderr)
+    };
+    let error = (0..5).map(|number| create(&full, number)).find(|error| !error.is_empty());
+    assert!(error.as_ref().is_some_and(|it| it.contains("quota of the prefix")), "{error:?}");
+    (0..OBJECTS).for_each(|number| assert_eq!(create(&other, number), ""));
+    assert_eq!(run(&cluster, "alarm list"), "");
+    assert!([&full, &other].iter().all(|api| api.get("/readyz").is_some()));
+    assert!(full.kubectl("delete", CONFIG_MAPS).output().unwrap().status.success());
+    assert_eq!(create(&full, 0), "");
 }
 
 #[requires(kubernetes)]

@@ -127,10 +127,11 @@ impl Operation {
     pub fn is_forwarded(&self) -> bool {
         if let Some(call) = self.name.strip_prefix("POST /api/") {
             let local = "log-out session cluster charts migration snapshot transfer-leadership \
-                         promote-member remove-member disarm-alarm access describe";
+                         promote-member remove-member disarm-alarm access describe clients \
+                         disconnect";
             return !local.split(' ').any(|name| name == call);
         }
-        let local = ["Cluster/", "Maintenance/", "Migration/", "Health/"];
+        let local = ["Cluster/", "Maintenance/", "Migration/", "Health/", "Tenancy/"];
         self.route().is_none() && !local.iter().any(|service| self.name.starts_with(service))
     }
 
@@ -311,6 +312,18 @@ pub static OPERATIONS: &[Operation] = &[
     console("POST /api/remove-member", Admin, "member: '$HEX'")
         .setup(&[LEARNER]).serial().needs(VoterAndQuorum),
     console("POST /api/disarm-alarm", Admin, "member: '1', alarm: NOSPACE").needs(VoterAndQuorum),
+
+    console("POST /api/clients", Admin, "byAddress: true").returns("errors"),
+    console("POST /api/disconnect", Admin, "user: absent").returns("connections"),
+
+    // Quotas and limits.
+    rpc("Tenancy/ListClients", Admin, "").needs(Files),
+    rpc("Tenancy/Disconnect", Admin, "user: absent").needs(Files),
+    rpc("Tenancy/GetLimits", Admin, ""),
+    rpc("Tenancy/SetLimits", Admin, "limits: {users: [{user: absent, leases: 1}]}")
+        .fails_with("there is no user"),
+    rpc("Tenancy/UserLeases", Admin, "user: absent"),
+    http(PEER, "POST /revd/clients/list", Peer),
 
     // Users and roles.
     rpc("Auth/AuthStatus", Public, "").returns("enabled"),

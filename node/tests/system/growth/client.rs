@@ -23,7 +23,7 @@ pub fn path(method: &str) -> PathAndQuery {
     let package = match method.split_once('/').unwrap().0 {
         "Lock" => "v3lockpb",
         "Election" => "v3electionpb",
-        "Migration" | "Tokens" => "revdpb",
+        "Migration" | "Tenancy" | "Tokens" => "revdpb",
         "Health" => "grpc.health.v1",
         _ => "etcdserverpb",
     };

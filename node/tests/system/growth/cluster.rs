@@ -60,6 +60,25 @@ pub const CASES: &[Case] = &[
         w.repeat(async |_| w.root.call("Maintenance/MoveLeader", request).await).await
     }),
     case!("Maintenance/Downgrade", "that is enabled and cancelled", AtMostLinear, downgrade),
+    case!("Tenancy/ListClients", "", AtMostLinear, |w| {
+        let list: revdpb::ListClientsResponse =
+            w.measure(w.root.call("Tenancy/ListClients", ())).await;
+        assert!(!list.clients.is_empty());
+    }),
+    case!("Tenancy/Disconnect", "of a user without connections", AtMostLinear, |w| {
+        let request =
+            revdpb::DisconnectRequest { user: "absent".to_owned(), address: String::new() };
+        w.measure(w.root.call::<()>("Tenancy/Disconnect", request)).await
+    }),
+    case!("Tenancy/GetLimits", "", Constant, |w| {
+        w.repeat(async |_| w.root.call("Tenancy/GetLimits", ()).await).await
+    }),
+    case!("Tenancy/SetLimits", "", Constant, |w| {
+        w.repeat(async |_| w.root.call("Tenancy/SetLimits", ()).await).await
+    }),
+    case!("Tenancy/UserLeases", "of a user without any", Constant, |w| {
+        w.repeat(async |_| w.root.call("Tenancy/UserLeases", ()).await).await
+    }),
     case!("Health/Check", "", Constant, |w| {
         w.repeat(async |_| assert_serving(w.client.call("Health/Check", ()).await)).await
     }),

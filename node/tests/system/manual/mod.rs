@@ -111,6 +111,12 @@ fn clustering() {
     run("guides/clustering.md");
 }
 
+#[requires(bash)]
+#[test]
+fn shared_cluster() {
+    run("guides/shared-cluster.md");
+}
+
 #[requires(curl)]
 #[test]
 fn read_replicas() {

@@ -8,7 +8,8 @@ use crate::support::http::{Client, Connection, Headers, Request};
 
 const PATHS: &str = "/revd/entries /revd/report /revd/confirm /revd/hashes /revd/migration \
     /revd/terms /revd/health /revd/lease/renew /revd/lease/remaining /members/add /members/ \
-    /members/remove/1 /members/promote/1 /members/transfer/1 /v3/kv/range /v2/keys /raft/snapshot";
+    /members/remove/1 /members/promote/1 /members/transfer/1 /v3/kv/range /v2/keys /raft/snapshot \
+    /revd/clients/list";
 
 fn headers(all: &[(&str, &str)]) -> Headers {
     all.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()

@@ -21,6 +21,7 @@ mod scale;
 mod secure;
 mod sequential;
 mod single;
+mod tenants;
 mod watches;
 
 mod figures;
@@ -40,6 +41,7 @@ pub(crate) enum Command {
     #[cfg(target_os = "linux")]
     Exhaustion(exhaustion::Arguments),
     Fairness(fairness::Arguments),
+    Tenants(tenants::Arguments),
     Sequential(sequential::Arguments),
     Secure(secure::Arguments),
     Restart(restart::Arguments),
@@ -72,6 +74,7 @@ impl Command {
             #[cfg(target_os = "linux")]
             Self::Exhaustion(arguments) => exhaustion::run(arguments),
             Self::Fairness(arguments) => fairness::run(arguments),
+            Self::Tenants(arguments) => tenants::run(arguments),
             Self::Sequential(arguments) => sequential::run(arguments),
             Self::Secure(arguments) => secure::run(arguments),
             Self::Restart(arguments) => restart::run(arguments),

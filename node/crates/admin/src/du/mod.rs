@@ -11,6 +11,9 @@ use bytes::Bytes;
 
 pub use self::history::{Counter, History};
 
+/// About what a lease takes in the database.
+pub const LEASE_BYTES: u64 = 48;
+
 /// With many levels, the largest entries of every level would still be too many.
 const NODES_MAX: usize = 20_000;
 /// Longer names are cut, because a key may have megabytes.

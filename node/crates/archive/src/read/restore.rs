@@ -48,6 +48,7 @@ impl Timeline {
         if !v2_keys.is_empty() {
             member.v2_nodes(&v2_keys)?;
         }
+        member.limits(tables.limits())?;
         let beginning = Beginning {
             applied: revd_raft::Position { index: Index(1), term: Term(1) },
             members: founders,

@@ -11,8 +11,16 @@ use crate::wire::key;
 
 /// The arguments that say what a call changes, and their maximum lengths. Together they fit into
 /// the log's field, so that one cannot displace another.
-const SUBJECTS: [(&str, usize); 6] =
-    [("key", 400), ("prefix", 400), ("revision", 20), ("member", 20), ("alarm", 20), ("lease", 20)];
+const SUBJECTS: [(&str, usize); 8] = [
+    ("key", 330),
+    ("prefix", 330),
+    ("revision", 20),
+    ("member", 20),
+    ("alarm", 20),
+    ("lease", 20),
+    ("user", 100),
+    ("address", 50),
+];
 
 pub(super) struct AuditEntry {
     /// `None` once the line is written.

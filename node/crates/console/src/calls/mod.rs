@@ -3,6 +3,7 @@
 
 mod audit;
 mod changes;
+mod clients;
 mod cluster;
 mod context;
 mod download;
@@ -41,7 +42,7 @@ pub(crate) enum Effect {
 /// A call's name, its effect, the KiB of memory that it works with, and its handler.
 type Route = (&'static str, Effect, usize, fn(&Context) -> BoxFuture<'_, Result<Value>>);
 
-pub(crate) static ROUTES: [Route; 31] = [
+pub(crate) static ROUTES: [Route; 33] = [
     ("session", Read, 16, |it| Box::pin(session::describe(it))),
     ("cluster", Read, 512, |it| Box::pin(cluster::health(it))),
     ("charts", Read, 768, |it| Box::pin(async { cluster::charts(it) })),
@@ -61,6 +62,7 @@ pub(crate) static ROUTES: [Route; 31] = [
     ("changes", Read, 2048, |it| Box::pin(changes::list(it))),
     ("leases", Read, 1024, |it| Box::pin(leases::list(it))),
     ("locks", Read, 2048, |it| Box::pin(locks::list(it))),
+    ("clients", Read, 1024, |it| Box::pin(clients::list(it))),
     ("snapshot", Read, 16, |it| Box::pin(async { snapshot::ticket(it) })),
     ("export", Read, 16, |it| Box::pin(export::ticket(it))),
     ("put", Write("ConsolePut"), 16, |it| Box::pin(keys::put(it))),
@@ -75,6 +77,7 @@ pub(crate) static ROUTES: [Route; 31] = [
     ("promote-member", Write("ConsolePromoteMember"), 16, |it| Box::pin(cluster::promote(it))),
     ("remove-member", Write("ConsoleRemoveMember"), 16, |it| Box::pin(cluster::remove(it))),
     ("disarm-alarm", Write("ConsoleDisarmAlarm"), 16, |it| Box::pin(cluster::disarm(it))),
+    ("disconnect", Write("ConsoleDisconnect"), 16, |it| Box::pin(clients::disconnect(it))),
 ];
 
 /// `request` is the memory of the arguments.

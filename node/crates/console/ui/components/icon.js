@@ -8,6 +8,7 @@ const PATHS = {
   history: 'M3.5 14A8.7 8.7 0 1 0 4 8.5M3.5 4v4.5H8M12 8v4l3 2',
   live: 'M13 3 5 14h6l-1 7 9-11h-6z',
   leases: 'M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3',
+  clients: 'M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8zM4 21a8 6 0 0 1 16 0',
   operations: 'M4 7h9M17 7h3M4 17h3M11 17h9M13 4h4v6h-4zM7 14h4v6H7z',
   prefix: 'M3 5h6l2 3h10v11H3z',
   value: 'M6 3h8l5 5v13H6zM14 3v5h5',

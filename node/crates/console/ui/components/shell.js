@@ -16,6 +16,7 @@ export const PAGES = /** @type {const} */ ([
   ['history', 'History'],
   ['live', 'Live'],
   ['leases', 'Leases'],
+  ['clients', 'Clients'],
   ['operations', 'Operations'],
 ]);
 
@@ -47,7 +48,7 @@ function banner({ member, hasLeader }, error) {
  * @param {import('../lib/dom.js').Child[]} content
  */
 export function shell(page, session, error, ...content) {
-  const hasWrites = ['keys', 'history', 'leases', 'operations'].includes(page);
+  const hasWrites = ['keys', 'history', 'leases', 'clients', 'operations'].includes(page);
   return div(error ? 'shell stale' : 'shell',
     h('header', { class: 'sidebar' },
       button('Skip to content', () => document.querySelector('main')?.focus(), { kind: 'skip' }),

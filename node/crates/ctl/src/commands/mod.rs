@@ -13,6 +13,7 @@ pub(crate) mod migration;
 pub(crate) mod mirror;
 pub(crate) mod offline;
 mod source;
+pub(crate) mod tenancy;
 pub(crate) mod transfer;
 pub(crate) mod v2;
 
@@ -43,6 +44,8 @@ pub(crate) enum Command {
     #[command(flatten)]
     Du(du::Command),
     #[command(flatten)]
+    Tenancy(tenancy::Command),
+    #[command(flatten)]
     Transfer(transfer::Command),
     #[command(flatten)]
     History(history::Command),
@@ -63,6 +66,7 @@ impl Command {
             Self::Offline(command) => command.run(context).await,
             Self::Doctor(command) => command.run(context).await,
             Self::Du(command) => command.run(context).await,
+            Self::Tenancy(command) => command.run(context).await,
             Self::Transfer(command) => command.run(context).await,
             Self::History(command) => command.run(context).await,
             Self::Migration(command) => command.run(context).await,

@@ -93,6 +93,11 @@ impl Output {
         write!(self.writer, "{style}{text}{style:#}").map_err(write_failure)
     }
 
+    /// Empties a terminal, and moves its cursor to the top.
+    pub(crate) fn clear_screen(&mut self) -> Outcome {
+        self.writer.write_all(b"\x1b[H\x1b[J").map_err(write_failure)
+    }
+
     /// Writes a key or a value and a line break, as `\x66\x6f` with `--hex`.
     pub(crate) fn data_line(&mut self, bytes: &[u8]) -> Outcome {
         match self.hex {

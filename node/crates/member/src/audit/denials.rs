@@ -2,6 +2,7 @@
 //! every denied request is still counted.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// How many distinct denials a window tracks. Further ones are counted by method only.
 const DISTINCT_MAX: usize = 100;
@@ -13,6 +14,8 @@ const VARIOUS: &str = "(various)";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Denial {
     pub(super) user: String,
+    /// Without the port, which a client may change for each request.
+    pub(super) host: Option<IpAddr>,
     pub(super) method: &'static str,
     pub(super) error: String,
 }
@@ -48,7 +51,10 @@ impl Denials {
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (Denial, u64)> + use<> {
         let Self { repeats, overflow } = std::mem::take(self);
         let overflow = overflow.into_iter().map(|(method, count)| {
-            (Denial { user: VARIOUS.to_owned(), method, error: VARIOUS.to_owned() }, count)
+            (
+                Denial { user: VARIOUS.to_owned(), host: None, method, error: VARIOUS.to_owned() },
+                count,
+            )
         });
         repeats.into_iter().filter(|(_, count)| *count > 0).chain(overflow)
     }
@@ -59,7 +65,7 @@ mod tests {
     use super::*;
 
     fn denial(user: impl ToString) -> Denial {
-        Denial { user: user.to_string(), method: "Put", error: "denied".to_owned() }
+        Denial { user: user.to_string(), host: None, method: "Put", error: "denied".to_owned() }
     }
 
     #[test]

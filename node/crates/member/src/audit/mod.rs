@@ -8,6 +8,7 @@
 
 mod denials;
 
+use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -26,6 +27,15 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// Shared by all servers in the process, like the log output whose volume it bounds.
 static DENIALS: LazyLock<Mutex<Denials>> = LazyLock::new(Mutex::default);
+
+tokio::task_local! {
+    /// The address of the connection that the current task or thread works for.
+    pub static REMOTE: Option<SocketAddr>;
+}
+
+fn remote() -> Option<SocketAddr> {
+    REMOTE.try_with(|address| *address).ok().flatten()
+}
 
 /// Returns the name under which a caller is logged.
 #[must_use]
@@ -73,10 +83,11 @@ pub fn log_change(user: &str, method: &str, subject: &str, outcome: &str, error:
     let user = &*truncated(user, USER_BYTES_MAX);
     let subject = &*truncated(subject, TEXT_BYTES_MAX);
     let error = &*truncated(error, TEXT_BYTES_MAX);
+    let remote = remote().map(|address| address.to_string()).unwrap_or_default();
     if outcome == "done" {
-        tracing::info!(user, method, subject, outcome, error, "audit");
+        tracing::info!(user, method, subject, outcome, error, remote, "audit");
     } else {
-        tracing::warn!(user, method, subject, outcome, error, "audit");
+        tracing::warn!(user, method, subject, outcome, error, remote, "audit");
     }
 }
 
@@ -84,6 +95,7 @@ pub fn log_change(user: &str, method: &str, subject: &str, outcome: &str, error:
 pub fn deny(user: &str, method: &'static str, error: &str) -> bool {
     let denial = Denial {
         user: truncated(user, USER_BYTES_MAX).into_owned(),
+        host: remote().map(|address| address.ip()),
         method,
         error: truncated(error, TEXT_BYTES_MAX).into_owned(),
     };
@@ -121,8 +133,9 @@ fn flush() {
 }
 
 fn log_denials(denial: &Denial, count: u64) {
-    let Denial { user, method, error } = denial;
-    tracing::warn!(user, method, subject = "", outcome = "refused", error, count, "audit");
+    let Denial { user, host, method, error } = denial;
+    let remote = host.map(|host| host.to_string()).unwrap_or_default();
+    tracing::warn!(user, method, subject = "", outcome = "refused", error, count, remote, "audit");
 }
 
 /// Logs the pending counts when it is dropped. A server holds one until it has stopped.

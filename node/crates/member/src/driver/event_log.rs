@@ -60,6 +60,7 @@ impl ServerHost {
 
     fn log_storage(&mut self, event: &Event<'_>, state: State<'_>) {
         let (config, store) = (|| self.shared.reloadable.read().clone(), state.machine.store());
+        let quota = || state.machine.tenancy().cluster_quota().or_else(|| config().quota());
         match *event {
             Event::SnapshotIgnored(position) => log::ignored_snapshot(position),
             Event::Installing(position) => {
@@ -71,9 +72,9 @@ impl ServerHost {
             }
             Event::WritesResumed => log::writes_resumed(),
             Event::RaisingAlarm(why) => {
-                log::raising_space_alarm(why, self.directory(why), &config(), store.quota_bytes())
+                log::raising_space_alarm(why, self.directory(why), quota(), store.quota_bytes())
             }
-            Event::ClearingAlarm => log::clearing_space_alarm(&config()),
+            Event::ClearingAlarm => log::clearing_space_alarm(quota()),
             Event::ClearingAlarmOf(id) => log::clearing_alarm_of(id),
             Event::SlowReadsCancelled { ranges, snapshots, bytes } => {
                 log::cancelled_slow_reads(ranges, snapshots, bytes)

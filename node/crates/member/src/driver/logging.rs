@@ -465,12 +465,12 @@ const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, Li
 pub(super) fn raising_space_alarm(
     shortage: Shortage,
     path: &Path,
-    config: &Reloadable,
+    quota: Option<u64>,
     in_use: u64,
 ) {
     match shortage {
         Shortage::Quota | Shortage::Compaction => tracing::warn!(
-            "quota-size-bytes" = config.quota().unwrap_or(0),
+            "quota-size-bytes" = quota.unwrap_or(0),
             "db-size-in-use-bytes" = in_use,
             "message exceeded backend quota; raising alarm"
         ),
@@ -489,8 +489,8 @@ pub(super) fn raising_space_alarm(
 }
 
 /// The member proposes to clear its NOSPACE alarm.
-pub(super) fn clearing_space_alarm(config: &Reloadable) {
-    let quota = config.quota().unwrap_or(0);
+pub(super) fn clearing_space_alarm(quota: Option<u64>) {
+    let quota = quota.unwrap_or(0);
     tracing::info!("quota-size-bytes" = quota, "space is available again; clearing alarm");
 }
 

@@ -36,6 +36,7 @@ const GAUGES: &[Gauge<Handle>] = &[
     ("revd_auto_compaction_enabled", "Whether this member has a retention.", |member| {
         member.reloadable().auto_compaction.retain().is_some().into()
     }),
+    ("revd_leases", "Leases that exist.", |member| member.view().lease_count() as i64),
     ("revd_failover_enabled", "Whether fast failover is enabled on this member.", |member| {
         member.options().has_fast_failover().into()
     }),

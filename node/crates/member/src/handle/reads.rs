@@ -40,6 +40,11 @@ impl Handle {
         &self.shared.view
     }
 
+    /// Returns the quotas, the limits and the owners of leases.
+    pub fn tenancy(&self) -> &revd_replica::tenancy::Tenancy {
+        &self.shared.tenancy
+    }
+
     /// Returns the published RBAC state (users, roles and permissions), for authorizing reads.
     pub fn permissions(&self) -> &PublishedPermissions {
         &self.shared.permissions

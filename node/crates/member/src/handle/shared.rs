@@ -39,6 +39,7 @@ pub(crate) struct Shared {
     /// Measured while snapshots or backups are sent.
     pub(crate) commit_latency: Arc<CommitLatency>,
     pub(crate) permissions: PublishedPermissions,
+    pub(crate) tenancy: revd_replica::tenancy::Tenancy,
     pub(crate) v2: v2::View,
     pub(crate) meters: Meters,
     pub(crate) storage_meters: StorageMeters,
@@ -132,6 +133,7 @@ impl Shared {
             view: machine.view(),
             hub: machine.hub(),
             permissions: machine.permissions(),
+            tenancy: machine.tenancy().clone(),
             v2: machine.v2().view().clone(),
             meters: Meters::default(),
             storage_meters: StorageMeters::default(),

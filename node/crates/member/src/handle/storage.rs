@@ -40,8 +40,8 @@ impl Handle {
 
     /// Returns the storage quota in bytes, or `None` if it is disabled.
     pub fn quota(&self) -> Option<i64> {
-        // The option is an `i64`, so the conversion cannot fail.
-        self.reloadable().quota().map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
+        let quota = self.tenancy().cluster_quota().or_else(|| self.reloadable().quota());
+        quota.map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
     }
 
     /// Returns whether a write that needs `cost` bytes appears to fit within the quota and on the

@@ -32,6 +32,7 @@ const NAMES: [&str; OPERATION_COUNT] = [
     "TokenKey",
     "Downgrade",
     "Noop",
+    "Limits",
     "Range",
     "ReadonlyTxn",
 ];

@@ -26,7 +26,7 @@ use revd_replica::{Author, Caller, Membership, Rejected};
 
 use super::confirm::{self, Confirmation};
 use super::reply::{self, Reply};
-use super::transfer;
+use super::{clients, transfer};
 use crate::error::{CallError, WIRE_ERRORS, error_text};
 use crate::handle::Handle;
 use crate::peer::client::change::{
@@ -95,8 +95,8 @@ fn write_error(error: &CallError) -> Reply {
 pub fn is_meant<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     let path = path.strip_prefix(confirm::PREFIX).unwrap_or(path);
-    let is_change =
-        path == ADD || [REMOVE, PROMOTE, TRANSFER].iter().any(|it| path.starts_with(it));
+    let is_change = path == ADD
+        || [REMOVE, PROMOTE, TRANSFER, clients::PATH].iter().any(|it| path.starts_with(it));
     is_change && request.method() == Method::POST
 }
 
@@ -121,6 +121,12 @@ where
         || handle.is_following()
         || head.extensions.get::<NeedsConfirmation>().is_some();
     let request = ForwardedChange { path: path.to_owned(), body, caller };
+    if let Some(operation) = path.strip_prefix(clients::PATH) {
+        return match verify(handle, &request, clients::METHOD, true).await {
+            Ok(()) => clients::answer(handle, operation, request.body).await,
+            Err(error) => write_error(&error),
+        };
+    }
     if let Some(to) = path.strip_prefix(TRANSFER).and_then(|id| id.parse().ok()) {
         let outcome = async {
             verify(handle, &request, transfer::METHOD, is_protected).await?;

@@ -7,6 +7,7 @@
 //! | `POST /members/add`, `/members/remove/7`, `/members/promote/7` | the leader | [`change`] |
 //! | `POST /members/transfer/7` | the leader | [`transfer`] |
 //! | `POST /revd/confirm/members/…` | any member | `confirm` |
+//! | `POST /revd/clients/…` | any member | [`clients`] |
 //! | `POST /revd/hashes` | any member | [`hashes`] |
 //! | `POST /revd/terms` | any member | [`terms`] |
 //! | `POST /revd/health` | any member | `health` |
@@ -22,6 +23,7 @@
 //! field implies the behaviour from before that field was added.
 
 pub mod change;
+pub mod clients;
 mod confirm;
 pub mod entries;
 #[cfg(feature = "fuzzing")]

@@ -70,12 +70,14 @@ pub enum Tag {
     V2 = 19,
     /// [`Command::Migration`]
     Migration = 20,
+    /// [`Command::Limits`]
+    Limits = 21,
 }
 
 impl Tag {
     /// The highest kind that this release supports. Members exchange it, because a cluster can use
     /// a kind only once all members support it.
-    pub const NEWEST: Self = Self::Migration;
+    pub const NEWEST: Self = Self::Limits;
 }
 
 /// The user who sent a command. The command is authorized again at apply time.
@@ -242,6 +244,7 @@ fn encode_command(command: &Command, request: RequestId, author: &Author) -> Byt
         Command::Migration(step) => {
             message(Tag::Migration, request, author, &step::Payload::from(&**step))
         }
+        Command::Limits(change) => message(Tag::Limits, request, author, &**change),
         Command::MigrationState(_)
         | Command::TokenKey(_)
         | Command::Downgrade(_)
@@ -414,6 +417,7 @@ fn decode_payload(kind: u8, payload: Bytes) -> Result<Command, EntryError> {
         k if k == Tag::Migration as u8 => {
             Command::Migration(Box::new(read_into::<step::Payload, _>(kind, payload)?))
         }
+        k if k == Tag::Limits as u8 => Command::Limits(Box::new(read(kind, payload)?)),
         other => return Err(EntryError::Kind(other)),
     })
 }

@@ -17,7 +17,7 @@ use crate::command::cluster::DowngradeChange;
 use crate::command::cluster::Member;
 use crate::migration::state::MigrationState;
 use crate::migration::step;
-use crate::{auth, v2};
+use crate::{auth, tenancy, v2};
 
 /// A request id, unique over the lifetime of a cluster. It matches a result to the waiting call; 0
 /// means that no call is waiting.
@@ -113,6 +113,8 @@ pub enum Command {
     Downgrade(DowngradeChange),
     /// Change nothing. It takes the log index of an imported entry that has no equivalent.
     Noop,
+    /// Change quotas and limits. All members must support it before it is proposed.
+    Limits(Box<tenancy::Change>),
 }
 
 /// The kind of a command, for metrics.
@@ -158,11 +160,13 @@ pub enum CommandType {
     Downgrade,
     /// [`Command::Noop`]
     Noop,
+    /// [`Command::Limits`]
+    Limits,
 }
 
 impl CommandType {
     /// The number of kinds.
-    pub const COUNT: usize = Self::Noop as usize + 1;
+    pub const COUNT: usize = Self::Limits as usize + 1;
 }
 
 impl Command {
@@ -189,6 +193,7 @@ impl Command {
             Self::TokenKey(_) => CommandType::TokenKey,
             Self::Downgrade(_) => CommandType::Downgrade,
             Self::Noop => CommandType::Noop,
+            Self::Limits(_) => CommandType::Limits,
         }
     }
 }
@@ -357,6 +362,9 @@ pub enum Rejected {
     /// The migration step is stale: the state has changed since the step was computed.
     #[error("the state on which this follows is not the present one")]
     Overtaken,
+    /// The quotas and limits would be too many, or too long.
+    #[error("there would be too many quotas or limits")]
+    TooManyLimits,
     /// The caller is not authorized, or the change to users and roles is invalid.
     #[error("{0}")]
     Auth(#[from] auth::Refused),
@@ -377,6 +385,7 @@ impl Rejected {
             Self::Following => 135,
             Self::NotFollowing => 136,
             Self::Overtaken => 137,
+            Self::TooManyLimits => 138,
             Self::Auth(refused) => refused.number(),
         }
     }

@@ -27,6 +27,8 @@ pub struct Context<H: Host> {
     /// The last change in Raft's output.
     pub role: RoleChange,
     pub(super) id: NodeId,
+    /// The configured quota. In `config`, that of the cluster replaces it.
+    pub(super) own_quota: Option<u64>,
     /// The start of this iteration.
     pub(super) now: Now,
     /// Any part may need a checkpoint sooner.

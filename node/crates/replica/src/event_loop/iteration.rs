@@ -193,7 +193,7 @@ impl<H: Host> EventLoop<H> {
             Request::Stop => self.shutdown.is_requested = true,
             Request::Reload(limits) => {
                 let before = cx.config.limits.auto_compaction;
-                cx.config.limits = limits;
+                (cx.config.limits, cx.own_quota) = (limits, limits.quota);
                 shortage::update_quota(cx);
                 if cx.config.limits.auto_compaction != before {
                     self.auto_compaction.reload(&cx.config, cx.now);
@@ -370,6 +370,7 @@ impl<H: Host> EventLoop<H> {
         }
         self.auto_compaction.poll(cx);
         self.membership.promote_learner(cx);
+        shortage::update_quota(cx);
         if shortage::review(cx)? {
             self.drop_cancelled_calls();
             self.wal_writes.retry(&mut self.cx)?;

@@ -138,6 +138,7 @@ impl<H: Host> EventLoop<H> {
                 id: consensus.status().id,
                 consensus: Lendable::new(consensus),
                 role: RoleChange::default(),
+                own_quota: config.limits.quota,
                 config,
                 machine,
                 shared,
@@ -146,6 +147,7 @@ impl<H: Host> EventLoop<H> {
             },
         };
         this.membership.members_changed(&mut this.cx);
+        shortage::update_quota(&mut this.cx);
         this.cx.publish_sizes();
         shortage::on_cluster_changed(&mut this.cx);
         // The only member of a cluster need not wait for an election timeout.

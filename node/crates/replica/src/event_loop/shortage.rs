@@ -15,7 +15,7 @@ use super::{Context, Event, Host};
 use crate::health::{Cause, Scope};
 use crate::planted::{Bug, planted};
 use crate::space::policy::{Cluster, Input, Shortage};
-use crate::state::machine::RaisedBy;
+use crate::state::alarms::RaisedBy;
 use crate::{Alarm, AlarmAction, AlarmType, Command, Demand, Fatal, Now};
 
 /// By how much the cost of a write may exceed the size of its request.
@@ -81,9 +81,14 @@ pub(super) fn on_over_quota(cx: &mut Context<impl Host>) {
     propose_own_alarm(cx);
 }
 
-/// Adopts the configured quota. An operator who raises it means to end the alarm.
+/// Adopts the cluster's quota, or else the configured one. An operator who raises it means to end
+/// the alarm.
 pub(super) fn update_quota(cx: &mut Context<impl Host>) {
+    cx.config.limits.quota = cx.machine.tenancy().cluster_quota().or(cx.own_quota);
     let quota = cx.config.limits.quota.map_or(Quota::UNLIMITED, Quota::new);
+    if quota.bytes() == cx.shared.quota().bytes() {
+        return;
+    }
     cx.monitor(|monitor, _| monitor.options.quota = cx.config.limits.quota);
     let is_raised = quota.bytes() > cx.shared.quota.swap(quota.bytes(), Relaxed);
     if is_raised && cx.quota_bytes() < quota.bytes() {

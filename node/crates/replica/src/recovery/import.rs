@@ -10,6 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use prost::Message;
 use revd_btree::Key;
 use revd_disk::Disk;
 use revd_mvcc::Store;
@@ -28,9 +29,12 @@ use crate::raft_log::vote::{Identity, VoteFile};
 use crate::recovery::force_new_cluster;
 use crate::recovery::recover::{self, TREE_FILE};
 use crate::snapshot::TreeFile;
+use crate::state::alarms::alarm_key;
 use crate::state::hash::StateHash;
-use crate::state::machine::{Machine, alarm_key};
+use crate::state::machine::Machine;
 use crate::state::members::{self, ALARMS, Member};
+use crate::state::tenancy::{LIMITS_ROW, TENANCY};
+use crate::tenancy::{self, Limits};
 use crate::v2::{V2, V2Import};
 
 /// The number of entry bytes to collect for one WAL append.
@@ -85,6 +89,7 @@ pub fn fingerprint(disk: Arc<dyn Disk>, dir: &Path) -> Result<u64, OpenError> {
         hash.update(row);
         true
     })?;
+    hash.update(&store.row(TENANCY, LIMITS_ROW)?.unwrap_or_default());
     Ok(hash.digest())
 }
 
@@ -95,6 +100,7 @@ pub struct NewMember {
     dir: PathBuf,
     identity: Identity,
     keys: BulkLoader,
+    has_limits: bool,
 }
 
 impl NewMember {
@@ -110,7 +116,7 @@ impl NewMember {
         recover::clear(&*disk, &dir)?;
         let options = revd_mvcc::store::StoreOptions::new(identity.owner());
         let keys = BulkLoader::begin(Arc::clone(&disk), &dir.join(TREE_FILE), &options)?;
-        Ok(Self { disk, dir, identity, keys })
+        Ok(Self { disk, dir, identity, keys, has_limits: false })
     }
 
     /// Starts an import from a backup in revd's native format, which `next` returns chunk by chunk.
@@ -134,8 +140,9 @@ impl NewMember {
         while let Some(chunk) = next()? {
             import.push(&chunk)?;
         }
+        let has_limits = import.is_complete() && import.row(TENANCY, LIMITS_ROW)?.is_some();
         let (keys, compactions) = import.into_bulk_loader()?;
-        Ok((Self { disk, dir, identity, keys }, compactions))
+        Ok((Self { disk, dir, identity, keys, has_limits }, compactions))
     }
 
     /// The writer for the key history and the leases.
@@ -154,12 +161,24 @@ impl NewMember {
         Ok(())
     }
 
+    /// Imports quotas and limits, which [`tenancy::decode`] has checked.
+    ///
+    /// # Errors
+    /// [`OpenError`]
+    pub fn limits(&mut self, limits: &Limits) -> Result<(), OpenError> {
+        if !tenancy::is_empty(limits) {
+            self.keys.row(TENANCY, LIMITS_ROW, &limits.encode_to_vec())?;
+            self.has_limits = true;
+        }
+        Ok(())
+    }
+
     /// Completes the tree, and returns the writer for the log entries that follow it.
     ///
     /// # Errors
     /// [`OpenError`]
     pub fn log(self, beginning: Beginning) -> Result<NewLog, OpenError> {
-        let Self { disk, dir, identity, mut keys } = self;
+        let Self { disk, dir, identity, mut keys, has_limits } = self;
         let Beginning { applied, members, removed, alarms, accounts, compactions, steps_back } =
             beginning;
         let ids = |is_learner| {
@@ -179,7 +198,14 @@ impl NewMember {
         }
         let (hash_algorithm, state_hash) = StateHash::at_next_term().to_meta();
         let origin = if steps_back { Origin::Restored } else { Origin::Installed };
-        let meta = CheckpointMeta { origin, applied, hash_algorithm, state_hash, configuration };
+        let meta = CheckpointMeta {
+            origin,
+            has_limits,
+            applied,
+            hash_algorithm,
+            state_hash,
+            configuration,
+        };
         keys.finish(compactions, &meta.encode())?;
         let mut options = crate::raft_log::store::wal_options();
         options.owner = identity.owner();

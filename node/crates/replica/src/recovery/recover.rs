@@ -221,7 +221,14 @@ pub(crate) fn read_checkpoint_meta(store: &Store) -> Result<CheckpointMeta, Open
 fn initial_meta(configuration: Configuration) -> CheckpointMeta {
     let (hash_algorithm, state_hash) = StateHash::new().to_meta();
     let applied = Position::default();
-    CheckpointMeta { origin: Origin::Grown, applied, hash_algorithm, state_hash, configuration }
+    CheckpointMeta {
+        origin: Origin::Grown,
+        has_limits: false,
+        applied,
+        hash_algorithm,
+        state_hash,
+        configuration,
+    }
 }
 
 /// Makes WAL corruption unrecoverable if the other members have no quorum without this one.

@@ -147,6 +147,7 @@ pub fn table_contents(table: Table) -> &'static str {
         members::ALARMS => "the alarms",
         crate::auth::AUTH => "the users and roles; authentication may now be disabled",
         crate::v2::V2 => "the keys of the v2 API",
+        crate::state::tenancy::TENANCY => "the quotas and limits, and the owners of leases",
         _ => "the progress of an archive or a live migration",
     }
 }

@@ -11,6 +11,7 @@
 //! | `auth`, `authUsers`, `authRoles` | users and roles, if the auth state was ever changed |
 //! | `meta` | the compacted revision |
 //! | `revdV2` | the nodes of the v2 API, if there are any; etcd ignores this bucket |
+//! | `revdLimits` | the quotas and limits, if there are any; etcd ignores this bucket too |
 //! | `lease` | all leases |
 //! | `key` | the key history |
 //!
@@ -30,11 +31,14 @@ use crate::command::AlarmType;
 use crate::migration::step::PARTS;
 use crate::state::journal::JOURNAL;
 use crate::state::members::{ALARMS, CLUSTER, MEMBERS};
+use crate::tenancy::Current;
 use crate::v2::{self, V2};
 
 const LEASE_BUCKET: &[u8] = b"lease";
 /// The bucket with the nodes of the v2 API. The keys are sequence numbers.
 pub const V2_BUCKET: &str = "revdV2";
+/// The bucket with the quotas and limits, in one record.
+pub const LIMITS_BUCKET: &str = "revdLimits";
 const KEY_BUCKET: &[u8] = b"key";
 
 /// The maximum key length in the `key` bucket: a revision plus the tombstone marker.
@@ -48,6 +52,7 @@ const BBOLT_KEY_BYTES_MAX: usize = 32_768;
 #[must_use = "this value keeps disk space until it is dropped"]
 pub struct Source {
     export: Export,
+    limits: Option<Arc<Current>>,
     /// Shared with the state machine, which counts the backups in progress.
     counted: Arc<()>,
 }
@@ -78,8 +83,8 @@ impl LeaseRow {
 }
 
 impl Source {
-    pub(crate) fn new(export: Export, counted: &Arc<()>) -> Self {
-        Self { export, counted: Arc::clone(counted) }
+    pub(crate) fn new(export: Export, limits: Option<Arc<Current>>, counted: &Arc<()>) -> Self {
+        Self { export, limits, counted: Arc::clone(counted) }
     }
 
     /// Produces the backup in revd's native format instead of etcd's.
@@ -104,8 +109,10 @@ impl Source {
         self,
         mut progress: impl FnMut(usize),
     ) -> Result<Backup, ExportError> {
-        let Self { export, counted } = self;
-        let (small, mut layout) = (small_buckets(&export)?, Layout::new());
+        let Self { export, limits, counted } = self;
+        let (mut small, mut layout) = (small_buckets(&export)?, Layout::new());
+        let record = limits.map(|it| (b"limits".to_vec(), it.limits.encode_to_vec()));
+        small.extend(record.map(|record| (LIMITS_BUCKET.as_bytes(), vec![record])));
         for (name, records) in &small {
             layout.bucket(name);
             records.iter().for_each(|(key, value)| layout.record(key, value.len()));

@@ -19,18 +19,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use revd_btree::Key;
 use revd_mvcc::internal::KnownDamage;
 use revd_mvcc::internal::{PREFETCH_KEYS, prefetch_keys, take_put_rejection};
 use revd_mvcc::store::ScrubPosition;
 use revd_mvcc::{self as mvcc, Hub, Quota, Store, View};
 use revd_raft::{ConfChange, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
 
+use super::alarms::{RaisedBy, load_alarms};
 use super::overrun::Overrun;
+use super::tenancy;
 use crate::auth::{Auth, PublishedPermissions};
 use crate::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::command::entry::{self, DecodedEntry, EntryError};
-use crate::command::{Alarm, AlarmType, Applied, Command, Rejected, RequestId, Response};
+use crate::command::{Alarm, Applied, Command, Rejected, RequestId, Response};
 use crate::consensus::Committed;
 pub use crate::consensus::committed::Reconfigured;
 use crate::corruption_check::HashHistory;
@@ -46,9 +47,10 @@ use crate::state::backup;
 use crate::state::hash::{Effects, StateHash};
 use crate::state::journal::{Recorder, replicated_row};
 use crate::state::lineage::StoredLineage;
-use crate::state::members::{ALARMS, Members};
+use crate::state::members::Members;
 use crate::state::prefetch::Prefetching;
 use crate::state::responses::Responses;
+use crate::tenancy::Tenancy;
 use crate::v2;
 
 /// The replicated state machine: key space, leases, members, alarms, users and the v2 store.
@@ -61,6 +63,7 @@ pub struct Machine {
     /// Whether the auth state has changed since it was published.
     pub(crate) is_auth_new: bool,
     permissions: PublishedPermissions,
+    pub(crate) tenancy: Tenancy,
     pub(crate) v2: v2::Store,
     pub(crate) counted: Applications,
     pub(crate) responses: Responses,
@@ -123,7 +126,7 @@ const CONCURRENT_BACKUPS_MAX: usize = 2;
 impl Machine {
     /// Creates the state machine for an opened store.
     pub(crate) fn new(
-        store: Store,
+        mut store: Store,
         meta: CheckpointMeta,
         file: TreeFile,
     ) -> Result<Self, revd_mvcc::store::Fatal> {
@@ -133,7 +136,10 @@ impl Machine {
             false => load_alarms(&store)?,
         };
         let auth = Arc::new(Auth::load(&store)?);
+        let tenancy = Tenancy::default();
+        tenancy::load(&mut store, meta.has_limits, &tenancy)?;
         Ok(Self {
+            tenancy,
             lineage: StoredLineage::load(&store, meta.origin)?,
             permissions: PublishedPermissions::new(Arc::clone(&auth)),
             v2: v2::Store::load(&store, &auth)?,
@@ -238,6 +244,11 @@ impl Machine {
             EntryKind::Configuration => self.apply_configuration(entry, result)?,
         };
         self.lineage.is_restored = false;
+        for change in &result.leases[leases..] {
+            if let LeaseChange::Revoked { id } = change {
+                self.remove_owner(*id)?;
+            }
+        }
         self.hash.add(Effects {
             index: entry.position.index,
             kind: entry.kind,
@@ -510,7 +521,8 @@ impl Machine {
         }
         let (hash_algorithm, state_hash) = self.hash.to_meta();
         let origin = if self.lineage.is_restored { Origin::Restored } else { origin };
-        CheckpointMeta { origin, applied, hash_algorithm, state_hash, configuration }
+        let has_limits = self.tenancy.current().is_some();
+        CheckpointMeta { origin, has_limits, applied, hash_algorithm, state_hash, configuration }
     }
 
     /// Starts a snapshot of the current state for a lagging member. `None` if too many snapshots
@@ -553,7 +565,7 @@ impl Machine {
             return Ok(None);
         }
         let Some(export) = self.export_store()? else { return Ok(None) };
-        Ok(Some(backup::Source::new(export, &self.backups)))
+        Ok(Some(backup::Source::new(export, self.tenancy.current(), &self.backups)))
     }
 
     /// The location of the tree file, next to which snapshots are received.
@@ -621,7 +633,7 @@ impl Machine {
     /// If the snapshot is not newer than the applied state.
     pub fn installed(&mut self, installation: Installation) -> Result<Installed, Fatal> {
         assert!(self.is_installing(), "`installed` was called, but no snapshot is being installed");
-        let Installation { store, meta } = installation;
+        let Installation { mut store, meta } = installation;
         assert!(
             meta.applied.index > self.applied.index,
             "the snapshot at index {} is not newer than the applied index {}",
@@ -632,6 +644,9 @@ impl Machine {
             self.members = Members::load(&store)?;
         }
         self.alarms = load_alarms(&store)?;
+        if !planted(Bug::InstallWithoutLimits) {
+            tenancy::load(&mut store, meta.has_limits, &self.tenancy)?;
+        }
         self.lineage = StoredLineage::load(&store, meta.origin)?;
         if !planted(Bug::InstallWithoutUsers) {
             self.auth = Arc::new(Auth::load(&store)?);
@@ -744,56 +759,4 @@ impl Machine {
     pub fn store(&self) -> &Store {
         &self.store
     }
-
-    /// Whether any member has an active alarm of this type.
-    pub(crate) fn has_alarm(&self, alarm: AlarmType) -> bool {
-        self.alarms.keys().any(|active| active.alarm == alarm)
-    }
-
-    /// Rejects a command that an active alarm forbids.
-    pub(crate) fn check_alarms(&self, command: &Command) -> Result<(), Rejected> {
-        if self.alarms.is_empty() {
-            return Ok(());
-        }
-        if self.has_alarm(AlarmType::Corrupt) && apply::changes_keys_or_leases(command) {
-            return Err(Rejected::Corrupt);
-        }
-        if self.has_alarm(AlarmType::NoSpace) && command.cost() > 0 {
-            return Err(Rejected::NoSpace);
-        }
-        Ok(())
-    }
-}
-
-/// Who has raised a NOSPACE alarm. A member clears only its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RaisedBy {
-    Member,
-    Client,
-}
-
-impl RaisedBy {
-    /// The value of the alarm's row.
-    pub(crate) const fn row(self) -> &'static [u8] {
-        match self {
-            Self::Member => &[],
-            Self::Client => &[1],
-        }
-    }
-}
-
-/// The key of an alarm's row in the tree.
-pub(crate) fn alarm_key(alarm: Alarm) -> Key {
-    Key { main: alarm.member, sub: u64::from(alarm.alarm.number()), kind: 0 }
-}
-
-fn load_alarms(store: &Store) -> Result<BTreeMap<Alarm, RaisedBy>, revd_mvcc::store::Fatal> {
-    let mut alarms = BTreeMap::new();
-    store.scan_rows(ALARMS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, row| {
-        let by = if row == RaisedBy::Client.row() { RaisedBy::Client } else { RaisedBy::Member };
-        let alarm = i32::try_from(key.sub).ok().and_then(AlarmType::from_number);
-        alarms.extend(alarm.map(|alarm| (Alarm { member: key.main, alarm }, by)));
-        true
-    })?;
-    Ok(alarms)
 }

@@ -174,6 +174,7 @@ fn with_a_corrupt_marker_all_files_are_quarantined() {
 fn write_legacy_tree(disk: &Sim, founders: u64) {
     let machine = open(disk, founders).unwrap().machine;
     let meta = CheckpointMeta {
+        has_limits: false,
         origin: Origin::Grown,
         applied: machine.applied(),
         hash_algorithm: revd_replica::state::hash::ALGORITHM,

@@ -212,6 +212,28 @@ fn a_quota_that_is_raised_above_the_data_ends_the_alarm() {
 }
 
 #[test]
+fn the_quota_of_the_cluster_replaces_that_of_a_member_also_after_a_restart() {
+    use revd_replica::tenancy::{Change, Limits};
+    let (disk, config) = (Sim::new(1), config_with(|it| it.limits.quota = Some(1 << 20)));
+    let mut member = Process::start(&disk, settings(1, 1), config.clone());
+    assert_alarm_stays(&mut member);
+    let set = |member: &mut Process, cluster_bytes| {
+        let limits = Some(Limits { cluster_bytes, ..Limits::default() });
+        let change = Change { limits, sets_cluster_bytes: true, replaces_all: false };
+        member.execute(&Caller::Anonymous, Command::Limits(Box::new(change))).unwrap();
+        member.settle().unwrap();
+    };
+    set(&mut member, 8 << 20);
+    member.execute(&Caller::Anonymous, put(1 << 20)).unwrap();
+    member.checkpoint().unwrap();
+    drop(member);
+    let mut member = Process::start(&disk, settings(1, 1), config);
+    member.execute(&Caller::Anonymous, put(1 << 20)).unwrap();
+    set(&mut member, 0);
+    assert_eq!(member.execute(&Caller::Anonymous, put(1)).err(), Some(Rejected::NoSpace));
+}
+
+#[test]
 fn the_alarm_stays_while_the_wal_cannot_allocate_its_next_file() {
     let (disk, mut settings) = (Sim::new(1), settings(1, 1));
     (settings.log.segment_bytes, settings.log.first_segment_bytes) = (64 << 20, Some(1 << 20));

@@ -299,7 +299,7 @@ impl World {
         if let Some(command) = self.clear_alarm() {
             return self.write(command);
         }
-        if let Some(command) = self.migration_step() {
+        if let Some(command) = self.migration_step().or_else(|| self.change_of_quotas()) {
             return self.write(command);
         }
         if !self.healing && self.rng.permille(2) && self.plan.compactions > 0 {
@@ -426,7 +426,11 @@ impl World {
         let mut success = vec![put(key.clone(), self.clients.value(&mut self.rng))];
         let other = self.key();
         if other != key {
-            success.push(put(other, self.clients.value(&mut self.rng)));
+            // A deletion may make room for the put.
+            success.push(match self.plan.has_quotas && self.rng.permille(500) {
+                true => Op::DeleteRange(DeleteRange { key: other, ..DeleteRange::default() }),
+                false => put(other, self.clients.value(&mut self.rng)),
+            });
         }
         if self.plan.has_users && self.rng.permille(500) {
             success = vec![Op::Txn(Txn { success, ..Txn::default() })];
@@ -640,6 +644,9 @@ impl World {
             Rejected::Auth(Refused::Denied) => self.totals.denied += 1,
             Rejected::Auth(Refused::Anonymous) => self.totals.nameless += 1,
             Rejected::Auth(Refused::OldRevision) => self.totals.outdated += 1,
+            Rejected::KeySpace(revd_mvcc::store::Rejected::OverQuota(_)) => {
+                self.totals.over_prefix_quota += 1
+            }
             Rejected::Following => self.totals.left_to_source += 1,
             Rejected::Overtaken => self.totals.overtaken += 1,
             _ => {}

@@ -66,6 +66,7 @@ impl World {
         self.oracle.state_hashed(&hashes).map_err(by(idx))?;
         let model = &self.oracle.model;
         compare_keys(&machine.view(), model).map_err(by(idx))?;
+        self.totals.recounts += crate::quotas::recount(machine, model).map_err(by(idx))?;
         let users = self.oracle.users.after(applied.index.0);
         compare_users(&machine.permissions().auth(), users).map_err(by(idx))?;
         crate::v2::compare_events(machine.v2(), &model.v2).map_err(by(idx))?;
@@ -141,6 +142,12 @@ fn compare_all(machine: &Machine, model: &Model) -> Checked {
             && machine.members().removed().eq(model.removed.iter().copied()),
         "knows the members {members:?}, it should be {:?}",
         model.members
+    );
+    let quotas = crate::quotas::quotas_of(machine);
+    ensure!(
+        quotas.iter().eq(model.quotas.values()),
+        "has the quotas {quotas:?}, not {:?}",
+        model.quotas
     );
     let alarms: BTreeSet<_> = machine.alarms().collect();
     ensure!(alarms == model.alarms, "knows the alarms {alarms:?}, it should be {:?}", model.alarms);

@@ -57,6 +57,7 @@ mod plan;
 mod planted;
 mod power_loss;
 mod publish_probe;
+mod quotas;
 mod self_managed;
 mod snapshot;
 #[path = "../support/mod.rs"]
@@ -156,6 +157,8 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.v2_errors, 12_000, "v2 changes that failed"),
         (totals.v2_expired, 1_500, "v2 nodes expired"),
         (totals.snapshots_with_v2, 300, "snapshots installed in runs with the v2 API"),
+        (totals.recounts, 3_000, "usages of quotas recounted"),
+        (totals.over_prefix_quota, 3_000, "writes rejected by the quota of a prefix"),
         (totals.migration_steps, 16_000, "live migration steps"),
         (totals.left_to_source, 11_000, "writes rejected during live migration"),
         (totals.overtaken, 8_000, "stale live migration steps"),

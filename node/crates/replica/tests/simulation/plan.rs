@@ -95,6 +95,8 @@ pub(crate) struct Plan {
     pub(crate) has_users: bool,
     /// True if clients also use the v2 API.
     pub(crate) has_v2: bool,
+    /// True if clients set quotas by prefix.
+    pub(crate) has_quotas: bool,
     /// True if the run includes live migrations.
     pub(crate) has_migration: bool,
 }
@@ -197,6 +199,7 @@ impl Plan {
             compactions: rng.pick(&[0, 2, 10]),
             has_users: false,
             has_v2: false,
+            has_quotas: false,
             has_migration: false,
             raft,
         }

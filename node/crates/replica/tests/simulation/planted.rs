@@ -38,7 +38,7 @@ impl Bug {
 
 /// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
 /// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
-const PLANTED: [(Bug, u64, &str); 54] = [
+const PLANTED: [(Bug, u64, &str); 56] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 100, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
@@ -59,6 +59,8 @@ const PLANTED: [(Bug, u64, &str); 54] = [
     (Replica(GiveUpRootBefore), 20, "a member that does not recover from the older root"),
     (Replica(ForgetRefill), 20, "a vote or acknowledgement by a member that has lost data"),
     (Replica(InstallWithoutUsers), 60, "a stale auth state after a snapshot"),
+    (Replica(InstallWithoutLimits), 100, "a usage that is stale after a snapshot"),
+    (Replica(ForgetLimits), 100, "a member without its quotas after a restart"),
     (Replica(InstallWithoutV2), 60, "a member that lacks v2 nodes after a snapshot"),
     (Replica(HoldOlderKeys), 60, "a read of a value that was never permitted"),
     (Replica(HoldOlderRights), 60, "a read after its permission was revoked"),

@@ -63,6 +63,8 @@ revd_sim::totals! {
     v2_errors: "v2 changes that failed",
     v2_expired: "v2 nodes expired",
     snapshots_with_v2: "snapshots installed in runs with the v2 API",
+    recounts: "usages of quotas recounted",
+    over_prefix_quota: "writes rejected by the quota of a prefix",
     migration_steps: "live migration steps",
     left_to_source: "writes rejected during live migration",
     overtaken: "stale live migration steps",

@@ -33,6 +33,7 @@ impl World {
                     | Command::Alarm { .. }
                     | Command::Membership(_)
                     | Command::Auth(_)
+                    | Command::Limits(_)
                     | Command::V2(_)
                     | Command::Migration(_)
             )

@@ -34,6 +34,9 @@ const SEEDS_WITH_V2: u64 = 4;
 /// v2 API.
 const SEEDS_WITH_MIGRATION: u64 = 10;
 
+/// One seed in this many has quotas by prefix.
+const SEEDS_WITH_QUOTAS: u64 = 7;
+
 /// In one seed of this many, the machines do not know the time of day when they start.
 const SEEDS_WITH_RESET_CLOCKS: u64 = 3;
 
@@ -95,6 +98,7 @@ impl runs::World for World {
         let mut plan = Plan::new(&mut rng, if skips_chaos { length / 20 } else { length });
         plan.has_users = seed.is_multiple_of(SEEDS_WITH_USERS);
         plan.has_v2 = seed % SEEDS_WITH_V2 == 1;
+        plan.has_quotas = seed % SEEDS_WITH_QUOTAS == 2;
         plan.has_migration = [3, 5].contains(&(seed % SEEDS_WITH_MIGRATION));
         plan.resets_wall_clocks = seed % SEEDS_WITH_RESET_CLOCKS == 2;
         // This bug does harm only at a quota, which few plans have.

@@ -95,12 +95,13 @@ impl Host for RequestHost {
 
     fn audit(&self, user: &str, method: &'static str, subject: &str, outcome: Audited<'_>) {
         let log = |outcome, error| audit::log_change(user, method, subject, outcome, error);
-        match outcome {
+        // A write runs in a task of its own.
+        audit::REMOTE.sync_scope(self.account.address(), || match outcome {
             Audited::Done => log("done", ""),
             Audited::Failed(error) => log("failed", error),
             Audited::Refused(error) => _ = audit::deny(user, method, error),
             Audited::Unknown(error) => log("unknown", error),
-        }
+        });
     }
 }
 

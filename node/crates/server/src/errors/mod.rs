@@ -12,6 +12,7 @@ use revd_member::{CallError, Handle, Interruption, WriteError};
 use revd_mvcc as mvcc;
 use revd_replica as replica;
 use revd_replica::auth::Refused;
+use revd_replica::tenancy::{BYTES_MAX, ITEMS_MAX};
 
 use crate::limits::Exhausted;
 use crate::status::{Code, Status};
@@ -157,6 +158,9 @@ pub(crate) fn rejected(why: mvcc::store::Rejected) -> Status {
         mvcc::store::Rejected::Compacted => EtcdError::Compacted.into(),
         mvcc::store::Rejected::FutureRevision => EtcdError::FutureRevision.into(),
         mvcc::store::Rejected::Invalid(why) => invalid(why),
+        mvcc::store::Rejected::OverQuota(_) => {
+            Status::new(Code::FailedPrecondition, format!("revd: {why}"))
+        }
         other => Status::new(Code::Unknown, other.to_string()),
     }
 }
@@ -226,6 +230,7 @@ pub(crate) fn call_failed(why: CallError) -> Status {
             | replica::Rejected::NotFollowing
             | replica::Rejected::Overtaken,
         ) => EtcdError::Unhealthy.into(),
+        CallError::Rejected(replica::Rejected::TooManyLimits) => too_many_limits(),
         CallError::NoLeaderInTime => EtcdError::DeadlineExceeded.into(),
         CallError::Dropped => EtcdError::ProposalDropped.into(),
         CallError::NotCaughtUp => EtcdError::LearnerNotReady.into(),
@@ -245,6 +250,14 @@ pub(crate) fn call_failed(why: CallError) -> Status {
         CallError::NotPrimary => EtcdError::NotPrimaryLessor.into(),
         CallError::Stopped => EtcdError::Stopped.into(),
     }
+}
+
+fn too_many_limits() -> Status {
+    let text = format!(
+        "revd: a cluster can have {ITEMS_MAX} quotas and as many users with limits, of {BYTES_MAX} \
+         bytes in all; remove some",
+    );
+    Status::new(Code::FailedPrecondition, text)
 }
 
 /// The status for a failed read.

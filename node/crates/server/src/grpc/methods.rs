@@ -84,6 +84,13 @@ macro_rules! method_table {
             "revdpb.Tokens" auth {
                 "RotateKeys" => Unary Admin rotate_keys;
             }
+            "revdpb.Tenancy" tenancy {
+                "ListClients" => Unary Admin list_clients;
+                "Disconnect" => Unary Admin disconnect;
+                "GetLimits" => Unary Admin get_limits;
+                "SetLimits" => Unary Admin set_limits;
+                "UserLeases" => Unary Admin user_leases;
+            }
             "grpc.health.v1.Health" health {
                 "Check" => Unary Public check;
                 "Watch" => ServerStream Public watch;

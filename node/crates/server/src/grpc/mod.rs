@@ -20,6 +20,7 @@
 //! - `schema`, `descriptor`: the message types and HTTP paths from the .proto files;
 //! - [`traffic`], `span`: per-method metrics, and tracing hooks.
 
+pub(crate) mod admission;
 pub(crate) mod call;
 mod cost;
 mod descriptor;

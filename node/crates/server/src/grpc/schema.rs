@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn paths_and_names_come_from_the_proto_files() {
         let methods = &SCHEMA.methods;
-        assert_eq!(methods.iter().map(|method| method.paths.len()).sum::<usize>(), 54);
+        assert_eq!(methods.iter().map(|method| method.paths.len()).sum::<usize>(), 59);
         let named = |name: &str| methods.iter().find(|method| method.name == name);
         let revoke = named("/etcdserverpb.Lease/LeaseRevoke").unwrap();
         assert_eq!(revoke.paths, ["/v3/lease/revoke", "/v3/kv/lease/revoke"]);

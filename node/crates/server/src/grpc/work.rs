@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
@@ -12,19 +13,23 @@ use revd_mvcc::internal::work;
 use revd_net::task::{BoxFuture, boxed};
 use tokio_stream::{Stream, StreamExt};
 
+use super::admission::{Admit, Delay, Metered, after, metered};
 use super::call::{Call, LargeResponse, Messages};
 use super::exchange::{CallInput, EncodedResponse, Messages as EncodedMessages, Work};
+use super::traffic::Shape;
 use super::wire;
 use crate::auth::AccessLevel;
 use crate::errors;
+use crate::limits::clients::Count;
 use crate::limits::{Account, ReadClass, SHARED_BYTES_MIN, turn};
 use crate::status::Status;
 
 /// Decodes a single request. If the call is sampled, the request is recorded in its span.
 fn decode_single_request<Q: Message + Default + 'static>(
+    services: &dyn Admit,
     call: Call<CallInput>,
-) -> Result<Call<Q>, Status> {
-    let (call, input) = call.take();
+) -> Result<(Call<Q>, Option<Delay>), Status> {
+    let (mut call, input) = call.take();
     let CallInput::One(message) = input else {
         unreachable!("the input matches the method type (one request or a stream)")
     };
@@ -37,7 +42,8 @@ fn decode_single_request<Q: Message + Default + 'static>(
     if let Some(observer) = &call.observer {
         observer.decoded(&message);
     }
-    Ok(call.with(message))
+    let delay = services.admit(&mut call, &message);
+    Ok((call.with(message), delay))
 }
 
 /// The return type of a unary handler.
@@ -68,49 +74,60 @@ impl<A: Message> UnaryResponse for LargeResponse<A> {
 }
 
 /// Serves a unary method.
-pub(crate) fn unary<Q, R>(
+pub(crate) fn unary<S: Admit, Q, R>(
+    services: Arc<S>,
     call: Call<CallInput>,
-    serve: impl FnOnce(Call<Q>) -> R + Send + 'static,
+    serve: impl FnOnce(Arc<S>, Call<Q>) -> R + Send + 'static,
 ) -> Work
 where
     Q: Message + Default + Send + 'static,
     R: Future<Output = Result<EncodedResponse, Status>> + Send + 'static,
 {
-    match decode_single_request(call) {
-        Ok(call) => Work::One(Box::pin(serve(call))),
+    match decode_single_request(&*services, call) {
+        Ok((call, delay)) => {
+            let meter = call.account.meter().cloned();
+            let handler = Box::pin(Metered { meter, handler: serve(services, call) });
+            after(delay, Shape::Unary, Work::One(handler))
+        }
         Err(status) => Work::Failed(status.into()),
     }
 }
 
 /// Serves a server-streaming method.
-pub(crate) fn server_stream<Q, R>(
+pub(crate) fn server_stream<S: Admit, Q, R>(
+    services: Arc<S>,
     call: Call<CallInput>,
-    serve: impl FnOnce(Call<Q>) -> R + Send + 'static,
+    serve: impl FnOnce(Arc<S>, Call<Q>) -> R + Send + 'static,
 ) -> Work
 where
     Q: Message + Default + Send + 'static,
     R: Future<Output = Result<EncodedMessages, Status>> + Send + 'static,
 {
-    match decode_single_request(call) {
-        Ok(call) => Work::StreamPending(Box::pin(serve(call))),
+    match decode_single_request(&*services, call) {
+        Ok((call, delay)) => {
+            after(delay, Shape::ServerStream, Work::StreamPending(Box::pin(serve(services, call))))
+        }
         Err(status) => Work::Failed(status.into()),
     }
 }
 
 /// Serves a bidirectional streaming method.
-pub(crate) fn bidi_stream<Q, R>(
+pub(crate) fn bidi_stream<S: Admit, Q, R>(
+    services: Arc<S>,
     call: Call<CallInput>,
-    serve: impl FnOnce(Call<Messages<Q>>) -> R + Send + 'static,
+    serve: impl FnOnce(Arc<S>, Call<Messages<Q>>) -> R + Send + 'static,
 ) -> Work
 where
     Q: Message + Default + Send + 'static,
     R: Future<Output = Result<EncodedMessages, Status>> + Send + 'static,
 {
-    let (call, input) = call.take();
+    let (mut call, input) = call.take();
     let CallInput::Many(queue) = input else {
         unreachable!("the input matches the method type (one request or a stream)")
     };
-    Work::StreamPending(Box::pin(serve(call.with(Messages::new(queue.requests())))))
+    let delay = services.admit(&mut call, &());
+    let handler = serve(services, call.with(Messages::new(queue.requests())));
+    after(delay, Shape::BidiStream, Work::StreamPending(Box::pin(handler)))
 }
 
 /// Ready responses are batched up to this size, which is about one HTTP/2 frame.
@@ -229,6 +246,17 @@ impl<A: Streamed, S: Stream<Item = Result<A, Status>>> Stream for Batched<S> {
     type Item = Result<Bytes, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let meter = self.account.meter().cloned();
+        let polled = metered(meter.as_ref(), || self.poll_part(cx));
+        if let (Poll::Ready(Some(Ok(part))), Some(meter)) = (&polled, meter) {
+            meter.add(Count::ReadBytes, part.len() as u64);
+        }
+        polled
+    }
+}
+
+impl<A: Streamed, S: Stream<Item = Result<A, Status>>> Batched<S> {
+    fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         if let Some(part) = self.parts.pop_front() {
             return Poll::Ready(Some(Ok(part)));
         }

@@ -12,6 +12,7 @@
 //! | error texts, metric labels, keys in log lines | 2 KiB, 64 bytes, 256 bytes | truncated |
 //! | a waiting `Lock` or `Campaign` call | charged 33 KiB of the connection's memory | RESOURCE_EXHAUSTED |
 //! | concurrent medium or long reads, of each class | two per CPU in total, one per CPU for each connection | further reads wait, in a queue that is fair to clients |
+//! | a user's work, leases, watchers and connections | as an administrator sets them ([`clients`]) | calls wait; new leases, watchers and connections are rejected |
 //! | writes in flight | a window that adapts to the clients (`fairness`) | further writes wait, in a queue that is fair to clients |
 //! | responses that the client does not read | 256 KiB beyond the connection's memory | the connection is closed |
 //! | open calls per connection | `--max-concurrent-streams`, if set | REFUSED_STREAM |
@@ -45,6 +46,7 @@
 //! [`Gate`]: crate::router::gate::Gate
 
 mod budget;
+pub(crate) mod clients;
 mod fairness;
 mod free_space;
 mod memory;
@@ -57,8 +59,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 pub(crate) use budget::{
-    Account, Activity, Budget, Charge, EVICTION_TEXT, Exhausted, Expected, LARGE_BYTES, Need,
-    SHARED_BYTES_MIN, WatchQueueBudget, tie,
+    Account, Activity, Budget, Charge, Exhausted, Expected, LARGE_BYTES, Need, SHARED_BYTES_MIN,
+    WatchQueueBudget, tie,
 };
 pub(crate) use fairness::{Acquisition, Capacity, FairSemaphore, Permit, Waiter};
 pub(crate) use free_space::FreeSpace;

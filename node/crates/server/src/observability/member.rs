@@ -27,6 +27,11 @@ pub(crate) trait Member: Clone + Send + Sync + 'static {
         None
     }
 
+    /// The quotas and limits, once it has started.
+    fn tenancy(&self) -> Option<&revd_replica::tenancy::Tenancy> {
+        None
+    }
+
     /// Whether the member is still starting, so that failed health checks are expected.
     fn is_starting(&self) -> bool {
         self.facts().starting.is_some()

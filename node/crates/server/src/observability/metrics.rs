@@ -10,6 +10,7 @@
 mod metrics_page_tests;
 mod peers;
 mod process;
+mod tenancy;
 mod traffic;
 
 pub(super) use process::memory;
@@ -50,6 +51,7 @@ pub(crate) fn render(member: &impl Member, has_traffic: bool) -> String {
         traffic::render(&mut page, member.traffic());
     }
     clients(&mut page, &member.traffic().budget);
+    tenancy::render(&mut page, member.traffic().budget.clients(), member.tenancy());
     work(&mut page);
     process::render(&mut page);
     page.0

@@ -20,6 +20,7 @@ use super::ServerContext;
 use super::blocking::{self, Attempt};
 use super::header::Header;
 use super::leader_required::{self, LeaderMonitor, Requirement};
+use super::tenancy::Enforcer;
 use super::writes::WriteQueue;
 use crate::auth::IdentitySource;
 use crate::auth::{AccessLevel, Authenticator, CallerIdentity, MethodInfo, NotYetApplied};
@@ -61,6 +62,7 @@ pub(crate) struct ServiceContext {
     pub header: Header,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) writes: Arc<WriteQueue>,
+    pub(super) limits: Arc<Enforcer>,
     traffic: Arc<Traffic>,
     leader_monitor: Arc<LeaderMonitor>,
 }
@@ -92,7 +94,8 @@ impl ServiceContext {
         let (header, leader_monitor) = (Header::of(&member), LeaderMonitor::start(&member));
         let authenticator = Arc::new(Authenticator::new(&member, &config.auth));
         let writes = Arc::new(WriteQueue::new(member.clone(), Arc::clone(&traffic)));
-        Self { member, config, header, authenticator, writes, traffic, leader_monitor }
+        let limits = Arc::new(Enforcer::new(member.tenancy().clone()));
+        Self { member, config, header, authenticator, writes, limits, traffic, leader_monitor }
     }
 
     /// Admits a unary call and returns its caller.

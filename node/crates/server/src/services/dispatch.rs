@@ -1,6 +1,7 @@
 //! Dispatches a gRPC call: identifies its caller and runs the method's handler, or forwards the
 //! call to the source cluster during a live migration.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use http::HeaderMap;
@@ -8,6 +9,7 @@ use revd_client::FORWARDED;
 
 use super::{ServerContext, ServiceSet, forward, leader_required, receive_bytes_max};
 use crate::auth::{CallerIdentity, IdentitySource, NotYetApplied};
+use crate::grpc::admission::{Admit, Delay};
 use crate::grpc::call::Call;
 use crate::grpc::exchange::{CallInput, PendingCall, Work};
 use crate::grpc::methods::method_table;
@@ -27,16 +29,18 @@ macro_rules! handlers {
     };
     // Each nested future stores another copy of the call, so keep to one `async` block.
     (Unary, $call:ident, $all:ident.$field:ident.$function:ident) => {
-        work::unary($call, move |call| async move { $all.$field.$function(call).await?.send() })
+        work::unary($all, $call, |$all, call| async move {
+            $all.$field.$function(call).await?.send()
+        })
     };
     (ServerStream, $call:ident, $all:ident.$field:ident.$function:ident) => {
-        work::server_stream($call, move |call| async move {
+        work::server_stream($all, $call, |$all, call| async move {
             let account = call.account.clone();
             Ok(work::encoded($all.$field.$function(call).await?, account))
         })
     };
     (BidiStream, $call:ident, $all:ident.$field:ident.$function:ident) => {
-        work::bidi_stream($call, move |call| async move {
+        work::bidi_stream($all, $call, |$all, call| async move {
             let account = call.account.clone();
             Ok(work::encoded($all.$field.$function(call).await?, account))
         })
@@ -77,6 +81,12 @@ impl Dispatch for Dispatcher {
 
     fn span(&self, method: &Arc<Method>, metadata: &HeaderMap) -> Option<Box<dyn CallSpan>> {
         Some(Box::new(self.tracer.as_ref()?.begin(method, metadata)?))
+    }
+}
+
+impl Admit for ServiceSet {
+    fn admit(&self, call: &mut Call<()>, request: &dyn Any) -> Option<Delay> {
+        self.context.limits.admit(call, request)
     }
 }
 
@@ -124,7 +134,7 @@ impl ServiceSet {
         input: CallInput,
     ) -> Work {
         let PendingCall { method, mut call, trace } = pending;
-        call.account.queue_as(&identity);
+        call.account.identify(&identity);
         call.identity = identity;
         let work = HANDLERS[method.row](self, call.with(input));
         match trace {

@@ -1,6 +1,7 @@
 //! `Maintenance.Downgrade`, for etcd's tools.
 //!
-//! The previous release reads the same files and entries, so enabling a downgrade changes nothing.
+//! The previous release reads the same files and entries, except those of quotas and limits, which
+//! an operator removes. So enabling a downgrade changes nothing.
 //! A cluster has a target only if 0.1.5 or earlier has set one, and that can be cancelled.
 
 use revd_api::etcdserverpb as pb;

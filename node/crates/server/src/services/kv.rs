@@ -1,5 +1,6 @@
 //! The `etcdserverpb.KV` service: ranges, puts, deletions, transactions and compaction.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use prost::Message;
@@ -19,7 +20,8 @@ use super::blocking::{self, Attempt};
 use super::checks::{PendingCheck, ServiceContext};
 use super::deferred::{self, PrepareError, Reply, ResponseOutline};
 use super::read_limit::ReadLimit;
-use super::slow_requests::RequestSummary;
+use super::slow_requests::{CallTimer, RequestSummary};
+use super::tenancy::Enforcer;
 use super::writes::Write;
 use super::{large_response, range_stream, responses, slow_requests};
 use crate::auth::CallerIdentity;
@@ -105,21 +107,34 @@ impl KvService {
         Some(Box::pin(blocking::on_threads(account, class, move |attempt| load(&member, attempt))))
     }
 
-    /// Checks a write and loads its records. Returns `None` if both have succeeded at once.
+    /// Checks a write, waits for the write rates, and loads its records. Returns `None` if all have
+    /// succeeded at once.
     fn prepare<'a>(
         &self,
         account: &'a Account,
         caller: &CallerIdentity,
         command: &Command,
+        deadline: Option<Instant>,
     ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
-        let check = self.check(account, caller, command);
+        let (check, limits) = (self.check(account, caller, command), &self.context.limits);
         let prefetch = if check.is_ok() { self.prefetch(command, account) } else { None };
-        if matches!((&check, &prefetch), (Ok(None), None)) {
+        let (delay, unadmitted) = match &check {
+            Ok(None) => (limits.admit_write(account, command, deadline), None),
+            Ok(Some(_)) => (None, Some((Arc::clone(limits), command.clone()))),
+            Err(_) => (None, None),
+        };
+        if matches!((&check, &prefetch, &delay), (Ok(None), None, None)) {
             return None;
         }
         Some(Box::pin(async move {
             if let Some(check) = check? {
                 check.await?;
+            }
+            let admit = |(limits, command): (Arc<Enforcer>, _)| {
+                limits.admit_write(account, &command, deadline)
+            };
+            if let Some(delay) = delay.or_else(|| unadmitted.and_then(admit)) {
+                delay.await?;
             }
             if let Some(prefetch) = prefetch {
                 prefetch.await?;
@@ -303,10 +318,9 @@ impl KvService {
                 true => self.context.admit_to_learner(&call)?,
                 false => self.context.admit(&call)?,
             };
-            let Call { message: request, account, .. } = call;
+            let Call { message: request, account, method, .. } = call;
             let summary = RequestSummary::range(&request);
-            let stats =
-                slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Range", summary);
+            let stats = CallTimer::start(&self.context, &account, method, summary);
             (stats, (caller, convert::range(request)), account)
         };
         query.1.check().map_err(errors::invalid)?;
@@ -318,7 +332,7 @@ impl KvService {
         } else {
             self.ranged(&query, &account).await
         };
-        timer.ended(&self.context, &query.1, &done);
+        timer.ended(&self.context, &account, &query.1, &done);
         let (done, rest) = done?;
         stats.succeeded(done.count);
         self.context.member.counters().ranges.add(1);
@@ -351,12 +365,11 @@ impl KvService {
     ) -> Result<LargeResponse<Reply<pb::PutResponse>>, Status> {
         let (stats, account, proposed) = {
             let caller = self.context.admit(&call)?;
-            let Call { message: request, account, .. } = call;
+            let Call { message: request, account, method, deadline, .. } = call;
             let summary = RequestSummary::put(&request);
-            let stats =
-                slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
+            let stats = CallTimer::start(&self.context, &account, method, summary);
             let (bytes, command) = (request.encoded_len(), Command::Put(convert::put(request)));
-            if let Some(pending) = self.prepare(&account, &caller, &command) {
+            if let Some(pending) = self.prepare(&account, &caller, &command, deadline) {
                 pending.await?;
             }
             let charge = self.charge_apply(&account, &command)?;
@@ -365,7 +378,8 @@ impl KvService {
             (stats, account, proposed)
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
+            let (applied, reads) =
+                proposed.await.map_err(|why| self.context.limits.write_failed(why))?;
             stats.succeeded(0);
             let Response::Put(done) = applied.response else {
                 return Err(errors::misanswered());
@@ -384,13 +398,9 @@ impl KvService {
     ) -> Result<LargeResponse<Reply<pb::DeleteRangeResponse>>, Status> {
         let (stats, account, proposed) = {
             let caller = self.context.admit(&call)?;
-            let Call { message: request, account, .. } = call;
+            let Call { message: request, account, method, .. } = call;
             let summary = RequestSummary::delete(&request);
-            let stats = slow_requests::CallTimer::start(
-                &self.context,
-                "/etcdserverpb.KV/DeleteRange",
-                summary,
-            );
+            let stats = CallTimer::start(&self.context, &account, method, summary);
             let bytes = request.encoded_len();
             let command = Command::DeleteRange(convert::delete_range(request));
             // A deletion names no lease, so nothing is pending.
@@ -420,12 +430,11 @@ impl KvService {
         let (stats, account, _charge, proposed) = 'write: {
             let (_stats, read) = {
                 let caller = self.context.admit(&call)?;
-                let Call { message: request, account, .. } = call;
+                let Call { message: request, account, method, deadline, .. } = call;
                 let summary = RequestSummary::txn(&request);
-                let stats =
-                    slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Txn", summary);
+                let stats = CallTimer::start(&self.context, &account, method, summary);
                 let (bytes, command) = (request.encoded_len(), Command::Txn(convert::txn(request)));
-                if let Some(pending) = self.prepare(&account, &caller, &command) {
+                if let Some(pending) = self.prepare(&account, &caller, &command, deadline) {
                     pending.await?;
                 }
                 match command {
@@ -443,7 +452,8 @@ impl KvService {
             return read.await;
         };
         let response = {
-            let (applied, reads) = proposed.await.map_err(errors::write_failed)?;
+            let (applied, reads) =
+                proposed.await.map_err(|why| self.context.limits.write_failed(why))?;
             let Response::Txn(done) = applied.response else {
                 return Err(errors::misanswered());
             };
@@ -484,7 +494,7 @@ impl KvService {
 mod tests {
     use super::*;
 
-    /// glibc's allocator has a fast path for blocks of up to 1,032 bytes. The dispatcher adds 16
+    /// glibc's allocator has a fast path for blocks of up to 1,032 bytes. The dispatcher adds 24
     /// bytes and a second copy of the call to each future.
     #[test]
     fn a_pending_call_fits_in_a_small_allocation() {
@@ -497,6 +507,6 @@ mod tests {
             size(KvService::txn),
             size(KvService::range),
         ];
-        assert!(sizes.iter().all(|size| *size <= 1_032 - 16), "{sizes:?}");
+        assert!(sizes.iter().all(|size| *size <= 1_032 - 24), "{sizes:?}");
     }
 }

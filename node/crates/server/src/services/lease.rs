@@ -25,6 +25,7 @@ use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
 use crate::grpc::exchange::EncodedResponse;
 use crate::grpc::work::UnaryResponse;
+use crate::limits::clients::{Count, Resource};
 use crate::limits::{Account, ReadClass, turn};
 use crate::status::Status;
 
@@ -162,7 +163,9 @@ impl LeaseService {
         let id = if id == 0 { self.ids.next() } else { id };
         let command = Command::LeaseGrant { id, ttl: ttl.max(self.ttl_min) };
         self.context.check_quota(&command)?;
+        let _pending = self.context.limits.hold(&call.account, Resource::Grant)?;
         let applied = self.write(&call.account, &caller, command).await?;
+        call.account.meter().inspect(|meter| meter.add(Count::LeaseGrants, 1));
         let Response::Granted { id, ttl } = applied.response else {
             return Err(errors::misanswered());
         };

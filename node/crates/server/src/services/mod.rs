@@ -34,6 +34,7 @@ mod report;
 mod responses;
 mod server_context;
 mod slow_requests;
+mod tenancy;
 mod wait_queues;
 mod watch;
 pub(crate) mod writes;
@@ -66,12 +67,13 @@ pub(crate) struct ServiceSet {
     pub(crate) election: election::ElectionService,
     pub(crate) health: health::HealthService,
     pub(crate) migration: migration::MigrationService,
+    pub(crate) tenancy: tenancy::TenancyService,
 }
 
 impl ServiceSet {
     /// Lock and Election use `services` to call the other services in process.
     pub(crate) fn new(server: ServerContext, services: WeakServices) -> Self {
-        let migration = server.migration.clone();
+        let (migration, budget) = (server.migration.clone(), server.traffic.budget.clone());
         let context = ServiceContext::new(server);
         let queues = wait_queues::WaitQueues::new(context.clone(), services);
         Self {
@@ -85,6 +87,7 @@ impl ServiceSet {
             election: election::ElectionService::new(queues),
             health: health::HealthService::new(context.clone()),
             migration: migration::MigrationService::new(context.clone(), migration),
+            tenancy: tenancy::TenancyService::new(context.clone(), budget),
             context,
         }
     }

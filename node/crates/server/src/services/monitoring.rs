@@ -79,6 +79,10 @@ impl Member for ServerContext {
         all
     }
 
+    fn tenancy(&self) -> Option<&revd_replica::tenancy::Tenancy> {
+        Some(self.member.tenancy())
+    }
+
     fn is_read_replica(&self) -> bool {
         self.config.member.read_replica
     }

@@ -1,7 +1,9 @@
 //! Logs etcd's warnings for slow KV requests: "apply request took too long" and "request stats".
+//! The debug level has the latter for each request.
 
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
@@ -13,7 +15,9 @@ use revd_member::metric::RequestType;
 use revd_net::fields::{timestamp, took};
 
 use super::checks::ServiceContext;
-use crate::limits::{QUOTED_BYTES_MAX, truncate_lossy};
+use crate::auth::MethodInfo;
+use crate::limits::clients::Meter;
+use crate::limits::{Account, QUOTED_BYTES_MAX, truncate_lossy};
 use crate::status::Status;
 
 /// Truncates a key for a log line.
@@ -35,6 +39,7 @@ impl RangeTimer {
     pub(super) fn ended(
         self,
         context: &ServiceContext,
+        account: &Account,
         range: &Range,
         done: &Result<(RangeResponse, Option<RemainingRecords>), Status>,
     ) {
@@ -46,6 +51,8 @@ impl RangeTimer {
         tracing::warn!(
             took = took(elapsed),
             "expected-duration" = took(limit),
+            user = account.meter().map(|meter| meter.user_name()),
+            remote = account.address().map(tracing::field::display),
             prefix = "read-only range ",
             request = %format_args!(
                 "key:{:?} range_end:{:?} limit:{key_limit} serializable:{serializable}",
@@ -113,7 +120,8 @@ impl fmt::Display for RequestSummary {
 pub(super) struct CallTimer<'a> {
     context: &'a ServiceContext,
     started: Instant,
-    method: &'static str,
+    meter: Option<Arc<Meter>>,
+    method: &'static MethodInfo,
     summary: RequestSummary,
     /// The number of records in the response; -1 if there is no response, as in etcd.
     records: i64,
@@ -123,10 +131,12 @@ impl<'a> CallTimer<'a> {
     /// Starts the timer.
     pub(super) fn start(
         context: &'a ServiceContext,
-        method: &'static str,
+        account: &Account,
+        method: &'static MethodInfo,
         summary: RequestSummary,
     ) -> Self {
-        Self { context, started: Instant::now(), method, summary, records: -1 }
+        let meter = account.meter().cloned();
+        Self { context, started: Instant::now(), meter, method, summary, records: -1 }
     }
 
     /// Stops the timer for a call that returns `records` records.
@@ -139,18 +149,24 @@ impl Drop for CallTimer<'_> {
     /// Warns if the call took longer than `--warning-unary-request-duration`.
     fn drop(&mut self) {
         let elapsed = self.started.elapsed();
-        if elapsed <= self.context.config.warning_request {
-            return;
+        let started = || SystemTime::now().checked_sub(elapsed).unwrap_or(SystemTime::UNIX_EPOCH);
+        let address = self.meter.as_ref().and_then(|meter| meter.address);
+        // The level of an event must be a constant.
+        macro_rules! log {
+            ($level:ident) => {
+                tracing::$level!(
+                    "start time" = timestamp(started()),
+                    "time spent" = took(elapsed),
+                    user = self.meter.as_ref().map(|meter| meter.user_name()),
+                    remote = address.map(tracing::field::display),
+                    "response type" = format!("/etcdserverpb.KV/{}", self.method.name),
+                    "response count" = self.records,
+                    "request content" = %self.summary,
+                    "request stats"
+                )
+            };
         }
-        let started = SystemTime::now().checked_sub(elapsed).unwrap_or(SystemTime::UNIX_EPOCH);
-        tracing::warn!(
-            "start time" = timestamp(started),
-            "time spent" = took(elapsed),
-            "response type" = self.method,
-            "response count" = self.records,
-            "request content" = %self.summary,
-            "request stats"
-        );
+        if elapsed > self.context.config.warning_request { log!(warn) } else { log!(debug) }
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::{Body, Incoming};
+use revd_member::audit::REMOTE;
 use revd_mvcc::internal::work;
 use revd_net::connection::{Accepted, Connection};
 use revd_net::task::boxed;
@@ -122,7 +123,7 @@ pub(crate) async fn accept_all<S, F>(
         }
         let (serve, mut stopping) = (serve.clone(), stopping.clone());
         let acceptor = listener.acceptor().clone();
-        place.spawn(boxed(async move {
+        place.spawn(boxed(REMOTE.scope(account.address(), async move {
             let (_permit, watched) = (permit, account.clone());
             let connection = async move {
                 // A tokio socket is bound to the runtime that registers it, so register it here, on
@@ -146,7 +147,7 @@ pub(crate) async fn accept_all<S, F>(
                 () = connection => {}
                 () = evicted => {}
             }
-        }));
+        })));
     }
 }
 

@@ -189,7 +189,7 @@ pub(super) async fn propose(
     }
     let command = Command::V2(Box::new(Change { at: moment(), operation }));
     let mut account = account.clone();
-    account.queue_as(caller);
+    account.identify(caller);
     let write = writes::Write { account: &account, caller, command, bytes };
     let written = context.writes.submit(write, None).await;
     let (applied, _) = written.map_err(|error| call_failed(error.into()))?;

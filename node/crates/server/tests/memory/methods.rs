@@ -113,7 +113,11 @@ fn others(service: &str, method: &str) -> Option<Value> {
         ("Maintenance", "Snapshot") => json!({}),
         ("Maintenance", "MoveLeader") => json!({"targetID": 1}),
         ("Maintenance", "Downgrade") => json!({"version": "3"}),
-        ("Tokens", "RotateKeys") => json!({}),
+        ("Tokens", "RotateKeys") | ("Tenancy", "ListClients" | "GetLimits") => json!({}),
+        ("Tenancy", "Disconnect" | "UserLeases") => json!({"user": "u"}),
+        ("Tenancy", "SetLimits") => {
+            json!({"limits": {"quotas": {"prefix": "none/"}, "users": {"user": "u", "leases": 1}}})
+        }
         ("Migration", "MigrationStatus") => json!({}),
         ("Migration", "Cutover") => json!({"name": "u"}),
         ("Health", "Check" | "Watch") => json!({"service": ""}),

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use super::super::observation::{Cluster, Member};
 use super::Grade::{Critical, Warning};
 use super::{Verdict, list, recovery};
+use crate::du::LEASE_BYTES;
 use crate::text;
 
 const QUOTA_WARNING_PERCENT: i64 = 80;
@@ -18,6 +19,9 @@ const HISTORY_PERCENT: i64 = 25;
 const HISTORY_REVISIONS: i64 = 1_000_000;
 /// No stored revision takes less space.
 const REVISION_BYTES_MIN: i64 = 10;
+
+/// From this share of the space in use, leases are worth a mention.
+const LEASES_PERCENT: i64 = 10;
 
 const ARCHIVE_LAG_SECONDS_MAX: i64 = 60;
 
@@ -33,6 +37,14 @@ fn free_space(cluster: &Cluster) -> String {
         "{du} shows what takes the space. If it is current keys, delete some and run doctor again, \
          or raise --quota-backend-bytes"
     );
+    let leases = |member: &Member| Some((member.metric("revd_leases").ok()?, member.space().ok()?));
+    if let Some((count, space)) = cluster.members.iter().find_map(leases)
+        && percent(count.saturating_mul(LEASE_BYTES as i64), space.in_use) >= LEASES_PERCENT
+    {
+        let (top, revoke) = (cluster.revctl("top"), cluster.revctl("lease revoke --owner USER"));
+        remedy +=
+            &format!(". {count} leases take space too: {top} shows whose, and {revoke} ends them");
+    }
     if cluster.members.iter().filter_map(compacted).max().is_none_or(|it| it < revision) {
         let compact = cluster.revctl(&format!("compaction --physical {revision}"));
         remedy += &format!(". {compact} discards the history, which `undo` and watches need");

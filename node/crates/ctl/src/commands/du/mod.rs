@@ -86,7 +86,13 @@ impl Du {
             kvs.iter().try_for_each(|kv| counter.add(kv))?;
             bar.inc(kvs.len() as u64);
         }
+        // A user who may not read the keys of all leases gets no count.
+        let leases = match scan.prefix.is_empty() {
+            true => target.client().await?.lease_list().await.map_or(0, |it| it.leases.len()),
+            false => 0,
+        };
         Ok(Report {
+            leases: leases as u64,
             root: counter.finish()?,
             prefix: scan.prefix,
             revision: scan.revision,
@@ -109,7 +115,7 @@ impl Du {
             let compacted = source.spans().first().map(|it| it.first).filter(|_| counts_history);
             let mut counter = Counter::new(shape, history);
             source.sorted_state(&scope, revision, &mut |kv| counter.add(&kv))?;
-            Ok(Report { root: counter.finish()?, prefix, revision, compacted })
+            Ok(Report { root: counter.finish()?, prefix, revision, compacted, leases: 0 })
         })
         .await
     }

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use clap::builder::styling::AnsiColor;
-use revd_admin::du::{Node, Usage};
+use revd_admin::du::{LEASE_BYTES, Node, Usage};
 use serde_json::{Map, Value, json};
 
+use crate::commands::transfer::counted;
 use crate::failure::Outcome;
 use crate::output::json::base64;
 use crate::output::text::{hex, quote, size};
@@ -18,6 +19,8 @@ pub(super) struct Report {
     pub(super) revision: i64,
     /// The revision at which the history starts, if it was counted.
     pub(super) compacted: Option<i64>,
+    /// The leases of a live cluster. They take space without any key.
+    pub(super) leases: u64,
 }
 
 impl Report {
@@ -25,6 +28,7 @@ impl Report {
         if out.format == Format::Json {
             let mut object = Map::from_iter([("revision".to_owned(), self.revision.into())]);
             object.extend(self.compacted.map(|first| ("history_from".to_owned(), first.into())));
+            object.extend((self.leases > 0).then(|| ("leases".to_owned(), self.leases.into())));
             object.extend(self.object(&self.root, &self.prefix, false));
             return out.json(&object.into());
         }
@@ -34,6 +38,10 @@ impl Report {
             if self.prefix.is_empty() { "(all keys)".into() } else { name(&self.prefix, out) };
         self.row(out, self.root.usage, &all)?;
         self.children(out, &self.root, "")?;
+        if self.leases > 0 {
+            let bytes = size(self.leases * LEASE_BYTES);
+            out.line(format_args!("Also {}, of about {bytes}", counted(self.leases, "lease")))?;
+        }
         let revision = self.revision;
         out.line(match self.compacted {
             Some(first) => {

@@ -5,11 +5,14 @@ mod print;
 use std::sync::mpsc::{self, SyncSender};
 use std::time::Duration;
 
-use revd_api::etcdserverpb::LeaseKeepAliveResponse;
-use revd_client::{Client, Connection};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use revd_api::etcdserverpb::{LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseStatus};
+use revd_client::{Client, Connection, StatusKind};
 use tokio::time::{Instant, sleep_until};
 
 use crate::commands::cluster::arguments::reject_surplus;
+use crate::commands::tenancy::Tenancy;
+use crate::commands::transfer::counted;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, code};
 use crate::output::Format;
@@ -19,6 +22,8 @@ use print::hex_id;
 const RENEWALS_PER_TTL: u32 = 3;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+const CONCURRENT_REVOCATIONS: usize = 64;
 
 const UNPRINTED_RENEWALS_MAX: usize = 16;
 
@@ -39,10 +44,14 @@ pub(crate) enum Action {
         ttl: Vec<String>,
     },
     /// End a lease and delete its keys
-    #[command(after_help = "Examples:\n  revctl lease revoke 694d7a1c2b3e4f05")]
+    #[command(after_help = "Examples:\n  revctl lease revoke 694d7a1c2b3e4f05\n  \
+                            revctl lease revoke --owner billing")]
     Revoke {
         /// Lease ID, in hexadecimal
         id: Vec<String>,
+        /// Revoke all leases that this user was granted, in place of one. Needs the role root
+        #[arg(long, value_name = "USER", conflicts_with = "id")]
+        owner: Option<String>,
     },
     /// Show how long a lease has left
     #[command(after_help = "Examples:\n  revctl lease timetolive --keys 694d7a1c2b3e4f05")]
@@ -58,6 +67,9 @@ pub(crate) enum Action {
     List {
         #[arg(hide = true)]
         surplus: Vec<String>,
+        /// List only the leases that this user was granted. Needs the role root
+        #[arg(long, value_name = "USER")]
+        owner: Option<String>,
     },
     /// Renew a lease until it is revoked or revctl is stopped
     #[command(after_help = "Examples:\n  revctl lease keep-alive 694d7a1c2b3e4f05")]
@@ -79,7 +91,8 @@ impl Command {
                 let granted = context.client().await?.lease_grant(ttl, 0).await?;
                 print::granted(&mut context.out, &granted)
             }
-            Action::Revoke { id } => {
+            Action::Revoke { owner: Some(user), .. } => revoke_all(context, &user).await,
+            Action::Revoke { id, .. } => {
                 let id = lease_id(&id)?;
                 let revoked = context.client().await?.lease_revoke(id).await?;
                 print::revoked(&mut context.out, id, &revoked)
@@ -89,14 +102,42 @@ impl Command {
                 let lease = context.client().await?.lease_time_to_live(id, keys).await;
                 print::time_to_live(&mut context.out, &lease.map_err(failure)?, keys)
             }
-            Action::List { surplus } => {
+            Action::List { surplus, owner } => {
                 reject_surplus(&surplus)?;
-                let leases = context.client().await?.lease_list().await.map_err(failure)?;
+                let leases = list(context, owner).await?;
                 print::list(&mut context.out, &leases)
             }
             Action::KeepAlive { id, once: true } => renew_once(context, lease_id(&id)?).await,
             Action::KeepAlive { id, once: false } => keep_alive(context, lease_id(&id)?).await,
         }
+    }
+}
+
+async fn list(context: &Context, owner: Option<String>) -> Outcome<LeaseLeasesResponse> {
+    let Some(user) = owner else {
+        return context.client().await?.lease_list().await.map_err(failure);
+    };
+    let ids = Tenancy::connect(context).await?.leases(&user).await?;
+    Ok(LeaseLeasesResponse {
+        header: None,
+        leases: ids.into_iter().map(|id| LeaseStatus { id }).collect(),
+    })
+}
+
+async fn revoke_all(context: &mut Context, user: &str) -> Outcome {
+    let tenancy = Tenancy::connect(context).await?;
+    let client = Client::new(tenancy.connection.clone());
+    let client = client.with_call_timeout(context.globals.request_timeout());
+    let revoke = async |id| match client.lease_revoke(id).await {
+        Err(error) if error.is(StatusKind::LeaseNotFound) => Ok(0),
+        revoked => revoked.map(|_| 1),
+    };
+    let revocations = stream::iter(tenancy.leases(user).await?).map(revoke);
+    let revocations = revocations.buffer_unordered(CONCURRENT_REVOCATIONS);
+    let count = revocations.try_fold(0, async |sum, one| Ok(sum + one)).await?;
+    match context.out.format {
+        Format::Json => context.out.json(&serde_json::json!({ "revoked": count })),
+        _ => context.out.line(format_args!("{} revoked", counted(count, "lease"))),
     }
 }
 

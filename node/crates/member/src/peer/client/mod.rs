@@ -24,7 +24,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
-use revd_net::task::boxed;
+use revd_net::task::{BoxFuture, boxed};
 use revd_net::tls::Dialler;
 use serde_json::Value;
 use tokio::runtime::Handle as Runtime;
@@ -77,7 +77,10 @@ pub struct PeerClient {
     pub(crate) forwarding: InFlightChanges,
     pub(crate) migration: Reporter,
     pub(crate) report: Reporter,
+    pub(crate) clients: Arc<OnceLock<ClientsHandler>>,
 }
+
+type ClientsHandler = Box<dyn Fn(&str, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
 /// Produces a report of this member, or `None` once the server has stopped.
 type Reporter = Arc<OnceLock<Box<dyn Fn() -> Option<Value> + Send + Sync>>>;

@@ -34,6 +34,7 @@ pub(super) fn authorize(
         | Command::MemberUpdate { .. }
         | Command::Membership(_)
         | Command::Auth(_)
+        | Command::Limits(_)
         | Command::V2(_)
         | Command::Migration(_)
         | Command::MigrationState(_) => auth.check_admin(&caller),

@@ -8,7 +8,8 @@ use crate::command::entry::Author;
 use crate::command::{Alarm, AlarmAction, AlarmType, Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
-use crate::state::machine::{ApplyResult, Machine, RaisedBy, alarm_key};
+use crate::state::alarms::{RaisedBy, alarm_key};
+use crate::state::machine::{ApplyResult, Machine};
 use crate::state::members::{self, ALARMS, Member};
 
 type Done = Result<Result<Response, Rejected>, Fatal>;

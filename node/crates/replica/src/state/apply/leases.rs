@@ -2,6 +2,7 @@
 
 use revd_mvcc::{self as mvcc, LeaseId};
 
+use crate::command::entry::Author;
 use crate::command::{Rejected, Response};
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
@@ -9,13 +10,22 @@ use crate::state::machine::{ApplyResult, LeaseChange, Machine};
 
 type Done = Result<Result<Response, Rejected>, Fatal>;
 
-pub(super) fn grant(machine: &mut Machine, id: i64, ttl: i64, result: &mut ApplyResult) -> Done {
+pub(super) fn grant(
+    machine: &mut Machine,
+    id: i64,
+    ttl: i64,
+    author: &Author,
+    result: &mut ApplyResult,
+) -> Done {
     if planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
     }
     let done = machine.store.grant(LeaseId(id), ttl)?;
     if done.is_ok() && !planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
+    }
+    if done.is_ok() && !author.user.is_empty() {
+        machine.add_owner(id, &author.user)?;
     }
     Ok(done.map(|_| Response::Granted { id, ttl }).map_err(Rejected::KeySpace))
 }

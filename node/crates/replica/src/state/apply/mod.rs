@@ -39,7 +39,7 @@ pub(crate) fn command(
         Command::DeleteRange(delete) => keys::delete_range(machine, delete),
         Command::Txn(txn) => keys::txn(machine, txn),
         Command::Compact { revision, .. } => keys::compact(machine, *revision),
-        Command::LeaseGrant { id, ttl } => leases::grant(machine, *id, *ttl, result),
+        Command::LeaseGrant { id, ttl } => leases::grant(machine, *id, *ttl, author, result),
         Command::LeaseRevoke { id } => leases::revoke(machine, *id, result),
         Command::LeaseExpire { id, term: at } => {
             let is_same_term = *at == term || planted(Bug::ExpireDeposed);
@@ -66,6 +66,7 @@ pub(crate) fn command(
         Command::TokenKey(change) => auth::change_keys(machine, change),
         Command::Downgrade(change) => cluster::downgrade(machine, *change, result),
         Command::Noop => Ok(Ok(Response::Done)),
+        Command::Limits(change) => Ok(machine.change_limits(change)?.map(|()| Response::Done)),
     }
 }
 
@@ -178,6 +179,7 @@ pub(crate) fn changes_keys_or_leases(command: &Command) -> bool {
         | Command::Auth(_)
         | Command::TokenKey(_)
         | Command::Downgrade(_)
+        | Command::Limits(_)
         | Command::Noop => false,
     }
 }

@@ -7,6 +7,7 @@ use revd_mvcc::store::{ExportError, Fatal, RetainedHistory};
 use super::{Grant, Journal, MARK_INTERVAL_MS, Note, Point, Record};
 use crate::auth::Auth;
 use crate::planted::{Bug, planted};
+use crate::tenancy::Current;
 
 /// Limits the time for which a cut holds the journal's lock.
 const NOTES_PER_CUT: usize = 50_000;
@@ -33,6 +34,7 @@ pub struct Cut {
 pub struct Base {
     store: RetainedHistory,
     auth: Arc<Auth>,
+    limits: Option<Arc<Current>>,
 }
 
 impl Journal {
@@ -73,7 +75,8 @@ impl Journal {
             } else {
                 cut.store.pinned()
             };
-            cut.base = Some(Base { store, auth: Arc::clone(&shared.auth) });
+            cut.base =
+                Some(Base { store, auth: Arc::clone(&shared.auth), limits: shared.limits.clone() });
         }
         cut
     }
@@ -128,7 +131,7 @@ fn missing_after(revision: i64) -> ExportError {
 }
 
 impl Base {
-    /// Passes the leases, then the users and roles, and then the keys to `visit`.
+    /// Passes the leases, the users and roles, the limits, and then the keys to `visit`.
     ///
     /// # Errors
     /// As [`Cut::read`].
@@ -140,6 +143,10 @@ impl Base {
             visit(&Record::Grant(Grant { id: id.0, ttl: lease.ttl }))?;
         }
         Record::auth_state(&self.auth).try_for_each(|record| visit(&record))?;
+        self.limits
+            .iter()
+            .filter_map(|it| Record::limits(&it.limits))
+            .try_for_each(|it| visit(&it))?;
         self.store.keys().try_for_each(|change| visit(&change?.into()))
     }
 }

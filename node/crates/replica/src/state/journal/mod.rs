@@ -1,9 +1,9 @@
 //! The *journal*: what a member has applied and the archive does not have yet.
 //!
 //! Changes to keys are already in the tree's history, so the journal only retains them there. It
-//! adds what the history lacks: grants and revocations of leases, changes to users, times, and a
-//! short hash of the state after each entry. That hash tells whether an archive continues this
-//! member's history or another cluster's.
+//! adds what the history lacks: grants and revocations of leases, changes to users and limits,
+//! times, and a short hash of the state after each entry. That hash tells whether an archive
+//! continues this member's history or another cluster's.
 //!
 //! The journal is local: it affects no result of an entry, and is in no snapshot. Each checkpoint
 //! stores it, and replaying the WAL recreates the rest. A journal that exceeds its limits is
@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use revd_mvcc::store::RetainedHistory;
 
 use crate::auth::Auth;
+use crate::tenancy::Current;
 pub use cut::{Base, Cut};
 pub use record::{AuthState, Grant, KeyChange, Record, Tables};
 pub(crate) use recorder::{Recorder, replicated_row};
@@ -94,7 +95,7 @@ struct Note {
     /// The total size of the key changes before the entry.
     #[prost(uint64, tag = "12")]
     written: u64,
-    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     record: Option<Record>,
 }
 
@@ -159,6 +160,7 @@ struct Shared {
     end: Point,
     store: RetainedHistory,
     auth: Arc<Auth>,
+    limits: Option<Arc<Current>>,
     /// The total size of the key changes up to `end`, and how much of it may be retained.
     written: u64,
     bytes_max: u64,

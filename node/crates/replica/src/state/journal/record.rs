@@ -10,6 +10,7 @@ use revd_mvcc::store::Change;
 
 use crate::auth::{self, Accounts, Auth, Payload, Secret};
 pub use crate::changes::{Grant, KeyChange};
+use crate::tenancy::{self, Limits};
 
 /// A change, or an item of a complete state. Each is one protobuf field.
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -39,6 +40,9 @@ pub enum Record {
     /// Follows the users and roles of a complete state.
     #[prost(message, tag = "8")]
     AuthState(AuthState),
+    /// All quotas and limits from now on, as they are stored.
+    #[prost(bytes, tag = "9")]
+    Limits(Bytes),
 }
 
 /// Whether authentication is enabled, and the auth revision.
@@ -59,7 +63,7 @@ impl From<Change> for Record {
 impl Record {
     /// Consumes one record. Returns `None` if it is malformed or of an unknown kind.
     pub fn take(bytes: &mut Bytes) -> Option<Self> {
-        let (tag, wire_type) = decode_key(bytes).ok().filter(|(tag, _)| *tag <= 8)?;
+        let (tag, wire_type) = decode_key(bytes).ok().filter(|(tag, _)| *tag <= 9)?;
         let mut record = None;
         Self::merge(&mut record, tag, wire_type, bytes, DecodeContext::default()).ok()?;
         record
@@ -70,6 +74,11 @@ impl Record {
         let enable = auth::Change::Enable { secret: Secret::default() };
         let change = if matches!(change, auth::Change::Enable { .. }) { &enable } else { change };
         Self::AuthChange(Payload::from(change).encode_to_vec().into())
+    }
+
+    /// The record of a complete state's limits, if it has any.
+    pub(super) fn limits(limits: &Limits) -> Option<Self> {
+        (!tenancy::is_empty(limits)).then(|| Self::Limits(limits.encode_to_vec().into()))
     }
 
     pub(super) fn auth_state(auth: &Auth) -> impl Iterator<Item = Self> + use<> {
@@ -89,11 +98,12 @@ fn accounts(auth: &Auth) -> Accounts {
     }
 }
 
-/// The leases, users and roles that result from a sequence of records.
+/// The leases, users, roles and limits that result from a sequence of records.
 #[derive(Debug, Default)]
 pub struct Tables {
     leases: BTreeMap<i64, i64>,
     auth: Auth,
+    limits: Limits,
     /// The users and roles that wait for their [`Record::AuthState`].
     listed: Accounts,
 }
@@ -118,6 +128,9 @@ impl Tables {
                 let change = Payload::decode(bytes).map_err(|e| e.to_string())?.try_into()?;
                 self.auth = self.auth.after(&change).map_err(|refused| refused.to_string())?;
             }
+            Record::Limits(bytes) => {
+                self.limits = tenancy::decode(&bytes).ok_or("the quotas and limits are invalid")?;
+            }
             Record::User(user) => self.listed.users.push(*user),
             Record::Role(role) => self.listed.roles.push(*role),
             Record::AuthState(AuthState { is_enabled, revision }) => {
@@ -134,6 +147,11 @@ impl Tables {
         &self.leases
     }
 
+    /// The quotas and limits.
+    pub const fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
     /// The users and roles; `None` if there never were any.
     pub fn accounts(&self) -> Option<Accounts> {
         (!self.auth.is_untouched()).then(|| accounts(&self.auth))
@@ -142,6 +160,6 @@ impl Tables {
     /// The records of this state, which are equal for equal states.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let leases = self.leases.iter().map(|(&id, &ttl)| Record::Grant(Grant { id, ttl }));
-        leases.chain(Record::auth_state(&self.auth))
+        leases.chain(Record::auth_state(&self.auth)).chain(Record::limits(&self.limits))
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use prost::Message;
 use revd_mvcc::store::{Fatal, Key, Table};
 use revd_raft::Position;
 use xxhash_rust::xxh3::xxh3_64;
@@ -12,6 +13,7 @@ use super::{Entries, Grant, Journal, MARK_INTERVAL_MS, Note, Point, Record, Shar
 use crate::auth;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{LeaseChange, Machine};
+use crate::tenancy::Limits;
 
 /// The limit for the journal's memory. Its rows count against the quota, so it is also limited to a
 /// sixteenth of that.
@@ -30,8 +32,8 @@ pub(crate) struct Recorder {
     journal: Journal,
     checks: Vec<u32>,
     notes: Vec<Note>,
-    /// What the entry that is being applied has done to users and roles.
-    auth_change: Option<Record>,
+    /// What the entry that is being applied has done to users, roles or limits.
+    change: Option<Record>,
     end: Point,
     written: u64,
     /// The current time, and that of the last mark.
@@ -49,7 +51,11 @@ pub(crate) fn replicated_row(table: Table, _: Key, value: &[u8]) -> Option<Vec<u
 
 impl Recorder {
     pub(crate) fn auth_changed(&mut self, change: &auth::Change) {
-        self.auth_change = Some(Record::auth_change(change));
+        self.change = Some(Record::auth_change(change));
+    }
+
+    pub(crate) fn limits_changed(&mut self, limits: &Limits) {
+        self.change = Some(Record::Limits(limits.encode_to_vec().into()));
     }
 
     pub(crate) fn interrupt(&mut self) {
@@ -78,6 +84,7 @@ impl Machine {
             end,
             store: self.store.retained(),
             auth: Arc::clone(&self.auth),
+            limits: self.tenancy.current(),
             written: 0,
             bytes_max: UNLIMITED_QUOTA_BYTES_MAX,
             purged: 0,
@@ -93,7 +100,7 @@ impl Machine {
             journal: journal.clone(),
             checks: Vec::new(),
             notes: Vec::new(),
-            auth_change: None,
+            change: None,
             end,
             written,
             time: 0,
@@ -159,7 +166,7 @@ impl Machine {
             LeaseChange::Revoked { id } => Some(Record::Revoke(id)),
             _ => None,
         });
-        let mut records = leases.chain(recorder.auth_change.take()).peekable();
+        let mut records = leases.chain(recorder.change.take()).peekable();
         let (changes, written) = (&self.store.unpublished()[first..], recorder.written);
         let note = |revision, it| Note { index: end.index, revision, written, record: Some(it) };
         let has_effect = !changes.is_empty() || records.peek().is_some();
@@ -187,6 +194,7 @@ impl Machine {
         recorder.notes.drain(..).for_each(|note| shared.entries.push(note));
         (shared.end, shared.written) = (recorder.end, recorder.written);
         (shared.store, shared.auth) = (self.store.retained(), Arc::clone(&self.auth));
+        shared.limits = self.tenancy.current();
         assert_eq!(shared.entries.last_index(), shared.end.index, "each entry is recorded once");
     }
 
@@ -204,6 +212,7 @@ impl Machine {
         shared.entries = Entries { start: end, ..Entries::default() };
         (shared.end, shared.written) = (end, recorder.written);
         (shared.store, shared.auth) = (self.store.retained(), Arc::clone(&self.auth));
+        shared.limits = self.tenancy.current();
         shared.is_suspended = self.members.source().is_some();
     }
 

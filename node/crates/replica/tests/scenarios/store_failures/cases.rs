@@ -177,6 +177,13 @@ fn grant(key: &'static str) -> Step {
     Auth(Change::Grant { role: long("role"), permission })
 }
 
+fn set_limits() -> Step {
+    use revd_replica::tenancy::{Change, Limits, UserLimits};
+    let users = vec![UserLimits { user: long("ada"), leases: 1, ..UserLimits::default() }];
+    let limits = Some(Limits { users, ..Limits::default() });
+    Plain(Command::Limits(Box::new(Change { limits, ..Change::default() })))
+}
+
 fn register(key: u8) -> Step {
     Plain(Command::TokenKey(KeyChange::Register(TokenKey::new([key; 32], OWN, 5, 60))))
 }
@@ -202,6 +209,7 @@ fn auth(rich: &Sim) -> Vec<Case> {
         ("enable downgrade", Plain(Command::Downgrade(DowngradeChange::Enable([0, 1, 1])))),
         ("cancel downgrade", Plain(Command::Downgrade(DowngradeChange::Cancel))),
         ("no-op", Plain(Command::Noop)),
+        ("set limits", set_limits()),
     ];
     let mut cases = on(rich, steps);
     cases.extend(on(&after(rich, &[Auth(Change::Disable)]), vec![("enable auth", enable(2))]));

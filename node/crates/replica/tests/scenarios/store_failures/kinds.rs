@@ -89,6 +89,7 @@ kinds! {
     Plain(Command::Downgrade(DowngradeChange::Cancel)) => Never,
     Plain(Command::MigrationState(_)) => Reservation,
     Plain(Command::Noop) => Never,
+    Plain(Command::Limits(_)) => EachWrite,
     Alarm(AlarmAction::Get) => Never,
     Alarm(AlarmAction::Activate) => EachWrite,
     Alarm(AlarmAction::Deactivate) => Never,

@@ -22,6 +22,7 @@ pub(super) struct State {
     revision: i64,
     /// The granted TTLs.
     leases: BTreeMap<i64, i64>,
+    quotas: Vec<revd_replica::tenancy::PrefixQuota>,
     /// When the entry was first applied, and when last by a member that has archived it.
     committed_at: Time,
     marked_at: Time,
@@ -44,6 +45,7 @@ impl Archiving {
         self.states.resize_with(world.oracle.committed() as usize + 1, || State {
             revision: model.revision,
             leases: model.leases.iter().map(|(id, lease)| (*id, lease.ttl)).collect(),
+            quotas: model.quotas.values().cloned().collect(),
             committed_at: time,
             marked_at: time,
         });
@@ -114,6 +116,8 @@ impl Archiving {
             let state = &self.states[index];
             ensure!(revision == state.revision, "has revision {revision}, not {}", state.revision);
             ensure!(leases == state.leases, "has the leases {leases:?}, not {:?}", state.leases);
+            let quotas = crate::quotas::quotas_of(&machine);
+            ensure!(quotas == state.quotas, "has the quotas {quotas:?}, not {:?}", state.quotas);
             compare_users(&auth, world.oracle.users.after(index as u64))
         };
         indexes.map(compare).reduce(Result::or).unwrap().map_err(failed)

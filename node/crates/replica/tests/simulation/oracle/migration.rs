@@ -12,7 +12,10 @@ impl Model {
     pub(super) fn is_owned_by_source(&self, command: &Command) -> bool {
         let is_of_cluster = matches!(
             command,
-            Command::Migration(_) | Command::Alarm { .. } | Command::Membership(_)
+            Command::Migration(_)
+                | Command::Alarm { .. }
+                | Command::Membership(_)
+                | Command::Limits(_)
         );
         self.source.is_some() && !is_of_cluster
     }

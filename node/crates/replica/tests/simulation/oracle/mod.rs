@@ -12,6 +12,7 @@
 pub(crate) mod done;
 mod migration;
 mod model;
+mod quotas;
 mod users;
 pub(crate) mod v2;
 
@@ -29,6 +30,7 @@ use revd_sim::{Checked, Time, Violation, ensure};
 
 use self::done::Done;
 pub(crate) use self::model::{Lease, Model};
+pub(crate) use self::quotas::charged_bytes;
 pub(crate) use self::users::{History, Users};
 pub(crate) use self::v2::{ModelEvent, ModelNode, V2};
 use crate::event::SECOND;

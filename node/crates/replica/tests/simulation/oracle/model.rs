@@ -40,6 +40,7 @@ pub(crate) struct Model {
     pub(crate) alarms_raised: u64,
     pub(crate) configuration: Configuration,
     pub(crate) users: Users,
+    pub(crate) quotas: BTreeMap<Bytes, revd_replica::tenancy::PrefixQuota>,
     pub(crate) v2: V2,
     /// The source cluster of a running live migration.
     pub(crate) source: Option<String>,
@@ -63,6 +64,7 @@ impl Model {
             alarms_raised: 0,
             configuration,
             users: Users::default(),
+            quotas: BTreeMap::new(),
             v2: V2::default(),
             source: None,
             parts: Vec::new(),
@@ -117,6 +119,7 @@ impl Model {
             return Err(Rejected::NoSpace);
         }
         self.users.authorize(caller, command, &self.leases)?;
+        self.check_quotas(command)?;
         match command {
             Command::Put(put) => self.change(|model| model.put(put)),
             Command::DeleteRange(delete) => self.change(|model| Ok(model.delete(delete))),
@@ -146,6 +149,10 @@ impl Model {
             }
             Command::V2(change) => Ok(Done::V2(self.v2.apply(change))),
             Command::Migration(step) => self.follow(step, term),
+            Command::Limits(change) => {
+                self.change_quotas(change);
+                Ok(Done::Nothing)
+            }
             other => panic!("no client proposes {other:?}"),
         }
     }
@@ -227,7 +234,7 @@ impl Model {
     }
 
     fn txn(&mut self, txn: &Txn) -> Result<Done, Refused> {
-        let holds = txn.compare.iter().all(|compare| self.holds(compare));
+        let holds = txn.compare.iter().all(|compare| self.holds(compare, self.revision - 1));
         let branch = if holds { &txn.success } else { &txn.failure };
         let mut done = Vec::new();
         for op in branch {
@@ -245,8 +252,8 @@ impl Model {
     }
 
     /// Checks a compare. Clients only compare for equality.
-    fn holds(&self, compare: &Compare) -> bool {
-        let found = self.get(&compare.key, self.revision - 1);
+    pub(super) fn holds(&self, compare: &Compare, revision: i64) -> bool {
+        let found = self.get(&compare.key, revision);
         match &compare.operand {
             Operand::Version(wanted) => found.map_or(0, |kv| kv.version) == *wanted,
             Operand::Mod(wanted) => found.map_or(0, |kv| kv.mod_revision) == *wanted,

@@ -2,17 +2,20 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
+use revd_member::audit::REMOTE;
+use revd_mvcc::internal::work;
 use revd_net::task::spawn_blocking;
-use revd_replica::Caller;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
 
 use super::reclaim::Client;
 use super::{Budget, Exhausted, Level, Pool, signed};
-use crate::limits::fairness::{Acquisition, ClientId, Permit};
+use crate::limits::clients::Meter;
+use crate::limits::fairness::{Acquisition, Permit};
 use crate::limits::read_class::ReadClass;
 
 /// The fixed charge for the buffers and state of one connection, and what TLS adds.
@@ -25,7 +28,7 @@ const LIGHT_BYTES: i64 = 384 << 10;
 
 /// The memory account of one connection, shared by all of its calls. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Account(pub(super) Arc<AccountState>, ClientId);
+pub(crate) struct Account(pub(super) Arc<AccountState>, pub(super) Option<Arc<Meter>>);
 
 #[derive(Debug)]
 pub(super) struct AccountState {
@@ -34,6 +37,10 @@ pub(super) struct AccountState {
     /// The shared bytes that the connection refers to. The budget counts those itself.
     pub(super) shared: AtomicI64,
     pub(super) client: Client,
+    /// That of its last user.
+    pub(super) meter: Mutex<Option<Arc<Meter>>>,
+    pub(super) has_several_users: AtomicBool,
+    pub(super) is_closing: AtomicBool,
     reads: [Arc<Semaphore>; ReadClass::ALL.len()],
 }
 
@@ -52,12 +59,14 @@ impl Budget {
             held: AtomicI64::new(CONNECTION_BYTES),
             shared: AtomicI64::new(0),
             client: Client::new(address),
+            meter: Mutex::default(),
+            has_several_users: false.into(),
+            is_closing: false.into(),
             reads: ReadClass::ALL.map(|class| Arc::new(Semaphore::new(class.reads_max()))),
         });
-        let id = state.id();
-        self.0.accounts.lock().insert(id, Arc::downgrade(&state));
+        self.0.accounts.lock().insert(state.id(), Arc::downgrade(&state));
         self.0.add(CONNECTION_BYTES);
-        Account(state, ClientId(id))
+        Account(state, None)
     }
 }
 
@@ -99,20 +108,6 @@ impl Account {
     /// Identifies the connection among those that are open.
     pub(crate) fn id(&self) -> u64 {
         self.0.id()
-    }
-
-    /// The client whose share of the fair queues this handle's requests use.
-    pub(crate) const fn client(&self) -> ClientId {
-        self.1
-    }
-
-    /// Makes this handle queue its requests as those of `caller`, if that is a user. Memory is
-    /// still charged to the connection.
-    pub(crate) fn queue_as(&mut self, caller: &Caller) {
-        if let Caller::User { name, .. } = caller {
-            self.1 = ClientId::of_user(name);
-            self.0.client.set_user(name);
-        }
     }
 
     /// Checks that the connection may hold `own` bytes while all connections hold `all`.
@@ -181,15 +176,22 @@ impl Account {
         ReadPermit { _connection: own, _global: global }
     }
 
-    /// Waits for a permit, which bounds the number of threads, and runs `work` on a blocking
-    /// thread. The permit goes to `work`, which may continue after its call is dropped.
+    /// Waits for a permit, which bounds the number of threads, and runs `job` on a blocking
+    /// thread. The permit goes to `job`, which may continue after its call is dropped.
     pub(crate) async fn on_thread<T: Send + 'static>(
         &self,
         class: ReadClass,
-        work: impl FnOnce(ReadPermit) -> T + Send + 'static,
+        job: impl FnOnce(ReadPermit) -> T + Send + 'static,
     ) -> Result<T, JoinError> {
         let permit = self.read_permit(class).await;
-        spawn_blocking(move || work(permit)).await
+        let (meter, address) = (self.1.clone(), self.address());
+        let run = move || {
+            let began = work::done();
+            let done = REMOTE.sync_scope(address, || job(permit));
+            meter.inspect(|meter| meter.add_work(work::done() - began));
+            done
+        };
+        spawn_blocking(run).await
     }
 }
 

@@ -13,6 +13,7 @@
 //! of the budget. Beyond the last level a charge fails, unless the connection holds very little.
 
 mod account;
+mod connections;
 mod reclaim;
 mod shared;
 #[cfg(test)]
@@ -27,11 +28,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::clients::Clients;
 use super::fairness::{Capacity, FairSemaphore};
 use super::read_class::ReadClass;
 use account::AccountState;
 pub(crate) use account::{Account, Charge, tie};
-pub(crate) use reclaim::{Activity, EVICTION_TEXT, Expected};
+pub(crate) use reclaim::{Activity, Expected};
 pub(crate) use shared::{SHARED_BYTES_MIN, WatchQueueBudget};
 pub(crate) use waiting::{LARGE_BYTES, Need};
 
@@ -94,6 +96,7 @@ struct Pool {
     reads: [FairSemaphore; ReadClass::ALL.len()],
     /// By their IDs.
     accounts: Mutex<HashMap<u64, Weak<AccountState>>>,
+    clients: Clients,
     buffers: Mutex<shared::Buffers>,
     waiters: Mutex<waiting::Waiters>,
     /// Wakes [`Budget::supervise`].
@@ -122,6 +125,7 @@ impl Budget {
             held: 0.into(),
             reads,
             accounts: Mutex::default(),
+            clients: Clients::default(),
             buffers: Mutex::default(),
             waiters: Mutex::default(),
             attention: Notify::new(),

@@ -8,8 +8,8 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -31,7 +31,7 @@ const PROGRESS_DIVISOR: usize = 16;
 const BUSY_MAX: Duration = Duration::from_secs(10);
 
 /// What an evicted HTTP/2 client is told, if it still reads.
-pub(crate) const EVICTION_TEXT: &str = "revd: client memory is short, and this connection holds \
+const EVICTION_TEXT: &str = "revd: client memory is short, and this connection holds \
     memory without making progress; read its responses, or close idle connections";
 
 /// The state of a connection, as its transport sees it.
@@ -46,16 +46,15 @@ pub(crate) struct Activity {
 /// The other end of a connection.
 #[derive(Debug)]
 pub(super) struct Client {
-    address: Option<SocketAddr>,
+    pub(super) address: Option<SocketAddr>,
     progress: Mutex<Progress>,
-    is_evicted: AtomicBool,
+    /// Why the connection must close.
+    evicted_for: OnceLock<&'static str>,
     eviction: Notify,
 }
 
 #[derive(Clone, Debug)]
 struct Progress {
-    /// The user of its last authenticated call.
-    user: Option<Arc<str>>,
     activity: Activity,
     /// The size of the large requests that have not arrived completely.
     expected: usize,
@@ -77,15 +76,15 @@ impl Progress {
 impl Client {
     pub(super) fn new(address: Option<SocketAddr>) -> Self {
         let (activity, at) = (Activity::default(), Instant::now());
-        let progress = Mutex::new(Progress { user: None, activity, expected: 0, at, moved: 0 });
-        Self { address, progress, is_evicted: false.into(), eviction: Notify::new() }
+        let progress = Mutex::new(Progress { activity, expected: 0, at, moved: 0 });
+        Self { address, progress, evicted_for: OnceLock::new(), eviction: Notify::new() }
     }
 
-    pub(super) fn set_user(&self, name: &str) {
-        let user = &mut self.progress.lock().user;
-        if user.as_deref() != Some(name) {
-            *user = Some(name.into());
-        }
+    /// Closes the connection. Returns false if that was decided already.
+    pub(super) fn evict(&self, why: &'static str) -> bool {
+        let is_new = self.evicted_for.set(why).is_ok();
+        self.eviction.notify_one();
+        is_new
     }
 }
 
@@ -129,9 +128,9 @@ impl Account {
         self.0.client.progress.lock().expected > 0
     }
 
-    /// Whether the connection must close now.
-    pub(crate) fn is_evicted(&self) -> bool {
-        self.0.client.is_evicted.load(Relaxed)
+    /// Why the connection must close now, if it must.
+    pub(crate) fn eviction(&self) -> Option<&'static str> {
+        self.0.client.evicted_for.get().copied()
     }
 
     /// Resolves once it must.
@@ -143,6 +142,7 @@ impl Account {
 /// A connection during one pass.
 struct Candidate {
     account: Arc<AccountState>,
+    user: Option<Arc<str>>,
     progress: Progress,
     held: i64,
     shared: i64,
@@ -152,7 +152,7 @@ impl Candidate {
     fn of(account: Arc<AccountState>) -> Self {
         let progress = account.client.progress.lock().clone();
         let (held, shared) = (account.held.load(Relaxed), account.shared.load(Relaxed));
-        Self { account, progress, held, shared }
+        Self { user: account.user(), account, progress, held, shared }
     }
 
     const fn weight(&self) -> i64 {
@@ -161,7 +161,7 @@ impl Candidate {
 
     /// A client is a user, or else a host.
     fn client(&self) -> (Option<Arc<str>>, Option<IpAddr>) {
-        let (user, address) = (self.progress.user.clone(), self.account.client.address);
+        let (user, address) = (self.user.clone(), self.account.client.address);
         let host = address.filter(|_| user.is_none()).map(|address| address.ip());
         (user, host)
     }
@@ -170,8 +170,7 @@ impl Candidate {
 impl Pool {
     /// Evicts as many connections as is necessary and possible now.
     pub(super) fn reclaim(&self, now: Instant) {
-        let accounts = Vec::from_iter(self.accounts.lock().values().cloned());
-        let all = Vec::from_iter(accounts.iter().filter_map(Weak::upgrade).map(Candidate::of));
+        let all = Vec::from_iter(self.connections().into_iter().map(Candidate::of));
         let (waiting, wanted) = self.waiters.lock().demand(self);
         let (mut used, target) = (self.held(), self.level(Level::Reclaim));
         let is_full = used > self.level(Level::Accept);
@@ -190,7 +189,7 @@ impl Pool {
             let grace = if it.weight() < average / 2 { SMALL_GRACE } else { GRACE };
             // New connections must get in, whatever the others are waiting for.
             let is_blocking = is_full && it.weight() >= average;
-            if it.account.client.is_evicted.load(Relaxed) {
+            if it.account.client.evicted_for.get().is_some() {
                 used -= freed(it);
             } else if age >= grace && (it.progress.backlog() > 0 || is_blocking) {
                 stalled.push(it);
@@ -248,13 +247,12 @@ impl Pool {
             connections = victims.len(),
             cause,
             "first-remote" = first.account.client.address.map(tracing::field::display),
-            "first-user" = first.progress.user.as_deref(),
+            "first-user" = first.user.as_deref(),
             "first-held-bytes" = first.weight(),
             "closed connections to reclaim client memory (--experimental-max-client-bytes)"
         );
         for Candidate { account, .. } in victims {
-            account.client.is_evicted.store(true, Relaxed);
-            account.client.eviction.notify_one();
+            account.client.evict(EVICTION_TEXT);
         }
         self.evictions.fetch_add(victims.len() as u64, Relaxed);
         self.waiters.lock().relieve(now);

@@ -83,7 +83,7 @@ async fn a_user_with_many_connections_delays_another_read_by_one_read() {
     let budget = Budget::new(1 << 30);
     let read = |name: &str| {
         let mut account = budget.open(None);
-        account.queue_as(&Caller::User { name: name.to_owned(), auth_revision: 1 });
+        account.identify(&Caller::User { name: name.to_owned(), auth_revision: 1 });
         Box::pin(tokio::task::unconstrained(async move {
             account.read_permit(ReadClass::LongCached).await
         }))
@@ -225,7 +225,8 @@ fn only_stalled_connections_are_evicted_and_only_as_many_as_necessary() {
     let mut holders = fill(&budget);
     holders[9].1.resize(4 * MIB).unwrap();
     holders.iter().for_each(|(account, _)| account.record(0, STALLED));
-    let evicted = || Vec::from_iter((0..holders.len()).filter(|at| holders[*at].0.is_evicted()));
+    let evicted =
+        || Vec::from_iter((0..holders.len()).filter(|at| holders[*at].0.eviction().is_some()));
     budget.0.reclaim(Instant::now() - GRACE);
     assert_eq!(evicted(), [0; 0], "they have only just stalled");
 
@@ -254,7 +255,7 @@ fn a_full_budget_evicts_large_connections_and_spares_a_small_one() {
     let _charges = Vec::from_iter((0..100).map_while(busy));
     budget.0.reclaim(Instant::now() + GRACE);
     assert!((1..6).contains(&budget.usage().evictions), "{:?}", budget.usage());
-    assert!(!idle.is_evicted() && !slow.is_evicted());
+    assert!(idle.eviction().is_none() && slow.eviction().is_none());
 }
 
 #[test]
@@ -269,6 +270,6 @@ fn idle_connections_are_evicted_from_the_client_that_has_the_most() {
     leaked.extend((0..100).map(|_| open(2)));
     budget.0.reclaim(Instant::now() + GRACE);
     assert_eq!(budget.usage().evictions, 17);
-    assert!(leaked[..17].iter().all(Account::is_evicted));
-    assert!(!modest.is_evicted() && !busy.is_evicted());
+    assert!(leaked[..17].iter().all(|it| it.eviction().is_some()));
+    assert!(modest.eviction().is_none() && busy.eviction().is_none());
 }

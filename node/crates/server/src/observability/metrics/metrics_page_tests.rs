@@ -7,6 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 
 use revd_member::metric::{Buckets, Family, Value};
+use revd_replica::Caller;
 
 use crate::config::{ArchiveLocation, ArchiveSettings, Source, Spans, Urls};
 use crate::observability::endpoints::tests::{FakeMember, content};
@@ -115,7 +116,7 @@ async fn scrape_server() -> (String, Vec<Family>) {
     (response, families)
 }
 
-/// Renders the series that need a peer, an alarm, a health check, a request or `--cluster-peers`.
+/// Renders the series that need a peer, an alarm, a health check, a user or `--cluster-peers`.
 async fn scrape_busy_member(mut families: Vec<Family>) -> String {
     for family in families.iter_mut().filter(|family| family.rows.is_empty()) {
         let idle = IDLE_HISTOGRAMS.iter().find(|(name, _)| *name == family.name);
@@ -129,6 +130,8 @@ async fn scrape_busy_member(mut families: Vec<Family>) -> String {
     member.metrics.push(MembershipStatus::default().metric());
     member.verdicts.of(Kind::Readyz, Check::NonLearner).count(true);
     member.traffic.requests.count(None, false);
+    let user = Caller::User { name: "ada".to_owned(), auth_revision: 1 };
+    member.traffic.budget.open(None).identify(&user);
     content(super::respond(&member)).await
 }
 

@@ -46,6 +46,7 @@ use super::receive_bytes_max;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
 use crate::grpc::{self, Batch, PREFIX, Streamed};
+use crate::limits::clients::Resource;
 use crate::limits::{Reservation, SHARED_BYTES_MIN, WatchQueueBudget};
 use crate::status::{Code, Status};
 use auth_changes::{AuthChanges, Subscription};
@@ -389,14 +390,17 @@ impl OpenStream {
                     self.progress =
                         Some(progress_timer(self.context.config.watch_progress_interval));
                 }
-                let user = match self.check(&request) {
-                    Ok(user) => user,
+                let (limits, account) = (&self.context.limits, &self.credentials.account);
+                account.meter().inspect(|meter| meter.add_key(&request.key));
+                let hold = |user| Ok((user, limits.hold(account, Resource::Watcher)?));
+                let (user, held) = match self.check(&request).and_then(hold) {
+                    Ok(admitted) => admitted,
                     Err(status) => {
                         self.registered.reject();
                         return self.watchers.reject(reason(&status));
                     }
                 };
-                match self.registered.create(&request, user) {
+                match self.registered.create(&request, user, held) {
                     Ok(()) => self.watchers.create(watch(request)),
                     Err(exhausted) => self.watchers.reject(exhausted.to_string()),
                 }

@@ -18,6 +18,7 @@ use revd_replica::{Auth, Caller};
 
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
+use crate::limits::clients::Held;
 use crate::limits::{Account, Charge, Exhausted};
 
 /// The memory that a watcher uses in addition to its keys.
@@ -44,7 +45,7 @@ pub(super) struct Watchers {
 }
 
 struct Watcher {
-    _charge: Charge,
+    _held: (Charge, Option<Held>),
     key: Bytes,
     range_end: Bytes,
     /// The user's ID; `None` if authentication was disabled. A user who is deleted and added again
@@ -119,6 +120,7 @@ impl Watchers {
         &mut self,
         request: &pb::WatchCreateRequest,
         user: Option<(String, u64)>,
+        held: Option<Held>,
     ) -> Result<(), Exhausted> {
         let (key, range_end) = (request.key.clone(), request.range_end.clone());
         let charge = self.account.charge(WATCHER_BYTES + key.len() + range_end.len());
@@ -129,7 +131,8 @@ impl Watchers {
             id
         });
         let version = self.version;
-        let watcher = Watcher { _charge: charge, key, range_end, user_id, revoked: None, version };
+        let watcher =
+            Watcher { _held: (charge, held), key, range_end, user_id, revoked: None, version };
         self.requested.push_back(Some(Box::new(watcher)));
         Ok(())
     }
@@ -242,9 +245,9 @@ mod tests {
         let mut watchers = Watchers::of(budget.open(None));
         let before = budget.held();
         let held = || (budget.held() - before) as usize;
-        watchers.create(&request(88), None).unwrap();
-        assert_eq!(watchers.create(&request(1 << 20), None), Err(Exhausted::Connection));
-        watchers.create(&request(188), None).unwrap();
+        watchers.create(&request(88), None, None).unwrap();
+        assert_eq!(watchers.create(&request(1 << 20), None, None), Err(Exhausted::Connection));
+        watchers.create(&request(188), None, None).unwrap();
         assert_eq!(held(), 2 * WATCHER_BYTES + 88 + 188);
         // The third one is rejected for another reason.
         watchers.track(&response(5, true, false));
@@ -276,7 +279,7 @@ mod tests {
         let (auth, mut watchers) = (enabled(), Watchers::of(Account::unlimited()));
         let ids: Vec<i64> = [i64::MIN].into_iter().chain(0..98).chain([i64::MAX]).collect();
         for id in &ids {
-            watchers.create(&request(1), None).unwrap();
+            watchers.create(&request(1), None, None).unwrap();
             watchers.track(&response(*id, true, false));
         }
         let mut revoked = Vec::new();
@@ -297,7 +300,7 @@ mod tests {
         let root = Some((ROOT.to_owned(), auth.user(ROOT).unwrap().id()));
         let mut watchers = Watchers::of(Account::unlimited());
         for user in [None, root, None] {
-            watchers.create(&request(1), user).unwrap();
+            watchers.create(&request(1), user, None).unwrap();
         }
         for id in [1, 2] {
             assert_eq!(watchers.track(&response(id, true, false)), Disposition::Send);

@@ -44,7 +44,7 @@ use super::shutdown;
 use crate::errors;
 use crate::grpc::{Exchange, Failure, RequestHead, Step, escaped};
 use crate::limits::turn::{self, WriteTicket};
-use crate::limits::{self, Activity, Charge, EVICTION_TEXT, Exhausted, Need, SHARED_BYTES_MIN};
+use crate::limits::{self, Activity, Charge, Exhausted, Need, SHARED_BYTES_MIN};
 use head::Head;
 use plain::{PlainStream, Wait};
 use reservation::{CALL_BYTES, MemoryReservation, SharedOutput};
@@ -275,8 +275,8 @@ impl<H: Handler> Http2Connection<H> {
 
     /// Resolves when the connection has finished or must yield to other connections.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<PollOutcome>> {
-        if self.context.account.is_evicted() {
-            self.http.close(Code::ENHANCE_YOUR_CALM, EVICTION_TEXT);
+        if let Some(why) = self.context.account.eviction() {
+            self.http.close(Code::ENHANCE_YOUR_CALM, why);
             self.write(cx)?;
             return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
         }
