@@ -165,10 +165,15 @@ fn a_quota_rejects_growth_without_an_alarm_and_a_write_rate_delays_puts() {
         Default::default()
     );
 
-    run(&cluster, "quota set bob/ --write-rate 100");
+    let doctor = command(&cluster, "root", 0, "doctor").output().unwrap();
+    assert!(text(&doctor.stdout).contains("a prefix has used 100% of its quota"));
+
+    run(&cluster, "quota set bob/ --write-rate 100/s --bytes 20kB");
+    let too_large = format!("put bob/key {}", "v".repeat(50_000));
+    assert!(error_of(&cluster, "bob", &too_large).contains("would exceed the quota"));
     let large = format!("put bob/key {}", "v".repeat(10_000));
     assert!(error_of(&cluster, "ada", &large).contains("permission denied"));
-    assert_eq!(error_of(&cluster, "bob", &large), "", "a denied put uses up nothing");
+    assert_eq!(error_of(&cluster, "bob", &large), "", "denied and rejected puts leave no debt");
     let delayed = error_of(&cluster, "bob", "put bob/key v --command-timeout 3s");
     assert!(delayed.contains(r#"prefix "bob/" has reached its rate"#), "{delayed}");
     assert_eq!(error_of(&cluster, "bob", "del bob/key"), "");

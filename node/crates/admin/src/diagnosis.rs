@@ -100,8 +100,9 @@ fn remedy(kind: Kind, has_tls: bool) -> Option<&'static str> {
         }
         Kind::Tls => "check --cacert, --cert and --key, and the member's log",
         Kind::NoLeader => {
-            "the member is degraded or has no quorum; list others in --endpoints, or run `revctl \
-             doctor`. With --consistency s, `get`, `export` and `du` read the member's own data"
+            "the member is degraded or has no quorum; `revctl doctor` shows why, such as a full \
+             disk. List others in --endpoints. With --consistency s, `get`, `export` and `du` read \
+             the member's own data"
         }
         Kind::Learner => "list a voting member in --endpoints",
         Kind::CredentialsRequired => "authentication is enabled, so set --user",

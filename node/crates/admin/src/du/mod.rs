@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 pub use self::history::{Counter, History};
 
-/// About what a lease takes in the database.
-pub const LEASE_BYTES: u64 = 48;
+/// About what a lease takes in the database: 100,000 of them take 7.3 MB.
+pub const LEASE_BYTES: u64 = 73;
 
 /// With many levels, the largest entries of every level would still be too many.
 const NODES_MAX: usize = 20_000;

@@ -74,7 +74,8 @@ function List({ session, view }) {
       clients.length === 0
         ? empty('clients', 'No clients', 'Connected clients appear here.')
         : table(COLUMNS, clients.map((client) => row(client, denial))),
-      total > clients.length && p('muted small padded', `and ${number(total - clients.length)} more`),
+      total > clients.length
+        && p('muted small padded', `and ${number(total - clients.length)} more`),
     ]));
 }
 

@@ -168,7 +168,14 @@ fn settings_above_limits(options: &MemberOptions, config: &Reloadable, identity:
 }
 
 /// The member's threads are about to start.
-pub(super) fn starting(identity: Identity, version: &str, cluster_version: Option<&str>) {
+pub(super) fn starting(identity: Identity, version: &str, machine: &revd_replica::Machine) {
+    if let Some(bytes) = machine.tenancy().cluster_quota() {
+        tracing::info!(
+            "quota-size-bytes" = bytes,
+            "the cluster's quota replaces --quota-backend-bytes"
+        );
+    }
+    let cluster_version = machine.members().version();
     tracing::info!(
         "local-member-id" = %format_args!("{:x}", identity.member),
         "local-server-version" = version,

@@ -149,7 +149,7 @@ impl Driver {
         if is_forced {
             logging::surviving_revision(machine.store().revision());
         }
-        logging::starting(identity, &config.version, machine.members().version());
+        logging::starting(identity, &config.version, &machine);
         let (clock, damage_marker) = (Clock::new(Instant::now()), DamageMarker::new(&root));
         let mut loop_config = config.event_loop(&reloadable);
         loop_config.was_damaged = damage_marker.is_set();

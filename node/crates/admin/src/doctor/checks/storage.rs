@@ -33,9 +33,14 @@ fn size(bytes: i64) -> String {
 fn free_space(cluster: &Cluster) -> String {
     let (revision, du) = (cluster.goal.revision, cluster.revctl("du"));
     let compacted = |member: &Member| member.metric("etcd_debugging_mvcc_compact_revision").ok();
+    let quota = match cluster.members.iter().any(|it| it.metric("revd_has_cluster_quota") == Ok(1))
+    {
+        true => format!("the cluster's quota with {}", cluster.revctl("quota cluster SIZE")),
+        false => "--quota-backend-bytes".to_owned(),
+    };
     let mut remedy = format!(
         "{du} shows what takes the space. If it is current keys, delete some and run doctor again, \
-         or raise --quota-backend-bytes"
+         or raise {quota}"
     );
     let leases = |member: &Member| Some((member.metric("revd_leases").ok()?, member.space().ok()?));
     if let Some((count, space)) = cluster.members.iter().find_map(leases)
@@ -113,7 +118,23 @@ pub(super) fn alarms(cluster: &Cluster, verdict: &mut Verdict) {
     }
 }
 
+/// All members have the same quotas and usage.
+fn prefix_quotas(cluster: &Cluster, verdict: &mut Verdict) {
+    let pages = cluster.members.iter().flat_map(|member| &member.metrics);
+    let ratios = pages.flat_map(|page| page.samples("revd_prefix_quota_used_ratio"));
+    let share = ratios.map(|ratio| (100.0 * ratio.value) as i64).max().unwrap_or(0);
+    if share >= QUOTA_WARNING_PERCENT {
+        verdict.report(
+            Warning,
+            format!("a prefix has used {share}% of its quota"),
+            format!("{} shows which", cluster.revctl("quota list")),
+            format!("delete keys there, or raise it with {}", cluster.revctl("quota set PREFIX")),
+        );
+    }
+}
+
 pub(super) fn quota(cluster: &Cluster, verdict: &mut Verdict) {
+    prefix_quotas(cluster, verdict);
     let read = |member: &Member| {
         let space = member.space()?;
         // etcd's quota limits the file, and revd's only the bytes in use.

@@ -7,7 +7,7 @@ use revd_client::Client;
 use revd_files::number::{BYTE_UNITS, COUNT_SUFFIXES, number};
 use serde_json::{Value, json};
 
-use super::{Tenancy, cell, table, with_prefix};
+use super::{Tenancy, cell, counted, table, with_prefix};
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::note;
 use crate::output::text::size;
@@ -30,7 +30,7 @@ pub(crate) enum Quota {
         #[arg(long, group = "any", value_name = "N", value_parser = count)]
         keys: Option<u64>,
         /// What each member lets clients put per second, or none. Further puts wait
-        #[arg(long, group = "any", value_name = "SIZE", value_parser = bytes)]
+        #[arg(long, group = "any", value_name = "SIZE", value_parser = rate)]
         write_rate: Option<u64>,
     },
     /// Remove the quota of a prefix
@@ -49,7 +49,7 @@ pub(crate) enum Quota {
     /// List the quotas and their usage
     #[command(after_help = "Examples:\n  revctl quota list")]
     List,
-    /// Remove all quotas, and the limits of all users
+    /// Remove the quotas of all prefixes and of the cluster, and the limits of all users
     #[command(after_help = "Examples:\n  revctl quota clear")]
     Clear,
 }
@@ -104,6 +104,10 @@ fn limit(text: &str, units: &[(&str, f64)]) -> Option<u64> {
 
 fn bytes(text: &str) -> Result<u64, &'static str> {
     limit(text, &BYTE_UNITS).ok_or("expected a size above 0, such as 100MB or 2GiB, or none")
+}
+
+fn rate(text: &str) -> Result<u64, &'static str> {
+    bytes(text.strip_suffix("/s").unwrap_or(text))
 }
 
 fn count(text: &str) -> Result<u64, &'static str> {
@@ -165,9 +169,15 @@ impl Quota {
                     .await?;
             }
             Self::Clear => {
-                tenancy
-                    .change(SetLimitsRequest { replaces_all: true, ..Default::default() })
-                    .await?
+                let (Limits { quotas, users, cluster_bytes }, _) = tenancy.get().await?;
+                let clear = SetLimitsRequest { replaces_all: true, ..Default::default() };
+                tenancy.change(clear).await?;
+                note(format_args!(
+                    "Removed {}, the limits of {}, and the cluster's quota ({}).",
+                    counted(quotas.len() as u64, "quota"),
+                    counted(users.len() as u64, "user"),
+                    shown(cluster_bytes, size)
+                ));
             }
             Self::List => {}
         }

@@ -95,7 +95,7 @@ impl Tenancy {
             )),
             Ok(Err(status)) => Err(status.into()),
             Err(_) => Err(Failure::error(
-                "no response within --command-timeout, so a change may or may not have been made; \
+                "no response within --command-timeout, and any change may still take effect; \
                  check the cluster with `revctl doctor`, and retry",
             )),
         }

@@ -58,9 +58,7 @@ impl Model {
 
     fn try_out(&self, operation: &Op, sizes: &mut Sizes) {
         match operation {
-            Op::Put(put) => {
-                drop(sizes.insert(put.key.clone(), charged_bytes(&put.key, &put.value)))
-            }
+            Op::Put(put) => _ = sizes.insert(put.key.clone(), charged_bytes(&put.key, &put.value)),
             Op::DeleteRange(it) => sizes.retain(|key, _| !is_within(&it.key, &it.range_end, key)),
             Op::Txn(txn) => {
                 let holds = txn.compare.iter().all(|it| self.holds(it, self.revision));

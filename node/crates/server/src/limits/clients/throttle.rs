@@ -89,6 +89,11 @@ impl Throttle {
         self.with(|bucket, rate| bucket.balance = (bucket.balance - units as f64).max(-rate));
     }
 
+    /// Cancels all but a second's debt.
+    pub(crate) fn limit_debt(&self) {
+        self.take_anyway(0);
+    }
+
     /// Waits for the call's turn, and charges it. `rate` returns the current limit.
     pub(crate) async fn take(&self, units: u64, rate: impl Fn() -> u64) {
         struct Waiting<'a>(&'a AtomicUsize);

@@ -28,6 +28,8 @@ pub(super) fn render(page: &mut Page, clients: &Clients, tenancy: Option<&Tenanc
         }
     }
     let current = tenancy.and_then(Tenancy::current).unwrap_or_default();
+    let help = "Whether the cluster's quota replaces `--quota-backend-bytes`.";
+    page.gauge("revd_has_cluster_quota", help, u8::from(current.limits.cluster_bytes > 0));
     let parts = current.usage().flat_map(|(max, it)| [(it.bytes, max.bytes), (it.keys, max.keys)]);
     let ratios = parts.filter(|(_, max)| *max > 0).map(|(used, max)| used as f64 / max as f64);
     let help = "The used fraction of the fullest quota of a prefix.";

@@ -178,8 +178,10 @@ fn disconnect_here(
             budget.disconnect(|_, found| found.is_some_and(is_chosen), except)
         }
         _ => {
-            let text =
-                "revd: name either a user, or an IP address such as 10.0.0.7 or 10.0.0.7:41000";
+            let text = match user.is_empty() {
+                true => "revd: expected an IP address such as 10.0.0.7 or 10.0.0.7:41000",
+                false => "revd: name either a user or an address",
+            };
             return Err(Status::new(Code::InvalidArgument, text));
         }
     };

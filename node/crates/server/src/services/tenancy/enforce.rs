@@ -27,6 +27,10 @@ use crate::status::{Code, Status};
 /// A delayed call fails when a tenth of its time is left, or this much if that is less.
 const DEADLINE_MARGIN_MAX: Duration = Duration::from_secs(1);
 
+/// How long a call on a connection beyond the limit waits for another one to close. Clients
+/// reconnect at once, and each handshake costs more than many calls.
+const CONNECTION_WAIT: Duration = Duration::from_secs(1);
+
 /// What the history stores for a put besides its key and value, roughly.
 const PUT_OVERHEAD_BYTES: usize = 32;
 
@@ -76,7 +80,10 @@ fn delay(deadline: Option<Instant>, why: String, turn: impl Future + Send + 'sta
         let left = deadline.saturating_duration_since(Instant::now());
         let waited = tokio::time::timeout(left - (left / 10).min(DEADLINE_MARGIN_MAX), turn).await;
         waited.map(drop).map_err(|_| {
-            let text = format!("revd: the call was not executed, because {why}; send less");
+            let text = format!(
+                "revd: the call was not executed, because {why}; send less, and \
+                 retry later"
+            );
             Status::new(Code::ResourceExhausted, text)
         })
     })
@@ -129,8 +136,8 @@ impl Enforcer {
         let (meter, user) = account.meter().and_then(|meter| Some((meter, meter.user()?)))?;
         let limits = current.as_ref().and_then(|it| it.user(&user.name));
         if let Err(status) = admit_connection(meter, limits) {
-            account.close_for_user("revd: the user has reached its limit of connections");
-            return Some(boxed(std::future::ready(Err(status))));
+            let max = limits.map_or(0, |it| it.connections);
+            return Some(boxed(await_connection(account, max, call.deadline, status)));
         }
         if limited == Limited::Connection {
             return None;
@@ -241,13 +248,19 @@ impl Enforcer {
         let current = self.tenancy.current().unwrap_or_default();
         let found = current.usage().find(|(quota, _)| tenancy::quota_id(&quota.prefix) == id);
         let Some((quota, usage)) = found else { return errors::write_failed(why) };
+        let is_nested =
+            |other: &[u8]| other.starts_with(&quota.prefix) || quota.prefix.starts_with(other);
+        for (_, throttle) in self.write_throttles.lock().iter().filter(|it| is_nested(it.0)) {
+            // The write has stored nothing, but a loop of such writes must not flood the log.
+            throttle.limit_debt();
+        }
         let limits = [(usage.bytes, quota.bytes, "bytes"), (usage.keys, quota.keys, "keys")];
         let limits = limits.iter().filter(|(_, max, _)| *max > 0);
         let used =
             Vec::from_iter(limits.map(|(used, max, what)| format!("{used} of {max} {what}")));
         let text = format!(
-            "revd: the write would exceed the quota of the prefix {:?}, which uses {}; delete \
-             keys there, or have an administrator raise it with `revctl quota set`",
+            "revd: the write would exceed the quota of the prefix {:?}, which uses {}; write \
+             less, delete keys there, or have an administrator raise it with `revctl quota set`",
             truncate_lossy(&quota.prefix, QUOTED_BYTES_MAX),
             used.join(" and ")
         );
@@ -260,6 +273,26 @@ fn admit_connection(meter: &Meter, limits: Option<&UserLimits>) -> Result<(), St
     if meter.admission.get().is_none() {
         let (held, count) = meter.hold(Resource::Connection);
         limits.map_or(Ok(()), |it| check(meter, it, count, it.connections, "connections"))?;
+        meter.admission.get_or_init(|| held);
+    }
+    Ok(())
+}
+
+/// Admits a connection if its user has fewer than `max` after a wait. Otherwise closes it.
+async fn await_connection(
+    account: Account,
+    max: u64,
+    deadline: Option<Instant>,
+    rejection: Status,
+) -> Result<(), Status> {
+    let left = deadline.map_or(Duration::MAX, |it| it.saturating_duration_since(Instant::now()));
+    tokio::time::sleep(CONNECTION_WAIT.min(left / 2)).await;
+    if let Some(meter) = account.meter().filter(|it| it.admission.get().is_none()) {
+        let (held, count) = meter.hold(Resource::Connection);
+        if count > max {
+            account.close_for_user("revd: the user has reached its limit of connections");
+            return Err(rejection);
+        }
         meter.admission.get_or_init(|| held);
     }
     Ok(())

@@ -405,7 +405,10 @@ impl OpenStream {
                     Err(exhausted) => self.watchers.reject(exhausted.to_string()),
                 }
             }
-            Some(RequestUnion::CancelRequest(request)) => self.watchers.cancel(request.watch_id),
+            Some(RequestUnion::CancelRequest(request)) => {
+                self.registered.release(request.watch_id);
+                self.watchers.cancel(request.watch_id);
+            }
             Some(RequestUnion::ProgressRequest(_)) => self.watchers.request_progress(),
             // As in etcd, an empty request is ignored.
             None => {}

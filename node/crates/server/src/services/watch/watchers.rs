@@ -45,7 +45,11 @@ pub(super) struct Watchers {
 }
 
 struct Watcher {
-    _held: (Charge, Option<Held>),
+    _charge: Charge,
+    /// Counts against the user's limit.
+    held: Option<Held>,
+    /// The ID that the client has chosen, or 0.
+    chosen_id: i64,
     key: Bytes,
     range_end: Bytes,
     /// The user's ID; `None` if authentication was disabled. A user who is deleted and added again
@@ -131,10 +135,25 @@ impl Watchers {
             id
         });
         let version = self.version;
-        let watcher =
-            Watcher { _held: (charge, held), key, range_end, user_id, revoked: None, version };
+        let watcher = Watcher {
+            _charge: charge,
+            held,
+            chosen_id: request.watch_id,
+            key,
+            range_end,
+            user_id,
+            revoked: None,
+            version,
+        };
         self.requested.push_back(Some(Box::new(watcher)));
         Ok(())
+    }
+
+    /// Stops counting a watcher that the client cancels, because its next request may create one.
+    pub(super) fn release(&mut self, id: i64) {
+        let requested =
+            self.requested.iter_mut().flatten().filter(|it| id != 0 && it.chosen_id == id);
+        requested.chain(self.by_id.get_mut(&id)).for_each(|watcher| watcher.held = None);
     }
 
     /// Registers a create request that is rejected.
@@ -319,5 +338,19 @@ mod tests {
             assert_eq!(watchers.track(&response(id, false, true)), revoked);
         }
         assert_eq!(watchers.track(&response(-1, false, false)), send);
+    }
+
+    #[test]
+    fn a_cancelled_watcher_no_longer_counts_even_before_its_creation_is_confirmed() {
+        let mut account = Account::unlimited();
+        account.identify(&Caller::User { name: "ada".to_owned(), auth_revision: 1 });
+        let hold = || account.meter().unwrap().hold(crate::limits::clients::Resource::Watcher);
+        let mut watchers = Watchers::of(account.clone());
+        for watch_id in [1, 2] {
+            let request = pb::WatchCreateRequest { watch_id, ..request(1) };
+            watchers.create(&request, None, Some(hold().0)).unwrap();
+        }
+        watchers.release(2);
+        assert_eq!(hold().1, 2);
     }
 }
