@@ -21,6 +21,7 @@
 mod auth_changes;
 mod disposal;
 mod events;
+mod progress;
 mod watchers;
 
 use std::future::{Future, poll_fn};
@@ -51,6 +52,7 @@ use crate::limits::{Reservation, SHARED_BYTES_MIN, WatchQueueBudget};
 use crate::status::{Code, Status};
 use auth_changes::{AuthChanges, Subscription};
 use events::{EventMemory, EventReader};
+use progress::ProgressRequests;
 use watchers::{Disposition, Watchers};
 
 /// The default interval between progress notifications, without jitter.
@@ -119,6 +121,7 @@ impl WatchService {
             events: EventReader::default(),
             buffered,
             progress: None,
+            progress_requests: ProgressRequests::default(),
             leader_loss,
             step_units: 0,
             is_finished: false,
@@ -150,6 +153,7 @@ struct OpenStream {
     auth_changes: Subscription,
     /// Starts when the first watcher requests progress notifications.
     progress: Option<Interval>,
+    progress_requests: ProgressRequests,
     leader_loss: LeaderLoss,
     /// The work for requests and discarded responses since the stream last returned `Pending`. It
     /// spans polls, because the caller polls again at once after each response.
@@ -266,6 +270,7 @@ impl OpenStream {
         if Pin::new(&mut self.leader_loss).poll(cx).is_ready() {
             return Poll::Ready(Err(EtcdError::NoLeader.into()));
         }
+        self.reply_to_progress_requests(cx);
         self.process_requests(cx)?;
         if let Some(progress) = &mut self.progress {
             while progress.poll_tick(cx).is_ready() {
@@ -360,7 +365,7 @@ impl OpenStream {
             match Pin::new(requests).poll_next(cx) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(None) => self.requests = None,
-                Poll::Ready(Some(Ok(request))) => self.process_request(request),
+                Poll::Ready(Some(Ok(request))) => self.process_request(cx, request),
                 Poll::Ready(Some(Err(status))) => return Err(request_error_status(status)),
             }
             work::add(1);
@@ -383,7 +388,11 @@ impl OpenStream {
         Ok(pass.auth().and_then(|auth| auth.user(name)).map(|user| (name.clone(), user.id())))
     }
 
-    fn process_request(&mut self, request: pb::WatchRequest) {
+    fn reply_to_progress_requests(&mut self, cx: &mut Context<'_>) {
+        self.progress_requests.poll(cx, &self.context.member, || self.watchers.request_progress());
+    }
+
+    fn process_request(&mut self, cx: &mut Context<'_>, request: pb::WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 if request.progress_notify && self.progress.is_none() {
@@ -409,7 +418,10 @@ impl OpenStream {
                 self.registered.release(request.watch_id);
                 self.watchers.cancel(request.watch_id);
             }
-            Some(RequestUnion::ProgressRequest(_)) => self.watchers.request_progress(),
+            Some(RequestUnion::ProgressRequest(_)) => {
+                self.progress_requests.add();
+                self.reply_to_progress_requests(cx);
+            }
             // As in etcd, an empty request is ignored.
             None => {}
         }
