@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::{CBOR, ENCRYPTED, PROTOBUF, encryption_key, kind, protobuf};
+use super::{CBOR, ENCRYPTED, PROTOBUF, compression, encryption_key, kind, protobuf, uncompressed};
 use crate::text::size;
 
 /// A parsed value takes up to 100 times its size. Servers accept 1.5 MiB by default.
-const VALUE_BYTES_MAX: usize = 2 << 20;
+pub(super) const VALUE_BYTES_MAX: usize = 2 << 20;
 /// kubectl, kapp and OpenShift copy the data of a Secret into them.
 const ANNOTATIONS: &str = "/metadata/annotations";
 /// The fields of a Secret that are not masked.
@@ -37,8 +37,9 @@ pub fn is_secret(key: &[u8], value: &[u8]) -> bool {
 fn kind_or_damage(key: &[u8], value: &[u8]) -> Option<String> {
     let is_in_secrets = super::is_in(key, &["secrets/"]) && !value.is_empty();
     is_in_secrets.then(|| "Secret".to_owned()).or_else(|| kind(key, value)).or_else(|| {
-        let is_encoded =
-            value.starts_with(PROTOBUF) || super::is_object(key) && value.starts_with(CBOR);
+        let is_encoded = value.starts_with(PROTOBUF)
+            || value.starts_with(compression::MAGIC)
+            || super::is_object(key) && value.starts_with(CBOR);
         is_encoded.then(|| "Kubernetes object".to_owned())
     })
 }
@@ -102,6 +103,7 @@ fn render(object: Option<&Value>, value: &[u8], label: &str) -> String {
 
 /// The JSON form of an object.
 pub(super) fn decode(value: &[u8]) -> Option<Value> {
+    let value = &*uncompressed(value);
     let object = match (value.strip_prefix(PROTOBUF), value.strip_prefix(CBOR)) {
         _ if value.len() > VALUE_BYTES_MAX => None,
         (Some(envelope), _) => protobuf::decode(envelope),

@@ -1,5 +1,6 @@
 //! Recognizes the keys and values of a Kubernetes API server, and shows its objects as YAML.
 
+mod compression;
 mod display;
 mod protobuf;
 mod schema;
@@ -10,6 +11,7 @@ use prost::Message;
 use revd_client::KeyValue;
 use serde_json::Value;
 
+use self::compression::uncompressed;
 pub use self::display::{Secrets, is_secret, label, yaml, yaml_pair};
 pub use self::type_meta::kind;
 
@@ -40,7 +42,7 @@ pub(crate) fn is_ephemeral(key: &[u8]) -> bool {
 pub(crate) fn is_recreated(kv: &KeyValue) -> bool {
     const LABEL: &[u8] = b"kube-aggregator.kubernetes.io/automanaged";
     is_in(&kv.key, &["apiregistration.k8s.io/apiservices/"])
-        && kv.value.windows(LABEL.len()).any(|bytes| bytes == LABEL)
+        && uncompressed(&kv.value).windows(LABEL.len()).any(|bytes| bytes == LABEL)
 }
 
 /// Whether other objects need this one without naming it as their owner.
@@ -97,16 +99,13 @@ pub(crate) struct Owner {
 }
 
 impl Metadata {
-    /// Returns `None` for an object that cannot be read, and empty metadata for a value that is
-    /// not an object.
+    /// Returns `None` for a value that cannot be read, such as an encrypted one.
     pub(crate) fn of(value: &[u8]) -> Option<Self> {
+        let value = uncompressed(value);
         if let Some(message) = value.strip_prefix(PROTOBUF) {
             return Envelope::decode(message).ok()?.object?.metadata;
         }
-        if !value.starts_with(b"{") {
-            return (!value.starts_with(ENCRYPTED) && !value.starts_with(CBOR)).then(Self::default);
-        }
-        let object = display::parse_json(value)?;
+        let object = display::decode(&value)?;
         let metadata = &object["metadata"];
         let uid = |it: &Value| it["uid"].as_str().unwrap_or_default().to_owned();
         let owners = metadata["ownerReferences"].as_array().into_iter().flatten();
@@ -132,12 +131,15 @@ mod tests {
         let json = br#"{"metadata":{"uid":"u","deletionTimestamp":"t",
                         "ownerReferences":[{"uid":"o"}]}}"#;
         let protobuf = b"k8s\0\x0a\x00\x12\x0e\x0a\x0c\x2a\x01u\x4a\x02\x08\x01\x6a\x03\x22\x01o";
-        for value in [&json[..], &protobuf[..]] {
+        let frames = [&json[..], protobuf].map(compression::tests::compressed);
+        for value in [&json[..], protobuf, &frames[0], &frames[1]] {
             let it = Metadata::of(value).unwrap();
             assert_eq!((&*it.uid, &*it.owners[0].uid, it.is_terminating()), ("u", "o", true));
         }
         let encrypted = b"k8s:enc:aesgcm:v1:key1:\xff:";
-        assert_eq!(Metadata::of(encrypted), None);
+        for unreadable in [&encrypted[..], &frames[0][..20], b"another format"] {
+            assert_eq!(Metadata::of(unreadable), None);
+        }
         assert_eq!(encryption_key(encrypted).unwrap(), "aesgcm:v1:key1");
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use prost::Message;
 use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 
-use super::{CBOR, ENCRYPTED, PROTOBUF, is_object};
+use super::{CBOR, ENCRYPTED, PROTOBUF, is_object, uncompressed};
 
 const KIND_CHARACTERS_MAX: usize = 64;
 
@@ -13,6 +13,7 @@ const KIND_CHARACTERS_MAX: usize = 64;
 ///
 /// JSON has no magic number, so it counts only under `/registry/`, with `apiVersion` and `kind`.
 pub fn kind(key: &[u8], value: &[u8]) -> Option<String> {
+    let value = &*uncompressed(value);
     let kind = if value.starts_with(ENCRYPTED) {
         "Encrypted".to_owned()
     } else if let Some(message) = value.strip_prefix(PROTOBUF) {

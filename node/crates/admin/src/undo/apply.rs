@@ -38,7 +38,7 @@ impl Round {
         }
         if is_object {
             // The garbage collector deletes an object that appears before its owner.
-            let metadata = Metadata::of(step.value.as_deref().unwrap_or_default());
+            let metadata = step.value.as_deref().map_or(Some(Metadata::default()), Metadata::of);
             let may_own = |uid: &Option<String>| match (&metadata, uid) {
                 (None, _) => true,
                 (Some(object), None) => !object.owners.is_empty(),

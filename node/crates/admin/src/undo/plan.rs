@@ -192,6 +192,8 @@ impl Plan {
         }
         if kubernetes::is_object(key) {
             self.summary.writes_objects = true;
+            self.summary.has_unreadable_objects |=
+                step.value.as_deref().is_some_and(|value| Metadata::of(value).is_none());
             if self.summary.encryption_keys.len() < ENCRYPTION_KEYS_MAX {
                 let needed = step.value.as_deref().and_then(kubernetes::encryption_key);
                 self.summary.encryption_keys.extend(needed);

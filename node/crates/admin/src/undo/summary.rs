@@ -71,6 +71,7 @@ pub struct Summary {
     pub(super) put_bytes: i64,
     pub(super) may_exceed_quota: bool,
     pub(super) writes_objects: bool,
+    pub(super) has_unreadable_objects: bool,
     /// What the API server needs to read the objects that are written.
     pub(super) encryption_keys: BTreeSet<String>,
 }
@@ -89,8 +90,7 @@ impl Summary {
     /// What the operator should know before the plan is applied.
     pub fn warnings(&self) -> Vec<String> {
         let encryption = format!(
-            "the API server needs these encryption keys, or it cannot list the objects: {}. \
-             Encrypted objects were not checked for a deletion that had already begun",
+            "the API server needs these encryption keys, or it cannot list the objects: {}",
             Vec::from_iter(self.encryption_keys.iter().map(String::as_str)).join(", ")
         );
         let all = [
@@ -123,6 +123,11 @@ impl Summary {
                  them. For a large undo, stop kube-controller-manager first",
             ),
             (!self.encryption_keys.is_empty(), encryption.as_str()),
+            (
+                self.has_unreadable_objects,
+                "objects that are encrypted or cannot be read were not checked for a deletion that \
+                 had already begun",
+            ),
         ];
         all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
     }
