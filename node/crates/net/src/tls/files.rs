@@ -80,7 +80,7 @@ fn private_key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
         } else {
             format!(
                 "the private key at line {} is malformed or unsupported; use RSA with two primes \
-                 and 2048 to 8192 bits, the named curve P-256, P-384 or P-521, or Ed25519",
+                 and 2048 to 8192 bits, the named curve P-256, P-384 or P-521, Ed25519 or ML-DSA",
                 block.line
             )
         }

@@ -12,10 +12,10 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use super::context::TlsContext;
 use super::files::{Serials, system_trust_store};
 use super::sni;
-use super::x509::{Certificate, Hash, KeyType, PathError, SignatureType, TrustStore, Usage};
+use super::x509::{Certificate, Hash, KeyType, MlDsa, PathError, SignatureType, TrustStore, Usage};
 
 /// The handshake signatures that are offered, in order of preference.
-const SCHEMES: [(SignatureScheme, SignatureType); 10] = [
+const SCHEMES: [(SignatureScheme, SignatureType); 13] = [
     (SignatureScheme::ECDSA_NISTP384_SHA384, SignatureType::Ecdsa(Hash::Sha384)),
     (SignatureScheme::ECDSA_NISTP256_SHA256, SignatureType::Ecdsa(Hash::Sha256)),
     (SignatureScheme::ECDSA_NISTP521_SHA512, SignatureType::Ecdsa(Hash::Sha512)),
@@ -26,6 +26,9 @@ const SCHEMES: [(SignatureScheme, SignatureType); 10] = [
     (SignatureScheme::RSA_PKCS1_SHA512, SignatureType::RsaPkcs1(Hash::Sha512)),
     (SignatureScheme::RSA_PKCS1_SHA384, SignatureType::RsaPkcs1(Hash::Sha384)),
     (SignatureScheme::RSA_PKCS1_SHA256, SignatureType::RsaPkcs1(Hash::Sha256)),
+    (SignatureScheme::ML_DSA_44, SignatureType::MlDsa(MlDsa::Set44)),
+    (SignatureScheme::ML_DSA_65, SignatureType::MlDsa(MlDsa::Set65)),
+    (SignatureScheme::ML_DSA_87, SignatureType::MlDsa(MlDsa::Set87)),
 ];
 
 /// The CA names in a `CertificateRequest` share a 16-bit length with other fields.
@@ -221,8 +224,12 @@ const fn is_allowed_in_tls13(key: KeyType, signature: SignatureType) -> bool {
         (KeyType::P256, SignatureType::Ecdsa(Hash::Sha256))
             | (KeyType::P384, SignatureType::Ecdsa(Hash::Sha384))
             | (KeyType::P521, SignatureType::Ecdsa(Hash::Sha512))
-            | (_, SignatureType::RsaPss(_) | SignatureType::Ed25519)
+            | (_, SignatureType::RsaPss(_) | SignatureType::Ed25519 | SignatureType::MlDsa(_))
     )
+}
+
+const fn is_allowed_in_tls12(_: KeyType, signature: SignatureType) -> bool {
+    !matches!(signature, SignatureType::MlDsa(_))
 }
 
 impl Revocation {
@@ -265,7 +272,7 @@ impl ClientCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let transcript = sni::unmask(transcript);
-        self.verify_signature(&transcript, signed, |_, _| true)
+        self.verify_signature(&transcript, signed, is_allowed_in_tls12)
     }
 
     fn verify_tls13_signature(
@@ -301,7 +308,7 @@ impl ServerCertVerifier for Verifier {
         _leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_signature(message, signed, |_, _| true)
+        self.verify_signature(message, signed, is_allowed_in_tls12)
     }
 
     fn verify_tls13_signature(
@@ -348,7 +355,7 @@ impl ServerCertVerifier for SharedVerifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let leaf = Certificate::parse(leaf).map_err(Error::General)?;
-        verify_signature(&leaf, message, signed, |_, _| true)
+        verify_signature(&leaf, message, signed, is_allowed_in_tls12)
     }
 
     fn verify_tls13_signature(

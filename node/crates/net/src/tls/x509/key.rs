@@ -17,6 +17,28 @@ const X9_62: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d];
 /// The OID 2.16.840.1.101.3.4.2, the parent of the SHA-2 functions.
 const SHA2: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
+/// The OID 2.16.840.1.101.3.4.3, the parent of NIST's signature algorithms.
+const NIST_SIGNATURES: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 3];
+
+/// The parameter sets of FIPS 204.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MlDsa {
+    Set44,
+    Set65,
+    Set87,
+}
+
+impl MlDsa {
+    /// Keys and signatures have the same identifier (RFC 9881).
+    fn of(oid: &[u8], parameters: &[u8]) -> Option<Self> {
+        match (oid.strip_prefix(NIST_SIGNATURES)?, parameters) {
+            ([17], []) => Some(Self::Set44),
+            ([18], []) => Some(Self::Set65),
+            ([19], []) => Some(Self::Set87),
+            _ => None,
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum KeyType {
@@ -28,6 +50,7 @@ pub(crate) enum KeyType {
     P384,
     P521,
     Ed25519,
+    MlDsa(MlDsa),
     /// An unsupported key type. The certificate parses, but no signature verifies with its key.
     #[default]
     Other,
@@ -46,6 +69,7 @@ pub(crate) enum SignatureType {
     RsaPss(Hash),
     Ecdsa(Hash),
     Ed25519,
+    MlDsa(MlDsa),
     /// With the name of the broken hash function.
     Insecure(&'static str),
     #[default]
@@ -74,6 +98,8 @@ impl PublicKey {
             (parameters.is_empty() && bytes.len() == 32)
                 .then_some(KeyType::Ed25519)
                 .ok_or(MALFORMED)?
+        } else if let Some(set) = MlDsa::of(oid, parameters) {
+            KeyType::MlDsa(set)
         } else {
             return Ok(Self { kind: KeyType::Other, bytes: bytes.to_vec() });
         };
@@ -103,7 +129,7 @@ impl PublicKey {
         };
         Some(format!(
             "{property}; reissue it with an RSA key of {RSA_BITS_MIN} to {RSA_BITS_MAX} bits, or \
-             a P-256, P-384, P-521 or Ed25519 key"
+             a P-256, P-384, P-521, Ed25519 or ML-DSA key"
         ))
     }
 
@@ -161,6 +187,11 @@ fn algorithm(key: KeyType, signature: SignatureType) -> Option<&'static dyn Veri
         (P521, Ecdsa(Sha384)) => &aws::ECDSA_P521_SHA384_ASN1,
         (P521, Ecdsa(Sha512)) => &aws::ECDSA_P521_SHA512_ASN1,
         (KeyType::Ed25519, SignatureType::Ed25519) => &aws::ED25519,
+        (KeyType::MlDsa(set), SignatureType::MlDsa(used)) if set == used => match set {
+            MlDsa::Set44 => &aws::ML_DSA_44,
+            MlDsa::Set65 => &aws::ML_DSA_65,
+            MlDsa::Set87 => &aws::ML_DSA_87,
+        },
         _ => return None,
     })
 }
@@ -179,7 +210,7 @@ impl SignatureType {
             (_, Some([4, 3, 3])) => Self::Ecdsa(Hash::Sha384),
             (_, Some([4, 3, 4])) => Self::Ecdsa(Hash::Sha512),
             _ if oid == ED25519 && parameters.is_empty() => Self::Ed25519,
-            _ => Self::Other,
+            _ => MlDsa::of(oid, parameters).map_or(Self::Other, Self::MlDsa),
         }
     }
 }
@@ -202,4 +233,31 @@ fn pss_hash(parameters: &[u8]) -> Option<Hash> {
     let trailer = fields.optional(nested(3), |der, tag| der.read(tag)?.integer(INTEGER))?;
     let is_mgf1 = mask.strip_prefix(PKCS1) == Some(&[8]) && hash_of(Der(mask_hash))?.0 == hash;
     (is_mgf1 && salt == length && trailer.unwrap_or(1) == 1).then_some(hash)
+}
+
+#[cfg(test)]
+mod tests {
+    use aws_lc_rs::encoding::AsDer;
+    use aws_lc_rs::signature::{KeyPair, PqdsaKeyPair};
+
+    use super::*;
+
+    #[test]
+    fn an_ml_dsa_key_verifies_only_its_own_signatures() {
+        let sets = [MlDsa::Set44, MlDsa::Set65, MlDsa::Set87];
+        let algorithms =
+            [&aws::ML_DSA_44_SIGNING, &aws::ML_DSA_65_SIGNING, &aws::ML_DSA_87_SIGNING];
+        for (set, algorithm) in sets.into_iter().zip(algorithms) {
+            let pair = PqdsaKeyPair::generate(algorithm).unwrap();
+            let mut signature = vec![0; algorithm.signature_len()];
+            pair.sign(b"message", &mut signature).unwrap();
+            let encoded = pair.public_key().as_der().unwrap();
+            let key = PublicKey::read(&mut Der(encoded.as_ref())).unwrap();
+            let verifies =
+                |set, message| key.verifies(SignatureType::MlDsa(set), message, &signature);
+            assert_eq!(sets.map(|it| verifies(it, b"message")), sets.map(|it| it == set));
+            assert!(!verifies(set, b"massage"));
+            assert_eq!(key.defect(), None);
+        }
+    }
 }

@@ -20,5 +20,5 @@ mod policies;
 mod time;
 
 pub(super) use certificate::{Certificate, revoked_serials};
-pub(super) use key::{Hash, KeyType, PublicKey, SignatureType};
+pub(super) use key::{Hash, KeyType, MlDsa, PublicKey, SignatureType};
 pub(super) use path::{PathError, TrustStore, Usage};
