@@ -7,18 +7,22 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::Query;
-use hickory_resolver::proto::rr::{IntoName, Name, RData, RecordType};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{Hosts, TokioResolver};
 
 use crate::fields::causes;
 use crate::task::BoxFuture;
+
+/// The longest chain of CNAME records that is followed.
+const ALIASES_MAX: usize = 8;
 
 /// A failed DNS lookup, with a short reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +77,7 @@ impl Resolver {
     /// # Errors
     /// The system's resolver configuration is needed and cannot be read.
     pub fn new(name_server: Option<SocketAddr>) -> Result<Self, LookupError> {
-        let (config, options) = match read_system_conf() {
+        let (config, mut options) = match read_system_conf() {
             Err(_) if name_server.is_some() => {
                 (ResolverConfig::from_name_servers(Vec::new()), ResolverOpts::default())
             }
@@ -89,6 +93,9 @@ impl Resolver {
             }
             servers = vec![server];
         }
+        // As in Go's resolver, `timeout:0` and `attempts:0` mean 1.
+        options.timeout = options.timeout.max(Duration::from_secs(1));
+        options.attempts = options.attempts.max(1);
         // As in Go's resolver, the local domain is used only if there is no search list.
         let domain = domain.filter(|_| search.is_empty());
         let config = ResolverConfig::from_parts(domain, search, servers);
@@ -102,8 +109,7 @@ impl Resolver {
     /// # Errors
     /// There are no such records, or no name server responds.
     pub async fn targets(&self, name: &str) -> Result<Vec<(String, u16)>, LookupError> {
-        let response =
-            self.lookup(name.into_name().map_err(NetError::from)?, RecordType::SRV).await?;
+        let response = self.records(Name::from_ascii(name).map_err(NetError::from)?).await?;
         let target = |data: &RData| match data {
             RData::SRV(record) => {
                 let host = record.target.to_ascii().to_lowercase();
@@ -113,6 +119,24 @@ impl Resolver {
         };
         let targets = response.answers().iter().filter_map(|record| target(&record.data));
         Ok(targets.collect::<BTreeSet<_>>().into_iter().collect())
+    }
+
+    /// After an alias, hickory takes the target of an SRV record for a further alias, and finds
+    /// nothing. So aliases are followed here.
+    async fn records(&self, mut name: Name) -> Result<Lookup, NetError> {
+        let mut found = self.lookup(name.clone(), RecordType::SRV).await;
+        for _ in 0..ALIASES_MAX {
+            if !found.as_ref().is_err_and(|it| it.is_no_records_found() || it.is_nx_domain()) {
+                break;
+            }
+            let Ok(alias) = self.lookup(name, RecordType::CNAME).await else { break };
+            let Some(RData::CNAME(next)) = alias.answers().first().map(|it| &it.data) else {
+                break;
+            };
+            name = next.0.clone();
+            found = self.lookup(name.clone(), RecordType::SRV).await;
+        }
+        found
     }
 
     fn lookup(&self, name: Name, kind: RecordType) -> BoxFuture<'_, Result<Lookup, NetError>> {
@@ -146,13 +170,16 @@ pub(crate) async fn reverse_names(address: IpAddr, name_server: Option<SocketAdd
 mod tests {
     use hickory_resolver::proto::op::{Message, OpCode};
     use hickory_resolver::proto::rr::Record;
-    use hickory_resolver::proto::rr::rdata::PTR;
+    use hickory_resolver::proto::rr::rdata::{CNAME, PTR, SRV};
 
     use super::*;
 
-    #[tokio::test]
-    async fn every_ptr_record_is_a_name() {
-        const NAMES: [&str; 2] = ["pod.test.", "m0.peers.test."];
+    fn name(text: &str) -> Name {
+        Name::from_ascii(text).unwrap()
+    }
+
+    /// Responds as a recursive name server does: with an alias, and then its target's records.
+    async fn serve(zone: Vec<(&'static str, RData)>) -> SocketAddr {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let name_server = socket.local_addr().unwrap();
         tokio::spawn(async move {
@@ -160,18 +187,45 @@ mod tests {
             while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
                 let query = Message::from_vec(&buffer[..length]).unwrap();
                 let mut response = Message::response(query.metadata.id, OpCode::Query);
-                for name in NAMES {
-                    let data = RData::PTR(PTR(Name::from_ascii(name).unwrap()));
-                    response.add_answer(Record::from_rdata(
-                        query.queries[0].name.clone(),
-                        60,
-                        data,
-                    ));
+                let (mut sought, kind) =
+                    (query.queries[0].name.clone(), query.queries[0].query_type);
+                for (owner, data) in &zone {
+                    let is_alias = data.record_type() == RecordType::CNAME;
+                    if name(owner) == sought && (is_alias || data.record_type() == kind) {
+                        response.add_answer(Record::from_rdata(name(owner), 60, data.clone()));
+                        if let RData::CNAME(target) = data {
+                            sought = target.0.clone();
+                        }
+                    }
                 }
                 response.queries = query.queries;
                 socket.send_to(&response.to_vec().unwrap(), from).await.unwrap();
             }
         });
+        name_server
+    }
+
+    #[tokio::test]
+    async fn every_ptr_record_is_a_name() {
+        const NAMES: [&str; 2] = ["pod.test.", "m0.peers.test."];
+        let zone = NAMES.map(|it| ("77.2.0.192.in-addr.arpa.", RData::PTR(PTR(name(it)))));
+        let name_server = serve(zone.into()).await;
         assert_eq!(reverse_names([192, 0, 2, 77].into(), Some(name_server)).await, NAMES);
+    }
+
+    #[tokio::test]
+    async fn aliases_lead_to_srv_records_and_a_loop_ends() {
+        let alias = |target| RData::CNAME(CNAME(name(target)));
+        let zone = vec![
+            ("_a._tcp.my_app.test.", alias("_b._tcp.test.")),
+            ("_b._tcp.test.", alias("_c._tcp.test.")),
+            ("_c._tcp.test.", RData::SRV(SRV::new(0, 0, 2380, name("N1.test.")))),
+            ("loop.test.", alias("loop.test.")),
+        ];
+        let resolver = Resolver::new(Some(serve(zone).await)).unwrap();
+        for start in ["_a._tcp.my_app.test.", "_b._tcp.test.", "_c._tcp.test."] {
+            assert_eq!(resolver.targets(start).await.unwrap(), [("n1.test".to_owned(), 2380)]);
+        }
+        resolver.targets("loop.test.").await.unwrap_err();
     }
 }
