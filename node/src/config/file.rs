@@ -77,8 +77,11 @@ fn file_error(path: &Path, reason: &str) -> Stop {
 pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<OptionValues, Stop> {
     let unreadable = |reason: String| file_error(path, &reason);
     let text = file_text::decode(bytes).map_err(unreadable)?;
+    let mut options = serde_saphyr::Options::default();
+    // As in etcd, and as with a repeated flag.
+    options.duplicate_keys = serde_saphyr::DuplicateKeyPolicy::LastWins;
     // Empty documents are left out, such as the one after a last line of `---`.
-    let documents: Vec<Value> = serde_saphyr::from_multiple(text)
+    let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(text, options)
         .map_err(|error| unreadable(syntax_error(&error, text)))?;
     let mut file = FileParser { path, text, values: OptionValues::default() };
     file.values.notices.push(Notice::ConfigFile(path.display().to_string()));
@@ -105,10 +108,7 @@ fn syntax_error(error: &serde_saphyr::Error, text: &str) -> String {
     let number = error.location().map_or(0, |location| location.line() as usize);
     let line = number.checked_sub(1).and_then(|index| text.lines().nth(index)).unwrap_or_default();
     if line.rsplit_once(':').is_some_and(|(keys, _)| keys.split(':').any(redact::is_secret)) {
-        return format!(
-            "line {number} is not valid YAML; make sure that the password key appears only once, \
-             and put its value in quotes"
-        );
+        return format!("line {number} is not valid YAML; put the password in quotes");
     }
     error.without_snippet().render_with_formatter(&serde_saphyr::UserMessageFormatter)
 }

@@ -140,7 +140,6 @@ fn file_errors_are_one_line_and_name_the_file_and_the_key() {
         ("socket-options:\n\treuse-port: true", "tabs"),
         ("socket-options:\n\u{a0}reuse-port: true", "line 2 has a non-breaking space"),
         ("name: [", "cannot read configuration file /"),
-        ("name: a\nname: b", "key `name` is not allowed here at line 2"),
         ("name: a\n---\nlog-level: warn", "several YAML documents"),
     ] {
         let found = file_rejection(text);
@@ -148,4 +147,10 @@ fn file_errors_are_one_line_and_name_the_file_and_the_key() {
     }
     let missing = rejection(&["--config-file=/no/such/file"]);
     assert!(missing.starts_with("cannot read configuration file /no/such/file: No such"));
+}
+
+#[test]
+fn the_last_of_two_equal_keys_wins() {
+    let parsed = read_file("name: a\nmax-learners: 2\nname: b").unwrap();
+    assert_eq!(parsed.config.server.name, "b");
 }
