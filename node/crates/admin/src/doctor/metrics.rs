@@ -13,9 +13,14 @@ pub struct Sample<'a> {
 }
 
 impl<'a> Sample<'a> {
-    /// The value of a label, up to its first quote.
+    /// The value of a label, with its escapes.
     pub fn label(&self, name: &str) -> Option<&'a str> {
-        let mut parts = self.labels.split('"');
+        let mut is_escaped = false;
+        let mut parts = self.labels.split(|character| {
+            let is_quote = character == '"' && !is_escaped;
+            is_escaped = character == '\\' && !is_escaped;
+            is_quote
+        });
         while let Some(key) = parts.next() {
             let value = parts.next()?;
             if key.trim_matches([',', '=']) == name {
@@ -67,5 +72,7 @@ mod tests {
         assert_eq!((metrics.integer("a"), metrics.integer("c")), (Some(2500), None));
         let found: Vec<_> = metrics.samples("b").map(|it| (it.label("y"), it.value)).collect();
         assert_eq!(found, [(Some("} ,"), 3.0)]);
+        let quoted = Sample { labels: r#"a="the \"x\" \\",b="2""#, value: 0.0 };
+        assert_eq!([quoted.label("a"), quoted.label("b")], [Some(r#"the \"x\" \\"#), Some("2")]);
     }
 }
