@@ -12,7 +12,12 @@ export HELM_{CACHE,CONFIG,DATA}_HOME="$PWD/helm" KUBECACHEDIR=$PWD/helm
 
 # render ARGUMENT...: writes the objects of the release `rel` in `ns` to objects.json.
 render() {
-  helm template rel "$chart" --namespace ns "$@" | yq --slurp 'map(values)' >objects.json
+  mkdir -p rendered
+  helm template rel "$chart" --namespace ns "$@" >rendered/objects.yaml || return
+  # Flux passes each release through Kustomize, whose YAML parser is stricter than Helm's.
+  echo 'resources: [objects.yaml]' >rendered/kustomization.yaml
+  kustomize build rendered >/dev/null || return
+  yq --slurp 'map(values)' rendered/objects.yaml >objects.json
 }
 
 # query FILTER [OPTION...]: runs jq on those objects.

@@ -66,10 +66,10 @@ key: {{ $directory }}/tls.key
 ca: {{ $directory }}/ca.crt
 {{- else }}
 secret: {{ tpl $values.existingSecret .root | quote }}
-cert: {{ $directory }}/{{ $values.certFilename }}
-key: {{ $directory }}/{{ $values.certKeyFilename }}
+cert: {{ print $directory "/" $values.certFilename | quote }}
+key: {{ print $directory "/" $values.certKeyFilename | quote }}
 {{- if or $mutual $values.caFilename }}
-ca: {{ $directory }}/{{ $values.caFilename | default "ca.crt" }}
+ca: {{ print $directory "/" ($values.caFilename | default "ca.crt") | quote }}
 {{- else }}
 caDirectories: {{ $directory }}:/etc/ssl/certs
 {{- end }}
@@ -123,8 +123,9 @@ value: {{ printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | b64enc |
 {{- $directory := "/opt/bitnami/etcd/certs/token" -}}
 secret: {{ tpl $key.existingSecret . | quote }}
 directory: {{ $directory }}
-options: jwt,priv-key={{ $directory }}/{{ $key.filename | default "jwt-token.pem" -}}
-  ,sign-method={{ $token.signMethod | default "RS256" }},ttl={{ $token.ttl | default "10m" }}
+options: {{ print "jwt,priv-key=" $directory "/" ($key.filename | default "jwt-token.pem")
+  ",sign-method=" ($token.signMethod | default "RS256")
+  ",ttl=" ($token.ttl | default "10m") | quote }}
 {{- end -}}
 {{- end -}}
 

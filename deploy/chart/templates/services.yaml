@@ -1,7 +1,7 @@
 {{- $ports := .Values.containerPorts }}
 {{- $service := .Values.service }}
 {{- $console := include "revd.console" . | fromYaml }}
-{{- $clientName := $service.clientPortNameOverride | default "client" }}
+{{- $clientName := $service.clientPortNameOverride | default "client" | quote }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,12 +15,12 @@ spec:
   selector: {{- include "revd.selector" . | nindent 4 }}
   ports:
     - {name: {{ $clientName }}, port: {{ $ports.client }}, targetPort: client}
-    - name: {{ $service.peerPortNameOverride | default "peer" }}
+    - name: {{ $service.peerPortNameOverride | default "peer" | quote }}
       port: {{ $ports.peer }}
       targetPort: peer
       # A service mesh would otherwise detect HTTP, and reject the upgrade to a peer stream.
       appProtocol: tcp
-    - name: {{ $service.metricsPortNameOverride | default "metrics" }}
+    - name: {{ $service.metricsPortNameOverride | default "metrics" | quote }}
       port: {{ $ports.metrics }}
       targetPort: metrics
     {{- if $console.exposed }}

@@ -3,7 +3,6 @@
 {{- with include "revd.upgradeProblem" (dict "root" . "pod" $pod) }}{{ fail . }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
-kind: StatefulSet
 metadata:
   {{- /* Kubernetes adds defaults to the template, so the next upgrade compares this instead. */}}
   {{- $annotations := dict "revd/pod-hash" (include "revd.podHash" $pod) }}

@@ -164,7 +164,7 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     ),
     tool(
         "helm",
-        &[Built("helm/bin/helm"), Program("yq")],
+        &[Built("helm/bin/helm"), Built("helm/bin/kustomize"), Program("yq")],
         "run .ci/install, which needs micromamba",
     ),
     tool("minio", &[Built("minio/bin/minio"), Program("curl")], "run .ci/install long"),
