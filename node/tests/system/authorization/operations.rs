@@ -314,7 +314,7 @@ pub static OPERATIONS: &[Operation] = &[
     console("POST /api/disarm-alarm", Admin, "member: '1', alarm: NOSPACE").needs(VoterAndQuorum),
 
     console("POST /api/clients", Admin, "byAddress: true").returns("errors"),
-    console("POST /api/disconnect", Admin, "user: absent").returns("connections"),
+    console("POST /api/disconnect", Admin, "user: absent").returns("connections").needs(Quorum),
 
     // Quotas and limits.
     rpc("Tenancy/ListClients", Admin, "").needs(Files),

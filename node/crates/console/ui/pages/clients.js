@@ -37,7 +37,10 @@ function disconnect({ user, address }) {
   }));
 }
 
-/** @param {Client} client @param {string} denial */
+/**
+ * @param {Client} client @param {string} denial
+ * @returns {[id: string, ...cells: import('preact').ComponentChildren[]]}
+ */
 function row(client, denial) {
   const { user, address, busiestPrefix: prefix } = client;
   return [
