@@ -2,7 +2,7 @@
 
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
-use revd_api::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use revd_api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
 use revd_requires::requires;
 use rustix::process::Signal;
 use tokio_stream::StreamExt;
@@ -68,6 +68,29 @@ async fn a_replica_without_its_leader_ends_watches_that_require_one_and_is_not_r
     cluster.server(0).signal(Signal::CONT);
     put_with_retry(&mut cluster.kv(replica).await, "key", "value").await;
     assert!(is_ready(&cluster, replica).await);
+}
+
+#[tokio::test]
+async fn progress_at_a_replica_covers_the_writes_before_the_request() {
+    // A paused replica must not lose its leader, however slow the machine is.
+    let mut cluster = Cluster::start_with(1, &["--election-timeout=30000"]);
+    let replica = add_learner(&mut cluster, &["--read-replica"]).await;
+    let (sender, requests) = tokio::sync::mpsc::unbounded_channel();
+    let send = |request| sender.send(WatchRequest { request_union: Some(request) }).unwrap();
+    let create = WatchCreateRequest { key: "quiet".into(), ..WatchCreateRequest::default() };
+    send(RequestUnion::CreateRequest(create));
+    let mut client = WatchClient::new(cluster.connect(replica).await);
+    let requests = tokio_stream::wrappers::UnboundedReceiverStream::new(requests);
+    let mut responses = client.watch(requests).await.unwrap().into_inner();
+    let mut revision = async || responses.next().await.unwrap().unwrap().header.unwrap().revision;
+    let (first, mut voter) = (revision().await, cluster.kv(0).await);
+    for writes in 1..=20 {
+        cluster.server(replica).signal(Signal::STOP);
+        put(&mut voter, "busy", "value").await.unwrap();
+        send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        cluster.server(replica).signal(Signal::CONT);
+        assert_eq!(revision().await, first + writes);
+    }
 }
 
 #[requires(curl)]
