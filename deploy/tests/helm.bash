@@ -12,12 +12,8 @@ export HELM_{CACHE,CONFIG,DATA}_HOME="$PWD/helm" KUBECACHEDIR=$PWD/helm
 
 # render ARGUMENT...: writes the objects of the release `rel` in `ns` to objects.json.
 render() {
-  mkdir -p rendered
-  helm template rel "$chart" --namespace ns "$@" >rendered/objects.yaml || return
-  # Flux passes each release through Kustomize, whose YAML parser is stricter than Helm's.
-  echo 'resources: [objects.yaml]' >rendered/kustomization.yaml
-  kustomize build rendered >/dev/null || return
-  yq --slurp 'map(values)' rendered/objects.yaml >objects.json
+  helm template rel "$chart" --namespace ns "$@" | tee objects.yaml |
+    yq --slurp 'map(values)' >objects.json
 }
 
 # query FILTER [OPTION...]: runs jq on those objects.
