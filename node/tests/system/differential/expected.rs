@@ -58,7 +58,7 @@ const NEWEST: &[Row] = rows! {
     "7.17 the same", "/HashKV", "7.1", "hash_revision": "" => "*";
     "7.17 the same", "/HashKV", "7.1", "compact_revision": "-1" => "*";
     "7.21 the hash is of a layout", "/Hash", "7.21", "hash": "*" => "*";
-    "7.25 revd's own version", "/Status", "", "version": "3.7.4" => "3.7.0";
+    "7.25 revd's own version", "/Status", "", "version": "3.7.5" => "3.7.0";
     "7.25 the spaces in this text change with each build of 3.7; revd has those of 3.4 to 3.6",
         "/Status", "7.25 status tells", "errors[0]": "memberID:* alarm:*" => "memberID:* alarm:* ";
     "3.7 ignores a field of the wrong wire type; revd refuses the message, as 3.4 does",
@@ -68,13 +68,14 @@ const NEWEST: &[Row] = rows! {
 
 /// The expected differences from the newest release in the session of a kube-apiserver.
 pub const KUBERNETES: &[Row] = rows! {
-    "7.25 revd's own version", "/Status", "", "version": "3.7.4" => "3.7.0";
+    "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
+    "7.25 revd's own version", "/Status", "", "version": "3.7.5" => "3.7.0";
 };
 
 /// The expected differences from the newest release in the JSON gateway's responses.
 pub const GATEWAY: &[Row] = rows! {
     "7.21 the hash is of a layout", "/hash", "", "hash": "*" => "*";
-    "7.25 revd's own version", "/status", "", "version": "3.7.4" => "3.7.0";
+    "7.25 revd's own version", "/status", "", "version": "3.7.5" => "3.7.0";
     "7.25 the spaces in this text change with each build of 3.7", "/status", "", "errors[0]":
         "memberID:* alarm:*" => "memberID:* alarm:* ";
     "20.3 in revd's own words", "", "20.3", "text":

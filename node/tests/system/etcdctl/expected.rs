@@ -48,7 +48,7 @@ pub fn rows(release: Release) -> &'static [Row] {
 const NEWEST: &[Row] = rows! {
     "2.13 3.7 leaves out the lease if only keys are asked for", "put", "get leased/1 --keys-only":
         "\"version\":1}" => "\"version\":1,\"lease\":<FIRST>}";
-    "7.25 revd's own version", "", "endpoint status": "3.7.4" => "3.7.0";
+    "7.25 revd's own version", "", "endpoint status": "3.7.5" => "3.7.0";
 };
 
 const DEBIAN: &[Row] = rows! {
