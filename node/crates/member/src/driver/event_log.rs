@@ -60,7 +60,7 @@ impl ServerHost {
 
     fn log_storage(&mut self, event: &Event<'_>, state: State<'_>) {
         let (config, store) = (|| self.shared.reloadable.read().clone(), state.machine.store());
-        let quota = || state.machine.tenancy().cluster_quota().or_else(|| config().quota());
+        let quota = || state.machine.tenancy().quota(config().quota());
         match *event {
             Event::SnapshotIgnored(position) => log::ignored_snapshot(position),
             Event::Installing(position) => {

@@ -40,7 +40,7 @@ impl Handle {
 
     /// Returns the storage quota in bytes, or `None` if it is disabled.
     pub fn quota(&self) -> Option<i64> {
-        let quota = self.tenancy().cluster_quota().or_else(|| self.reloadable().quota());
+        let quota = self.tenancy().quota(self.reloadable().quota());
         quota.map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
     }
 

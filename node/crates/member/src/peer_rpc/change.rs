@@ -123,7 +123,7 @@ where
     let request = ForwardedChange { path: path.to_owned(), body, caller };
     if let Some(operation) = path.strip_prefix(clients::PATH) {
         return match verify(handle, &request, clients::METHOD, true).await {
-            Ok(()) => clients::answer(handle, operation, request.body).await,
+            Ok(()) => clients::respond(handle, operation, request.body).await,
             Err(error) => write_error(&error),
         };
     }

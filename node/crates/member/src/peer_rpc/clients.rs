@@ -23,9 +23,9 @@ pub(super) const METHOD: &str = "PeerClients";
 /// the first call has an effect. The member owns the function, so it must not hold a [`Handle`].
 pub fn serve(
     handle: &Handle,
-    answer: impl Fn(&str, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync + 'static,
+    respond: impl Fn(&str, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync + 'static,
 ) {
-    handle.peer_client().clients.get_or_init(|| Box::new(answer));
+    handle.peer_client().clients.get_or_init(|| Box::new(respond));
 }
 
 /// Has a peer perform an operation that this member has authorized.
@@ -51,10 +51,10 @@ pub async fn request(
 }
 
 /// Performs a confirmed request.
-pub(super) async fn answer(handle: &Handle, operation: &str, body: Bytes) -> Reply {
-    let Some(answer) = handle.peer_client().clients.get() else { return reply::not_found() };
+pub(super) async fn respond(handle: &Handle, operation: &str, body: Bytes) -> Reply {
+    let Some(respond) = handle.peer_client().clients.get() else { return reply::not_found() };
     let content_type = HeaderValue::from_static("application/x-protobuf");
-    answer(operation, body)
+    respond(operation, body)
         .await
         .map_or_else(reply::not_found, |it| reply::with_type(content_type, it))
 }

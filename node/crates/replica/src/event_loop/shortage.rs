@@ -84,7 +84,7 @@ pub(super) fn on_over_quota(cx: &mut Context<impl Host>) {
 /// Adopts the cluster's quota, or else the configured one. An operator who raises it means to end
 /// the alarm.
 pub(super) fn update_quota(cx: &mut Context<impl Host>) {
-    cx.config.limits.quota = cx.machine.tenancy().cluster_quota().or(cx.own_quota);
+    cx.config.limits.quota = cx.machine.tenancy().quota(cx.own_quota);
     let quota = cx.config.limits.quota.map_or(Quota::UNLIMITED, Quota::new);
     if quota.bytes() == cx.shared.quota().bytes() {
         return;

@@ -124,6 +124,12 @@ impl Tenancy {
         Some(self.0.cluster_bytes.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
 
+    /// The quota that applies at a member whose own setting is `own`.
+    #[must_use]
+    pub fn quota(&self, own: Option<u64>) -> Option<u64> {
+        self.cluster_quota().or(own)
+    }
+
     /// The owners of the leases. Applying waits while this is held.
     pub fn owners(&self) -> RwLockReadGuard<'_, Owners> {
         self.0.owners.read()

@@ -11,7 +11,7 @@ use revd_net::task::BoxFuture;
 use super::call::Call;
 use super::exchange::{EncodedResponse, Work};
 use super::traffic::Shape;
-use crate::limits::clients::{Count, Meter};
+use crate::limits::clients::{Count, Meter, metered};
 use crate::status::Status;
 
 /// Resolves when a call may start.
@@ -30,14 +30,6 @@ pub(super) fn after(delay: Option<Delay>, shape: Shape, work: Work) -> Work {
         shape,
         async move { delay.await.map_or_else(|why| Work::Failed(why.into()), |()| work) },
     )
-}
-
-/// Takes a step of a call, and counts the work that this thread does meanwhile.
-pub(super) fn metered<T>(meter: Option<&Arc<Meter>>, step: impl FnOnce() -> T) -> T {
-    let began = work::done();
-    let done = step();
-    meter.inspect(|meter| meter.add_work(work::done() - began));
-    done
 }
 
 pin_project_lite::pin_project! {

@@ -13,14 +13,14 @@ use revd_mvcc::internal::work;
 use revd_net::task::{BoxFuture, boxed};
 use tokio_stream::{Stream, StreamExt};
 
-use super::admission::{Admit, Delay, Metered, after, metered};
+use super::admission::{Admit, Delay, Metered, after};
 use super::call::{Call, LargeResponse, Messages};
 use super::exchange::{CallInput, EncodedResponse, Messages as EncodedMessages, Work};
 use super::traffic::Shape;
 use super::wire;
 use crate::auth::AccessLevel;
 use crate::errors;
-use crate::limits::clients::Count;
+use crate::limits::clients::{Count, metered};
 use crate::limits::{Account, ReadClass, SHARED_BYTES_MIN, turn};
 use crate::status::Status;
 

@@ -118,10 +118,10 @@ impl KvService {
     ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
         let (check, limits) = (self.check(account, caller, command), &self.context.limits);
         let prefetch = if check.is_ok() { self.prefetch(command, account) } else { None };
-        let (delay, unadmitted) = match &check {
-            Ok(None) => (limits.admit_write(account, command, deadline), None),
-            Ok(Some(_)) => (None, Some((Arc::clone(limits), command.clone()))),
-            Err(_) => (None, None),
+        let (delay, unadmitted) = match (&check, limits.write_costs(command)) {
+            (Ok(None), Some(costs)) => (limits.admit_write(account, costs, deadline), None),
+            (Ok(Some(_)), Some(costs)) => (None, Some((Arc::clone(limits), costs))),
+            _ => (None, None),
         };
         if matches!((&check, &prefetch, &delay), (Ok(None), None, None)) {
             return None;
@@ -130,9 +130,7 @@ impl KvService {
             if let Some(check) = check? {
                 check.await?;
             }
-            let admit = |(limits, command): (Arc<Enforcer>, _)| {
-                limits.admit_write(account, &command, deadline)
-            };
+            let admit = |(limits, costs): (Arc<Enforcer>, _)| limits.admit_write(account, costs, deadline);
             if let Some(delay) = delay.or_else(|| unadmitted.and_then(admit)) {
                 delay.await?;
             }

@@ -7,14 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revd_member::audit::REMOTE;
-use revd_mvcc::internal::work;
 use revd_net::task::spawn_blocking;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
 
 use super::reclaim::Client;
 use super::{Budget, Exhausted, Level, Pool, signed};
-use crate::limits::clients::Meter;
+use crate::limits::clients::{Meter, metered};
 use crate::limits::fairness::{Acquisition, Permit};
 use crate::limits::read_class::ReadClass;
 
@@ -185,13 +184,8 @@ impl Account {
     ) -> Result<T, JoinError> {
         let permit = self.read_permit(class).await;
         let (meter, address) = (self.1.clone(), self.address());
-        let run = move || {
-            let began = work::done();
-            let done = REMOTE.sync_scope(address, || job(permit));
-            meter.inspect(|meter| meter.add_work(work::done() - began));
-            done
-        };
-        spawn_blocking(run).await
+        let run = move || REMOTE.sync_scope(address, || job(permit));
+        spawn_blocking(move || metered(meter.as_ref(), run)).await
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use revd_api::revdpb as pb;
+use revd_mvcc::internal::work;
 
 use super::fairness::ClientId;
 use prefixes::Prefixes;
@@ -297,6 +298,14 @@ impl Drop for Observation<'_> {
     fn drop(&mut self) {
         self.0.observers.fetch_sub(1, Relaxed);
     }
+}
+
+/// Takes a step of a call, and counts the work that this thread does meanwhile.
+pub(crate) fn metered<T>(meter: Option<&Arc<Meter>>, step: impl FnOnce() -> T) -> T {
+    let began = work::done();
+    let done = step();
+    meter.inspect(|meter| meter.add_work(work::done() - began));
+    done
 }
 
 #[cfg(test)]

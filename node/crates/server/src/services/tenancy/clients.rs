@@ -22,7 +22,7 @@ const DISCONNECT: &str = "disconnect";
 const OBSERVED: Duration = Duration::from_secs(1);
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// So many fit in the response of a peer.
+/// Keeps a peer's response within its size limit.
 const CLIENTS_MAX: usize = 1_000;
 
 /// Makes this member serve its peers' requests.

@@ -34,6 +34,9 @@ const CONNECTION_WAIT: Duration = Duration::from_secs(1);
 /// What the history stores for a put besides its key and value, roughly.
 const PUT_OVERHEAD_BYTES: usize = 32;
 
+/// Bytes, by prefix and its rate.
+type WriteCosts = BTreeMap<(Bytes, u64), u64>;
+
 pub(crate) struct Enforcer {
     tenancy: Tenancy,
     /// By prefix.
@@ -135,7 +138,10 @@ impl Enforcer {
         account.limit_work();
         let (meter, user) = account.meter().and_then(|meter| Some((meter, meter.user()?)))?;
         let limits = current.as_ref().and_then(|it| it.user(&user.name));
-        if let Err(status) = admit_connection(meter, limits) {
+        let check = |count| {
+            limits.map_or(Ok(()), |it| check(meter, it, count, it.connections, "connections"))
+        };
+        if let Err(status) = admit_connection(meter, check) {
             let max = limits.map_or(0, |it| it.connections);
             return Some(boxed(await_connection(account, max, call.deadline, status)));
         }
@@ -190,16 +196,10 @@ impl Enforcer {
         Ok(Some(held))
     }
 
-    /// Applies the write rates of the prefixes that a command puts keys in. The command must be
-    /// authorized, or anyone could use up another team's rate.
-    pub(crate) fn admit_write(
-        &self,
-        account: &Account,
-        command: &Command,
-        deadline: Option<Instant>,
-    ) -> Option<Delay> {
+    /// What a command puts in the prefixes that have a write rate; `None` if nothing.
+    pub(crate) fn write_costs(&self, command: &Command) -> Option<WriteCosts> {
         let current = self.tenancy.current()?;
-        let mut costs = BTreeMap::<_, u64>::new();
+        let mut costs = WriteCosts::new();
         let mut add = |put: &Put| {
             for quota in current.quotas_of(&put.key).filter(|it| it.write_rate > 0) {
                 let bytes = PUT_OVERHEAD_BYTES + put.key.len() + put.value.len();
@@ -213,6 +213,18 @@ impl Enforcer {
             }
             _ => {}
         }
+        (!costs.is_empty()).then_some(costs)
+    }
+
+    /// Applies the write rates to a command. It must be authorized, or anyone could use up another
+    /// team's rate.
+    pub(crate) fn admit_write(
+        &self,
+        account: &Account,
+        costs: WriteCosts,
+        deadline: Option<Instant>,
+    ) -> Option<Delay> {
+        let current = self.tenancy.current()?;
         let throttled = costs.into_iter().filter_map(|((prefix, rate), bytes)| {
             let throttle = self.write_throttle(&current, &prefix);
             throttle.set_rate(rate);
@@ -269,10 +281,10 @@ impl Enforcer {
 }
 
 /// A connection counts from its first limited call on, and no later limit affects it.
-fn admit_connection(meter: &Meter, limits: Option<&UserLimits>) -> Result<(), Status> {
+fn admit_connection<E>(meter: &Meter, check: impl FnOnce(u64) -> Result<(), E>) -> Result<(), E> {
     if meter.admission.get().is_none() {
         let (held, count) = meter.hold(Resource::Connection);
-        limits.map_or(Ok(()), |it| check(meter, it, count, it.connections, "connections"))?;
+        check(count)?;
         meter.admission.get_or_init(|| held);
     }
     Ok(())
@@ -287,13 +299,9 @@ async fn await_connection(
 ) -> Result<(), Status> {
     let left = deadline.map_or(Duration::MAX, |it| it.saturating_duration_since(Instant::now()));
     tokio::time::sleep(CONNECTION_WAIT.min(left / 2)).await;
-    if let Some(meter) = account.meter().filter(|it| it.admission.get().is_none()) {
-        let (held, count) = meter.hold(Resource::Connection);
-        if count > max {
-            account.close_for_user("revd: the user has reached its limit of connections");
-            return Err(rejection);
-        }
-        meter.admission.get_or_init(|| held);
-    }
-    Ok(())
+    let check = |count| if count > max { Err(rejection) } else { Ok(()) };
+    let admitted = account.meter().map_or(Ok(()), |meter| admit_connection(meter, check));
+    admitted.inspect_err(|_| {
+        account.close_for_user("revd: the user has reached its limit of connections");
+    })
 }
