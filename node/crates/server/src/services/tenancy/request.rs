@@ -28,6 +28,8 @@ pub(super) struct Summary<'a> {
     pub(super) written_bytes: u64,
     operations: u64,
     deletes: bool,
+    /// Whether it reads or compares a range of keys.
+    scans: bool,
 }
 
 impl<'a> Summary<'a> {
@@ -53,10 +55,16 @@ impl<'a> Summary<'a> {
 
     /// Counts both branches, because only applying selects one.
     fn add_txn(&mut self, txn: &'a TxnRequest) {
-        txn.compare.iter().for_each(|compare| self.add(&compare.key, 0));
+        for compare in &txn.compare {
+            self.scans |= !compare.range_end.is_empty();
+            self.add(&compare.key, 0);
+        }
         for operation in txn.success.iter().chain(&txn.failure).flat_map(|it| &it.request) {
             match operation {
-                Operation::RequestRange(range) => self.add(&range.key, 0),
+                Operation::RequestRange(range) => {
+                    self.scans |= !range.range_end.is_empty();
+                    self.add(&range.key, 0);
+                }
                 Operation::RequestPut(put) => self.add(&put.key, put.key.len() + put.value.len()),
                 Operation::RequestTxn(nested) => self.add_txn(nested),
                 Operation::RequestDeleteRange(delete) => {
@@ -74,12 +82,33 @@ impl<'a> Summary<'a> {
 
     pub(super) fn limited(&self, method: &MethodInfo) -> Limited {
         match method.name {
-            "Txn" if self.deletes && self.written_bytes == 0 => Limited::Never,
+            "Txn" if self.deletes && self.written_bytes == 0 && !self.scans => Limited::Never,
             "Range" | "Put" | "Txn" | "RangeStream" => Limited::Always,
             "LeaseGrant" | "LeaseTimeToLive" | "LeaseLeases" => Limited::Always,
             // The health service has a method of this name too.
             "Watch" if method.level == AccessLevel::Keys => Limited::Connection,
             _ => Limited::Never,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revd_api::etcdserverpb::RequestOp;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_exempts_a_transaction_only_if_that_reads_single_keys() {
+        let is_exempt = |range_end: &'static str| {
+            let range = RangeRequest { range_end: range_end.into(), ..RangeRequest::default() };
+            let delete = Operation::RequestDeleteRange(DeleteRangeRequest::default());
+            let success = [delete, Operation::RequestRange(range)];
+            let success = success.map(|it| RequestOp { request: Some(it) }).into();
+            let method = MethodInfo { name: "Txn", level: AccessLevel::Keys };
+            Summary::of(&TxnRequest { success, ..TxnRequest::default() }).limited(&method)
+                == Limited::Never
+        };
+        assert_eq!(["", "z"].map(is_exempt), [true, false]);
     }
 }
