@@ -19,6 +19,7 @@ const BYTES_PER_SECOND: u64 = 1 << 30;
 /// A backup in progress. Its data is read on blocking threads while the member keeps serving.
 #[derive(Debug)]
 pub struct Backup {
+    revision: i64,
     len: Option<u64>,
     /// Shared with the thread that reads the next chunk.
     format: Arc<Mutex<Format>>,
@@ -60,14 +61,14 @@ impl Backup {
     /// [`BackupError`] if the member rejects the request or the state cannot be read.
     pub async fn begin(member: &Handle) -> Result<Self, BackupError> {
         let source = member.backup_source().await.map_err(BackupError::Refused)?;
-        let mut progress = Progress::start();
+        let (revision, mut progress) = (source.revision(), Progress::start());
         let log = move |bytes| {
             if let Some(bytes) = progress.add(bytes, Instant::now()) {
                 tracing::info!(bytes, "still measuring the database for a backup");
             }
         };
         let file = spawn_blocking(move || source.measure_with_progress(log)).await??;
-        Ok(Self::new(member, Some(file.len()), Format::Etcd(Box::new(file))))
+        Ok(Self::new(member, revision, Some(file.len()), Format::Etcd(Box::new(file))))
     }
 
     /// Starts a backup in revd's native format, which is smaller and reads the data only once.
@@ -76,14 +77,20 @@ impl Backup {
     /// [`BackupError::Refused`] if the member rejects the request.
     pub async fn begin_in_own_form(member: &Handle) -> Result<Self, BackupError> {
         let source = member.backup_source().await.map_err(BackupError::Refused)?;
-        Ok(Self::new(member, None, Format::Native(source.stream())))
+        Ok(Self::new(member, source.revision(), None, Format::Native(source.stream())))
     }
 
-    fn new(member: &Handle, len: Option<u64>, format: Format) -> Self {
+    fn new(member: &Handle, revision: i64, len: Option<u64>, format: Format) -> Self {
         let latency = Arc::clone(&member.shared.commit_latency);
         let (format, progress) = (Arc::new(Mutex::new(format)), Progress::start());
         let throttle = Throttle::new(latency).starting_at(BYTES_PER_SECOND);
-        Self { len, format, progress, throttle }
+        Self { revision, len, format, progress, throttle }
+    }
+
+    /// Returns the revision of the state that is backed up.
+    #[must_use]
+    pub const fn revision(&self) -> i64 {
+        self.revision
     }
 
     /// Returns the total size in bytes. It is unknown for the native format.

@@ -49,6 +49,7 @@ async fn rule_1_15_1_19_1_20_the_header_of_every_call() {
         member_id: members.members[0].id,
         revision: 0,
         raft_term: status.raft_term,
+        leader_id: members.members[0].id,
     };
     assert!(identity.member_id != 0 && identity.raft_term > 0);
     let expected = Expected { channel, identity };
@@ -71,10 +72,12 @@ async fn unchanging(expected: &Expected, revision: i64) {
     at(header!(maintenance.hash_kv(pb::HashKvRequest::default())));
     let version = "3.6.0".to_owned();
     at(header!(maintenance.downgrade(pb::DowngradeRequest { action: 0, version })));
-    // As in etcd, these responses have no header.
-    assert_eq!(header!(maintenance.defragment(pb::DefragmentRequest {})), None);
+    at(header!(maintenance.defragment(pb::DefragmentRequest {})));
     let target_id = expected.identity.member_id;
-    assert_eq!(header!(maintenance.move_leader(pb::MoveLeaderRequest { target_id })), None);
+    at(header!(maintenance.move_leader(pb::MoveLeaderRequest { target_id })));
+    let mut parts = maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    at(parts.message().await.unwrap().unwrap().header);
+    assert_eq!(parts.message().await.unwrap().unwrap().header, None);
 
     let mut auth = AuthClient::new(expected.channel.clone());
     at(header!(auth.auth_status(pb::AuthStatusRequest {})));

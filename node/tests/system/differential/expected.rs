@@ -47,6 +47,9 @@ pub fn rows(release: Release) -> &'static [Row] {
 }
 
 const NEWEST: &[Row] = rows! {
+    "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
+    "1.20 the same", "/Defragment", "", "header*": "" => "*";
+    "1.20 the same", "/MoveLeader", "", "header*": "" => "*";
     "5.14 a compacted watcher has no revision to resume after", "/Watch", "5.14 until it is",
         "header.revision": "*" => "";
     "2.13 3.7 leaves out the lease if only keys are asked for", "KV/Range", "2.13", "kvs[*].lease":
@@ -69,11 +72,14 @@ const NEWEST: &[Row] = rows! {
 /// The expected differences from the newest release in the session of a kube-apiserver.
 pub const KUBERNETES: &[Row] = rows! {
     "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
-    "7.25 revd's own version", "/Status", "", "version": "3.7.5" => "3.7.0";
+    "7.25 revd's own version", "/Status", "", "version": "3.7.4" => "3.7.0";
 };
 
 /// The expected differences from the newest release in the JSON gateway's responses.
 pub const GATEWAY: &[Row] = rows! {
+    "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
+    "1.20 the same", "/defragment", "", "header*": "" => "*";
+    "1.20 the same", "/defragment", "", "empty": "true" => "";
     "7.21 the hash is of a layout", "/hash", "", "hash": "*" => "*";
     "7.25 revd's own version", "/status", "", "version": "3.7.5" => "3.7.0";
     "7.25 the spaces in this text change with each build of 3.7", "/status", "", "errors[0]":
@@ -105,14 +111,20 @@ pub const GATEWAY: &[Row] = rows! {
 
 /// The same for the key-value cases when they are sent as JSON.
 pub const KEYS_IN_JSON: &[Row] = rows! {
+    "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
     "2.13 3.7 leaves out the lease if only keys are asked for", "KV/Range", "2.13", "kvs[*].lease":
         "" => "*";
 };
 
 /// The same for locks and elections in JSON.
-pub const LOCKS_IN_JSON: &[Row] = &[];
+pub const LOCKS_IN_JSON: &[Row] = rows! {
+    "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
+};
 
 const DEBIAN: &[Row] = rows! {
+    "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
+    "1.20 the same", "/Defragment", "", "header*": "" => "*";
+    "1.20 the same", "/MoveLeader", "", "header*": "" => "*";
     "5.14 a compacted watcher has no revision to resume after", "/Watch", "5.14 until it is",
         "header.revision": "*" => "";
     "5.23 a header covers no later event, so that a client can resume after it", "/Watch",

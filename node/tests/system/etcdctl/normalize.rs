@@ -55,6 +55,7 @@ const RULES: &[Rule] = &[
 const NEWEST_RULES: &[Rule] = &[
     Rule { name: "both ends of a connection, in its log", command: "", change: peer },
     Rule { name: "time that a defragmentation took", command: "defrag", change: defragmented },
+    Rule { name: "leader in a binary header", command: "", change: leader },
     Rule { name: "storage version", command: "endpoint status", change: storage_version },
     Rule { name: "spaces in an alarm", command: "endpoint status", change: alarm },
 ];
@@ -90,6 +91,19 @@ fn name(facts: &Facts<'_>, mut line: String) -> String {
         line = line.replace(text, name);
     }
     line
+}
+
+/// etcd 3.7 has no `leader_id`, and its etcdctl passes that field on only as protobuf. This removes
+/// it if it names the member itself, and masks the length of the header, which starts the line.
+fn leader(facts: &Facts<'_>, line: String) -> String {
+    let member = line.split_once('\u{10}').filter(|_| facts.command.ends_with("-w protobuf"));
+    let member = member.and_then(|(_, rest)| rest.split(['\u{18}', ' ']).next());
+    match (member, line.get(1..)) {
+        (Some(id), Some(rest)) if rest.starts_with('\u{8}') => {
+            format!("LENGTH{}", rest.replacen(&format!("({id}"), "", 1))
+        }
+        _ => line,
+    }
 }
 
 /// The term counts the elections of a cluster, whose number depends on timing.

@@ -41,6 +41,7 @@ fn header() -> impl Strategy<Value = Option<ResponseHeader>> {
         member_id,
         revision,
         raft_term,
+        leader_id: member_id * raft_term.min(1),
     });
     prop_oneof![Just(None), Just(Some(ResponseHeader::default())), header.prop_map(Some)]
 }

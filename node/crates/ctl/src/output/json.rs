@@ -30,7 +30,8 @@ fn object(message: &DynamicMessage) -> Value {
     let declared = descriptor.descriptor_proto().field.iter();
     let fields = declared.filter_map(|field| descriptor.get_field_by_name(field.name()));
     let mut object = Map::new();
-    for field in fields.filter(|field| message.has_field(field)) {
+    // etcdctl 3.7 does not know `leader_id`.
+    for field in fields.filter(|field| message.has_field(field) && field.name() != "leader_id") {
         let (name, value) = (field.name().to_owned(), value(&message.get_field(&field)));
         match field.containing_oneof() {
             // The only oneof in a response is that of a transaction's operation.

@@ -87,6 +87,11 @@ impl Source {
         Self { export, limits, counted: Arc::clone(counted) }
     }
 
+    /// The revision of the state.
+    pub fn revision(&self) -> i64 {
+        self.export.revision().0
+    }
+
     /// Produces the backup in revd's native format instead of etcd's.
     pub fn stream(self) -> Stream {
         Stream { export: self.export.with_row_editor(portable_row), _counted: self.counted }

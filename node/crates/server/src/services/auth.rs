@@ -17,6 +17,7 @@ use revd_replica::entry::Tag;
 use revd_replica::{Caller, Command};
 
 use super::blocking;
+use super::header;
 use super::checks::ServiceContext;
 use crate::auth::HashError;
 use crate::auth::TokenScope;
@@ -42,7 +43,7 @@ impl AuthService {
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {
-        self.context.header.now(&self.context.member)
+        header::now(&self.context.member)
     }
 
     async fn read_barrier(&self) -> Result<(), Status> {
@@ -86,7 +87,7 @@ impl AuthService {
         }
         let applied = self.context.member.write(caller, Command::Auth(change)).await;
         let applied = applied.map_err(errors::write_failed)?;
-        Ok(self.context.header.at(applied.revision, applied.term))
+        Ok(header::of_entry(&self.context.member, applied.revision, applied.term))
     }
 
     async fn hash(&self, account: &Account, password: &str) -> Result<PasswordHash, Status> {

@@ -79,6 +79,7 @@ async fn send(
     let mut remaining = backup.len().map_or(0, |len| len - HASH_BYTES);
     let trailer_bytes = if backup.len().is_some() { HASH_BYTES } else { u64::MAX };
     let failed = |why| backup_status(member, why);
+    let mut header = super::header::at(member, backup.revision());
     while let Some(chunk) = backup.next(CHUNK_BYTES).await.map_err(failed)? {
         let charge =
             account.clone().reserve(Need::Start, chunk.len()).await.map_err(errors::exhausted)?;
@@ -94,7 +95,7 @@ async fn send(
             remaining = remaining.saturating_sub(len as u64);
             let version = ETCD_VERSION.to_owned();
             let response =
-                SnapshotResponse { header: None, remaining_bytes: remaining, blob, version };
+                SnapshotResponse { header: header.take(), remaining_bytes: remaining, blob, version };
             if responses.send(Ok(response)).await.is_err() {
                 return Ok(());
             }

@@ -18,7 +18,6 @@ use revd_replica::auth::{LeaseKeys, LeaseVisitor, Needs, Pass, Refused};
 
 use super::ServerContext;
 use super::blocking::{self, Attempt};
-use super::header::Header;
 use super::leader_required::{self, LeaderMonitor, Requirement};
 use super::tenancy::Enforcer;
 use super::writes::WriteQueue;
@@ -51,15 +50,13 @@ fn is_plain_learner(member: &Handle) -> bool {
     member.status().is_learner && !member.options().read_replica
 }
 
-/// The state that all services share: the member, the response header and the admission checks.
+/// The state that all services share: the member and the admission checks.
 #[derive(Clone)]
 pub(crate) struct ServiceContext {
     /// The handle to the member.
     pub member: Handle,
     /// The server configuration.
     pub config: Arc<Config>,
-    /// The constant fields of every response header.
-    pub header: Header,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) writes: Arc<WriteQueue>,
     pub(super) limits: Arc<Enforcer>,
@@ -91,11 +88,11 @@ impl ServiceContext {
     /// task that monitors the leader.
     pub(crate) fn new(server: ServerContext) -> Self {
         let ServerContext { member, config, traffic, .. } = server;
-        let (header, leader_monitor) = (Header::of(&member), LeaderMonitor::start(&member));
+        let leader_monitor = LeaderMonitor::start(&member);
         let authenticator = Arc::new(Authenticator::new(&member, &config.auth));
         let writes = Arc::new(WriteQueue::new(member.clone(), Arc::clone(&traffic)));
         let limits = Arc::new(Enforcer::new(member.tenancy().clone()));
-        Self { member, config, header, authenticator, writes, limits, traffic, leader_monitor }
+        Self { member, config, authenticator, writes, limits, traffic, leader_monitor }
     }
 
     /// Admits a unary call and returns its caller.

@@ -9,6 +9,7 @@ use revd_member::membership::{self, are_peer_urls};
 use revd_replica::auth::Refused;
 use revd_replica::{Caller, Command, Member, Membership};
 
+use super::header;
 use super::checks::ServiceContext;
 use crate::auth::audit;
 use crate::bootstrap::added_member_id;
@@ -94,7 +95,7 @@ impl ClusterService {
         let id = added_member_id(&peer_urls, SystemTime::now());
         let member = Member { id, peer_urls, is_learner, ..Member::default() };
         let members = self.change("MemberAdd", Membership::Add(member.clone()), &caller).await?;
-        let header = self.context.header.without_revision(&self.context.member);
+        let header = header::at(&self.context.member, 0);
         let member = Some(to_message(&member));
         Ok(pb::MemberAddResponse { header, member, members })
     }
@@ -106,7 +107,7 @@ impl ClusterService {
         let caller = self.context.admit(&call)?;
         let pb::MemberRemoveRequest { id } = call.message;
         let members = self.change("MemberRemove", Membership::Remove(id), &caller).await?;
-        let header = self.context.header.without_revision(&self.context.member);
+        let header = header::at(&self.context.member, 0);
         Ok(pb::MemberRemoveResponse { header, members })
     }
 
@@ -128,7 +129,7 @@ impl ClusterService {
         let proposal = self.context.member.write(&caller, update);
         let proposal = async { proposal.await.map_err(errors::write_failed) };
         audit::recorded(&caller, "MemberUpdate", &format!("{id:x}"), proposal).await?;
-        let header = self.context.header.without_revision(&self.context.member);
+        let header = header::at(&self.context.member, 0);
         Ok(pb::MemberUpdateResponse { header, members: self.members() })
     }
 
@@ -140,7 +141,7 @@ impl ClusterService {
         if call.message.linearizable {
             self.context.member.barrier().await.map_err(errors::call_failed)?;
         }
-        let header = self.context.header.without_revision(&self.context.member);
+        let header = header::at(&self.context.member, 0);
         Ok(pb::MemberListResponse { header, members: self.members() })
     }
 
@@ -157,7 +158,7 @@ impl ClusterService {
         })?;
         let pb::MemberPromoteRequest { id } = call.message;
         let members = self.change("MemberPromote", Membership::Promote(id), &caller).await?;
-        let header = self.context.header.without_revision(&self.context.member);
+        let header = header::at(&self.context.member, 0);
         Ok(pb::MemberPromoteResponse { header, members })
     }
 }

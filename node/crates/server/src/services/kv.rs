@@ -17,6 +17,7 @@ use revd_replica::{Command, Response};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking::{self, Attempt};
+use super::header;
 use super::checks::{PendingCheck, ServiceContext};
 use super::deferred::{self, PrepareError, Reply, ResponseOutline};
 use super::read_limit::ReadLimit;
@@ -217,7 +218,7 @@ impl KvService {
                     Ok((done, revision))
                 })?;
                 let Some((done, reads)) = read else { return Ok(None) };
-                let header = context.header.at(done.revision.0, context.member.status().term);
+                let header = header::at(&context.member, done.revision.0);
                 let outline = ResponseOutline { header, done: OpResponse::Txn(done), reads };
                 let prepared = outline.try_prepare(&owned_account, attempt);
                 prepared.transpose().map_err(|why| why.status(&context.member))
@@ -334,8 +335,7 @@ impl KvService {
         let (done, rest) = done?;
         stats.succeeded(done.count);
         self.context.member.counters().ranges.add(1);
-        let term = self.context.member.status().term;
-        let header = self.context.header.at(done.revision.0, term);
+        let header = header::at(&self.context.member, done.revision.0);
         large_response::ranged(&self.context.member, &account, header, done, rest)
     }
 
@@ -382,7 +382,7 @@ impl KvService {
             let Response::Put(done) = applied.response else {
                 return Err(errors::misanswered());
             };
-            let header = self.context.header.at(applied.revision, applied.term);
+            let header = header::of_entry(&self.context.member, applied.revision, applied.term);
             let Some(reads) = reads else { return Ok(responses::put(header, done).into()) };
             let outline = ResponseOutline { header, done: OpResponse::Put(done), reads };
             Box::pin(deferred::respond(&self.context.member, &account, outline))
@@ -413,7 +413,7 @@ impl KvService {
                 return Err(errors::misanswered());
             };
             stats.succeeded(done.deleted);
-            let header = self.context.header.at(applied.revision, applied.term);
+            let header = header::of_entry(&self.context.member, applied.revision, applied.term);
             let Some(reads) = reads else { return Ok(responses::deleted(header, done).into()) };
             let outline = ResponseOutline { header, done: OpResponse::Deleted(done), reads };
             Box::pin(deferred::respond(&self.context.member, &account, outline))
@@ -456,7 +456,7 @@ impl KvService {
                 return Err(errors::misanswered());
             };
             stats.succeeded(0);
-            let header = self.context.header.at(applied.revision, applied.term);
+            let header = header::of_entry(&self.context.member, applied.revision, applied.term);
             let Some(reads) = reads else { return Ok(responses::txn(header, done).into()) };
             let outline = ResponseOutline { header, done: OpResponse::Txn(done), reads };
             Box::pin(deferred::respond(&self.context.member, &account, outline))
@@ -483,7 +483,7 @@ impl KvService {
         })?;
         // The call may have waited for a long time, so the header reports the current revision.
         let revision = self.context.member.view().revision().0.max(applied.revision);
-        let header = self.context.header.at(revision, applied.term);
+        let header = header::of_entry(&self.context.member, revision, applied.term);
         Ok(pb::CompactionResponse { header })
     }
 }

@@ -18,6 +18,7 @@ use revd_replica::{Applied, Caller, Command, Response};
 use tokio_stream::Stream;
 
 use super::blocking::{self, Attempt};
+use super::header;
 use super::checks::{LeaderLoss, PendingCheck, ServiceContext};
 use super::writes::Write;
 use crate::auth::{CallerIdentity, random_bytes};
@@ -127,7 +128,7 @@ fn list_leases(
     }
     member.sort_leases(&mut ids);
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    Ok(Some(pb::LeaseLeasesResponse { header: context.header.now(member), leases }))
+    Ok(Some(pb::LeaseLeasesResponse { header: header::now(member), leases }))
 }
 
 impl LeaseService {
@@ -170,7 +171,7 @@ impl LeaseService {
             return Err(errors::misanswered());
         };
         Ok(pb::LeaseGrantResponse {
-            header: self.context.header.at(applied.revision, applied.term),
+            header: header::of_entry(&self.context.member, applied.revision, applied.term),
             id,
             ttl,
             error: String::new(),
@@ -185,7 +186,7 @@ impl LeaseService {
         let pb::LeaseRevokeRequest { id } = call.message;
         self.authorize(&call.account, &caller, "LeaseRevoke", Need::WriteLeased(id)).await?;
         let applied = self.write(&call.account, &caller, Command::LeaseRevoke { id }).await?;
-        let header = self.context.header.at(applied.revision, applied.term);
+        let header = header::of_entry(&self.context.member, applied.revision, applied.term);
         Ok(pb::LeaseRevokeResponse { header })
     }
 
@@ -216,7 +217,7 @@ impl LeaseService {
         }
         let handle = &self.context.member;
         let found = handle.time_to_live(id).await.map_err(errors::call_failed)?;
-        let header = self.context.header.now(handle);
+        let header = header::now(handle);
         // As in etcd, an unknown lease is not an error: it has a TTL of -1.
         let (ttl, granted_ttl) = found.unwrap_or((-1, 0));
         let response =
@@ -275,7 +276,7 @@ impl KeepAliveStream {
     fn renew(&mut self, id: i64) -> Result<Option<pb::LeaseKeepAliveResponse>, Status> {
         let check = self.check(id)?;
         // Built before the renewal, so its revision may be too low but never too high.
-        let header = self.context.header.now(&self.context.member);
+        let header = header::now(&self.context.member);
         let response = pb::LeaseKeepAliveResponse { header, id, ttl: 0 };
         if check.is_none()
             && let Some(ttl) = self.context.member.keep_alive_at_once(id)

@@ -11,6 +11,7 @@ use revd_replica::{AlarmAction, AlarmType, Caller, Command, Response};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking;
+use super::header;
 use super::checks::{self, ServiceContext};
 use super::{backup, downgrade};
 use crate::ETCD_VERSION;
@@ -91,7 +92,7 @@ impl MaintenanceService {
             member_id: active.member,
             alarm: i32::from(active.alarm.number()),
         });
-        let header = self.context.header.at(applied.revision, applied.term);
+        let header = header::of_entry(&self.context.member, applied.revision, applied.term);
         Ok(pb::AlarmResponse { header, alarms: alarms.collect() })
     }
 
@@ -105,7 +106,7 @@ impl MaintenanceService {
             caller.known().is_ok_and(|it| handle.permissions().auth().check_admin(it).is_ok());
         let (status, sizes, target) = (handle.status(), handle.sizes(), handle.downgrade_target());
         Ok(pb::StatusResponse {
-            header: self.context.header.now(handle),
+            header: header::now(handle),
             version: ETCD_VERSION.to_owned(),
             db_size: sizes.db_size,
             leader: status.leader,
@@ -136,7 +137,7 @@ impl MaintenanceService {
         self.context.member.defragment().await.map_err(errors::call_failed)?;
         drop(in_progress);
         meters.defragmentation.record(started.elapsed());
-        Ok(pb::DefragmentResponse::default())
+        Ok(pb::DefragmentResponse { header: header::now(&self.context.member) })
     }
 
     /// Returns a hash of the keys, leases, members, alarms and the revision of users and roles. It
@@ -168,7 +169,7 @@ impl MaintenanceService {
         let hash =
             blocking::with_view(&call.account, ReadClass::LongCold, member.view(), read).await?;
         member.counters().hash.record(started.elapsed());
-        Ok(pb::HashResponse { header: self.context.header.now(member), hash })
+        Ok(pb::HashResponse { header: header::now(member), hash })
     }
 
     pub(crate) async fn hash_kv(
@@ -189,7 +190,7 @@ impl MaintenanceService {
         .await?;
         self.context.member.counters().hash_kv.record(started.elapsed());
         Ok(pb::HashKvResponse {
-            header: self.context.header.now(&self.context.member),
+            header: header::now(&self.context.member),
             hash: found.hash,
             compact_revision: found.compact_revision,
             hash_revision: found.hash_revision,
@@ -219,14 +220,14 @@ impl MaintenanceService {
             let (subject, transfer) =
                 (format!("{target_id:x}"), self.forward_transfer(target_id, &caller));
             audit::recorded(&caller, call.method.name, &subject, transfer).await?;
-            return Ok(pb::MoveLeaderResponse::default());
+            return Ok(pb::MoveLeaderResponse { header: header::now(&self.context.member) });
         }
         let members = self.context.member.members();
         if !members.iter().any(|member| member.id == target_id && !member.is_learner) {
             return Err(EtcdError::BadLeaderTransferee.into());
         }
         self.context.member.transfer(target_id).await.map_err(errors::call_failed)?;
-        Ok(pb::MoveLeaderResponse::default())
+        Ok(pb::MoveLeaderResponse { header: header::now(&self.context.member) })
     }
 
     async fn forward_transfer(&self, to: u64, caller: &Caller) -> Result<(), Status> {
@@ -241,6 +242,6 @@ impl MaintenanceService {
         downgrade::run(handle, &caller, call.message).await?;
         let minor = |text: &str| text.rsplit_once('.').map_or(text, |(minor, _)| minor).to_owned();
         let version = handle.cluster_version().map_or_else(String::new, |text| minor(&text));
-        Ok(pb::DowngradeResponse { header: self.context.header.now(handle), version })
+        Ok(pb::DowngradeResponse { header: header::now(handle), version })
     }
 }

@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking;
 use super::checks::{LeaderLoss, ServiceContext};
-use super::header::Header;
+use super::header;
 use crate::errors::{self, EtcdError};
 use crate::limits::Account;
 use crate::status::Status;
@@ -58,7 +58,7 @@ pub(super) fn start(
     account: Account,
 ) -> ReceiverStream<Chunk> {
     let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    let reader = Reader::new(context.member.clone(), context.header, range, pass, account);
+    let reader = Reader::new(context.member.clone(), range, pass, account);
     tokio::spawn(boxed(async move {
         tokio::select! {
             biased;
@@ -74,7 +74,6 @@ struct Reader {
     handle: Handle,
     /// The auth state against which the request was authorized.
     pass: Pass,
-    header: Header,
     /// The part of the range that remains to be read.
     range: Range,
     /// The number of keys left before the request's limit, if it has one.
@@ -90,12 +89,12 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(handle: Handle, header: Header, mut range: Range, pass: Pass, account: Account) -> Self {
+    fn new(handle: Handle, mut range: Range, pass: Pass, account: Account) -> Self {
         range.sort_order = SortOrder::None;
         range.sort_target = SortTarget::Key;
         let remaining = (range.limit > 0).then_some(range.limit);
         let size = ChunkSize::new(handle.options().max_request_bytes as usize);
-        Self { handle, pass, header, range, remaining, count: None, revision: 0, size, account }
+        Self { handle, pass, range, remaining, count: None, revision: 0, size, account }
     }
 
     async fn run(mut self, chunks: &mpsc::Sender<Chunk>) {
@@ -145,7 +144,7 @@ impl Reader {
         let kvs = pb::Kvs::from_encoded(kvs);
         let response = if is_last {
             self.handle.counters().ranges.add(1);
-            let header = self.header.at(self.revision, self.handle.status().term);
+            let header = header::at(&self.handle, self.revision);
             pb::RangeResponse { header, kvs, more: done.more, count }
         } else {
             self.advance_past(&kvs)?;

@@ -429,7 +429,7 @@ impl OpenStream {
 
     fn message(&self, response: mvcc::store::WatchResponse) -> pb::WatchResponse {
         pb::WatchResponse {
-            header: self.context.header.at(response.revision, self.context.member.status().term),
+            header: super::header::at(&self.context.member, response.revision),
             watch_id: response.watch_id,
             created: response.created,
             canceled: response.canceled,
