@@ -8,7 +8,7 @@ use revd_client::{EndpointFailure, FailureKind as Kind, Status, StatusKind};
 const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
 /// Remedies for errors without a [`Kind`].
-const REMEDIES: [(StatusKind, &str); 12] = [
+const REMEDIES: [(StatusKind, &str); 13] = [
     (StatusKind::AboveClientLimit, "raise --max-request-bytes of this command"),
     (StatusKind::ResponseTooLarge, "raise --max-recv-bytes"),
     (StatusKind::RequestTooLarge, "send less, or raise the servers' --max-request-bytes"),
@@ -31,6 +31,11 @@ const REMEDIES: [(StatusKind, &str); 12] = [
     ),
     (StatusKind::TooFewStarted, "start or remove the members that were added but never started"),
     (StatusKind::LearnerNotReady, "start the learner, and retry when it has caught up"),
+    (
+        StatusKind::TooManyLearners,
+        "promote or remove a learner, or raise --max-learners on all voters; read replicas have a \
+         separate limit of 32",
+    ),
 ];
 
 pub(crate) fn describe(status: &Status) -> String {

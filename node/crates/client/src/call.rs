@@ -137,12 +137,24 @@ impl<C: Channel> Client<C> {
         message: impl Message + 'static,
         path: &'static str,
     ) -> Result<R, Status> {
-        let response = self.call_erased(mode, Arc::new(message), path).await?;
+        self.call_with(None, mode, message, path).await
+    }
+
+    /// As [`Client::call`], with the metadata `flag` set to `true`.
+    pub(crate) async fn call_with<R: Message + Default>(
+        &self,
+        flag: Option<&'static str>,
+        mode: Mode,
+        message: impl Message + 'static,
+        path: &'static str,
+    ) -> Result<R, Status> {
+        let response = self.call_erased(flag, mode, Arc::new(message), path).await?;
         R::decode(response).map_err(|error| Status::internal(error.to_string()))
     }
 
     async fn call_erased(
         &self,
+        flag: Option<&'static str>,
         mode: Mode,
         message: Arc<dyn AnyMessage>,
         path: &'static str,
@@ -155,6 +167,9 @@ impl<C: Channel> Client<C> {
             let ready = grpc.ready().await.map_err(|error| error.into().to_string());
             ready.map_err(|why| Status::unknown(format!("Service was not ready: {why}")))?;
             request.extensions_mut().insert(GrpcMethod::new(service, method));
+            if let Some(flag) = flag {
+                request.metadata_mut().insert(flag, MetadataValue::from_static("true"));
+            }
             grpc.unary(request, PathAndQuery::from_static(path), AnyCodec).await
         };
         self.retry(mode, message, send).await

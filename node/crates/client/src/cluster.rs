@@ -2,6 +2,7 @@
 
 use revd_api::etcdserverpb as pb;
 
+use crate::READ_REPLICA;
 use crate::call::Mode;
 use crate::channel::Channel;
 use crate::error::Error;
@@ -29,11 +30,30 @@ impl<C: Channel> Client<C> {
         peer_urls: impl IntoIterator<Item = impl Into<String>>,
         is_learner: bool,
     ) -> Result<pb::MemberAddResponse, Error> {
-        let peer_urls = peer_urls.into_iter().map(Into::into).collect();
-        let attempt = "add a member".to_owned();
+        self.add(peer_urls.into_iter().map(Into::into).collect(), is_learner, None).await
+    }
+
+    /// Adds a read replica: a learner that serves clients. etcd, and revd before 0.1.6, add a plain
+    /// learner, which the response shows.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn member_add_read_replica(
+        &self,
+        peer_urls: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<pb::MemberAddResponse, Error> {
+        self.add(peer_urls.into_iter().map(Into::into).collect(), true, Some(READ_REPLICA)).await
+    }
+
+    async fn add(
+        &self,
+        peer_urls: Vec<String>,
+        is_learner: bool,
+        flag: Option<&'static str>,
+    ) -> Result<pb::MemberAddResponse, Error> {
         let request = pb::MemberAddRequest { peer_urls, is_learner };
-        let response = self.call(Mode::Write, request, "/etcdserverpb.Cluster/MemberAdd").await;
-        response.map_err(Error::of_call(attempt))
+        let response = self.call_with(flag, Mode::Write, request, "/etcdserverpb.Cluster/MemberAdd");
+        response.await.map_err(Error::of_call("add a member".to_owned()))
     }
 
     /// Removes a member.
@@ -68,9 +88,20 @@ impl<C: Channel> Client<C> {
     /// # Errors
     /// [`Error::Call`].
     pub async fn member_promote(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
-        let attempt = format!("promote member {id:x}");
-        let request = pb::MemberPromoteRequest { id };
-        let response = self.call(Mode::Write, request, "/etcdserverpb.Cluster/MemberPromote").await;
-        response.map_err(Error::of_call(attempt))
+        self.promote(id, None).await
+    }
+
+    /// As [`Client::member_promote`], which rejects a read replica.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn member_promote_read_replica(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
+        self.promote(id, Some(READ_REPLICA)).await
+    }
+
+    async fn promote(&self, id: u64, flag: Option<&'static str>) -> Result<pb::MemberPromoteResponse, Error> {
+        let (request, path) = (pb::MemberPromoteRequest { id }, "/etcdserverpb.Cluster/MemberPromote");
+        let response = self.call_with(flag, Mode::Write, request, path).await;
+        response.map_err(Error::of_call(format!("promote member {id:x}")))
     }
 }

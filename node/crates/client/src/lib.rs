@@ -109,6 +109,10 @@ pub struct WaitForEndpoint;
 /// With this metadata set to `true`, a follower forwards `MoveLeader` instead of rejecting it.
 pub const TO_LEADER: &str = "revd-to-leader";
 
+/// With this metadata set to `true`, `MemberAdd` makes a learner a read replica, and
+/// `MemberPromote` accepts one.
+pub const READ_REPLICA: &str = "revd-read-replica";
+
 /// With this metadata set to `true`, a revd member without a leader serves `Authenticate` from its
 /// own state. The token may be valid only at that member.
 pub const LOCAL_LOGIN: &str = "revd-local-login";

@@ -68,6 +68,8 @@ pub enum StatusKind {
     TooFewStarted,
     /// The learner lags too far to be promoted.
     LearnerNotReady,
+    /// The cluster has its maximum number of learners or of read replicas.
+    TooManyLearners,
     /// The user name or the password is wrong.
     AuthFailed,
     /// The user cannot log in with a password.
@@ -142,6 +144,7 @@ impl StatusKind {
             "etcdserver: unhealthy cluster" => Self::Unhealthy,
             "etcdserver: member not found" => Self::MemberNotFound,
             "etcdserver: Peer URLs already exists" => Self::PeerUrlExists,
+            "etcdserver: too many learner members in cluster" => Self::TooManyLearners,
             TOO_FEW_STARTED => Self::TooFewStarted,
             "bcrypt: password length exceeds 72 bytes" => Self::PasswordTooLong,
             "raft proposal dropped" | "etcdserver: leader changed" => Self::LeaderChanging,

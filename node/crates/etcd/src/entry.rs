@@ -179,7 +179,7 @@ pub(crate) fn membership_command(entry: &Entry) -> Result<Option<Command>, Error
     let request = AttributesRequest::decode(entry.data.clone()).map_err(unreadable)?;
     Ok(request.attributes.map(|Attributes { member, attributes }| {
         let NameAndUrls { name, client_urls } = attributes.unwrap_or_default();
-        Command::Attributes { member, name, client_urls }
+        Command::Attributes { member, name, client_urls, is_read_replica: false }
     }))
 }
 
@@ -236,7 +236,7 @@ fn attributes_in_v2(request: &v2::Request) -> Option<Command> {
     let member = u64::from_str_radix(member, 16).ok()?;
     let value: Value = serde_json::from_slice(&request.value).ok()?;
     let Member { name, client_urls, .. } = members::read(&value);
-    Some(Command::Attributes { member, name, client_urls })
+    Some(Command::Attributes { member, name, client_urls, is_read_replica: false })
 }
 
 fn conf_change(change: &ConfChange) -> Result<Command, String> {

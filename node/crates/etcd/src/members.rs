@@ -51,6 +51,7 @@ pub(crate) fn read(value: &Value) -> Member {
         peer_urls: urls("peerURLs"),
         client_urls: urls("clientURLs"),
         is_learner: value["isLearner"] == true,
+        is_read_replica: false,
     }
 }
 
@@ -124,7 +125,7 @@ impl Roster {
                 !self.others_have(member, &peer_urls)
                     && self.change(member, |member| member.peer_urls = peer_urls)
             }
-            Command::Attributes { member, name, client_urls } => self.change(member, |member| {
+            Command::Attributes { member, name, client_urls, .. } => self.change(member, |member| {
                 (member.name, member.client_urls) = (name, client_urls);
             }),
             _ => false,

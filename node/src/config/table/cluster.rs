@@ -77,8 +77,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "read-replica",
         Field::Bool(|c| &mut c.member.read_replica),
         "false",
-        "While this member is a learner, serve clients as a voter does, and do not get promoted \
-         automatically.",
+        "If this member is a learner, make it a read replica, which serves clients. It keeps that \
+         role until it is promoted.",
     )
     .revd_only(),
     option(

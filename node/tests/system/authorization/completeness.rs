@@ -205,6 +205,8 @@ fn every_port_and_state_has_a_mode() {
         starting: _,   // Mode::Discovering
         leader: _,     // Mode::Leader, Mode::Follower, Mode::NoQuorum, Mode::Restarting
         is_learner: _, // Mode::Learner
+        // It admits calls as a follower does.
+        is_read_replica: _,
         // An alarm only rejects more requests.
         alarms: _,
         cluster_id: _,

@@ -207,9 +207,15 @@ impl Member {
         self.listed.as_ref().is_some_and(|listed| listed.is_learner)
     }
 
+    /// Whether it is a learner that serves clients. Release 0.1.5 shows that only in a metric.
+    pub fn is_read_replica(&self) -> bool {
+        self.listed.as_ref().is_some_and(|listed| listed.is_read_replica)
+            || self.metric("revd_is_read_replica") == Ok(1)
+    }
+
     /// Whether it is a learner that is not meant to stay one.
     pub(super) fn awaits_promotion(&self) -> bool {
-        self.is_learner() && self.metric("revd_is_read_replica") != Ok(1)
+        self.is_learner() && !self.is_read_replica()
     }
 
     /// Its name, or else its ID or URL.

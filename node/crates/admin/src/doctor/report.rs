@@ -25,7 +25,13 @@ pub fn findings(verdicts: &[Verdict]) -> Vec<(&'static str, &Finding)> {
 pub fn json(cluster: &Cluster, verdicts: &[Verdict]) -> Value {
     let members = cluster.members.iter().map(|member| {
         let (id, responds) = (member.id().map(|id| format!("{id:x}")), member.responds());
-        json!({ "name": member.name(), "id": id, "url": member.url, "responds": responds })
+        json!({
+            "name": member.name(),
+            "id": id,
+            "url": member.url,
+            "responds": responds,
+            "readReplica": member.is_read_replica(),
+        })
     });
     let findings = findings(verdicts).into_iter().map(|(check, finding)| {
         json!({

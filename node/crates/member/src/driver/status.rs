@@ -32,6 +32,7 @@ impl ServerHost {
         let raft = consensus.status();
         let applied = machine.applied();
         let is_learner = machine.configuration().is_learner(raft.id);
+        let is_read_replica = machine.members().is_read_replica(raft.id.0, self.shared.config.options.read_replica);
         let mut cluster = self.shared.cluster.write();
         cluster.status = Status {
             term: applied.term.0,
@@ -39,6 +40,7 @@ impl ServerHost {
             commit: raft.commit.0,
             applied: applied.index.0,
             is_learner,
+            is_read_replica,
             ..cluster.status
         };
         cluster.has_own_data = machine.has_own_data();

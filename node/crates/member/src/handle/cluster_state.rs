@@ -31,6 +31,8 @@ pub struct Status {
     pub applied: u64,
     /// Whether this member is a learner, which does not vote.
     pub is_learner: bool,
+    /// Whether it is a learner that serves clients.
+    pub is_read_replica: bool,
 }
 
 impl Handle {

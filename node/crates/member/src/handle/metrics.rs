@@ -22,7 +22,7 @@ const GAUGES: &[Gauge<Handle>] = &[
         member.sizes().proposals_pending
     }),
     ("revd_is_read_replica", "Whether this member is a learner that serves clients.", |member| {
-        (member.status().is_learner && member.options().read_replica).into()
+        member.status().is_read_replica.into()
     }),
     ("etcd_server_quota_backend_bytes", "Storage quota in bytes.", |member| member.sizes().quota),
     ("etcd_mvcc_db_total_size_in_bytes", "Size of the database file in bytes.", |member| {

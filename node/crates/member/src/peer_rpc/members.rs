@@ -114,7 +114,7 @@ mod tests {
             peer_urls: vec!["http://a:1".into()],
             name: "a".into(),
             client_urls: vec!["http://a:2".into()],
-            is_learner: false,
+            ..Member::default()
         };
         let second = Member { id: 2, is_learner: true, ..Member::default() };
         let list = MemberList { cluster: 0x0cdf_8181, generation: 3, members: vec![first, second] };

@@ -15,6 +15,9 @@ pub struct Member {
     pub client_urls: Vec<String>,
     /// Whether the member is a learner: it receives the log but does not vote.
     pub is_learner: bool,
+    /// Whether it is a learner that serves clients. Release 0.1.5 drops this field, so it must not
+    /// decide the outcome of an entry.
+    pub is_read_replica: bool,
 }
 
 impl From<pb::Member> for Member {
@@ -25,6 +28,7 @@ impl From<pb::Member> for Member {
             peer_urls: m.peer_urls,
             client_urls: m.client_urls,
             is_learner: m.is_learner,
+            is_read_replica: m.is_read_replica,
         }
     }
 }
@@ -37,6 +41,7 @@ impl From<Member> for pb::Member {
             peer_urls: m.peer_urls,
             client_urls: m.client_urls,
             is_learner: m.is_learner,
+            is_read_replica: m.is_read_replica,
         }
     }
 }

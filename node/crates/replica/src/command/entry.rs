@@ -220,11 +220,12 @@ fn encode_command(command: &Command, request: RequestId, author: &Author) -> Byt
             };
             message(Tag::Alarm, request, author, &payload)
         }
-        Command::Attributes { member, name, client_urls } => {
+        Command::Attributes { member, name, client_urls, is_read_replica } => {
             let payload = pb::Member {
                 id: *member,
                 name: name.clone(),
                 client_urls: client_urls.clone(),
+                is_read_replica: *is_read_replica,
                 ..pb::Member::default()
             };
             message(Tag::Attributes, request, author, &payload)
@@ -383,8 +384,8 @@ fn decode_payload(kind: u8, payload: Bytes) -> Result<Command, EntryError> {
         }
         k if k == Tag::Alarm as u8 => alarm(read(kind, payload)?)?,
         k if k == Tag::Attributes as u8 => {
-            let m: pb::Member = read(kind, payload)?;
-            Command::Attributes { member: m.id, name: m.name, client_urls: m.client_urls }
+            let pb::Member { id, name, client_urls, is_read_replica, .. } = read(kind, payload)?;
+            Command::Attributes { member: id, name, client_urls, is_read_replica }
         }
         k if k == Tag::ClusterVersion as u8 => {
             Command::ClusterVersion(read::<VersionPayload>(kind, payload)?.version)

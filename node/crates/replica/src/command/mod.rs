@@ -85,6 +85,8 @@ pub enum Command {
         name: String,
         /// The URLs at which the member serves clients.
         client_urls: Vec<String>,
+        /// Makes a learner a read replica. Only a promotion ends that role.
+        is_read_replica: bool,
     },
     /// Set the cluster version: the lowest version among the members.
     ClusterVersion(String),

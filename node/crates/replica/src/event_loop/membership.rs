@@ -16,7 +16,7 @@ use super::outcome::{PendingCall, to_call_error};
 use super::writes::Writes;
 use super::{CallError, Calls, Context, Effect, Event, Host};
 use crate::{
-    Applied, ApplyResult, Command, Consensus, Fatal, Membership, Now, Reconfigured, Rejected,
+    Applied, ApplyResult, Command, Consensus, Fatal, Member, Membership, Now, Reconfigured, Rejected,
 };
 
 /// How long a removed member keeps running, so that the remaining members can complete the change.
@@ -29,6 +29,9 @@ const UNSEALED_REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
 /// How often the leader checks for learners that have caught up.
 const AUTO_PROMOTE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The leader sends each entry to each read replica.
+const READ_REPLICAS_MAX: usize = 32;
 
 pub(super) struct MembershipChanges<C: Calls> {
     /// Until the seal, a removed voter is not told of its removal, and keeps its streams.
@@ -164,7 +167,9 @@ impl<C: Calls> MembershipChanges<C> {
         self.promote_at = cx.now + AUTO_PROMOTE_INTERVAL;
         let mut learners = cx.consensus.configuration().learners().iter().copied();
         let is_due = |id: &NodeId| {
-            cx.consensus.check_promotion(*id).is_ok() && cx.monitor(|it, _| it.may_promote(*id))
+            !cx.machine.members().is_read_replica(id.0, false)
+                && cx.consensus.check_promotion(*id).is_ok()
+                && cx.monitor(|it, _| it.may_promote(*id))
         };
         if let Some(id) = learners.find(is_due) {
             cx.emit(Event::Promoting(id));
@@ -189,12 +194,16 @@ pub(super) fn check_change(command: &Command, cx: &Context<impl Host>) -> Result
         return Err(CallError::NotLeader);
     }
     let members = cx.machine.members();
-    let learners = members.iter().filter(|member| member.is_learner).count();
+    let is_at_limit = |new: &Member| {
+        let is_alike = |it: &&Member| it.is_learner && it.is_read_replica == new.is_read_replica;
+        let max = if new.is_read_replica { READ_REPLICAS_MAX } else { cx.config.max_learners() };
+        members.iter().filter(is_alike).count() >= max
+    };
     match change {
         Membership::Add(member)
             if member.is_learner
                 && !members.others_have(member.id, &member.peer_urls)
-                && learners >= cx.config.max_learners() =>
+                && is_at_limit(member) =>
         {
             Err(CallError::TooManyLearners)
         }

@@ -56,7 +56,7 @@ pub struct Options {
     pub resigns: bool,
     /// The storage quota in bytes.
     pub quota: Option<u64>,
-    /// See [`Report::is_read_replica`].
+    /// Whether the member is to be a read replica, even if the member list does not say so.
     pub is_read_replica: bool,
 }
 
@@ -107,6 +107,7 @@ pub struct Monitor {
     role: RoleChange,
     commit: Index,
     is_catching_up: bool,
+    is_read_replica: bool,
     damaged_since: Option<Now>,
     /// Until when a large message counts as arriving.
     receiving_until: Now,
@@ -143,6 +144,7 @@ impl Monitor {
             role: RoleChange::default(),
             commit: Index(0),
             is_catching_up: false,
+            is_read_replica: false,
             damaged_since: None,
             receiving_until: Now(0),
             receiving_snapshot_until: Now(0),
@@ -174,6 +176,7 @@ impl Monitor {
     ) -> Actions {
         self.work.end_iteration(consensus, machine, now);
         self.observe_raft(consensus, now);
+        self.is_read_replica = machine.members().is_read_replica(self.peers.me.0, self.options.is_read_replica);
         let quota = self.options.quota.map_or(Quota::UNLIMITED, Quota::new);
         self.space.has_ample_quota = quota.is_ample(machine.store().quota_bytes());
         let timeout = self.options.election_timeout;
@@ -338,7 +341,8 @@ impl Monitor {
             is_backing_off: self.leadership.is_backing_off(now),
             is_settled: self.leadership.is_settled(now) && self.check.passed().is_some(),
             suspends_priorities: self.leadership.suspends_priorities(now),
-            is_read_replica: self.options.is_read_replica,
+            // The leader must not promote a learner that has yet to apply its own addition.
+            is_read_replica: self.is_read_replica || self.options.is_read_replica,
             reached: self.peers.voters(now).count() as u32,
             stranded: self.peers.voters(now).filter(counts).count() as u32,
             commit: self.commit.0,

@@ -132,7 +132,7 @@ impl Candidate {
 /// The member list entry for a process.
 pub(super) fn record(report: &Report, is_learner: bool) -> Member {
     let Process { name, peer_urls, .. } = report.process.clone();
-    Member { id: report.id, name, peer_urls, client_urls: Vec::new(), is_learner }
+    Member { id: report.id, name, peer_urls, is_learner, ..Member::default() }
 }
 
 /// Checks that exactly the configured processes have responded, with the same size.

@@ -232,6 +232,12 @@ impl Members {
         self.by_id.get(&id)
     }
 
+    /// Whether a member serves clients as a learner. `is_requested` is its own setting, which
+    /// counts before it is published, too.
+    pub fn is_read_replica(&self, id: u64, is_requested: bool) -> bool {
+        self.get(id).is_some_and(|it| it.is_read_replica || (it.is_learner && is_requested))
+    }
+
     /// All members, sorted by id.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.by_id.values()

@@ -47,11 +47,6 @@ pub(crate) trait Member: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Whether the member serves clients even as a learner.
-    fn is_read_replica(&self) -> bool {
-        false
-    }
-
     /// What self-managed membership waits for, if anything.
     fn waits_for(&self) -> Option<Reason> {
         None
@@ -96,6 +91,8 @@ pub struct MemberFacts {
     pub applied: u64,
     /// Whether this member is a learner, which does not vote.
     pub is_learner: bool,
+    /// Whether it is a learner that serves clients.
+    pub is_read_replica: bool,
     /// The cluster version; `None` until it is decided.
     pub cluster_version: Option<String>,
     /// The active alarms, each as a member id and etcd's `AlarmType` number: 1 is NOSPACE, 2 is

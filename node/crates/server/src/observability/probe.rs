@@ -110,7 +110,7 @@ async fn perform(member: &impl Member, check: Check) -> Result<(), String> {
         Check::DataCorruption if facts.alarms.iter().any(|(_, alarm)| *alarm == 2) => {
             Err("alarm activated: CORRUPT".to_owned())
         }
-        Check::NonLearner if facts.is_learner && !member.is_read_replica() => {
+        Check::NonLearner if facts.is_learner && !facts.is_read_replica => {
             Err("not supported for learner".to_owned())
         }
         Check::DataCorruption | Check::NonLearner => Ok(()),

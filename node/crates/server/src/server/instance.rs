@@ -137,6 +137,7 @@ impl ServerInstance {
         ports.admit_clients();
         ports.report_clients();
         background.spawn(boxed(consistency::compare(member.clone())));
+        background.spawn(boxed(member.clone().republish_role()));
         background.spawn(boxed(security.warn_of_expiry()));
         background.spawn(boxed(exposure::warn_of_open_peer_port(&config, &member)));
         let archive = archive

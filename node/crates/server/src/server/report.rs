@@ -166,7 +166,7 @@ pub(super) fn voting_read_replica(member: &Handle) {
     if member.options().read_replica && !member.status().is_learner {
         tracing::warn!(
             "--read-replica has no effect, because this member is a voter and counts towards the \
-             quorum; if that is not intended, remove it and add it again with --learner"
+             quorum; if that is not intended, remove it and add it again with --read-replica"
         );
     }
 }

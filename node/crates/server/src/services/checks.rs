@@ -47,7 +47,8 @@ pub(super) type PendingCheck = BoxFuture<'static, Result<(), Status>>;
 
 /// Whether a member rejects most calls, as etcd's learners do. Clients then try another member.
 fn is_plain_learner(member: &Handle) -> bool {
-    member.status().is_learner && !member.options().read_replica
+    let status = member.status();
+    status.is_learner && !status.is_read_replica
 }
 
 /// The state that all services share: the member and the admission checks.

@@ -5,6 +5,7 @@
 use std::time::SystemTime;
 
 use revd_api::etcdserverpb as pb;
+use revd_client::READ_REPLICA;
 use revd_member::membership::{self, are_peer_urls};
 use revd_replica::auth::Refused;
 use revd_replica::{Caller, Command, Member, Membership};
@@ -15,7 +16,7 @@ use crate::auth::audit;
 use crate::bootstrap::added_member_id;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::Call;
-use crate::status::Status;
+use crate::status::{Code, Status};
 
 /// The handlers of the Cluster service.
 pub(crate) struct ClusterService {
@@ -73,13 +74,11 @@ impl ClusterService {
 }
 
 pub(crate) fn to_message(member: &Member) -> pb::Member {
-    pb::Member {
-        id: member.id,
-        name: member.name.clone(),
-        peer_urls: member.peer_urls.clone(),
-        client_urls: member.client_urls.clone(),
-        is_learner: member.is_learner,
-    }
+    member.clone().into()
+}
+
+fn names_read_replica<T>(call: &Call<T>) -> bool {
+    call.metadata.get(READ_REPLICA).is_some_and(|value| value == "true")
 }
 
 impl ClusterService {
@@ -88,15 +87,18 @@ impl ClusterService {
         call: Call<pb::MemberAddRequest>,
     ) -> Result<pb::MemberAddResponse, Status> {
         let caller = self.context.admit(&call)?;
+        let is_read_replica = call.message.is_learner && names_read_replica(&call);
         let pb::MemberAddRequest { peer_urls, is_learner } = call.message;
         if !are_peer_urls(&peer_urls) {
             return Err(EtcdError::MemberBadUrls.into());
         }
         let id = added_member_id(&peer_urls, SystemTime::now());
-        let member = Member { id, peer_urls, is_learner, ..Member::default() };
+        let member = Member { id, peer_urls, is_learner, is_read_replica, ..Member::default() };
         let members = self.change("MemberAdd", Membership::Add(member.clone()), &caller).await?;
         let header = header::at(&self.context.member, 0);
-        let member = Some(to_message(&member));
+        // A leader of release 0.1.5 drops the role.
+        let has_role = members.iter().any(|it| it.id == id && it.is_read_replica);
+        let member = Some(Member { is_read_replica: has_role, ..member }.into());
         Ok(pb::MemberAddResponse { header, member, members })
     }
 
@@ -157,6 +159,13 @@ impl ClusterService {
             }
         })?;
         let pb::MemberPromoteRequest { id } = call.message;
+        if self.member(id).is_some_and(|it| it.is_read_replica) && !names_read_replica(&call) {
+            let text = format!(
+                "revd: member {id:x} is a read replica; as a voter, it would count towards the \
+                 quorum. If that is intended, run `revctl member promote --read-replica {id:x}`"
+            );
+            return Err(Status::new(Code::FailedPrecondition, text));
+        }
         let members = self.change("MemberPromote", Membership::Promote(id), &caller).await?;
         let header = header::at(&self.context.member, 0);
         Ok(pb::MemberPromoteResponse { header, members })

@@ -63,6 +63,7 @@ impl Member for ServerContext {
             commit: status.commit,
             applied: status.applied,
             is_learner: status.is_learner,
+            is_read_replica: status.is_read_replica,
             cluster_version: self.member.cluster_version().map(|version| version.to_string()),
             alarms: alarms.iter().map(alarm).collect(),
             auth_revision: self.member.permissions().auth().revision(),
@@ -81,10 +82,6 @@ impl Member for ServerContext {
 
     fn tenancy(&self) -> Option<&revd_replica::tenancy::Tenancy> {
         Some(self.member.tenancy())
-    }
-
-    fn is_read_replica(&self) -> bool {
-        self.config.member.read_replica
     }
 
     fn waits_for(&self) -> Option<Reason> {

@@ -25,7 +25,11 @@ pub(super) fn replacement(cluster: &Cluster, member: &Member) -> Option<String> 
     if cluster.is_self_managed() {
         return Some("start it with an empty data directory, and it joins as a new member".into());
     }
-    let learner = if listed.is_learner { " --learner" } else { "" };
+    let learner = match (member.is_read_replica(), listed.is_learner) {
+        (true, _) => " --read-replica",
+        (_, true) => " --learner",
+        _ => "",
+    };
     let [name, urls] =
         [member.name(), listed.peer_urls.join(",")].map(|it| shell_word(it.as_bytes()));
     Some(format!(

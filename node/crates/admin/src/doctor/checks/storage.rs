@@ -236,7 +236,7 @@ pub(super) fn hashes(cluster: &Cluster, verdict: &mut Verdict) {
         verdict.is_applicable = !verdict.findings.is_empty();
         return;
     }
-    // Learners do not serve their hash.
+    // Plain learners do not serve their hash.
     let known = verdict.gather(cluster, |member| match &member.hash {
         Err(_) if member.is_learner() => Ok(None),
         hash => hash

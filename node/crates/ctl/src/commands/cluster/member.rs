@@ -25,6 +25,9 @@ pub(crate) enum Command {
         /// Add it as a learner, which does not vote until it is promoted
         #[arg(long)]
         learner: bool,
+        /// Add it as a learner that serves clients, and is not meant to be promoted
+        #[arg(long)]
+        read_replica: bool,
     },
     /// Remove a member
     #[command(after_help = "Examples:\n  revctl member remove 8e9e05c52164694d")]
@@ -41,8 +44,15 @@ pub(crate) enum Command {
     },
     /// Make a learner that has caught up a voting member
     #[command(after_help = "Examples:\n  revctl member promote 8e9e05c52164694d")]
-    Promote(Id),
-    /// List the members: ID, status, name, peer URLs, client URLs, and whether it is a learner
+    Promote {
+        #[command(flatten)]
+        id: Id,
+        /// Confirm that a read replica is to become a voter
+        #[arg(long)]
+        read_replica: bool,
+    },
+    /// List the members: ID, status, name, peer URLs, client URLs, and whether it is a learner;
+    /// a further column marks read replicas
     #[command(after_help = "Examples:\n  revctl member list -w table")]
     List {
         /// l for linearizable, or s for serializable, which works without a quorum
@@ -63,8 +73,8 @@ pub(crate) struct Id {
 impl Command {
     pub(super) async fn run(self, context: &mut Context) -> Outcome {
         match self {
-            Self::Add { arguments, peer_urls, learner } => {
-                add(context, arguments, &peer_urls.unwrap_or_default(), learner).await
+            Self::Add { arguments, peer_urls, learner, read_replica } => {
+                add(context, arguments, &peer_urls.unwrap_or_default(), learner, read_replica).await
             }
             Self::Remove(id) => {
                 let id = member_id(id.arguments)?;
@@ -79,9 +89,12 @@ impl Command {
                 let sentence = sentence(id, "updated in", response.header);
                 print_change(&mut context.out, "MemberUpdateResponse", &response, &sentence)
             }
-            Self::Promote(id) => {
-                let id = member_id(id.arguments)?;
-                let response = context.client().await?.member_promote(id).await?;
+            Self::Promote { id, read_replica } => {
+                let (id, client) = (member_id(id.arguments)?, context.client().await?);
+                let response = match read_replica {
+                    true => client.member_promote_read_replica(id).await?,
+                    false => client.member_promote(id).await?,
+                };
                 let sentence = sentence(id, "promoted in", response.header);
                 print_change(&mut context.out, "MemberPromoteResponse", &response, &sentence)
             }
@@ -106,17 +119,25 @@ fn is_linearizable(consistency: &str) -> Outcome<bool> {
     }
 }
 
-async fn add(context: &mut Context, arguments: Vec<String>, urls: &str, learner: bool) -> Outcome {
+async fn add(context: &mut Context, arguments: Vec<String>, urls: &str, learner: bool, read_replica: bool) -> Outcome {
     if let Some(url) = arguments.iter().skip(1).find(|argument| argument.contains("://")) {
         let message = format!("expected only a member name; did you mean --peer-urls={url}?");
         return Err(Failure::bad_arguments(message));
     }
     let [name] = exactly(arguments, "a member name")?;
     let peer_urls = split_peer_urls(urls)?;
-    let response = context.client().await?.member_add(peer_urls, learner).await?;
+    let client = context.client().await?;
+    let response = match read_replica {
+        true => client.member_add_read_replica(peer_urls).await?,
+        false => client.member_add(peer_urls, learner).await?,
+    };
     let added = response.member.clone().unwrap_or_default();
-    let change = if added.is_learner { "added as learner to" } else { "added to" };
-    let lines = [
+    let change = match (added.is_read_replica, added.is_learner) {
+        (true, _) => "added as read replica to",
+        (_, true) => "added as learner to",
+        _ => "added to",
+    };
+    let mut lines = vec![
         sentence(added.id, change, response.header),
         String::new(),
         variable("NAME", &name),
@@ -124,6 +145,8 @@ async fn add(context: &mut Context, arguments: Vec<String>, urls: &str, learner:
         variable("INITIAL_ADVERTISE_PEER_URLS", urls),
         variable("INITIAL_CLUSTER_STATE", "existing"),
     ];
+    // Members of release 0.1.5 store no role.
+    lines.extend((read_replica && !added.is_read_replica).then(|| variable("READ_REPLICA", "true")));
     print_change(&mut context.out, "MemberAddResponse", &response, &lines.join("\n"))
 }
 
@@ -204,17 +227,26 @@ fn convert_ids_to_hex(value: &mut Value) {
 fn print_list(out: &mut Output, response: &MemberListResponse) -> Outcome {
     match out.format {
         Format::Simple | Format::Table => {
+            let has_replicas = response.members.iter().any(|member| member.is_read_replica);
+            let has_column = has_replicas && out.format == Format::Table;
             let rows = response.members.iter().map(|member| {
-                vec![
+                let mut row = vec![
                     format!("{:x}", member.id),
                     if member.name.is_empty() { "unstarted" } else { "started" }.to_owned(),
                     member.name.clone(),
                     member.peer_urls.join(","),
                     member.client_urls.join(","),
                     member.is_learner.to_string(),
-                ]
+                ];
+                // Scripts for etcdctl read the other rows as before.
+                match member.is_read_replica {
+                    true => row.push("read replica".to_owned()),
+                    false => row.extend(has_column.then(String::new)),
+                }
+                row
             });
-            let header = ["ID", "status", "name", "peer addrs", "client addrs", "is learner"];
+            let mut header = vec!["ID", "status", "name", "peer addrs", "client addrs", "is learner"];
+            header.extend(has_column.then_some("role"));
             out.rows(&header, &rows.collect::<Vec<_>>())
         }
         Format::Fields => {
@@ -225,6 +257,9 @@ fn print_list(out: &mut Output, response: &MemberListResponse) -> Outcome {
                 member.peer_urls.iter().try_for_each(|url| out.quoted_field("PeerURL", url))?;
                 member.client_urls.iter().try_for_each(|url| out.quoted_field("ClientURL", url))?;
                 out.field("IsLearner", member.is_learner)?;
+                if member.is_read_replica {
+                    out.field("IsReadReplica", true)?;
+                }
                 out.line("")
             })
         }

@@ -54,6 +54,11 @@ pub(super) fn print(out: &mut Output, cluster: &Cluster, verdicts: &[Verdict]) -
         1 => "1 problem found.".to_owned(),
         count => format!("{count} problems found."),
     };
+    let replicas = cluster.members.iter().filter(|member| member.is_read_replica());
+    let replicas = Vec::from_iter(replicas.map(|member| member.name()));
+    if !replicas.is_empty() {
+        out.line(format_args!("Read replicas: {}.", replicas.join(", ")))?;
+    }
     out.styled(style(overall(verdicts)), summary)?;
     out.line(format_args!(
         " Members: {} of {} examined. Checks: {} passed, {} failed, {skipped} skipped{overlap}, \

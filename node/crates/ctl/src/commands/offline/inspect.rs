@@ -214,6 +214,7 @@ fn file_facts(input: &Input, file: &Database) -> Work<Value> {
             peer_urls: urls("peerURLs"),
             client_urls: urls("clientURLs"),
             is_learner: member["isLearner"] == true,
+            is_read_replica: false,
         }));
     }
     for record in numbers::records(file, "alarm")? {

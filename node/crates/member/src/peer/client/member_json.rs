@@ -28,6 +28,9 @@ pub(crate) fn write(member: &Member) -> Value {
     if member.is_learner {
         object.insert("isLearner".into(), json!(true));
     }
+    if member.is_read_replica {
+        object.insert("isReadReplica".into(), json!(true));
+    }
     Value::from(object)
 }
 
@@ -42,5 +45,6 @@ pub(crate) fn read(object: &Value) -> Option<Member> {
         name: object.get("name").and_then(Value::as_str).unwrap_or_default().to_owned(),
         client_urls: texts("clientURLs"),
         is_learner: object.get("isLearner").and_then(Value::as_bool).unwrap_or_default(),
+        is_read_replica: object["isReadReplica"] == true,
     })
 }

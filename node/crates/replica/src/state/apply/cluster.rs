@@ -63,13 +63,15 @@ pub(super) fn attributes(
     id: u64,
     name: &str,
     client_urls: &[String],
+    is_read_replica: bool,
     result: &mut ApplyResult,
 ) -> Done {
     let Some(member) = machine.members.get(id) else {
         return Ok(Err(Rejected::MemberNotFound));
     };
     let (name, client_urls) = (name.to_owned(), client_urls.to_owned());
-    let member = Member { name, client_urls, ..member.clone() };
+    let is_read_replica = member.is_learner && (is_read_replica || member.is_read_replica);
+    let member = Member { name, client_urls, is_read_replica, ..member.clone() };
     machine.members.put(&mut machine.store, member)?;
     result.cluster_changed = true;
     Ok(Ok(Response::Done))

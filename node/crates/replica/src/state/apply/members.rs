@@ -61,14 +61,14 @@ pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut Ap
         Membership::Promote(id) => {
             let member =
                 machine.members.get(*id).expect("the member was validated to exist").clone();
-            let member = Member { is_learner: false, ..member };
+            let member = Member { is_learner: false, is_read_replica: false, ..member };
             machine.members.put(&mut machine.store, member)?;
         }
         Membership::Survive(own) => {
             let others = machine.members.iter().map(|member| member.id).filter(|id| *id != own.id);
             let others: Vec<u64> = others.collect();
             let own = machine.members.get(own.id).unwrap_or(own).clone();
-            let own = Member { is_learner: false, ..own };
+            let own = Member { is_learner: false, is_read_replica: false, ..own };
             // Two rows for each removal, and one for the generation.
             let small_rows = 2 * others.len() as u64 + 1;
             members::reserve(&mut machine.store, std::slice::from_ref(&own), small_rows)?;

@@ -51,8 +51,8 @@ pub(crate) fn command(
         Command::Alarm { action, member, alarm } => {
             cluster::alarm(machine, *action, *member, (*alarm, author), result)
         }
-        Command::Attributes { member, name, client_urls } => {
-            cluster::attributes(machine, *member, name, client_urls, result)
+        Command::Attributes { member, name, client_urls, is_read_replica } => {
+            cluster::attributes(machine, *member, name, client_urls, *is_read_replica, result)
         }
         Command::ClusterVersion(version) => cluster::version(machine, version, result),
         Command::MemberUpdate { member, peer_urls } => {

@@ -81,6 +81,7 @@ pub(super) fn command(rng: &mut Chance, revision: i64) -> Command {
             },
             40 => Command::LeaseExpire { id: 1 + rng.below(5) as i64, term: term(rng) },
             _ => Command::Attributes {
+                is_read_replica: false,
                 member: super::member::ID,
                 name: format!("name-{}", rng.below(9)),
                 client_urls: vec!["http://127.0.0.1:1".to_owned()],
